@@ -1,13 +1,17 @@
-// The types of `quorate/colyseus`.
-// Owns: what a game may rely on. Does not own: the types of Colyseus, which differ between its versions.
+// The public types of `quorate/colyseus`. They do not refer to the types of Colyseus, which differ between its
+// versions. A "release" here is a deployed version of the game, and a "save" is a snapshot of a room.
 
 export interface AttachOptions {
   /**
-   * What a process does with the players of its movable rooms while it hears of no majority. With "disconnect", the default, they
-   * look for the room's next owner. With "play" they stay, and what they play is lost if another process has taken the room.
+   * What a process does with the players of its movable rooms while it cannot reach a majority of the cluster. With
+   * "disconnect", the default, they are disconnected so that they can reconnect to the room's next owner. With "play"
+   * they stay, and their progress is lost if another process has taken the room over.
    */
   whenCutOff?: "disconnect" | "play";
-  /** How long after SIGTERM a room that cannot move may play on. Then it ends with its hooks. Default 12; `Infinity` is allowed. */
+  /**
+   * How long after SIGTERM a room that cannot move may keep running. Then it is closed, and its `onLeave` and
+   * `onDispose` run. Default 12; `Infinity` is allowed.
+   */
   drainSeconds?: number;
   /** For development: moves every room this often, within the process if there is no other. Default 0: never. */
   moveEveryMs?: number;
@@ -24,39 +28,45 @@ export interface Difference {
    * - `"type"`: the release keeps another kind of value there, such as a `Set` for an array
    * - `"meaning"`: a member of an enum, a tag or a position in a list stands for something else
    * - `"library"`: an object is from another version of a library
-   * - `"timer"`: a timer or listener of `onCreate` may or may not be a saved one. The saved one is dropped, and the new one runs.
+   * - `"timer"`: a timer or listener of `onCreate` cannot be matched to a saved one with certainty. The saved one is
+   *   dropped, and the new one runs.
    */
   kind: "removed" | "missing" | "type" | "meaning" | "library" | "timer";
   /** The name of the field, key, variable or library. */
   name: string;
   /** The restored objects that it concerns, such as the records that lack a key. */
   objects: any[];
-  /** The words of the warning. */
+  /** The description of this difference, as it appears in warnings. */
   message: string;
 }
 
 /** The second argument of `onCreate`. In TypeScript it needs a default, as in `{ restored }: Creation = {}`. */
 export interface Creation {
-  /** Whether a save will be put into the room. */
+  /** Whether the room is being restored. If so, its saved data is loaded after `onCreate`. */
   restored?: boolean;
 }
 
 export interface MovableOptions<Room = any> {
   /** The class of the room's state. With it, a schema that cannot move is refused at the start. */
   state?: new (...args: any[]) => object;
-  /** How often the room is saved for the case of a crash. Default 0: only when players come and go. */
+  /**
+   * How often the room is saved, so that it can be restored after a crash. Default 0: only when players come and go.
+   */
   saveEveryMs?: number;
-  /** For how long the seat of a player is kept whose connection broke. Default 30. */
+  /** How long a player's seat is kept after its connection breaks. Default 30. */
   reconnectSeconds?: number;
   /** Only a process with the same version takes the room over. Change it when the room's data changes its meaning. */
   version?: string | number;
-  /** With `false`, a broken connection reaches the game at once, and only the game keeps a seat. Default `true`. */
+  /**
+   * Whether quorate keeps a player's seat when its connection breaks. With `false`, the seat is kept only if the game
+   * calls `allowReconnection`. Default `true`.
+   */
   holdSeats?: boolean;
   /** With `true`, the fleet has one room of this type. Creating another returns the first. */
   singleton?: boolean;
   /**
-   * Fields that are not saved: `"field"` of the room, or `"Class.field"`. They keep what `onCreate` gives them.
-   * Also the variables of modules, and the libraries with timers, whose loss in a move is accepted.
+   * Fields that are not saved: `"field"` of the room, or `"Class.field"`. They keep what `onCreate` gives them. You can
+   * also name a module-level variable, or a library that starts timers, to accept that a move loses its data or timers.
    */
   leaveOut?: string[];
   /** Classes whose instances the room holds, though its code does not name them. */
@@ -68,7 +78,10 @@ export interface MovableOptions<Room = any> {
   migrate?(room: Room, saved: Record<string, any>, differences: Difference[], variables: Record<string, any>): unknown;
 }
 
-/** A room with one of these hooks carries all that lies outside its typed state by itself. */
+/**
+ * If a room defines either hook, its own fields are not saved automatically. It must use these hooks to save and
+ * restore the data outside its schema state.
+ */
 export interface MovableHooks<Cached = any> {
   /** Gives plain data for a save. It must not be async. */
   onCacheRoom?(): Cached;
@@ -76,7 +89,7 @@ export interface MovableHooks<Cached = any> {
   onRestoreRoom?(cached: Cached): void | Promise<void>;
 }
 
-/** Makes a class whose rooms go on in another process when theirs leaves or dies. */
+/** Returns a subclass of `Game` whose rooms continue in another process when their process shuts down or dies. */
 export declare function movable<Game extends new (...args: any[]) => object>(Game: Game, options?: MovableOptions<InstanceType<Game>>): Game;
 
 /** Saves a movable room now. When it resolves, no crash takes the room back before this moment. */
@@ -89,11 +102,14 @@ type Timer<Room extends Timed> = ReturnType<Room["clock"]["setTimeout"]>;
 /** Calls a method of the room once, on its clock. Such a timer moves to any release that has the method. */
 export declare function after<Room extends Timed>(room: Room, ms: number, method: MethodName<Room> | (string & {}), ...args: unknown[]): Timer<Room>;
 
-/** Calls a method of the room again and again, as `after` does once. */
+/** Like `after`, but calls the method every `ms` milliseconds. */
 export declare function every<Room extends Timed>(room: Room, ms: number, method: MethodName<Room> | (string & {}), ...args: unknown[]): Timer<Room>;
 
 export interface TestMoveOptions {
-  /** The SDK's rooms of all players. Without them, the move waits until the newest player has been there for 5 s. */
+  /**
+   * The room objects that the client SDK has returned, one for each player. Without them, the move waits until the
+   * newest player has been there for 5 s.
+   */
   clients?: object[];
   /**
    * A module of another build, which must be able to take the room: one that attaches a server with this type of room, or that
@@ -102,5 +118,8 @@ export interface TestMoveOptions {
   target?: string | URL;
 }
 
-/** Has a second process restore a live room, moves it within this one, and returns the new room. Rejects with the path of whatever cannot move or differs. */
+/**
+ * Tests that a live room can move: restores its save in a second process, then moves it within this process, and
+ * returns the new room. Rejects with the path of any value that cannot move, or that differs after the move.
+ */
 export declare function testMove<Room extends object>(room: Room, options?: TestMoveOptions): Promise<Room>;

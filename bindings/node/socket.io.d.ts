@@ -1,5 +1,4 @@
-// The types of `quorate/socket.io`.
-// Owns: what a program may rely on. Does not own: the options of a node (`index.d.ts`).
+// The public types of `quorate/socket.io`. The options of a node are in `index.d.ts`.
 
 import type { Namespace, Server } from "socket.io";
 import type { Adapter } from "socket.io-adapter";
@@ -10,15 +9,17 @@ export interface AdapterSettings {
   key?: string;
   /** Keeps the members of all rooms in the cluster's state, for `roomMembers` and `roomSize`. Each join and leave is then a write. Default false. */
   online?: boolean;
-  /** How long `fetchSockets` and `serverSideEmit` wait for a process that lives and does not answer. Default 5,000. */
+  /**
+   * How long `fetchSockets` and `serverSideEmit` wait for a process that is alive but does not answer. Default 5,000.
+   */
   requestTimeoutMs?: number;
   /** With `connectionStateRecovery`: how many bytes of packets are kept. Default 32 MiB. */
   recoveryBytesMax?: number;
 }
 
 /**
- * Makes the argument of `io.adapter`. Without a node or options, the processes of this user on this machine find each other.
- * Throws a `QuorateError` with the code `CONFIG` when an option or a setting is wrong.
+ * Returns the adapter factory to pass to `io.adapter`. Without a node or options, the processes of this user on this
+ * machine find each other. Throws a `QuorateError` with the code `CONFIG` when an option or a setting is wrong.
  */
 export declare function createAdapter(
   node?: NodeOptions | Node | ClusterPresence,
@@ -37,10 +38,13 @@ type Target = Server<any, any, any, any> | Namespace<any, any, any, any>;
 /** Gives the ids of the sockets in a room on all processes; without a room, those of the whole namespace. */
 export declare function roomMembers(target: Target, room?: string): Promise<string[]>;
 
-/** Gives how many they are. */
+/** Returns the number of sockets in a room across all processes, or in the whole namespace if no room is given. */
 export declare function roomSize(target: Target, room?: string): Promise<number>;
 
-/** Returns the rooms on all processes, including the room of each socket. The adapter has the same as a method. */
+/**
+ * Returns the rooms on all processes, including the room of each socket. Also available as the adapter's `allRooms`
+ * method.
+ */
 export declare function allRooms(target: Target): Promise<Set<string>>;
 
 export {};

@@ -1,7 +1,8 @@
 // `quorate/testing`: a game's real processes, on a network that a test can cut. `testing.d.ts` documents the calls.
 //
-// A child process, `quorate chaos --control`, owns the relay and the game's processes; this file sends it the steps.
-// So a test that blocks its event loop delays no packet, and one that is killed leaves nothing running.
+// A child process, `quorate chaos --control`, runs the game's processes and relays the packets between them. This file
+// sends it commands, called steps. So a test that blocks its event loop delays no packet, and one that is killed leaves
+// nothing running.
 "use strict";
 
 const { spawn } = require("node:child_process");
@@ -39,7 +40,8 @@ class Fleet {
     if (waitForPort) words.push("--wait-for-port");
     if (urlOptions) words.push(`--url-options=${urlOptions}`);
     if (rngSeed !== undefined) words.push(`--rng-seed=${rngSeed}`);
-    // The child only passes NODE_OPTIONS on. A module that it preloads could print among the answers.
+    // Pass NODE_OPTIONS under another name, so that they apply only to the game's processes. A module preloaded into
+    // the child could print to its stdout, and corrupt the answers.
     const nodeOptions = { ...process.env, ...env }.NODE_OPTIONS;
     const child = spawn(process.execPath, [join(__dirname, "bin/quorate.cjs"), ...words, "--", ...command], {
       cwd,
@@ -49,7 +51,7 @@ class Fleet {
     this.#timeoutMs = timeoutMs;
     this.#ended = new Promise((resolve) => child.once("close", resolve).once("error", resolve));
     this.#answers = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
-    // A step that cannot be sent fails by its missing answer.
+    // Ignore write errors. If the child has exited, `#answer` reports that.
     child.stdin.on("error", () => {});
     child.stderr.setEncoding("utf8").on("data", (text) => {
       this.log = (this.log + text).slice(-LOG_LENGTH_MAX);

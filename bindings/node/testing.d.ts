@@ -51,12 +51,17 @@ export declare class Fleet {
   /** Starts a new process, after killing one that still runs. `settle` waits until it is ready. */
   restart(machine: number): Promise<void>;
   /**
-   * Waits until all running nodes are ready under one leader, the votes are spread, and the sessions of killed nodes
-   * have ended. Gives the leader's machine.
+   * Waits until all running nodes are ready under one leader, enough of them are voters, and the sessions of killed
+   * nodes have ended. Returns the number of the leader's machine.
    */
   settle(): Promise<number>;
-  /** Calls `condition` until it gives a truthy value, and gives that. An exception counts as "not yet". */
+  /**
+   * Calls `condition` until it returns a truthy value, and resolves to that value. An exception counts as "not yet".
+   */
   until<T>(condition: () => T | Promise<T>): Promise<NonNullable<T>>;
-  /** Kills the processes and removes their folders. Rejects if one that should run has ended by itself. */
+  /**
+   * Kills the processes and removes their folders. Rejects if a process has exited without being stopped or killed by
+   * the test.
+   */
   close(): Promise<void>;
 }

@@ -11,9 +11,11 @@ function main() {
     throw new Error(
       `these commands need the addon for ${require("../lib/platform.cjs").platform}, which is not installed`,
     );
-  // `chaos` ends its processes on a signal. The default handlers of Node.js would not let it.
+  // On a signal, `chaos` stops the processes that it has started. Node.js would exit before that by default, so install
+  // empty handlers.
   if (process.argv[2] === "chaos") for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => {});
-  // See `testing.cjs`.
+  // `testing.cjs` passes the game's NODE_OPTIONS under another name, so that they apply to the game's processes but not
+  // to this one.
   if (process.env.QUORATE_GAME_NODE_OPTIONS) process.env.NODE_OPTIONS = process.env.QUORATE_GAME_NODE_OPTIONS;
   return addon.runCommandLine(process.argv.slice(2));
 }

@@ -1,17 +1,21 @@
-// Lets joins begin only as fast as the fleet ends them. Colyseus gives a reservation two seconds and then starts the join again, up to
-// five times, so a fleet that takes every join at once ends almost none. A join begins with a search for a seat, and waits there.
+// Admission control for Colyseus joins: starts them only as fast as the fleet completes them. Colyseus times a seat
+// reservation out after two seconds and retries the join up to five times, so a fleet that accepts every join at once
+// completes almost none. Each join begins with a search for a room, so that is where joins are queued.
 //
-// The *steps* of joins are searches, writes of listings and counts, and calls to other processes. As many may be under way as have ended
-// within the last `TARGET_MS`, which by Little's law keeps each near that time. A step that runs the game's `onCreate` may only be waiting
-// for a database, so it counts only while the event loop is late.
+// The *steps* of joins are searches, writes of listings and counts, and calls to other processes. The limit on
+// concurrent steps is the number that completed within the last `TARGET_MS`. By Little's law, that keeps the latency of
+// a step near `TARGET_MS`. A step that runs the game's `onCreate` may only be waiting for a database, so it counts only
+// while the event loop is late.
 //
-// Node.js accepts one connection in each turn of its event loop. When joins make the turns long, players who have a seat wait in the
-// kernel behind all who ask for one, until the seat expires. So searches also wait until that queue is empty.
+// Node.js accepts one connection in each turn of its event loop. When joins make the turns long, players who have a
+// seat wait in the kernel's accept queue behind those who are still asking for one, until the seat expires. So searches
+// also wait until that queue is empty.
 //
-// A burst only waits. Searches are refused if the queue is full, or in an overload: the event loop is late, an old queue keeps growing,
-// and either players hang up or the queue is long.
+// A short burst of joins is only delayed. Searches are refused if their queue is full, or during an overload. Overload
+// means that the event loop lags, the oldest search has waited for `PATIENCE_MS`, the queue keeps growing, and either
+// players hang up or the queue is long.
 //
-// Invariant: only a search waits or is refused.
+// Invariant: only searches are delayed or refused, never the other steps of a join.
 "use strict";
 
 const { subscribe, unsubscribe } = require("node:diagnostics_channel");
@@ -19,30 +23,50 @@ const { performance } = require("node:perf_hooks");
 const { setImmediate: nextTurn, setTimeout: sleep } = require("node:timers/promises");
 
 const TARGET_MS = 150;
-/** A process far from the leader has a higher target: so many times its fastest search. */
+/**
+ * The target latency is at least this multiple of the fastest recent search, so that a process far from the leader is
+ * not throttled for its network delay.
+ */
 const TARGET_SEARCHES = 4;
-/** How fast the time of the fastest search rises, since the leader can move. */
+/**
+ * How much the recorded time of the fastest search grows per millisecond. Old measurements must fade, because the
+ * leader can change.
+ */
 const DRIFT = 0.002;
 const WINDOW_MIN = 16;
-/** A step that takes longer no longer counts, so that one silent room or process does not stop all joins. */
+/**
+ * A step that takes longer than this stops counting against the limit, so that one unresponsive room or process does
+ * not block all joins.
+ */
 const STEP_MAX_MS = 2_000;
-/** Once the queue is so old, or keeps growing, the newest search goes first: its player is the most likely to be still there. */
+/**
+ * Once a search has waited this long, or the queue keeps growing, the newest search goes first: its player is the most
+ * likely to be still there.
+ */
 const PATIENCE_MS = 8_000;
-/** During an overload, a search waits this share of the patience. */
+/** During an overload, a search is refused after waiting for this fraction of `PATIENCE_MS`. */
 const OVERLOAD_WAIT = 0.5;
-/** A queue keeps growing if it has grown in so many intervals in a row, each an eighth of the patience. */
+/**
+ * The queue counts as growing after it has grown in this many consecutive intervals, each an eighth of `PATIENCE_MS`.
+ */
 const GROWTH_INTERVALS = 3;
-/** The event loop is late if a tick is so much overdue, or the loop is busy for this share of the time. */
+/** The event loop counts as late if a tick is `LATE_MS` overdue, or if its utilization exceeds `BUSY_SHARE`. */
 const [LATE_MS, BUSY_SHARE] = [25, 0.8];
 const [WAITING_LONG, WAITING_MAX] = [4_096, 16_384];
 const TICK_MS = 100;
-/** A CPU quota stops a process for a part of every 100 ms. One timer of that length would always fire in the other part. */
+/**
+ * A tick is split into this many timers. A CPU quota suspends a process for a part of every 100 ms, and a single 100 ms
+ * timer would always fire while the process runs, and so miss the lag.
+ */
 const TICK_PARTS = 5;
 const REQUESTS = "http.server.request.start";
-/** So many turns in a row that each accept a connection show a queue in the kernel. */
+/**
+ * If more than this many consecutive event loop turns each accept a connection, the kernel's accept queue is assumed to
+ * be backed up.
+ */
 const BACKLOG_TURNS = 3;
 
-/** Watches the connections that the servers of this thread accept. */
+/** Detects a backlog in the kernel's accept queue, by watching the connections that this thread's servers accept. */
 class Backlog {
   /** Called when the queue has become empty. @type {Set<() => void>} */
   listeners = new Set();
@@ -70,7 +94,10 @@ class Backlog {
 /** Made by the first search. @type {Backlog | undefined} */
 let backlog;
 
-/** Watches the event loop, the length of the queue and the players in it, while there is one. */
+/**
+ * Samples the signs of overload while searches are queued: event loop lag, growth of the queue, and players that hang
+ * up.
+ */
 class Trend {
   /** Whether a player has closed its request for a seat before the answer. */
   hasHangUps = false;
@@ -133,7 +160,11 @@ class Admission {
   /** Once set, `#isNewestFirst` and `#isOverloaded` stay true until `#waiting` is empty. */
   #isNewestFirst = false;
   #isOverloaded = false;
-  /** Shared by all refusals until the queue is empty, because a stack is costly. @type {Error | undefined} */
+  /**
+   * The error that all refused searches share until the queue is empty, because capturing a stack trace is slow.
+   *
+   * @type {Error | undefined}
+   */
   #refusal;
 
   constructor(patienceMs = PATIENCE_MS) {
@@ -173,7 +204,7 @@ class Admission {
   end(step, hasSucceeded) {
     if (!this.#steps.delete(step)) return;
     if (hasSucceeded) [this.#ended, this.#endedAt] = [this.#endedLately() + 1, performance.now()];
-    // The join whose step has ended gets the room for its next one first.
+    // Admit queued searches on the next tick, so that this step's join can use the free slot for its next step first.
     if (this.#waiting.length > 0) process.nextTick(() => this.#release());
   }
 
@@ -222,12 +253,17 @@ class Admission {
     this.#waiting.shift()?.reject(this.#refusal);
   }
 
-  /** Decides about the searches that have waited long. @param {Trend} trend */
+  /**
+   * Handles a queue that is old or growing: switches to newest first, and refuses old searches during an overload.
+   *
+   * @param {Trend} trend
+   */
   #judge(trend) {
     const isOld = () => this.#oldestMs() > this.#patienceMs;
     this.#isNewestFirst ||= isOld() || trend.isGrowing;
     if (!trend.isLate) {
-      // If no step succeeds, the cause is an outage. The search then gets the error that says so.
+      // No step has succeeded lately although the event loop keeps up, which suggests a cluster outage. Run the old
+      // searches, so that they fail with the real error.
       while (isOld() && performance.now() - this.#endedAt > STEP_MAX_MS) this.#waiting.shift()?.begin();
       return;
     }
@@ -243,7 +279,7 @@ class Admission {
       await trend.observe(() => this.#waiting.length);
       this.#judge(trend);
       const now = performance.now();
-      // Even an overloaded process has a tick on time now and then.
+      // One punctual tick does not prove that the process is idle, because an overloaded process has some too.
       const isIdle = trend.isCalm && !(this.#isNewestFirst && trend.isLate);
       for (const [step, { since, mayWait }] of this.#steps)
         if (now - since >= STEP_MAX_MS || (mayWait && isIdle)) this.#steps.delete(step);

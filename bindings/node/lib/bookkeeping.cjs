@@ -25,7 +25,8 @@ class Bookkeeping {
   }
 
   /**
-   * Resolves with what `write` gives. During an outage it resolves with `meanwhile`, and calls `again` a little later.
+   * Resolves to the result of `write`. If that fails because of an outage, resolves to `meanwhile` instead, and calls
+   * `again` after `AGAIN_MS` to retry.
    *
    * @template T
    * @param {string} subject what the write replaces as a whole
@@ -61,9 +62,9 @@ class Bookkeeping {
   }
 
   /**
-   * Makes no write again that has failed until now.
+   * Cancels the retries of all writes started so far.
    *
-   * @param {string} [subject] only those for this one
+   * @param {string} [subject] if given, cancels only the retry for this subject
    */
   forget(subject) {
     if (subject === undefined) this.open.clear();

@@ -1,5 +1,6 @@
-// Says what to do when a bundler has copied this package into a file that cannot run it. Each entry point loads this first.
-// Invariant: it needs no other module.
+// Throws an error with advice if this package was bundled into an ESM file, from which it cannot load its addon. Each
+// entry point loads this first.
+// Invariant: it imports no other module of this package.
 "use strict";
 
 const ADVICE =

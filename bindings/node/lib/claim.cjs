@@ -42,7 +42,7 @@ class Claim {
   #last = Promise.resolve();
   /** @type {{ state: Data, done: Promise<void> } | undefined} */
   #waiting;
-  /** Whether a release or finish is under way or done. The end of the claim is no loss then. */
+  /** Whether `release` or `finish` is running or has succeeded. If so, the end of the claim does not abort `lost`. */
   #isEnding = false;
   #hasEnded = false;
 
@@ -167,7 +167,7 @@ async function claim(shared, name, keepMs) {
   if (keepMs !== undefined && !(Number.isSafeInteger(keepMs) && keepMs >= 0))
     throw new RangeError(`keepMs is a whole number from 0, not ${keepMs}`);
   const number = shared.next();
-  // Made first, because its end can be told before the answer.
+  // Create the `Claim` first, because the addon may report its loss before it answers this request.
   const made = new Claim(shared, number, name);
   let granted;
   try {
@@ -214,7 +214,7 @@ async function follow(shared, method, name, listener, ...options) {
  */
 function survey(shared, names, tailLength) {
   if (shared.native.survey) return ask(shared, "survey", names, tailLength);
-  // Without the addon, reads are free.
+  // The in-memory fallback has no batched `survey`. Its reads are cheap, so look each name up separately.
   return Promise.all(
     names.map((name) => Promise.all([ask(shared, "owner", name).then(Boolean), ask(shared, "saved", name)])),
   );

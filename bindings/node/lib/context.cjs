@@ -1,6 +1,6 @@
-// Detects whether this process is part of a run of tests or is debugged, and which project it belongs to.
-// `src/options.rs` chooses the cluster from that.
-// Invariant: `NODE_ENV` is no sign of a test, because staging servers set it too.
+// Detects whether this process is part of a test run or is being debugged, and which project it belongs to.
+// `src/options.rs` uses this to choose the cluster.
+// Invariant: `NODE_ENV` is never used to detect tests, because staging servers set it too.
 "use strict";
 
 const { randomBytes } = require("node:crypto");
@@ -55,7 +55,8 @@ function testRun() {
     globals[OWN_RUN] = env[VARIABLE] = realProcess().env[VARIABLE] = run;
     return run;
   }
-  // A test that has not loaded this package has started this process. Its servers must still meet each other.
+  // This process may have been spawned by a test that never loaded this package, and so set no id. Derive one from the
+  // test worker, so that the servers of that test still find each other.
   const worker = env.JEST_WORKER_ID ?? env.VITEST_POOL_ID ?? env.NODE_TEST_WORKER_ID;
   const isStartedByTest = worker || env.NODE_TEST_CONTEXT || /^test(:|$)/.test(env.npm_lifecycle_event ?? "");
   return isStartedByTest ? `worker-${worker ?? 0}` : undefined;
@@ -87,10 +88,10 @@ function isDebugged() {
 function context({ cluster }) {
   let folder;
   try {
-    // Projects that spell the default name out mean to share it.
+    // Skip the detection if the default cluster name is given explicitly: such a project intends to share the cluster.
     if (cluster !== "quorate") folder = project();
   } catch {
-    // The working directory is gone. Only a warning depends on it.
+    // The working directory was deleted. That is harmless, because `folder` is needed only for a warning.
   }
   return { testRun: testRun(), project: folder, isWorker: !isMainThread, isDebugged: isDebugged() };
 }

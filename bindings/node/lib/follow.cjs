@@ -1,4 +1,4 @@
-// Follows a hash or a set, as an async iterator.
+// Implements `follow`: an async iterator over the changes to a replicated hash or set.
 //
 // Invariant: the addon is asked for changes only when the reader has taken all earlier ones, so nothing piles up here.
 "use strict";
@@ -53,7 +53,8 @@ function followKey(shared, key, { buffers, signal }) {
         for (let at = 0; at < batch.length && !isClosed; at += 1) yield decode(batch[at]);
       }
     } catch (error) {
-      // A leave rejects the calls that come too late, but is the normal end of a follower.
+      // If the node leaves its cluster during the iteration, a call may reject. End the iteration normally in that
+      // case.
       if (!(wasRunning && shared.left)) throw error;
     } finally {
       close();
@@ -62,7 +63,8 @@ function followKey(shared, key, { buffers, signal }) {
 
   const generator = changes();
   const finish = generator.return.bind(generator);
-  // A generator queues `return` behind a pending `next`, which would wait until the key changes.
+  // Close the native reader first. A generator queues `return` behind a pending `next`, so `return` would otherwise
+  // wait until the key changes.
   generator.return = (value) => {
     close();
     return finish(value);

@@ -70,7 +70,7 @@ function disguise(stream) {
  */
 function restoreRequest(description, request) {
   const [fields, address] = JSON.parse(description.toString());
-  // The stream may have carried the request of another player before.
+  // Overwrite every field, because a pooled stream may still have the values from another player's request.
   for (const name of OF_SOCKET)
     Reflect.set(request.socket, name, address?.[name] ?? (name === "bytesRead" ? 0 : undefined));
   Object.assign(request, pick(fields, OF_REQUEST));
@@ -104,7 +104,8 @@ async function forwardUpgrade(stream, request, socket, head) {
   stream.on("close", () =>
     stream.readableEnded ? /** @type {import("node:net").Socket} */ (socket).destroySoon() : socket.destroy(),
   );
-  // The owner closes its end for good, so a player that keeps its own open must not hold the stream.
+  // The other process never half-closes, so destroy the stream when it ends. Otherwise a player that keeps its socket
+  // open would keep the stream open too.
   stream.on("end", close);
   if (!join(stream, socket)) socket.pipe(stream).pipe(socket);
   return true;
@@ -113,7 +114,7 @@ async function forwardUpgrade(stream, request, socket, head) {
 /** Returns the request that `forwardUpgrade` sends, with the stream as its socket. @param {Duplex} stream */
 async function receiveUpgrade(stream) {
   const description = await readFrame(stream, HEAD_MAX);
-  // A forwarder of release 0.3 sends no version.
+  // A forwarding process with quorate 0.3 does not send the HTTP version, so default to 1.1.
   const defaults = { httpVersion: "1.1", httpVersionMajor: 1, httpVersionMinor: 1, complete: true, upgrade: true };
   return description && restoreRequest(description, Object.assign(new IncomingMessage(disguise(stream)), defaults));
 }

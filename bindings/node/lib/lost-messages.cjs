@@ -34,7 +34,7 @@ class LostMessages {
     if (!this.#suspects) {
       const suspects = (this.#suspects = new Set());
       setTimeout(() => (this.#suspects = undefined), QUIET_MS).unref();
-      // The status fails only if this node has left, and then nobody misses a message.
+      // Ignore errors: `status()` fails only after this node has left the cluster, when lost messages no longer matter.
       setTimeout(() => this.#warnIfAlive(suspects).catch(() => {}), DEATH_MS).unref();
     }
     this.#suspects.add(publisher);

@@ -109,7 +109,8 @@ class Ports {
     const [head, body] = await shared.askWithinLimit((call) => shared.native.httpGet(call, path));
     const { status, headers } = JSON.parse(head);
     if (status === 404) return pass();
-    // Game servers often allow every origin, with cookies. That would show the page to any site that a logged-in user has open.
+    // Game servers often allow CORS requests with cookies from every origin. Remove that header, or any site that a
+    // logged-in user visits could read the status page.
     response.removeHeader("access-control-allow-origin");
     response.writeHead(status, Object.fromEntries(headers)).end(body);
   }

@@ -16,12 +16,16 @@ export interface Ports {
    */
   addresses(): Promise<{ http: string | null; redis: string | null }>;
   /**
-   * Gives a handler for the page, `/healthz`, `/readyz`, `/status` and `/metrics`. It asks for no password: mount it behind your login.
-   * `path` is for servers that do not take the mount path off `request.url`, as Express does. Other requests go to `next`, or get 404.
+   * Returns a handler for the status page, `/healthz`, `/readyz`, `/status` and `/metrics`. It asks for no password:
+   * mount it behind your login. Set `path` to the mount path if your server leaves it in `request.url`. Express strips
+   * it, and so needs no `path`. Other requests go to `next`, or get 404.
    */
   handler(options?: { path?: string }): RequestHandler;
-  /** Gives the options with which ioredis and BullMQ reach the node of this process. They need no `redis` option. */
+  /**
+   * Returns the connection options for ioredis and BullMQ to reach this process' node. This works without the node's
+   * `redis` option.
+   */
   ioredis(): { host: string; port: number; password: string };
-  /** The same for `createClient` of node-redis. */
+  /** Like `ioredis`, but returns the options for `createClient` of node-redis. */
   nodeRedis(): { socket: { host: string; port: number }; password: string };
 }

@@ -1,13 +1,15 @@
-// Lets a change of only the number of players in Colyseus' statistics share a log entry with a later write.
+// Delays writes of Colyseus' process statistics that change only the player count, so that they can share a Raft log
+// entry with a later write.
 //
-// Colyseus stores `<rooms>,<players>` for each process, and places new rooms by the first number. So a change of that
-// one is never held. Invariant: a held value is written within `HOLD_MAX_MS`, unless a newer write replaces it.
+// Colyseus stores `<rooms>,<players>` for each process, and places new rooms by the room count. So a change of the room
+// count is never held back.
+// Invariant: a held value is written within `HOLD_MAX_MS`, unless a newer write replaces it.
 "use strict";
 
 const HOLD_MAX_MS = 1_000;
 
 class RoomCounts {
-  /** Whether the fleet was too large, at the last look, to read all counts for each new room. */
+  /** Whether the fleet, when last checked, was too large to read every process' counts for each new room. */
   isLarge = false;
   /** The number of rooms in the last write. @type {string | undefined} */
   #rooms;

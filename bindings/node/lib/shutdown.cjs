@@ -13,7 +13,10 @@ const { writeSync } = require("node:fs");
 const SIGNALS = ["SIGTERM", "SIGINT"];
 /** If a node leaves the cluster within this time after an uncaught exception, the process counts as crashed. */
 const CRASH_MS = 60_000;
-/** A signal that follows the first sooner than this is left to the program: npm, for one, passes Ctrl-C on a second time. */
+/**
+ * A second signal within this time of the first does not force an exit. It may be a duplicate: npm, for example,
+ * forwards a Ctrl-C that the process has already received.
+ */
 const SECOND_SIGNAL_MS = 500;
 const SECOND_SIGNAL_TEXT =
   "quorate: a second signal ended the process while it was handing over; the cluster may halt or lose its state\n";
@@ -29,7 +32,11 @@ class Shutdown {
   #hasSignal = false;
   /** The drains and leaves that have not ended. @type {Set<object>} */
   #handOvers = new Set();
-  /** Set while a second signal is, or is about to be, listened for. @type {NodeJS.Timeout | undefined} */
+  /**
+   * The timer that installs `#onSecondSignal`. It stays set until that listener is removed.
+   *
+   * @type {NodeJS.Timeout | undefined}
+   */
   #secondSignalTimer;
   #onSignal = () => {
     this.#hasSignal = true;
@@ -54,7 +61,7 @@ class Shutdown {
     return this.#hasSignal;
   }
 
-  /** Takes back the exception that is being handled now, because it ends only one room. */
+  /** Stops counting the current uncaught exception as a crash, because it ends only one room and not the process. */
   noteContained() {
     this.#crashedAt = this.#crashedBefore;
   }
@@ -72,7 +79,7 @@ class Shutdown {
       () => ([this.#crashedBefore, this.#crashedAt] = [this.#crashedAt, performance.now()]),
     );
     events.on("newListener", (name, listener) => {
-      // The program's listener is added after this event.
+      // Defer, because `newListener` fires before the application's listener is added.
       if (SIGNALS.includes(name) && listener !== this.#onSignal) Promise.resolve().then(() => this.#listenFirst(name));
     });
     events.on("removeListener", (name) => {

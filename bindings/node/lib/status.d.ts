@@ -1,5 +1,5 @@
 // The status of a node: the same JSON as its `/status`. `src/node/status.rs` explains each field.
-// Invariant: later releases add fields, and rename none. Ids are 13 hexadecimal digits.
+// Invariant: later versions of quorate add fields, and rename none. Ids are 13 hexadecimal digits.
 
 export type Role = "leader" | "follower" | "observer";
 
@@ -16,7 +16,7 @@ export interface MemberStatus {
   copy?: boolean;
   role: Role | null;
   session: string | null;
-  /** How many keys, fields and members end with it. */
+  /** How many keys, fields and members are bound to this node's session, and so are deleted when that session ends. */
   bound: number;
 }
 
@@ -61,7 +61,7 @@ export interface Status {
   /** `served` counts the light nodes whose gateway this node is. */
   counts?: { members: number; alive: number; replicas: number; light: number; served: number };
   cluster: {
-    /** Its name. */
+    /** The cluster's name. */
     id: string;
     epoch: number;
     formation: string | null;
@@ -116,11 +116,11 @@ export interface Status {
   messages: { published: number; unreliable: number; delivered: number };
   /** How many keys of each type there are. */
   keys: Record<string, number>;
-  /** What is wrong between this node and the others, for people. */
+  /** Human-readable descriptions of the problems between this node and the others. */
   problems: string[];
   state_bytes: number;
   state_max_bytes: number | null;
-  /** Whether a write at the limit would find a key to evict. */
+  /** Whether any key could be evicted to make space once the state reaches `state_max_bytes`. */
   state_is_evictable: boolean;
   evicted_keys: number;
 }

@@ -9,7 +9,12 @@ const { QuorateError } = require("./error.cjs");
 
 /** @typedef {(error?: Error | null) => void} Done */
 
-/** Returns the handle of an idle, plain TCP socket whose bytes nothing else in this process watches. @param {Duplex} socket */
+/**
+ * Returns the libuv handle of a socket if the addon can take it over: it must be plain TCP, with no pending writes,
+ * timeout, encoding or data listeners.
+ *
+ * @param {Duplex} socket
+ */
 function plainHandle(socket) {
   if (process.versions.bun || process.versions.deno || !(socket instanceof Socket)) return undefined;
   if (socket.timeout || socket.writableLength > 0 || socket.readableEncoding) return undefined;
@@ -21,11 +26,16 @@ function plainHandle(socket) {
 class ByteStream extends Duplex {
   #shared;
   #number;
-  /** The number under which the addon reports that a read is due. */
+  /** The id of the callback that the addon calls when the stream should be read again. */
   #listener;
   #isDue = true;
   #isWanted = false;
-  /** While bytes are wanted, an open call keeps the event loop alive, and fails if the node leaves. @type {number | undefined} */
+  /**
+   * The id of a placeholder call that stays pending while the consumer wants data. It keeps the event loop alive, and
+   * rejects if the node leaves its cluster.
+   *
+   * @type {number | undefined}
+   */
   #call;
 
   /**
@@ -72,8 +82,8 @@ class ByteStream extends Duplex {
   }
 
   /**
-   * Has the addon copy between a stream and a socket, so that their bytes bypass JavaScript. The stream still ends and closes as
-   * usual. Returns false if the caller must copy, as with TLS.
+   * Makes the addon pipe a stream and a socket together, so that their bytes bypass JavaScript. The stream still ends
+   * and closes as usual. Returns false if that is not possible, as with TLS, and the caller must pipe them itself.
    *
    * @param {Duplex} stream @param {Duplex} socket
    */
@@ -96,7 +106,7 @@ class ByteStream extends Duplex {
     if (!isJoined) return false;
     shared.responders.delete(stream.#listener);
     stream.#isDue = false;
-    // Node.js restarts only a handle that it believes to be stopped.
+    // Stop Node.js from reading the socket. `reading` must stay true, or Node.js would start reading again.
     handle.reading = true;
     handle.readStop();
     return true;

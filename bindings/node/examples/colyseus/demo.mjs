@@ -43,7 +43,8 @@ let isEnding = false;
  */
 function start() {
   const name = `game-${++started}`;
-  // `quorate` is a link into the clone here. With this flag it finds the example's Colyseus.
+  // In this example, `quorate` is a symlink into the repository. `--preserve-symlinks` makes it load the example's copy
+  // of Colyseus.
   const child = fork(join(here, "coins.mjs"), [name], { env, execArgv: ["--preserve-symlinks"] });
   let hasListened = false;
   children.add(child);

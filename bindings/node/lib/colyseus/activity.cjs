@@ -133,7 +133,7 @@ class Activity {
     this.inbox.watch(room);
   }
 
-  /** Makes a task of a timer that the room's constructor has started. @param {any} delayed */
+  /** Starts tracking a clock timer that the room's constructor started before `watch` ran. @param {any} delayed */
   #adopt(delayed) {
     const name = ["setInterval", "setTimeout"][delayed.type];
     if (!name) return;
@@ -282,7 +282,9 @@ class Activity {
     return () => void this.#work.delete(work);
   }
 
-  /** Returns the room's work that is under way, and forgets what only a library or a service awaits. */
+  /**
+   * Returns the room's pending async calls. Drops those whose stack shows that they belong to a library or a service.
+   */
   work() {
     for (const work of this.#work) {
       if (!work.trace) continue;

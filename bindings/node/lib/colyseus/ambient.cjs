@@ -88,7 +88,7 @@ const READS_LATE = framesIn(traceBelow(traceBelow)).length > 0;
 /** @param {Function} callee */
 const traceOf = (callee) => (READS_LATE ? traceBelow(callee) : withFrames(() => traceBelow(callee)));
 
-/** Returns the frames below a function that is running. @param {Function} callee */
+/** Returns the stack frames of the callers of `callee`, which must be running. @param {Function} callee */
 const framesBelow = (callee) => framesIn(traceOf(callee));
 
 /**
@@ -237,7 +237,11 @@ function watchPresence(presence) {
   };
 }
 
-/** Reports the listeners that rooms add to an emitter of the process. @param {any} emitter */
+/**
+ * Wraps a process-wide emitter, so that each listener that a room adds is reported to that room's `Activity`.
+ *
+ * @param {any} emitter
+ */
 function watchEmitter(emitter) {
   if (watched.has(emitter) || !Object.isExtensible(emitter)) return;
   watched.add(emitter);
@@ -246,7 +250,7 @@ function watchEmitter(emitter) {
     const add = (/** @type {any[]} */ ...words) => {
       const activity = scopes.getStore()?.activity;
       const caller = activity && words.length === 2 && typeof words[1] === "function" && callerOf(add);
-      // A service's method may add the listener for the room.
+      // Ignore the stack frames: a method of a process-wide object may add the listener on the room's behalf.
       if (!caller || !activity.owns({ ...caller, frames: [] }, words[1])) return original.apply(emitter, words);
       activity.start("listener", [words[0], emitter, name === "once"], words[1]);
       return emitter;

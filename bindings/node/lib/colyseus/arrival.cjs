@@ -14,7 +14,9 @@ const { signal, until, within } = require("./wait.cjs");
 const RETURN_MS = 1_000;
 /** How long a restore waits for async calls that `onCreate` has started without awaiting them. */
 const LOADING_MS = 3_000;
-/** If such a call awaits a longer timer than this, the restore stops waiting and cancels the timer. */
+/**
+ * If an async call from `onCreate` awaits a timer longer than this, the restore stops waiting and cancels the timer.
+ */
 const NAP_MS = 200;
 const STEP_MAX_MS = 60_000;
 /** The error message for a temporary refusal. It does not mean that the room is unable to move. */
@@ -108,7 +110,8 @@ class Arrival {
    * Lists the room in the matchmaker, and admits players and calls.
    *
    * @param {import("../../index.js").Claim} claim
-   * @param {number} [failures] how many processes in a row have failed with the room; given only if it had no owner
+   * @param {number} [failures] how many consecutive owners have crashed or failed to restore the room; given only if it
+   *   had no owner
    */
   async open(claim, failures) {
     const { match, fleet } = this;
@@ -145,7 +148,7 @@ class Arrival {
     );
   }
 
-  /** Removes the copy, unless it is open. */
+  /** Discards the copy of the room. If it is already open, lets it resume instead. */
   async close() {
     if (this.isOpen) return this.finish();
     const { fleet, match, roomId } = this;

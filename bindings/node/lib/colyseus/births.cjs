@@ -26,7 +26,8 @@ const SHORT_PERIOD_MS = 1_000;
  * @property {string} [order] its key from `keysByOrder` in this release, if that differs from `key`
  * @property {string} group only tasks of the same group can be paired
  * @property {string} callback the digest of its closure, or the name of its method
- * @property {string[]} marks hashes of its code and its field. Each identifies it if no other task has the same.
+ * @property {string[]} marks hashes of its code and of the field that holds it. A hash identifies the task if no other
+ *   task shares it.
  * @property {number} [ms] for a timer
  * @property {string} [fields] for a timer, the hashes of the room's fields that its code names
  */

@@ -19,7 +19,7 @@ const LOCAL_TIMEOUT_MS = 5_000;
 class Calls {
   #held = 0;
   #calledAt = -Infinity;
-  /** The start of a pause that has not been announced. */
+  /** When the room was last paused, or -Infinity once `#announcePause` has announced that pause. */
   #pausedAt = -Infinity;
   /** The ids of the calls that have run here. @type {Set<unknown> | undefined} */
   #seen;

@@ -1,7 +1,8 @@
 // Saves and restores one room as an object graph. The roots are its state, its fields, its clients, its tasks (timers,
 // handlers and listeners), and its entries in module-level maps.
 //
-// The `graph` folder has the serializer, and `room-kinds.cjs` adds support for Colyseus' objects.
+// The `graph` folder has the serializer, and `room-kinds.cjs` adds support for Colyseus' objects. A "release" here is a
+// deployed version of the game.
 "use strict";
 
 const { birthsOf, pairBirths } = require("./births.cjs");
@@ -18,7 +19,7 @@ const { Task, cancelTask, taskOf } = require("./tasks.cjs");
 /** @typedef {import("./graph/writer.cjs").Graph} Graph */
 /** @typedef {import("./births.cjs").Birth} Birth */
 /**
- * A saved graph. `births` describes the tasks that `onCreate` started, and `born` has their keys. Release 0.4 knows
+ * A saved graph. `births` describes the tasks that `onCreate` started, and `born` has their keys. quorate 0.4 knows
  * only `born`.
  *
  * @typedef {{ graph: Graph, born: string[], births?: Birth[] }} SavedContents
@@ -157,7 +158,11 @@ class Contents {
     return activity.active().filter((task) => !task.isFixed && task.sleepMs === undefined && activity.concerns(task));
   }
 
-  /** Returns what maps of modules hold under the id of the room or of a player. @returns {Array<{ name: string, registry: any, key: string, value: unknown }>} */
+  /**
+   * Returns the entries of module-level maps and objects whose key is this room's id or a player's session id.
+   *
+   * @returns {Array<{ name: string, registry: any, key: string, value: unknown }>}
+   */
   #entries() {
     const { program, outside } = this.classes;
     const keys = [this.self.roomId, ...this.seats.all.keys()];
@@ -300,7 +305,7 @@ class Contents {
   }
 
   /**
-   * Puts a save into the room.
+   * Restores a save into the room.
    *
    * @param {SavedContents} saved
    * @param {{ shape: string, nextId: number, gap: number }} state
@@ -347,13 +352,13 @@ class Contents {
     this.#origin.twins.clear();
   }
 
-  /** Returns a function that puts the room's present entries back into the maps of modules. */
+  /** Returns a function that puts the room's present entries back into the module-level maps. */
   keepEntries() {
     const entries = this.#entries();
     return () => entries.forEach(({ registry, key, value }) => register(registry, key, value));
   }
 
-  /** Takes the room out of the maps of modules, as its `onLeave` and `onDispose` would have. */
+  /** Removes this room's entries from module-level maps, as its `onLeave` and `onDispose` would have done. */
   unregister() {
     for (const { registry, key } of this.#entries()) {
       if (registry instanceof Map) registry.delete(key);

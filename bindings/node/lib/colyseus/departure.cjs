@@ -179,7 +179,12 @@ class Departure {
     return false;
   }
 
-  /** Moves the room into a new object in this process, and returns its match. @param {{ checkSave?: (bytes: Buffer) => Promise<void>, checkCopy?: (copy: Match) => void }} [checks] each throws to keep the room */
+  /**
+   * Moves the room into a new object in this process, and returns the new `Match`.
+   *
+   * @param {{ checkSave?: (bytes: Buffer) => Promise<void>, checkCopy?: (copy: Match) => void }} [checks] each throws
+   *   to keep the room
+   */
   async inPlace({ checkSave, checkCopy } = {}) {
     const { match, fleet } = this;
     const { roomId } = match.room;
@@ -211,8 +216,8 @@ class Departure {
   }
 
   /**
-   * Saves the room and releases its claim without choosing a successor. A process that starts later restores it, or
-   * with `isForOlder` one that runs release 0.3.
+   * Saves the room and releases its claim without choosing a successor. A process that starts later restores it. With
+   * `isForOlder`, the save is written so that a process with quorate 0.3 can restore it.
    *
    * @param {boolean} isForOlder
    */

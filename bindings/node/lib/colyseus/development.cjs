@@ -18,7 +18,8 @@ function stepsAside(core) {
 }
 
 /**
- * Constructs a room of a movable class that does not move. Its `onCreate` gets the same arguments as in production.
+ * Constructs an instance of a movable class as an ordinary room, which never moves. Its `onCreate` gets the same
+ * arguments as in production.
  *
  * @param {Function} Game the game's own class
  * @param {unknown[]} words the arguments of its constructor

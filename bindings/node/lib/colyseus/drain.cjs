@@ -80,7 +80,11 @@ async function isLastInDevelopment(fleet) {
   return (await within(others, fleet.deadline - performance.now()))?.size === 0;
 }
 
-/** Leaves a room in the cluster for the next start, if it can be saved right now. @param {Match} match */
+/**
+ * Saves and releases a room, so that the next process to start restores it. Gives up if it cannot be saved right now.
+ *
+ * @param {Match} match
+ */
 async function releaseAtOnce(match) {
   // A room that was just restored is paused while its players return, and cannot be saved until then.
   await until(() => !match.activity.isPaused, RETURN_MS);
@@ -89,7 +93,10 @@ async function releaseAtOnce(match) {
   });
 }
 
-/** @param {Match} match @param {(() => unknown) | undefined} onBeforeShutdown the game's own, for a room that has to stay */
+/**
+ * @param {Match} match
+ * @param {(() => unknown) | undefined} onBeforeShutdown the game's own hook, called if the room cannot move
+ */
 async function drain(match, onBeforeShutdown) {
   const { fleet } = match;
   const isHere = () => match.stage === "playing" && !match.isEnding;

@@ -1,5 +1,5 @@
-// Decides whether a release has only appended fields and types to a schema, and pairs its classes with the older ones.
-// Classes are paired by where they are used, because their ids shift and many have no name.
+// Decides whether a new release of the game has only appended fields and types to a schema, and pairs its classes with
+// the older ones. Classes are paired by where they are used, because their ids shift and many have no name.
 "use strict";
 
 /** @typedef {{ name: string, parent?: number, fields: any[][] }} Described Each field is `[name, type, tag]`, and a class in a type is its number. */
@@ -12,7 +12,7 @@ function ownFields(classes, number) {
 }
 
 /**
- * Returns the counterpart of each old class. Throws with the first change that is no addition.
+ * Returns the counterpart of each old class. Throws at the first change other than an appended field or type.
  *
  * @param {Described[]} old
  * @param {Described[]} now

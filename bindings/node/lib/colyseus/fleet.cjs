@@ -30,8 +30,8 @@ const OBSTACLES = "colyseus:unmovable";
 const OBSTACLE_LENGTH_MAX = 400;
 const RETRY_MS = 500;
 /**
- * How long a halt must last before this process counts as cut off. A newly elected leader briefly reports one until its
- * followers respond.
+ * How long the node must stay halted (without a majority) before this process counts as cut off. A newly elected leader
+ * briefly reports a halt until its followers respond.
  */
 const HALT_MIN_MS = 500;
 /**
@@ -62,7 +62,7 @@ class Fleet {
    * and must not forge it.
    */
   mark = randomUUID();
-  /** When the rooms that have not moved end, by `performance.now()`. */
+  /** The shutdown deadline, as a `performance.now()` time. Rooms that have not moved by then are closed. */
   deadline = Infinity;
   /** The id of this process' node. */
   id = Promise.resolve(LOCAL);
@@ -334,7 +334,12 @@ class Fleet {
     return false;
   }
 
-  /** Shows on the page why a room cannot move, or that it can. @param {string} roomId @param {string | undefined} obstacle */
+  /**
+   * Publishes the reason why a room cannot move, for the status page. `undefined` clears it.
+   *
+   * @param {string} roomId
+   * @param {string | undefined} obstacle
+   */
   showObstacle(roomId, obstacle) {
     (obstacle
       ? this.node.bound.hset(OBSTACLES, roomId, obstacle.slice(0, OBSTACLE_LENGTH_MAX))

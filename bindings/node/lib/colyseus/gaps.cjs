@@ -57,7 +57,11 @@ class Gaps {
     this.#gaps.set(roomId, { roomId, end: Infinity, about: Promise.resolve(undefined), back });
   }
 
-  /** Returns a promise if calls to a room have to wait. @param {string} roomId */
+  /**
+   * Returns a promise that calls to the room must await, or undefined if the room is not in a gap.
+   *
+   * @param {string} roomId
+   */
   awaitRoom(roomId) {
     const gap = this.#gaps.get(roomId);
     if (!gap) return undefined;

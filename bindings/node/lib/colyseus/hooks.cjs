@@ -72,7 +72,8 @@ function interceptLeaves(match) {
     );
   const free = (/** @type {Client} */ client) => {
     seats.leave(client);
-    // Colyseus is about to end an empty room, which deletes its save. If the room stays, it is saved after all.
+    // Colyseus is about to dispose of the empty room, which deletes its save. So defer the save: it is then written
+    // only if the room has survived.
     if (seats.all.size === 0 && room.autoDispose) return void setImmediate(() => match.saver.save());
     // Colyseus writes the listing next, so batch that write with the save.
     match.fleet.driver.handle.batchWithSaves();

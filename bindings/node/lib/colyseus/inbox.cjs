@@ -1,5 +1,7 @@
-// The messages that reach a room while it is paused. They are handled in order when it resumes, here or in its next process.
-// Invariant: a player that sends more than the limit is disconnected, and other lost messages are warned of.
+// Buffers the messages that reach a room while it is paused. They are handled in order when it resumes, here or in its
+// next process.
+// Invariant: no message is lost silently to a full buffer. A player that exceeds `BYTES_MAX` is disconnected, and
+// exceeding `EVENTS_MAX` causes a warning.
 "use strict";
 
 const { warnOnce } = require("./warn.cjs");
@@ -91,7 +93,11 @@ class Inbox {
     if (room.maxMessagesPerSecond === Infinity) room.maxMessagesPerSecond = limit;
   }
 
-  /** Returns each published message once, however many subscriptions have got it. @returns {Tail["published"]} */
+  /**
+   * Returns the buffered pub/sub messages. A message that several subscriptions have received is listed once.
+   *
+   * @returns {Tail["published"]}
+   */
   #published() {
     const first = new Map();
     return this.#held.flatMap(({ task, words }) => {

@@ -69,7 +69,8 @@ const timerByName =
     if (typeof method !== "string" || typeof room?.[method] !== "function")
       throw wrong(`${call}() needs a room and the name of one of its methods, not ${String(method)}`);
     if (!(Number.isFinite(ms) && ms >= 0)) throw wrong(`${call}() needs a time in milliseconds, not ${ms}`);
-    // The clock of a movable room takes the name. It is not ready for that during the room's construction.
+    // The clock of a movable room accepts a method name as the callback. Other rooms, and a movable one that is still
+    // being constructed, need a bound function.
     return room.clock[name](matches.has(room) ? method : room[method].bind(room), ms, ...args);
   };
 const after = timerByName("after", "setTimeout");
@@ -104,7 +105,8 @@ function make(core, schema, coreVersion) {
       );
     // Each suite of a game's tests may start a server of its own.
     if (fleet && !fleet.hasEnded) throw wrong("attach() was called already in this process");
-    // A room that another one creates must not count as a part of that.
+    // If one room's code creates another room, leave the creator's async context, so that the new room's timers are not
+    // attributed to the creator.
     if (!fleet) internals.beforeEachRoom(() => scopes.getStore() && scopes.enterWith(undefined));
     if (fleet?.server !== server)
       fleet = new Fleet(
@@ -149,7 +151,7 @@ function make(core, schema, coreVersion) {
     checkList("leaveOut", leaveOut, "string", "names of fields");
     checkList("classes", classes, "function", "classes");
     if (migrate !== undefined && typeof migrate !== "function") throw wrong("'migrate' is a function");
-    // This refuses types that cannot move.
+    // Called only to validate: it throws if the schema has a field type that cannot move.
     Shape.of(internals.trees, state);
     const left = new Set([...leaveOut, ...leftOutOfBuiltIn(core, Game)]);
     const plan = {

@@ -1,5 +1,6 @@
-// All that `quorate/colyseus` uses of `@colyseus/core` 0.17 and 0.18 beyond their documented API, and the check that it is there.
-// `trees.cjs` does the same for the schema library. Invariant: no other file names a private field of the core.
+// Wraps the undocumented internals of `@colyseus/core` 0.17 and 0.18 that `quorate/colyseus` uses, and checks at
+// startup that they exist. `trees.cjs` does the same for the schema library.
+// Invariant: no other file names a private field of the core.
 "use strict";
 
 const { QuorateError } = require("../error.cjs");
@@ -48,18 +49,22 @@ const REMOTE_METHODS = /** @type {const} */ ([
   "setMatchmaking",
 ]);
 
-/** @typedef {import("@colyseus/core").Room<{ state: any, client: Client }>} Room `room["_name"]` has tsc check that a private member exists. */
+/**
+ * @typedef {import("@colyseus/core").Room<{ state: any, client: Client }>} Room Private members are accessed as
+ *   `room["_name"]`, which lets tsc check that they exist.
+ */
 /** @typedef {import("@colyseus/core").Client & import("@colyseus/core").ClientPrivate & { ref: Socket }} Client */
 /**
- * What is used of a client's WebSocket, which Colyseus declares as an `EventEmitter`.
+ * The members of a client's WebSocket that this package uses. Colyseus types the socket only as an `EventEmitter`.
  *
  * @typedef {object} Socket
  * @property {number} readyState
  * @property {(code?: number) => void} close
  * @property {() => void} terminate
- * @property {() => void} onleave the room's listener for its end
+ * @property {() => void} onleave the room's `close` listener
  * @property {unknown} [_socket]
- * @property {[code?: number, reason?: string]} [closing] for a stand-in: how the game has closed it
+ * @property {[code?: number, reason?: string]} [closing] on the placeholder socket of a reconnecting client: the
+ *   arguments with which the game has called `close`
  */
 
 class Internals {
@@ -69,7 +74,7 @@ class Internals {
   /**
    * @param {any} core the module `@colyseus/core`
    * @param {any} schema the module `@colyseus/schema`
-   * @param {string} version that of `core`
+   * @param {string} version the version of `core`
    */
   constructor(core, schema, version) {
     this.core = core;
@@ -80,7 +85,9 @@ class Internals {
     this.isChecked = false;
   }
 
-  /** Refuses a Colyseus that this file does not know. */
+  /**
+   * Throws if the installed Colyseus has an unsupported version, or lacks an internal member that this package uses.
+   */
   check() {
     if (this.isChecked) return;
     const refuse = (/** @type {string} */ why) =>
@@ -105,7 +112,12 @@ class Internals {
     return transport?.wss && transport.server?.listenerCount("upgrade") ? transport.server : undefined;
   }
 
-  /** Returns the transport of a server, which loads its default one some time after its construction. @param {any} server */
+  /**
+   * Resolves to a server's transport. This is async because Colyseus loads the default transport after the constructor
+   * returns.
+   *
+   * @param {any} server
+   */
   async transportOf(server) {
     return server._onTransportReady;
   }
@@ -132,7 +144,11 @@ class Internals {
     room["_listing"] = listing;
   }
 
-  /** The room classes by their names, with the options that their definition adds. @returns {Array<[string, any, object]>} */
+  /**
+   * Returns the name, class and default options of each room type that the server defines.
+   *
+   * @returns {Array<[string, any, object]>}
+   */
   definitions() {
     return Object.entries(this.core.matchMaker.getAllHandlers()).map(([name, handler]) => [
       name,
@@ -263,8 +279,8 @@ class Internals {
   }
 
   /**
-   * Ends a new room's wait for its first player, as a join does. Until that wait is over, Colyseus disposes no room, not
-   * even after `disconnect()`.
+   * Cancels the timer with which a new room waits for its first player, as a join would. While that timer is set,
+   * Colyseus does not dispose of the room, even after `disconnect()`.
    *
    * @param {Room} room
    */
@@ -315,7 +331,7 @@ class Internals {
     return stopped;
   }
 
-  /** Reserves a seat again. @param {Room} room @param {[string, unknown, unknown]} reservation */
+  /** Restores a saved seat reservation. @param {Room} room @param {[string, unknown, unknown]} reservation */
   reserve(room, [sessionId, options, auth]) {
     return this.core.Room.prototype["_reserveSeat"].call(room, sessionId, options, auth);
   }
@@ -362,7 +378,7 @@ class Internals {
     if (room["_simulationInterval"] === timer) room["_simulationInterval"] = undefined;
   }
 
-  /** Starts the count for `maxMessagesPerSecond` anew. @param {Client} client */
+  /** Resets the client's message counter for `maxMessagesPerSecond`. @param {Client} client */
   forgetRate(client) {
     client._numMessagesLastSecond = 0;
   }

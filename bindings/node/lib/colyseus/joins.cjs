@@ -4,7 +4,10 @@
 
 const { sleep } = require("./wait.cjs");
 
-/** How Colyseus says that it has discarded a new room. No seat was reserved, so the request can run again. */
+/**
+ * Matches Colyseus' error for a new room that it discarded because its process is shutting down. No seat was reserved,
+ * so the request is safe to retry.
+ */
 const REFUSAL = /not created: shutting down$/;
 const TRIES_MAX = 10;
 const RETRY_MS = 50;
@@ -13,7 +16,8 @@ const RETRY_MS = 50;
 const guarded = new WeakMap();
 
 /**
- * Repeats requests that a leaving process has refused. Returns the live set of requests in flight.
+ * Wraps the controller to retry requests that a process refused because it is shutting down. Returns the live set of
+ * requests in flight.
  *
  * @param {{ invokeMethod: (...words: unknown[]) => Promise<unknown> }} controller
  */

@@ -13,7 +13,7 @@ const { createHash } = require("node:crypto");
  * @typedef {{ node: string, kinds: string[], rooms: number, isLeaving: boolean, isStandalone?: boolean }} Row
  */
 
-/** How many processes are ordered by load. In a fleet up to this size, the order matches that of release 0.3. */
+/** How many processes are ordered by load. In a fleet up to this size, the order matches that of quorate 0.3. */
 const FRONT = 16;
 
 /**
@@ -65,7 +65,7 @@ class Ring {
     return draws.sort((a, b) => a.draw - b.draw).map(({ id }) => id);
   }
 
-  /** Returns all processes in the order in which they try. @param {string} roomId */
+  /** Returns the ids of all processes, in the order in which they try to take the room over. @param {string} roomId */
   line(roomId) {
     const start = this.#start(roomId);
     return this.#front(roomId).concat(this.ids.slice(start).concat(this.ids.slice(0, start)).slice(FRONT));

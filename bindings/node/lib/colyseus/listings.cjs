@@ -1,5 +1,6 @@
-// Keeps the matchmaker from noticing a move. A successor replaces the room's listing in one write. After a crash the listing is gone,
-// so searches and calls for the room wait until it is back.
+// Hides room moves from the matchmaker. A room's listing is its record in the matchmaker's driver, and the new owner
+// replaces it in one write. After a crash the listing is gone, so searches and calls for the room wait until it is
+// back.
 // Invariant: a former owner neither removes nor replaces the listing of a later one.
 "use strict";
 
@@ -76,7 +77,8 @@ class Listings {
     const [remove, insert, persist] = [driver.remove, driver.insert, driver.persist].map((method) =>
       method.bind(driver),
     );
-    // Colyseus removes a listing by its id alone, which may by now be that of a successor.
+    // Colyseus removes a listing by room id alone, but the listing may by now belong to the room's next owner. So
+    // remove a movable room's listing only if it is still this process'.
     driver.remove = (/** @type {string} */ roomId) => {
       const match = fleet.matches.get(roomId);
       match?.finishIfEmpty();
@@ -167,7 +169,7 @@ class Listings {
   }
 
   /**
-   * Removes the listing of a room if it is that of this process.
+   * Removes a room's listing, but only if it names this process as the owner.
    *
    * @param {string} roomId
    * @param {string} expected the likely text of the listing, which saves a read

@@ -58,7 +58,11 @@ class Match {
   kind = "";
   /** Why this package has ended the match. @type {string | undefined} */
   #cause;
-  /** The save of a new room, if it shares a log entry with the listing. @type {Promise<void> | undefined} */
+  /**
+   * The first save of a new room, if it is batched with the write of the listing. `withFirstSave` awaits it.
+   *
+   * @type {Promise<void> | undefined}
+   */
   #firstSave;
   /** The deletion of the claim, once it has begun. @type {Promise<boolean> | undefined} */
   #finished;
@@ -171,7 +175,7 @@ class Match {
   }
 
   /**
-   * Resolves like `inserted`, once the room is saved too. Colyseus takes no call for the room until then. If the save
+   * Resolves like `inserted`, once the room is saved too. Colyseus routes no calls to the room until then. If the save
    * fails, this discards the room, as Colyseus does after an error in `onCreate`.
    *
    * @param {Promise<boolean>} inserted the write of the new room's listing
@@ -193,7 +197,7 @@ class Match {
   }
 
   /**
-   * Returns the digest that prefixes a save: `kind` if release 0.3 can restore it too, and otherwise `family` (see
+   * Returns the digest that prefixes a save: `kind` if quorate 0.3 can restore it too, and otherwise `family` (see
    * `saves.cjs`).
    *
    * @param {import("./saves.cjs").Saved} saved
@@ -260,7 +264,7 @@ class Match {
     if (!hasLocalTwin && !this.hasHooks) this.contents.unregister();
   }
 
-  /** Stops the room here and sends its players off to reconnect. */
+  /** Stops the room in this process, and disconnects its players with a close code that makes them reconnect. */
   stop({ isListed = false, hasLocalTwin = false } = {}) {
     const { room, fleet } = this;
     this.discard(hasLocalTwin);
@@ -269,7 +273,12 @@ class Match {
     return fleet.track(Promise.all([stopped, unlisted]).finally(() => fleet.forget(this)));
   }
 
-  /** Ends the match with the game's hooks, and tells its players. @param {number} code @param {string} cause */
+  /**
+   * Ends the room for good: disconnects its players with `code`, which runs the game's `onLeave` and `onDispose`.
+   *
+   * @param {number} code
+   * @param {string} cause
+   */
   async end(code, cause) {
     if (this.#cause) return;
     this.#cause = cause;
@@ -341,8 +350,8 @@ class Match {
   }
 
   /**
-   * Deletes the claim of an ending room in the log entry that removes its listing. If a player or a move is left to
-   * wait for, `dispose` does it later.
+   * Deletes the claim of an empty room that is being disposed of, in the same Raft log entry that removes its listing.
+   * If players remain or a move is in progress, `dispose` deletes the claim later.
    */
   finishIfEmpty() {
     const { fleet, room } = this;

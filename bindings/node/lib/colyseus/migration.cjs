@@ -1,11 +1,17 @@
-// Lets the game fix a restored room whose data does not fit this release, or refuses the room.
+// Handles a restored room whose data is incompatible with this release of the game: calls the game's `migrate` option,
+// or refuses the room if there is none.
 "use strict";
 
 const SHOWN_MAX = 3;
 
 /** @typedef {import("../../colyseus.js").Difference} Difference */
 
-/** Throws unless the room fits or the game can fix it. @param {Difference[]} differences @param {import("./room-types.cjs").Plan} plan */
+/**
+ * Throws if there are differences and the game has no `migrate` function to fix them.
+ *
+ * @param {Difference[]} differences
+ * @param {import("./room-types.cjs").Plan} plan
+ */
 function refuseMisfit(differences, { migrate }) {
   if (differences.length === 0 || migrate) return;
   throw new Error(`${summaryOf(differences)}. Give movable() a 'migrate' that fixes the room, or let its match finish`);

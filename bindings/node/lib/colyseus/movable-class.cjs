@@ -61,7 +61,8 @@ function movableClass(internals, plan, fleetOf) {
         const match = new Match(fleetOf(), activity, plan);
         matches.set(room, match);
         intercept(match);
-        // Plugins replace the method of the prototype after the first construction.
+        // Look `onCreate` up at call time, because plugins replace it on the prototype after the first room is
+        // constructed.
         await match.create(options, (...given) => (field || Object.getPrototypeOf(room).onCreate)?.apply(room, given));
       };
       return room;

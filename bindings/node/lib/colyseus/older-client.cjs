@@ -33,7 +33,7 @@ class OlderClient {
    * @param {import("./internals.cjs").Internals} internals
    * @param {Room} room
    * @param {import("./state.cjs").Shape} shape
-   * @param {string} description that of the client's schema
+   * @param {string} description the `Shape.description` of the client's schema
    */
   constructor(internals, room, shape, description) {
     this.internals = internals;
@@ -57,7 +57,11 @@ class OlderClient {
     );
   }
 
-  /** Rewrites all that is sent to a connection from now on. @param {Client} client */
+  /**
+   * Wraps `client.raw`, so that every later state and patch is translated to the client's schema.
+   *
+   * @param {Client} client
+   */
   serve(client) {
     const { ROOM_STATE, ROOM_STATE_PATCH } = this.internals.core.Protocol;
     client.raw = (/** @type {Uint8Array} */ bytes, /** @type {any[]} */ ...rest) => {

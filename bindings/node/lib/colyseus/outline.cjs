@@ -1,4 +1,5 @@
-// Decides whether a room could go to a process of release 0.3, which restores the typed state and leaves the rest to `onCreate`.
+// Helps decide whether a room can move to a process with quorate 0.3. That version restores the schema state, and
+// relies on `onCreate` to recreate the room's other fields and timers.
 "use strict";
 
 const { digestOf } = require("./graph/source.cjs");
@@ -6,7 +7,7 @@ const { digestOf } = require("./graph/source.cjs");
 const CARRIED_OF_CLIENT = ["auth", "userData", "view"];
 
 /**
- * Returns a digest of the room's data outside its schema state, which release 0.3 does not restore. If it is unchanged
+ * Returns a digest of the room's data outside its schema state, which quorate 0.3 does not restore. If it is unchanged
  * since `onCreate`, running `onCreate` again recreates that data. Returns "" if something would be lost in any case.
  *
  * @param {{ graph: import("./graph/writer.cjs").Graph, writer: import("./graph/writer.cjs").Writer }} written
@@ -41,7 +42,7 @@ function outlineOf({ graph: { roots, rows, layouts, classes }, writer }) {
   ];
   for (const at of order.keys()) {
     const row = rows[at];
-    // Release 0.3 replaces the state's objects, which breaks references to them, and restarts every timeout.
+    // quorate 0.3 replaces the state's objects, which breaks references to them, and restarts every timeout.
     if (isTyped(row) || (kindOf(row) === "task" && row[2].settings[0] === "setTimeout")) return "";
     parts.push(JSON.stringify([namesOf(row), row[2], row[3]?.hidden, row.slice(4)], renumber));
   }

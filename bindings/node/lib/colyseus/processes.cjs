@@ -13,7 +13,7 @@ const FRESH_PER_ROW_MS = 3;
 const COUNT_FRESH_MS = 1_000;
 /** How long the write of this process' row is delayed after a large change in its room count, to batch changes. */
 const LARGE_CHANGE_MS = 100;
-/** The corresponding delay after a small change. */
+/** How long the write of this process' row is delayed after a small change in its room count. */
 const SMALL_CHANGE_MS = 10_000;
 /** A change is small up to this many rooms plus `SMALL_CHANGE_SHARE` of the last published count. */
 const SMALL_CHANGE_ROOMS = 3;
@@ -22,7 +22,14 @@ const RETRY_MS = 500;
 
 /** @typedef {import("./line.cjs").Row} Row */
 
-/** Returns a function that shares one read until its result is stale. @template T @param {() => Promise<T>} read @param {(value: T) => number} freshMs */
+/**
+ * Returns a cached version of `read`. Concurrent calls share one read, and `freshMs` returns how long its result is
+ * valid.
+ *
+ * @template T
+ * @param {() => Promise<T>} read
+ * @param {(value: T) => number} freshMs
+ */
 function cached(read, freshMs) {
   /** @type {Promise<T>} */
   let result;
@@ -37,7 +44,7 @@ function cached(read, freshMs) {
 }
 
 class Processes {
-  /** Returns recent rows by the ids that Colyseus has given the processes. @type {() => Promise<Map<string, Row>>} */
+  /** Returns the cached table, keyed by Colyseus process id. @type {() => Promise<Map<string, Row>>} */
   table = cached(
     () => this.#readTable(),
     ({ size }) => Math.max(FRESH_MIN_MS, size * FRESH_PER_ROW_MS),

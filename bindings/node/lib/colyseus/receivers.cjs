@@ -12,7 +12,11 @@ const { Syntax, enclosing, isFunction } = require("./graph/syntax.cjs");
 
 const STARTS_TASK = /^(setTimeout|setInterval|setSimulationInterval|set(Fixed)?Timestep|onMessage|subscribe|on|once)$/;
 
-/** Returns whether a method starts a task, and has an arrow function that uses `this`. @param {Function} method */
+/**
+ * Returns whether a method both registers a timer, handler or listener, and has an arrow function that uses `this`.
+ *
+ * @param {Function} method
+ */
 function mayGiveAwayThis(method) {
   const { nodes } = new Syntax(textOf(method));
   const isInArrow = (/** @type {import("./graph/syntax.cjs").Node} */ node) =>

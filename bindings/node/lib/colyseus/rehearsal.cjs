@@ -1,4 +1,5 @@
-// Moves rooms without a deploy, so that a game can try it: one room in a test, or all of them again and again during development.
+// Moves rooms without a deploy, so that developers can check that their rooms survive it. `testMove` moves one room in
+// a test, and `keepMoving` moves all rooms periodically.
 "use strict";
 
 const { QuorateError } = require("../error.cjs");
@@ -28,7 +29,8 @@ function requestFor({ room, plan }) {
 }
 
 /**
- * Returns a second process with the same code as this one, or nothing if the game cannot be loaded without its test.
+ * Returns a child process that has loaded the same game code as this one. Returns undefined if no module other than the
+ * test file provides that code.
  *
  * @param {Match} match
  * @param {string | undefined} testFile
@@ -57,11 +59,11 @@ async function twinProcessOf(match, testFile) {
 }
 
 /**
- * Has a second process restore a room's save. Then moves the room within this process, and returns the new room when its
- * players are back.
+ * Checks that a second process can restore the room's save. Then moves the room within this process, and returns the
+ * new room when its players are back.
  *
  * @param {Match} match
- * @param {any[]} clients the rooms of the SDK for all of its players, or none
+ * @param {any[]} clients the client SDK's room object for each player, or an empty array
  * @param {string | URL} [target] the module that the second process loads
  */
 async function testMove(match, clients, target) {

@@ -43,7 +43,7 @@ function schemaKind(trees) {
     return /** @type {string[]} */ (cache.get(constructor));
   };
   /**
-   * For each object being restored, the initial values of the fields that this release has added.
+   * For each object being restored, the initial values of the fields that this release of the game has added.
    *
    * @type {WeakMap<object, Array<[string, unknown]>>}
    */

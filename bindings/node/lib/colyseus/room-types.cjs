@@ -22,7 +22,7 @@ const PLAN = Symbol("quorate.plan");
  *
  * @typedef {object} Plan
  * @property {any} Game
- * @property {any} [Movable] the class that it has returned
+ * @property {any} [Movable] the class that `movable` has returned
  * @property {any} State
  * @property {number} saveEveryMs
  * @property {number} reconnectSeconds
@@ -32,7 +32,8 @@ const PLAN = Symbol("quorate.plan");
  * @property {Set<string>} leaveOut
  * @property {Function[]} classes
  * @property {import("../../colyseus.js").MovableOptions["migrate"]} migrate
- * @property {(server: unknown) => void} attach the one that belongs to that `movable`. ESM and CommonJS each have their own.
+ * @property {(server: unknown) => void} attach the `attach` from the same module instance as `movable`. ESM and
+ *   CommonJS each have their own.
  */
 
 class RoomTypes {
@@ -82,7 +83,12 @@ class RoomTypes {
     return this.all().flatMap((type) => this.#marksOf(type));
   }
 
-  /** Returns the name of a room's type, if the summary shows that this process accepts it. @param {import("./saves.cjs").Summary} summary */
+  /**
+   * Returns the name of a saved room's type, if the summary at the end of its save shows that this process can restore
+   * it.
+   *
+   * @param {import("./saves.cjs").Summary} summary
+   */
   nameFor(summary) {
     return this.all().find((type) => {
       const [kind, family] = this.#marksOf(type);
@@ -147,7 +153,7 @@ class RoomTypes {
       logger: core.logger,
       server: this.fleet.server,
     });
-    // Identify these two classes by role, because another release may rename them.
+    // Identify `plan.Game` and `Class` by role and not by name, because another release of the game may rename them.
     const roles = ["the class of the room", "the movable class"];
     const named = [plan.Game, Class, ...Shape.of(trees, plan.State).classes.map(([one]) => one), ...plan.classes].map(
       (one, at) => [one.name || "nameless", one, roles[at] ?? ""],

@@ -14,11 +14,11 @@ const { YOUNG_MS } = require("./seats.cjs");
 const { sleep, until } = require("./wait.cjs");
 
 const SERVICE = "colyseus";
-/** How long a request waits for its room. A client that reconnects then tries again. */
+/** How long a request waits for its room before its socket is closed. A reconnecting client retries after that. */
 const HOLD_MAX_MS = 15_000;
 const LOOK_MS = 20;
 const LOOK_MAX_MS = 250;
-/** How long the last bytes of closed connections may take before the process ends. */
+/** How long to wait before the process exits, so that closed connections can flush their last bytes. */
 const FLUSH_MS = 100;
 /** How long the owners may take to reroute the players that this process forwards. */
 const REROUTE_MS = 2_500;
@@ -274,7 +274,7 @@ class Router {
             ? withParameter(request.url, "sessionId", "-")
             : withParameter(request.url, "reconnectionToken", expected);
       } else if (match?.isAboutToMove) {
-        // A player that joined now would hold the move up for 5 s.
+        // Make the new player wait. Its client would be young, which would delay the move by `YOUNG_MS`.
         continue;
       }
       const isReload = this.detours.takeReload(fleet.matchMaker.getLocalRoomById(roomId), sessionId);
@@ -287,7 +287,7 @@ class Router {
   }
 
   /**
-   * Passes a connection on to another node. Returns false if that does not take it.
+   * Forwards a connection to another node. Returns false if that node is unreachable or declines it.
    *
    * @param {string} node @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head
    */

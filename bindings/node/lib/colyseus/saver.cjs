@@ -26,7 +26,7 @@ class Saver {
   /** The savers without `saveEveryMs`, which share one timer. @type {Set<Saver>} */
   static #unscheduled = new Set();
   static #isPolling = false;
-  /** How many processes in a row have failed with this room. */
+  /** How many consecutive owners of this room have crashed or failed to restore it. */
   failures = 0;
   /**
    * The accumulated time by which consecutive slow saves have exceeded one 60 Hz frame.

@@ -1,9 +1,9 @@
 // The format of a room's save: a 16-character digest (the mark), a V8-serialized `Saved` record, and a fixed-size
-// summary. Release 0.3 writes no summary, and V8 ignores it as trailing bytes.
+// summary. quorate 0.3 writes no summary, and V8 ignores it as trailing bytes.
 //
 // The mark says which processes can restore the save. A *family* is a digest of the Colyseus release line, the room's
-// name and its `version`. A *kind* also covers the exact schema. Saves that release 0.3 can restore are marked with
-// their kind. All others are marked with their family, so that release 0.3 ignores them.
+// name and its `version`. A *kind* also covers the exact schema. Saves that quorate 0.3 can restore are marked with
+// their kind. All others are marked with their family, so that quorate 0.3 ignores them.
 "use strict";
 
 const { deserialize, serialize } = require("node:v8");
@@ -16,13 +16,13 @@ const SUMMARY = /^([0-9a-f]{16})([0-9a-f]{16})(open|full)$/;
 const SUMMARY_LENGTH = 36;
 
 /**
- * A saved room. The fields from `family` on are missing in saves of release 0.3.
+ * A saved room. The fields from `family` on are missing in saves of quorate 0.3.
  *
  * @typedef {object} Saved
  * @property {string} name
  * @property {object} options
  * @property {boolean} isPlanned whether the room was paused for this save, so that no client has seen newer state
- * @property {number} failures how many processes in a row have failed with it
+ * @property {number} failures how many consecutive owners have crashed or failed to restore the room
  * @property {number} nextId
  * @property {number} elapsed
  * @property {import("./seats.cjs").SavedSeats} seats
@@ -35,7 +35,7 @@ const SUMMARY_LENGTH = 36;
  * @property {string} [family]
  * @property {string} [kind]
  * @property {string} [shape] the description of the schema
- * @property {Buffer} [contents] the graph, in bytes that only the next owner decodes
+ * @property {Buffer} [contents] the room's serialized object graph, which only the next owner decodes
  * @property {Record<string, any>} [settings]
  * @property {Array<[any[], string, any[], unknown]>} [timers] the timers from `after` and `every`, in a save without
  *   `contents`
@@ -43,7 +43,7 @@ const SUMMARY_LENGTH = 36;
  * @property {string} [lacks] why the room cannot be restored; such a save has only a name and options beside this
  * @property {string} [heir] the process to which the room is being handed
  * @property {string[]} [failedIn] the processes that could not restore it
- * @property {string} [failure] why the last of them could not
+ * @property {string} [failure] the error from the last failed restore
  */
 /** @typedef {{ family: string, kind: string, hasSeats: boolean }} Summary */
 
@@ -75,7 +75,12 @@ function summaryOf(tail) {
 /** Returns a digest of a save without `elapsed`, which must be its last field. @param {Buffer} bytes */
 const digestWithoutClock = (bytes) => digestOf(bytes.subarray(0, bytes.lastIndexOf("elapsed")));
 
-/** Returns nothing for bytes that are no save of a room. @param {Buffer | null} bytes @returns {Saved | undefined} */
+/**
+ * Decodes a save. Returns undefined if the bytes are not a valid save of a room.
+ *
+ * @param {Buffer | null} bytes
+ * @returns {Saved | undefined}
+ */
 function unpack(bytes) {
   try {
     const saved = bytes && deserialize(bytes.subarray(MARK_LENGTH));

@@ -15,7 +15,7 @@ const { until } = require("./wait.cjs");
  * rest is a margin.
  */
 const YOUNG_MS = 5_300;
-/** How long a hook that runs again may take to reach its `allowReconnection`. */
+/** How long `replay` waits for a rerun `onDrop` or `onLeave` to call `allowReconnection`. */
 const REPLAY_MAX_MS = 2_000;
 /** If a kept seat expires within this time, a move waits for that first. */
 const ENDING_MS = 1_200;
@@ -29,13 +29,15 @@ const LEFT_MIN_S = 1;
 /**
  * @typedef {object} Seat
  * @property {Client} client the last connection of the player
- * @property {string} [used] the token with which it came back, until it has confirmed the next one
+ * @property {string} [used] the token with which the player reconnected; it stays valid until the player acknowledges
+ *   its new token
  * @property {number} [until] while the seat is kept: when that ends, by `performance.now()`
  * @property {any} [reconnection] while the seat is kept: what `allowReconnection` has returned
  * @property {number} [seconds] for a seat from a save: for how long it is kept
  * @property {number} [since] for a player that was connected at the save: when it was restored
  * @property {Hook} [hook] the hook whose code waits for the reconnection
- * @property {Hook & { ids: string[] }} [running] the last hook of a drop, with the objects that the state had before it
+ * @property {Hook & { ids: string[] }} [running] the latest `onDrop` or `onLeave` call, with the ids of the state's
+ *   objects before that call
  * @property {boolean} [hasLeft] whether `onLeave` has run
  * @property {boolean} [hasRemoved] whether the hook took objects out of the state before it began to wait
  * @property {boolean} [isReplayed]
@@ -53,7 +55,9 @@ class Seats {
   all = new Map();
   /** Every `Deferred` that `allowReconnection` has returned for this room. */
   reconnections = new WeakSet();
-  /** Is called when a seat is kept, and when a hook begins to wait for it. */
+  /**
+   * Called when a seat starts being kept for a reconnection, and again when a hook starts to await that reconnection.
+   */
   onKept = () => {};
   /** The client objects that a reconnection has replaced. */
   #former = new WeakSet();
@@ -194,12 +198,17 @@ class Seats {
     );
   }
 
-  /** Lets a player that is back keep the token that it came with, instead of a new one. @param {Client} client */
+  /** Reverts a reconnected client's new token to the one with which it reconnected. @param {Client} client */
   keepToken(client) {
     client.reconnectionToken = this.#of(client)?.used ?? client.reconnectionToken;
   }
 
-  /** Notes that a player has its new token. Returns whether it has reconnected. @param {Client} client */
+  /**
+   * Records that a client has acknowledged its join, which invalidates its previous token. Returns whether the join was
+   * a reconnection.
+   *
+   * @param {Client} client
+   */
   #confirm(client) {
     const seat = this.all.get(client.sessionId);
     const isBack = seat?.used !== undefined;
@@ -279,7 +288,11 @@ class Seats {
     return undefined;
   }
 
-  /** @param {boolean} withData whether to save `auth`, `userData` and views, which else are in the room's graph @returns {SavedSeats} */
+  /**
+   * @param {boolean} withData whether to save `auth`, `userData` and views, which are otherwise saved with the room's
+   *   object graph
+   * @returns {SavedSeats}
+   */
   save(withData) {
     const { internals, room } = this;
     const places = new Map(Array.from(room.clients, (client, at) => [client, at]));
@@ -304,7 +317,12 @@ class Seats {
     return { players, views: views.map((view) => internals.trees.saveView(room.state, view)), reservations };
   }
 
-  /** Seats the players of a save. @param {SavedSeats} saved @param {string | undefined} olderShape the save's schema, if this release has appended to it */
+  /**
+   * Restores the saved reservations, and adds a placeholder client to the room for each saved player.
+   *
+   * @param {SavedSeats} saved
+   * @param {string | undefined} olderShape the save's schema, if this release of the game has appended to it
+   */
   async restore({ players, reservations }, olderShape) {
     const { internals, room } = this;
     await Promise.all(reservations.map((reservation) => internals.reserve(room, reservation)));
@@ -367,7 +385,12 @@ class Seats {
       );
   }
 
-  /** Lets the players that were connected at the save come back. @param {SavedSeats} saved @param {boolean} isPlanned */
+  /**
+   * Starts waiting for the players that were connected at the time of the save to reconnect.
+   *
+   * @param {SavedSeats} saved
+   * @param {boolean} isPlanned
+   */
   awaitPlayers({ players }, isPlanned) {
     for (const { fields, queue, closing } of players.filter(({ seconds }) => seconds === undefined)) {
       const client = this.#restored(fields);

@@ -1,5 +1,6 @@
-// Types of room that exist once in the fleet. Creating another one returns the listing of the first, and runs no hook.
-// Invariant: a claim lets one process at a time decide whether the room exists.
+// Implements `singleton: true`: room types with only one room in the fleet. Creating a second room returns the listing
+// of the first, and runs none of the game's hooks.
+// Invariant: a claim (a cluster-wide lock) ensures that only one process at a time can decide to create the room.
 "use strict";
 
 const { QuorateError } = require("../error.cjs");
@@ -7,7 +8,7 @@ const { PREFIX, unpack } = require("./saves.cjs");
 const { backOff, sleep } = require("./wait.cjs");
 const { messageOf, warn } = require("./warn.cjs");
 
-/** The hash from each type to the id of its room. */
+/** The key of the replicated hash that maps each singleton room type to its room id. */
 const KEY = "colyseus:singletons";
 const WAIT_MAX_MS = 60_000;
 const LOOK_MS = 50;

@@ -1,5 +1,7 @@
-// Turns a room into a save and back. A room with `onCacheRoom` or `onRestoreRoom` saves its typed state and what the hook returns.
-// Any other saves all of its `Contents`. Invariant: `capture` returns a whole room or throws.
+// Captures a room as a save, and restores it from one. For a room with `onCacheRoom` or `onRestoreRoom`, the save holds
+// the schema state and the result of `onCacheRoom`. For any other room, it holds the whole object graph (see
+// `contents.cjs`).
+// Invariant: `capture` returns a complete save or throws.
 "use strict";
 
 const { deserialize, serialize } = require("node:v8");
@@ -23,7 +25,7 @@ const SHORT_MS = 1_000;
 const LONG_MS = 5_000;
 const HOOK_PAUSED_MS = 50;
 const FRAME_MS = 1_000 / 60;
-/** Slow saves in a row are warned of when they have exceeded their frames by this much in total. */
+/** A warning is emitted once consecutive slow saves have exceeded `FRAME_MS` by this much in total. */
 const OVERRUN_MAX_MS = 100;
 const SETTINGS = /** @type {const} */ (["patchRate", "seatReservationTimeout", "maxMessagesPerSecond"]);
 const SPLIT = "Split that code into methods, and call them with after() or every()";
@@ -118,7 +120,7 @@ function capture(match, isOnlyState = match.hasHooks) {
     maxClients: room.maxClients,
     autoDispose: room.autoDispose,
     listing,
-    // Last, for `digestWithoutClock`.
+    // This must be the last field, because `digestWithoutClock` hashes only the bytes before it.
     elapsed: room.clock.elapsedTime,
   };
 }
@@ -176,7 +178,7 @@ async function runRestoreHook({ room, activity }, saved) {
   activity.pause();
 }
 
-/** Puts a save into a paused room whose `onCreate` has run. @param {Match} match @param {Saved} saved */
+/** Restores a save into a paused room whose `onCreate` has run. @param {Match} match @param {Saved} saved */
 async function restore(match, saved) {
   const { room, internals, seats } = match;
   const gap = saved.isPlanned ? 0 : GAP;
@@ -196,7 +198,8 @@ async function restore(match, saved) {
   const listing = internals.listing(room);
   const { metadata } = listing;
   Object.assign(listing, saved.listing, { locked: room.locked });
-  // Keep the metadata keys that this release's `onCreate` has added, because matchmaking may filter by them.
+  // Keep the metadata keys that a new release of the game has added in `onCreate`, because matchmaking may filter by
+  // them.
   if (metadata && contents && match.contents.isOtherRelease) listing.metadata = { ...metadata, ...listing.metadata };
   room.autoDispose = saved.autoDispose;
   if (!contents && replay) {

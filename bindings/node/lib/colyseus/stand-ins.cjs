@@ -132,7 +132,8 @@ async function keepEarlyMessages(socket, reconnect) {
   } finally {
     socket.off("message", keep);
   }
-  // Outside this promise, so that an error of a handler does not count as a failed join.
+  // Emit in separate microtasks, so that an exception in a message handler does not reject this promise and fail the
+  // join.
   for (const bytes of early) queueMicrotask(() => socket.emit("message", bytes));
 }
 
@@ -152,7 +153,11 @@ class StandIns {
    * @type {(client: Client) => boolean}
    */
   onConfirmed = () => false;
-  /** How many messages of each client do not count for the room's limit, because it may have queued them. @type {WeakMap<Client, number>} */
+  /**
+   * How many more messages of each client are exempt from `maxMessagesPerSecond` (see `QUEUED_S`).
+   *
+   * @type {WeakMap<Client, number>}
+   */
   #credits = new WeakMap();
 
   /** @param {Internals} internals @param {Room} room */
@@ -191,13 +196,17 @@ class StandIns {
     internals.onConfirmed(room, (client) => {
       const absence = this.#forget(client);
       const closing = absence?.socket.closing;
-      // The player first gets what the game sent before it closed the connection.
+      // The game closed this client while it was away. Defer the close, so that the queued messages are sent first.
       if (closing) Promise.resolve().then(() => client.leave(...closing));
       return { isBack: this.onConfirmed(client) || absence !== undefined, sets: absence?.sets };
     });
   }
 
-  /** Returns the client with this token, if it has no connection. @param {unknown} token */
+  /**
+   * Returns the client with this reconnection token, if it is still waiting for its player to reconnect.
+   *
+   * @param {unknown} token
+   */
   waitingFor(token) {
     for (const [client, { socket }] of this.absent)
       if (client.reconnectionToken === token && client.ref === socket) return client;
@@ -237,7 +246,12 @@ class StandIns {
     });
   }
 
-  /** Makes a connected player reconnect, without the game's notice. @param {Client} client @param {boolean} isReachable whether its connection still works */
+  /**
+   * Makes a connected player reconnect, without calling any of the game's hooks.
+   *
+   * @param {Client} client
+   * @param {boolean} isReachable whether its connection still works
+   */
   reroute(client, isReachable) {
     const { ref } = client;
     if (isReachable && this.room.patchRate) this.room.broadcastPatch();

@@ -40,7 +40,10 @@ class Shape {
     }));
     /** The names, types and tags of all fields, as JSON. Clients and saves depend on these. */
     this.fingerprint = JSON.stringify(described.map(({ fields }) => fields));
-    /** Like `fingerprint`, plus the class names and parents that another release needs to match its own classes. */
+    /**
+     * Like `fingerprint`, plus the class names and parents that another release of the game needs to match its own
+     * classes.
+     */
     this.description = JSON.stringify(described);
   }
 

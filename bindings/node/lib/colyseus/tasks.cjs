@@ -1,5 +1,5 @@
-// The things that call a room later: timers, the game loop, message handlers, subscriptions and listeners.
-// Each calls whatever its `callback` is at that time, so that a restore can replace it.
+// Defines tasks, which are the sources of callbacks into a room: timers, the game loop, message handlers, subscriptions
+// and listeners. Each calls whatever its `callback` is at that time, so that a restore can replace it.
 "use strict";
 
 const { outside } = require("./ambient.cjs");
@@ -111,7 +111,7 @@ class Task {
   }
 }
 
-/** A task on a timer of Node.js. */
+/** The base class of the tasks that are driven by a Node.js timer. */
 class Ticking extends Task {
   /** @type {any} */
   timeout;
@@ -273,7 +273,7 @@ class Handler extends Task {
   }
 }
 
-/** A listener on an emitter of the process. */
+/** A room's listener on a process-wide `EventEmitter`. */
 class Listener extends Task {
   // The wrapper that is registered on the emitter. Its `listener` property lets the game remove it with
   // `off(event, callback)`.
@@ -306,7 +306,7 @@ class Listener extends Task {
   }
 }
 
-/** A subscription of the presence. */
+/** A room's subscription to a topic, made with `presence.subscribe`. */
 class Subscription extends Listener {
   get #presence() {
     return this.activity.internals.core.matchMaker.presence;

@@ -1,5 +1,7 @@
-// All that `quorate/colyseus` uses of `@colyseus/schema` 4 and 5 beyond their documented API: ids, change trees and views.
-// `internals.cjs` does the same for the core. Invariant: no other file names a private field of the schema library.
+// Wraps the undocumented internals of `@colyseus/schema` 4 and 5 that `quorate/colyseus` uses: ids, change trees and
+// views. `internals.cjs` does the same for `@colyseus/core`, whose versions are meant by "0.17" and "0.18" in this
+// file.
+// Invariant: no other file names a private field of the schema library.
 "use strict";
 
 // Bytes of the schema protocol.
@@ -17,7 +19,10 @@ class Trees {
   /** @type {WeakMap<object, Set<string>>} */
   #ownKeys = new WeakMap();
 
-  /** @param {any} schema the module `@colyseus/schema` @param {string} line that of the core */
+  /**
+   * @param {any} schema the module `@colyseus/schema`
+   * @param {string} line the major and minor version of `@colyseus/core`, such as "0.17"
+   */
   constructor(schema, line) {
     this.schema = schema;
     this.line = line;

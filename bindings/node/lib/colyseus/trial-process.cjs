@@ -33,7 +33,11 @@ process.argv.splice(1, 2, target);
 const loaded = import(pathToFileURL(target).href);
 loaded.catch(() => {});
 
-/** Returns Colyseus and this package in the form, ESM or CommonJS, that a class of room was made with. @param {any} Game */
+/**
+ * Loads Colyseus and this package in the same module format, ESM or CommonJS, that the room class `Game` uses.
+ *
+ * @param {any} Game
+ */
 async function librariesFor(Game) {
   const load = createRequire(target);
   const core = load("@colyseus/core");
@@ -42,7 +46,12 @@ async function librariesFor(Game) {
   return { core: await import("@colyseus/core"), moving: await import("../../colyseus.mjs") };
 }
 
-/** Defines the room with a class that the module exports. Returns false if it has none. @param {import("./trial.cjs").Request} request */
+/**
+ * Defines the requested room type with a class that the game's module exports. Returns false if no single class
+ * matches.
+ *
+ * @param {import("./trial.cjs").Request} request
+ */
 async function defineExported({ name, className, options }) {
   const exported = await loaded;
   const isRoom = (/** @type {any} */ value) => typeof value?.prototype?.allowReconnection === "function";

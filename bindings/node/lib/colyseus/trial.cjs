@@ -20,9 +20,9 @@ const OUTPUT_MAX = 2_000;
 
 /**
  * @typedef {object} Request
- * @property {string} name of the type of room
+ * @property {string} name the name of the room type
  * @property {string} className
- * @property {object} options those of `movable`, for a module that exports only the class
+ * @property {object} options the options for `movable`, for a module that exports only the class
  * @property {{ roomId: string, bytes: Buffer }} [save] Without it, the process only loads the game.
  */
 /** @typedef {{ error?: string, release?: string }} Answer */
@@ -53,7 +53,7 @@ class SecondProcess {
   /** @type {Promise<unknown>} */
   #last = Promise.resolve();
 
-  /** Returns the process for a module, which is started once. @param {string} target */
+  /** Returns the child process for the module `target`, and starts it on first use. @param {string} target */
   static of(target) {
     if (!processes.has(target)) processes.set(target, new SecondProcess(target));
     return /** @type {SecondProcess} */ (processes.get(target));
@@ -67,7 +67,7 @@ class SecondProcess {
     );
     this.child = fork(programFor(target), [target], {
       env: { ...Object.fromEntries(env), [VARIABLE]: "1" },
-      // The loaders stay, so that the process can read TypeScript if this one can.
+      // Keep flags such as loaders, so that the child can load TypeScript if this process can.
       execArgv: process.execArgv.filter((word) => !/^--(test|inspect|watch)/.test(word)),
       serialization: "advanced",
       stdio: ["ignore", "ignore", "pipe", "ipc"],
@@ -86,7 +86,7 @@ class SecondProcess {
     const exchange = async () => {
       /** @type {(message: any) => void} */
       let hear = () => {};
-      // The game may send messages of its own, as to PM2.
+      // Ignore other IPC messages, such as those that the game sends for PM2.
       const answered = new Promise((done) => (hear = (message) => message?.[VARIABLE] && done(message[VARIABLE])));
       this.child.on("message", hear).send({ [VARIABLE]: request }, () => {});
       // Keep the event loop alive while waiting, because the child's handles are unref'd.

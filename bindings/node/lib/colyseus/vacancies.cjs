@@ -39,7 +39,13 @@ const LINE_MAX = 32;
  * @typedef {{ isStale: boolean, wake?: () => void }} Attempt
  */
 
-/** Waits, but only while the attempt is not stale. @param {Attempt} attempt @param {number} ms @returns {Promise<void>} */
+/**
+ * Sleeps for `ms`, or until the attempt becomes stale.
+ *
+ * @param {Attempt} attempt
+ * @param {number} ms
+ * @returns {Promise<void>}
+ */
 function rest(attempt, ms) {
   return new Promise((resolve) => {
     const timer = setTimeout(resolve, attempt.isStale ? 0 : Math.max(0, ms)).unref();

@@ -3,7 +3,7 @@
 
 const { setImmediate: nextTurn, setTimeout: sleep } = require("node:timers/promises");
 
-/** How much of one turn of the event loop the callers of `timeSlice` get together. */
+/** The time budget per event loop turn, shared by all callers of `timeSlice`. */
 const SLICE_MS = 8;
 /** @type {Array<(value?: unknown) => void>} */
 const queued = [];
@@ -30,7 +30,10 @@ async function until(condition, ms, everyMs = 10, everyMaxMs = everyMs) {
   return true;
 }
 
-/** Resolves in a turn of the event loop that has time left, so that work for many rooms does not stop the game loops. */
+/**
+ * Resolves in an event loop turn whose `SLICE_MS` budget is not used up. Awaiting this between pieces of work keeps the
+ * work for many rooms from blocking the game loops.
+ */
 function timeSlice() {
   return new Promise((resolve) => queued.push(resolve) === 1 && runQueued());
 }
@@ -39,7 +42,7 @@ async function runQueued() {
   for (let end = 0; queued.length > 0; queued.shift()) {
     if (performance.now() >= end) end = await nextTurn().then(() => performance.now() + SLICE_MS);
     queued[0]();
-    // A tick comes after all pending promise callbacks, so the caller has done its work by then.
+    // `nextTick` fires after all pending promise callbacks, so the caller has done its work by then.
     await new Promise((resolve) => process.nextTick(resolve));
   }
 }

@@ -185,7 +185,12 @@ class QuorateAdapter extends ClusterAdapter {
     this.recovery?.left(id);
   }
 
-  /** Sends to the other servers that have members in the rooms. Throws if it cannot be encoded. @param {number} type @param {any} data */
+  /**
+   * Sends a message to the other servers that have members in its rooms. Throws if the message cannot be encoded.
+   *
+   * @param {number} type
+   * @param {any} data
+   */
   tell(type, data) {
     if (!data.opts?.flags?.local)
       this.fleet.send(this.channelsOf(data.opts?.rooms), { type, nsp: this.nsp.name, data });
@@ -362,7 +367,11 @@ class QuorateAdapter extends ClusterAdapter {
     );
   }
 
-  /** Returns the ids on all servers, for `allSockets`. @param {Set<string>} rooms */
+  /**
+   * Returns the ids of the sockets in these rooms across all servers. Socket.IO's `allSockets` calls this.
+   *
+   * @param {Set<string>} rooms
+   */
   async sockets(rooms) {
     return new Set((await this.fetchSockets({ rooms, flags: {} })).map(({ id }) => id));
   }

@@ -19,7 +19,7 @@ const { Shares } = require("./shares.cjs");
 const { decode, encode } = require("./wire.cjs");
 const { Writes } = require("./writes.cjs");
 
-/** How long the other servers have to write themselves into a table that was deleted. */
+/** How long the other servers get to rewrite their rows after the server table was deleted. */
 const REFILL_MS = 5_000;
 /** With at least this many peers, a server waits a random time before it rereads the table after losing messages. */
 const SMALL_FLEET_MAX = 32;
@@ -34,7 +34,7 @@ const WARNING_MS = 10_000;
 
 /** @typedef {{ key: string, online: boolean, requestTimeoutMs: number, recoveryBytesMax: number }} Settings */
 /**
- * A row of the server table. `since` is the log index at which the server started. Servers of release 0.3 write neither
+ * A row of the server table. `since` is the log index at which the server started. Servers of quorate 0.3 write neither
  * `revision` nor `node`.
  *
  * @typedef {{ hasLog: boolean, online: boolean, revision?: number, since?: number, node?: string }} Peer
@@ -81,7 +81,7 @@ class Fleet {
     /** @type {Map<string, number>} */
     this.warned = new Map();
     this.isStarted = false;
-    /** Whether the node has stopped, or this server uses it no more. */
+    /** Whether the adapter has stopped, because its node has stopped, it has failed, or the server has closed. */
     this.isOver = false;
     this.isTableStale = false;
     /** The servers whose rows have to be read again. @type {Set<string>} */
@@ -154,7 +154,7 @@ class Fleet {
   }
 
   /**
-   * Returns whether any peer runs release 0.3 with recovery on (if `hasLog`) or off (otherwise).
+   * Returns whether any peer runs quorate 0.3 with recovery on (if `hasLog`) or off (otherwise).
    *
    * @param {boolean} hasLog
    */
@@ -299,7 +299,7 @@ class Fleet {
     this.setPeers(peers);
   }
 
-  /** @param {string[]} [uids] none for all rows @returns {Promise<Map<string, string | null>>} */
+  /** @param {string[]} [uids] omit it to read all rows @returns {Promise<Map<string, string | null>>} */
   async readRows(uids) {
     const list = await this.reader.command(uids ? ["HMGET", this.table, uids] : ["HGETALL", this.table], 0);
     if (uids) return new Map(uids.map((uid, at) => [uid, list[at]]));
@@ -333,7 +333,10 @@ class Fleet {
     if (["sessionRenewed", "resumed", "missed", "notificationsLost"].includes(name)) this.readTable();
   }
 
-  /** @param {string} cause @param {number | null} count unknown after the death of a process, which may have sent nothing */
+  /**
+   * @param {string} cause
+   * @param {number | null} count the number of lost messages; null if unknown, as after a process dies
+   */
   onLost(cause, count) {
     if (cause === "keyspace") return;
     if (count !== null) this.requests.lost();
@@ -492,7 +495,7 @@ class Fleet {
    */
   close() {
     this.closed ??= (async () => {
-      // The other namespaces close in this turn.
+      // Wait one event loop turn, so that Socket.IO can close the other namespaces first.
       await nextTurn();
       this.channels.flush();
       // A worker may emit and close at once, so drain the outbox. Do so before leaving the table, or another server

@@ -22,7 +22,7 @@ const TICK_MS = 1_000;
  */
 const KEEPERS = 8;
 const BLOCK_MAX_MS = 30_000;
-/** Bytes that an entry takes beyond its text. */
+/** The estimated memory overhead of an entry, in bytes, in addition to its text. */
 const OVERHEAD = 200;
 /** The maximum recovery duration: about 24 days, the longest delay that a timer supports. */
 const DURATION_MAX_MS = 2 ** 31 - 1;
@@ -107,7 +107,8 @@ class Log {
       Math.max(Math.ceil(options.connectionStateRecovery.maxDisconnectionDuration ?? 120_000), 1),
       DURATION_MAX_MS,
     );
-    // A client can be gone for this long before its server notices.
+    // How long entries are kept: the recovery duration, plus the time that a server may need to notice a dead
+    // connection.
     this.keepMs = this.durationMs + (options.pingInterval ?? 25_000) + (options.pingTimeout ?? 20_000);
     /** The entries after `floor`, up to `cursor`, by their index. @type {Map<number, Entry>} */
     this.entries = new Map();
@@ -161,7 +162,12 @@ class Log {
     return { index: this.cursor, uid: this.fleet.uid, seq: this.fleet.seq };
   }
 
-  /** Writes a message of an unordered type, and returns its index. @param {Message} message @returns {Promise<number>} */
+  /**
+   * Appends a message whose type is in `UNORDERED`, bypassing the queue, and returns its index.
+   *
+   * @param {Message} message
+   * @returns {Promise<number>}
+   */
   append(message) {
     return this.fleet.outbox.append(this.fleet.uid + this.fleet.line(message));
   }
@@ -277,8 +283,8 @@ class Log {
    */
   cross(previous, index) {
     const { fleet } = this;
-    // The server that recreated the stream did not know of entries in this range. Others may have missed them, so log a
-    // loss.
+    // Detects an index that the jump skips, which the server that recreated the stream cannot have known. Other servers
+    // may have missed that entry, so log a loss.
     const isLeftOut = (/** @type {number} */ known) => known > previous && known < index;
     if ([this.cursor, ...fleet.outbox.written.keys()].some(isLeftOut))
       fleet.outbox.push(fleet.uid + fleet.line({ type: "lost", data: {} }));
@@ -305,7 +311,7 @@ class Log {
     fleet.readTable();
   }
 
-  /** Drops the entries that are too old or too many, from the stream and from memory. */
+  /** Drops the oldest entries from the stream and from memory, once they exceed the age or size limit. */
   forget() {
     const { fleet, stored } = this;
     const oldest = performance.now() - this.keepMs;
@@ -349,7 +355,7 @@ class Log {
   }
 
   /**
-   * Returns whether this server has every packet after a position. Never true while a release 0.3 server without
+   * Returns whether this server has every packet after a position. Never true while a quorate 0.3 server without
    * recovery runs, because that server does not log its packets.
    *
    * @param {Position} position
@@ -368,7 +374,7 @@ class Log {
     for (const entry of this.entriesAfter(index)) yield [entry.index, entry.uid + entry.line];
   }
 
-  /** Returns the entries after a position that this server has delivered. @param {Position} position */
+  /** Yields the entries that this server has delivered and that come after `position`. @param {Position} position */
   *after(position) {
     for (const entry of this.entriesAfter(position.index)) if (isAfter(entry, position)) yield entry;
     for (const entry of this.unread.values()) if (isAfter(entry, position)) yield entry;

@@ -76,7 +76,11 @@ class Reader {
   }
 }
 
-/** Returns the value, or throws if the bytes are not exactly one. @param {Buffer} bytes */
+/**
+ * Decodes one MessagePack value. Throws if the input is invalid, truncated, or has trailing bytes.
+ *
+ * @param {Buffer} bytes
+ */
 function unpack(bytes) {
   const reader = new Reader(bytes);
   const value = reader.value(0);

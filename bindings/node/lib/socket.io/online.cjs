@@ -16,12 +16,17 @@ class Online {
     this.nsp = nsp;
   }
 
-  /** @param {string} [room] none for the whole namespace */
+  /** @param {string} [room] omit it for the whole namespace */
   keyOf(room) {
     return `${this.fleet.key}:online:${nameOf(this.nsp, room)}`;
   }
 
-  /** @param {string} id @param {string | undefined} room @param {boolean} isIn @param {boolean} [isNew] whether the set surely lacks it */
+  /**
+   * @param {string} id
+   * @param {string | undefined} room
+   * @param {boolean} isIn
+   * @param {boolean} [isNew] whether the socket is known not to be in the set yet
+   */
   set(id, room, isIn, isNew = true) {
     const { uid, writer, writes } = this.fleet;
     const key = this.keyOf(room);

@@ -48,7 +48,12 @@ class Outbox {
     this.key = `${fleet.key}:log`;
   }
 
-  /** Queues an entry. @param {string} text the sender's id and a line @param {Item["refused"]} [refused] */
+  /**
+   * Queues an entry.
+   *
+   * @param {string} text the sender's id, followed by the sequence number and the encoded message
+   * @param {Item["refused"]} [refused]
+   */
   push(text, refused) {
     this.#queue.push({ text, refused });
     this.#queuedBytes += text.length + OVERHEAD;
@@ -109,7 +114,7 @@ class Outbox {
       } catch (/** @type {any} */ error) {
         const isTooLarge =
           error.code === "OOM" && failures >= ATTEMPTS_MAX && (batch.length > 1 || batch[0].text.length > LARGE_BYTES);
-        // Readers of release 0.3 do not drop duplicates, so a write with an unknown outcome must not be retried for
+        // Readers of quorate 0.3 do not drop duplicates, so a write with an unknown outcome must not be retried for
         // them.
         const mayRepeat = error.code !== "UNKNOWN" || !fleet.hasOlder(true);
         if (isTooLarge || !mayRepeat || !PASSING.has(error.code)) {

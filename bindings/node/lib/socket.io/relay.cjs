@@ -212,7 +212,7 @@ class Relay {
     if (packet === oldest) this.#progressAt = time;
     this.#pending.delete(packet);
     this.#bytes -= packet.bytes;
-    // The relay writes in order, so what was heard before this packet is in the log.
+    // The relay writes in order, so any `#unsure` packet received before this one must already be in the log.
     for (const [other, unsure] of this.#unsure)
       if (other !== hash && unsure.time <= packet.time) this.#unsure.delete(other);
   }

@@ -103,7 +103,11 @@ class Repair {
     };
   }
 
-  /** Returns some entries after an index, in their order. @param {number} after */
+  /**
+   * Fetches the next batch of entries after index `after` from the servers' memory, sorted by index.
+   *
+   * @param {number} after
+   */
   async fetch(after) {
     const answers = await this.ask({ after }, ({ hasNext }) => hasNext);
     const chosen = answers.find(({ hasNext }) => hasNext);
@@ -133,7 +137,7 @@ class Repair {
       if ((await this.top()) > 0) return;
       const after = Math.max(...answers.map(({ known }) => known));
       if (after === 0) await this.#place(1, "start", {});
-      // Servers of release 0.3 do not report their highest index, so entries may be missing. Force a gap.
+      // Servers of quorate 0.3 do not report their highest index, so entries may be missing. Force a gap.
       else if (this.fleet.hasOlder(true)) await this.#place(after + GAP_JUMP, "start", {});
       else await this.#place(after + RESUME_JUMP, "resume", { after });
     })().finally(() => (this.#resuming = undefined));

@@ -124,7 +124,12 @@ class Router {
     };
   }
 
-  /** Returns the name of the other server that has the session. @param {http.IncomingMessage} request */
+  /**
+   * Returns the node id and server id from the request's session id, or undefined if the request should be handled
+   * here.
+   *
+   * @param {http.IncomingMessage} request
+   */
   #ownerOf(request) {
     const owner = OWNER.exec(request.url ?? "")?.[1];
     return owner === this.#name || this.#isClosed ? undefined : owner;

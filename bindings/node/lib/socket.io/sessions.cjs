@@ -22,10 +22,10 @@ const TICK_MS = 1_000;
 const WATCH_MS = 3_000;
 /** The maximum number of quiet spans per session. */
 const SPANS_MAX = 3;
-/** How many of the rooms that a socket has left its session remembers. */
+/** The maximum number of former rooms that a session remembers in `past`. */
 const PAST_MAX = 32;
 const OFFSET_MAX = 64;
-/** Bytes that a session takes in the state beyond its text. */
+/** The estimated overhead of a session in the replicated state, in bytes, in addition to its text. */
 const OVERHEAD = 550;
 
 /** @typedef {import("./log.cjs").Position} Position */
@@ -42,7 +42,7 @@ const OVERHEAD = 550;
  * @property {Array<{ offset: string, until: Position, ticks: number }>} spans
  * @property {string} [offset] the offset of the last packet sent to it
  * @property {boolean} [isQuiet] whether it was sent no packet since the last tick
- * @property {boolean} [hasMissed] whether it is being disconnected for a loss
+ * @property {boolean} [hasMissed] whether it is being disconnected because it has missed a packet
  * @property {number} [bytes] its size in the replicated state
  * @property {Position} [from] for a recovered session, the position from which to replay
  * @property {any} [socket] once it is connected
@@ -196,7 +196,7 @@ class Sessions {
     );
   }
 
-  /** Writes all sessions into a state that was flushed. */
+  /** Rewrites all sessions after the database was flushed. */
   saveAgain() {
     for (const session of this.held.values()) if (session.socket) this.save(session);
     for (const [id, { record }] of this.away) this.fleet.writes.put(this.partOf(record), () => this.writeAway(id));
@@ -358,7 +358,12 @@ class Sessions {
     if (!this.fleet.writes.end(this.partOf(session), () => this.writeAway(id))) this.release(id);
   }
 
-  /** Forgets a socket, and ends its session unless it is kept or was never connected here. @param {string} id */
+  /**
+   * Stops tracking a socket. Also ends its stored session, unless that is kept for recovery, was taken over, or never
+   * finished connecting to this server.
+   *
+   * @param {string} id
+   */
   left(id) {
     const session = this.held.get(id);
     if (!session) return;

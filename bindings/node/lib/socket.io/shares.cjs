@@ -17,7 +17,7 @@ class Shares {
     this.fleet = fleet;
   }
 
-  /** Reads the limit, unless that was done lately. Never rejects. */
+  /** Reads the replicated state's size limit, at most once per `REFRESH_INTERVAL_MS`. Never rejects. */
   async refresh() {
     if (performance.now() < this.#refreshAt) return;
     this.#refreshAt = Infinity;

@@ -44,7 +44,12 @@ class Additions {
     this.reader = reader;
   }
 
-  /** Returns whether the release of the save had no such function or class. @param {any} code @returns {boolean} */
+  /**
+   * Returns whether a function or class is new: the release of the game that wrote the save did not have it.
+   *
+   * @param {any} code
+   * @returns {boolean}
+   */
   isNewCode(code) {
     const { before, classes } = this.reader;
     const [target = code] = boundOf(code) ?? [];
@@ -84,7 +89,10 @@ class Additions {
     return code.length > 0 && code.every((part) => this.#isNewEntry(part, depth + 1));
   }
 
-  /** Finds the new entries in the containers of `onCreate`. It must run before the save has changed any of them. */
+  /**
+   * Finds the entries that this release has added to the collections and emitters that `onCreate` creates. It must run
+   * before the restore overwrites them.
+   */
   findEntries() {
     const { reader } = this;
     const { origin, classes, before } = reader;
@@ -188,7 +196,14 @@ class Additions {
     }
   }
 
-  /** Notes that the save has set a field that `onCreate` had set. @param {object} holder @param {string} key @param {any} first @param {unknown} value */
+  /**
+   * Records that the restore has replaced `first`, a field's value from `onCreate`, with the saved `value`.
+   *
+   * @param {object} holder
+   * @param {string} key
+   * @param {any} first
+   * @param {unknown} value
+   */
   noteReplaced(holder, key, first, value) {
     this.replaced.push({ holder, key, first, value });
     // Record the replacement here too. If the release adds a shorter path to an object, its path hash changes, and

@@ -20,7 +20,7 @@ const { digestOf, isNative, textOf } = require("./source.cjs");
  * @property {string[]} privates
  * @property {any[]} tables weak collections in which the class keeps fields
  * @property {Map<string, import("./fields.cjs").Field>} fields the fields that a new instance gets
- * @property {Set<string>} written these, and the fields that the game's methods set
+ * @property {Set<string>} written the names in `fields`, and the fields that the game's methods set
  * @property {Set<string>} used all fields of `this` that the game's code mentions
  * @property {Omit<import("./writer.cjs").SavedClass, "kind" | "where">} saved
  * @property {boolean} isUnreadable
@@ -126,7 +126,13 @@ class Classes {
     return info;
   }
 
-  /** Returns the private fields of an object, also those that a compiler keeps in weak collections. @param {object} value @param {Traits} traits @returns {Array<[string, any]>} */
+  /**
+   * Returns the private fields of an object, including those that a compiler emulates with a WeakMap or WeakSet.
+   *
+   * @param {object} value
+   * @param {Traits} traits
+   * @returns {Array<[string, any]>}
+   */
   hiddenFields(value, { privates, tables }) {
     const fields = privates.length > 0 ? Object.entries(hiddenOf(value, privates)) : [];
     for (const table of tables)

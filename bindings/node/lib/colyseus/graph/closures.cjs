@@ -93,7 +93,11 @@ class Closures {
    * @type {Map<Site, Closure>}
    */
   #bare = new Map();
-  /** The `this` of arrow functions, where it was seen. @type {WeakMap<Function, object>} */
+  /**
+   * The `this` of each arrow function for which it is known. The inspector does not expose it.
+   *
+   * @type {WeakMap<Function, object>}
+   */
   selves = new WeakMap();
 
   /** @param {import("./program.cjs").Program} program */

@@ -1,5 +1,5 @@
 // Finds codes: numbers and strings with a symbolic meaning in the game, such as enum members and indexes into constant
-// lists. If a release changes what a code means, it would misread a saved room that holds it.
+// lists. If a new release of the game changes what a code means, it would misread a saved room that holds it.
 //
 // Compilers inline enum members as plain numbers, so a number is also identified by the statement around it.
 "use strict";

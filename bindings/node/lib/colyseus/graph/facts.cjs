@@ -1,5 +1,6 @@
-// Static analysis of how the game's code uses its data. The results are called facts. Each save includes those of its
-// release, and `fit.cjs` compares them with those of the restoring release to detect incompatible changes.
+// Static analysis of how the game's code uses its data. The results are called facts. Each save includes the facts of
+// the game release that wrote it, and `fit.cjs` compares them with the facts of the restoring release to detect
+// incompatible changes.
 //
 // Invariant: saved facts contain names and digests, but no source text.
 "use strict";
@@ -42,16 +43,16 @@ const FACTS_BYTES_MAX = 64 * 1024 * 1024;
  * @property {string[]} names the names of all fields that the code mentions
  * @property {string[]} written the fields that it sets, as `this.name` or `name`, and the containers that it fills,
  *   as `name[]`
- * @property {string[]} joined those of them that are set when a player joins
+ * @property {string[]} joined the fields and containers that are set when a player joins
  * @property {string[]} members the property reads on named fields and variables, as `object.field`
  * @property {string[]} kinds the kinds of value that it gives to each name, as `name:kind`. `Inference.sourcesOf` has
  *   the forms.
  * @property {Array<[target: string, keys: string[]]>} records the keys of each object literal and constant
  * @property {string[]} tags the hashes of its strings that are single words, such as the names of phases and the ids
  *   of items
- * @property {string[]} places its functions and handlers
+ * @property {string[]} places the names of its functions and message handlers, as `placeOf` returns them
  * @property {string[]} forms the digests of its classes, functions and closures
- * @property {string[]} callbacks the digests or names of what it gives to timers and listeners
+ * @property {string[]} callbacks the digests or names of the callbacks that it passes to timers and listeners
  * @property {import("./codes.cjs").Codes} codes
  * @property {Array<[name: string, version: string]>} libraries the installed packages that it uses
  */
@@ -125,7 +126,7 @@ class Facts {
    * @type {Array<[holder: string, field: string]>}
    */
   needs = [];
-  /** The text of the values that object literals give each key. @type {Map<string, string[]>} */
+  /** For each key, the source text of the values that it has in object literals. @type {Map<string, string[]>} */
   firstValues = new Map();
   /** The variables of modules that the code names. @type {Set<string>} */
   variables = new Set();
@@ -330,7 +331,7 @@ class Facts {
       const isData = entries.every(([, field]) => typeof field !== "function") && kindOf(value) !== "class instance";
       if (isData) owned.add(value);
       if (isData) for (const part of entries.flat()) this.#noteTag(part);
-      // A list of words may give a record its keys, as in `Object.fromEntries(RESOURCES.map(…))`.
+      // A list of strings may supply the keys of a plain object, as in `Object.fromEntries(RESOURCES.map(…))`.
       const isWords =
         Array.isArray(value) && entries.length > 1 && entries.every(([, word]) => typeof word === "string");
       const keys = entries.map(([key, word]) => (isWords ? word : key));

@@ -1,4 +1,4 @@
-// Reads from the source of a class which fields its instances have, and how a new instance gets them.
+// Analyzes the source of a class to find its instance fields and their initializers.
 "use strict";
 
 const { keyOf, storeOf } = require("./expressions.cjs");
@@ -20,13 +20,14 @@ const FRAMEWORK = /^(@colyseus\/(core|schema)|colyseus|quorate|node)$/;
  * @typedef {{ home: Home, text?: string }} Field
  */
 /**
- * What a save says about a class. Release 0.4 writes only `declared`.
+ * What a save says about a class. quorate 0.4 writes only `declared`.
  *
  * @typedef {object} SavedFields
- * @property {string[]} declared the fields of a new instance, and then the variables that its constructor sets, which release 0.4 takes for fields
- * @property {number} [fieldCount] how many of those are fields
+ * @property {string[]} declared the fields of a new instance, and then the variables that its constructor sets, which
+ *   quorate 0.4 takes for fields
+ * @property {number} [fieldCount] how many entries at the start of `declared` are fields
  * @property {string[]} [later] the fields that only the game's methods set
- * @property {Array<[name: string, version: string]>} [libraries] those that the class and its parents are from
+ * @property {Array<[name: string, version: string]>} [libraries] the packages that define the class and its parents
  * @property {string} [minified] the digest of its code, if a minifier may have named its private fields
  */
 

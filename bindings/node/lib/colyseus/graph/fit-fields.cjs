@@ -168,7 +168,12 @@ function isNeeded(fit, name, writer) {
   return fit.facts.reads.get(name)?.some(({ isChecked, place }) => !isChecked && place !== writer);
 }
 
-/** Returns the restored objects whose field a write sets, as far as its code shows that. @param {Fit} fit @param {Write} write */
+/**
+ * Returns the restored objects that an assignment could apply to, as far as static analysis can tell.
+ *
+ * @param {Fit} fit
+ * @param {Write} write
+ */
 function targetsOf(fit, { home, isOwn, object, node, name }) {
   if (isOwn) return home.Class.prototype ? fit.holdings.objects().filter((value) => value instanceof home.Class) : [];
   const { syntax } = home;

@@ -9,7 +9,7 @@ const { wordsIn } = require("./source.cjs");
 const { entriesOf, isRecord, kindOf, listAt } = require("./values.cjs");
 
 const IDS = /^\.(id|\w+Id)$/;
-/** The kinds of the values that Colyseus and JavaScript give these names. */
+/** The known kinds of some standard properties of Colyseus and JavaScript, by name. */
 const KNOWN_KINDS = new Map(
   Object.entries({ client: "class instance", sessionId: "string", roomId: "string", length: "number", size: "number" }),
 );
@@ -35,10 +35,14 @@ function sourcesByName(kinds) {
 /** @param {string} kind */
 const withArticle = (kind) => `${kind === "array" ? "an" : "a"} ${kind}`;
 
-/** Returns the part of a version that changes when a library breaks its users, by the rules of semantic versioning. @param {string} version */
+/**
+ * Returns the part of a semantic version that a breaking change increments: "2" for 2.1.3, and "0.4" for 0.4.1.
+ *
+ * @param {string} version
+ */
 const lineOf = (version) => (version.includes("-") ? version : /^(0\.)*\d+/.exec(version)?.[0]);
 
-/** @param {Fit} fit @param {string} name @param {Held} held @param {string} kind what the release makes it */
+/** @param {Fit} fit @param {string} name @param {Held} held @param {string} kind the kind that this release expects */
 function reportKind(fit, name, { holder, path, value }, kind) {
   const old = value === null ? "null" : withArticle(kindOf(value));
   fit.report("type", name, [holder], () => `${path} is ${old}, and this release makes it ${withArticle(kind)}`);

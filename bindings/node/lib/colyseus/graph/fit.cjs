@@ -12,7 +12,7 @@ const { listAt } = require("./values.cjs");
 
 /** @typedef {import("../../../colyseus.js").Difference} Difference */
 
-/** What the checks compare, and what they have found. */
+/** The shared context of the checks: the analyses of both releases, the restored data, and the differences found. */
 class Fit {
   /** @type {Map<string, Difference>} */
   #found = new Map();
@@ -57,7 +57,7 @@ class Fit {
  * save.
  *
  * @param {import("./reader.cjs").Reader} reader one that has restored the room
- * @param {Map<string, unknown>} roots what it has returned
+ * @param {Map<string, unknown>} roots the result of `reader.read()`
  * @param {boolean} hasPlayers
  */
 const misfits = (reader, roots, hasPlayers) => (reader.before ? new Fit(reader, roots).check(hasPlayers) : []);

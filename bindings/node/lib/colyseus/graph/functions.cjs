@@ -200,7 +200,7 @@ function fits(saved, twin, reader, seen = new Set()) {
   };
   const bound = boundOf(twin);
   if (saved.bound || bound) {
-    // A release may give a timer or handler another method.
+    // A new release of the game may bind a different method for the same timer or handler. Accept that method.
     const isKept = (/** @type {any} */ part, /** @type {number} */ at) =>
       (at === 0 && part[0] === "program" && reader.isOtherRelease && reader.host.isPaired?.(twin)) ||
       isSame(part, bound?.[at]);

@@ -51,7 +51,7 @@ class Holdings {
       }
       for (const [step, value] of partsOf(classes, { host }, holder)) {
         const key = NAMED.exec(step)?.[1];
-        // A record with keys that the code does not name is used as a map.
+        // Treat a plain object's key as a map key, not as a field, if the game's code never mentions it.
         const isElement = key === undefined || (isRecord(holder) && !fields.has(key));
         if (step === ".length" || step === ".toString()" || step === ".progress") continue;
         note(

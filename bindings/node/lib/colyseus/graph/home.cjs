@@ -40,14 +40,20 @@ function libraryOfFile(url) {
       const path = folder.startsWith("file:") ? fileURLToPath(folder) : folder;
       version = String(JSON.parse(readFileSync(`${path}/package.json`, "utf8")).version);
     } catch {
-      // The folder of a release can be deleted while its process runs. An unknown version equals no known one.
+      // A deploy may have deleted the folder while this process runs. The version then stays "", which matches no real
+      // one.
     }
     libraries.set(folder, { name: name.replace("\\", "/"), version });
   }
   return libraries.get(folder);
 }
 
-/** Returns the package whose code a bundle has at a line. esbuild and Rolldown note that in comments. @param {string} scriptId @param {number} line */
+/**
+ * Returns the package from which a line of a bundle came. esbuild and Rolldown mark each source file with a comment.
+ *
+ * @param {string} scriptId
+ * @param {number} line
+ */
 function bundledAt(scriptId, line) {
   if (!sections.has(scriptId)) {
     const source = scriptOf(scriptId).length < BUNDLE_MIN ? "" : sourceOfScript(scriptId);
@@ -154,8 +160,8 @@ class Home {
   }
 
   /**
-   * Returns the value of an expression that names a variable of a module or a part of one, as in `Phase.Playing`.
-   * It calls no getter but those of a module's exports.
+   * Evaluates a reference to a module variable or one of its properties, such as `Phase.Playing`. The only getters that
+   * it calls are those of module exports.
    *
    * @param {Node} expression
    * @returns {{ value: any, name: string, isModule: boolean } | undefined} `name` leaves out the module

@@ -46,7 +46,7 @@ function indexOf(values) {
 }
 
 /**
- * Returns the value for each of the space-separated `keys` that matches exactly one.
+ * Looks up the space-separated `keys`, and returns their values. Skips keys that are unknown or ambiguous.
  *
  * @param {Map<string, any>} index
  * @param {string} keys

@@ -20,7 +20,13 @@ const KINDS_OF_CALLS = new Map(
 /** @typedef {import("./syntax.cjs").Node} Node */
 /** @typedef {{ home: Home, node: Node }} Expression */
 
-/** Returns what a function returns, if it has only one such expression. @param {Home} home @param {Node} callback @returns {Node | undefined} */
+/**
+ * Returns the expression that a synchronous function returns, unless it has several `return` statements.
+ *
+ * @param {Home} home
+ * @param {Node} callback
+ * @returns {Node | undefined}
+ */
 function resultOf({ syntax }, callback) {
   if (!isFunction(callback) || callback.async) return undefined;
   if (callback.body.type !== "BlockStatement") return callback.body;

@@ -58,7 +58,11 @@ class Origin {
    * @type {WeakMap<object, string[]>}
    */
   records = new WeakMap();
-  /** The classes by their names; null for a name that two have. @type {Map<string, Function | null>} */
+  /**
+   * The classes of the recorded objects, by name. The value is null if different classes share the name.
+   *
+   * @type {Map<string, Function | null>}
+   */
   classes = new Map();
   /** The number of instances for each prototype. @type {Map<object, number>} */
   counts = new Map();

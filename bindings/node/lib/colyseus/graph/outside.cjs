@@ -50,7 +50,12 @@ const keyedByIds = new WeakSet();
 /** @param {ArrayBufferView} view */
 const bytesOf = (view) => Buffer.from(view.buffer, view.byteOffset, view.byteLength);
 
-/** Returns the entries that are new or different, and those that are gone with the value undefined. @param {Array<[any, any]>} first @param {Array<[any, any]>} now */
+/**
+ * Returns the entries of `now` that were added or changed since `first`, plus `[key, undefined]` for each removed one.
+ *
+ * @param {Array<[any, any]>} first
+ * @param {Array<[any, any]>} now
+ */
 function changesBetween(first, now) {
   if (
     first.length === now.length &&
@@ -87,7 +92,11 @@ class Outside {
    * @type {WeakSet<Function>}
    */
   #born = new WeakSet();
-  /** The changed constants that a save has held by value. @type {WeakSet<object>} */
+  /**
+   * The modified constants whose contents have been saved with a room (see `isChangedConstant`).
+   *
+   * @type {WeakSet<object>}
+   */
   #carried = new WeakSet();
   /** @type {Map<string, ReturnType<typeof purposeOf>>} */
   #purposes = new Map();
@@ -187,7 +196,13 @@ class Outside {
     return owner;
   }
 
-  /** Returns whether a value holds nothing but rooms and callbacks of `onCreate`, as a list of listeners does. @param {any} value @returns {boolean} */
+  /**
+   * Returns whether a value is safe to lose because it holds only rooms and callbacks that `onCreate` registers again.
+   * A list of listeners is an example.
+   *
+   * @param {any} value
+   * @returns {boolean}
+   */
   #isInert(value, depth = 0) {
     if (typeof value === "function") return this.#born.has(value) || this.program.names.has(value);
     if (!hasIdentity(value) || typeof value === "symbol") return depth > 0 && typeof value !== "number";

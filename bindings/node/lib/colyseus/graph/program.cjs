@@ -4,7 +4,7 @@
 // The names depend on traversal order, and are valid only within one build. For another build, `identity.cjs` finds a
 // value from the `Route`s recorded here.
 //
-// Invariant: the index is built before the first room, and the same code gives the same names and digest as in release
+// Invariant: the index is built before the first room, and the same code gives the same names and digest as in quorate
 // 0.4.
 "use strict";
 
@@ -17,7 +17,7 @@ const { firstScopesOf, partsOfBound, scopeWith, scopesOf, scriptOf } = require("
 const { bareWordsIn, digestOf, isNative, methodsOf, textOf, wordsIn } = require("./source.cjs");
 const { dataOf, entriesOf, hasIdentity, listAt } = require("./values.cjs");
 
-// The search is breadth first, so these limits cut off the depths of libraries and not the game.
+// Limits of the traversal. It is breadth first, so they tend to cut off code deep inside libraries, not the game's own.
 const FUNCTIONS_MAX = 3_000;
 const LIBRARY_FUNCTIONS_MAX = 300;
 const VALUES_MAX = 100_000;
@@ -54,7 +54,12 @@ const GLOBALS = {
  * @typedef {{ role?: string, variable?: string, user?: Home, parent?: any, key?: string }} Route
  */
 
-/** Names an element by its contents, because a release may reorder its list. @param {any} element */
+/**
+ * Derives a list element's name from its contents, not its index, because a new release of the game may reorder the
+ * list.
+ *
+ * @param {any} element
+ */
 function nameOfElement(element) {
   if (typeof element === "symbol") return String(element);
   if (typeof element === "function") return element.name || digestOf(textOf(element));
@@ -97,7 +102,7 @@ class Program {
    * @type {Home[]}
    */
   gameHomes = [];
-  /** Says which of the game's code cannot be parsed. @type {string | undefined} */
+  /** An error message, set if some of the game's code cannot be parsed or analyzed. @type {string | undefined} */
   unreadable;
   /**
    * The classes that have an instance in module-level data.
@@ -249,7 +254,7 @@ class Program {
     if (isOpen && this.isRoomData(value)) return;
     if (isOpen && typeof value === "function" && textOf(value).startsWith("class") && typeof value.name === "string")
       wish = value.name || wish;
-    // Append a digest of the property names to a short, possibly minified name. Saves of release 0.4 use the same
+    // Append a digest of the property names to a short, possibly minified name. Saves of quorate 0.4 use the same
     // scheme.
     if (
       isOpen &&
@@ -324,7 +329,7 @@ class Program {
   }
 
   /**
-   * Adds a variable. Of a module, it adds only the exports that the code mentions.
+   * Indexes the value of a variable. If the value is a module, indexes only the exports that the code mentions.
    *
    * @param {any} value @param {string} variable @param {Home} user @param {Set<string>} words @param {number} depth
    */

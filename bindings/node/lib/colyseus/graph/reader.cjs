@@ -1,7 +1,7 @@
 // Restores an object graph that `writer.cjs` has serialized, into a room whose `onCreate` has just run.
 //
 // A row is one saved object. Its twin is the object that `onCreate` created at the same path in this process (see
-// `origin.cjs`).
+// `origin.cjs`). A "release" here is a deployed version of the game.
 //
 // Invariants: anything missing or ambiguous in this process causes an error. Of the objects that belong to the process,
 // only id counters are changed.
@@ -27,7 +27,9 @@ class Reader {
    * @type {Array<[object, string]>}
    */
   unknownFields = [];
-  /** How many closures with new code `onCreate` has put into lists. */
+  /**
+   * The number of functions that `onCreate` has put into lists and that the release which wrote the save did not have.
+   */
   newInLists = 0;
   /** @type {any[]} */
   #made;
@@ -107,7 +109,11 @@ class Reader {
     return (this.#types[number] ??= this.typeOf(this.#graph.classes[number]));
   }
 
-  /** Returns this process' class for a saved one, with the fields that it has added. @param {import("./writer.cjs").SavedClass} saved */
+  /**
+   * Resolves a saved class to this process' class, and lists the fields that were added to it since the save.
+   *
+   * @param {import("./writer.cjs").SavedClass} saved
+   */
   typeOf(saved) {
     const { kind: name, where, declared, fieldCount, tables = Infinity } = saved;
     const kind = this.classes.kinds.find((one) => one.name === name);

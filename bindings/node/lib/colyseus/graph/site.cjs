@@ -39,7 +39,8 @@ function closuresIn(home) {
     try {
       for (const node of home.syntax.functions()) listAt(closures, home.syntax.functionText(node)).push(node);
     } catch {
-      // A library that cannot be parsed has no closure that can move. `Program.unreadable` reports the game's own code.
+      // If a library cannot be parsed, its closures are not found, and so cannot be recreated. Parse errors in the
+      // game's own code are reported through `Program.unreadable`.
     }
   }
   return /** @type {Map<string, Node[]>} */ (closuresByHome.get(home));

@@ -1,4 +1,5 @@
-// The source text of this process' own functions, and the methods of its classes. `syntax.cjs` parses such a text.
+// Helpers to get, hash and scan the source text of functions, and to list the methods of classes. `syntax.cjs` parses
+// such text.
 "use strict";
 
 const { createHash } = require("node:crypto");
@@ -25,7 +26,7 @@ const isNative = (text) => /\{\s*\[native code\]\s*\}$/.test(text.slice(-40));
 
 /**
  * Returns the identifier-like words that do not follow a dot: a cheap superset of the variables in `text`. They decide
- * which values `program.cjs` indexes, and so affect its digest. Changing the result would make saves of release 0.4
+ * which values `program.cjs` indexes, and so affect its digest. Changing the result would make saves of quorate 0.4
  * look like they came from other game code.
  *
  * @param {string} text
@@ -33,7 +34,12 @@ const isNative = (text) => /\{\s*\[native code\]\s*\}$/.test(text.slice(-40));
  */
 const bareWordsIn = (text) => new Set(text.match(BARE_WORDS));
 
-/** Returns all words, with the names of properties. @param {string} text @returns {Set<string>} */
+/**
+ * Returns all identifier-like words in `text`, including property names.
+ *
+ * @param {string} text
+ * @returns {Set<string>}
+ */
 const wordsIn = (text) => new Set(text.match(WORDS));
 
 /** Returns the methods and accessors of a prototype, or the static ones of a class. @param {any} holder @returns {Array<[string, Function]>} */

@@ -205,7 +205,12 @@ function isLoaded(home, expression, homes, depth = 0) {
   return isAnswer || partsAreLoaded(binding?.references.map(({ writeExpr }) => writeExpr) ?? []);
 }
 
-/** Returns whether a function looks something up, and loads it if it is missing. @param {Use[]} uses those of one function @param {Home[]} homes */
+/**
+ * Returns whether a function looks something up, and loads it if it is missing.
+ *
+ * @param {Use[]} uses the uses of a variable within that function
+ * @param {Home[]} homes
+ */
 function fillsOnMiss(uses, homes) {
   const mentions = uses.flatMap(({ node, aliases }) => [node, ...aliases]);
   const isFill = (/** @type {Use} */ { home, store, isReplacement }) => {

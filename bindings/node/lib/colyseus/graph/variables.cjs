@@ -1,8 +1,8 @@
 // Restores the variables that closures have captured. Each is stored in a cell, which recreated closures can share.
 //
-// Across releases, the closures of `onCreate` may have changed, so their variables must be matched to saved ones. Two
-// variables match if they have the same name, and either corresponding closures capture them, or the same function
-// declares them and there is no other candidate.
+// Between releases of the game, the closures of `onCreate` may have changed, so their variables must be matched to
+// saved ones. Two variables match if they have the same name, and either corresponding closures capture them, or the
+// same function declares them and there is no other candidate.
 "use strict";
 
 const { listAt } = require("./values.cjs");
@@ -33,7 +33,7 @@ class Variables {
    * @type {Variable[]}
    */
   added = [];
-  /** The names that fit several variables. @type {Set<string>} */
+  /** The names of the variables that could not be matched one to one with saved variables. @type {Set<string>} */
   ambiguous = new Set();
   /** The cells of the variables of `onCreate`, by name. @type {Map<string, Cell[]>} */
   cellsByName = new Map();

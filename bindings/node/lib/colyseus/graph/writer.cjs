@@ -31,11 +31,12 @@ const LEAVE_OUT =
  * @property {(handle: any) => Function | undefined} [callbackOf] returns the callback of a timer
  * @property {(value: any) => string | undefined} [titleOf] returns a readable name for an object, with which paths in
  *   messages start
- * @property {(value: any) => any} [currentOf] returns the object that has replaced one
+ * @property {(value: any) => any} [currentOf] returns the object that has replaced `value`, such as a player's client
+ *   after a reconnection
  * @property {(value: any) => boolean} [isService]
  * @property {boolean} [hasMigrate]
- * @property {(callback: Function) => boolean} [isPaired] returns whether a function belongs to a task that a saved
- *   one was paired with
+ * @property {(callback: Function) => boolean} [isPaired] returns whether a function belongs to a timer, handler or
+ *   listener that was matched to a saved one
  * @property {(Class: Function) => number | undefined} [numberOfClass]
  * @property {(number: number) => { Class: Function, added: string[] }} [classOfNumber]
  */
@@ -48,7 +49,7 @@ const LEAVE_OUT =
  * @typedef {[layout: number, label: number, data: any, extras: Extras | undefined, ...fields: any[]]} Row
  */
 /**
- * A serialized object graph. Release 0.4 neither writes nor reads `code`.
+ * A serialized object graph. quorate 0.4 neither writes nor reads `code`.
  *
  * @typedef {object} Graph
  * @property {string} release the digest of the game's functions
