@@ -202,4 +202,12 @@ function promiseForColyseus(result, onOtherReader) {
   return Object.assign(new WatchedPromise((resolve) => resolve(result)), { onOtherReader });
 }
 
-module.exports = { isCalledByColyseus, isSearchOfJoin, isUnlockOfJoin, meetColyseus, promiseForColyseus, throwWithStatus, versionOf };
+module.exports = {
+  isCalledByColyseus,
+  isSearchOfJoin,
+  isUnlockOfJoin,
+  meetColyseus,
+  promiseForColyseus,
+  throwWithStatus,
+  versionOf,
+};
