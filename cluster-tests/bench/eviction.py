@@ -42,7 +42,9 @@ def fill(ours, theirs, draw):
     # Redis counts the buffers of a long pipeline as used memory.
     for start in range(0, len(first), TOGETHER):
         theirs.many(("SET", one, VALUE) for one in first[start : start + TOGETHER])
-    theirs("CONFIG", "SET", "maxmemory", info(theirs, "used_memory"), "maxmemory-policy", "allkeys-lru")
+    # The release workflow trains with Redis 6, which takes only one parameter in a call.
+    theirs("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+    theirs("CONFIG", "SET", "maxmemory", info(theirs, "used_memory"))
 
 
 def check_level(samples):
