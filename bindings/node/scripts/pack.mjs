@@ -1,5 +1,5 @@
 // Packs what is installed and published: `npm run pack [-- --debug | --dist | ADDON...]`.
-// Owns: the files and the package.json of each tarball. Does not own: publishing (`npm publish TARBALL`). Invariants: the package has
+// Owns: the files and the package.json of each tarball. Does not own: publishing (`.ci/publish-npm`). Invariants: the package has
 // or asks for exactly the addons that are packed with it. The release build has left out what only debuggers need.
 //
 //   npm/quorate-VERSION.tgz            the package with all addons inside; it depends on nothing
@@ -15,12 +15,13 @@ import { createRequire } from "node:module";
 import { basename, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { build, SHARED } from "./cargo.mjs";
+import { rewriteLinks } from "./links.mjs";
 
 const { platform: own } = createRequire(import.meta.url)("../lib/platform.cjs");
 const root = fileURLToPath(new URL("..", import.meta.url));
 const out = join(root, "npm");
 const { scripts: _scripts, devDependencies: _tools, napi: _napi, ...published } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
-// The release workflow knows the address, which npm's provenance requires.
+// The release workflow knows the address, which npm's trusted publishing and the README's links need.
 const repository = process.env.QUORATE_REPOSITORY ? { type: "git", url: `git+${process.env.QUORATE_REPOSITORY}.git` } : undefined;
 
 /** Packs a folder of `npm/` with this package.json, and removes it; gives the path of the tarball. */
@@ -55,7 +56,9 @@ function packAddon(library) {
 /** Packs the package with these addons inside. */
 function packMain(addons, more, destination) {
   const folder = join(out, "quorate");
-  for (const name of [...published.files, "README.md"]) cpSync(join(root, name), join(folder, name), { recursive: true });
+  for (const name of published.files) cpSync(join(root, name), join(folder, name), { recursive: true });
+  const page = { folder: "bindings/node", version: published.version, repository: process.env.QUORATE_REPOSITORY };
+  writeFileSync(join(folder, "README.md"), rewriteLinks(readFileSync(join(root, "README.md"), "utf8"), page));
   for (const { file, library } of addons) copyFileSync(library, join(folder, file));
   return pack(folder, { ...published, files: [...published.files, ...addons.map(({ file }) => file)], ...more }, destination);
 }
