@@ -15,9 +15,9 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
-          # The upgrade suite builds the last release from its commit.
+          # The API check and the linter compare with earlier releases.
           fetch-depth: 0
       - run: rustup toolchain install 1.95 --profile default && rustup default 1.95
       # As root, to install programs and to make network namespaces.
@@ -32,8 +32,8 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v6
+      - uses: actions/setup-node@v6
         with: { node-version: 22 }
       - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
       - run: cargo test --workspace --locked --no-fail-fast
