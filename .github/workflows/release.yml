@@ -1,19 +1,32 @@
-# Builds a release from a tag such as v0.2.0: programs, Debian packages, addons and packages for Node.js, their checksums, and the image.
-# With the secrets NPM_TOKEN and CARGO_REGISTRY_TOKEN, it also publishes the npm packages and the crate.
-# `.ci/run` checks the code; this only builds it.
+# Builds and publishes a release from a tag such as v1.2.3. CONTRIBUTING.md has the steps, and the accounts that they need.
+# Started by hand, it builds and packs but publishes nothing. `.ci/run` checks the code; this only builds it.
+# Each destination has its own job, so one that fails does not stop the others and can be repeated alone.
 name: release
 on:
   push:
     tags: ["v[0-9]+.*"]
+  workflow_dispatch:
 permissions:
-  contents: write
-  packages: write
+  contents: read
 
 defaults: { run: { shell: bash } }
 
+env:
+  QUORATE_REPOSITORY: ${{ github.server_url }}/${{ github.repository }}
+
 jobs:
+  version:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v6
+      - name: Check that the tag matches the packages and the changelog
+        if: github.event_name == 'push'
+        run: node .ci/release-notes.mjs "$GITHUB_REF_NAME"
+
   programs:
+    needs: version
     strategy:
+      fail-fast: false
       matrix:
         include:
           # The container sets the oldest glibc, 2.35. jemalloc aborts on pages above 2^lg_page bytes, and arm64 kernels have up to 64 KiB.
@@ -31,23 +44,23 @@ jobs:
       TARGET: ${{ matrix.target }}
       JEMALLOC_SYS_WITH_LG_PAGE: ${{ matrix.lg_page || 12 }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - if: ${{ !matrix.is_alpine }}
-        uses: dtolnay/rust-toolchain@stable
-        with: { targets: "${{ matrix.target }}" }
+        uses: dtolnay/rust-toolchain@v1
+        with: { toolchain: "1.95", targets: "${{ matrix.target }}" }
       - if: matrix.is_guided
-        uses: actions/setup-node@v4
+        uses: actions/setup-node@v6
         with: { node-version: 22 }
       - if: matrix.is_guided
         run: |
           rustup component add llvm-tools
-          apt-get update && apt-get install --yes python3 redis-server
+          apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install --yes python3 redis-server
           .ci/dist
       # The program is static. The addon cannot be.
       - if: matrix.is_alpine
         run: |
           mkdir target
-          docker run --rm --volume "$PWD:/source" --workdir /source --env JEMALLOC_SYS_WITH_LG_PAGE rust:alpine sh -ec "
+          docker run --rm --volume "$PWD:/source" --workdir /source --env JEMALLOC_SYS_WITH_LG_PAGE rust:1.95-alpine sh -ec "
             apk add build-base
             cargo build --profile dist --locked --target $TARGET --package quorate
             RUSTFLAGS=-Ctarget-feature=-crt-static cargo build --profile dist --locked --target $TARGET --package quorate-node"
@@ -72,9 +85,9 @@ jobs:
           sh deploy/image-root.sh "target/$TARGET/dist/quorate" target/release/image
           tar --create --file image-${{ runner.arch }}.tar --directory target/release image
       - if: matrix.container
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with: { name: "image-${{ runner.arch }}", path: "image-*.tar" }
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release-${{ matrix.target }}
           if-no-files-found: error
@@ -84,12 +97,29 @@ jobs:
             target/distrib/*.deb
             target/distrib/*.node
 
-  image:
+  pack:
     needs: programs
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v6
+      - uses: actions/setup-node@v6
+        with: { node-version: 24 }
+      - uses: actions/download-artifact@v8
+        with: { pattern: "release-*", merge-multiple: true, path: files }
+      - run: node bindings/node/scripts/pack.mjs files/*.node
+      - uses: actions/upload-artifact@v7
+        with: { name: npm, path: bindings/node/npm, if-no-files-found: error, overwrite: true }
+      # After the upload, because this packs again into the same folder.
+      - run: .ci/rehearse files/quorate.linux-x64-gnu.node
+
+  image:
+    if: github.event_name == 'push'
+    needs: pack
+    runs-on: ubuntu-24.04
+    permissions: { contents: read, packages: write }
+    steps:
+      - uses: actions/checkout@v6
+      - uses: actions/download-artifact@v8
         with: { pattern: "image-*", merge-multiple: true }
       - name: Build an image for each processor and publish both under one name
         env: { PASSWORD: "${{ secrets.GITHUB_TOKEN }}" }
@@ -105,34 +135,46 @@ jobs:
           buildah manifest push --all release "docker://$image:${GITHUB_REF_NAME#v}"
           buildah manifest push --all release "docker://$image:latest"
 
-  release:
-    needs: [programs, image]
+  github:
+    if: github.event_name == 'push'
+    needs: pack
     runs-on: ubuntu-24.04
-    # npm signs the provenance with the id token.
-    permissions: { contents: write, id-token: write }
-    env:
-      QUORATE_REPOSITORY: ${{ github.server_url }}/${{ github.repository }}
+    permissions: { contents: write }
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v6
+      - uses: actions/download-artifact@v8
         with: { pattern: "release-*", merge-multiple: true, path: files }
-      - name: Pack the npm package with its addons
-        run: node bindings/node/scripts/pack.mjs files/*.node && cp bindings/node/npm/*.tgz files/
-      - run: cd files && sha256sum -- * > SHA256SUMS
+      - uses: actions/download-artifact@v8
+        with: { name: npm, path: tarballs }
+      - run: cp tarballs/*.tgz files/ && cd files && sha256sum -- * > SHA256SUMS
+      - run: node .ci/release-notes.mjs "$GITHUB_REF_NAME" > notes.md
       - env: { GH_TOKEN: "${{ github.token }}" }
-        run: gh release create "$GITHUB_REF_NAME" files/* --title "$GITHUB_REF_NAME" --notes-file CHANGELOG.md
-      - name: Publish the addons, and then the package that depends on them
-        env: { NPM_TOKEN: "${{ secrets.NPM_TOKEN }}" }
-        working-directory: bindings/node/npm
+        run: gh release create "$GITHUB_REF_NAME" files/* --title "$GITHUB_REF_NAME" --notes-file notes.md
+
+  npm:
+    if: github.event_name == 'push'
+    needs: pack
+    runs-on: ubuntu-24.04
+    # Trusted publishing: npm exchanges the id token for the right to publish. It trusts this file by its name.
+    permissions: { contents: read, id-token: write }
+    steps:
+      - uses: actions/checkout@v6
+      - uses: actions/setup-node@v6
+        with: { node-version: 24 }
+      - run: npm install --global 'npm@^11.5.1'
+      - uses: actions/download-artifact@v8
+        with: { name: npm, path: tarballs }
+      - run: .ci/publish-npm tarballs
+
+  crate:
+    if: github.event_name == 'push'
+    needs: pack
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v6
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - env: { CARGO_REGISTRY_TOKEN: "${{ secrets.CARGO_REGISTRY_TOKEN }}" }
         run: |
-          [ -n "$NPM_TOKEN" ] || { echo "left out, because NPM_TOKEN is not set"; exit 0; }
-          registry=$(npm config get registry)
-          npm config set "${registry#https:}:_authToken" "$NPM_TOKEN"
-          for file in ./quorate-{linux,darwin,win32}-*.tgz ./registry/*.tgz; do npm publish --provenance --access public "$file"; done
-      - name: Publish the crate
-        env: { CARGO_REGISTRY_TOKEN: "${{ secrets.CARGO_REGISTRY_TOKEN }}" }
-        run: |
-          [ -n "$CARGO_REGISTRY_TOKEN" ] || { echo "left out, because CARGO_REGISTRY_TOKEN is not set"; exit 0; }
-          rm -r files
+          [ -n "$CARGO_REGISTRY_TOKEN" ] || { echo "::warning::the crate is not published, because CARGO_REGISTRY_TOKEN is not set"; exit 0; }
           sed -i "/^\[package\]/a repository = \"$QUORATE_REPOSITORY\"" Cargo.toml
-          rustup update stable && cargo +stable publish --package quorate --allow-dirty
+          cargo publish --package quorate --allow-dirty
