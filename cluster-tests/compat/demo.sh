@@ -1,5 +1,11 @@
-# Starts the README's Colyseus game, and plays it in Chromium while one process is replaced and another is killed.
-(($# <= 1)) || usage "[PICTURE.png]"
+# Plays the README's demo in Chromium through a deploy, a kill and a network cut, and saves screenshots in FOLDER.
+# With `record`, it makes the README's recording instead.
+script=test
+if [[ ${1-} == record ]]; then
+  script=record
+  set -- "${2:-$root/docs/demo.gif}" "${@:3}"
+fi
+(($# <= 1)) || usage "[FOLDER | record [FILE.gif]]"
 use_addon
-install_node "$target/demo" "$here"/compat/{page/package.json,page/browser.mjs,demo/test.mjs}
-exec timeout 400 node "$target/demo/test.mjs" "$root/bindings/node/examples/colyseus/demo.mjs" "$@"
+install_node "$target/demo" "$here"/compat/{demo/package.json,demo/*.mjs,page/browser.mjs}
+exec timeout 400 node "$target/demo/$script.mjs" "$root/bindings/node/examples/colyseus/demo.mjs" "$@"

@@ -1,48 +1,58 @@
-// One process of the coin game, which `demo.mjs` starts. Its rooms move to another process when it ends.
-import { fileURLToPath } from "node:url";
+// One process of the demo's game: `node coins.mjs [NAME] [PORT] [RELEASE_FILE]`.
+// The room is ordinary Colyseus code. `movable` and `attach`, at the end, let it continue in another process.
+import { readFileSync } from "node:fs";
 import { Room, Server } from "@colyseus/core";
 import { schema, t } from "@colyseus/schema";
 import { WebSocketTransport } from "@colyseus/ws-transport";
-import express from "express";
 import { ClusterDriver, ClusterPresence } from "quorate";
 import { attach, movable } from "quorate/colyseus";
+import { HEIGHT, rulesOf, WIDTH } from "./web/rules.js";
 
-/** The width and height of the field. */
-const SIZE = 100;
-const STEP = 3;
-const REACH = 5;
-const name = process.argv[2] ?? `game-${process.pid}`;
+const STEP_MS = 50;
+const PLAYER_STEP = 1.8;
+const BOT_STEP = 0.7;
+const REACH = 4;
+const MARGIN = 6;
+const COINS = 5;
 
-const Player = schema({ x: t.number(), y: t.number(), toX: t.number(), toY: t.number(), coins: t.number() }, "Player");
-const Field = schema({ players: t.map(Player), coinX: t.number(), coinY: t.number(), process: t.string() }, "Field");
+const [name = `game-${process.pid}`, port = "0", releaseFile] = process.argv.slice(2);
+// A deploy changes this file. A process reads it only once, so only new processes have the new rules.
+const release = releaseFile ? Number(readFileSync(releaseFile, "utf8")) : 1;
+const { points } = rulesOf(release);
 
-const anywhere = () => REACH + Math.random() * (SIZE - 2 * REACH);
-/** @param {unknown} value */
-const isOnField = (value) => typeof value === "number" && value >= 0 && value <= SIZE;
+const Coin = schema({ x: t.number(), y: t.number() }, "Coin");
+const Player = schema(
+  { bot: t.string(), x: t.number(), y: t.number(), toX: t.number(), toY: t.number(), score: t.number() },
+  "Player",
+);
+const Field = schema(
+  { players: t.map(Player), coins: t.array(Coin), playedMs: t.number(), process: t.string(), release: t.number() },
+  "Field",
+);
+
+/** @param {number} size */
+const somewhere = (size) => MARGIN + Math.random() * (size - 2 * MARGIN);
+const anywhere = () => ({ x: somewhere(WIDTH), y: somewhere(HEIGHT) });
+/** @param {unknown} value @param {number} size */
+const isWithin = (value, size) => typeof value === "number" && value >= 0 && value <= size;
 
 class Coins extends Room {
-  maxClients = 8;
-  state = new Field({ coinX: anywhere(), coinY: anywhere(), process: name });
+  state = new Field({ playedMs: 0, process: name, release });
 
   onCreate() {
+    for (let count = 0; count < COINS; count++) this.state.coins.push(new Coin(anywhere()));
     this.onMessage("go", (client, to) => {
-      if (isOnField(to?.x) && isOnField(to?.y))
+      if (isWithin(to?.x, WIDTH) && isWithin(to?.y, HEIGHT))
         this.state.players.get(client.sessionId)?.assign({ toX: to.x, toY: to.y });
     });
-    // For the demonstration only: a real game lets no player end a process.
-    this.onMessage("replace", leave);
-    this.onMessage("kill", () => process.kill(process.pid, "SIGKILL"));
-    this.setSimulationInterval(() => this.step(), 50);
+    this.setSimulationInterval(() => this.step(), STEP_MS);
   }
 
-  onRestoreRoom() {
-    this.state.process = name;
-  }
-
-  /** @param {import("@colyseus/core").Client} client */
-  onJoin(client) {
-    const [x, y] = [anywhere(), anywhere()];
-    this.state.players.set(client.sessionId, new Player({ x, y, toX: x, toY: y, coins: 0 }));
+  /** @param {import("@colyseus/core").Client} client @param {{ bot?: unknown }} [options] */
+  onJoin(client, options) {
+    const { x, y } = anywhere();
+    const bot = typeof options?.bot === "string" ? options.bot.slice(0, 8) : "";
+    this.state.players.set(client.sessionId, new Player({ bot, x, y, toX: x, toY: y, score: 0 }));
   }
 
   /** @param {import("@colyseus/core").Client} client */
@@ -51,27 +61,23 @@ class Coins extends Room {
   }
 
   step() {
+    // The page shows where each room runs.
+    this.state.assign({ process: name, release });
+    this.state.playedMs += STEP_MS;
     for (const player of this.state.players.values()) {
-      const [dx, dy] = [player.toX - player.x, player.toY - player.y];
-      const share = Math.min(1, STEP / Math.hypot(dx, dy));
+      const dx = player.toX - player.x;
+      const dy = player.toY - player.y;
+      const share = Math.min(1, (player.bot ? BOT_STEP : PLAYER_STEP) / Math.hypot(dx, dy));
       player.x += dx * share;
       player.y += dy * share;
-      if (Math.hypot(this.state.coinX - player.x, this.state.coinY - player.y) < REACH) {
-        player.coins++;
-        this.state.assign({ coinX: anywhere(), coinY: anywhere() });
+      for (const coin of this.state.coins) {
+        if (Math.hypot(coin.x - player.x, coin.y - player.y) > REACH) continue;
+        player.score += points;
+        coin.assign(anywhere());
       }
     }
   }
 }
-
-/** Does what SIGTERM does in a deploy. Windows has no such signal. */
-function leave() {
-  process.send?.("leaving");
-  void server.gracefullyShutdown();
-}
-
-/** @param {string} folder */
-const files = (folder) => express.static(fileURLToPath(new URL(folder, import.meta.url)));
 
 const presence = new ClusterPresence({ cluster: "coins", name });
 const transport = new WebSocketTransport();
@@ -81,16 +87,12 @@ const server = new Server({
   presence,
   driver: new ClusterDriver(presence),
   express(app) {
-    app.get("/", files("web"));
-    app.use("/web", files("web"));
-    app.use("/sdk", files("node_modules/@colyseus/sdk/dist"));
+    app.get("/about", (_, response) => void response.json({ pid: process.pid, release }));
     app.use("/cluster", presence.ports.handler());
   },
 });
-server.define("coins", movable(Coins, { state: Field, saveEveryMs: 250 }));
+server.define("coins", movable(Coins, { state: Field, saveEveryMs: 500 })).filterBy(["title"]);
 attach(server);
-process.on("disconnect", () => process.exit());
-await server.listen(0, "127.0.0.1");
+await server.listen(Number(port), "127.0.0.1");
 const address = /** @type {import("node:net").AddressInfo} */ (transport.server?.address());
-if (process.send) process.send(address.port);
-else console.log(`${name} listens at http://127.0.0.1:${address.port}`);
+console.log(`${name} listens at http://127.0.0.1:${address.port}`);

@@ -1,18 +1,16 @@
-// Builds the addon, and runs the coin game in three processes behind one port: `node demo.mjs [port]`.
-// This process plays the parts of a load balancer and of a supervisor such as PM2. It holds no game state.
-import { execSync, fork } from "node:child_process";
+// Builds the addon, and runs the demo: `node demo.mjs [PORT]`.
+// This process serves the page, and runs the load balancer, the supervisor and the bots. The game is in `coins.mjs`.
+import { execSync } from "node:child_process";
 import { once } from "node:events";
 import { copyFileSync, mkdtempSync, rmSync } from "node:fs";
-import { connect, createServer } from "node:net";
+import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { pipeline } from "node:stream";
 import { fileURLToPath } from "node:url";
 import { build, SHARED } from "../../scripts/cargo.mjs";
+import { Balancer } from "./demo/balancer.mjs";
 
-/** @typedef {import("node:child_process").ChildProcess} Child */
-
-const PROCESSES = 3;
+const VIEW_EVERY_MS = 100;
 const here = fileURLToPath(new URL(".", import.meta.url));
 const port = Number(process.argv[2] ?? 2567);
 if (!Number.isInteger(port) || port < 0 || port > 65535) {
@@ -22,77 +20,91 @@ if (!Number.isInteger(port) || port < 0 || port > 65535) {
 
 const library = process.env.NAPI_RS_NATIVE_LIBRARY_PATH ?? (await build(...SHARED));
 execSync("npm install --prefix . --no-audit --no-fund --loglevel=error", { cwd: here, stdio: "inherit" });
+// These need the packages that were just installed.
+const { default: express } = await import("express");
+const { Bots } = await import("./demo/bots.mjs");
+const { Supervisor } = await import("./demo/supervisor.mjs");
+// The Colyseus client logs three lines for each reconnection of each bot.
+if (!process.env.VERBOSE) console.info = () => {};
 
-// Each run is a cluster of its own, and leaves nothing behind.
+const app = express();
+/** The action that is under way. There is one at a time, because three processes survive the loss of only one. */
+let action = "start";
+app.get("/", (_, response, next) => {
+  if (action === "start") response.status(503).set("Refresh", "1").send("The demo is starting…");
+  else next();
+});
+const server = createServer(app);
+await once(server.listen(port, "127.0.0.1"), "listening").catch((error) => {
+  console.error(`${error.message}. Choose another port: npm run demo -- PORT`);
+  process.exit(2);
+});
+const url = `http://127.0.0.1:${/** @type {import("node:net").AddressInfo} */ (server.address()).port}`;
+
 const folder = mkdtempSync(join(tmpdir(), "quorate-demo-"));
-const addon = join(folder, "quorate.node");
-copyFileSync(library, addon);
-const env = { ...process.env, NAPI_RS_NATIVE_LIBRARY_PATH: addon, QUORATE_RENDEZVOUS: folder, QUORATE_URL: "" };
-
-/** @type {Set<Child>} */
-const children = new Set();
-/** The ports of the processes that take new connections. @type {Map<Child, number>} */
-const ports = new Map();
-let started = 0;
-let connections = 0;
+process.on("exit", () => rmSync(folder, { recursive: true, force: true, maxRetries: 5 }));
+/** @type {import("quorate/testing").Fleet | undefined} */
+let fleet;
 let isEnding = false;
 
-/**
- * Starts a game process, and another one when it ends. Resolves when it listens.
- * @returns {Promise<void>}
- */
-function start() {
-  const name = `game-${++started}`;
-  // In this example, `quorate` is a symlink into the repository. `--preserve-symlinks` makes it load the example's copy
-  // of Colyseus.
-  const child = fork(join(here, "coins.mjs"), [name], { env, execArgv: ["--preserve-symlinks"] });
-  let hasListened = false;
-  children.add(child);
-  child.once("exit", (code, signal) => {
-    children.delete(child);
-    ports.delete(child);
-    if (isEnding) return;
-    console.log(`${name} has ended: ${signal ?? `code ${code}`}`);
-    void (hasListened ? start() : end(1));
-  });
-  return new Promise((resolve) => {
-    child.on("message", (message) => {
-      if (message === "leaving") ports.delete(child);
-      if (typeof message !== "number") return;
-      hasListened = true;
-      ports.set(child, message);
-      console.log(`${name} is ready: pid ${child.pid}`);
-      resolve();
-    });
-  });
-}
-
-/**
- * Ends all game processes, and then this one.
- * @param {number} code
- */
-async function end(code) {
+/** Ends the game's processes, and then this one. @param {Error} [error] */
+async function end(error) {
+  if (isEnding) return;
   isEnding = true;
-  await Promise.all([...children].map((child) => child.kill("SIGKILL") && once(child, "exit")));
-  rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
-  process.exit(code);
+  if (error) console.error(error.message);
+  // Ctrl-C reaches the fleet too, which `close` reports as a failure.
+  await fleet?.close().catch(() => {});
+  process.exit(error ? 1 : 0);
+}
+for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => end());
+
+console.log("Starting three game processes and their bots…");
+const addon = join(folder, "quorate.node");
+copyFileSync(library, addon);
+const bots = new Bots();
+const balancer = new Balancer();
+const supervisor = await Supervisor.start(addon, join(folder, "release"), bots);
+fleet = supervisor.fleet;
+
+/** Starts an action, unless one is under way. @param {"deploy" | "kill" | "cut"} name @param {number} machine */
+function begin(name, machine) {
+  if (action || isEnding) return false;
+  action = name;
+  supervisor[name](machine).then(() => (action = ""), end);
+  return true;
 }
 
-for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => end(0));
+/** @typedef {ReturnType<typeof view>} View Everything that the page shows beside the player's own room. */
+function view() {
+  const { release, story, processes } = supervisor;
+  return { action, release, story, processes, rooms: bots.rooms(), moves: bots.moves, lost: bots.lost };
+}
 
-const balancer = createServer({ noDelay: true }, (player) => {
-  if (ports.size === 0) return void player.destroy();
-  const game = connect({ host: "127.0.0.1", port: [...ports.values()][connections++ % ports.size], noDelay: true });
-  pipeline(player, game, player, () => player.destroy());
+app.get("/view", (_, response) => {
+  response.writeHead(200, { "Content-Type": "text/event-stream" });
+  const send = () => response.writableNeedDrain || response.write(`data: ${JSON.stringify(view())}\n\n`);
+  const timer = setInterval(send, VIEW_EVERY_MS);
+  response.on("close", () => clearInterval(timer));
 });
-await once(balancer.listen(port, "127.0.0.1"), "listening").catch((error) => {
-  console.error(`${error.message}. Choose another port: npm run demo -- PORT`);
-  return end(2);
+// Only JSON is accepted, which a browser does not let another site send.
+app.post("/action", express.json(), ({ body }, response) => {
+  const machine = supervisor.processes.findIndex(({ name }) => name === body?.process);
+  if (machine < 0 || !["deploy", "kill", "cut"].includes(body.action))
+    response.status(400).send("send JSON with an 'action' (deploy, kill or cut) and the name of a 'process'");
+  else if (begin(body.action, machine)) response.sendStatus(202);
+  else response.status(409).send("another action is under way");
 });
-await Promise.all(Array.from({ length: PROCESSES }, start));
+app.use(express.static(join(here, "web")));
+app.use("/sdk", express.static(join(here, "node_modules/@colyseus/sdk/dist")));
+app.use((request, response) => balancer.request(request, response));
+server.on("upgrade", (request, socket, head) => balancer.upgrade(request, socket, head));
 
-const url = `http://127.0.0.1:${/** @type {import("node:net").AddressInfo} */ (balancer.address()).port}`;
+// A process that is killed from a terminal is replaced too.
+fleet.ports.forEach((port, machine) => balancer.watch(port, () => begin("kill", machine)));
+await fleet.until(() => balancer.healthy.size > 0);
+await bots.start(url);
+action = "";
 console.log(`
-Play at ${url} in one or more tabs. Its buttons replace or kill the process of your match.
-The cluster's page is ${url}/cluster/. Ctrl-C ends the game.
+Play at ${url} in one or more tabs.
+The cluster's status page is ${url}/cluster/. Ctrl-C ends the demo.
 `);

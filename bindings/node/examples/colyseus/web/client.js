@@ -1,81 +1,113 @@
-// Draws the coin game and sends the player's input. It uses the stock Colyseus client, which reconnects by itself.
+// Plays in one room, and connects the page's buttons. It uses the stock Colyseus client, which reconnects by itself.
+import { find, tint, write } from "./dom.js";
+import { animate, colorOf } from "./field.js";
+import { showProcess, showRoom } from "./processes.js";
+import { HEIGHT, ROOMS, rulesOf, WIDTH } from "./rules.js";
 
 /** @type {typeof import("@colyseus/sdk")} */
 const { Client } = Reflect.get(globalThis, "Colyseus");
 /** @type {Record<string, number[]>} */
-const ARROWS = { ArrowLeft: [-10, 0], ArrowRight: [10, 0], ArrowUp: [0, -10], ArrowDown: [0, 10] };
+const ARROWS = { ArrowLeft: [-12, 0], ArrowRight: [12, 0], ArrowUp: [0, -12], ArrowDown: [0, 12] };
+/** After this much silence from the room, the page says that it is waiting. */
+const SILENCE_MS = 400;
 
-/** @param {string} id */
-const element = (id) => /** @type {Element} */ (document.getElementById(id));
 /** @param {string} text */
-const say = (text) => void (element("status").textContent = text);
-/** @param {number} value */
-const clamp = (value) => Math.max(0, Math.min(100, value));
-const field = /** @type {SVGSVGElement} */ (document.querySelector("svg"));
-/** The figure of each player, by session id. @type {Map<string, SVGGElement>} */
-const figures = new Map();
-let owner = "";
+const notify = (text) => write(find("#notice"), text);
+const canvas = find("#field");
+const buttons = [...document.querySelectorAll("button")];
+const title = ROOMS.find((title) => title === new URLSearchParams(location.search).get("room")) ?? ROOMS[0];
 
-const room = await new Client(location.origin).joinOrCreate("coins").catch((error) => {
-  say(`Cannot join: ${error.message}`);
+const room = await new Client(location.origin).joinOrCreate("coins", { title }).catch((error) => {
+  notify(`Cannot join: ${error.message}. Reload the page to try again.`);
   throw error;
 });
 // By default, a client does not reconnect in its first five seconds.
 room.reconnection.minUptime = 0;
 
-/**
- * Returns the figure of a player, and adds it to the field if it is new.
- * @param {string} id
- */
-function figureOf(id) {
-  let figure = figures.get(id);
-  if (!figure) {
-    figure = field.appendChild(document.createElementNS("http://www.w3.org/2000/svg", "g"));
-    figure.setAttribute("class", id === room.sessionId ? "player own" : "player");
-    figure.innerHTML = '<circle r="4"/><text/>';
-    figures.set(id, figure);
+let playedMs = 0;
+let playedAt = performance.now();
+/** Counts down the updates after a reconnection. The first may be the saved state of a room that is still paused. */
+let updatesToResume = 0;
+let hasLeft = false;
+
+/** @param {import("./rules.js").Field} field */
+function showMatch(field) {
+  const { treasure, points } = rulesOf(field.release);
+  const seconds = Math.floor(field.playedMs / 1000);
+  write(find("#place"), `Room ${title} on ${field.process}`);
+  write(find("#rules"), `v${field.release} · ${treasure} +${points}`);
+  tint(find("#rules"), field.release);
+  write(find("#clock"), `${Math.floor(seconds / 60)}:${String(seconds % 60).padStart(2, "0")}`);
+
+  const list = find("#scores");
+  const players = Object.entries(field.players);
+  while (list.children.length > players.length) list.lastChild?.remove();
+  for (const [index, [id, player]] of players.entries()) {
+    const item = list.querySelectorAll("li")[index] ?? list.appendChild(document.createElement("li"));
+    write(item, `${id === room.sessionId ? "You" : player.bot || "Guest"} ${player.score}`);
+    item.style.color = colorOf(player, id === room.sessionId);
   }
-  return figure;
 }
 
+animate(canvas, () => (room.state.process ? room.state.toJSON() : undefined), room.sessionId);
 room.onStateChange((state) => {
-  if (owner !== state.process) say(`Match ${room.roomId} runs in process ${state.process}.`);
-  owner = state.process;
-  element("coin").setAttribute("cx", state.coinX);
-  element("coin").setAttribute("cy", state.coinY);
-  element("score").textContent = state.players.get(room.sessionId)?.coins ?? 0;
-  for (const [id, player] of state.players) {
-    const figure = figureOf(id);
-    figure.style.transform = `translate(${player.x}px, ${player.y}px)`;
-    figure.children[1].textContent = player.coins;
+  showMatch(state.toJSON());
+  if (state.playedMs === playedMs) return;
+  playedMs = state.playedMs;
+  if (updatesToResume > 0) {
+    if (--updatesToResume > 0) return;
+    write(find("#pause"), `${((performance.now() - playedAt) / 1000).toFixed(1)} s`);
   }
-  for (const [id, figure] of figures) {
-    if (state.players.has(id)) continue;
-    figure.remove();
-    figures.delete(id);
-  }
+  playedAt = performance.now();
+  notify("");
 });
-room.onDrop(() => {
-  owner = "";
-  say("Reconnecting…");
+room.onDrop(() => (updatesToResume = 2));
+room.onLeave(() => {
+  hasLeft = true;
+  notify("You have lost your seat. Reload the page to play again.");
 });
-room.onLeave(() => say("The match has ended. Reload the page to play again."));
+addEventListener("pagehide", () => void room.leave());
+addEventListener("pageshow", (event) => event.persisted && location.reload());
 
-field.addEventListener("pointerdown", (event) => {
-  const { x, y } = new DOMPoint(event.clientX, event.clientY).matrixTransform(field.getScreenCTM()?.inverse());
-  room.send("go", { x: clamp(x), y: clamp(y) });
-});
+/** @param {number} x @param {number} y */
+const go = (x, y) => room.send("go", { x: Math.max(0, Math.min(WIDTH, x)), y: Math.max(0, Math.min(HEIGHT, y)) });
+canvas.addEventListener("pointerdown", ({ offsetX, offsetY }) =>
+  go((offsetX / canvas.clientWidth) * WIDTH, (offsetY / canvas.clientHeight) * HEIGHT),
+);
 addEventListener("keydown", (event) => {
-  const [step, player] = [ARROWS[event.key], room.state.players?.get(room.sessionId)];
+  const step = ARROWS[event.key];
+  const player = room.state.players?.get(room.sessionId);
   if (!step || !player) return;
   event.preventDefault();
-  room.send("go", { x: clamp(player.x + step[0]), y: clamp(player.y + step[1]) });
+  go(player.x + step[0], player.y + step[1]);
 });
-for (const action of ["replace", "kill"]) {
-  element(action).addEventListener("click", () => {
-    if (!owner) return;
-    say(`Process ${owner} is ending. Keep playing.`);
-    room.send(action);
+
+for (const button of buttons) {
+  button.addEventListener("click", async () => {
+    const body = JSON.stringify({ action: button.id, process: room.state.process });
+    const response = await fetch("/action", { method: "POST", headers: { "Content-Type": "application/json" }, body });
+    // After a double click, or a click in another tab, the page shows the action that came first.
+    if (!response.ok) console.warn(await response.text());
   });
 }
-addEventListener("pagehide", () => void room.leave());
+
+const views = new EventSource("/view");
+views.addEventListener("message", ({ data }) => {
+  /** @type {import("../demo.mjs").View} */
+  const view = JSON.parse(data);
+  for (const process of view.processes) showProcess(process);
+  for (const other of view.rooms) showRoom(other, room.sessionId);
+  for (const button of buttons) {
+    button.disabled = view.action !== "" || !room.state.process;
+    button.classList.toggle("active", button.id === view.action);
+  }
+  write(find("#next"), `v${view.action === "deploy" ? view.release : view.release + 1}`);
+  write(find("#story"), view.story);
+  write(find("#moves"), view.moves);
+  write(find("#lost"), view.lost + Number(hasLeft));
+  if (!hasLeft && performance.now() - playedAt > SILENCE_MS) notify("Waiting for the room…");
+});
+views.addEventListener("error", () => {
+  for (const button of buttons) button.disabled = true;
+  write(find("#story"), "The demo has stopped. Start it again, and reload this page.");
+});
