@@ -36,7 +36,7 @@ export interface NodeOptions {
   secret?: string;
   /** The file that holds it. */
   secretFile?: string;
-  /** The folder for log and snapshots. Default none: all is in memory, and lost when all nodes go at once. */
+  /** The folder for log and snapshots. Default none: the state is in memory, with journals in the temporary folder. */
   dataDir?: string;
   /** The machine and the zone that the node stands in, so that votes are spread over them. Default the machine's name; none. */
   host?: string;
