@@ -169,9 +169,9 @@ impl Fleet {
         if self.released_level < 4 {
             self.expect_status("/node/copy", &true.into()).await?;
         }
-        wait_for("level 4", STEP_TIMEOUT, || async {
+        wait_for("level 5", STEP_TIMEOUT, || async {
             let reply = self.call(1, "QUORATE.UPGRADE").await?;
-            ensure(self.level().await? >= 4, || reply.clone())
+            ensure(self.level().await? >= 5, || reply.clone())
         })
         .await?;
         self.await_light_nodes().await?;
