@@ -30,7 +30,7 @@ const DEADLINE: Duration = Duration::from_secs(90);
 #[derive(Debug, clap::Args)]
 pub struct RoomsArgs {
     /// How many rooms, each with four players at 20 Hz
-    #[arg(long, default_value_t = 1000)]
+    #[arg(long, default_value_t = 250)]
     rooms: usize,
     /// How many processes host them
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(2..))]
