@@ -174,7 +174,8 @@ impl Runner {
                 Some(Mail::Attach(ticket, wire)) => self.game.stage().attach(ticket, wire),
                 Some(Mail::Relist) => self.listed = None,
                 Some(Mail::Stuck(reason)) => {
-                    if self.move_failure.replace(reason.clone()).is_none() {
+                    let earlier = self.move_failure.replace(reason.clone());
+                    if earlier.is_none() {
                         tracing::warn!(room = self.path, reason, "a room cannot move, and stays");
                         self.listed = None;
                     }

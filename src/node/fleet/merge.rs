@@ -51,7 +51,7 @@ pub(super) async fn start(node: &Node, branch: DivergedState) {
                 node.0.membership.put(MERGE_PROGRESS, &format!("{position} done")).await;
             }
         };
-        node.run_until_end(work).await;
+        node.run_until_end(Box::pin(work)).await;
         // Keep `branch`, including its guard, alive until the merge ends.
         drop(branch);
     });
