@@ -203,13 +203,18 @@ async fn report_ended_sessions(node: &Node) {
 }
 
 /// Forwards gossiped addresses to consensus, and member details to the history.
+///
+/// This runs until gossip stops. A node that is leaving may still have to reach the leader, and
+/// would wait for ever if it kept an outdated address.
 async fn sync_addresses(node: &Node) {
     let mut views = node.0.membership.changes();
-    while node.life().is_running() {
+    loop {
         let view = views.borrow_and_update().clone();
         let addresses = view.values().map(|member| (member.id, member.facts.address)).collect();
         node.0.consensus.set_addresses(addresses);
-        node.revise_history(&view);
+        if node.life().is_running() {
+            node.revise_history(&view);
+        }
         if views.changed().await.is_err() {
             return;
         }
