@@ -30,7 +30,7 @@ export declare class Fleet {
   readonly ports: readonly number[];
   /** The last million characters of the timeline and of the processes' output. */
   readonly log: string;
-  /** Gives `http://127.0.0.1:PORT` of a machine, followed by `path`. No fault affects connections to it. */
+  /** Returns `http://127.0.0.1:PORT` of a machine, followed by `path`. No fault affects connections to it. */
   url(machine: number, path?: string): string;
   /** Cuts a machine off from all others. */
   isolate(machine: number): Promise<void>;

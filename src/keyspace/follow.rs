@@ -98,7 +98,7 @@ fn stored<'a>(databases: &'a [Database], database: u8, key: &[u8]) -> Option<&'a
     Some(&databases.get(usize::from(database))?.get(key)?.value)
 }
 
-/// What the current entry has done to the followed keys.
+/// The current entry's changes to the followed keys.
 #[derive(Debug, Default)]
 pub(crate) struct Recording {
     /// `None` if nothing is followed, which costs a write one branch.

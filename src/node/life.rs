@@ -27,7 +27,7 @@ pub(super) enum Life {
     Left { failure: Option<String> },
 }
 
-/// What the program has asked of a node that is not ready yet.
+/// The program's pending request to a node that is not ready yet.
 ///
 /// Such a node goes on joining, because the cluster may count on its vote already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Gives each task of a node a name, and reports its panic to the node.
+//! Names each task of a node, and reports its panic to the node.
 //!
 //! Tokio ends only the task that panics. The node would stay ready, while for example one peer gets
 //! no more messages. The lower layers cannot name the node, so they share an [`Owner`] with it.

@@ -32,7 +32,7 @@ const RECALLS_AT_ONCE: usize = 256;
 const POLL_MIN: Duration = Duration::from_millis(1);
 const POLL_MAX: Duration = Duration::from_millis(32);
 
-/// What a replica remembers of its readers.
+/// A replica's record of recent reads of counts.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Readers {
     pub(super) read_at: Mutex<Option<Instant>>,
@@ -111,7 +111,7 @@ impl Node {
         Ok(())
     }
 
-    /// Gives the owners a moment to write their counts, for a read that must work without them.
+    /// Waits briefly for the owners to write their counts, for a read that must work without them.
     pub(in crate::node) async fn await_counts_briefly(&self) {
         if self.request_counts() {
             return;
