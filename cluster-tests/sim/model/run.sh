@@ -58,6 +58,24 @@ return   two_leaders|lost_entry FAULT=STILL_MEMBER
 return   two_leaders|lost_entry FAULT=UNCONFIRMED
 return   two_leaders|lost_entry FAULT=ANSWERS_EARLY
 return   two_leaders|lost_entry FAULT=OLD_SNAPSHOT
+store    none               CRASHES=1
+store    none               LEASE=1 CRASHES=1 WRITES=1
+store    none               LEASE=1 NODES=3 CRASHES=1 PUTS=1 ELECTIONS=0
+store    none               LEASE=1 WRITES=1 BLIND=1 ELECTIONS=0
+store    none               LEASE=1 CRASHES=1 TAKES=2 ELECTIONS=0
+store    overwritten        FAULT=NO_FENCE
+store    overwritten        FAULT=OLD_TERM LEASE=1 WRITES=1 TAKES=0
+store    two_sides          FAULT=NO_GATE
+store    two_sides          FAULT=NO_WATCH
+store    two_sides          FAULT=FROM_REPLY
+store    two_sides          FAULT=BREAKS_PLEDGE
+store    two_sides          FAULT=TAKER_PLEDGES
+store    two_sides          FAULT=DROPS_SILENT
+store    two_sides          FAULT=LATE_PROOF CRASHES=1
+store    two_sides          FAULT=ANY_STRANGER
+store    two_sides          FAULT=FRESH_PERMIT
+store    two_sides|inexact  FAULT=OPEN_RELEASE LEASE=1 WRITES=1
+store    lost_copy          FAULT=IGNORES_COPY LEASE=1 WRITES=1
 "
 
 while read -r model broken definitions; do
