@@ -47,6 +47,8 @@ mod api;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod bridge;
 #[doc(hidden)]
+pub mod bucket;
+#[doc(hidden)]
 pub mod codec;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod command;

@@ -1,0 +1,39 @@
+//! Checks that a store honours conditional writes. Some accept the headers and ignore them.
+
+use super::{Bucket, Condition, Error};
+
+impl Bucket {
+    /// Tries both conditions, true and false, on an object under `check/`, and then deletes it.
+    /// Any number of checks can run at once if each has its own random `id`.
+    ///
+    /// # Errors
+    /// Returns [`Error::Invalid`] if the store is unfit. After another error, try a new `id`.
+    pub async fn check_conditions(&self, id: u128) -> Result<(), Error> {
+        let name = format!("check/{id:032x}");
+        let verdict = match self.try_conditions(&name).await {
+            Err(Error::ConditionFailed) => Err(unfit("refused a write whose condition was true")),
+            verdict => verdict,
+        };
+        verdict.and(self.delete(&name).await).map_err(Error::without_effect)
+    }
+
+    async fn try_conditions(&self, name: &str) -> Result<(), Error> {
+        let first = Condition::Matches(self.put(name, "1".into(), Condition::Absent).await?);
+        let second = self.put(name, "2".into(), first.clone()).await?;
+        for (when, header) in [(Condition::Absent, "If-None-Match"), (first, "If-Match")] {
+            match self.put(name, "3".into(), when).await {
+                Err(Error::ConditionFailed) => {}
+                Err(error) => return Err(error),
+                Ok(_) => return Err(unfit(&format!("ignored {header}"))),
+            }
+        }
+        if self.get(name).await? != Some(("2".into(), second)) {
+            return Err(unfit("did not return the last accepted write"));
+        }
+        Ok(())
+    }
+}
+
+fn unfit(what: &str) -> Error {
+    Error::Invalid(format!("the store does not honour conditional writes: it {what}"))
+}

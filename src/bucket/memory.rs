@@ -1,0 +1,141 @@
+//! A simulated object store with faults. It uses only Tokio's clock, so a simulation replays.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use super::{Backend, Condition, Error, Page, Pending, Version};
+
+/// How the requests of one handle go wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Fault {
+    /// Requests fail at once, without effect.
+    Down,
+    /// Requests take this long, and take effect halfway.
+    Slow(Duration),
+    /// Requests take effect, but are never answered.
+    LostReplies,
+    /// Writes fail at once with an unknown outcome, and reach the store this much later.
+    LateWrites(Duration),
+    /// Every write is unconditional.
+    IgnoredConditions,
+}
+
+/// A handle to a simulated store.
+#[derive(Debug, Default)]
+pub struct Memory {
+    state: Arc<Mutex<State>>,
+    fault: Mutex<Option<Fault>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    objects: BTreeMap<String, Bytes>,
+    /// Writes that are still on their way, in the order of arrival.
+    late: Vec<(Instant, String, Option<Bytes>, Condition)>,
+}
+
+impl State {
+    fn write(&mut self, name: &str, bytes: Option<Bytes>, when: &Condition) -> Result<(), Error> {
+        when.check(self.objects.get(name).map(AsRef::as_ref))?;
+        match bytes {
+            Some(bytes) => self.objects.insert(name.to_owned(), bytes),
+            None => self.objects.remove(name),
+        };
+        Ok(())
+    }
+
+    fn land_late_writes(&mut self) -> &mut Self {
+        while self.late.first().is_some_and(|(due, ..)| *due <= Instant::now()) {
+            let (_, name, bytes, when) = self.late.remove(0);
+            let _nobody_waits = self.write(&name, bytes, &when);
+        }
+        self
+    }
+}
+
+impl Memory {
+    /// Returns another handle to the same objects, with no fault.
+    pub fn handle(&self) -> Arc<Self> {
+        Arc::new(Self { state: Arc::clone(&self.state), fault: Mutex::default() })
+    }
+
+    /// Sets the fault of the requests that this handle begins from now on.
+    pub fn set_fault(&self, fault: Option<Fault>) {
+        *self.fault.lock() = fault;
+    }
+
+    /// Flips a bit of an object for all handles. Returns false if it is absent or empty.
+    pub fn damage(&self, name: &str) -> bool {
+        let mut state = self.state.lock();
+        let Some(object) = state.land_late_writes().objects.get_mut(name) else { return false };
+        let mut bytes = object.to_vec();
+        let Some(byte) = bytes.get_mut(object.len() / 2) else { return false };
+        *byte ^= 1;
+        *object = bytes.into();
+        true
+    }
+
+    async fn request<T>(
+        &self,
+        effect: impl FnOnce(&mut State) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let fault = *self.fault.lock();
+        match fault {
+            Some(Fault::Down) => return Err(Error::Failed("the simulated store is down".into())),
+            Some(Fault::Slow(time)) => sleep(time / 2).await,
+            _ => tokio::task::yield_now().await,
+        }
+        let reply = effect(self.state.lock().land_late_writes());
+        match fault {
+            Some(Fault::LostReplies) => std::future::pending().await,
+            Some(Fault::Slow(time)) => sleep(time / 2).await,
+            _ => {}
+        }
+        reply
+    }
+
+    async fn write(&self, name: &str, bytes: Option<Bytes>, when: Condition) -> Result<(), Error> {
+        let fault = *self.fault.lock();
+        self.request(|state| match fault {
+            Some(Fault::LateWrites(delay)) => {
+                let due = Instant::now() + delay;
+                let place = state.late.partition_point(|(other, ..)| *other <= due);
+                state.late.insert(place, (due, name.to_owned(), bytes, when));
+                Err(Error::OutcomeUnknown("the simulated connection broke".into()))
+            }
+            Some(Fault::IgnoredConditions) => state.write(name, bytes, &Condition::Always),
+            _ => state.write(name, bytes, &when),
+        })
+        .await
+    }
+}
+
+impl Backend for Memory {
+    fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Option<(Bytes, Version)>> {
+        Box::pin(self.request(move |state| {
+            Ok(state.objects.get(name).map(|bytes| (bytes.clone(), Version::of(bytes))))
+        }))
+    }
+
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes, when: Condition) -> Pending<'a, Version> {
+        let version = Version::of(&bytes);
+        Box::pin(async move { self.write(name, Some(bytes), when).await.map(|()| version) })
+    }
+
+    fn list<'a>(&'a self, prefix: &'a str, cursor: Option<&'a str>) -> Pending<'a, Page> {
+        Box::pin(self.request(move |state| {
+            let wanted = |name: &&String| name.starts_with(prefix) && Some(name.as_str()) > cursor;
+            Ok(Page::first_of(state.objects.keys().filter(wanted).cloned()))
+        }))
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
+        Box::pin(self.write(name, None, Condition::Always))
+    }
+}
