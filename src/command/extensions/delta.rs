@@ -53,7 +53,7 @@ impl Delta {
             let skipped = &state[done..at];
             let rest = &state[at..];
             let match_at = |start: usize| {
-                let len = common_len(base.get(start..)?.iter(), rest.iter());
+                let len = common_prefix_len(base.get(start..)?, rest);
                 (len >= MATCH_MIN).then_some((start, len))
             };
             // Try a change in place, then an unchanged end, then moved data.
@@ -107,6 +107,14 @@ impl Piece {
     }
 }
 
+/// Compares whole blocks first, because most of a state is usually unchanged.
+fn common_prefix_len(one: &[u8], other: &[u8]) -> usize {
+    const BLOCK: usize = 32;
+    let blocks = one.chunks_exact(BLOCK).zip(other.chunks_exact(BLOCK));
+    let len = blocks.take_while(|(one, other)| one == other).count() * BLOCK;
+    len + common_len(one[len..].iter(), other[len..].iter())
+}
+
 fn common_len<'a>(one: impl Iterator<Item = &'a u8>, other: impl Iterator<Item = &'a u8>) -> usize {
     one.zip(other).take_while(|(one, other)| one == other).count()
 }
@@ -150,6 +158,16 @@ mod tests {
     fn players() -> Vec<u8> {
         let player = |id| format!(r#"{{"id":{id},"isConnected":true,"score":{}}},"#, id * 7919);
         (0..500_u32).flat_map(|id| player(id).into_bytes()).collect()
+    }
+
+    #[test]
+    fn a_common_prefix_ends_at_the_first_difference_or_the_shorter_end() {
+        for at in 0..100 {
+            let mut other = [0; 100];
+            other[at] = 1;
+            assert_eq!(common_prefix_len(&[0; 100], &other), at);
+            assert_eq!(common_prefix_len(&other[..at], &other), at);
+        }
     }
 
     proptest! {
