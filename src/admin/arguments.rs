@@ -35,7 +35,7 @@ pub(super) enum AnyCommand {
 /// The arguments of `restore`.
 #[derive(Clone, Debug, Args)]
 pub struct Restore {
-    /// A file of `quorate backup`, or an RDB file
+    /// A file of `quorate backup`, an RDB file, or a store (`s3://...` or `file:///...`)
     #[arg(value_name = "FILE")]
     pub(super) file: PathBuf,
     /// The URL of a fleet. Other users can read a command line, so prefer the environment variable

@@ -39,7 +39,8 @@ impl Restore {
         runtime.block_on(node.leave());
         let summary =
             format!("restored {keys} keys into the cluster '{}'", node.config().cluster.id);
-        if is_durable || node.consensus().is_relieved() {
+        if is_durable || node.consensus().is_relieved() || node.consensus().store_status().is_some()
+        {
             return Ok(format!("{summary}\n"));
         }
         let folder = node.config().node.lock_dir.clone().unwrap_or_default();
@@ -66,7 +67,8 @@ impl Restore {
             return Ok(options);
         };
         let url = target::find(Some(url), self.cluster.as_ref(), environment)?.url;
-        if !is_durable && url.keep_state.is_some_and(|time| time.is_zero()) {
+        let has_store = !matches!(url.store_or_variable(), Ok(None));
+        if !is_durable && !has_store && url.keep_state.is_some_and(|time| time.is_zero()) {
             return usage("with keep_state=0s the restored state would end with this command");
         }
         Ok(options.url(url))

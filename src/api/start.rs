@@ -83,6 +83,9 @@ impl Discovery {
             || !config.node.seeds.is_empty()
             || config.node.data_dir.is_some()
             || config.cluster.bootstrap_expect != 1;
+        if !matches!(preference, Preference::Test | Preference::Alone) {
+            Url::refuse_store_variable()?;
+        }
         Ok(match preference {
             Preference::Program | Preference::Alone => Self::Configured,
             Preference::Embedded | Preference::Test if describes_cluster => Self::Configured,

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster::Agreement;
 use super::eviction::Victim;
+pub use super::extensions::attachment::Attachment;
+pub(crate) use super::extensions::attachment::Ticket;
 pub use super::extensions::session::{SessionChange, SessionRole};
 use super::{Command, Level};
 use crate::ids::{NodeId, Placement, SessionId};

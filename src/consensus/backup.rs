@@ -102,6 +102,7 @@ impl Backup {
         }
         let mut backup = Self::read_with_sessions(path, limits)?;
         backup.keyspace.end_all_sessions();
+        backup.keyspace.set_attachment(None);
         Ok(backup)
     }
 

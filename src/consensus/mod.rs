@@ -27,11 +27,13 @@ mod roles;
 mod serve;
 mod session;
 mod status;
+mod store;
 mod survival;
 mod tasks;
 #[cfg(test)]
 mod tests;
 mod users;
+mod vault;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -104,6 +106,7 @@ pub use self::session::receipts::Receipt;
 pub(crate) use self::session::receipts::Receipts;
 pub(crate) use self::session::tracking::{Inbox, Invalidations, Tracker, Trackers};
 pub use self::status::{Role, Status};
+pub(crate) use self::store::StoreStatus;
 pub(crate) use self::survival::census::DiscoveryState;
 pub(crate) use self::survival::decision::decide_alone;
 pub use self::survival::formation::{Candidate, Expect};
@@ -113,6 +116,7 @@ use self::survival::shared::Survival;
 pub(crate) use self::survival::split::DivergedState;
 use self::survival::{formation, manual_recovery, split};
 use self::tasks::Inboxes;
+pub(crate) use self::vault::remote::{Remote, StoreAccess};
 use self::voters::leave;
 use self::voters::shared::Voters;
 pub use self::voters::tracker::LastDecision;
@@ -457,6 +461,7 @@ impl Consensus {
     /// Calls [`Self::hand_over`], then ends the session.
     pub async fn leave(&self) {
         leave::leave(&self.shared.voters).await;
+        Box::pin(self.shared.vault.leave()).await;
     }
 
     /// Restarts the cluster from this node's state, as the only voter of the next epoch.

@@ -115,6 +115,7 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
         matches!(call, Call::Describe { .. } | Call::Probe { .. } | Call::Applied { .. });
     match call {
         Call::Lookup(lookup) => Answer::Directed(Box::new(light.answer_lookup(lookup))),
+        Call::Pledge { tenure, waived } => Answer::Pledged(shared.vault.pledge(tenure, waived)),
         _ if !is_for_all && !shared.replica.state.is_following() => refusal("is a light node"),
         Call::Promise { .. } | Call::Bootstrap { .. } if shared.has_left_state() => {
             refusal("has a state")
@@ -159,6 +160,7 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
             shared.observers.contact.set_quorum_lost(vote, is_lost);
             Answer::Done
         }
+        Call::Permit(request) => shared.vault.answer_permit(*request),
         Call::Survey => survey::survey(shared, None),
         Call::Yield { to, next } => survey::survey(shared, Some((to, next))),
         Call::ReadIndex { node, vote } | Call::Lease { node, vote } => {

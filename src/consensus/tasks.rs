@@ -22,7 +22,7 @@ use super::requests::reads::{self, PendingRead};
 use super::requests::{clearance, read_index, sessions, submit, unix_time, writer};
 use super::session::batch::Submission;
 use super::survival::shared::Survival;
-use super::survival::{census, deaths, moved_nodes, proof, recovery, retiming};
+use super::survival::{census, deaths, moved_nodes, proof, recovery, retiming, take};
 use super::voters::{copies, manager};
 use crate::task::Owner;
 
@@ -115,6 +115,7 @@ pub(super) fn start(
         ("route", starter(light, route::run)),
         ("renewals", starter(light, route::renew)),
         ("news", starter(light, gateway::send_news)),
+        ("store", starter(shared, take::run)),
     ];
     for (name, start) in of_replica {
         tasks.spawn(guard(name).wrap(while_following(replica.state.role.watch_following(), start)));

@@ -20,6 +20,7 @@ use super::collections::sorted_map::SortedMap;
 use super::cost::footprint::{CLAIM_COST, Footprint, cost_of, is_reserved};
 use super::cost::quota::RESERVE_DIVISOR;
 use super::edits::{Item, Stamp, Tombstone};
+use crate::command::entry::Attachment;
 use crate::command::{ClaimCommand, Error, Level, Reply};
 use crate::ids::{NodeId, SessionId};
 use crate::time::Timestamp;
@@ -91,6 +92,8 @@ impl ClaimRecord {
 #[derive(Clone, Debug, Default)]
 pub struct Claims {
     pub(super) epochs: Epochs,
+    /// The cluster's store. It is kept here because the epochs are all that it affects.
+    pub(super) attachment: Option<Arc<Attachment>>,
     /// Each claim with its key in `vacant`, which is only meaningful while it is vacant.
     names: SortedMap<Bytes, (ClaimRecord, u64)>,
     owned: SortedMap<(SessionId, Bytes)>,
@@ -346,7 +349,8 @@ impl Keyspace {
             None => self.check_claim_growth(name, cost_of(1, CLAIM_COST, name.len()))?,
         }
         let now = self.now;
-        let clocks = self.clocks().steady_and_unix();
+        let (steady, unix) = self.clocks().steady_and_unix();
+        let clocks = (steady, unix.saturating_add(self.epoch_lead()));
         let claims = Arc::make_mut(&mut self.claims);
         let before = claims.remove(name).map(|(_, claim)| claim);
         let before =

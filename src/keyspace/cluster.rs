@@ -4,11 +4,15 @@
 //! support and have configured. `consensus/requests/features` asks the members. Invariants: the
 //! level never falls; the settings in effect pass [`Settings::check`].
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use super::edits::Item;
 use super::{Keyspace, Limits};
 use crate::command::cluster::{Agreement, Capacity, ClusterCommand};
+use crate::command::entry::Attachment;
 use crate::command::settings::{Setting, Settings};
 use crate::command::{Command, Error, Level, Reply};
 
@@ -43,6 +47,24 @@ impl Keyspace {
     /// Returns the cluster-wide notification flags and the revision at which they were set.
     pub(crate) const fn notify_choice(&self) -> Option<(u16, u64)> {
         self.notify
+    }
+
+    pub(crate) fn attachment(&self) -> Option<&Arc<Attachment>> {
+        self.claims.attachment.as_ref()
+    }
+
+    /// Also raises the level of a new or restored state that begins with a store.
+    pub(crate) fn set_attachment(&mut self, attachment: Option<Attachment>) {
+        if attachment.is_some() {
+            self.level = self.level.max(Level::V0_5);
+        }
+        Arc::make_mut(&mut self.claims).attachment = attachment.map(Arc::new);
+    }
+
+    /// Returns how far the epochs of claims run ahead of Unix time: an hour for each take of the
+    /// store. They then exceed the epochs that a take has lost, even if the clocks differ.
+    pub(super) fn epoch_lead(&self) -> Duration {
+        Duration::from_secs(self.attachment().map_or(0, |it| it.takes.saturating_mul(3_600)))
     }
 
     /// Sets the limits that apply until the log has settings.

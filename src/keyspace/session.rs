@@ -191,6 +191,10 @@ impl Keyspace {
             SessionChange::Open { nonce, node, placement, role } => {
                 self.open_session(index, (*nonce, *node, placement), *role, effects)
             }
+            SessionChange::SetStore(attachment) => {
+                self.set_attachment(attachment.clone());
+                Event::Nothing
+            }
             SessionChange::SetRole { session, from, to } => {
                 if let Some(open) = self.sessions.get_mut(session).filter(|it| it.role == *from) {
                     open.role = *to;

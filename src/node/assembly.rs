@@ -30,12 +30,13 @@ use super::fleet::{BootstrapMode, Fleet, Machine, fnv1a, initial_facts};
 use super::life::Life;
 use super::meter::Meter;
 use super::overview::History;
+use super::store::StoreSetup;
 use super::{
     Config, Inner, Node, StartError, events, features, gossip, lifecycle, messages, overview,
 };
 use crate::command::Level;
 use crate::consensus::witness::Witness;
-use crate::consensus::{self, Backup, Consensus, CopyMode, Store, Timing, Voting};
+use crate::consensus::{self, Backup, CopyMode, Store, Timing, Voting};
 use crate::host::{self, Host, Place};
 use crate::ids::{NodeId, Placement};
 use crate::keyspace::Limits;
@@ -67,7 +68,8 @@ impl Node {
     /// Starts a node that bootstraps a cluster, joins one through its seeds, or waits for
     /// `cluster.bootstrap_expect` nodes; see [`Node::ready`].
     ///
-    /// Unlike [`rendezvous::start`](crate::rendezvous::start), this ignores `QUORATE_URL`.
+    /// Unlike [`rendezvous::start`](crate::rendezvous::start), this ignores `QUORATE_URL` and
+    /// `QUORATE_STORE`.
     ///
     /// # Errors
     /// Fails if the configuration, a file it names, the data folder or the cluster port is
@@ -130,12 +132,13 @@ impl Node {
         let mut next_seed = || draw_seed(&mut rng);
         let new_id = NodeId::from_random(u64::from_le_bytes(first_eight(next_seed())));
         let store = open_store(disk, new_id).await?;
-        let backup = read_backup(&config).await?;
+        let credentials = config.credentials(next_seed())?;
+        let setup = StoreSetup::new(&config, &credentials, machine.as_deref(), &clock)?;
+        let backup = read_backup(&config, &setup).await?;
         let generation = store.begin(clock.now().as_millis()).await?;
         let id = store.node();
         let is_durable = store.is_durable();
         let name = config.node.name.as_ref().map_or_else(|| id.to_string(), ToString::to_string);
-        let credentials = config.credentials(next_seed())?;
         let users = config.cluster.load_users()?;
         let identity = identity(&config, id, &name);
         let is_simulated = matches!(socket, Socket::Simulated(_));
@@ -163,7 +166,7 @@ impl Node {
                 .await?,
             witness,
         };
-        let consensus = Consensus::start_with(parts, offer).await?;
+        let consensus = setup.start_consensus(parts, offer).await?;
         let positions = Arc::new(messages::LogPositions::new(&consensus));
         let pubsub = PubSub::start(config.pubsub.clone(), transport.clone(), generation, positions);
         let node = Self(Arc::new(Inner {
@@ -359,11 +362,14 @@ fn lock_node(
     }
 }
 
-async fn read_backup(config: &Config) -> Result<Option<Backup>, StartError> {
+async fn read_backup(config: &Config, setup: &StoreSetup) -> Result<Option<Backup>, StartError> {
     let Some(path) = config.node.restore.clone() else {
         return Ok(None);
     };
     let limits = limits(config);
+    if let Some(backup) = setup.read_backup(&path.to_string_lossy(), limits).await? {
+        return Ok(Some(backup));
+    }
     let read = task::spawn_blocking(move || Backup::read(&path, limits)).await;
     Ok(Some(read.map_err(|_| StartError::Consensus(consensus::Error::Stopped))??))
 }

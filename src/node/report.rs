@@ -103,7 +103,8 @@ impl Node {
         status.lanes.retain(|stream| with_members || !light.contains(&stream.peer));
         let has_copy = !self.0.consensus.is_light();
         let gateway = self.0.consensus.gateway().borrow().as_ref().and_then(|peer| peer.id);
-        ExtendedStatus { status, has_copy, gateway, counts, light }
+        let store = self.0.consensus.store_status();
+        ExtendedStatus { status, has_copy, gateway, counts, light, store }
     }
 
     /// Returns only the part of the status that describes this node.

@@ -12,6 +12,7 @@ use serde::{Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::consensus;
+use crate::consensus::StoreStatus;
 use crate::ids::{Label, NodeId};
 
 /// A snapshot of a node's state and its view of the cluster.
@@ -69,6 +70,7 @@ pub(crate) struct ExtendedStatus {
     pub(crate) counts: Counts,
     /// The members without a copy.
     pub(crate) light: BTreeSet<NodeId>,
+    pub(crate) store: Option<StoreStatus>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
@@ -105,7 +107,7 @@ impl ExtendedStatus {
         fn raw(value: &impl Serialize) -> Box<RawValue> {
             to_raw_value(value).expect("all maps in a status have string keys")
         }
-        let Self { mut status, has_copy, gateway, counts, light } = self;
+        let Self { mut status, has_copy, gateway, counts, light, store } = self;
         let members: Vec<_> = (status.members.drain(..))
             .map(|member| MemberJson { copy: !light.contains(&member.id), member })
             .collect();
@@ -115,6 +117,7 @@ impl ExtendedStatus {
         fields.insert("node", raw(&NodeJson { node: &status.node, copy: has_copy, gateway }));
         fields.insert("members", raw(&members));
         fields.insert("counts", raw(&counts));
+        fields.extend(store.map(|store| ("store", raw(&store))));
         raw(&fields)
     }
 }

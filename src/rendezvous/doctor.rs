@@ -2,6 +2,7 @@
 //! and round trips.
 //!
 //! Invariant: it joins nothing and changes nothing. It only dials the seeds, and is dialled back.
+//! In a store, it writes one test object and deletes it.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
@@ -10,13 +11,13 @@ use futures_util::future::join_all;
 
 use super::{Error, address};
 use crate::command::Level;
-use crate::consensus::probe;
+use crate::consensus::{StoreAccess, probe};
 use crate::ids::NodeId;
 use crate::membership::resolve;
 use crate::node::config::Url;
 use crate::node::{Config, random};
 use crate::ordered::OrdSet;
-use crate::time::timeouts;
+use crate::time::{Clock, timeouts};
 use crate::transport::{self, Capabilities, Identity, LinkInfo, Parts, Peer, Socket, Transport};
 
 /// How long a seed may take to dial back and answer.
@@ -58,7 +59,7 @@ const fn finding(verdict: Verdict, text: String) -> Finding {
 /// # Errors
 /// Fails if no port can be bound for the check.
 pub async fn examine(url: &Url) -> Result<Vec<Finding>, Error> {
-    let mut findings = Vec::new();
+    let mut findings = Vec::from_iter(Box::pin(check_store(url)).await?);
     let mut addresses = Vec::new();
     for (seed, resolved) in
         url.seeds.iter().zip(join_all(url.seeds.iter().map(|it| resolve(it, None))).await)
@@ -102,6 +103,27 @@ pub async fn examine(url: &Url) -> Result<Vec<Finding>, Error> {
         ));
     }
     Ok(findings)
+}
+
+/// Checks the access to the fleet's store, if it has one.
+async fn check_store(url: &Url) -> Result<Option<Finding>, Error> {
+    let store = url.store_or_variable().map_err(crate::node::StartError::Config)?;
+    let Some(address) = store.map(|it| it.to_string()) else { return Ok(None) };
+    let access = StoreAccess {
+        cluster: url.cluster.as_ref().map(ToString::to_string),
+        secrets: vec![url.secret.clone()],
+        clock: Clock::system(),
+        simulated: None,
+    };
+    let id = random()?.first_chunk().copied().map_or(0, u64::from_le_bytes);
+    let result = async { access.open(&address)?.examine(id).await }.await;
+    Ok(Some(match result {
+        Ok(text) => finding(
+            Verdict::Good,
+            format!("store {address}: it honours conditional writes; {text}"),
+        ),
+        Err(error) => finding(Verdict::Bad, format!("store {address}: {error}")),
+    }))
 }
 
 /// Listens on the next process's port, so that the dial-back tests the same firewall rule.

@@ -20,6 +20,7 @@ use super::journal::Journal;
 use super::registration::Registration;
 use super::secrets::FleetFolder;
 use super::{Error, address};
+use crate::bucket::{Bucket, Location};
 use crate::consensus::CopyMode;
 use crate::host::Place;
 use crate::node::config::{NodeConfig, Url};
@@ -38,6 +39,7 @@ pub(super) async fn start(
     keep_state: Duration,
     cancel: Option<BoxFuture<'_, ()>>,
 ) -> Result<Node, Error> {
+    let store = url.store_or_variable().map_err(crate::node::StartError::Config)?;
     let folder = open_folder(folder, url, &mut config, keep_state).await?;
     let dir = folder.dir.clone();
     let detected = tokio::select! {
@@ -58,7 +60,7 @@ pub(super) async fn start(
     let has_direct_ports = config.node.advertise.is_none();
     config.node.advertise.get_or_insert(SocketAddr::new(ip, listen.port()));
     let locks = dir.locks(config.node.lock_dir.as_ref());
-    let machine = FleetMachine::new(dir, locks, url, keep_state);
+    let machine = FleetMachine::new(dir, locks, url, keep_state, (store, None));
     let copy = url.copy.or(copy_variable()?).unwrap_or(CopyMode::Auto);
     let node = Node::start_on_system(config, Some((Socket::Real(socket), machine)), copy).await?;
     folder.attach(&node);
@@ -78,13 +80,29 @@ pub(super) async fn start(
 pub fn assemble_in_fleet<'a>(
     folder: &'a Path,
     url: &'a Url,
+    config: Config,
+    parts: Parts,
+) -> BoxFuture<'a, Result<Node, Error>> {
+    assemble_with_store(folder, url, config, parts, None)
+}
+
+/// Like [`assemble_in_fleet`], and `bucket` stands for any store that the URL or the state names.
+///
+/// # Errors
+/// See [`assemble_in_fleet`].
+#[doc(hidden)]
+pub fn assemble_with_store<'a>(
+    folder: &'a Path,
+    url: &'a Url,
     mut config: Config,
     parts: Parts,
+    bucket: Option<Bucket>,
 ) -> BoxFuture<'a, Result<Node, Error>> {
     Box::pin(async move {
         let dir = open_folder(folder, url, &mut config, super::DEFAULT_KEEP_STATE).await?.dir;
         let locks = parts.locks.clone();
-        let machine = FleetMachine::new(dir, locks, url, super::DEFAULT_KEEP_STATE);
+        let store = (url.store.as_deref().cloned(), bucket);
+        let machine = FleetMachine::new(dir, locks, url, super::DEFAULT_KEEP_STATE, store);
         Ok(Box::pin(Node::from_parts(
             config,
             parts,
@@ -152,10 +170,17 @@ struct FleetMachine {
     waited: Duration,
     bootstrap_wait: Option<Duration>,
     journal: OnceLock<Arc<Journal>>,
+    store: (Option<Location>, Option<Bucket>),
 }
 
 impl FleetMachine {
-    fn new(dir: ClusterDir, locks: Place, url: &Url, keep_state: Duration) -> Arc<Self> {
+    fn new(
+        dir: ClusterDir,
+        locks: Place,
+        url: &Url,
+        keep_state: Duration,
+        store: (Option<Location>, Option<Bucket>),
+    ) -> Arc<Self> {
         let copies = StoredCopies::new(dir, locks, url.keep_state.unwrap_or(keep_state));
         let waited = copies.dir.waited(copies.keep_state).unwrap_or_default();
         Arc::new(Self {
@@ -163,6 +188,7 @@ impl FleetMachine {
             waited,
             bootstrap_wait: url.bootstrap_wait,
             journal: OnceLock::new(),
+            store,
         })
     }
 }
@@ -198,6 +224,10 @@ impl Machine for FleetMachine {
 
     fn bootstrap_wait(&self) -> Option<Duration> {
         self.bootstrap_wait
+    }
+
+    fn store(&self) -> (Option<Location>, Option<Bucket>) {
+        self.store.clone()
     }
 
     fn admit<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, ()> {

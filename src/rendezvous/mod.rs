@@ -49,7 +49,7 @@ pub use self::doctor::{Finding, Verdict, examine};
 pub(crate) use self::doctor::{OWN_ADDRESS, guest_transport};
 pub use self::error::Error;
 #[doc(hidden)]
-pub use self::fleet::assemble_in_fleet;
+pub use self::fleet::{assemble_in_fleet, assemble_with_store};
 pub use self::startup::Starter;
 use crate::host;
 use crate::ids::Label;
@@ -213,6 +213,9 @@ impl Options {
             if let Some(url) = Url::of_test_fleet().or(url.map_err(StartError::Config)?) {
                 config.cluster.id = name;
                 return self.begin_in_fleet(&url, config, None).await;
+            }
+            if !self.is_local {
+                Url::refuse_store_variable().map_err(StartError::Config)?;
             }
             let folder = self.folder.clone().map_or_else(default_folder, Ok)?;
             let dir = ClusterDir::open(&folder, name.as_str())?;

@@ -100,6 +100,14 @@ impl fmt::Debug for Clock {
     }
 }
 
+impl Timestamp {
+    /// Formats a Unix time as in `2026-01-31T12:00:00.000Z`. The format ends with the year 9999.
+    pub(crate) fn to_utc_text(self) -> String {
+        let since_1970 = Duration::from_millis(self.as_millis().min(253_402_300_799_999));
+        humantime::format_rfc3339_millis(UNIX_EPOCH + since_1970).to_string()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

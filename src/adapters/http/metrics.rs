@@ -6,6 +6,7 @@
 use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
+use crate::consensus::StoreStatus;
 use crate::node::meter::CLASSES;
 use crate::node::status::{
     ExtendedStatus, MessagesStatus, PeerStreamStatus, RequestsStatus, Role, State, Status,
@@ -61,6 +62,9 @@ pub(super) fn render(extended: &ExtendedStatus) -> String {
     let help = "Messages delivered to subscriptions on this node.";
     counter(&mut out, "quorate_messages_delivered_total", help, delivered);
     state(&mut out, status);
+    if let Some(status) = &extended.store {
+        store(&mut out, status);
+    }
     peer_streams(&mut out, &status.lanes);
     subscribers(&mut out, &status.subscribers);
     process(&mut out);
@@ -131,6 +135,28 @@ fn state(out: &mut String, status: &Status) {
     gauge(out, "quorate_state_evictable", help, status.state_is_evictable.into());
     let help = "Keys that the cluster has evicted, as far as this process has applied that.";
     counter(out, "quorate_evicted_keys_total", help, status.evicted_keys);
+}
+
+fn store(out: &mut String, store: &StoreStatus) {
+    if let Some(age) = store.copy_age_ms {
+        let name = "quorate_store_copy_age_seconds";
+        header(out, "gauge", name, "Time since the copy in the store was last known complete.");
+        sample(out, name, Duration::from_millis(age).as_secs_f64());
+    }
+    let name = "quorate_store_requests_total";
+    header(out, "counter", name, "Requests of this process to the store, by kind.");
+    for (kind, count) in [
+        ("read", store.reads),
+        ("write", store.writes),
+        ("list", store.lists),
+        ("delete", store.deletes),
+    ] {
+        sample(out, &format!("{name}{{kind=\"{kind}\"}}"), count);
+    }
+    let help = "Bytes of the objects that this process has sent to the store.";
+    counter(out, "quorate_store_sent_bytes_total", help, store.sent_bytes);
+    let help = "Bytes of the objects that this process has read from the store.";
+    counter(out, "quorate_store_received_bytes_total", help, store.received_bytes);
 }
 
 /// Returns 0 on a halted node, whose last known leader may have died with the majority.

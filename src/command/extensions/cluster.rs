@@ -68,6 +68,7 @@ impl ClusterCommand {
             | Self::Users(_)
             | Self::Guard { .. }
             | Self::Used(_) => Level::V0_3,
+            Self::Session(change) if matches!(**change, SessionChange::SetStore(_)) => Level::V0_5,
             Self::Session(_) => Level::V0_4,
             Self::Upgrade(level) => Level::V0_3.max(*level),
         }

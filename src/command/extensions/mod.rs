@@ -1,5 +1,6 @@
 //! Commands that Redis lacks: bound state, claims, the bridge, eviction and cluster settings.
 
+pub(super) mod attachment;
 pub mod bound;
 pub mod bridge;
 pub mod claim;

@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::attachment::Attachment;
 use crate::command::{Action, ClusterCommand, Command, Operation, Request};
 use crate::ids::{NodeId, Placement, SessionId};
 
@@ -36,7 +37,7 @@ impl SessionRole {
     }
 }
 
-/// A change that the leader makes to a session.
+/// A change that the leader makes to a session, or to the store of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum SessionChange {
@@ -60,6 +61,8 @@ pub enum SessionChange {
         /// The new role.
         to: SessionRole,
     },
+    /// Attaches the cluster to a store, or detaches it. Needs feature level 5.
+    SetStore(Option<Attachment>),
 }
 
 impl Action {
@@ -74,6 +77,10 @@ impl Action {
 
     pub(crate) fn set_role(session: SessionId, from: SessionRole, to: SessionRole) -> Self {
         Self::change_session(SessionChange::SetRole { session, from, to })
+    }
+
+    pub(crate) fn set_store(attachment: Option<Attachment>) -> Self {
+        Self::change_session(SessionChange::SetStore(attachment))
     }
 
     fn change_session(change: SessionChange) -> Self {

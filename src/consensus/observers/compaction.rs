@@ -59,6 +59,13 @@ impl Compaction {
         let retained = twice.max(retained_max(replica));
         let cutoff =
             if size > retained { replica.log.index_before_last(retained / 2) } else { None };
+        // A store, if there is one, counts as a follower. It reports its own lag.
+        let stored = *replica.state.permit.stored_index.lock();
+        if let Some(index) = stored
+            && stored >= cutoff.max(replica.log.purged().map(|id| id.index()))
+        {
+            purge_to = purge_to.min(index);
+        }
         for (node, index) in needs {
             if Some(index) >= cutoff {
                 purge_to = purge_to.min(index);

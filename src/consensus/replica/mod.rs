@@ -24,6 +24,7 @@ pub(super) mod mirror;
 pub(super) mod network;
 pub(super) mod outbox;
 pub(super) mod peers;
+pub(super) mod permit;
 pub(super) mod raft;
 pub(super) mod record;
 pub(super) mod recorder;

@@ -124,3 +124,15 @@ impl Roster {
         self.replicas.send_if_modified(|replicas| std::mem::replace(replicas, now) != *replicas);
     }
 }
+
+impl super::state::State {
+    /// Returns `true` if `session` is open. Does not lock the keyspace.
+    pub(crate) fn is_open(&self, session: SessionId) -> bool {
+        self.roster.all.borrow().contains_key(&session)
+    }
+
+    /// Returns the node of an open session. Does not lock the keyspace.
+    pub(crate) fn node_of(&self, session: SessionId) -> Option<NodeId> {
+        self.roster.all.borrow().get(&session).map(|peer| peer.node)
+    }
+}

@@ -19,6 +19,7 @@ use super::feeds::{FeedEffects, Feeds, ended_session, excerpt_before};
 use super::known_users::KnownUsers;
 use super::long_entry::{Clearance, LONG_EFFORT};
 use super::mirror::Mirror;
+use super::permit::Permit;
 use super::raft::{LogId, SnapshotMeta, StoredMembership};
 use super::record;
 use super::recorder::Recorder;
@@ -118,6 +119,7 @@ pub(crate) struct State {
     pub(crate) time: ClusterTime,
     pub(crate) witness: WitnessHook,
     pub(crate) clearance: Clearance,
+    pub(crate) permit: Permit,
     pub(crate) recorder: OnceLock<Arc<dyn Recorder>>,
     background: BackgroundDrop,
     /// Random seed for the next read. Starts at a different value on each node.
@@ -162,6 +164,7 @@ impl State {
             time,
             witness,
             clearance: Clearance::default(),
+            permit: Permit::default(),
             recorder: OnceLock::new(),
             background: BackgroundDrop::default(),
         }
@@ -240,6 +243,9 @@ impl State {
         // Journal the entry before unlocking, so that no client sees an unrecorded write.
         self.record(|recorder| recorder.record_entry(id.index(), entry));
         self.key_followers.after_entry(&mut keyspace);
+        if entry.action.session_change().is_some() {
+            self.permit.follow(keyspace.attachment());
+        }
         drop(keyspace);
         self.notify(id, effects)
     }
@@ -255,6 +261,7 @@ impl State {
         let mut locked = self.keyspace.write();
         self.record(note);
         self.key_followers.before_replace(&mut new);
+        self.permit.follow(new.attachment());
         std::mem::replace(&mut *locked, new)
     }
 
@@ -548,16 +555,6 @@ impl State {
 
     pub(crate) fn applied_index(&self) -> u64 {
         *self.applied.borrow()
-    }
-
-    /// Returns `true` if `session` is open. Does not lock the keyspace.
-    pub(crate) fn is_open(&self, session: SessionId) -> bool {
-        self.roster.all.borrow().contains_key(&session)
-    }
-
-    /// Returns the node of an open session. Does not lock the keyspace.
-    pub(crate) fn node_of(&self, session: SessionId) -> Option<NodeId> {
-        self.roster.all.borrow().get(&session).map(|peer| peer.node)
     }
 
     /// Returns `true` if `node` is a voter in the applied membership.

@@ -19,7 +19,7 @@ use super::endings::{Ending, EndingQuery};
 use super::history::History;
 use super::raft::{LogId, SnapshotMeta, Types, Vote};
 use super::settings::AdoptedSettings;
-use crate::command::entry::SessionRole;
+use crate::command::entry::{SessionRole, Ticket};
 use crate::command::{Level, Request};
 use crate::ids::{FormationId, NodeId, Placement, SessionId};
 use crate::time::Timestamp;
@@ -161,6 +161,39 @@ pub(crate) enum Call {
     },
     /// Asks what ended sessions owned; see `endings.rs`.
     Endings(EndingQuery),
+    /// Asks the leader for the rest of its permit. Only with a store; see `vault/member.rs`.
+    Permit(Box<PermitRequest>),
+    /// Asks for a promise not to take the store's head. Only with a store; see `vault/roll.rs`.
+    Pledge {
+        tenure: FormationId,
+        waived: Option<Ticket>,
+    },
+}
+
+/// What a replica with a store tells its leader.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct PermitRequest {
+    pub(crate) ticket: Ticket,
+    /// The store in the replica's own settings.
+    pub(crate) setting: Option<String>,
+    /// The permit id of its applied state, and whether it has had a permit for that.
+    pub(crate) permit_id: Option<u64>,
+    pub(crate) was_granted: bool,
+    /// Whether it should get no new ticket.
+    pub(crate) is_leaving: bool,
+    /// Whether an operator has run `recover` there.
+    pub(crate) is_forced: bool,
+}
+
+/// The leader's permit, and what it knows of the store.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct PermitReply {
+    pub(crate) permit_id: Option<u64>,
+    pub(crate) left: Duration,
+    /// Whether the state's roll has a ticket of the caller.
+    pub(crate) is_listed: bool,
+    pub(crate) complete_at: Option<Timestamp>,
+    pub(crate) failure: Option<String>,
 }
 
 /// A call to the leader about light nodes.
@@ -309,6 +342,9 @@ pub(crate) enum Answer {
         json: String,
     },
     Endings(Vec<Ending>),
+    Permit(Box<PermitReply>),
+    /// The process's present ticket, or `None` if it gives no pledge.
+    Pledged(Option<Ticket>),
 }
 
 /// A batch of writes sent to the leader.

@@ -56,6 +56,9 @@ impl Requests {
         if !self.is_lease_valid(&lease) {
             return None;
         }
+        if !self.replica.may_serve() {
+            return None;
+        }
         self.renew_lease();
         if self.replica.state.applied_index() < index {
             let mut applied = self.replica.state.applied();

@@ -27,7 +27,7 @@ use crate::codec;
 use crate::command::settings::Setting;
 use crate::command::{Action, Command, Entry, Request};
 use crate::consensus::replica::long_entry::{LONG_EFFORT, run_blocking};
-use crate::consensus::replica::raft::{Proposal, Types};
+use crate::consensus::replica::raft::{Proposal, Types, Vote};
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::keyspace::{Keyspace, Rehearsed, ScriptLimits, may_need_protection};
 use crate::scripts::{self, Engine};
@@ -72,6 +72,13 @@ impl Requests {
     /// Runs any scripts in `action`, then proposes it after all earlier proposals.
     pub(super) async fn append(&self, action: Action) -> Result<Outcome, ProposeError> {
         let mut order = self.order.state.lock().await;
+        // Under the lock, so that no batch can follow the entry that closes a store.
+        if !self.replica.may_serve()
+            && matches!(action, Action::Batch { .. })
+            && action.session_change().is_none()
+        {
+            return Err(ProposeError::NotLeader);
+        }
         if has_scripts(&action) || self.needs_protection(&order, &action) {
             let appended = self.append_scripts(&mut order, action).boxed().await;
             self.order.script_timer.end();
@@ -83,6 +90,20 @@ impl Requests {
         // Put the fork back only now, so that cancellation cannot leave it ahead of the log.
         order.fork = fork;
         written
+    }
+
+    /// Proposes an entry only if this node still leads by `vote`. Returns `true` once it is applied.
+    pub(crate) async fn propose_as(&self, vote: Vote, action: Action) -> bool {
+        let mut order = self.order.state.lock().await;
+        if let Some(fork) = order.fork.take() {
+            self.replica.state.drop_in_background(fork);
+        }
+        let written = self
+            .write(Entry { at: self.replica.state.stamp(), action }, Some(vote.leader_id))
+            .await;
+        drop(order);
+        let Ok(outcome) = written else { return false };
+        matches!(outcome.await, Ok(Ok(_)))
     }
 
     /// Returns `true` if `action` must run on the fork, for the rules of `keyspace/protected.rs`.

@@ -82,7 +82,7 @@ pub(crate) async fn answer(shared: &Requests, caller: NodeId, vote: Option<Vote>
     if index.is_none() {
         index = shared.read_indexes.index().await;
     }
-    match index {
+    match index.filter(|_| shared.replica.may_serve()) {
         Some(index) => {
             if caller != shared.replica.node {
                 // The caller now waits for this index, so the outbox must not delay the commit.

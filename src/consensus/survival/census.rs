@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use super::decision::{Peer, Verdict, View, Wait, decide};
 use super::formation::Candidate;
 use super::shared::Survival;
+use super::take::Attempt;
 use super::{proof, resume, split};
 use crate::consensus::replica::record::{Kind, Record};
 use crate::ids::{FormationId, NodeId};
@@ -38,6 +39,8 @@ pub(crate) struct DiscoveryState {
     /// Whether each seed has answered, or has long been silent.
     pub(crate) is_settled: bool,
     pub(crate) silent_seeds: Vec<SocketAddr>,
+    /// Whether every seed resolves, and every address answers without naming a leader.
+    pub(crate) do_seeds_answer: bool,
     /// Nodes without a cluster whose machines have a record of one, with the gossiped index.
     pub(crate) stored: OrdMap<NodeId, u64>,
     pub(crate) keep_state: Duration,
@@ -106,7 +109,7 @@ impl Census {
     }
 
     /// Stores a verdict, and returns how long it has been unchanged.
-    fn set_verdict(&self, verdict: &Verdict) -> Duration {
+    pub(super) fn set_verdict(&self, verdict: &Verdict) -> Duration {
         let mut last = self.verdict.lock();
         last.take_if(|(last, _)| last != verdict);
         last.get_or_insert_with(|| (verdict.clone(), Instant::now())).1.elapsed()
@@ -125,8 +128,12 @@ pub(crate) async fn run(shared: Arc<Survival>) {
             }
             continue;
         };
-        let view = gather(&shared, &targets).await;
-        let verdict = decide(&view);
+        let mut view = gather(&shared, &targets).await;
+        let verdict = match Attempt::new(&shared) {
+            None => Some(decide(&view)),
+            Some(with_store) => Box::pin(with_store.step(&mut view)).await,
+        };
+        let Some(verdict) = verdict else { continue };
         debug_assert!(
             view.local.report.leader.is_none()
                 || !matches!(verdict, Verdict::Resume(_) | Verdict::Bootstrap),
@@ -191,6 +198,7 @@ fn targets(shared: &Survival) -> Option<Vec<Candidate>> {
         return (leaderless >= replica.stretched(delay)).then(living);
     }
     let is_remembered = replica.state.awaited_snapshot().is_some()
+        || shared.vault.address().is_some()
         || !shared.machine_records().is_empty()
         || !shared.census.discovery.borrow().stored.is_empty();
     Some(if is_remembered { living() } else { Vec::new() })
@@ -252,7 +260,8 @@ impl Survival {
 
     /// Returns why this replica, and so its light nodes, should get no clients.
     pub(crate) fn halt_reason(&self) -> Option<String> {
-        self.loss.reason().or_else(|| self.census.outranked_reason()).or_else(|| {
+        let reason = self.loss.reason().or_else(|| self.vault.halt_reason());
+        reason.or_else(|| self.census.outranked_reason()).or_else(|| {
             // Its nodes yield one by one. Clients would see the state on some, and none on the rest.
             let yielding = (*self.census.yielding.lock())?;
             let text = "this cluster began empty, and is joining the one with the fleet's state";

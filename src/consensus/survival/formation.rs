@@ -12,12 +12,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::rebase::Basis;
-use super::reform;
 use super::shared::Survival;
+use super::{reform, take};
 use crate::consensus::error::Error;
 use crate::consensus::replica::history::{History, Origin};
 use crate::consensus::replica::record::{Kind, Position, Record};
 use crate::consensus::replica::wire::{Answer, Call};
+use crate::consensus::vault::remote::{Found, Remote};
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
 use crate::ordered::OrdMap;
@@ -77,8 +78,8 @@ async fn initialize(
 /// the start of the newest known cluster in Unix milliseconds, even if the local clock is behind.
 pub(crate) async fn restore(
     shared: &Survival,
-    (index, keyspace): (u64, Keyspace),
-    latest: u64,
+    (index, mut keyspace): (u64, Keyspace),
+    mut latest: u64,
 ) -> Result<(), Error> {
     let replica = &shared.replica;
     if replica.has_entries() {
@@ -90,11 +91,25 @@ pub(crate) async fn restore(
     if index <= 1 {
         shared.requests.features.skip_wait();
     }
+    let failed = |error: crate::bucket::Error| {
+        Error::Fatal(format!("cannot restore into the store: {error}"))
+    };
+    let mut store = None;
+    if let Some(remote) = shared.vault.setting() {
+        let found = take::await_lapse(remote).await.map_err(failed)?;
+        latest = latest.max(found.head().map_or(0, |it| it.tenure.founded_at()));
+        store = Some((remote, found));
+    }
     let now = replica.clock.now().as_millis().max(latest.saturating_add(1_000));
     let formation = FormationId::restored(now, replica.random_u64());
     let history = History::new(formation, Origin::Established);
     let position = Position { index, ..Position::default() };
     let copy = Record::new(replica.node, Kind::Memory, history, position);
+    if let Some((remote, found)) = &store {
+        Box::pin(take::store_first_state(shared, remote, found, &copy, &mut keyspace))
+            .await
+            .map_err(failed)?;
+    }
     if !shared
         .rebase(replica.links.formation(), Basis::Loaded(Box::new((copy, keyspace))), formation)
         .await?
@@ -120,11 +135,42 @@ pub(crate) async fn bootstrap(
     {
         return Ok(());
     }
+    if let Some(remote) = shared.vault.setting() {
+        return Box::pin(bootstrap_with_store(shared, remote)).await;
+    }
     let voters = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
     let Some(formation) = gather_promises(shared, others, &voters).await else { return Ok(()) };
     // This node's own promise may have expired during a stall.
     let Some(_guard) = shared.replica.hold_formation(formation).await else { return Ok(()) };
     initialize(shared, formation, origin, voters).await
+}
+
+/// Begins an empty cluster by creating the store's head, which only one founder can do.
+async fn bootstrap_with_store(shared: &Survival, remote: &Remote) -> Result<(), Error> {
+    let replica = &shared.replica;
+    let _guard = shared.promises.founder_lock.lock().await;
+    let before = replica.links.formation();
+    let formation = shared.new_formation();
+    let history = History::new(formation, Origin::Established);
+    let copy = Record::new(
+        replica.node,
+        Kind::Memory,
+        history,
+        Position { index: 1, ..Position::default() },
+    );
+    let mut keyspace = Keyspace::at_start_of_log(replica.state.limits());
+    if let Err(error) =
+        take::store_first_state(shared, remote, &Found::Absent, &copy, &mut keyspace).await
+    {
+        shared.vault.notes.lock().bootstrap_failure = Some(error.to_string());
+        tokio::time::sleep(timeouts::UPKEEP_INTERVAL).await;
+        return Ok(());
+    }
+    shared.requests.features.skip_wait();
+    if shared.rebase(before, Basis::Loaded(Box::new((copy, keyspace))), formation).await? {
+        tracing::info!(%formation, store = remote.address, "formed a cluster");
+    }
+    Ok(())
 }
 
 /// Another node that gossip reports as alive.

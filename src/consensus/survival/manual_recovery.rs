@@ -13,11 +13,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::arbiter::SurveyAnswer;
+use super::decision::store::Ruling;
 use super::decision::{Plan, Verdict, View, Wait, decide};
 use super::rebase::Basis;
 use super::reform::finish_reform;
 use super::shared::Survival;
 use super::survey::ask_all;
+use super::take::Attempt;
 use super::{census, formation, recovery, resume};
 use crate::consensus::error::Error;
 use crate::consensus::replica::wire::{Answer, Call};
@@ -137,6 +139,101 @@ pub(crate) async fn recover(
 ) -> Result<Recovery, Refusal> {
     let living = if shared.has_leader() { Vec::new() } else { shared.living.lock().clone() };
     let view = View { is_forced: true, ..census::gather(shared, &living).await };
+    match Attempt::new(shared) {
+        None => recover_on_machines(shared, mode, may_forward, view).await,
+        Some(attempt) => {
+            Box::pin(recover_with_store(shared, mode, may_forward, view, attempt)).await
+        }
+    }
+}
+
+fn refusal(reason: impl ToString) -> Refusal {
+    Error::Fatal(reason.to_string()).into()
+}
+
+/// Takes the store's head if that can be read. Otherwise the operator's word replaces the lease.
+async fn recover_with_store(
+    shared: &Arc<Survival>,
+    mode: RecoveryMode,
+    may_forward: bool,
+    view: View,
+    mut attempt: Attempt<'_>,
+) -> Result<Recovery, Refusal> {
+    let vault = &shared.vault;
+    let is_governed = !shared.has_leader() && attempt.governs(&view);
+    if shared.has_leader() && vault.halt_reason().is_some() {
+        return force_permit(shared, mode).await;
+    }
+    if !is_governed || attempt.head().is_none() && view.records().any(|it| it.has_state()) {
+        let recovery = recover_on_machines(shared, mode, may_forward, view).await?;
+        if recovery.formation.is_some() && recovery.address == shared.replica.placement.address {
+            vault.notes.lock().is_forced = true;
+        }
+        return Ok(recovery);
+    }
+    attempt.salvage().await.map_err(refusal)?;
+    let plan = match attempt.decide(&view) {
+        Ruling::Take(plan) => plan,
+        Ruling::Usual(Verdict::Wait(Wait::Owner { node, placement, .. })) if may_forward => {
+            return forward(shared, mode, node, &placement).await;
+        }
+        Ruling::Usual(Verdict::Wait(wait)) => return Err(refusal(wait)),
+        Ruling::Usual(_) | Ruling::Share => return Err(fleet_changed()),
+    };
+    let before = plan.copy.formation();
+    let last = plan.copy.position.index;
+    let stored = attempt.head().map_or(0, |it| it.chain.position.index);
+    let missing = missing_entries(&view, before, last).max(stored.saturating_sub(last));
+    let mut state = KeptState::Unknown;
+    let mut describe = |basis: &Basis| state = KeptState::of(shared, basis, missing);
+    if mode == RecoveryMode::DryRun {
+        describe(&attempt.load(&view, &plan).await.map_err(refusal)?);
+    } else if !attempt.take(view, &plan, &mut describe).await.map_err(refusal)? {
+        return Err(fleet_changed());
+    }
+    let formation = (mode == RecoveryMode::Execute).then(|| shared.replica.links.formation());
+    let voters = plan.copy.position.voters.last().map_or(0, |voters| voters.len());
+    Ok(Recovery {
+        before,
+        formation,
+        last,
+        voters,
+        address: shared.replica.placement.address,
+        state,
+    })
+}
+
+/// Lets a cluster that has a leader but no permit serve, unless the store shows another side.
+async fn force_permit(shared: &Survival, mode: RecoveryMode) -> Result<Recovery, Refusal> {
+    let replica = &shared.replica;
+    let before = replica.links.formation();
+    let sight = shared.vault.look(&shared.vault.address().unwrap_or_default()).await;
+    if sight.is_ok_and(|it| it.found.head().is_some_and(|head| !head.covers(before))) {
+        return Err(refusal(
+            "another cluster has taken the store; stop that one and empty the store, or stop this one",
+        ));
+    }
+    let formation = (mode == RecoveryMode::Execute).then_some(before);
+    if formation.is_some() {
+        tracing::warn!("serving without the store's lease, as told");
+        shared.vault.ask_leader(true).await.ok_or_else(fleet_changed)?;
+    }
+    Ok(Recovery {
+        before,
+        formation,
+        last: replica.state.applied_index(),
+        voters: replica.voters().len(),
+        address: replica.placement.address,
+        state: KeptState::of(shared, &Basis::Local, 0),
+    })
+}
+
+async fn recover_on_machines(
+    shared: &Arc<Survival>,
+    mode: RecoveryMode,
+    may_forward: bool,
+    view: View,
+) -> Result<Recovery, Refusal> {
     let is_formed = shared.replica.has_entries();
     match decide(&view) {
         Verdict::Wait(Wait::Owner { node, placement, is_stored })
@@ -174,6 +271,10 @@ async fn begin_empty(shared: &Survival, mode: RecoveryMode) -> Result<Recovery, 
 }
 
 pub(super) fn skipped_epochs(shared: &Survival) -> u64 {
+    // Far fewer than a take skips, or this side could pass for a later tenure of the store.
+    if shared.vault.address().is_some() {
+        return SKIPPED_EPOCHS / 100;
+    }
     let keeps_copies = !shared.census.discovery.borrow().keep_state.is_zero();
     if keeps_copies { SKIPPED_EPOCHS } else { 0 }
 }

@@ -29,4 +29,5 @@ pub(super) mod shared;
 pub(super) mod silence;
 pub(super) mod split;
 pub(super) mod survey;
+pub(super) mod take;
 pub(super) mod takeover;

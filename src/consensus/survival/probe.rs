@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::decision::Peer;
 use super::resume::promise_record;
 use super::shared::Survival;
+use crate::command::entry::Ticket;
 use crate::consensus::replica::history::{Fork, History, Origin};
 use crate::consensus::replica::record::{Kind, Position, Record, newest};
 use crate::consensus::replica::wire::{Answer, Call};
@@ -72,6 +73,9 @@ pub(crate) struct Report {
     /// despite `is_pinned`.
     #[serde(default)]
     pub(crate) knows_new_clusters: bool,
+    /// The node's ticket, if it has a store and can read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ticket: Option<Ticket>,
 }
 
 impl Report {
@@ -136,8 +140,10 @@ impl Survival {
         let age = replica.clock.now().as_millis().saturating_sub(current.founded_at());
         let began_empty = history.origin == Origin::Established && !current.is_restored();
         let keep_state = self.census.discovery.borrow().keep_state;
+        let reads_store = self.vault.notes.lock().sight.is_some();
         let report = Report {
             is_light,
+            ticket: reads_store.then(|| self.vault.ticket()),
             is_journal_behind: recorder.is_some_and(|it| it.is_behind()),
             knows_new_clusters: true,
             is_new: began_empty && Duration::from_millis(age) < keep_state,

@@ -103,6 +103,12 @@ async fn step(shared: &Arc<Survival>) {
     }
     match action {
         Action::Idle => loss.clear_halt(),
+        // The store may have writes that this machine lacks, so `census` must decide.
+        Action::Collect(_) | Action::Reform
+            if shared.vault.permit().is_attached() && view.may_miss_writes() =>
+        {
+            halt(shared, "the majority is dead")
+        }
         Action::Halt(reason) => halt(shared, &reason),
         Action::Ask(nodes) => loss.record_answers(ask_all(shared, &nodes, &Call::Survey).await),
         Action::Await(node) => {

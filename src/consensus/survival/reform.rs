@@ -70,6 +70,10 @@ pub(crate) fn handle_announcement(
 ///
 /// Otherwise in-memory voters have died, and `next` has continued with every acknowledged write.
 pub(super) fn needs_operator(shared: &Survival, next: FormationId) -> bool {
+    // With a store, its lease has decided, and the files are set aside.
+    if shared.vault.permit().is_attached() {
+        return false;
+    }
     let before = shared.replica.links.formation();
     // A larger gap may hide a recovery, even one from an older epoch than this node's.
     // Without journals no gap is allowed, because survivors may have lost the last writes.

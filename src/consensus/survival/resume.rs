@@ -190,7 +190,7 @@ pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age
 /// `inspect` gets the state before it is installed.
 pub(super) async fn resume(
     shared: &Arc<Survival>,
-    mut view: View,
+    view: View,
     plan: &Plan,
     mut next: FormationId,
     origin: &str,
@@ -209,27 +209,18 @@ pub(super) async fn resume(
         );
     }
     let before = replica.links.formation();
-    let founder = (replica.node, replica.placement.clone());
+
     let basis = load_basis(shared, &view, &plan.copy).await?;
     inspect(&basis);
-    if !promise(shared, founder.clone(), from, next) {
+    if let Basis::Loaded(loaded) = &basis
+        && let Some(attachment) = loaded.1.attachment()
+        && shared.vault.address().as_ref() != Some(&attachment.address)
+    {
+        // This node lacks the setting. The store may have a newer copy, so it must be asked too.
+        shared.vault.notes.lock().journal_address = Some(attachment.address.clone());
         return Ok(false);
     }
-    let call = Call::Resume { founder, from, next };
-    let ask = async |mut other: Peer| {
-        if other.report.is_legacy() {
-            let follows = other.report.formation.is_some_and(|it| it.branch() == from.branch());
-            return shared.complete_legacy(other, follows.then_some(next)).await;
-        }
-        let peer = replica.links.peer(other.node, &other.placement);
-        let answer = replica.links.call_unformed(&peer, &call, probe::CALL_TIMEOUT).await;
-        other.report = probe::parse_report(answer.ok()?)?;
-        Some(other)
-    };
-    let answers = join_all(std::mem::take(&mut view.others).into_iter().map(ask)).await;
-    // One refusal or timeout ends the attempt, because that node may support another founder.
-    let Some(others) = answers.into_iter().collect() else { return Ok(false) };
-    let view = View { others, local: shared.local_peer(&[]).await, ..view };
+    let Some(view) = gather_promises(shared, view, from, next).await else { return Ok(false) };
     // Decide again: logs may have grown, or a rival started, before the promises were given.
     if !matches!(decide(&view), Verdict::Resume(again) if *again == *plan) {
         return Ok(false);
@@ -248,6 +239,36 @@ pub(super) async fn resume(
     Ok(is_done)
 }
 
+/// Asks all nodes in `view` to let this one start `next`, and returns their fresh reports. The
+/// caller must hold the founder's lock.
+pub(super) async fn gather_promises(
+    shared: &Survival,
+    mut view: View,
+    from: FormationId,
+    next: FormationId,
+) -> Option<View> {
+    let replica = &shared.replica;
+    let founder = (replica.node, replica.placement.clone());
+    if !promise(shared, founder.clone(), from, next) {
+        return None;
+    }
+    let call = Call::Resume { founder, from, next };
+    let ask = async |mut other: Peer| {
+        if other.report.is_legacy() {
+            let follows = other.report.formation.is_some_and(|it| it.branch() == from.branch());
+            return shared.complete_legacy(other, follows.then_some(next)).await;
+        }
+        let peer = replica.links.peer(other.node, &other.placement);
+        let answer = replica.links.call_unformed(&peer, &call, probe::CALL_TIMEOUT).await;
+        other.report = probe::parse_report(answer.ok()?)?;
+        Some(other)
+    };
+    let answers = join_all(std::mem::take(&mut view.others).into_iter().map(ask)).await;
+    // One refusal or timeout ends the attempt, because that node may support another founder.
+    let others = answers.into_iter().collect::<Option<_>>()?;
+    Some(View { others, local: shared.local_peer(&[]).await, ..view })
+}
+
 /// Returns the state from which a formation continues `copy`, reading it from disk if necessary.
 pub(super) async fn load_basis(
     shared: &Survival,
@@ -257,12 +278,15 @@ pub(super) async fn load_basis(
     if copy.kind == Kind::Log {
         return Ok(Basis::Local);
     }
-    let mut keyspace = load(shared, copy).await?;
+    Ok(loaded_basis(view, copy, load(shared, copy).await?))
+}
+
+pub(super) fn loaded_basis(view: &View, copy: &Record, mut keyspace: Keyspace) -> Basis {
     // If no node with a session in the copy has replied, end all sessions without a timeout.
     if !keyspace.sessions().values().any(|it| view.peers().any(|peer| peer.node == it.node)) {
         keyspace.end_all_sessions();
     }
-    Ok(Basis::Loaded(Box::new((copy.clone(), keyspace))))
+    Basis::Loaded(Box::new((copy.clone(), keyspace)))
 }
 
 /// Returns the state of a copy that is on this node or on its machine.

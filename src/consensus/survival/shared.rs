@@ -18,6 +18,7 @@ use crate::consensus::observers::shared::Observers;
 use crate::consensus::replica::role::RoleEvent;
 use crate::consensus::replica::shared::Replica;
 use crate::consensus::requests::shared::Requests;
+use crate::consensus::vault::shared::Vault;
 use crate::consensus::voters::shared::Voters;
 use crate::ids::{FormationId, NodeId};
 
@@ -26,6 +27,7 @@ pub(crate) struct Survival {
     pub(crate) observers: Arc<Observers>,
     pub(crate) requests: Arc<Requests>,
     pub(crate) voters: Arc<Voters>,
+    pub(crate) vault: Arc<Vault>,
     pub(crate) bootstrap_promise: BootstrapPromise,
     pub(crate) loss: MajorityLoss,
     /// Nodes that are proven dead by their locks but still have a session.
@@ -46,6 +48,7 @@ impl Survival {
             replica: Arc::clone(&voters.replica),
             observers: Arc::clone(&voters.observers),
             requests: Arc::clone(&voters.requests),
+            vault: Arc::new(Vault::new(Arc::clone(&voters))),
             voters,
             bootstrap_promise,
             loss,
@@ -79,6 +82,7 @@ impl Survival {
     pub(crate) fn stop_following(&self, reason: RoleEvent) {
         self.replica.state.role.apply(reason);
         self.living.lock().clear();
+        self.vault.notes.lock().sight = None;
         self.observers.upstream.clear_source();
         self.observers.upstream.forget_known();
         self.loss.reset(None);

@@ -196,7 +196,10 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
     }
     let is_obsolete = replica.log.is_durable() && replica.has_entries() && cluster.replaces(&ours);
     // A formation that still has a leader has not ended by itself.
-    if is_obsolete && (shared.has_leader() || reform::needs_operator(shared, formation)) {
+    if is_obsolete
+        && !shared.vault.permit().is_attached()
+        && (shared.has_leader() || reform::needs_operator(shared, formation))
+    {
         return reform::stop(shared, formation).await;
     }
     // A node without a session has served no client.

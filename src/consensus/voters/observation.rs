@@ -45,8 +45,13 @@ impl Observation {
         let sessions = shared.replica.state.replicas().borrow().clone();
         let mut inner = shared.tracker.lock();
         inner.update_timers(&sessions);
-        let view = build_view(&mut inner, shared, &metrics, &sessions)?;
+        let mut view = build_view(&mut inner, shared, &metrics, &sessions)?;
         drop(inner);
+        if shared.stops_into_store()
+            && let Some(leader) = view.nodes.get_mut(&shared.replica.node)
+        {
+            leader.leaving = None;
+        }
         Some(Self { view, membership_log_id: *metrics.membership_config.log_id(), sessions })
     }
 
@@ -122,6 +127,7 @@ fn build_view(
         neighbours: neighbours(shared, membership, &nodes),
         nodes,
         target: replica.voting().target,
+        has_store: replica.state.permit.is_attached(),
         replace_after: replica.voting().replace_after,
     };
     view.count_drains_as_leaves();
@@ -175,7 +181,10 @@ fn apply_peer_traits(
     };
     let shortest =
         nodes.iter().filter_map(|(id, node)| distance(id, node)).min().unwrap_or_default();
-    let has_one_voter = shared.replica.local.policy.is_fleet && membership.voter_ids().count() == 1;
+    // With a store, the crash of a second voter needs no operator.
+    let has_one_voter = shared.replica.local.policy.is_fleet
+        && !shared.replica.state.permit.is_attached()
+        && membership.voter_ids().count() == 1;
     for (id, node) in nodes {
         node.is_unproven = has_one_voter
             && !node.is_settled

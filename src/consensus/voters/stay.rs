@@ -135,6 +135,20 @@ impl Voters {
         self.has_active_successor() || self.silent_successor().is_some()
     }
 
+    /// Returns `true` if the whole fleet stops and has a store. Its leader then takes all votes and
+    /// leaves last, so that it can store the last write.
+    pub(super) fn stops_into_store(&self) -> bool {
+        self.replica.state.permit.is_attached() && self.is_departing() && !self.has_successor()
+    }
+
+    /// Returns `true` if another leaving node still has a session or a vote.
+    pub(crate) fn has_other_leavers(&self) -> bool {
+        let mut leaving = self.leaving();
+        leaving.remove(&self.replica.node);
+        !self.replica.voters().is_disjoint(&leaving)
+            || self.replica.state.roster.all.borrow().values().any(|it| leaving.contains(&it.node))
+    }
+
     fn has_active_successor(&self) -> bool {
         let is_awaiting = self.departure.lock().as_ref().is_some_and(|it| !it.awaited.is_empty());
         is_awaiting || self.candidates().into_keys().any(|node| !self.has_exited(node))
@@ -156,6 +170,10 @@ impl Voters {
     fn silent_successor(&self) -> Option<SocketAddr> {
         let is_over =
             self.departure.lock().as_ref().is_some_and(|it| it.is_released || it.has_resigned);
+        // A store keeps the state without any successor.
+        if self.replica.state.permit.is_attached() {
+            return None;
+        }
         if is_over || self.replica.log.is_durable() || !self.has_containers() {
             return None;
         }

@@ -12,12 +12,12 @@
 //!          or those of a stream are History Block* (Group (Consumer Pending*)*)*
 //!          Part Deletions Piece*   Part Waits Piece*   Confirms*
 //!          (Until? (Unconfirmed Member+ | UnconfirmedSorted HeldMember+))*
-//!          Script* LoadedScript* Library* Messages? (Epochs Claim*)? User* UsersFiles? Bridge?
+//!          Script* LoadedScript* Library* Messages? (Epochs Claim*)? User* UsersFiles? Bridge? Store?
 //!          (Session Role? (Batch Reply*)* Served*)*
 //! last     End with the number of chunks and items before it and the digest of those chunks
 //! ```
 //!
-//! The format number equals the state's feature level. Formats 4 and 5 have the same items.
+//! The format number equals the state's feature level. Format 4 lacks `Store`.
 //! Format 3 lacks `Role`. Format 2 also lacks
 //! `Shared`, `Notify`, `LoadedScript`, `Library`, `Messages`, `Epochs`, `Claim` and the users.
 //! Format 1 has only the variants up to `Served` and no Unix deadlines; it is read as level 2.
@@ -49,7 +49,7 @@ use super::waits::wait::Waits;
 use super::{Keyspace, MessageCount, Owner, SharedSettings, Users};
 use crate::codec;
 use crate::command::bridge::BridgeMark;
-use crate::command::entry::SessionRole;
+use crate::command::entry::{Attachment, SessionRole};
 use crate::command::function::Library;
 use crate::command::list::End;
 use crate::command::users::User;
@@ -225,6 +225,7 @@ pub(super) enum Item {
     Library(Box<Library>),
     /// The role of the current session. Omitted for the default, `SessionRole::Pinned`.
     Role(SessionRole),
+    Store(Arc<Attachment>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -377,6 +378,7 @@ impl Snapshot {
             .chain(self.users.stored.iter().map(|(name, it)| Item::User(name.clone(), it.clone())))
             .chain(Some(self.users.files.clone()).filter(|it| !it.is_empty()).map(Item::UsersFiles))
             .chain(self.bridge.clone().map(Item::Bridge))
+            .chain(self.claims.attachment.clone().map(Item::Store))
             .chain(self.session_items())
     }
 
@@ -577,6 +579,7 @@ impl Item {
             | Self::UnixTime { .. }
             | Self::Until
             | Self::Role(_)
+            | Self::Store(_)
             | Self::Bridge(_)
             | Self::Shared(_)
             | Self::Notify { .. }

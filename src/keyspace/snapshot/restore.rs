@@ -272,6 +272,7 @@ impl Restore {
             }
             Item::Notify { flags, revision } => self.keyspace.notify = Some((flags, revision)),
             Item::Until => self.is_unix_deadline = true,
+            Item::Store(it) => Arc::make_mut(&mut self.keyspace.claims).attachment = Some(it),
             Item::Bridge(mark) => self.keyspace.bridge = Some(mark),
             Item::Script(body) => self.keyspace.scripts.keep(body),
             Item::Messages(count) => self.keyspace.messages = count,

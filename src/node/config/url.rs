@@ -8,6 +8,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::{Error, File, LostMajority};
+use crate::bucket::Location;
 use crate::consensus::CopyMode;
 use crate::ids::Label;
 use crate::time::duration_text;
@@ -15,7 +16,8 @@ use crate::transport::Secret;
 
 const SCHEME: &str = "quorate://";
 const SYNTAX_HINT: &str = "the form is quorate://SECRET@HOST[:7370][,HOST[:PORT]]...[/CLUSTER][?option=value], and `quorate keygen --url HOST` makes one";
-const OPTIONS: &str = "lost_majority, lost_majority_after, join_only, vote, voters, zone, advertise, keep_state, bootstrap_wait, copy";
+const OPTIONS: &str = "lost_majority, lost_majority_after, join_only, vote, voters, zone, advertise, keep_state, bootstrap_wait, copy, store";
+const STORE_VARIABLE: &str = "QUORATE_STORE";
 const HOSTS_MAX: usize = 256;
 /// Longer input is not quoted in errors, because it may be a misplaced secret.
 const QUOTED_LEN_MAX: usize = 40;
@@ -47,6 +49,7 @@ pub struct Url {
     /// How long an empty node waits for silent addresses of a DNS name before it bootstraps.
     pub(crate) bootstrap_wait: Option<Duration>,
     pub(crate) copy: Option<CopyMode>,
+    pub(crate) store: Option<Box<Location>>,
     lost_majority: Option<LostMajority>,
     lost_majority_after: Option<Duration>,
     join_only: Option<bool>,
@@ -78,6 +81,12 @@ impl TestMachine {
 
 fn url_error(message: impl Into<String>) -> Error {
     Error::Url(message.into())
+}
+
+fn store_variable() -> Option<String> {
+    let text = std::env::var_os(STORE_VARIABLE)?;
+    Some(text.to_string_lossy().trim().trim_matches(['"', '\'']).to_owned())
+        .filter(|it| !it.is_empty())
 }
 
 fn quoted(word: &str) -> String {
@@ -162,6 +171,7 @@ impl FromStr for Url {
             keep_state: None,
             bootstrap_wait: None,
             copy: None,
+            store: None,
             lost_majority: None,
             lost_majority_after: None,
             join_only: None,
@@ -225,6 +235,22 @@ impl Url {
         Ok(None)
     }
 
+    /// Returns the store of this URL, or else that of `QUORATE_STORE`. A test fleet ignores the
+    /// variable, which may name the store of a real one.
+    pub(crate) fn store_or_variable(&self) -> Result<Option<Location>, Error> {
+        if self.store.is_some() || self.test_machine.is_some() {
+            return Ok(self.store.as_deref().cloned());
+        }
+        let store = store_variable().map(|it| it.parse::<Location>()).transpose();
+        store.map_err(|error| Error::Room(format!("{STORE_VARIABLE}: {error}")))
+    }
+
+    /// Fails if `QUORATE_STORE` is set. A node without a URL must not seem to keep a copy there.
+    pub(crate) fn refuse_store_variable() -> Result<(), Error> {
+        let missing = "QUORATE_URL (for one machine: `quorate keygen --url 127.0.0.1`)";
+        store_variable().map_or(Ok(()), |_| Err(Error::Missing { key: STORE_VARIABLE, missing }))
+    }
+
     /// Applies this URL's settings to `config`.
     pub fn apply<R, H>(&self, config: &mut File<R, H>) {
         let cluster = &mut config.cluster;
@@ -273,6 +299,10 @@ impl Url {
             ("keep_state", _) => self.keep_state = time()?,
             ("bootstrap_wait", _) => self.bootstrap_wait = time()?,
             ("copy", _) => self.copy = Some(value.parse().map_err(expected)?),
+            ("store", _) => {
+                let store = value.parse::<Location>().map_err(|it| url_error(it.to_string()))?;
+                self.store = Some(Box::new(store));
+            }
             ("join_only", _) => self.join_only = boolean()?,
             ("vote", _) => self.vote = boolean()?,
             ("voters", "1" | "3" | "5") => self.voters = value.parse().ok(),

@@ -245,6 +245,9 @@ impl JoinLoop<'_> {
                 && self.backup.is_none()
                 && (has_known_address(config) || consensus.is_light()),
             silent_seeds: table.silent().map(|(address, _)| address).collect(),
+            do_seeds_answer: may_resume
+                && table.silent().next().is_none()
+                && table.unresolved.is_empty(),
             stored: stored.collect(),
             waited: machine.filter(|_| !self.has_joined).map_or(Duration::ZERO, |it| it.waited()),
             keep_state: machine.map_or(Duration::ZERO, |it| it.keep_state()),

@@ -31,6 +31,7 @@ pub(super) use self::facts::{fnv1a, initial_facts, is_in_memory};
 use self::problems::Problems;
 use self::seeds::Contacts;
 use super::{Node, StartError};
+use crate::bucket::{Bucket, Location};
 use crate::consensus::{Backup, Record};
 use crate::ids::FormationId;
 use crate::time::timeouts;
@@ -57,6 +58,9 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
 
     /// Returns the URL's `bootstrap_wait`: how long an empty node waits for silent DNS addresses.
     fn bootstrap_wait(&self) -> Option<Duration>;
+
+    /// Returns the store of the node's settings, and what stands for it in a simulation.
+    fn store(&self) -> (Option<Location>, Option<Bucket>);
 
     /// Called once the node is in sync, before it serves.
     fn admit<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, ()>;

@@ -257,6 +257,7 @@ pub(super) async fn run(node: &Node) {
             .chain(wait)
             .chain(load_problem(node, &mut late_polls))
             .chain(disk_problem(node))
+            .chain(node.0.consensus.store_problem().map(|text| ("the store".to_owned(), text)))
             .chain(spread_problem(node, &mut concentrated_since))
             .chain(capacity::review(node).map(|text| ("a hand-over".to_owned(), text)))
             .chain(link_problems(node, &mut down_since))

@@ -47,6 +47,8 @@ pub(super) struct Report {
     links: Vec<Link>,
     manager: Option<ManagerStatus>,
     problems: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    store_age_ms: Option<u64>,
     /// A change counter for the node's history.
     happenings: u64,
 }
@@ -86,7 +88,7 @@ impl Link {
 
 impl Node {
     pub(super) fn local_report(&self) -> Report {
-        let ExtendedStatus { status, has_copy, gateway, counts, .. } = self.status_summary();
+        let ExtendedStatus { status, has_copy, gateway, counts, store, .. } = self.status_summary();
         let memory = system::Memory::read();
         let processor = system::processor_time().map(|[system, user]| system + user);
         let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(0);
@@ -129,6 +131,7 @@ impl Node {
                 .collect(),
             manager: status.manager,
             problems: status.problems,
+            store_age_ms: store.and_then(|it| it.copy_age_ms),
             happenings: self.0.history.change_count() + self.0.consensus.decisions().len() as u64,
         }
     }

@@ -27,7 +27,14 @@ impl StatusSource for Status {
     fn extended(&self, _: bool) -> ExtendedStatus {
         let status = self.clone();
         let counts = Counts::default();
-        ExtendedStatus { status, has_copy: true, gateway: None, counts, light: [].into() }
+        ExtendedStatus {
+            status,
+            has_copy: true,
+            gateway: None,
+            counts,
+            light: [].into(),
+            store: None,
+        }
     }
 }
 

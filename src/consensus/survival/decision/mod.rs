@@ -13,6 +13,7 @@
 //! to yield by rank, usually because a member has a data folder. A *provisional* one began empty
 //! while a seed was silent.
 
+pub(super) mod store;
 #[cfg(test)]
 mod tests;
 mod wait;

@@ -28,6 +28,8 @@ pub(crate) enum Wait {
     Operator,
     /// This cluster began empty while a seed was silent, and that node has the fleet's state.
     Outranked(Placement),
+    /// The store or its lease allows no start yet. The text says why.
+    Store(String),
 }
 
 fn machine(placement: &Placement) -> String {
@@ -50,6 +52,7 @@ impl fmt::Display for Wait {
                 (list(missing.iter().map(machine)), *is_running)
             }
             Self::Seeds(seeds) => (list(seeds.iter().map(ToString::to_string)), false),
+            Self::Store(text) => return f.write_str(text),
             Self::Election => return f.write_str("most voters answer, and are electing a leader"),
             Self::Owner { placement, .. } => {
                 return write!(f, "waiting for {}, which has the newest state", machine(placement));

@@ -17,6 +17,9 @@ pub(super) const fn voter_count(live: usize, target: usize) -> usize {
 
 /// Returns the desired voter set, drawn from `current` and `candidates`. May equal `current`.
 pub(super) fn goal(view: &View, current: &Nodes, candidates: &Nodes) -> Nodes {
+    if let Some(goal) = even_split(view, current, candidates) {
+        return goal;
+    }
     let is_leaving = current.iter().any(|id| view.is_leaving(*id));
     let goal = goal_keeping(view, current, candidates, Liveness::Silent);
     if view.has_quorum(&goal) || !is_leaving {
@@ -25,6 +28,27 @@ pub(super) fn goal(view: &View, current: &Nodes, candidates: &Nodes) -> Nodes {
     // Removing a leaver needs a responsive quorum in the new set, so drop silent voters too.
     let goal = goal_keeping(view, current, candidates, Liveness::Responsive);
     if view.has_quorum(&goal) { goal } else { current.clone() }
+}
+
+/// With a store and exactly two machines, returns one or two voters of each. Otherwise `None`.
+///
+/// Either machine may then take the store's lease and go on alone. If one had a majority, it could
+/// acknowledge a write, such as the grant of a lock, that the other never gets.
+fn even_split(view: &View, current: &Nodes, candidates: &Nodes) -> Option<Nodes> {
+    if !view.has_store || view.target < 2 {
+        return None;
+    }
+    let stays = |id: &&NodeId| view.liveness(**id) <= Liveness::Silent && !view.is_leaving(**id);
+    let host = |id: &NodeId| view.nodes.get(id).map(|node| &node.host);
+    let all = current.iter().filter(stays).chain(candidates).copied();
+    let (here, there): (Nodes, Nodes) = all.partition(|id| host(id) == host(&view.leader));
+    let other = host(there.first()?);
+    if there.iter().any(|id| host(id) != other) {
+        return None;
+    }
+    let size = here.len().min(there.len()).min(2);
+    let pick = |side: &Nodes| choose(view, &(side & current), side, size);
+    Some(&pick(&here) | &pick(&there)).filter(|goal| view.has_quorum(goal))
 }
 
 /// Like [`goal`], but keeps only voters whose liveness is no worse than `at_most`.
@@ -107,6 +131,9 @@ pub(super) fn best_swap(view: &View, current: &Nodes, candidates: &Nodes) -> Opt
     let is_settled = |id: &NodeId| view.nodes.get(id).is_some_and(|node| node.is_settled);
     let current_cost = placement_cost(view, current);
     if current_cost == ((0, 0), (0, 0)) || !current.iter().all(is_healthy) {
+        return None;
+    }
+    if even_split(view, current, candidates).is_some() {
         return None;
     }
     let settled: Vec<_> = candidates.iter().copied().filter(is_settled).collect();

@@ -58,6 +58,7 @@ pub(crate) struct View {
     /// Live in-memory voters on this host. Empty until a voter has been silent for `replace_after`.
     pub(crate) neighbours: Nodes,
     pub(crate) target: usize,
+    pub(crate) has_store: bool,
     /// How long a voter may be silent before it is replaced.
     pub(crate) replace_after: Duration,
 }

@@ -33,6 +33,7 @@ pub(super) fn healthy(voters: &[u64], all: &[u64]) -> View {
         target: 3,
         replace_after: REPLACE_AFTER,
         neighbours: Nodes::new(),
+        has_store: false,
     }
 }
 
@@ -209,4 +210,27 @@ fn unneeded_learners_are_removed() {
     let node = view.nodes.get_mut(&id(4)).unwrap();
     (node.session, node.leaving) = (None, Some(Duration::ZERO));
     assert_eq!(plan(&view).step, Step::RemoveLearners(ids(&[4])));
+}
+
+#[test]
+fn with_a_store_two_machines_get_equal_votes() {
+    // One node for each letter, which names its machine. The first three vote.
+    for (hosts, has_store, expected) in [
+        ("aab", true, "ab"),
+        ("aaab", true, "ab"),
+        ("aababb", true, "aabb"),
+        ("aabc", true, "aab"),
+        ("aaa", true, "aaa"),
+        ("aab", false, "aab"),
+    ] {
+        let mut view = View { has_store, ..healthy(&[1, 2, 3], &[1, 2, 3]) };
+        let model = view.nodes[&view.leader].clone();
+        for (number, host) in (1..).zip(hosts.chars()) {
+            let node = NodeView { host: host.to_string(), ..model.clone() };
+            view.nodes.extend(ids(&[number]).into_iter().map(|id| (id, node.clone())));
+        }
+        let goal = choice::goal(&view, &view.configs[0], &view.candidates());
+        let actual: String = goal.iter().map(|id| view.nodes[id].host.as_str()).collect();
+        assert_eq!(actual, expected, "{hosts}");
+    }
 }

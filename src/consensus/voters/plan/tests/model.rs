@@ -135,6 +135,7 @@ impl World {
             target: self.target,
             replace_after: REPLACE_AFTER,
             neighbours: Nodes::new(),
+            has_store: false,
         }
     }
 

@@ -1,0 +1,167 @@
+//! The head: the one object that names the stored copy and the cluster that may serve. Pure.
+//!
+//! The order of the fields is the stored format; see `remote.rs` for its number.
+
+use serde::{Deserialize, Serialize};
+
+use crate::command::entry::{Attachment, Ticket};
+use crate::consensus::replica::history::History;
+use crate::consensus::replica::record::{Kind, Position, Record};
+use crate::ids::{FormationId, NodeId};
+use crate::time::Timestamp;
+
+pub(super) const DATA_PREFIX: &str = "data/";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Hold {
+    /// A cluster may be serving, and may have writes that the chain lacks.
+    Held,
+    /// The cluster has stopped, and the chain has all of its writes.
+    Released,
+    /// The cluster has gone on without this store.
+    Retired,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Head {
+    /// Grows with each write. A first head begins at the Unix time in milliseconds.
+    pub(crate) sequence: u64,
+    /// A random number, by which a taker that got no reply recognizes its write.
+    pub(crate) nonce: u64,
+    /// The formation that began with the last take.
+    pub(crate) tenure: FormationId,
+    /// The writer's formation.
+    pub(crate) history: History,
+    /// The writer's term and id. `None` after a take.
+    pub(crate) leader: Option<(u64, NodeId)>,
+    pub(crate) hold: Hold,
+    /// The number of takes of a held head.
+    pub(crate) takes: u64,
+    pub(crate) roll: Vec<Ticket>,
+    pub(crate) chain: Chain,
+    /// Kept in case an object of `chain` is damaged.
+    pub(crate) previous: Option<Chain>,
+}
+
+/// A snapshot and the committed entries after it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Chain {
+    /// The key of the objects, encrypted with the fleet's secrets.
+    pub(crate) key: Vec<u8>,
+    pub(crate) history: History,
+    /// The last entry.
+    pub(crate) position: Position,
+    /// Every write that was acknowledged before this time is included.
+    pub(crate) complete_at: Timestamp,
+    pub(crate) snapshot: Run,
+    pub(crate) snapshot_index: u64,
+    pub(crate) entries: Vec<Run>,
+}
+
+/// Consecutive objects of one writer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Run {
+    /// The sequence number of the newest head that the writer knew when it began.
+    pub(crate) sequence: u64,
+    pub(crate) id: u64,
+    pub(crate) objects: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Run {
+    pub(crate) const fn new(sequence: u64, id: u64) -> Self {
+        Self { sequence, id, objects: 0, bytes: 0 }
+    }
+
+    fn folder(&self) -> String {
+        format!("{DATA_PREFIX}{}-{:016x}/", self.sequence, self.id)
+    }
+
+    pub(super) fn name(&self, number: u64) -> String {
+        format!("{}{number}", self.folder())
+    }
+}
+
+impl Chain {
+    /// Describes the chain as a copy that belongs to no node.
+    pub(crate) fn record(&self) -> Record {
+        let kind = Kind::Stored { generation: 0 };
+        Record::new(NodeId::default(), kind, self.history.clone(), self.position.clone())
+    }
+}
+
+impl Head {
+    /// Returns the head with which the formation of `chain` begins a tenure.
+    pub(crate) fn first(chain: Chain) -> Self {
+        Self {
+            sequence: chain.snapshot.sequence,
+            nonce: chain.snapshot.id,
+            tenure: chain.history.formation,
+            history: chain.history.clone(),
+            leader: None,
+            hold: Hold::Held,
+            takes: 0,
+            roll: Vec::new(),
+            chain,
+            previous: None,
+        }
+    }
+
+    /// Returns `true` if `formation` belongs to this head's tenure. A take skips more epochs than
+    /// the earlier tenure can use without the store, so the epoch tells.
+    pub(crate) fn covers(&self, formation: FormationId) -> bool {
+        formation == self.tenure || formation.succeeds(self.tenure)
+    }
+
+    /// Returns the attachment with which this head's tenure begins.
+    pub(crate) fn attachment(&self, address: &str, permit_id: u64) -> Attachment {
+        let address = address.to_owned();
+        Attachment { address, tenure: self.tenure, permit_id, takes: self.takes, roll: Vec::new() }
+    }
+
+    /// Returns `true` if neither this confirmed head nor any later one names the object.
+    ///
+    /// A later head adds only runs that began after this head's snapshot did. So a writer may
+    /// delete by this rule however long it has stalled.
+    pub(super) fn is_garbage(&self, name: &str) -> bool {
+        let sequence = name.strip_prefix(DATA_PREFIX).and_then(|it| it.split_once('-'));
+        let sequence = sequence.and_then(|(it, _)| it.parse::<u64>().ok());
+        let chains = self.previous.iter().chain([&self.chain]);
+        let mut runs = chains.flat_map(|it| it.entries.iter().chain([&it.snapshot]));
+        sequence.is_some_and(|it| it < self.chain.snapshot.sequence)
+            && !runs.any(|run| name.starts_with(&run.folder()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn chain(sequence: u64) -> Chain {
+        Chain {
+            key: vec![7],
+            history: History::default(),
+            position: Position::default(),
+            complete_at: Timestamp::ZERO,
+            snapshot: Run::new(sequence, 1),
+            snapshot_index: 0,
+            entries: vec![Run::new(sequence + 1, 2)],
+        }
+    }
+
+    #[test]
+    fn only_unnamed_runs_from_before_the_snapshot_are_garbage() {
+        let head = Head { previous: Some(chain(10)), ..Head::first(chain(20)) };
+        for (sequence, id, is_garbage) in [
+            (9, 1, true),
+            (10, 1, false),
+            (11, 2, false),
+            (11, 3, true),
+            (20, 9, false),
+            (100, 9, false),
+        ] {
+            assert_eq!(head.is_garbage(&Run::new(sequence, id).name(0)), is_garbage, "{sequence}");
+        }
+        assert!(!head.is_garbage("head") && !head.is_garbage("data/my-notes"));
+    }
+}

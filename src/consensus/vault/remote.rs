@@ -1,0 +1,153 @@
+//! Opens a store, and reads and writes its head.
+//!
+//! ```text
+//! head    length of the wrap (1 byte), a random key wrapped with each secret, sealed contents
+//! sealed  format, the cluster's name, `Head`
+//! ```
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::OnceCell;
+
+use super::head::Head;
+use crate::bucket::{Bucket, Condition, DataKey, Error, Location, Version};
+use crate::codec;
+use crate::time::{Clock, timeouts};
+use crate::transport::Secret;
+
+const HEAD: &str = "head";
+/// An earlier head, which an operator can copy over a damaged one.
+const SPARE_HEAD: &str = "head.spare";
+const FORMAT: u16 = 1;
+
+/// What a node needs to open a store.
+#[derive(Clone, Debug)]
+pub(crate) struct StoreAccess {
+    /// The name that the head must have. `None` accepts any, for a command that only reads.
+    pub(crate) cluster: Option<String>,
+    pub(crate) secrets: Vec<Secret>,
+    pub(crate) clock: Clock,
+    /// Stands for every address in a simulation.
+    pub(crate) simulated: Option<Bucket>,
+}
+
+impl StoreAccess {
+    /// Reads the credentials for `address`. Sends no request.
+    pub(crate) fn open(&self, address: &str) -> Result<Arc<Remote>, Error> {
+        if self.secrets.is_empty() {
+            return Err(Error::Invalid("the store is encrypted with the cluster's secret, and this node has none; set QUORATE_URL".to_owned()));
+        }
+        let location: Location = address.parse()?;
+        let bucket = match &self.simulated {
+            Some(bucket) => bucket.clone(),
+            None => Bucket::open(&location, &|name| std::env::var(name).ok(), self.clock.clone())?,
+        };
+        Ok(Arc::new(Remote {
+            address: location.to_string(),
+            bucket: bucket.with_timeout(timeouts::CATCH_UP_TIMEOUT),
+            access: self.clone(),
+            checked: OnceCell::new(),
+        }))
+    }
+}
+
+/// The result of reading the head.
+#[derive(Clone, Debug)]
+pub(crate) enum Found {
+    Absent,
+    /// No secret of this node opens it.
+    Unreadable(Version),
+    Head(Arc<Head>, Version),
+}
+
+impl Found {
+    pub(crate) const UNREADABLE: &str =
+        "its object `head` is damaged, or was written with another secret";
+
+    pub(crate) fn head(&self) -> Option<&Head> {
+        if let Self::Head(head, _) = self { Some(head) } else { None }
+    }
+
+    pub(crate) const fn version(&self) -> Option<&Version> {
+        match self {
+            Self::Absent => None,
+            Self::Unreadable(version) | Self::Head(_, version) => Some(version),
+        }
+    }
+}
+
+/// An open store.
+#[derive(Debug)]
+pub(crate) struct Remote {
+    pub(crate) address: String,
+    pub(crate) bucket: Bucket,
+    access: StoreAccess,
+    checked: OnceCell<()>,
+}
+
+impl Remote {
+    pub(super) fn wrap(&self, key: &DataKey) -> Result<Vec<u8>, Error> {
+        Ok(key.wrap(&Vec::from_iter(&self.access.secrets))?.to_vec())
+    }
+
+    pub(super) fn key(&self, wrap: &[u8]) -> Result<DataKey, Error> {
+        DataKey::from_wrap(wrap, &Vec::from_iter(&self.access.secrets))
+    }
+
+    /// Checks that the store honours conditions, unless this process has seen that it does.
+    pub(crate) async fn check(&self, random: u64) -> Result<(), Error> {
+        self.checked.get_or_try_init(|| self.bucket.check_conditions(random.into())).await.copied()
+    }
+
+    /// Returns the sequence number of a head that replaces `found` with a chain of its own.
+    pub(crate) fn next_sequence(&self, found: &Found) -> u64 {
+        let next = found.head().map_or(0, |it| it.sequence.saturating_add(1));
+        next.max(self.access.clock.now().as_millis())
+    }
+
+    /// Reads the head. One of another cluster or a later format is an error, so it is never replaced.
+    pub(crate) async fn read(&self) -> Result<Found, Error> {
+        let Some((bytes, version)) = self.bucket.get(HEAD).await? else { return Ok(Found::Absent) };
+        let Some(plain) = self.unseal(&bytes) else { return Ok(Found::Unreadable(version)) };
+        let Ok((FORMAT, cluster, head)) = codec::decode::<(u16, String, Head)>(&plain) else {
+            return Err(Error::Invalid("it was written by a later release of quorate".to_owned()));
+        };
+        if self.access.cluster.as_ref().is_some_and(|ours| *ours != cluster) {
+            return Err(Error::Invalid(format!("it belongs to the cluster '{cluster}'")));
+        }
+        Ok(Found::Head(Arc::new(head), version))
+    }
+
+    fn unseal(&self, bytes: &[u8]) -> Option<Bytes> {
+        let (length, rest) = bytes.split_first()?;
+        let (wrap, sealed) = rest.split_at_checked(usize::from(*length))?;
+        self.key(wrap).ok()?.open(HEAD, sealed).ok()
+    }
+
+    /// Also wraps the chains' keys anew, so that one write completes a change of secret.
+    fn seal(&self, mut head: Head) -> Result<Bytes, Error> {
+        for chain in head.previous.iter_mut().chain([&mut head.chain]) {
+            chain.key = self.wrap(&self.key(&chain.key)?)?;
+        }
+        let key = DataKey::generate()?;
+        let wrap = self.wrap(&key)?;
+        let length = u8::try_from(wrap.len())
+            .map_err(|_| Error::Invalid("the head has room for three secrets".to_owned()))?;
+        let cluster = self.access.cluster.clone().unwrap_or_default();
+        let sealed = key.seal(HEAD, &codec::encode(&(FORMAT, cluster, head)))?;
+        Ok([&[length][..], &wrap[..], &sealed[..]].concat().into())
+    }
+
+    /// Replaces the head, if it is still what `over` has found. Call [`Self::check`] first.
+    pub(crate) async fn write(&self, head: &Head, over: &Found) -> Result<Version, Error> {
+        debug_assert!(self.checked.initialized(), "a store that ignores conditions is no fence");
+        let condition = over.version().cloned().map_or(Condition::Absent, Condition::Matches);
+        self.bucket.put(HEAD, self.seal(head.clone())?, condition).await
+    }
+
+    pub(super) async fn write_spare(&self, head: &Head) -> Result<(), Error> {
+        let spare = Head { hold: super::head::Hold::Held, roll: Vec::new(), ..head.clone() };
+        self.bucket.put(SPARE_HEAD, self.seal(spare)?, Condition::Always).await.map(drop)
+    }
+}

@@ -1,0 +1,188 @@
+//! The shared state of the store's tasks, and what operators are told about it.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::remote::{Found, Remote, StoreAccess};
+use super::roll::Pledges;
+use crate::bucket::{Counters, Error};
+use crate::consensus::replica::permit::Permit;
+use crate::consensus::replica::shared::Replica;
+use crate::consensus::replica::wire::PermitRequest;
+use crate::consensus::requests::shared::Requests;
+use crate::consensus::voters::shared::Voters;
+use crate::ids::NodeId;
+use crate::ordered::OrdMap;
+use crate::time::{Timestamp, timeouts};
+
+/// From this age on, the stored copy is reported as a problem.
+const AGE_MAX: Duration = timeouts::CATCH_UP_TIMEOUT;
+
+/// The last read of the head.
+#[derive(Clone, Debug)]
+pub(crate) struct Sight {
+    pub(crate) found: Found,
+    /// When a reply first showed this version, with no failed read since.
+    since: Instant,
+    /// The time from then to the last reply.
+    pub(crate) unchanged_for: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Notes {
+    /// `None` if the last read failed, or if this node has no reason to read.
+    pub(crate) sight: Option<Sight>,
+    /// Why this node's or its leader's use of the store fails, and since when.
+    pub(crate) failure: Option<(String, Instant)>,
+    /// Why this node could not create the head.
+    pub(crate) bootstrap_failure: Option<String>,
+    pub(super) complete_at: Option<Timestamp>,
+    /// Since when the leader has had no permit.
+    pub(super) halted_since: Option<Instant>,
+    /// On the leader, each replica's last request.
+    pub(super) members: OrdMap<NodeId, (PermitRequest, Instant)>,
+    /// The nodes on the roll that other machines have proven dead.
+    pub(super) dead: BTreeSet<NodeId>,
+    /// The address in a journal that this node was about to continue from.
+    pub(crate) journal_address: Option<String>,
+    /// Whether an operator has declared that no other side serves.
+    pub(crate) is_forced: bool,
+    /// Whether the last node has stored its last write.
+    pub(super) is_flushed: bool,
+}
+
+pub(crate) struct Vault {
+    pub(crate) replica: Arc<Replica>,
+    pub(super) requests: Arc<Requests>,
+    pub(super) voters: Arc<Voters>,
+    /// The means to open a store, and the store of this node's setting.
+    access: OnceLock<(StoreAccess, Option<Arc<Remote>>)>,
+    /// The store that the state names, if it is not that of the setting.
+    inherited: Mutex<Option<Arc<Remote>>>,
+    pub(super) pledges: Mutex<Pledges>,
+    pub(crate) notes: Mutex<Notes>,
+}
+
+impl Vault {
+    pub(crate) fn new(voters: Arc<Voters>) -> Self {
+        Self {
+            replica: Arc::clone(&voters.replica),
+            requests: Arc::clone(&voters.requests),
+            voters,
+            access: OnceLock::new(),
+            inherited: Mutex::default(),
+            pledges: Mutex::default(),
+            notes: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn configure(&self, access: StoreAccess, remote: Option<Arc<Remote>>) {
+        if self.access.get_or_init(|| (access, remote)).1.is_some() {
+            self.permit().is_store_known.send_replace(true);
+        }
+    }
+
+    pub(crate) fn is_configured(&self) -> bool {
+        self.access.get().is_some()
+    }
+
+    pub(crate) fn permit(&self) -> &Permit {
+        &self.replica.state.permit
+    }
+
+    /// Returns the store of this node's own setting.
+    pub(crate) fn setting(&self) -> Option<&Arc<Remote>> {
+        self.access.get()?.1.as_ref()
+    }
+
+    /// Returns the address of the store that this node uses, if any. The state's comes first.
+    pub(crate) fn address(&self) -> Option<String> {
+        let attached = self.permit().attachment().map(|it| it.address.clone());
+        attached
+            .or_else(|| self.notes.lock().journal_address.clone())
+            .or_else(|| self.setting().map(|it| it.address.clone()))
+    }
+
+    pub(crate) fn remote(&self, address: &str) -> Result<Arc<Remote>, Error> {
+        let mut inherited = self.inherited.lock();
+        if let Some(remote) =
+            inherited.iter().chain(self.setting()).find(|it| it.address == address)
+        {
+            return Ok(Arc::clone(remote));
+        }
+        let unset = || Error::Failed("this node has no secret for it".to_owned());
+        let remote = self.access.get().ok_or_else(unset)?.0.open(address)?;
+        Ok(Arc::clone(inherited.insert(remote)))
+    }
+
+    /// Reads the head and records the result. Revokes the permit if another tenure has begun.
+    pub(crate) async fn look(&self, address: &str) -> Result<Sight, Error> {
+        let formation = self.replica.links.formation();
+        let found = async { self.remote(address)?.read().await }.await;
+        let found = found.inspect_err(|_| self.notes.lock().sight = None)?;
+        if found.head().is_some_and(|it| !it.covers(formation))
+            && self.replica.links.is_formation(formation)
+        {
+            self.permit().revoke();
+        }
+        let mut notes = self.notes.lock();
+        let same = notes.sight.take().filter(|it| it.found.version() == found.version());
+        let since = same.map_or_else(Instant::now, |it| it.since);
+        Ok(notes.sight.insert(Sight { found, since, unchanged_for: since.elapsed() }).clone())
+    }
+
+    pub(crate) fn set_failure(&self, failure: Option<String>) {
+        let mut notes = self.notes.lock();
+        if notes.failure.as_ref().map(|it| &it.0) != failure.as_ref() {
+            tracing::debug!(?failure, "the store's health has changed");
+        }
+        let since = notes.failure.take().map_or_else(Instant::now, |it| it.1);
+        notes.failure = failure.map(|text| (text, since));
+    }
+
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.notes.lock().failure.clone().map(|it| it.0)
+    }
+
+    /// Returns the age of the stored copy, if this node is a replica that has heard of one.
+    pub(crate) fn copy_age(&self) -> Option<Duration> {
+        let complete_at = self.notes.lock().complete_at.filter(|_| self.permit().is_attached());
+        complete_at.map(|at| self.replica.clock.now().since(at))
+    }
+
+    pub(crate) fn counters(&self) -> Counters {
+        let remote = self.inherited.lock().clone().or_else(|| self.setting().cloned());
+        remote.map(|it| it.bucket.counters()).unwrap_or_default()
+    }
+
+    /// Describes a lasting failure, an old copy, or a setting that is not in effect.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let address = self.address().filter(|_| self.replica.state.is_following())?;
+        let failure = self.notes.lock().failure.clone();
+        let failure = failure.filter(|it| it.1.elapsed() >= timeouts::CALL_TIMEOUT).map(|it| it.0);
+        let Some(age) = self.copy_age() else {
+            return failure.map(|why| format!("the store {address} is not in use: {why}"));
+        };
+        let is_old = age >= AGE_MAX && self.requests.observers.has_live_leader();
+        let why = failure.or_else(|| is_old.then(|| "uploads are slow or fail".to_owned()))?;
+        Some(format!(
+            "the store {address} is behind: {why}. If all machines fail now, the last {} s are lost",
+            age.as_secs()
+        ))
+    }
+
+    /// Returns why a cluster with a leader does not serve. Always `None` without a store.
+    pub(crate) fn halt_reason(&self) -> Option<String> {
+        let attachment = self.permit().attachment()?;
+        self.notes.lock().halted_since.filter(|it| it.elapsed() >= timeouts::RESPONSE_TIMEOUT)?;
+        Some(format!(
+            "the lease in the store {} cannot be renewed ({}), and other nodes may have taken it. Mend the store; if no other side of the fleet runs, run `quorate recover`",
+            attachment.address,
+            self.failure().as_deref().unwrap_or("no answer yet")
+        ))
+    }
+}
