@@ -3,11 +3,12 @@
 # measures. The words from `moves` on are about rooms that move; --rounds and --rooms size those with many players.
 # `counts` checks that each kind of reader sees the counts of clients that joins have kept out of the log.
 # `edits` moves rooms between edited releases of a game; colyseus/edits.mjs lists its options.
+# `recreate` replaces all processes and folders of a fleet with a store.
 # `oldest` plays on the first version of each line; `tools` tries Vite, devMode, a test, a debugger and the deploy script of PM2.
 # `port` plays a game with RedisPresence at the Redis ports of three nodes, and again with bound keys and kills.
 # Invariant: what cannot be installed or started fails; the redis-server beside which things are measured is the test's own.
 options="[--redis] [--bench] [--line 0.18|0.17|0.16|0.15|CORE+TRANSPORT]... [--rounds N] [--rooms N]
-  [port|play|counts|oldest|tools|compare|death|reload|query|matchmaking|idle|overload|moves|shapes|deploys|browser|deploy|kill|kill-apart|freeze|cut|cost|saving]...
+  [port|play|counts|oldest|tools|compare|death|reload|query|matchmaking|idle|overload|moves|shapes|deploys|browser|deploy|kill|kill-apart|freeze|cut|cost|saving|recreate]...
   [edits [-- OPTION...]]"
 
 words=() lines=() place=embedded is_bench= rounds=2 rooms= wrapper=()
@@ -20,7 +21,7 @@ while (($#)); do
     --rooms) rooms=${2:?$options} && shift ;;
     port | play | counts | oldest | tools | compare | death | reload | query | matchmaking | idle | overload) words+=("$1") ;;
     moves | shapes | deploys | browser | deploy | kill | kill-apart | freeze | cut | cost | saving) words+=("$1") ;;
-    edits) words+=("$1") ;;
+    edits | recreate) words+=("$1") ;;
     --) shift && break ;;
     *) usage "$options" ;;
   esac
@@ -70,6 +71,7 @@ for word in "${words[@]}"; do
     counts) for line in "${lines[@]}"; do [[ $place == redis || $line == 0.1[56]* ]] || run "$line" 300 counts.mjs; done ;;
     moves | shapes | deploys) for line in "${lines[@]}"; do [[ $line == 0.1[56]* ]] || run "$line" 900 "$word.mjs"; done ;;
     edits) run "$newest" 3600 edits.mjs "$@" ;;
+    recreate) wrapper=(unshare --net --map-root-user env QUORATE_TEST_NETWORK=1) && run "$newest" 300 recreate.mjs ;;
     browser) run 0.18 200 moving-browser.mjs ;;
     kill-apart | cut) wrapper=(unshare --net --map-root-user env QUORATE_TEST_NETWORK=1) ;&
     deploy | kill | freeze) run "$newest" $((200 + 90 * rounds)) moving-load.mjs "$word" "$rounds" "${rooms:-100}" ;;

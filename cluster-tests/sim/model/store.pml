@@ -8,7 +8,8 @@
  *
  * Assumptions: clocks tick together, so the permit and the watch have one length. A node that is not on the roll takes an unreleased
  * head only if no other member runs. BLIND=1 drops the latter, and with it the first property.
- * Left out: objects, pruning, attaching, retiring, `recover`, two writes of one node in flight, and liveness.
+ * `is_closed` stands for a permit id for which no permit was granted yet.
+ * Left out: a second ticket after a waiver, objects, pruning, attaching, retiring, `recover`, two writes of one node in flight, and liveness.
  */
 
 #ifndef NODES
@@ -29,6 +30,9 @@
 #ifndef WRITES
 #define WRITES 0
 #endif
+#ifndef WAIVERS
+#define WAIVERS 0
+#endif
 #ifndef BLIND
 #define BLIND 0
 #endif
@@ -47,6 +51,7 @@
 #define ANY_STRANGER 11  /* a node that is not on the roll takes the head beside a running cluster */
 #define IGNORES_COPY 12  /* a taker continues from its own copy although the store's is newer */
 #define FRESH_PERMIT 13  /* a follower gets a whole permit instead of the rest of its leader's */
+#define USES_WAIVED 14   /* a node takes the head with a ticket that it has waived */
 
 #define IDLE 0
 #define SENT 1
@@ -67,6 +72,7 @@ byte round_timer[NODES], awaited[NODES];                          /* its round o
 byte alive = ALL, members;
 byte current;           /* the nodes that know the head's present version */
 byte taking;
+byte waived;            /* the nodes that have given up their tickets */
 byte latest = 1;        /* the last tenure that has begun */
 byte takes, renewals, elections, writes;
 bool two_sides, overwritten, inexact, lost_copy;
@@ -123,14 +129,18 @@ end:
     :: d_step { LEADS && IS_FREE -> round_timer[i] = LEASE; awaited[i] = OURS.roll & ~BIT(i); pledge[i] = LEASE }
     :: d_step { round_timer[i] > 0 && awaited[i] == 0 -> RAISE(permit[i], round_timer[i]); round_timer[i] = 0 }
 
-    /* Sends a take. */
+    /* Waives its ticket. */
+    :: d_step { WAIVERS && IS_FREE && HAS(members, i) -> waived = waived | BIT(i) }
+
+    /* Sends a take, which gives every node a ticket until the first renewal. */
     :: d_step { IS_FREE && phase[i] == IDLE && takes < TAKES && HAS(current, i) &&
         (head.is_released || (watch[i] == 0 || FAULT == NO_WATCH) && (pledge[i] == 0 || FAULT == BREAKS_PLEDGE) &&
-            (HAS(head.roll, i) || (members & ~BIT(i)) == 0 || BLIND || FAULT == ANY_STRANGER)) ->
+            (HAS(head.roll, i) && (!HAS(waived, i) || FAULT == USES_WAIVED) ||
+                (members & ~BIT(i)) == 0 || BLIND || FAULT == ANY_STRANGER)) ->
         takes++; taking = taking | BIT(i); phase[i] = SENT;
         inexact = head.is_released && head.copy != state[head.tenure].copy;
         assert(!inexact);
-        put[i].tenure = head.tenure + 1; put[i].roll = BIT(i); put[i].copy = head.copy }
+        put[i].tenure = head.tenure + 1; put[i].roll = ALL; put[i].copy = head.copy }
 
     /* The store handles a write. */
     :: d_step { phase[i] == SENT ->
@@ -171,6 +181,7 @@ end:
         pledge[j] = LEASE; awaited[i] = awaited[i] & ~BIT(j) }
     :: d_step { LEADS && tenure_of[j] == tenure_of[i] -> OURS.roll = OURS.roll | BIT(j) }
     :: d_step { LEADS && (WROTE_HEAD && !HAS(head.roll, j) || FAULT == DROPS_SILENT) -> OURS.roll = OURS.roll & ~BIT(j) }
+    :: d_step { LEADS && HAS(waived, j) && tenure_of[j] == tenure_of[i] -> OURS.roll = OURS.roll & ~BIT(j) }
     :: d_step { LEADS && !HAS(alive, j) && (SERVES || FAULT == LATE_PROOF) -> OURS.roll = OURS.roll & ~BIT(j) }
     od
 }

@@ -63,6 +63,8 @@ struct Mutant {
     like: String,
     /// A file in `scenarios` that is tried before the seeds, for a bug that they rarely reach.
     scenario: Option<String>,
+    /// The same for a plan of `sim --restarts`.
+    plan: Option<String>,
     /// Full name of a library test that catches a bug in code that the simulator does not run.
     test: Option<String>,
     /// Whether to run the seeds with `--fleet`.
@@ -237,12 +239,16 @@ fn catch(program: &Path, mutant: &Mutant, args: &MutantsArgs) -> Outcome<Option<
     let baseline_failure = |label: String, finding: String| {
         Err(Failure::new(format!("with no mutant awake {label} fails: {finding}")))
     };
-    if let Some(name) = &mutant.scenario {
-        let file = args.sources.join(SCENARIOS_DIR).join(name);
-        if let Some(finding) = try_scenario(program, None, &file)? {
+    let scenario = mutant
+        .scenario
+        .as_ref()
+        .map(|it| (it, "--scenario", args.sources.join(SCENARIOS_DIR).join(it)));
+    let plan = mutant.plan.as_ref().map(|it| (it, "--plan", it.into()));
+    if let Some((name, flag, file)) = scenario.or(plan) {
+        if let Some(finding) = try_scenario(program, None, flag, &file)? {
             return baseline_failure(name.clone(), finding);
         }
-        if let Some(finding) = try_scenario(program, Some(&mutant.name), &file)? {
+        if let Some(finding) = try_scenario(program, Some(&mutant.name), flag, &file)? {
             return Ok(Some(("0".to_owned(), finding)));
         }
     }
@@ -309,14 +315,18 @@ fn mutant_command(program: &Path, active: Option<&str>) -> Command {
     command
 }
 
-/// Runs a scenario and returns its first finding, if any.
-fn try_scenario(program: &Path, active: Option<&str>, file: &Path) -> Outcome<Option<String>> {
+/// Runs a scenario or a plan, and returns its first finding, if any.
+fn try_scenario(
+    program: &Path,
+    active: Option<&str>,
+    flag: &str,
+    file: &Path,
+) -> Outcome<Option<String>> {
     #[derive(Deserialize)]
     struct Report {
         findings: Vec<String>,
     }
-    let output =
-        mutant_command(program, active).args(["sim-seed", "--scenario"]).arg(file).output()?;
+    let output = mutant_command(program, active).args(["sim-seed", flag]).arg(file).output()?;
     Ok(match serde_json::from_slice::<Report>(&output.stdout) {
         Ok(report) => report.findings.first().map(|first| finding(first)),
         Err(_) => Some(finding(&String::from_utf8_lossy(&output.stderr))),

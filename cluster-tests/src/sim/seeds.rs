@@ -56,6 +56,9 @@ pub struct SimArgs {
     /// With --restarts: fleets that lack processor time, and are cut, stalled or starved
     #[arg(long, requires = "restarts", conflicts_with_all = ["scenarios", "orders"])]
     overloads: bool,
+    /// With --restarts: fleets with a store, which has faults too
+    #[arg(long, requires = "restarts", conflicts_with_all = ["orders", "overloads"])]
+    store: bool,
     /// With --restarts: only these plans
     #[arg(long, requires = "restarts", conflicts_with_all = ["scenarios", "orders", "overloads"])]
     #[arg(value_delimiter = ',', value_name = "NAMES")]
@@ -158,6 +161,8 @@ pub async fn run(args: &SimArgs) -> Outcome<ExitCode> {
     if args.restarts {
         let names = if !args.plans.is_empty() {
             args.plans.clone()
+        } else if args.store {
+            restarts::store_plans((!args.scenarios).then_some(seeds))
         } else if args.scenarios {
             restarts::named_plans(is_light)
         } else if args.overloads {

@@ -5,9 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use super::excuses::{self, Excuse};
 use super::machines::SLOTS;
+use super::store::Takes;
 
 /// A part of the state. The number is that of the round that wrote it, except for the counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,6 +68,7 @@ pub(super) struct Write {
     /// Whether a voter's disk was full when the write was acknowledged.
     pub(super) was_disk_full: bool,
     pub(super) is_delete: bool,
+    pub(super) time: Duration,
     acknowledged: u64,
 }
 
@@ -94,6 +97,7 @@ pub(super) struct Checker {
     pub(super) conflict_files: BTreeMap<String, String>,
     pub(super) excused: BTreeSet<Excuse>,
     pub(super) finding: Option<String>,
+    pub(super) takes: Takes,
     clock: u64,
 }
 
@@ -147,6 +151,7 @@ impl Checker {
             any_folder_lost: false,
             was_disk_full,
             is_delete,
+            time: self.takes.now,
             acknowledged,
         });
     }

@@ -93,7 +93,9 @@ impl Client {
             return Some(());
         }
         let mut round = self.checker.lock().begin(self.process, self.holder);
+        let tenure = self.checker.lock().takes.tenure;
         let mut seen = self.read_keys().await?;
+        self.checker.lock().check_tenure(tenure, &self.node);
         if work == Work::FinalRead {
             self.read_others(&mut seen).await?;
         }

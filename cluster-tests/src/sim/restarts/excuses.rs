@@ -38,11 +38,20 @@ pub(super) enum Excuse {
     /// A node with a data folder stops after `recover` at another node, because only the operator
     /// may discard a data folder. It is started again with an empty one.
     ReplacedByRecover,
+    /// A node has taken the store's lease after the write, and has reported that its state is
+    /// complete only up to an earlier time. Half of the write's voters have ended, or there was a
+    /// cut. With a store, nothing else excuses a loss or an empty state.
+    NotYetStored,
 }
 
 /// Returns the excuse for an acknowledged write that has no effect any more.
 pub(super) fn for_loss(checker: &Checker, write: &Write) -> Option<Excuse> {
     let has_majority = write.voters.running.len() > write.voters.count / 2;
+    if checker.takes.has_store {
+        let is_out_of_reach = !has_majority || checker.takes.was_cut;
+        return (is_out_of_reach && checker.takes.may_have_lost(write.time))
+            .then_some(Excuse::NotYetStored);
+    }
     let is_destroyed = write.copies.is_empty() && !has_majority;
     if is_destroyed && write.any_folder_lost {
         Some(Excuse::EveryCopyDestroyed)
@@ -69,8 +78,10 @@ fn is_set_aside(checker: &Checker, write: &Write) -> bool {
 /// Returns the excuse for a machine that serves nothing of the fleet's state.
 pub(super) fn for_empty_state(checker: &Checker, machine: usize) -> Option<Excuse> {
     let is_listed = |machine: &usize| checker.uses_dns && checker.worker != Some(*machine);
-    (!checker.established.iter().any(is_listed) && checker.alone.contains(&machine))
-        .then_some(Excuse::EmptyMachineAlone)
+    (!checker.takes.has_store
+        && !checker.established.iter().any(is_listed)
+        && checker.alone.contains(&machine))
+    .then_some(Excuse::EmptyMachineAlone)
 }
 
 /// Returns the excuse for a wait after a machine has lost its folders.

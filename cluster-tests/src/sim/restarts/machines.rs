@@ -23,6 +23,7 @@ use super::excuses::{self, Excuse};
 use super::light::RoleLog;
 use super::plan::Plan;
 use super::pods::LOG_BYTES;
+use super::store::Store;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::rng::Rng;
 use crate::sim::host::{EPOCH, Host};
@@ -63,6 +64,7 @@ pub(super) struct Fleet {
     /// How long it takes to send the state to another node.
     pub(super) copy_time: Duration,
     pub(super) any_removed: bool,
+    pub(super) store: Store,
     locks: Vec<MemoryHost>,
     root: PathBuf,
 }
@@ -82,6 +84,7 @@ impl Fleet {
         let checker = SharedChecker::default();
         checker.lock().uses_dns = plan.uses_dns;
         checker.lock().worker = plan.worker;
+        checker.lock().takes.has_store = plan.has_store;
         seeded::set_clocks(Duration::from_millis(EPOCH), INITIAL_UPTIME);
         let boots: Vec<_> = (0..plan.machines).map(|_| rng.next()).collect();
         Self {
@@ -100,6 +103,7 @@ impl Fleet {
             full_disks: BTreeMap::new(),
             copy_time: Duration::ZERO,
             any_removed: false,
+            store: Store::new(plan.machines),
             is_verbose,
             locks: (0..plan.machines)
                 .map(|it| MemoryHost::booted(boots[plan.kernel_of(it)]))
@@ -130,7 +134,10 @@ impl Fleet {
         let mut options = format!("?copy={}", self.plan.copy_option(process));
         options.extend((self.plan.worker == Some(process / SLOTS)).then_some("&vote=false"));
         options.extend(self.plan.keep_state_secs.map(|secs| format!("&keep_state={secs}s")));
-        let url = format!("quorate://{}@{seeds}{options}", Secret::generate([7; 32]).to_text());
+        options.extend(self.plan.has_store.then_some("&store=s3://simulated"));
+        let secrets: Vec<_> =
+            self.store.secrets.iter().map(|it| Secret::generate([*it; 32]).to_text()).collect();
+        let url = format!("quorate://{}@{seeds}{options}", secrets.join(","));
         url.parse::<Url>().map_err(|error| Failure::new(error.to_string()))
     }
 
@@ -164,8 +171,11 @@ impl Fleet {
         config.node.data_dir = host.disk().map(|_| folder.join(format!("data-{process}")));
         fs::create_dir_all(config.node.data_dir.as_ref().unwrap_or(&folder))?;
         let (locks, rng_seed) = (&self.locks[machine], self.rng.bytes());
+        let bucket = Some(self.store.bucket(machine));
         host.start_with(&self.network, locks, self.now, rng_seed, async |parts| {
-            match rendezvous::assemble_in_fleet(&folder.join("meet"), &url, config, parts).await {
+            match rendezvous::assemble_with_store(&folder.join("meet"), &url, config, parts, bucket)
+                .await
+            {
                 Ok(node) => Ok((node, None)),
                 Err(error) => Err(Failure::new(format!("n{process} does not start: {error}"))),
             }
@@ -225,6 +235,7 @@ impl Fleet {
     pub(super) fn cut(&mut self, machines: &[usize]) {
         self.network.heal();
         self.cut_off = machines.to_vec();
+        self.checker.lock().takes.was_cut = true;
         let inside = self.processes(machines);
         for outer in self.hosts.keys().filter(|it| !inside.contains(it)) {
             for inner in &inside {
@@ -239,6 +250,7 @@ impl Fleet {
         self.now += TICK;
         seeded::set_clocks(Duration::from_millis(EPOCH) + self.now, INITIAL_UPTIME + self.now);
         self.network.advance_to(self.now);
+        self.checker.lock().takes.now = self.now;
         let mut ended = Vec::new();
         for process in self.running().collect::<Vec<_>>() {
             self.switch_to(process);
@@ -257,6 +269,7 @@ impl Fleet {
         self.track_roles();
         if self.now.subsec_millis().is_multiple_of(200) {
             self.watch_disks();
+            self.collect_takes();
         }
         if self.now.subsec_millis() == 0 {
             self.record_isolated();

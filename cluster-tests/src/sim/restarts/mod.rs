@@ -18,6 +18,8 @@ mod plan;
 mod pods;
 mod random;
 mod steps;
+mod store;
+mod store_plans;
 
 use std::ops::Range;
 
@@ -53,11 +55,22 @@ pub(super) fn overload_plans(range: Range<u64>) -> Vec<String> {
     range.map(|number| format!("overload-{number}")).collect()
 }
 
+/// Returns the names of the random plans with a store in `range`, or of the named ones.
+pub(super) fn store_plans(range: Option<Range<u64>>) -> Vec<String> {
+    match range {
+        Some(range) => range.map(|number| format!("store-{number}")).collect(),
+        None => store_plans::named().into_iter().map(|(name, _)| name.to_owned()).collect(),
+    }
+}
+
 /// Returns the plan called `name`, and its number if it has one.
 fn find(name: &str) -> Option<(Plan, Option<u64>)> {
     let number = |prefix| name.strip_prefix(prefix)?.parse::<u64>().ok();
     if let Some(number) = number("seed-") {
         return Some((random::generate(number), Some(number)));
+    }
+    if let Some(number) = number("store-") {
+        return Some((store_plans::generate(number), Some(number)));
     }
     if let Some(number) = number("overload-") {
         return Some((overload::generate(number), Some(number)));
@@ -65,7 +78,7 @@ fn find(name: &str) -> Option<(Plan, Option<u64>)> {
     if let Some(number) = number("order-") {
         return Some((orders::all().get(usize::try_from(number).ok()?)?.plan(), Some(number)));
     }
-    let mut plans = named::all().into_iter().chain(light::named());
+    let mut plans = named::all().into_iter().chain(light::named()).chain(store_plans::named());
     plans.find(|(it, _)| *it == name).map(|(_, plan)| (plan, None))
 }
 

@@ -7,6 +7,7 @@ use std::fmt;
 use super::light::{Light, RoleStep};
 use super::machines::SLOTS;
 use super::pods::PodStep;
+use super::store::StoreStep;
 
 /// One step of a plan. The listed machines take the step simultaneously.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +50,8 @@ pub(super) enum Step {
     Role(RoleStep),
     /// Acts on pods, as a supervisor does.
     Pod(PodStep),
+    /// Acts on the store, or checks a promise of it.
+    Store(StoreStep),
     /// Makes every write to the folders of the machines fail.
     FillDisks(Vec<usize>),
     /// Makes room on all disks.
@@ -86,6 +89,8 @@ pub(super) struct Plan {
     /// Whether the URL has `copy=always`, unless the plan has light nodes.
     pub(super) is_full_mesh: bool,
     pub(super) light: Option<Light>,
+    /// Whether the URL names a store.
+    pub(super) has_store: bool,
     /// The URL option `keep_state`.
     pub(super) keep_state_secs: Option<u64>,
     pub(super) steps: Vec<Step>,

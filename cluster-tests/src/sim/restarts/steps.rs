@@ -122,6 +122,7 @@ impl Fleet {
             Step::Role(step) => self.perform_role_step(*step)?,
             Step::Pod(step) => self.perform_pod_step(step)?,
             Step::FillDisks(machines) => self.fill_disks(machines),
+            Step::Store(step) => self.perform_store_step(step)?,
             Step::FreeDisks => self.free_disks(),
             Step::Settle => self.settle()?,
             Step::Overload(overload) => self.overload(*overload)?,
@@ -208,6 +209,7 @@ impl Fleet {
     /// Starts a client at each ready node: a random one does `one`, and the rest do `others`.
     /// The returned channel gets a message for each that succeeds, and closes when all have ended.
     fn spawn_clients(&mut self, one: Work, others: Work) -> mpsc::Receiver<()> {
+        self.collect_takes();
         let ready: Vec<_> = self.running().filter_map(|it| Some((it, self.ready(it)?))).collect();
         let chosen = self.rng.below(ready.len());
         let (done, results) = mpsc::channel(self.hosts.len());
@@ -291,7 +293,7 @@ impl Fleet {
 
     /// Runs `recover` on a node that suggests it, preferring the one with the latest write. Returns
     /// `true` if a node accepted.
-    fn recover(&mut self) -> Outcome<bool> {
+    pub(super) fn recover(&mut self) -> Outcome<bool> {
         let advises = |process: &usize| {
             let reason = self.hosts[process].status().and_then(|status| status.node.reason);
             reason.is_some_and(|reason| reason.contains("recover"))

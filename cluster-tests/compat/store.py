@@ -1,0 +1,375 @@
+"""Stops, kills and cuts fleets that have a store, and checks what their clients keep.
+
+Each machine has a loopback address, a host name, a temporary folder and its own path to the store: a symbolic link to
+the folder, or a TCP proxy before SeaweedFS. store.sh provides the private network.
+"""
+
+import contextlib
+import datetime
+import json
+import os
+import re
+import secrets
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import traceback
+import urllib.request
+from pathlib import Path
+
+QUORATE = os.environ["QUORATE_BIN"]
+S3_PORT = 8333
+HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+def until(condition, seconds=60):
+    end = time.time() + seconds
+    while True:
+        with contextlib.suppress(OSError):
+            if result := condition():
+                return result
+        assert time.time() < end, f"not within {seconds} s"
+        time.sleep(0.1)
+
+
+def background(work, *arguments):
+    thread = threading.Thread(target=work, args=arguments, daemon=True)
+    thread.start()
+    return thread
+
+
+def s3(method, path, body=None):
+    words = ["curl", "-sf", "--noproxy", "*", "-X", method, "--aws-sigv4", "aws:amz:us-east-1:s3", "-u", "test:test"]
+    words += ["-H", "x-amz-content-sha256:UNSIGNED-PAYLOAD", f"http://127.0.0.1:{S3_PORT}/quorate{path}"]
+    words += ["-H", "content-type:application/octet-stream", "--data-binary", "@-"] if body else []
+    done = subprocess.run(words, input=body, capture_output=True, check=False)
+    return None if done.returncode else done.stdout
+
+
+@contextlib.contextmanager
+def seaweed(folder):
+    user = {"name": "test", "credentials": [{"accessKey": "test", "secretKey": "test"}], "actions": ["Admin"]}
+    (folder / "s3.json").write_text(json.dumps({"identities": [user]}))
+    flags = "-dir=. -ip=127.0.0.1 -master.telemetry=false -master.volumeSizeLimitMB=256 -volume.max=50"
+    flags += f" -volume.minFreeSpace=0 -s3 -s3.port={S3_PORT} -s3.config=s3.json"
+    words = [os.environ.get("WEED", "weed"), "server", *flags.split()]
+    with subprocess.Popen(words, cwd=folder, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
+        try:
+            until(lambda: s3("PUT", "") is not None, 120)
+            until(lambda: s3("PUT", "/ready", b"1") is not None)
+            yield
+        finally:
+            server.kill()
+
+
+class Proxy:
+    """Passes TCP to SeaweedFS. `fault` is None, "down", "slow" or "mute", which drops the replies."""
+
+    def __init__(self):
+        self.fault = None
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        background(self.accept)
+
+    def accept(self):
+        while True:
+            client, _ = self.listener.accept()
+            server = socket.create_connection(("127.0.0.1", S3_PORT))
+            background(self.copy, client, server, False)
+            background(self.copy, server, client, True)
+
+    def copy(self, source, target, is_reply):
+        with source, contextlib.suppress(OSError):
+            target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while (data := source.recv(1 << 16)) and self.fault != "down":
+                if is_reply and self.fault == "slow":
+                    time.sleep(6)
+                if not (is_reply and self.fault == "mute"):
+                    target.sendall(data)
+            target.shutdown(socket.SHUT_RDWR)
+
+
+class Pod:
+    def __init__(self, fleet, machine, slot=0):
+        self.machine, self.ip, self.slot = machine, f"127.0.1.{machine}", slot
+        self.log = fleet.folder / f"pod-{len(fleet.pods)}-on-{machine}.log"
+        flags = [f"--{name}={self.ip}:{port + slot}" for name, port in [("listen", 7370), ("resp", 6379), ("http", 7380)]]
+        with self.log.open("w") as log:
+            self.process = fleet.spawn(machine, ["serve", *flags], log)
+        fleet.pods.append(self)
+
+    def call(self, line, timeout=5):
+        with socket.create_connection((self.ip, 6379 + self.slot), timeout) as link, link.makefile() as replies:
+            link.sendall(f"{line}\r\n".encode())
+            reply = replies.readline().strip()
+            if not reply or reply[0] == "-":
+                raise OSError(reply)
+            if reply[0] == "$":
+                return None if reply == "$-1" else replies.readline().strip()
+            return reply[1:]
+
+    def get(self, path):
+        return HTTP.open(f"http://{self.ip}:{7380 + self.slot}{path}", timeout=5).read().decode()
+
+    def status(self):
+        return json.loads(self.get("/status"))
+
+    def metric(self, name):
+        return float(re.search(rf"^{name} (.*)", self.get("/metrics"), re.MULTILINE)[1])
+
+
+class Fleet:
+    def __init__(self, folder, is_s3):
+        self.folder, self.is_s3 = folder, is_s3
+        self.secret, self.pods, self.proxies, self.seeds = secrets.token_hex(32), [], {}, []
+        self.store = f"s3://quorate/{folder.name}" if is_s3 else f"file://{folder}/mount/store"
+        (folder / "objects").mkdir(parents=True)
+        (folder / "mount").mkdir()
+
+    def spawn(self, machine, words, output):
+        if machine not in self.proxies:
+            self.proxies[machine] = Proxy()
+            (self.folder / f"mount-{machine}").mkdir()
+            self.set_fault([machine], None)
+        variables = {
+            "PATH": os.environ["PATH"],
+            "QUORATE_URL": f"quorate://{self.secret}@{','.join(f'127.0.1.{it}' for it in self.seeds)}",
+            "QUORATE_STORE": self.store,
+            "QUORATE_RENDEZVOUS": f"{self.folder}/disk-{machine}",
+            "AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.proxies[machine].listener.getsockname()[1]}",
+            "AWS_ACCESS_KEY_ID": "test",
+            "AWS_SECRET_ACCESS_KEY": "test",
+        }
+        enter = f'hostname machine-{machine} && mount --bind mount-{machine} mount && exec "$@"'
+        words = ["unshare", "--uts", "--mount", "sh", "-c", enter, "sh", QUORATE, *words]
+        return subprocess.Popen(words, cwd=self.folder, env=variables, stdout=output, stderr=subprocess.STDOUT, text=True)
+
+    def command(self, *words):
+        return self.spawn(self.seeds[0], words, subprocess.PIPE).communicate(timeout=90)[0]
+
+    def set_fault(self, machines, fault):
+        for machine in machines:
+            self.proxies[machine].fault = fault
+            link = self.folder / f"mount-{machine}/store"
+            link.unlink(missing_ok=True)
+            if not fault:
+                link.symlink_to(self.folder / "objects")
+
+    def start(self, count, is_awaited=True):
+        """Starts machines with new addresses and empty disks."""
+        self.seeds = list(range(len(self.proxies) + 1, len(self.proxies) + 1 + count))
+        pods = [Pod(self, machine) for machine in self.seeds]
+        until(lambda: not is_awaited or all(pod.get("/readyz") and pod.call("DBSIZE") for pod in pods))
+        return pods
+
+    def end(self, pods, is_orderly):
+        for pod in pods:
+            pod.process.send_signal(15 if is_orderly else 9)
+        codes = [pod.process.wait(60) for pod in pods]
+        assert not (is_orderly and any(codes)), codes
+
+    def read(self, name):
+        return s3("GET", f"/{self.folder.name}/{name}") if self.is_s3 else self.file(name).read_bytes()
+
+    def write(self, name, data):
+        return s3("PUT", f"/{self.folder.name}/{name}", data) if self.is_s3 else self.file(name).write_bytes(data)
+
+    def file(self, name):
+        return self.folder / "objects" / name.replace("/", "+")
+
+    def names(self):
+        if self.is_s3:
+            return re.findall(r"<Key>[^/]*/(data/[^<]*)", s3("GET", f"?prefix={self.folder.name}").decode())
+        return [it.name.replace("+", "/") for it in self.file("").glob("data+*")]
+
+    def damage(self, name):
+        data = self.read(name)
+        self.write(name, data[:-1] + bytes([data[-1] ^ 1]))
+
+
+@contextlib.contextmanager
+def clients(pods, line="INCR counter"):
+    """Repeats a command at each pod. Gives a list of (start, end, pod, reply), in which a failure is an OSError."""
+    calls, is_over = [], threading.Event()
+
+    def repeat(pod):
+        while not is_over.wait(0.02 * len(pods)):
+            start = time.time()
+            try:
+                reply = pod.call(line.format(slice=int(start * 10)), 2)
+            except OSError as error:
+                reply = error
+            calls.append((start, time.time(), pod, reply))
+
+    threads = [background(repeat, pod) for pod in pods]
+    try:
+        yield calls
+    finally:
+        is_over.set()
+        for thread in threads:
+            thread.join()
+
+
+def counts(calls):
+    return [(int(reply), start, end, pod) for start, end, pod, reply in list(calls) if isinstance(reply, str)]
+
+
+def problem(pods, words):
+    return next((text for pod in pods for text in pod.status()["problems"] if words in text), None)
+
+
+def recreate(fleet, count):
+    pods = fleet.start(count)
+    with clients(pods) as calls:
+        time.sleep(3)
+        start = time.time()
+        fleet.end(pods, True)
+    stopped = time.time()
+    pods = fleet.start(count)
+    last, kept = max(counts(calls))[0], int(pods[0].call("GET counter"))
+    assert last <= kept <= last + count and not problem(pods, "may be lost"), (last, kept)
+    return f"{kept} of {last} writes kept; stop {stopped - start:.1f} s, start {time.time() - stopped:.1f} s"
+
+
+def kill_all(fleet, pods=None):
+    pods = pods or fleet.start(3)
+    with clients(pods) as calls:
+        time.sleep(3.5)
+        killed = time.time()
+        fleet.end(pods, False)
+    pods = fleet.start(3)
+    pause, kept = time.time() - killed, int(pods[0].call("GET counter"))
+    first_lost = min([end for value, _, end, _ in counts(calls) if value > kept] + [killed])
+    report = until(lambda: problem(pods, "may be lost"))
+    reported = datetime.datetime.fromisoformat(re.search(r"up to (\S+)Z", report)[1] + "+00:00").timestamp()
+    assert pause < 30 and killed - 2 <= reported <= first_lost, (pause, killed, reported, first_lost)
+    return f"serves after {pause:.1f} s; lost {killed - first_lost:.2f} s, reported {killed - reported:.2f} s"
+
+
+def pair(fleet, role, fault):
+    pods = fleet.start(2)
+    leader = until(lambda: next((it for it in pods if it.status()["raft"]["role"] == "leader"), None))
+    pods.append(Pod(fleet, leader.machine, 1))
+    until(lambda: pods[2].get("/readyz") and len(leader.status()["voters"]) == 2)
+    victims = [it for it in pods if (it.machine == leader.machine) == (role == "leader")]
+    # All pods contend for a new lock ten times a second. No lock ends during the case.
+    with clients(pods) as calls, clients(pods, "SET lock-{slice} 1 NX PX 600000") as grants:
+        time.sleep(2)
+        if fault == "dies":
+            fleet.end(victims, False)
+        else:
+            rules = "".join(f"ip saddr 127.0.1.{a} ip daddr 127.0.1.{3 - a} meta l4proto udp drop; " for a in (1, 2))
+            subprocess.run(["nft", f"table ip cut {{ chain c {{ type filter hook input priority 0; {rules}}}; }}"], check=True)
+            fleet.set_fault([victims[0].machine], "down" if fault == "isolated" else None)
+        start = time.time()
+        pause = min(until(lambda: [end for _, began, end, _ in counts(calls) if began > start])) - start
+        time.sleep(3)
+        assert len({pod.machine for _, began, _, pod in counts(calls) if began > start}) == 1, "two sides serve"
+        subprocess.run(["nft", "flush ruleset"], check=True)
+        living = [it for it in pods if it.process.poll() is None]
+        until(lambda: all(it.call("INCR healed") for it in living))
+    values = [it[0] for it in counts(calls)]
+    locks = [f"lock-{int(began * 10)}" for began, _, _, reply in grants if reply == "OK"]
+    assert len(set(values)) == len(values), "a write was lost"
+    assert len(set(locks)) == len(locks) == int(living[0].call(f"EXISTS {' '.join(locks)}")), "a lock was lost"
+    assert pause < 15, pause
+    return f"serves after {pause:.1f} s; {len(values)} writes and {len(locks)} locks kept"
+
+
+def outage(fleet, fault):
+    pods = fleet.start(3)
+    seconds = int(os.environ.get("OUTAGE_SECONDS", "25")) if fault == "down" else 25
+    memory = []
+    with clients(pods, f"SET ballast {'x' * 20_000}") as calls:
+        fleet.set_fault(fleet.seeds, fault)
+        for _ in range(5):
+            time.sleep(seconds / 5)
+            memory.append(int(max(it.metric("process_resident_memory_bytes") for it in pods)) >> 20)
+        assert problem(pods, "is behind") and pods[0].metric("quorate_store_copy_age_seconds") > 10
+        fleet.set_fault(fleet.seeds, None)
+        until(lambda: not problem(pods, "store") and pods[0].metric("quorate_store_copy_age_seconds") < 3)
+    assert all(it[3] == "OK" for it in calls) and max(memory) < 400, memory
+    slowest = max(end - start for start, end, _, _ in calls)
+    return f"{len(calls)} writes, slowest {slowest:.2f} s, memory {memory} MiB; after a kill: {kill_all(fleet, pods)}"
+
+
+def damage(fleet):
+    pods = fleet.start(1)
+    with clients(pods):
+        time.sleep(4)
+    fleet.end(pods, True)
+    name, head = max(fleet.names(), key=lambda it: int(it.split("/")[-1])), fleet.read("head")
+    fleet.damage("head")
+    fleet.damage(name)
+    pods = fleet.start(1, False)
+    until(lambda: problem(pods, "`head` is damaged"))
+    assert "FAIL  store" in fleet.command("doctor")
+    fleet.write("head", head)
+    until(lambda: problem(pods, name))
+    output = fleet.command("recover")
+    assert until(lambda: pods[0].call("GET counter")) and until(lambda: problem(pods, "may be lost")), output
+    time.sleep(2)
+    fleet.end(pods, True)
+    fleet.write("head", fleet.read("head.spare"))
+    assert fleet.start(1)[0].call("GET counter")
+    return "each damaged object is named; `recover` and the spare head continue"
+
+
+def restore(fleet):
+    pods = fleet.start(1)
+    pods[0].call("SET key 1")
+    assert "ok    store" in fleet.command("doctor")
+    fleet.end(pods, True)
+    source, fleet.store = fleet.store, f"{fleet.store}/second"
+    fleet.file("second").mkdir()
+    output = fleet.command("restore", source)
+    assert fleet.start(1)[0].call("GET key") == "1", output
+    return output.splitlines()[-1]
+
+
+def cost(fleet):
+    pods, texts = fleet.start(3), []
+    time.sleep(3)
+    for name, busy in [("idle", []), ("busy", pods)]:
+        with clients(busy, f"SET key {'x' * 100}") as calls:
+            before = [it.status()["store"] for it in pods]
+            time.sleep(20)
+            after = [it.status()["store"] for it in pods]
+        day = {key: sum(b[key] - a[key] for a, b in zip(before, after, strict=True)) * 4320 for key in ("writes", "reads", "sent_bytes")}
+        assert day["writes"] < (200_000 if busy else 50_000) and not day["reads"], day
+        texts.append(f"{name} ({len(calls) // 20} calls/s), a day: {day}")
+    return "; ".join(texts)
+
+
+def main(kind="folder", *chosen):
+    cases = [(recreate, 12), (recreate, 1), (kill_all,), (damage,), (restore,), (cost,)]
+    cases += [(pair, role, fault) for role in ("leader", "follower") for fault in ("dies", "cut", "isolated")]
+    cases += [(outage, fault) for fault in (["down", "slow", "mute"] if kind == "s3" else ["down"])]
+    cases = {"-".join(map(str, [case.__name__, *rest])): (case, rest) for case, *rest in cases}
+    assert kind in ("folder", "s3") and set(chosen) <= set(cases), f"usage: folder|s3 [{'|'.join(cases)}]..."
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    root, failed = Path(tempfile.mkdtemp(prefix="quorate-store-")), 0
+    with seaweed(root) if kind == "s3" else contextlib.nullcontext():
+        for name in chosen or cases:
+            case, arguments = cases[name]
+            fleet = Fleet(root / name, kind == "s3")
+            try:
+                print(f"ok    {name}: {case(fleet, *arguments)}", flush=True)
+            except (AssertionError, OSError, subprocess.SubprocessError):
+                failed += 1
+                print(f"FAIL  {name}: logs in {fleet.folder}\n{traceback.format_exc()}", flush=True)
+            finally:
+                fleet.end(fleet.pods, False)
+                subprocess.run(["nft", "flush ruleset"], check=True)
+    print(f"{len(chosen or cases) - failed} passed, {failed} failed")
+    if not failed:
+        shutil.rmtree(root)
+    return failed > 0
+
+
+if __name__ == "__main__":
+    assert [name for _, name in socket.if_nameindex()] == ["lo"], "this needs a private network: use compat store"
+    sys.exit(main(*sys.argv[1:]))
