@@ -6,7 +6,7 @@
 "use strict";
 
 const { isOutage } = require("./bookkeeping.cjs");
-const { isSearchOfJoin, meetColyseus, throwWithStatus } = require("./matchmaker.cjs");
+const { isSearchOfJoin, meetColyseus, promiseForColyseus, throwWithStatus } = require("./matchmaker.cjs");
 
 /**
  * What the driver asks of the handle around the native node. Every call waits by itself until the node is ready.
@@ -104,8 +104,12 @@ class ClusterDriver {
 
   /** Every join begins here. Colyseus 0.15 gives the order afterwards, by a call of `sort` on the result. */
   findOne(conditions = {}, sort) {
-    const needsCount = !this.booted || this.showsCounts || !isSearchOfJoin();
-    const search = () => this.search(conditions, sort, needsCount).catch(throwWithStatus);
+    const search = (needsCount = true) => this.search(conditions, sort, needsCount).catch(throwWithStatus);
+    if (this.booted && !this.showsCounts && isSearchOfJoin()) {
+      // A function around `findOne` that awaits the listing may read its count, so it gets a second, exact search.
+      const listing = search(false).then((row) => (row && this.showsCounts ? search() : row));
+      return promiseForColyseus(listing, () => (this.showsCounts = true));
+    }
     if (this.booted || sort !== undefined || conditions?.roomId !== undefined) return search();
     const found = Promise.resolve().then(search);
     return Object.assign(found, { sort: (wanted) => ((sort = wanted), found) });
@@ -212,7 +216,7 @@ async function byIds(driver, roomIds, read) {
   return found;
 }
 
-/** Returns `row`. If something reads its `clients` after all, such as a wrapper of the driver, later searches get exact counts. */
+/** Returns `row`. If something reads its `clients` after all, such as a later Colyseus, later searches get exact counts. */
 function watchCount(driver, row) {
   if (!row) return row;
   let { clients } = row;

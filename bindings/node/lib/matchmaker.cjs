@@ -174,4 +174,40 @@ function isCalledByColyseus() {
   return CORE_FILE.test(callingFiles().find((file) => !file.startsWith(__dirname)) ?? "");
 }
 
-module.exports = { isCalledByColyseus, isSearchOfJoin, isUnlockOfJoin, meetColyseus, throwWithStatus, versionOf };
+/**
+ * A promise that notices who waits for it. `await`, `then` and `Promise.resolve` all read its `constructor`, while their
+ * caller is on the stack. The getter needs a subclass: on a plain promise, it would make V8 slow down all promises.
+ *
+ * @extends {Promise<any>}
+ */
+class WatchedPromise extends Promise {
+  onOtherReader = () => {};
+}
+Object.defineProperty(WatchedPromise.prototype, "constructor", {
+  get() {
+    if (!isCalledByColyseus()) this.onOtherReader?.();
+    return Promise;
+  },
+});
+
+/**
+ * Returns a promise of `result` that calls `onOtherReader` when other code than Colyseus begins to wait for it.
+ *
+ * @template T
+ * @param {Promise<T>} result
+ * @param {() => void} onOtherReader
+ * @returns {Promise<T>}
+ */
+function promiseForColyseus(result, onOtherReader) {
+  return Object.assign(new WatchedPromise((resolve) => resolve(result)), { onOtherReader });
+}
+
+module.exports = {
+  isCalledByColyseus,
+  isSearchOfJoin,
+  isUnlockOfJoin,
+  meetColyseus,
+  promiseForColyseus,
+  throwWithStatus,
+  versionOf,
+};
