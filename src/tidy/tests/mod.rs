@@ -31,7 +31,7 @@ fn each_rule_finds_its_planted_violation() {
     for (path, text, expected) in [
         ("src/keyspace/a.rs", "use crate::ids;", "a.rs:1: begin with a header"),
         ("src/keyspace/a.rs", "//! h\nuse crate::pubsub::A;", "a.rs:2: 'keyspace' (layer 2) names"),
-        ("src/keyspace/a.rs", "//! h\nuse crate::{ids::B, node};", "names 'node' (layer 5)"),
+        ("src/keyspace/a.rs", "//! h\nuse crate::{ids::B, node};", "names 'node' (layer 6)"),
         ("src/keyspace/a.rs", "//! h\nfn f() -> crate::node::N {}", "names 'node'"),
         ("src/keyspace/a.rs", "//! h\nuse super::super::consensus::C;", "names 'consensus'"),
         ("src/keyspace/mod.rs", "//! h\nuse super::storage;", "names 'storage'"),
@@ -40,7 +40,7 @@ fn each_rule_finds_its_planted_violation() {
         (
             "src/adapters/resp/a.rs",
             "//! h\nuse crate::adapters::http::S;",
-            "'adapters/http' (layer 7)",
+            "'adapters/http' (layer 8)",
         ),
         (
             "src/consensus/replica/a.rs",
