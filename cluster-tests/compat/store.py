@@ -240,13 +240,17 @@ def kill_all(fleet, pods=None):
         time.sleep(3.5)
         killed = time.time()
         fleet.end(pods, False)
-    pods = fleet.start(3)
+    pods = fleet.start(len(pods))
     pause, kept = time.time() - killed, int(pods[0].call("GET counter"))
     first_lost = min([end for value, _, end, _ in counts(calls) if value > kept] + [killed])
     report = until(lambda: problem(pods, "may be lost"))
     reported = datetime.datetime.fromisoformat(re.search(r"up to (\S+)Z", report)[1] + "+00:00").timestamp()
     assert pause < 30 and killed - 2 <= reported <= first_lost, (pause, killed, reported, first_lost)
     return f"serves after {pause:.1f} s; lost {killed - first_lost:.2f} s, reported {killed - reported:.2f} s"
+
+
+def kill_twelve(fleet):
+    return kill_all(fleet, fleet.start(12))
 
 
 def pair(fleet, role, fault):
@@ -345,7 +349,7 @@ def cost(fleet):
 
 
 def main(kind="folder", *chosen):
-    cases = [(recreate, 12), (recreate, 1), (kill_all,), (damage,), (restore,), (cost,)]
+    cases = [(recreate, 12), (recreate, 1), (kill_all,), (kill_twelve,), (damage,), (restore,), (cost,)]
     cases += [(pair, role, fault) for role in ("leader", "follower") for fault in ("dies", "cut", "isolated")]
     cases += [(outage, fault) for fault in (["down", "slow", "mute"] if kind == "s3" else ["down"])]
     cases = {"-".join(map(str, [case.__name__, *rest])): (case, rest) for case, *rest in cases}

@@ -22,7 +22,7 @@ use crate::consensus::replica::raft::Types;
 use crate::consensus::replica::wire::{Answer, COMMIT_NEXT, Call, SnapshotDone, SnapshotHeader};
 use crate::consensus::requests::{clearance, propose, read_index};
 use crate::consensus::survival::formation::may_enter;
-use crate::consensus::survival::manual_recovery::RecoveryMode;
+use crate::consensus::survival::manual_recovery::RecoveryMode::{self, DryRun, Execute};
 use crate::consensus::survival::shared::Survival;
 use crate::consensus::survival::{manual_recovery, reform, resume, split, survey};
 use crate::consensus::users;
@@ -136,10 +136,8 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
         Call::Probe { about, call_back } => shared.answer_probe(&about, call_back).await,
         Call::Resume { founder, from, next } => resume::answer(shared, founder, from, next).await,
         Call::Recover => recover(shared, None).await,
-        Call::RecoverWithReport { is_dry_run } => {
-            let mode = if is_dry_run { RecoveryMode::DryRun } else { RecoveryMode::Execute };
-            recover(shared, Some(mode)).await
-        }
+        Call::RecoverWithReport { is_dry_run: true } => recover(shared, Some(DryRun)).await,
+        Call::RecoverWithReport { is_dry_run: false } => recover(shared, Some(Execute)).await,
         Call::Withdraw { formation } => {
             shared.bootstrap_promise.withdraw(&shared.replica, formation)
         }

@@ -34,6 +34,13 @@ impl Consensus {
         self.shared.vault.problem()
     }
 
+    /// Returns the report of a take that the node has yet to pick up, so that it never serves
+    /// without listing it. Always `None` without a store.
+    pub(crate) fn store_warning(&self) -> Option<String> {
+        self.shared.vault.address()?;
+        self.shared.census.warning.lock().clone()
+    }
+
     /// Returns `None` without a store.
     pub(crate) fn store_status(&self) -> Option<StoreStatus> {
         let vault = &self.shared.vault;

@@ -183,6 +183,15 @@ fn claims() -> [(&'static str, Bytes); 5] {
     commands.map(|(line, command)| (line, codec::encode(&Command::Claim(command))))
 }
 
+fn set_store() -> Bytes {
+    use crate::command::entry::{Attachment, Ticket};
+    let roll = vec![Ticket { node: crate::ids::NodeId::from_random(5), process: 6, serial: 7 }];
+    let tenure = crate::ids::FormationId::first(2);
+    let attachment =
+        Attachment { address: "s3://b/".to_owned(), tenure, permit_id: 3, takes: 4, roll };
+    codec::encode(&Action::set_store(Some(attachment)))
+}
+
 fn level_4() -> [(&'static str, Bytes); 5] {
     use crate::command::ClaimCommand::Patch;
     use crate::command::entry::SessionRole::{Light, Never, Pinned, Replica, Reserve};
@@ -365,6 +374,7 @@ fn every_golden_line_holds() {
     values.extend(claims());
     values.extend(users());
     values.extend(level_4());
+    values.insert("@set-store", set_store());
     values.extend(eviction());
     values.extend(functions());
     let mut output = String::new();

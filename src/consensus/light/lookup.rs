@@ -14,6 +14,7 @@ use crate::consensus::replica::copy::CopyMode;
 use crate::consensus::replica::history::History;
 use crate::consensus::replica::record::{Kind, Record, newest};
 use crate::consensus::replica::wire::{Advice, Directions, Lookup};
+use crate::consensus::survival::decision::Wait;
 use crate::consensus::survival::probe::is_same_machine;
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
@@ -36,6 +37,7 @@ impl Light {
             && replica.state.awaited_snapshot().is_none()
             && replica.log.vote().is_none_or(|vote| vote.leader_id.term == 0)
             && self.survival.promises.all().is_empty()
+            && self.survival.census.wait() != Some(Wait::Take)
     }
 
     /// Returns the records of earlier states on this node and its machine.

@@ -140,7 +140,7 @@ impl Survival {
         let age = replica.clock.now().as_millis().saturating_sub(current.founded_at());
         let began_empty = history.origin == Origin::Established && !current.is_restored();
         let keep_state = self.census.discovery.borrow().keep_state;
-        let reads_store = self.vault.notes.lock().sight.is_some();
+        let reads_store = replica.state.is_following() && self.vault.notes.lock().sight.is_some();
         let report = Report {
             is_light,
             ticket: reads_store.then(|| self.vault.ticket()),

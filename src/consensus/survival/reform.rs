@@ -89,6 +89,10 @@ pub(crate) async fn follow(shared: &Survival, next: FormationId) {
     if !next.follows(before) || shared.splits.has_left(next) {
         return;
     }
+    // After a take, a permit of the old tenure must not carry over. Without a store there is none.
+    if next.epoch - before.epoch > super::take::SKIPPED_EPOCHS {
+        shared.vault.permit().revoke();
+    }
     if shared.replica.log.is_durable() {
         // An empty folder has nothing to discard. Its node joins through `formation::step`.
         if shared.replica.has_entries() && needs_operator(shared, next) {

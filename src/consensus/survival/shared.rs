@@ -82,7 +82,7 @@ impl Survival {
     pub(crate) fn stop_following(&self, reason: RoleEvent) {
         self.replica.state.role.apply(reason);
         self.living.lock().clear();
-        self.vault.notes.lock().sight = None;
+
         self.observers.upstream.clear_source();
         self.observers.upstream.forget_known();
         self.loss.reset(None);

@@ -28,7 +28,7 @@ use crate::keyspace::Keyspace;
 use crate::time::{beat, timeouts};
 
 /// The epochs that a take skips, so that no formation of the old tenure reaches the new one.
-const SKIPPED_EPOCHS: u64 = 1_000;
+pub(super) const SKIPPED_EPOCHS: u64 = 1_000;
 const ORIGIN: &str = "this node took the store's lease";
 
 /// Runs all tasks of the store. Sleeps for ever on a node that never hears of one.
@@ -150,7 +150,7 @@ impl<'a> Attempt<'a> {
             Ruling::Share => None,
         };
         let wait = |text| shared.census.set_verdict(&Verdict::Wait(Wait::Store(text)));
-        wait(format!("taking the lease of the store {}", self.address));
+        shared.census.set_verdict(&Verdict::Wait(Wait::Take));
         let is_settled = replica.is_member() || shared.census.discovery.borrow().is_settled;
         if !is_settled || shared.voters.is_departing() {
             return None;
@@ -236,7 +236,7 @@ impl<'a> Attempt<'a> {
     /// if the fleet or the head has changed meanwhile. `inspect` gets the state.
     pub(super) async fn take(
         &mut self,
-        view: View,
+        mut view: View,
         plan: &Plan,
         inspect: &mut (dyn FnMut(&Basis) + Send),
     ) -> Result<bool, Error> {
@@ -248,8 +248,11 @@ impl<'a> Attempt<'a> {
         shared.vault.remote(&self.address)?.check(replica.random_u64()).await?;
         let mut basis = self.load(&view, plan).boxed().await?;
         inspect(&basis);
+        // The head decides among empty nodes. In a large fleet, some always change their role.
+        let empty: Vec<_> = view.others.extract_if(.., |it| it.report.records.is_empty()).collect();
         let promised = resume::gather_promises(shared, view, plan.copy.formation(), next);
-        let Some(view) = promised.boxed().await else { return Ok(false) };
+        let Some(mut view) = promised.boxed().await else { return Ok(false) };
+        view.others.extend(empty);
         if !matches!(self.decide(&view), Ruling::Take(again) if *again == *plan) {
             return Ok(false);
         }
@@ -258,10 +261,11 @@ impl<'a> Attempt<'a> {
             // A cluster's first snapshot has no attachment, and would serve without a permit.
             loaded.1.set_attachment(Some(head.attachment(&self.address, replica.random_u64())));
         }
+        self.report(&view, plan);
         if !shared.rebase(before, basis, next).boxed().await.map_err(failed)? {
             return Ok(false);
         }
-        self.report(&view, plan);
+
         finish_reform(shared, next, ORIGIN.to_owned());
         Ok(true)
     }

@@ -150,6 +150,22 @@ mod tests {
     }
 
     #[test]
+    fn the_stored_format_is_stable() {
+        let roll = vec![Ticket { node: NodeId::default(), process: 8, serial: 9 }];
+        let head = Head { hold: Hold::Released, takes: 3, roll, ..Head::first(chain(20)) };
+        let bytes = crate::codec::encode(&head);
+        let fields: [&[u8]; 6] = [
+            &[20, 1, 0, 0, 0],
+            &[0, 0, 0, 2, 0],
+            &[0, 1, 3, 1, 0, 8, 9],
+            &[1, 7, 0, 0, 0, 2, 0],
+            &[0, 0, 0, 0, 0, 20, 1, 0, 0, 0],
+            &[1, 21, 2, 0, 0, 0],
+        ];
+        assert_eq!(bytes[1..], fields.concat());
+    }
+
+    #[test]
     fn only_unnamed_runs_from_before_the_snapshot_are_garbage() {
         let head = Head { previous: Some(chain(10)), ..Head::first(chain(20)) };
         for (sequence, id, is_garbage) in [

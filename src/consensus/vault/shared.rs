@@ -41,6 +41,8 @@ pub(crate) struct Notes {
     /// Why this node could not create the head.
     pub(crate) bootstrap_failure: Option<String>,
     pub(super) complete_at: Option<Timestamp>,
+    /// Since when the copy has been older than [`AGE_MAX`].
+    old_since: Option<Instant>,
     /// Since when the leader has had no permit.
     pub(super) halted_since: Option<Instant>,
     /// On the leader, each replica's last request.
@@ -168,7 +170,11 @@ impl Vault {
             return failure.map(|why| format!("the store {address} is not in use: {why}"));
         };
         let is_old = age >= AGE_MAX && self.requests.observers.has_live_leader();
-        let why = failure.or_else(|| is_old.then(|| "uploads are slow or fail".to_owned()))?;
+        // After a start, the copy is as old as the stop was long, until the first upload.
+        let old_since = &mut self.notes.lock().old_since;
+        *old_since = is_old.then(|| old_since.unwrap_or_else(Instant::now));
+        let has_lasted = old_since.is_some_and(|it| it.elapsed() >= timeouts::CALL_TIMEOUT);
+        let why = failure.or_else(|| has_lasted.then(|| "uploads are slow or fail".to_owned()))?;
         Some(format!(
             "the store {address} is behind: {why}. If all machines fail now, the last {} s are lost",
             age.as_secs()

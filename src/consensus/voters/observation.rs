@@ -78,8 +78,7 @@ fn build_view(
     for (id, node) in &mut nodes {
         let last_ack = metrics.heartbeat.as_ref().and_then(|all| all.get(id)?.as_ref());
         let last_ack = last_ack.map(|last_ack| last_ack.elapsed());
-        // Only Raft acks count for a voter. For other nodes, a session renewal also proves
-        // liveness.
+        // Only Raft acks count for a voter. For other nodes, a session renewal counts too.
         let is_voter = membership.get_node(id).is_some() && !learners.contains(id);
         let renewed = node.session.filter(|_| !is_voter);
         let renewed = renewed.and_then(|session| shared.requests.session_clocks.idle_time(session));

@@ -244,6 +244,7 @@ impl Voters {
             (true, true) if self.can_hand_over() => Some(Reason::HandOver),
             (true, true) => self.silent_successor().map(Reason::SilentSuccessor),
             (true, false) => self.is_sending_copy().then_some(Reason::Sending),
+            (false, true) if self.stops_into_store() && self.can_elect() => Some(Reason::Election),
             (false, _) if !self.has_successor() => None,
             (false, true) if self.can_elect() => Some(Reason::Election),
             (false, true) if is_silence_fatal && self.is_vote_needed() => Some(Reason::Silence),

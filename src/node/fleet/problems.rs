@@ -49,6 +49,7 @@ impl Node {
                 .filter(|(_, at)| at.elapsed() < INCIDENT_RETENTION)
                 .map(|(text, _)| text),
         );
+        all.extend(self.0.consensus.store_warning());
         all.extend(self.unsaved());
         all
     }

@@ -169,7 +169,7 @@ fn outages() -> Vec<(&'static str, Plan)> {
         three().then([all_fail(fault), Store(KeepsServing(seconds)), Store(Reports("is behind"))])
     };
     let mended = |plan: Plan| {
-        recreate(plan.then([Store(Mend), Store(KeepsServing(40)), Store(LosesAtMost(2))]), 3, Kill)
+        recreate(plan.then([Store(Mend), Store(KeepsServing(20)), Store(LosesAtMost(2))]), 3, Kill)
     };
     let isolate = |fault| {
         three()

@@ -8,6 +8,8 @@ import { clock, count, Figures, number, rough, size, span, time } from "./figure
 import { isLight, PAGE_ROWS, Rotation, search } from "./light.js";
 import { addProfiles, hasCrashed, isUnsure, isUp, named, nameOf, processesOf } from "./processes.js";
 
+/** From this age on, nodes report the copy in the store as a problem. */
+const STORE_AGE_MAX = 10_000;
 const PAUSE = 2000;
 /** The pause once all has been well for `CALM_AFTER`. */
 const CALM_PAUSE = 5000;
@@ -63,9 +65,12 @@ function showTotals({ status, shown, listing }) {
     tile("players", "Players", number(listing.players), busiest > 0 ? `${number(busiest)} on the busiest process` : "nobody is in a room"),
     tile("rooms", "Rooms", number(listing.total), kinds.join(", ") + (listing.kinds.length > kinds.length ? " and more" : "") || "none listed"),
   ];
+  const ages = up.flatMap(({ id }) => figures.processes.get(id)?.report?.store_age_ms ?? []);
+  const age = Math.min(...ages);
+  const store = ages.length > 0 ? [tile("store", "Store", time(age), "the age of its copy", { isWarning: age >= STORE_AGE_MAX })] : [];
   update(at("totals"), ...(listing.is_game ? game : []),
     tile("processes", "Processes", number(up.length), [`on ${count(hosts, "host")}`, ...states].join(", "), { isWarning: shown.some((process) => process.state === "stalled" || (!isUp(process) && process.state !== "left")) }),
-    tile("state", "State", size(used), limit ? `${share < 0.01 ? "under 1" : number(Math.floor(share * 100))} % of the ${size(limit)} limit` : "no limit yet", { isWarning: share >= NEARLY_FULL, share }));
+    tile("state", "State", size(used), limit ? `${share < 0.01 ? "under 1" : number(Math.floor(share * 100))} % of the ${size(limit)} limit` : "no limit yet", { isWarning: share >= NEARLY_FULL, share }), ...store);
 }
 
 /** The columns with figures. Each `text` gets a process that is up, its last report and its rates. */

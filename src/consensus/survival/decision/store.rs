@@ -120,7 +120,10 @@ fn decide_take(view: &View, store: &StoreView<'_>, head: &Head) -> Ruling {
     }
     let has_ticket = |peer: &Peer| peer.report.ticket.is_some_and(|it| head.roll.contains(&it));
     let have_replied = view.living.iter().all(|it| view.has_replied(*it));
-    let is_patient = store.unchanged_for < LAPSE_TIME + timeouts::CALL_TIMEOUT;
+    // A taker neither renews nor answers while it installs a large state.
+    let patience =
+        if head.leader.is_none() { timeouts::TRANSFER_TIMEOUT } else { timeouts::CALL_TIMEOUT };
+    let is_patient = store.unchanged_for < LAPSE_TIME + patience;
     if !view.is_forced && (!view.late.is_empty() || is_held && !have_replied && is_patient) {
         return store.wait("a node that may have a newer copy has not answered");
     }

@@ -30,6 +30,8 @@ pub(crate) enum Wait {
     Outranked(Placement),
     /// The store or its lease allows no start yet. The text says why.
     Store(String),
+    /// This node is about to take the store's lease.
+    Take,
 }
 
 fn machine(placement: &Placement) -> String {
@@ -53,6 +55,9 @@ impl fmt::Display for Wait {
             }
             Self::Seeds(seeds) => (list(seeds.iter().map(ToString::to_string)), false),
             Self::Store(text) => return f.write_str(text),
+            Self::Take => {
+                return f.write_str("this node is loading the state and taking the store's lease");
+            }
             Self::Election => return f.write_str("most voters answer, and are electing a leader"),
             Self::Owner { placement, .. } => {
                 return write!(f, "waiting for {}, which has the newest state", machine(placement));
