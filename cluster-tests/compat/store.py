@@ -322,6 +322,21 @@ def damage(fleet):
     return "each damaged object is named; `recover` and the spare head continue"
 
 
+def prune(fleet):
+    [pod] = fleet.start(1)
+    pod.call("SETRANGE large 6000000 x")
+    for number in range(1_500):
+        pod.call(f"SET key-{number % 50} {number:060000}")
+        time.sleep(0.01)
+    # 90 MB were written. Two snapshots of 9 MB stay, each with a little over 16 MiB of entries at most.
+    until(lambda: pod.status()["store"]["deletes"] > 5)
+    fleet.end([pod], True)
+    size = sum(len(fleet.read(name)) for name in fleet.names())
+    [pod] = fleet.start(1)
+    assert pod.call("STRLEN large") == "6000001" and pod.call("GET key-49").endswith("1499") and size < 80e6, size
+    return f"{size >> 20} MiB stay"
+
+
 def restore(fleet):
     pods = fleet.start(1)
     pods[0].call("SET key 1")
@@ -349,7 +364,7 @@ def cost(fleet):
 
 
 def main(kind="folder", *chosen):
-    cases = [(recreate, 12), (recreate, 1), (kill_all,), (kill_twelve,), (damage,), (restore,), (cost,)]
+    cases = [(recreate, 12), (recreate, 1), (kill_all,), (kill_twelve,), (damage,), (prune,), (restore,), (cost,)]
     cases += [(pair, role, fault) for role in ("leader", "follower") for fault in ("dies", "cut", "isolated")]
     cases += [(outage, fault) for fault in (["down", "slow", "mute"] if kind == "s3" else ["down"])]
     cases = {"-".join(map(str, [case.__name__, *rest])): (case, rest) for case, *rest in cases}

@@ -65,6 +65,13 @@ fn restarts() -> Vec<(&'static str, Plan)> {
     let durable = || formed(Plan { durable: (0..6).collect(), ..pods(6) }, 3);
     let all = || vec![0, 1, 2];
     let without = pods(6).then([Store(Configure(false))]).form(3);
+    // The renewals of machine 0 land when its successor has come and gone.
+    let delay = Store(Break(vec![0], Fault::LateWrites(Duration::from_secs(25))));
+    let late = recreate(formed(pods(3), 1).then([delay, Wait(3_000)]), 1, Kill).then([
+        Store(LosesNothing),
+        Stop(vec![1]),
+        Remove(1),
+    ]);
     let rotate = |plan, secrets| restart_each(plan, Store(Secrets(secrets)));
     vec![
         ("store-recreate", exact(light(12, None), 12)),
@@ -79,6 +86,7 @@ fn restarts() -> Vec<(&'static str, Plan)> {
                 ])
                 .then([Heal]),
         ),
+        ("store-dead-writer-is-fenced", late.then([Wait(15_000), Start(vec![2])])),
         ("store-one-container", exact(formed(pods(2), 1), 1)),
         (
             "store-kill-all",
