@@ -96,7 +96,9 @@ class Pod:
     def __init__(self, fleet, machine, slot=0):
         self.machine, self.ip, self.slot = machine, f"127.0.1.{machine}", slot
         self.log = fleet.folder / f"pod-{len(fleet.pods)}-on-{machine}.log"
-        flags = [f"--{name}={self.ip}:{port + slot}" for name, port in [("listen", 7370), ("resp", 6379), ("http", 7380)]]
+        flags = [
+            f"--{name}={self.ip}:{port + slot}" for name, port in [("listen", 7370), ("resp", 6379), ("http", 7380)]
+        ]
         with self.log.open("w") as log:
             self.process = fleet.spawn(machine, ["serve", *flags], log)
         fleet.pods.append(self)
@@ -145,7 +147,9 @@ class Fleet:
         }
         enter = f'hostname machine-{machine} && mount --bind mount-{machine} mount && exec "$@"'
         words = ["unshare", "--uts", "--mount", "sh", "-c", enter, "sh", QUORATE, *words]
-        return subprocess.Popen(words, cwd=self.folder, env=variables, stdout=output, stderr=subprocess.STDOUT, text=True)
+        return subprocess.Popen(
+            words, cwd=self.folder, env=variables, stdout=output, stderr=subprocess.STDOUT, text=True
+        )
 
     def command(self, *words):
         return self.spawn(self.seeds[0], words, subprocess.PIPE).communicate(timeout=90)[0]
@@ -266,7 +270,9 @@ def pair(fleet, role, fault):
             fleet.end(victims, False)
         else:
             rules = "".join(f"ip saddr 127.0.1.{a} ip daddr 127.0.1.{3 - a} meta l4proto udp drop; " for a in (1, 2))
-            subprocess.run(["nft", f"table ip cut {{ chain c {{ type filter hook input priority 0; {rules}}}; }}"], check=True)
+            subprocess.run(
+                ["nft", f"table ip cut {{ chain c {{ type filter hook input priority 0; {rules}}}; }}"], check=True
+            )
             fleet.set_fault([victims[0].machine], "down" if fault == "isolated" else None)
         start = time.time()
         pause = min(until(lambda: [end for _, began, end, _ in counts(calls) if began > start])) - start
@@ -287,7 +293,7 @@ def outage(fleet, fault):
     pods = fleet.start(3)
     seconds = int(os.environ.get("OUTAGE_SECONDS", "25")) if fault == "down" else 25
     memory = []
-    with clients(pods, f"SET ballast {'x' * 20_000}") as calls:
+    with clients(pods, f"SET ballast {'x' * 60_000}") as calls:
         fleet.set_fault(fleet.seeds, fault)
         for _ in range(5):
             time.sleep(seconds / 5)
@@ -357,7 +363,10 @@ def cost(fleet):
             before = [it.status()["store"] for it in pods]
             time.sleep(20)
             after = [it.status()["store"] for it in pods]
-        day = {key: sum(b[key] - a[key] for a, b in zip(before, after, strict=True)) * 4320 for key in ("writes", "reads", "sent_bytes")}
+        day = {
+            key: sum(b[key] - a[key] for a, b in zip(before, after, strict=True)) * 4320
+            for key in ("writes", "reads", "sent_bytes")
+        }
         assert day["writes"] < (200_000 if busy else 50_000) and not day["reads"], day
         texts.append(f"{name} ({len(calls) // 20} calls/s), a day: {day}")
     return "; ".join(texts)

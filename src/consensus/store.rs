@@ -11,7 +11,7 @@ use crate::bucket::Error;
 use crate::keyspace::Limits;
 
 /// The store as one node sees it. The counters are those of this process.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct StoreStatus {
     pub(crate) address: String,
     /// `None` on a light node, and until the store has a copy.

@@ -396,6 +396,7 @@ mod tests {
                 what,
                 like,
                 scenario: None,
+                plan: None,
                 test: None,
                 fleet: false,
                 light: false,

@@ -185,7 +185,7 @@ fn claims() -> [(&'static str, Bytes); 5] {
 
 fn set_store() -> Bytes {
     use crate::command::entry::{Attachment, Ticket};
-    let roll = vec![Ticket { node: crate::ids::NodeId::from_random(5), process: 6, serial: 7 }];
+    let roll = vec![Ticket { node: NodeId::from_random(5), process: 6, serial: 7 }];
     let tenure = crate::ids::FormationId::first(2);
     let attachment =
         Attachment { address: "s3://b/".to_owned(), tenure, permit_id: 3, takes: 4, roll };

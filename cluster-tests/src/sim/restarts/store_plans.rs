@@ -46,6 +46,11 @@ fn recreate(plan: Plan, count: usize, end: fn(Vec<usize>) -> Step) -> Plan {
         .then([Start((count..2 * count).collect()), Store(ServesWithin(30))])
 }
 
+/// Replaces the first `count` machines after an orderly stop, which may lose nothing.
+fn exact(plan: Plan, count: usize) -> Plan {
+    recreate(plan.then([Store(LosesNothing)]), count, Stop)
+}
+
 fn restart_each(plan: Plan, change: Step) -> Plan {
     let restart = |plan: Plan, it| plan.then([Stop(vec![it]), Start(vec![it]), Settle]);
     (0..3).fold(plan.then([change]), restart).then([Wait(4_000)])
@@ -53,18 +58,16 @@ fn restart_each(plan: Plan, change: Step) -> Plan {
 
 /// Returns the plans with their names.
 pub(super) fn named() -> Vec<(&'static str, Plan)> {
-    [restarts(), pairs(), outages()].concat()
+    [restarts(), changes(), pairs(), outages()].concat()
 }
 
 fn restarts() -> Vec<(&'static str, Plan)> {
-    let exact = |plan: Plan, count| recreate(plan.then([Store(LosesNothing)]), count, Stop);
     let light = |count, replicas| {
         formed(Plan { light: Some(Light::one_process(replicas)), ..pods(2 * count) }, count)
             .then([Role(RoleStep::AwaitLight)])
     };
     let durable = || formed(Plan { durable: (0..6).collect(), ..pods(6) }, 3);
     let all = || vec![0, 1, 2];
-    let without = pods(6).then([Store(Configure(false))]).form(3);
     // The renewals of machine 0 land when its successor has come and gone.
     let delay = Store(Break(vec![0], Fault::LateWrites(Duration::from_secs(25))));
     let late = recreate(formed(pods(3), 1).then([delay, Wait(3_000)]), 1, Kill).then([
@@ -72,7 +75,6 @@ fn restarts() -> Vec<(&'static str, Plan)> {
         Stop(vec![1]),
         Remove(1),
     ]);
-    let rotate = |plan, secrets| restart_each(plan, Store(Secrets(secrets)));
     vec![
         ("store-recreate", exact(light(12, None), 12)),
         (
@@ -119,16 +121,6 @@ fn restarts() -> Vec<(&'static str, Plan)> {
                 Start(all()),
             ]),
         ),
-        ("store-is-added", exact(restart_each(without, Store(Configure(true))), 3)),
-        (
-            "store-is-removed",
-            restart_each(three(), Store(Configure(false))).then([
-                all_fail(Fault::Down),
-                Kill(all()),
-                Start(all()),
-            ]),
-        ),
-        ("store-new-secret", exact(rotate(three(), vec![7, 8]).then([Store(Secrets(vec![8]))]), 3)),
         (
             "store-silent-seed",
             formed(Plan { uses_dns: false, ..pods(2) }, 2).then([
@@ -139,6 +131,23 @@ fn restarts() -> Vec<(&'static str, Plan)> {
                 Store(Recover),
             ]),
         ),
+    ]
+}
+
+fn changes() -> Vec<(&'static str, Plan)> {
+    let without = pods(6).then([Store(Configure(false))]).form(3);
+    let rotate = |plan, secrets| restart_each(plan, Store(Secrets(secrets)));
+    vec![
+        ("store-is-added", exact(restart_each(without, Store(Configure(true))), 3)),
+        (
+            "store-is-removed",
+            restart_each(three(), Store(Configure(false))).then([
+                all_fail(Fault::Down),
+                Kill(vec![0, 1, 2]),
+                Start(vec![0, 1, 2]),
+            ]),
+        ),
+        ("store-new-secret", exact(rotate(three(), vec![7, 8]).then([Store(Secrets(vec![8]))]), 3)),
     ]
 }
 

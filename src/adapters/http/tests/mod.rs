@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 
 use super::recover::RecoverFn;
 use super::{Access, Config, Error, Server, StatusSource, metrics};
+use crate::consensus::StoreStatus;
 use crate::consensus::{KeptState, Recovery, Refusal};
 use crate::ids::{FormationId, NodeId};
 use crate::node::status::{
@@ -250,7 +251,9 @@ async fn metrics_are_prometheus_text_with_escaped_labels() {
 
 #[test]
 fn the_manual_lists_exactly_the_metrics_of_a_node() {
-    let text = metrics::render(&status(State::Ready, None).extended(false));
+    let store = Some(StoreStatus { copy_age_ms: Some(1), ..StoreStatus::default() });
+    let text =
+        metrics::render(&ExtendedStatus { store, ..status(State::Ready, None).extended(false) });
     let served = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     let served: Vec<_> = served.collect();
     let listed: Vec<_> = include_str!("../../../../docs/metrics.md").split('`').collect();
