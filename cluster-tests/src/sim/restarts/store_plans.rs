@@ -51,6 +51,11 @@ fn exact(plan: Plan, count: usize) -> Plan {
     recreate(plan.then([Store(LosesNothing)]), count, Stop)
 }
 
+fn light(count: usize, replicas: Option<usize>) -> Plan {
+    let plan = Plan { light: Some(Light::one_process(replicas)), ..pods(2 * count) };
+    formed(plan, count).then([Role(RoleStep::AwaitLight)])
+}
+
 fn restart_each(plan: Plan, change: Step) -> Plan {
     let restart = |plan: Plan, it| plan.then([Stop(vec![it]), Start(vec![it]), Settle]);
     (0..3).fold(plan.then([change]), restart).then([Wait(4_000)])
@@ -62,10 +67,6 @@ pub(super) fn named() -> Vec<(&'static str, Plan)> {
 }
 
 fn restarts() -> Vec<(&'static str, Plan)> {
-    let light = |count, replicas| {
-        formed(Plan { light: Some(Light::one_process(replicas)), ..pods(2 * count) }, count)
-            .then([Role(RoleStep::AwaitLight)])
-    };
     let durable = || formed(Plan { durable: (0..6).collect(), ..pods(6) }, 3);
     let all = || vec![0, 1, 2];
     // The renewals of machine 0 land when its successor has come and gone.
