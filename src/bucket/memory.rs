@@ -81,6 +81,14 @@ impl Memory {
         true
     }
 
+    /// Renames an object for all handles. Returns false if it is absent.
+    pub fn rename(&self, from: &str, to: &str) -> bool {
+        let mut state = self.state.lock();
+        let Some(object) = state.land_late_writes().objects.remove(from) else { return false };
+        state.objects.insert(to.to_owned(), object);
+        true
+    }
+
     async fn request<T>(
         &self,
         effect: impl FnOnce(&mut State) -> Result<T, Error>,

@@ -65,6 +65,7 @@ impl Remote {
         let head = match self.read().await? {
             Found::Head(head, _) => head,
             Found::Absent => return Err(Error::Invalid("it has no state".to_owned())),
+            Found::Lost => return Err(Error::Invalid(Found::LOST.to_owned())),
             Found::Unreadable(_) => return Err(Error::Invalid(Found::UNREADABLE.to_owned())),
         };
         let (chain, mut keyspace) = self.load(&head.chain, limits, false).await?;
@@ -82,6 +83,7 @@ impl Remote {
         let head = match self.read().await? {
             Found::Head(head, _) => head,
             Found::Absent => return Ok("it has no state yet".to_owned()),
+            Found::Lost => return Err(Error::Invalid(Found::LOST.to_owned())),
             Found::Unreadable(_) => return Err(Error::Invalid(Found::UNREADABLE.to_owned())),
         };
         let hold = match head.hold {

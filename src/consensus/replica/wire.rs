@@ -183,6 +183,8 @@ pub(crate) struct PermitRequest {
     pub(crate) is_leaving: bool,
     /// Whether an operator has run `recover` there.
     pub(crate) is_forced: bool,
+    /// The formation and index of the state that the node has brought along from another cluster.
+    pub(crate) yielded: Option<(FormationId, u64)>,
 }
 
 /// The leader's permit, and what it knows of the store.

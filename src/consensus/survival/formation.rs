@@ -136,7 +136,7 @@ pub(crate) async fn bootstrap(
         return Ok(());
     }
     if let Some(remote) = shared.vault.setting() {
-        return Box::pin(bootstrap_with_store(shared, remote)).await;
+        return Box::pin(bootstrap_with_store(shared, remote, origin)).await;
     }
     let voters = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
     let Some(formation) = gather_promises(shared, others, &voters).await else { return Ok(()) };
@@ -146,12 +146,16 @@ pub(crate) async fn bootstrap(
 }
 
 /// Begins an empty cluster by creating the store's head, which only one founder can do.
-async fn bootstrap_with_store(shared: &Survival, remote: &Remote) -> Result<(), Error> {
+async fn bootstrap_with_store(
+    shared: &Survival,
+    remote: &Remote,
+    origin: Origin,
+) -> Result<(), Error> {
     let replica = &shared.replica;
     let _guard = shared.promises.founder_lock.lock().await;
     let before = replica.links.formation();
     let formation = shared.new_formation();
-    let history = History::new(formation, Origin::Established);
+    let history = History::new(formation, origin);
     let copy = Record::new(
         replica.node,
         Kind::Memory,

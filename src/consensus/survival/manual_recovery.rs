@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::arbiter::SurveyAnswer;
-use super::decision::store::Ruling;
+use super::decision::store::{Ruling, last_epoch_in_tenure};
 use super::decision::{Plan, Verdict, View, Wait, decide};
 use super::rebase::Basis;
 use super::reform::finish_reform;
@@ -279,6 +279,14 @@ pub(super) fn skipped_epochs(shared: &Survival) -> u64 {
     if keeps_copies { SKIPPED_EPOCHS } else { 0 }
 }
 
+/// Returns the epoch after which a recovery from `copy` begins, if it does not take a store's head.
+/// `highest` is the highest epoch that may have begun.
+fn recovery_epoch(shared: &Survival, view: &View, copy: FormationId, highest: u64) -> u64 {
+    let has_store = shared.vault.address().is_some();
+    let last = if has_store { last_epoch_in_tenure(view, copy) } else { highest };
+    last.saturating_add(skipped_epochs(shared))
+}
+
 fn fleet_changed() -> Refusal {
     Error::Fatal("the fleet changed during the recovery; check its status".to_owned()).into()
 }
@@ -300,7 +308,7 @@ async fn recover_copy(
         describe(&resume::load_basis(shared, &view, &plan.copy).await?);
         None
     } else {
-        let epoch = plan.epoch.saturating_add(skipped_epochs(shared));
+        let epoch = recovery_epoch(shared, &view, before, plan.epoch);
         let next = FormationId { epoch, ..before }.recovered(shared.replica.random_u64());
         if !resume::resume(shared, view, plan, next, ORIGIN, describe).await? {
             return Err(fleet_changed());
@@ -356,8 +364,8 @@ async fn recover_member(
         return Ok(recovery);
     }
     let known = census.records().map(|it| it.formation()).filter(|it| it.follows(before));
-    let epoch =
-        known.map(|it| it.epoch).fold(epoch, u64::max).saturating_add(skipped_epochs(shared));
+    let highest = known.map(|it| it.epoch).fold(epoch, u64::max);
+    let epoch = recovery_epoch(shared, census, FormationId { epoch, ..before }, highest);
     let latest = claim.map_or(before, |claim| claim.next);
     let formation = FormationId { epoch: epoch.max(latest.epoch), ..latest }
         .recovered(shared.replica.random_u64());

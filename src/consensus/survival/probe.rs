@@ -76,6 +76,9 @@ pub(crate) struct Report {
     /// The node's ticket, if it has a store and can read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ticket: Option<Ticket>,
+    /// Whether the node's state has a store and lists no ticket, as during an outage of the store.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_empty_roll: bool,
 }
 
 impl Report {
@@ -144,6 +147,7 @@ impl Survival {
         let report = Report {
             is_light,
             ticket: reads_store.then(|| self.vault.ticket()),
+            has_empty_roll: self.vault.permit().attachment().is_some_and(|it| it.roll.is_empty()),
             is_journal_behind: recorder.is_some_and(|it| it.is_behind()),
             knows_new_clusters: true,
             is_new: began_empty && Duration::from_millis(age) < keep_state,

@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 use super::arbiter::{self, Action, View};
 use super::decision::Verdict;
+use super::decision::store::is_epoch_of_take;
 use super::rebase::Basis;
 use super::reform::finish_reform;
 use super::resume;
@@ -147,6 +148,7 @@ fn next_id(shared: &Survival, before: FormationId) -> FormationId {
     let proposed = shared.replica.yield_promise.promised_to(shared.replica.node);
     proposed
         .filter(|it| it.succeeds(before))
+        .filter(|it| shared.vault.address().is_none() || !is_epoch_of_take(it.epoch, before))
         .unwrap_or_else(|| before.next(shared.replica.random_u64()))
 }
 

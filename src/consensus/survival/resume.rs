@@ -217,7 +217,7 @@ pub(super) async fn resume(
         && shared.vault.address().as_ref() != Some(&attachment.address)
     {
         // This node lacks the setting. The store may have a newer copy, so it must be asked too.
-        shared.vault.notes.lock().journal_address = Some(attachment.address.clone());
+        shared.vault.use_journal_address(&attachment.address);
         return Ok(false);
     }
     let Some(view) = gather_promises(shared, view, from, next).await else { return Ok(false) };

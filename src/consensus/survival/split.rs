@@ -226,6 +226,11 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
     tracing::warn!(%before, %formation, leader = %placement.address, "met another cluster of this fleet; joining it");
     match shared.yield_to(before, cluster, (index, settings)).await {
         Ok(true) => {
+            if ours.diverged_at(cluster).is_some() {
+                let former = shared.census.former_state.lock().clone();
+                shared.vault.notes.lock().yielded =
+                    former.map(|it| (it.formation(), it.position.index));
+            }
             shared.observers.upstream.add_known([(leader, placement)]);
             shared.reset_recovery(Some(format!("cluster {before} has yielded to it")));
         }

@@ -69,7 +69,7 @@ async fn watch(shared: &Survival) {
 async fn give_way(shared: &Survival, head: &Head) {
     let replica = &shared.replica;
     let ours = replica.links.history();
-    if !replica.is_leader() || head.hold == Hold::Retired || !head.history.replaces(&ours) {
+    if !replica.is_leader() || !head.deposes(&ours, shared.vault.permit().is_attached()) {
         return;
     }
     tracing::warn!(before = %ours.formation, next = %head.history.formation, "other nodes have taken the store's lease; giving way to them");
@@ -117,6 +117,7 @@ impl<'a> Attempt<'a> {
                     Err(vault.failure().unwrap_or_else(|| "it has not answered yet".to_owned()))
                 }
                 Some(Found::Unreadable(_)) => Err(Found::UNREADABLE.to_owned()),
+                Some(Found::Lost) => Err(Found::LOST.to_owned()),
                 Some(found) => Ok(found.head()),
             },
             copy: self.chain.as_ref().map(Chain::record),

@@ -83,6 +83,19 @@ impl Run {
 }
 
 impl Chain {
+    /// Returns `true` if this chain has entries that the leader of `formation` lacks. `in_log` is
+    /// that leader's entry at the chain's last index, if its log has one.
+    pub(super) fn is_ahead_of(
+        &self,
+        formation: FormationId,
+        committed: u64,
+        in_log: Option<&Position>,
+    ) -> bool {
+        let leaders = self.position.leader.zip(in_log.and_then(|it| it.leader));
+        self.history.formation == formation
+            && (self.position.index > committed || leaders.is_some_and(|(one, two)| one != two))
+    }
+
     /// Describes the chain as a copy that belongs to no node.
     pub(crate) fn record(&self) -> Record {
         let kind = Kind::Stored { generation: 0 };
@@ -113,6 +126,15 @@ impl Head {
         formation == self.tenure || formation.succeeds(self.tenure)
     }
 
+    /// Returns `true` if the running cluster with the history `ours` must end because of this head.
+    ///
+    /// A backup that was restored into the store replaces only a cluster that uses the store.
+    pub(crate) fn deposes(&self, ours: &History, is_attached: bool) -> bool {
+        self.hold != Hold::Retired
+            && (is_attached || self.tenure.lineage == ours.formation.lineage)
+            && self.history.replaces(ours)
+    }
+
     /// Returns the attachment with which this head's tenure begins.
     pub(crate) fn attachment(&self, address: &str, permit_id: u64) -> Attachment {
         let address = address.to_owned();
@@ -136,6 +158,7 @@ impl Head {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::consensus::replica::history::Origin;
 
     fn chain(sequence: u64) -> Chain {
         Chain {
@@ -163,6 +186,34 @@ mod tests {
             &[1, 21, 2, 0, 0, 0],
         ];
         assert_eq!(bytes[1..], fields.concat());
+    }
+
+    #[test]
+    fn a_restored_head_deposes_only_an_attached_cluster() {
+        let ours = History::new(FormationId::founded(5_000, 1), Origin::Established);
+        let head_of = |formation: FormationId| {
+            Head::first(Chain { history: ours.for_formation(formation), ..chain(1) })
+        };
+        let restored = head_of(FormationId::restored(9_000, 1));
+        assert!(restored.deposes(&ours, true));
+        assert!(!restored.deposes(&ours, false));
+        assert!(head_of(ours.formation.recovered(1)).deposes(&ours, false));
+    }
+
+    #[test]
+    fn a_chain_is_ahead_of_a_log_that_has_gone_back() {
+        let at = |term: u64| Position {
+            leader: Some((term, NodeId::default())),
+            index: 1_000,
+            ..Position::default()
+        };
+        let stored = Chain { position: at(1), ..chain(1) };
+        let formation = stored.history.formation;
+        assert!(stored.is_ahead_of(formation, 500, None));
+        assert!(stored.is_ahead_of(formation, 1_200, Some(&at(2))));
+        assert!(!stored.is_ahead_of(formation, 1_000, Some(&at(1))));
+        assert!(!stored.is_ahead_of(formation, 1_200, None));
+        assert!(!stored.is_ahead_of(formation.recovered(1), 500, None));
     }
 
     #[test]

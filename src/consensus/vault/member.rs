@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
+use super::head::Chain;
 use super::shared::Vault;
 use crate::command::Level;
 use crate::consensus::replica::wire::{Answer, Call, PermitReply, PermitRequest};
@@ -27,6 +28,15 @@ impl Vault {
         nodes.all(|node| {
             let request = notes.members.get(&node).filter(|it| it.1.elapsed() < REQUEST_TTL);
             request.is_some_and(|it| holds(it.0.setting.as_ref()))
+        })
+    }
+
+    /// Returns `true` if a replica has brought all writes of `chain` along from another cluster.
+    pub(super) fn has_absorbed(&self, chain: &Chain) -> bool {
+        let notes = self.notes.lock();
+        let mut states = notes.members.values().filter_map(|it| it.0.yielded);
+        states.any(|(formation, index)| {
+            formation == chain.history.formation && index >= chain.position.index
         })
     }
 
@@ -60,6 +70,7 @@ impl Vault {
 
     /// Asks the leader for the rest of its permit. `is_forced` passes on an operator's `recover`.
     pub(crate) async fn ask_leader(&self, is_forced: bool) -> Option<PermitReply> {
+        let yielded = self.notes.lock().yielded;
         let request = PermitRequest {
             ticket: self.ticket(),
             setting: self.setting().map(|it| it.address.clone()),
@@ -67,6 +78,7 @@ impl Vault {
             was_granted: self.permit().was_granted(),
             is_leaving: self.voters.is_departing() || self.permit().is_revoked(),
             is_forced,
+            yielded,
         };
         let start = self.replica.clock.elapsed();
         let is_leader = self.replica.is_leader();

@@ -56,12 +56,15 @@ impl StoreAccess {
 #[derive(Clone, Debug)]
 pub(crate) enum Found {
     Absent,
+    /// It is absent, but the spare head shows that the store has a state.
+    Lost,
     /// No secret of this node opens it.
     Unreadable(Version),
     Head(Arc<Head>, Version),
 }
 
 impl Found {
+    pub(crate) const LOST: &str = "its object `head` is missing, but it has a state. Copy `head.spare` to `head`, or empty the store";
     pub(crate) const UNREADABLE: &str =
         "its object `head` is damaged, or was written with another secret";
 
@@ -71,7 +74,7 @@ impl Found {
 
     pub(crate) const fn version(&self) -> Option<&Version> {
         match self {
-            Self::Absent => None,
+            Self::Absent | Self::Lost => None,
             Self::Unreadable(version) | Self::Head(_, version) => Some(version),
         }
     }
@@ -108,7 +111,11 @@ impl Remote {
 
     /// Reads the head. One of another cluster or a later format is an error, so it is never replaced.
     pub(crate) async fn read(&self) -> Result<Found, Error> {
-        let Some((bytes, version)) = self.bucket.get(HEAD).await? else { return Ok(Found::Absent) };
+        let Some((bytes, version)) = self.bucket.get(HEAD).await? else {
+            // Objects in `data/` prove nothing, because a founder that has failed leaves some.
+            let has_spare = self.bucket.get(SPARE_HEAD).await?.is_some();
+            return Ok(if has_spare { Found::Lost } else { Found::Absent });
+        };
         let Some(plain) = self.unseal(&bytes) else { return Ok(Found::Unreadable(version)) };
         let Ok((FORMAT, cluster, head)) = codec::decode::<(u16, String, Head)>(&plain) else {
             return Err(Error::Invalid("it was written by a later release of quorate".to_owned()));
@@ -146,8 +153,67 @@ impl Remote {
         self.bucket.put(HEAD, self.seal(head.clone())?, condition).await
     }
 
+    /// Replaces the spare head, unless it is newer. An old leader's would name deleted objects.
     pub(super) async fn write_spare(&self, head: &Head) -> Result<(), Error> {
+        let (bytes, version) = self.bucket.get(SPARE_HEAD).await?.unzip();
+        if let Some(plain) = bytes.and_then(|it| self.unseal(&it))
+            && let Ok((FORMAT, _, stored)) = codec::decode::<(u16, String, Head)>(&plain)
+            && stored.sequence >= head.sequence
+        {
+            return Ok(());
+        }
+        let condition = version.map_or(Condition::Absent, Condition::Matches);
         let spare = Head { hold: super::head::Hold::Held, roll: Vec::new(), ..head.clone() };
-        self.bucket.put(SPARE_HEAD, self.seal(spare)?, Condition::Always).await.map(drop)
+        self.bucket.put(SPARE_HEAD, self.seal(spare)?, condition).await.map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::bucket::{Fault, Memory};
+    use crate::consensus::replica::history::History;
+    use crate::consensus::replica::record::Position;
+    use crate::consensus::vault::head::{Chain, Run};
+    use crate::time::Timestamp;
+
+    fn head(remote: &Remote, sequence: u64) -> Head {
+        Head::first(Chain {
+            key: remote.wrap(&DataKey::generate().unwrap()).unwrap(),
+            history: History::default(),
+            position: Position::default(),
+            complete_at: Timestamp::ZERO,
+            snapshot: Run::new(sequence, 1),
+            snapshot_index: 0,
+            entries: Vec::new(),
+        })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_old_leader_cannot_replace_the_spare_head() {
+        let memory = Memory::default().handle();
+        let access = StoreAccess {
+            cluster: None,
+            secrets: vec![Secret::generate([1; 32])],
+            clock: Clock::system(),
+            simulated: Some(Bucket::new(memory.clone())),
+        };
+        let remote = access.open("s3://simulated").unwrap();
+        assert!(matches!(remote.read().await, Ok(Found::Absent)));
+        remote.write_spare(&head(&remote, 1)).await.unwrap();
+        assert!(matches!(remote.read().await, Ok(Found::Lost)));
+
+        let delay = Duration::from_secs(5);
+        memory.set_fault(Some(Fault::LateWrites(delay)));
+        remote.write_spare(&head(&remote, 2)).await.unwrap_err();
+        memory.set_fault(None);
+        remote.write_spare(&head(&remote, 3)).await.unwrap();
+        // The old leader's write lands, and then it tries again.
+        tokio::time::sleep(delay * 2).await;
+        remote.write_spare(&head(&remote, 2)).await.unwrap();
+        assert!(memory.rename(SPARE_HEAD, HEAD));
+        assert_eq!(remote.read().await.unwrap().head().unwrap().sequence, 3);
     }
 }

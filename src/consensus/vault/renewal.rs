@@ -14,9 +14,10 @@ use tokio::time::sleep;
 use super::head::{Head, Hold};
 use super::remote::{Found, Remote};
 use super::term::{Term, no_majority};
-use super::{PERMIT_LOW, PERMIT_TIME, upload};
+use super::{LAPSE_TIME, PERMIT_LOW, PERMIT_TIME, upload};
 use crate::bucket::Error;
 use crate::command::Level;
+use crate::consensus::replica::record::Position;
 use crate::time::{beat, timeouts};
 
 const RENEWAL_INTERVAL: Duration = timeouts::UPKEEP_INTERVAL;
@@ -100,9 +101,7 @@ impl Renewal<'_> {
                 return Ok(ControlFlow::Break(()));
             }
             Found::Head(head, _) if head.tenure.lineage != term.formation.lineage => {
-                return refusal(
-                    "it has the state of another cluster; use another prefix, or empty this one",
-                );
+                self.await_abandoned(&remote, head, &found).await?;
             }
             Found::Head(head, _) if is_attached || head.hold != Hold::Retired => {
                 return refusal("other nodes have taken its lease");
@@ -110,16 +109,19 @@ impl Renewal<'_> {
             Found::Unreadable(_) if vault.replica.permit_left().is_zero() => {
                 return refusal(Found::UNREADABLE);
             }
+            Found::Lost if vault.replica.permit_left().is_zero() => return refusal(Found::LOST),
             Found::Absent if !vault.replica.may_serve() => {
                 return refusal("its object `head` is missing");
             }
-            Found::Absent | Found::Unreadable(_) if is_attached => {
+            Found::Absent | Found::Lost | Found::Unreadable(_) if is_attached => {
                 tracing::error!(
                     store = term.address,
                     "the store's head is missing or damaged; storing the state anew"
                 );
             }
-            Found::Absent | Found::Unreadable(_) | Found::Head(..) => self.check_attach()?,
+            Found::Absent | Found::Lost | Found::Unreadable(_) | Found::Head(..) => {
+                self.check_attach()?
+            }
         }
         vault.set_failure(Some("its first snapshot is not stored yet".to_owned()));
         if let Err(error) = self.create(&remote, &found).await {
@@ -127,6 +129,50 @@ impl Renewal<'_> {
             sleep(RENEWAL_INTERVAL).await;
         }
         Ok(ControlFlow::Break(()))
+    }
+
+    /// Succeeds if the head of another lineage may be replaced: its cluster has yielded to this one
+    /// with all stored writes, and its lease has lapsed. A node that began empty behind a cut would
+    /// otherwise keep its fleet out of the store.
+    async fn await_abandoned(
+        &self,
+        remote: &Remote,
+        head: &Head,
+        found: &Found,
+    ) -> Result<(), Error> {
+        let vault = &self.term.vault;
+        if !vault.permit().is_attached() && vault.has_absorbed(&head.chain) {
+            self.check_attach()?;
+            sleep(LAPSE_TIME).await;
+            if remote.read().await?.version() == found.version() {
+                return Ok(());
+            }
+        }
+        refusal("it has the state of another cluster; use another prefix, or empty this one")
+    }
+
+    /// Fails if the chain has entries that this leader lacks, as after a start from an old image of
+    /// a disk. `base` must have been read before a majority confirmed `committed`.
+    fn check_chain(&self, base: &Head, committed: u64) -> Result<(), Error> {
+        let term = self.term;
+        if term.written.borrow().is_some() {
+            return Ok(());
+        }
+        let replica = &term.vault.replica;
+        let committed = committed.max(replica.state.applied_index());
+        let in_log = replica.log.id_at(base.chain.position.index).map(Position::at);
+        let id = Some((base.tenure, base.chain.snapshot));
+        let mut notes = term.vault.notes.lock();
+        // The log grows even without a permit, which could hide the difference later.
+        if notes.newer_chain == id
+            || base.chain.is_ahead_of(term.formation, committed, in_log.as_ref())
+        {
+            notes.newer_chain = id;
+            return refusal(
+                "it has later writes than the data folders; to continue from it, stop all nodes and move their data folders away",
+            );
+        }
+        Ok(())
     }
 
     fn check_attach(&self) -> Result<(), Error> {
@@ -184,6 +230,10 @@ impl Renewal<'_> {
             }
             head.chain = chain;
         }
+        if head.chain.history.is_provisional() {
+            // The seeds may have confirmed the cluster since the snapshot.
+            head.chain.history.origin = head.history.origin;
+        }
         if vault.permit().attachment().is_none_or(|it| it.tenure != base.tenure) {
             head.roll.clear();
         } else if self.is_flushed(&head) && vault.replica.voters() == [vault.replica.node].into() {
@@ -203,7 +253,8 @@ impl Renewal<'_> {
             self.close().await?;
         }
         self.last_start = replica.clock.elapsed();
-        term.confirm().await?;
+        let committed = term.confirm().await?;
+        self.check_chain(base, committed)?;
         let head = Arc::new(self.next_head(base));
         if head.history.formation != term.formation {
             return Err(no_majority());

@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::head::Run;
 use super::remote::{Found, Remote, StoreAccess};
 use super::roll::Pledges;
 use crate::bucket::{Counters, Error};
@@ -15,7 +16,7 @@ use crate::consensus::replica::shared::Replica;
 use crate::consensus::replica::wire::PermitRequest;
 use crate::consensus::requests::shared::Requests;
 use crate::consensus::voters::shared::Voters;
-use crate::ids::NodeId;
+use crate::ids::{FormationId, NodeId};
 use crate::ordered::OrdMap;
 use crate::time::{Timestamp, timeouts};
 
@@ -50,7 +51,11 @@ pub(crate) struct Notes {
     /// The nodes on the roll that other machines have proven dead.
     pub(super) dead: BTreeSet<NodeId>,
     /// The address in a journal that this node was about to continue from.
-    pub(crate) journal_address: Option<String>,
+    pub(super) journal_address: Option<String>,
+    /// The tenure and snapshot of a chain that was found to be ahead of this node's log.
+    pub(super) newer_chain: Option<(FormationId, Run)>,
+    /// The formation and index of the state that this node has brought along from another cluster.
+    pub(crate) yielded: Option<(FormationId, u64)>,
     /// Whether an operator has declared that no other side serves.
     pub(crate) is_forced: bool,
     /// Whether the last node has stored its last write.
@@ -86,6 +91,14 @@ impl Vault {
         if self.access.get_or_init(|| (access, remote)).1.is_some() {
             self.permit().is_store_known.send_replace(true);
         }
+    }
+
+    /// Begins to watch the store that a journal names, in place of that of the setting.
+    pub(crate) fn use_journal_address(&self, address: &str) {
+        let mut notes = self.notes.lock();
+        notes.journal_address = Some(address.to_owned());
+        notes.sight = None;
+        self.permit().is_store_known.send_replace(true);
     }
 
     pub(crate) fn is_configured(&self) -> bool {
@@ -126,6 +139,10 @@ impl Vault {
         let formation = self.replica.links.formation();
         let found = async { self.remote(address)?.read().await }.await;
         let found = found.inspect_err(|_| self.notes.lock().sight = None)?;
+        if self.address().as_deref() != Some(address) {
+            // This node has changed its store during the read, so the head says nothing about it.
+            return Ok(Sight { found, since: Instant::now(), unchanged_for: Duration::ZERO });
+        }
         if found.head().is_some_and(|it| !it.covers(formation))
             && self.replica.links.is_formation(formation)
         {

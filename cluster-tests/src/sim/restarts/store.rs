@@ -29,6 +29,10 @@ pub(super) enum StoreStep {
     Break(Vec<usize>, Fault),
     Mend,
     DamageHead,
+    /// Gives an object another name.
+    Rename(&'static str, &'static str),
+    /// Removes running machines from the DNS name.
+    Unlist(Vec<usize>),
     /// Adds the store to the URL of the processes that start from now on, or removes it.
     Configure(bool),
     /// Gives them the secrets that are made from these bytes.
@@ -140,6 +144,12 @@ impl Fleet {
             }
             StoreStep::Mend => handles.iter().for_each(|it| it.set_fault(None)),
             StoreStep::DamageHead => ensure(handles[0].damage("head"), || "no head".to_owned())?,
+            StoreStep::Rename(from, to) => {
+                ensure(handles[0].rename(from, to), || format!("no {from}"))?
+            }
+            StoreStep::Unlist(machines) => {
+                self.present.send_modify(|all| all.retain(|it| !machines.contains(it)))
+            }
             StoreStep::Configure(has_store) => self.plan.has_store = *has_store,
             StoreStep::Secrets(secrets) => self.store.secrets.clone_from(secrets),
             StoreStep::ServesWithin(seconds) | StoreStep::Waits(seconds) => {

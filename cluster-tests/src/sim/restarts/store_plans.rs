@@ -12,8 +12,8 @@ use super::plan::Step::{
 use super::plan::{Plan, Step};
 use super::random;
 use super::store::StoreStep::{
-    Break, Configure, DamageHead, KeepsServing, LosesAtMost, LosesNothing, Mend, Recover, Reports,
-    Secrets, ServesWithin, Waits,
+    Break, Configure, DamageHead, KeepsServing, LosesAtMost, LosesNothing, Mend, Recover, Rename,
+    Reports, Secrets, ServesWithin, Unlist, Waits,
 };
 use crate::harness::rng::Rng;
 use crate::sim::setup::odds;
@@ -63,7 +63,7 @@ fn restart_each(plan: Plan, change: Step) -> Plan {
 
 /// Returns the plans with their names.
 pub(super) fn named() -> Vec<(&'static str, Plan)> {
-    [restarts(), changes(), pairs(), outages()].concat()
+    [restarts(), changes(), pairs(), outages(), mishaps()].concat()
 }
 
 fn restarts() -> Vec<(&'static str, Plan)> {
@@ -238,6 +238,52 @@ fn outages() -> Vec<(&'static str, Plan)> {
                 Store(Mend),
             ]),
         ),
+    ]
+}
+
+/// Seeds, settings and objects that mislead a node.
+fn mishaps() -> Vec<(&'static str, Plan)> {
+    let unlisted = three()
+        .then([all_fail(Fault::Down), Store(KeepsServing(8))])
+        .then([Store(Unlist(vec![0, 1])), Cut(vec![2]), Wait(5_000)])
+        .then([Store(Mend), Store(Break(vec![0, 1], Fault::Down)), Store(KeepsServing(60))])
+        .then([Heal, Store(Mend)]);
+    let lose_head = || Store(Rename("head", "aside"));
+    let headless = formed(pods(2), 1)
+        .then([Store(LosesNothing), Stop(vec![0]), Remove(0), lose_head()])
+        .then([Start(vec![1]), Store(Waits(20)), Store(Reports("head.spare"))])
+        .then([Store(Rename("aside", "head"))]);
+    let unset = |end: fn(Vec<usize>) -> Step| {
+        three()
+            .then([Store(LosesNothing), Store(Configure(false)), end(vec![0, 1, 2])])
+            .then([Start(vec![0, 1, 2]), Store(ServesWithin(30))])
+    };
+    // Machine 3 gets the setting first, and creates the head for an empty cluster.
+    let occupied =
+        Plan { uses_dns: false, ..pods(4) }.then([Store(Configure(false))]).form(3).then([
+            Store(Configure(true)),
+            Cut(vec![3]),
+            Start(vec![3]),
+            Wait(15_000),
+            Store(Reports("began empty")),
+            Heal,
+            Wait(30_000),
+            Settle,
+        ]);
+    let reclaimed = restart_each(occupied, Store(LosesNothing))
+        .then([LAPSE, Stop(vec![0, 1, 2, 3])])
+        .then((0..4).map(RebootEmpty))
+        .then([Start(vec![0, 1, 2, 3]), Store(ServesWithin(30))]);
+    vec![
+        ("store-majority-is-unlisted", unlisted),
+        ("store-head-is-lost-at-rest", headless),
+        (
+            "store-head-is-lost-in-use",
+            exact(three().then([lose_head(), Store(KeepsServing(20))]), 3),
+        ),
+        ("store-unset-after-kill", unset(Kill)),
+        ("store-unset-after-stop", unset(Stop)),
+        ("store-founder-yields", reclaimed),
     ]
 }
 

@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use super::{Peer, Plan, Verdict, View, Wait, decide};
 use crate::consensus::replica::record::{Kind, Record, newest};
+use crate::consensus::survival::take::SKIPPED_EPOCHS;
 use crate::consensus::vault::LAPSE_TIME;
 use crate::consensus::vault::head::{Head, Hold};
+use crate::ids::{FormationId, NodeId};
 use crate::time::timeouts;
 
 /// What a node without a leader knows of its store.
@@ -98,7 +100,10 @@ fn loses_nothing(view: &View, store: &StoreView<'_>, plan: &Plan) -> bool {
         Ok(None) | Err(_) => store.is_attached,
     };
     let records: Vec<_> = view.records().collect();
-    is_current && !plan.is_branch && plan.copy.possible_loss(&records).is_none()
+    is_current
+        && !plan.is_branch
+        && !is_epoch_of_take(plan.epoch, formation)
+        && plan.copy.possible_loss(&records).is_none()
 }
 
 fn decide_take(view: &View, store: &StoreView<'_>, head: &Head) -> Ruling {
@@ -127,9 +132,11 @@ fn decide_take(view: &View, store: &StoreView<'_>, head: &Head) -> Ruling {
     if !view.is_forced && (!view.late.is_empty() || is_held && !have_replied && is_patient) {
         return store.wait("a node that may have a newer copy has not answered");
     }
+    let is_cut_off = view.peers().any(|it| may_be_cut_off(view, head, it));
     let needs_no_ticket = !is_held
         || view.is_forced
         || store.do_seeds_answer
+            && !is_cut_off
             && have_replied
             && view.peers().all(|it| it.report.leader.is_none());
     let Some((owner, copy)) = choose_owner(view, store, head) else {
@@ -138,6 +145,9 @@ fn decide_take(view: &View, store: &StoreView<'_>, head: &Head) -> Ruling {
     if !needs_no_ticket && !has_ticket(owner) {
         if has_ticket(&view.local) && owner.report.ticket.is_some() {
             return Ruling::Share;
+        }
+        if is_cut_off {
+            return store.wait("its lease has lapsed, but most voters are silent and may be serving without it. Mend the network; if they are gone for good, run `quorate recover`");
         }
         let silent: String = view.silent_seeds.iter().take(5).map(|it| format!(" {it}")).collect();
         return store.wait(&format!("its lease has lapsed, but the fleet may be serving without it at a seed that does not answer{silent}. Start a node there, or remove the address; if it is gone for good, run `quorate recover`"));
@@ -153,6 +163,42 @@ fn decide_take(view: &View, store: &StoreView<'_>, head: &Head) -> Ruling {
     let begun = view.records().filter(is_related).filter(|it| it.has_position());
     let epoch = begun.map(|it| it.formation().epoch).fold(head.history.formation.epoch, u64::max);
     Ruling::Take(Box::new(Plan { copy: copy.clone(), epoch, is_branch: false }))
+}
+
+/// Returns `true` if most voters in the log of `peer` may be serving on pledges, out of reach.
+///
+/// The seeds need not list those voters, so answers from all seeds do not rule that out. An observer
+/// counts only if it saw the tickets waived. It never has one, and could otherwise never take over.
+fn may_be_cut_off(view: &View, head: &Head, peer: &Peer) -> bool {
+    let log = peer.records().find(|it| it.kind == Kind::Log && head.covers(it.formation()));
+    let Some(log) = log else { return false };
+    let is_silent = |node: NodeId| {
+        let holder = log.position.holders.iter().find(|it| it.0 == node);
+        let is_replaced = holder.is_some_and(|(_, placement)| {
+            view.peers().any(|it| it.placement.address == placement.address)
+        });
+        let is_dead =
+            view.dead.contains(&node) || view.records().any(|it| it.node == node && it.is_dead);
+        !(view.has_replied(node) || is_replaced || is_dead)
+    };
+    let voters = &log.position.voters;
+    (peer.report.has_empty_roll || voters.iter().any(|set| set.contains(&peer.node)))
+        && voters.iter().any(|set| set.iter().filter(|it| is_silent(**it)).count() > set.len() / 2)
+}
+
+/// Returns `true` if `epoch` is so far ahead of `copy` that only a take can have proposed it.
+///
+/// A formation that begins without a take must not build on such an epoch. It would pass for the
+/// taker's successor, and overwrite the taker's writes in the store.
+pub(crate) const fn is_epoch_of_take(epoch: u64, copy: FormationId) -> bool {
+    // Half, because the copy may have gone through recoveries that the taker has not seen.
+    epoch.saturating_sub(copy.epoch) > SKIPPED_EPOCHS / 2
+}
+
+/// Returns the highest epoch that may have begun in the tenure of `copy`.
+pub(crate) fn last_epoch_in_tenure(view: &View, copy: FormationId) -> u64 {
+    let later = view.records().map(Record::formation).filter(|it| it.follows(copy));
+    later.map(|it| it.epoch).filter(|it| !is_epoch_of_take(*it, copy)).fold(copy.epoch, u64::max)
 }
 
 /// Chooses the newest copy and the node that continues from it, alike on all nodes.

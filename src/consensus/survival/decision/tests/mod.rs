@@ -2,6 +2,8 @@
 //!
 //! Node `n` ran on machine `n` and has ended, unless it answers. Node `10 + n` runs there now.
 
+mod with_store;
+
 use super::*;
 use crate::consensus::replica::record::Position;
 use crate::consensus::survival::resume::promise_record;
