@@ -22,7 +22,7 @@ use crate::consensus::replica::raft::Types;
 use crate::consensus::replica::wire::{Answer, COMMIT_NEXT, Call, SnapshotDone, SnapshotHeader};
 use crate::consensus::requests::{clearance, propose, read_index};
 use crate::consensus::survival::formation::may_enter;
-use crate::consensus::survival::manual_recovery::RecoveryMode;
+use crate::consensus::survival::manual_recovery::RecoveryMode::{self, DryRun, Execute};
 use crate::consensus::survival::shared::Survival;
 use crate::consensus::survival::{manual_recovery, reform, resume, split, survey};
 use crate::consensus::users;
@@ -115,6 +115,7 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
         matches!(call, Call::Describe { .. } | Call::Probe { .. } | Call::Applied { .. });
     match call {
         Call::Lookup(lookup) => Answer::Directed(Box::new(light.answer_lookup(lookup))),
+        Call::Pledge { tenure, waived } => Answer::Pledged(shared.vault.pledge(tenure, waived)),
         _ if !is_for_all && !shared.replica.state.is_following() => refusal("is a light node"),
         Call::Promise { .. } | Call::Bootstrap { .. } if shared.has_left_state() => {
             refusal("has a state")
@@ -135,10 +136,8 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
         Call::Probe { about, call_back } => shared.answer_probe(&about, call_back).await,
         Call::Resume { founder, from, next } => resume::answer(shared, founder, from, next).await,
         Call::Recover => recover(shared, None).await,
-        Call::RecoverWithReport { is_dry_run } => {
-            let mode = if is_dry_run { RecoveryMode::DryRun } else { RecoveryMode::Execute };
-            recover(shared, Some(mode)).await
-        }
+        Call::RecoverWithReport { is_dry_run: true } => recover(shared, Some(DryRun)).await,
+        Call::RecoverWithReport { is_dry_run: false } => recover(shared, Some(Execute)).await,
         Call::Withdraw { formation } => {
             shared.bootstrap_promise.withdraw(&shared.replica, formation)
         }
@@ -159,6 +158,7 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
             shared.observers.contact.set_quorum_lost(vote, is_lost);
             Answer::Done
         }
+        Call::Permit(request) => shared.vault.answer_permit(*request),
         Call::Survey => survey::survey(shared, None),
         Call::Yield { to, next } => survey::survey(shared, Some((to, next))),
         Call::ReadIndex { node, vote } | Call::Lease { node, vote } => {

@@ -70,6 +70,10 @@ pub(crate) fn handle_announcement(
 ///
 /// Otherwise in-memory voters have died, and `next` has continued with every acknowledged write.
 pub(super) fn needs_operator(shared: &Survival, next: FormationId) -> bool {
+    // With a store, its lease has decided, and the files are set aside.
+    if shared.vault.permit().is_attached() {
+        return false;
+    }
     let before = shared.replica.links.formation();
     // A larger gap may hide a recovery, even one from an older epoch than this node's.
     // Without journals no gap is allowed, because survivors may have lost the last writes.
@@ -84,6 +88,10 @@ pub(crate) async fn follow(shared: &Survival, next: FormationId) {
     let before = shared.replica.links.formation();
     if !next.follows(before) || shared.splits.has_left(next) {
         return;
+    }
+    // After a take, a permit of the old tenure must not carry over. Without a store there is none.
+    if next.epoch - before.epoch > super::take::SKIPPED_EPOCHS {
+        shared.vault.permit().revoke();
     }
     if shared.replica.log.is_durable() {
         // An empty folder has nothing to discard. Its node joins through `formation::step`.

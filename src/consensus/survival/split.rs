@@ -196,7 +196,10 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
     }
     let is_obsolete = replica.log.is_durable() && replica.has_entries() && cluster.replaces(&ours);
     // A formation that still has a leader has not ended by itself.
-    if is_obsolete && (shared.has_leader() || reform::needs_operator(shared, formation)) {
+    if is_obsolete
+        && !shared.vault.permit().is_attached()
+        && (shared.has_leader() || reform::needs_operator(shared, formation))
+    {
         return reform::stop(shared, formation).await;
     }
     // A node without a session has served no client.
@@ -223,6 +226,11 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
     tracing::warn!(%before, %formation, leader = %placement.address, "met another cluster of this fleet; joining it");
     match shared.yield_to(before, cluster, (index, settings)).await {
         Ok(true) => {
+            if ours.diverged_at(cluster).is_some() {
+                let former = shared.census.former_state.lock().clone();
+                shared.vault.notes.lock().yielded =
+                    former.map(|it| (it.formation(), it.position.index));
+            }
             shared.observers.upstream.add_known([(leader, placement)]);
             shared.reset_recovery(Some(format!("cluster {before} has yielded to it")));
         }
