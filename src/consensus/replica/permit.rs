@@ -37,6 +37,8 @@ impl Inner {
 #[derive(Debug, Default)]
 pub(crate) struct Permit {
     is_attached: AtomicBool,
+    /// Whether the leader is uploading the snapshot with which the cluster begins to use a store.
+    is_attaching: AtomicBool,
     inner: Mutex<Inner>,
     /// Becomes `true` when this node first hears of a store. The store's tasks sleep until then.
     pub(crate) is_store_known: watch::Sender<bool>,
@@ -56,6 +58,19 @@ impl Permit {
 
     pub(crate) fn is_attached(&self) -> bool {
         self.is_attached.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_attaching(&self, is_attaching: bool) {
+        self.is_attaching.store(is_attaching, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_attaching(&self) -> bool {
+        self.is_attaching.load(Ordering::SeqCst) && !self.is_attached()
+    }
+
+    /// Returns `true` if a stop of the whole cluster should leave its state in a store.
+    pub(crate) fn is_attached_or_attaching(&self) -> bool {
+        self.is_attaching() || self.is_attached()
     }
 
     pub(crate) fn attachment(&self) -> Option<Arc<Attachment>> {

@@ -196,6 +196,8 @@ pub(crate) struct PermitReply {
     pub(crate) is_listed: bool,
     pub(crate) complete_at: Option<Timestamp>,
     pub(crate) failure: Option<String>,
+    /// Whether the leader is storing the cluster's first snapshot.
+    pub(crate) is_attaching: bool,
 }
 
 /// A call to the leader about light nodes.

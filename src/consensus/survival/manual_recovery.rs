@@ -23,6 +23,7 @@ use super::take::Attempt;
 use super::{census, formation, recovery, resume};
 use crate::consensus::error::Error;
 use crate::consensus::replica::wire::{Answer, Call};
+use crate::consensus::vault::shared::NEWER_CHAIN;
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
@@ -207,6 +208,10 @@ async fn recover_with_store(
 async fn force_permit(shared: &Survival, mode: RecoveryMode) -> Result<Recovery, Refusal> {
     let replica = &shared.replica;
     let before = replica.links.formation();
+    // This cluster can never renew that head, so it would serve and store nothing.
+    if shared.vault.has_newer_chain() {
+        return Err(refusal(format!("the store cannot be used: {NEWER_CHAIN}")));
+    }
     let sight = shared.vault.look(&shared.vault.address().unwrap_or_default()).await;
     if sight.is_ok_and(|it| it.found.head().is_some_and(|head| !head.covers(before))) {
         return Err(refusal(

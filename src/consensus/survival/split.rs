@@ -228,7 +228,7 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
         Ok(true) => {
             if ours.diverged_at(cluster).is_some() {
                 let former = shared.census.former_state.lock().clone();
-                shared.vault.notes.lock().yielded =
+                shared.vault.notes.lock().merging =
                     former.map(|it| (it.formation(), it.position.index));
             }
             shared.observers.upstream.add_known([(leader, placement)]);

@@ -46,6 +46,10 @@ async fn watch(shared: &Survival) {
     let vault = &shared.vault;
     let replica = &shared.replica;
     loop {
+        let merging = vault.notes.lock().merging;
+        if merging.is_some() && !shared.splits.is_merging() {
+            vault.notes.lock().yielded = merging;
+        }
         if shared.has_leader() || replica.light_leader().is_some() {
             let sight = vault.notes.lock().sight.take();
             if let Some(head) = sight.as_ref().and_then(|it| it.found.head()) {

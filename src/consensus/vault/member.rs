@@ -60,6 +60,7 @@ impl Vault {
             is_listed: self.roll().iter().any(|it| it.process == request.ticket.process),
             complete_at,
             failure: if self.address().is_some() { self.failure() } else { Some(unset()) },
+            is_attaching: permit.is_attaching(),
         };
         let mut notes = self.notes.lock();
         notes.is_forced |= request.is_forced;
@@ -95,6 +96,7 @@ impl Vault {
             if let Some(id) = reply.permit_id.filter(|_| !left.is_zero()) {
                 self.permit().extend(id, start + left);
             }
+            self.permit().set_attaching(reply.is_attaching);
             self.set_failure(reply.failure.clone());
             self.notes.lock().complete_at = reply.complete_at;
         }
@@ -106,7 +108,16 @@ impl Vault {
 
     /// Ends this node's part in the store, after its session has ended. Does nothing without one.
     pub(crate) async fn leave(&self) {
-        let Some(attachment) = self.permit().attachment() else { return };
+        if self.replica.is_leader() && self.permit().is_attaching() {
+            self.await_first_snapshot().await;
+        }
+        let Some(attachment) = self.permit().attachment() else {
+            if let Some(store) = self.address().filter(|_| self.replica.is_leader()) {
+                let why = self.failure();
+                tracing::error!(store, why, "stopping before the store has a copy of the state");
+            }
+            return;
+        };
         if self.replica.is_leader() {
             self.flush(&attachment.address).await;
             if self.replica.is_leader() {
@@ -126,6 +137,28 @@ impl Vault {
             };
             let _is_late = timeout(timeouts::RESPONSE_TIMEOUT, removed).await.is_err();
         }
+    }
+
+    /// Lets the last leader finish attaching a store. New nodes would otherwise begin empty.
+    ///
+    /// Like [`Self::flush`], it gives up only without a majority, or if it has a data folder.
+    async fn await_first_snapshot(&self) {
+        tracing::warn!(store = self.address(), "waiting until the store has its first snapshot");
+        let started = Instant::now();
+        let mut last_led = started;
+        while self.replica.is_leader() {
+            if self.requests.observers.has_live_leader() {
+                last_led = Instant::now();
+            }
+            let gives_up = last_led.elapsed() > timeouts::CALL_TIMEOUT
+                || self.replica.log.is_durable() && started.elapsed() > timeouts::CATCH_UP_TIMEOUT;
+            if gives_up || !self.permit().is_attaching() || self.address().is_none() {
+                return;
+            }
+            sleep(timeouts::FAST_POLL_INTERVAL).await;
+        }
+        // A node has joined meanwhile, and may need this one's vote.
+        Box::pin(leave::resign(&self.voters)).await;
     }
 
     /// Serves the other leaving nodes to their end, and waits until the store has every write.

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use super::head::{Head, Hold};
 use super::remote::{Found, Remote};
+use super::shared::{NEWER_CHAIN, Vault};
 use super::term::{Term, no_majority};
 use super::{LAPSE_TIME, PERMIT_LOW, PERMIT_TIME, upload};
 use crate::bucket::Error;
@@ -35,6 +36,18 @@ fn refusal<T>(why: &str) -> Result<T, Error> {
     Err(Error::Invalid(why.to_owned()))
 }
 
+/// Records why a step has failed. Only a refusal changes what is known about the head; a failed
+/// request neither ends an attempt to attach nor disproves a newer chain.
+fn report(vault: &Vault, error: &Error) {
+    let is_refusal = matches!(error, Error::Invalid(_));
+    if is_refusal {
+        vault.permit().set_attaching(false);
+    }
+    if is_refusal || !vault.has_newer_chain() {
+        vault.set_failure(Some(error.to_string()));
+    }
+}
+
 /// Returns when the work of `term` must begin again, because its chain is no longer the head's.
 pub(super) async fn run(term: &Term) {
     let vault = &term.vault;
@@ -44,11 +57,12 @@ pub(super) async fn run(term: &Term) {
             match renewal.step().boxed().await {
                 Ok(ControlFlow::Break(())) => return,
                 Ok(ControlFlow::Continue(())) => {
+                    vault.permit().set_attaching(false);
                     let failure = term.upload_failure.lock().clone();
                     vault.set_failure(failure.or_else(|| term.prune_failure.lock().clone()));
                 }
                 Err(error) => {
-                    vault.set_failure(Some(error.to_string()));
+                    report(vault, &error);
                     sleep(timeouts::IDLE_INTERVAL).await;
                 }
             }
@@ -123,6 +137,7 @@ impl Renewal<'_> {
                 self.check_attach()?
             }
         }
+        vault.permit().set_attaching(!is_attached);
         vault.set_failure(Some("its first snapshot is not stored yet".to_owned()));
         if let Err(error) = self.create(&remote, &found).await {
             vault.set_failure(Some(error.to_string()));
@@ -168,9 +183,7 @@ impl Renewal<'_> {
             || base.chain.is_ahead_of(term.formation, committed, in_log.as_ref())
         {
             notes.newer_chain = id;
-            return refusal(
-                "it has later writes than the data folders; to continue from it, stop all nodes and move their data folders away",
-            );
+            return refusal(NEWER_CHAIN);
         }
         Ok(())
     }

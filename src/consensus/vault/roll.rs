@@ -144,7 +144,12 @@ pub(super) async fn run(term: &Term) {
         // After a stall, a node without a ticket may have taken the head. Only the store can tell.
         let awaits_store =
             !is_failing && lapsed_since.is_some_and(|at| at.elapsed() < timeouts::CALL_TIMEOUT);
+        // A new leader inherits a short permit. Pledges would cost the voters their tickets, which
+        // they need if this leader dies too, so its first renewal gets a chance.
+        let awaits_renewal =
+            !is_failing && term.written.borrow().is_none() && left > timeouts::CALL_TIMEOUT;
         let needs_round = left < PERMIT_LOW
+            && !awaits_renewal
             && !awaits_store
             && vault.permit().was_granted()
             && !vault.permit().is_shut();

@@ -22,6 +22,8 @@ use crate::time::{Timestamp, timeouts};
 
 /// From this age on, the stored copy is reported as a problem.
 const AGE_MAX: Duration = timeouts::CATCH_UP_TIMEOUT;
+/// Why a leader whose disk has gone back does not use the store.
+pub(crate) const NEWER_CHAIN: &str = "it has later writes than the data folders; to continue from it, stop all nodes and move their data folders away";
 
 /// The last read of the head.
 #[derive(Clone, Debug)]
@@ -56,6 +58,8 @@ pub(crate) struct Notes {
     pub(super) newer_chain: Option<(FormationId, Run)>,
     /// The formation and index of the state that this node has brought along from another cluster.
     pub(crate) yielded: Option<(FormationId, u64)>,
+    /// The same until that state is merged. Its stored copy must not be replaced before.
+    pub(crate) merging: Option<(FormationId, u64)>,
     /// Whether an operator has declared that no other side serves.
     pub(crate) is_forced: bool,
     /// Whether the last node has stored its last write.
@@ -165,6 +169,11 @@ impl Vault {
 
     pub(crate) fn failure(&self) -> Option<String> {
         self.notes.lock().failure.clone().map(|it| it.0)
+    }
+
+    /// Returns `true` if the leader has found the stored copy to be ahead of its log.
+    pub(crate) fn has_newer_chain(&self) -> bool {
+        self.failure().is_some_and(|it| it.contains(NEWER_CHAIN))
     }
 
     /// Returns the age of the stored copy, if this node is a replica that has heard of one.

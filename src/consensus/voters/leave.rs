@@ -368,7 +368,7 @@ async fn wait_for_demotion(shared: &Voters, node: NodeId, max_wait: Duration) ->
         }
         // Either the whole cluster is leaving, or the remaining nodes cannot take over.
         if shared.is_departing()
-            && !shared.replica.state.permit.is_attached()
+            && !shared.replica.state.permit.is_attached_or_attaching()
             && !shared.has_successor()
             && (shared.is_whole_cluster(&shared.leavers())
                 || shared.observers.has_live_leader() && shared.reason_to_stay().is_none())

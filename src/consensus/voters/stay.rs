@@ -138,7 +138,9 @@ impl Voters {
     /// Returns `true` if the whole fleet stops and has a store. Its leader then takes all votes and
     /// leaves last, so that it can store the last write.
     pub(super) fn stops_into_store(&self) -> bool {
-        self.replica.state.permit.is_attached() && self.is_departing() && !self.has_successor()
+        self.replica.state.permit.is_attached_or_attaching()
+            && self.is_departing()
+            && !self.has_successor()
     }
 
     /// Returns `true` if another leaving node still has a session or a vote.

@@ -45,6 +45,8 @@ pub(super) enum StoreStep {
     Waits(u64),
     /// Requires that a node reports a problem with these words.
     Reports(&'static str),
+    /// Waits until one does.
+    AwaitsReport(&'static str),
     /// From now on, a take may lose only writes that are later than this long ago.
     LosesAtMost(u64),
     /// From now on, no take may report a loss.
@@ -158,12 +160,8 @@ impl Fleet {
                 ensure(serves == should, || format!("serves is {serves}: {}", self.describe()))?;
             }
             StoreStep::KeepsServing(seconds) => self.keep_serving(Duration::from_secs(*seconds))?,
-            StoreStep::Reports(words) => {
-                let problems = self.problems();
-                ensure(problems.iter().any(|it| it.1.contains(words)), || {
-                    format!("the problems are {problems:?}")
-                })?;
-            }
+            StoreStep::Reports(words) => self.await_report(words, Duration::ZERO)?,
+            StoreStep::AwaitsReport(words) => self.await_report(words, Duration::from_secs(60))?,
             StoreStep::LosesAtMost(seconds) => {
                 self.checker.lock().takes.complete_up_to =
                     self.now.saturating_sub(Duration::from_secs(*seconds))
@@ -173,6 +171,15 @@ impl Fleet {
                 let is_done = self.recover()?;
                 ensure(is_done, || format!("no recovery: {}", self.describe()))?;
             }
+        }
+        Ok(())
+    }
+
+    fn await_report(&mut self, words: &str, time: Duration) -> Outcome {
+        let end = self.now + time;
+        while !self.problems().iter().any(|it| it.1.contains(words)) {
+            ensure(self.now < end, || format!("the problems are {:?}", self.problems()))?;
+            self.wait(POLL_INTERVAL)?;
         }
         Ok(())
     }

@@ -12,8 +12,8 @@ use super::plan::Step::{
 use super::plan::{Plan, Step};
 use super::random;
 use super::store::StoreStep::{
-    Break, Configure, DamageHead, KeepsServing, LosesAtMost, LosesNothing, Mend, Recover, Rename,
-    Reports, Secrets, ServesWithin, Unlist, Waits,
+    AwaitsReport, Break, Configure, DamageHead, KeepsServing, LosesAtMost, LosesNothing, Mend,
+    Recover, Rename, Reports, Secrets, ServesWithin, Unlist, Waits,
 };
 use crate::harness::rng::Rng;
 use crate::sim::setup::odds;
@@ -138,7 +138,15 @@ fn restarts() -> Vec<(&'static str, Plan)> {
 fn changes() -> Vec<(&'static str, Plan)> {
     let without = pods(6).then([Store(Configure(false))]).form(3);
     let rotate = |plan, secrets| restart_each(plan, Store(Secrets(secrets)));
+    let attaching = without
+        .clone()
+        .then([Stop(vec![0, 1, 2]), Store(Configure(true))])
+        .then([all_fail(Fault::Slow(Duration::from_millis(800))), Start(vec![0, 1, 2])])
+        .then([Store(AwaitsReport("first snapshot")), Store(LosesNothing), Stop(vec![0, 1, 2])])
+        .then((0..3).map(Remove))
+        .then([Store(Mend), Start(vec![3, 4, 5]), Store(ServesWithin(30))]);
     vec![
+        ("store-stop-in-first-upload", attaching),
         ("store-is-added", exact(restart_each(without, Store(Configure(true))), 3)),
         (
             "store-is-removed",
@@ -274,7 +282,13 @@ fn mishaps() -> Vec<(&'static str, Plan)> {
         .then([LAPSE, Stop(vec![0, 1, 2, 3])])
         .then((0..4).map(RebootEmpty))
         .then([Start(vec![0, 1, 2, 3]), Store(ServesWithin(30))]);
+    let overtaken = Plan { uses_dns: false, ..pods(4) }
+        .then([Store(Configure(false))])
+        .form(3)
+        .then([Stop(vec![0, 1, 2]), Store(Configure(true)), Start(vec![3])])
+        .then([Store(AwaitsReport("began empty")), Start(vec![0, 1, 2]), Wait(30_000), Settle]);
     vec![
+        ("store-founder-meets-journals", overtaken),
         ("store-majority-is-unlisted", unlisted),
         ("store-head-is-lost-at-rest", headless),
         (

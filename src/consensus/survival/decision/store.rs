@@ -73,7 +73,9 @@ pub(crate) fn decide_with_store(view: &View, store: &StoreView<'_>) -> Ruling {
         Verdict::Serve | Verdict::Join(_) | Verdict::Wait(Wait::Election | Wait::Outranked(_)) => {
             true
         }
-        Verdict::Resume(plan) => !view.is_forced && loses_nothing(view, store, plan),
+        Verdict::Resume(plan) => {
+            !view.is_forced && (loses_nothing(view, store, plan) || is_awaited(view, store, plan))
+        }
         Verdict::Wait(_) | Verdict::Bootstrap => false,
     };
     let hint =
@@ -104,6 +106,21 @@ fn loses_nothing(view: &View, store: &StoreView<'_>, plan: &Plan) -> bool {
         && !plan.is_branch
         && !is_epoch_of_take(plan.epoch, formation)
         && plan.copy.possible_loss(&records).is_none()
+}
+
+/// Returns `true` if the head belongs to a running cluster that began empty and will yield to `plan`.
+///
+/// That cluster has stopped serving, but renews the lease while it waits. If this node waited for
+/// the lease, neither would ever go on.
+fn is_awaited(view: &View, store: &StoreView<'_>, plan: &Plan) -> bool {
+    let Ok(Some(head)) = &store.head else { return false };
+    let runs_it = |it: &Peer| {
+        it.report.leader.is_some() && it.report.formation == Some(head.history.formation)
+    };
+    head.history.is_provisional()
+        && plan.copy.formation().lineage != head.tenure.lineage
+        && plan.copy.history.outranks(&head.history)
+        && view.others.iter().any(runs_it)
 }
 
 fn decide_take(view: &View, store: &StoreView<'_>, head: &Head) -> Ruling {
