@@ -30,7 +30,7 @@ NAMES = [
     "outages",
 ]
 # These run only when they are named.
-OPTIONAL = ["hiqlite"]
+OPTIONAL = ["hiqlite", "instructions"]
 # The load average above which times are unreliable.
 LOAD_MAX = 3
 

@@ -25,7 +25,7 @@ const LOAD_MAX: f64 = 3.0;
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "In Python: throughput, cost, memory, packets, calls, durable, scripts, leaderboard, limits, \
-    streams, rdb, jobs, voters, distance, eviction, game, joins, fleet, outages, hiqlite. \
+    streams, rdb, jobs, voters, distance, eviction, game, joins, fleet, outages, hiqlite, instructions. \
     `bench compare` runs several, and `bench compare --help` lists their options."
 )]
 pub enum Bench {
