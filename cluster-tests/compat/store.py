@@ -257,6 +257,21 @@ def kill_twelve(fleet):
     return kill_all(fleet, fleet.start(12))
 
 
+def large(fleet):
+    """Stops and kills a fleet with 200 MB of state."""
+    values = {f"key-{number}": secrets.token_urlsafe(45_000) for number in range(3_400)}
+    pods = fleet.start(3)
+    for key, value in values.items():
+        pods[0].call(f"SET {key} {value}")
+    start = time.time()
+    fleet.end(pods, True)
+    stopped = time.time()
+    pods = fleet.start(3)
+    text = f"stop {stopped - start:.1f} s, start {time.time() - stopped:.1f} s; after a kill: {kill_all(fleet, pods)}"
+    assert all(fleet.pods[-1].call(f"GET {key}") == value for key, value in values.items()), "a value was lost"
+    return text
+
+
 def pair(fleet, role, fault):
     pods = fleet.start(2)
     leader = until(lambda: next((it for it in pods if it.status()["raft"]["role"] == "leader"), None))
@@ -373,7 +388,8 @@ def cost(fleet):
 
 
 def main(kind="folder", *chosen):
-    cases = [(recreate, 12), (recreate, 1), (kill_all,), (kill_twelve,), (damage,), (prune,), (restore,), (cost,)]
+    cases = [(recreate, 12), (recreate, 1), (kill_all,), (kill_twelve,), (large,)]
+    cases += [(damage,), (prune,), (restore,), (cost,)]
     cases += [(pair, role, fault) for role in ("leader", "follower") for fault in ("dies", "cut", "isolated")]
     cases += [(outage, fault) for fault in (["down", "slow", "mute"] if kind == "s3" else ["down"])]
     cases = {"-".join(map(str, [case.__name__, *rest])): (case, rest) for case, *rest in cases}
