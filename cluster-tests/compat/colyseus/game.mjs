@@ -94,6 +94,7 @@ const answers = {
     const error = await matchMaker.remoteRoomCall(roomId, "addScore", [0]).then(() => null, (error) => String(error.message));
     return [performance.now() - begin, error];
   },
+  command: (...words) => matchMaker.presence.handle.command(words),
   status: () => matchMaker.presence.handle.status(),
   usage: () => ({ memory: process.memoryUsage(), cpu: process.cpuUsage() }),
   exit: () => leave(),
