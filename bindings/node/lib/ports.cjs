@@ -119,7 +119,8 @@ class Ports {
   ioredis() {
     const shared = this.#shared;
     if (shared.isGone) throw new QuorateError("STOPPED", "this node has left its cluster");
-    // The call is not awaited, so the port does not keep the event loop alive.
+    // The addon answers this call only when the port closes. Bypass `shared.ask`, which would keep the event loop alive
+    // until then.
     const login =
       shared.privateRedis ?? /** @type {Login} */ (JSON.parse(shared.native.openPrivateRedis(shared.next())));
     shared.privateRedis = login;

@@ -169,7 +169,8 @@ class Internals {
   }
 
   /**
-   * Returns how many collections and objects are attached to the `Rewind` instances in a room's fields.
+   * Counts the collections and objects whose history the room records with `Rewind`, Colyseus' lag compensation. A
+   * restored room tracks only those that `onCreate` attaches, so a room cannot move if this count has grown since.
    *
    * @param {Room} room
    */

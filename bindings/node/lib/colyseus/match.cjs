@@ -197,8 +197,8 @@ class Match {
   }
 
   /**
-   * Returns the digest that prefixes a save: `kind` if quorate 0.3 can restore it too, and otherwise `family` (see
-   * `saves.cjs`).
+   * Returns the mark at the start of a save, which tells a process whether it can restore the room (see `saves.cjs`).
+   * quorate 0.3 recognizes only `kind`. A save with data that 0.3 would lose is marked with `family`, so 0.3 skips it.
    *
    * @param {import("./saves.cjs").Saved} saved
    */

@@ -146,8 +146,8 @@ class Router {
     await Promise.all(
       [...owners].map(async (node) => {
         const hasAsked = await this.detours.ask(node);
-        // The room's process knows which `isUnsure` clients are not young. It reroutes them without that delay, which
-        // ends this wait early.
+        // Wait for clients that may have joined too recently to reconnect. Only the room's process knows whether an
+        // `isUnsure` client really has. If not, it reroutes the client now, and the closed socket leaves `young()`.
         await wait(() => young().every((player) => player.node !== node));
         if (hasAsked) await until(() => socketsTo(node).length === 0, REROUTE_MS, LOOK_MS);
         else await Promise.all(socketsTo(node).map((socket) => fleet.inTurn(1, () => socket.destroy())));

@@ -401,7 +401,8 @@ class Fleet {
   /** Acts on a message that has not come through the log. @param {string} uid @param {number} seq @param {Message} message */
   deliverDirect(uid, seq, message) {
     if (this.log && audienceOf(message)) {
-      // Advance the log position, so that this packet's offset differs from that of the previous one.
+      // A reconnecting client names its last packet by an offset, which includes the log index and `this.seq`. This
+      // packet does not advance the index, so advance `this.seq`, or it would share the previous packet's offset.
       this.seq += 1;
       if (!this.hasOlder(false)) this.noteUnlogged();
     }

@@ -58,10 +58,12 @@ class Requests {
   }
 
   /**
-   * Sends a request. Throws if it cannot be encoded.
+   * Sends a request, and passes each answer to `take`. Resolves when every live receiver has answered, and rejects
+   * after `timeoutMs`. Throws if the message cannot be encoded.
    *
    * @param {string[]} channels @param {Message} message @param {number} timeoutMs @param {Request["take"]} take
-   * @param {boolean} [isBare] whether it needs neither the log nor the table of servers, and so has no roll call
+   * @param {boolean} [isBare] whether to bypass the recovery log and skip the roll call, which needs the list of
+   *   servers. `repair.cjs` sets it, because its requests must work while those are missing.
    * @returns {Promise<void>}
    */
   ask(channels, message, timeoutMs, take, isBare = false) {

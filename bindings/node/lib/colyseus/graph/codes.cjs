@@ -17,14 +17,14 @@ const TABLE_MAX = 500;
 /** @typedef {string | number} Code A string is hashed, because it may be a password. */
 /** @typedef {[context: string, code: Code, isCompared?: boolean]} Use */
 /**
- * The codes of one release.
+ * How one release of the game uses its codes. Comparing this between two releases shows which codes changed meaning.
  *
- * `uses` lists, for each field or variable name, the codes assigned to it or compared with it, in source order. A use's
- * context is `=` and the constant's name, or else a digest of the surrounding statement. The entry named "" lists all
- * enum members.
+ * `uses` lists, for each field or variable name, the codes assigned to it or compared with it, in source order. Each
+ * has a context, which identifies the same use in another release. For a named constant, that is `=` followed by the name.
+ * For a literal, it is a digest of the surrounding statement. The entry with the empty name lists all enum members.
  *
- * `tables` lists the constant collections that a field or variable indexes, with the digests of an array's elements or
- * else the keys.
+ * `tables` has an entry for each lookup in a constant collection, such as `CARDS[this.top]`. Its `elements` are the
+ * digests of the elements if the collection is an array, and otherwise its keys.
  *
  * @typedef {{ uses: Array<[name: string, uses: Use[]]>, tables: Array<[name: string, table: string, elements: string[]]> }} Codes
  */

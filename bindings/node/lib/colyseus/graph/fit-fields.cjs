@@ -192,8 +192,8 @@ function targetsOf(fit, { home, isOwn, object, node, name }) {
 }
 
 /**
- * Reports new fields and containers that have no value, because the code that now fills them may have run before the
- * move.
+ * Reports fields and containers that the new release needs, but that are unset or empty in the restored room. For
+ * example, the new `startRound` sets `this.deadline`, but the running round was started by the old one, which did not.
  *
  * @param {Fit} fit
  */

@@ -81,8 +81,8 @@ function checkKinds(fit) {
         fit.report("meaning", name, [held.holder], () => `${held.path} has another layout in this release`);
       if (kind === "null" && (sources.includes(kind) || !lost.includes(kind))) continue;
       const isLost = (/** @type {string} */ one) => kindsOf(one).includes(kind) || kindsOf(one).length === 0;
-      // If the new code still assigns this type, that may only be an initial 0 or "". It does not prove that other
-      // saved values are valid.
+      // It is not enough that the new code still assigns the saved type: a field may start as "", and now get objects
+      // where it got ids. So also require a falsy saved value, or that no removed assignment has a known type.
       const isKept = sources.includes(kind) && (!held.value || lost.every((one) => kindsOf(one).length === 0));
       if (!kind || isKept || !lost.some(isLost)) continue;
       if (kinds.length > 0 && !kinds.includes(kind)) reportKind(fit, name, held, kinds[0]);

@@ -67,7 +67,8 @@ class Origin {
   /** The number of instances for each prototype. @type {Map<object, number>} */
   counts = new Map();
   /**
-   * Each object's index in the table of the previous save. Reusing it keeps the difference between saves small.
+   * A save is a table with one row for each object, and this is the row that each object last had. The next save puts
+   * it in the same row, so that few bytes change. That matters because only the changed bytes are replicated.
    *
    * @type {WeakMap<object, number>}
    */
