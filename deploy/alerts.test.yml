@@ -41,3 +41,13 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
             exp_annotations: { summary: "a has a silent seed, a blocked link or a split: `quorate status` names it" }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_store_copy_age_seconds{instance="a"}', values: "1+60x3" }
+      - { series: 'quorate_store_copy_age_seconds{instance="b"}', values: "1 1 1 600" }
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: QuorateStoreBehind
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations: { summary: "a reports an old copy in the store: a crash of all machines would lose the later writes" }

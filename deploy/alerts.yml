@@ -79,3 +79,9 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "the certificate of {{ $labels.instance }} expires within a week"
+      - alert: QuorateStoreBehind
+        expr: quorate_store_copy_age_seconds > 30
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} reports an old copy in the store: a crash of all machines would lose the later writes"

@@ -44,7 +44,13 @@ async function freePort() {
 /** Runs the release as PM2 would, but apart from the fleet. Throws unless it gets ready and stays up. */
 async function tryRelease(app) {
   const folder = mkdtempSync(join(tmpdir(), "trial-"));
-  const apart = { PORT: await freePort(), NODE_APP_INSTANCE: 0, QUORATE_URL: "", QUORATE_RENDEZVOUS: folder };
+  const apart = {
+    PORT: await freePort(),
+    NODE_APP_INSTANCE: 0,
+    QUORATE_URL: "",
+    QUORATE_STORE: "",
+    QUORATE_RENDEZVOUS: folder,
+  };
   const interpreter = app.exec_interpreter === "node" ? process.execPath : app.exec_interpreter;
   const words = [
     interpreter === "none" ? [] : [interpreter, app.node_args ?? []],

@@ -11,8 +11,7 @@ use tokio::net::TcpStream;
 
 use super::recover::RecoverFn;
 use super::{Access, Config, Error, Server, StatusSource, metrics};
-use crate::consensus::StoreStatus;
-use crate::consensus::{KeptState, Recovery, Refusal};
+use crate::consensus::{KeptState, Recovery, Refusal, StoreStatus};
 use crate::ids::{FormationId, NodeId};
 use crate::node::status::{
     ClusterStatus, Counts, ExtendedStatus, FollowStatus, MemberStatus, MessagesStatus, NodeStatus,
@@ -249,11 +248,14 @@ async fn metrics_are_prometheus_text_with_escaped_labels() {
     }
 }
 
+fn all_metrics() -> String {
+    let store = Some(StoreStatus { copy_age_ms: Some(1), ..StoreStatus::default() });
+    metrics::render(&ExtendedStatus { store, ..status(State::Ready, None).extended(false) })
+}
+
 #[test]
 fn the_manual_lists_exactly_the_metrics_of_a_node() {
-    let store = Some(StoreStatus { copy_age_ms: Some(1), ..StoreStatus::default() });
-    let text =
-        metrics::render(&ExtendedStatus { store, ..status(State::Ready, None).extended(false) });
+    let text = all_metrics();
     let served = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     let served: Vec<_> = served.collect();
     let listed: Vec<_> = include_str!("../../../../docs/metrics.md").split('`').collect();
@@ -343,10 +345,9 @@ async fn recover_requires_an_operator_and_reports_the_outcome() {
     assert!(status.contains("409") && text.contains("leader with a quorum (node 1)"), "{text}");
 }
 
-#[tokio::test]
-async fn every_metric_of_the_dashboard_and_the_alerts_exists() {
-    let server = open(&Config::default(), State::Ready, None).await;
-    let text = get(&server, "/metrics").await.1;
+#[test]
+fn every_metric_of_the_dashboard_and_the_alerts_exists() {
+    let text = all_metrics();
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy");
     let is_separator = |c: char| !c.is_ascii_alphanumeric() && c != '_';
     let mut count = 0;
