@@ -327,7 +327,9 @@ impl Voters {
     /// would have to fetch the whole state again from another source.
     fn is_sending_copy(&self) -> bool {
         let voters = self.replica.voters();
-        let wanted = COPIES_MIN.min(self.replica.voting().target);
+        // A store is a copy too. With one, two machines may never get a third voter.
+        let stored = usize::from(self.replica.state.permit.is_attached());
+        let wanted = (COPIES_MIN - stored).min(self.replica.voting().target);
         if voters.difference(&self.leaving()).count() >= wanted {
             return false;
         }

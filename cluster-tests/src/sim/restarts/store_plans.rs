@@ -178,6 +178,12 @@ fn pairs() -> Vec<(&'static str, Plan)> {
     };
     let down = |machine| Store(Break(vec![machine], Fault::Down));
     vec![
+        (
+            "store-three-shrink-to-a-pair",
+            formed(Plan { two_process: vec![1], ..pods(3) }, 1)
+                .then([Start(vec![1]), Settle, Start(vec![2]), Settle])
+                .then([Stop(vec![0]), Remove(0)]),
+        ),
         ("store-pair-leader-dies", pair(vec![0], &[], &[Remove(0)])),
         ("store-pair-follower-dies", pair(vec![0], &[], &[Remove(1)])),
         ("store-pair-is-cut", pair(vec![0, 1], &[], &[Cut(vec![0])])),
