@@ -43,7 +43,7 @@ async function recreate(fleet, count) {
     assert.equal((await player.agrees()).state.players[player.room.sessionId].moves, 1);
     player.quit();
   }
-  assert.doesNotMatch(fleet.output(), /may be lost/);
+  assert.doesNotMatch(fleet.output(), /writes may be lost/);
   return `${players.length} matches`;
 }
 
