@@ -47,6 +47,7 @@ async function tryRelease(app) {
   const apart = {
     PORT: await freePort(),
     NODE_APP_INSTANCE: 0,
+    QUORATE_TRIAL: "1",
     QUORATE_URL: "",
     QUORATE_STORE: "",
     QUORATE_RENDEZVOUS: folder,

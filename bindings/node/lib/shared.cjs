@@ -72,8 +72,10 @@ class Shared {
     const given = JSON.parse(options);
     const found = context(given);
     this.project = given.project ?? found.project;
+    // A trial of a release must never join the real cluster, whatever its code and its variables say.
+    const settings = process.env.QUORATE_TRIAL ? JSON.stringify({ alone: true }) : options;
     try {
-      this.native = new NativeNode(options, () => this.pump(), JSON.stringify(found));
+      this.native = new NativeNode(settings, () => this.pump(), JSON.stringify(found));
     } catch (error) {
       throw refusal(error);
     }

@@ -79,6 +79,22 @@ for (const [options, env] of [
   });
 }
 
+test("the trial of a release joins no cluster, whatever its options say", async (t) => {
+  const folder = place();
+  await game(t, folder, { cluster: "mine" });
+  const file = project(
+    folder,
+    "release",
+    `${IMPORT}
+    const presence = new ClusterPresence({ cluster: "mine" });
+    console.log(await presence.incr("n"));
+    await new ClusterDriver(presence).shutdown();`,
+  );
+  const env = environment(folder, { QUORATE_TRIAL: "1" });
+  const { stdout } = await promisify(execFile)(process.execPath, [file], { env });
+  assert.equal(Number(stdout), 1);
+});
+
 test("a server that boots after its shutdown joins again, and hears its topics", async () => {
   const presence = new ClusterPresence({ alone: true });
   const driver = new ClusterDriver(presence);

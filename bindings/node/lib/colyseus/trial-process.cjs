@@ -10,17 +10,12 @@ const { pathToFileURL } = require("node:url");
 /** How long a module that exports no room may take to call `attach`. */
 const ATTACH_MAX_MS = 10_000;
 
-const native = require("../native.cjs");
-native.NativeNode = new Proxy(native.NativeNode, {
-  construct: (NativeNode, [, ...rest]) => new NativeNode(JSON.stringify({ alone: true }), ...rest),
-});
 const { listen } = Server.prototype;
 Server.prototype.listen = function (/** @type {any[]} */ ...words) {
   const callbacks = words.filter((word) => typeof word === "function");
   return Reflect.apply(listen, this, [0, "127.0.0.1", ...callbacks]);
 };
 
-// Load these after the patches above, because modules keep the references that they import at load time.
 const { Arrival } = require("./arrival.cjs");
 const { PLAN, RoomTypes } = require("./room-types.cjs");
 const { unpack } = require("./saves.cjs");

@@ -11,8 +11,8 @@ const { fileURLToPath } = require("node:url");
 const { within } = require("./wait.cjs");
 
 /**
- * The environment variable that marks the child, so that it forks no child of its own. Also the key of the IPC
- * messages.
+ * The environment variable that marks the child, so that it joins no cluster and forks no child of its own. Also the
+ * key of the IPC messages.
  */
 const VARIABLE = "QUORATE_TRIAL";
 const ANSWER_MAX_MS = 60_000;
