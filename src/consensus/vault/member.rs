@@ -156,9 +156,11 @@ impl Vault {
                 return;
             }
             sleep(timeouts::FAST_POLL_INTERVAL).await;
+            if !self.replica.is_leader() {
+                // A node has joined meanwhile. It may need this one's vote, or hand the lead back.
+                Box::pin(leave::resign(&self.voters)).await;
+            }
         }
-        // A node has joined meanwhile, and may need this one's vote.
-        Box::pin(leave::resign(&self.voters)).await;
     }
 
     /// Serves the other leaving nodes to their end, and waits until the store has every write.

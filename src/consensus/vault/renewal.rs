@@ -140,7 +140,7 @@ impl Renewal<'_> {
         vault.permit().set_attaching(!is_attached);
         vault.set_failure(Some("its first snapshot is not stored yet".to_owned()));
         if let Err(error) = self.create(&remote, &found).await {
-            vault.set_failure(Some(error.to_string()));
+            report(vault, &error);
             sleep(RENEWAL_INTERVAL).await;
         }
         Ok(ControlFlow::Break(()))
@@ -193,7 +193,8 @@ impl Renewal<'_> {
         if vault.replica.state.level() < Level::V0_5 {
             refusal(super::member::NEEDS_LEVEL)
         } else if !vault.do_all_replicas(&|setting| setting == Some(&self.term.address)) {
-            refusal("not all replicas have this setting yet")
+            // No refusal: a new leader may just not have heard from them.
+            Err(Error::Failed("not all replicas have this setting yet".to_owned()))
         } else {
             Ok(())
         }
