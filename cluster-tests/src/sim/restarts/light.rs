@@ -200,14 +200,9 @@ impl Fleet {
         }
     }
 
-    /// Returns `true` if a process has a data folder, or votes beside one that has.
-    /// With a store, two machines have up to four voters, and each needs a copy too.
+    /// Returns `true` if a process has a data folder or votes, whatever number `copy` asks for.
     fn needs_copy(&self, process: usize) -> bool {
-        let voters = self.running().filter(|it| self.votes(*it));
-        let machines: BTreeSet<_> = voters.map(|it| it / SLOTS).collect();
-        let is_even_split = self.plan.has_store && machines.len() == 2;
-        self.plan.has_disk(process)
-            || self.votes(process) && (is_even_split || !self.plan.durable.is_empty())
+        self.plan.has_disk(process) || self.votes(process)
     }
 
     pub(super) fn votes(&self, process: usize) -> bool {
