@@ -307,6 +307,10 @@ impl Voters {
 
     /// Returns `true` if this node is linked to enough voters for an election.
     fn can_elect(&self) -> bool {
+        // Other nodes have taken the store's lease. The linked voters may have left for them.
+        if self.replica.state.permit.is_revoked() {
+            return false;
+        }
         let linked = self.replica.links.transport.linked().borrow().clone();
         self.is_majority(|node| node == self.replica.node || linked.contains(&node))
     }

@@ -235,6 +235,12 @@ fn outages() -> Vec<(&'static str, Plan)> {
             isolate(Fault::Down).then([Store(Mend), Wait(3_000), Write, Heal]),
         ),
         (
+            "store-deposed-voters-stop",
+            isolate(Fault::Down)
+                .then([Store(Mend), Wait(3_000), Stop(vec![1]), Stop(vec![0])])
+                .then([Heal, Start(vec![0, 1])]),
+        ),
+        (
             "store-old-write-lands-late",
             isolate(LATE).then([Wait(5_000), Store(Mend), Wait(3_000), Write, Heal]),
         ),
