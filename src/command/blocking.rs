@@ -140,6 +140,11 @@ impl BlockingCommand {
         matches!(self, Self::ReadGroup { .. })
     }
 
+    /// Returns `true` if the command takes elements that are put back unless they are confirmed.
+    pub(crate) const fn is_pop(&self) -> bool {
+        matches!(self, Self::Pop { .. } | Self::PopFirst { .. } | Self::PopSorted { .. })
+    }
+
     /// Returns the timeout; `None` blocks forever.
     #[must_use]
     pub const fn timeout(&self) -> Option<Duration> {

@@ -390,6 +390,11 @@ impl Consensus {
         self.shared.replica.state.pending.session()
     }
 
+    /// Returns `true` once this node ends its session in order to leave. It opens no other.
+    pub(crate) fn is_retired(&self) -> bool {
+        self.shared.replica.state.pending.is_retired()
+    }
+
     /// The clients of this node.
     #[must_use]
     pub fn clients(&self) -> &Clients {

@@ -399,6 +399,8 @@ async fn wait(
 ) -> Result<(Reply, Option<Receipt>), consensus::Error> {
     let is_consumer = matches!(&operation.command,
         Command::List(ListCommand::Blocking(command)) if command.is_group_read());
+    let is_pop = matches!(&operation.command,
+        Command::List(ListCommand::Blocking(command)) if command.is_pop());
     let mut cause = None;
     loop {
         let reply = consensus.claim_for(caller.as_ref(), operation.clone()).await?;
@@ -429,6 +431,10 @@ async fn wait(
             // return them.
             (Err(consensus::Error::SessionLost), None) if is_consumer => {
                 return Err(consensus::Error::Unknown);
+            }
+            // This node has left. The end of its session puts back whatever was popped meanwhile.
+            (Err(consensus::Error::Unknown), _) if is_pop && consensus.is_retired() => {
+                return Err(consensus::Error::Stopped);
             }
             // The wait ended with its session, so block again under the new one.
             (Err(consensus::Error::SessionLost), None) => {}

@@ -319,6 +319,29 @@ async fn a_program_that_hangs_loses_its_bound_state_until_it_resumes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_write_that_a_gateway_passes_on_before_it_loses_its_leader_is_unknown() {
+    let mut fleet = TestFleet::start(CopyMode::Never).await;
+    exec(&fleet.light, "SET n 0").await;
+    let _gateway = fleet.take_gateway();
+    for replica in &fleet.replicas {
+        fleet.network.isolate(replica.address());
+    }
+    let replies = fleet.light.execute(vec![request("INCR n")]).await;
+    assert_eq!(replies, [Err(Error::Unknown)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leave_ends_a_blocked_pop_as_stopped() {
+    let fleet = TestFleet::start(CopyMode::Never).await;
+    for node in [&fleet.light].into_iter().chain(&fleet.replicas) {
+        let mut pop = Box::pin(node.wait(Operation::new(0, command("BLPOP l 0")), pending()));
+        assert!(timeout(Duration::from_secs(1), &mut pop).await.is_err());
+        in_time(node.leave()).await;
+        assert_eq!(in_time(pop).await, Err(Error::Stopped));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn calls_survive_the_death_of_the_gateway() {
     let mut fleet = TestFleet::start(CopyMode::Never).await;
     let gateway = fleet.take_gateway();
