@@ -35,7 +35,7 @@ pub(crate) struct Light {
     pub(crate) reads: mpsc::Sender<PendingRead>,
     pub(crate) handler: OnceLock<QueryHandler>,
     /// The stream on which this gateway passes writes to the leader.
-    pub(super) route: watch::Sender<Option<(FormationId, mpsc::Sender<ForwardedBatch>)>>,
+    pub(crate) route: watch::Sender<Option<(FormationId, mpsc::Sender<ForwardedBatch>)>>,
     /// The last status and figures that this gateway has sent to all its light nodes.
     pub(super) status: Mutex<GatewayStatus>,
     pub(super) figures: Mutex<Option<Arc<Figures>>>,

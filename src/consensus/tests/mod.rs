@@ -7,6 +7,7 @@ mod bootstrap;
 mod compaction;
 mod features;
 mod frozen;
+mod gateway;
 mod golden;
 mod intake;
 mod lease;

@@ -26,6 +26,7 @@ mod transactions;
 
 use self::runner::Runner;
 use super::Limits;
+use crate::command::{Action, Entry};
 
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 const SYNTAX: &str = "-ERR syntax error";
@@ -331,6 +332,17 @@ fn expired_key_is_hidden_then_removed_by_the_replicated_clock() {
     runner.wait(0);
     runner.expect(&[("GET k", "nil"), ("TTL k", ":-2"), ("DBSIZE", ":0"), ("KEYS *", "*[]")]);
     assert_eq!(runner.keyspace.databases[0].len(), 0);
+}
+
+#[test]
+fn an_entry_with_an_earlier_time_does_not_set_the_clock_back() {
+    let mut runner = Runner::new();
+    let start = runner.at;
+    runner.wait(1_000);
+    let later = runner.keyspace.now();
+    runner.keyspace.apply(1, &Entry { at: start, action: Action::Tick });
+    assert!(later > start);
+    assert_eq!(runner.keyspace.now(), later);
 }
 
 #[test]
