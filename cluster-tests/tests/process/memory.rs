@@ -82,6 +82,10 @@ async fn fill_and_restart(is_durable: bool) -> Outcome {
     let mut cluster = start_limited(3, is_durable).await?;
     cluster.wait_for_voters().await?;
     let mut client = cluster.nodes[0].client().await?;
+    // Only the full tier fills the default limit, which takes a minute in a debug build.
+    if std::env::var_os("QUICK_TESTS").is_some_and(|value| value == "1") {
+        assert_eq!(client.ask("CONFIG SET maxmemory 16mb").await?.error_text(), None);
+    }
     fill(&mut client, &WRITES, 40_000).await?;
     // Make room for the small write that the readiness check performs.
     assert_eq!(client.ask("DEL string:0 string:7").await?, Reply::Integer(2));

@@ -124,7 +124,7 @@ async fn a_ttl_elapses_while_all_nodes_are_down() {
     let disks = vec![SimDisk::new(), SimDisk::new(), SimDisk::new()];
     let started = Instant::now();
     let nodes = Round(0).start_all(&network, &disks).await;
-    for (key, seconds) in [("gone", 500), ("left", 1_100)] {
+    for (key, seconds) in [("gone", 500), ("left", 1_020)] {
         assert_eq!(exec(&nodes[0], &format!("SET {key} v EX {seconds}")).await, Reply::Ok);
     }
     // Elections take a random time, in both rounds.
@@ -136,7 +136,7 @@ async fn a_ttl_elapses_while_all_nodes_are_down() {
     exec(&nodes[1], "SET stamped v").await;
     assert_eq!(exec(&nodes[0], "EXISTS gone").await, Reply::Integer(0));
     let ttl = exec(&nodes[2], "TTL left").await;
-    let expected = Duration::from_secs(100) + first_round_time - started.elapsed();
+    let expected = Duration::from_secs(20) + first_round_time - started.elapsed();
     let is_near = |seconds: i64| seconds.unsigned_abs().abs_diff(expected.as_secs()) <= 1;
     assert!(matches!(ttl, Reply::Integer(seconds) if is_near(seconds)), "{ttl:?}, {expected:?}");
     tokio::time::sleep(expected + Duration::from_secs(2)).await;
