@@ -12,7 +12,7 @@ from counters import at_rest, for_each, own_network
 from figures import medians, plot, table
 from game import Game, check_entries, counts, install_game, start
 from packages import addon
-from servers import Fleet, free_ports, redis
+from servers import Fleet, free_ports, http, redis, until
 
 SIZE = 300
 PROCESSES = [4, 8, 16, 32]
@@ -20,6 +20,9 @@ PROCESSES = [4, 8, 16, 32]
 ROOMS = {"1 room": 1, "100 rooms": 100}
 # Joins in each process before the first round. Node.js compiles a function only after it has run often.
 WARM_UP = 40
+# A fleet above this size keeps copies only on three voters and two spares.
+SMALL_FLEET = 10
+REPLICAS = 5
 
 
 def measure(games: tuple[Game, Game], count: int, rounds: int) -> dict[str, dict[str, float]]:
@@ -31,6 +34,11 @@ def measure(games: tuple[Game, Game], count: int, rounds: int) -> dict[str, dict
     return medians(results)
 
 
+def is_settled(fleet: Fleet) -> bool:
+    """Surplus replicas raise the idle cost, which is measured first and subtracted from later figures."""
+    return len(fleet) <= SMALL_FLEET or sum(http(f"{one.url}/status")["node"]["copy"] for one in fleet) <= REPLICAS
+
+
 def run(size: int, options: Namespace) -> None:
     folder = install_game()
     lines: dict[str, dict[int, float]] = {}
@@ -40,6 +48,7 @@ def run(size: int, options: Namespace) -> None:
             for game in games:
                 game.open(processes)
                 game.play("join", WARM_UP * processes * size // SIZE)
+            until("the other nodes to be light", partial(is_settled, fleet), pause=1)
             print(f"\n{processes} processes, one player at a time")
             table(counted := counts(*games, max(30, size // 3)))
             # In a larger fleet, these few joins leave each process too idle to defer its counts.
@@ -53,5 +62,5 @@ def run(size: int, options: Namespace) -> None:
                 for side, figures in found.items():
                     lines.setdefault(f"{side}, {label}", {})[processes] = figures["processor ms"]
     if options.plot:
-        title = "ms of processor time for a join, by the open rooms in each process"
+        title = "ms of CPU time for a join, by the open rooms in each process"
         Path(options.plot).write_text(plot(title, "game processes", lines))
