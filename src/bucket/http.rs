@@ -1,6 +1,6 @@
 //! HTTP/1.1 to one endpoint, with reused connections and bounded replies.
 //!
-//! It follows no redirect and runs no task. Errors never quote a URL's query, a header or a
+//! The client follows no redirect and runs no task. Errors never quote a URL's query, a header or a
 //! server's message, because each of them may contain a credential.
 
 use std::io;

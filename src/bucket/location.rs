@@ -15,7 +15,7 @@ pub enum Location {
     S3 {
         /// The bucket's name.
         bucket: String,
-        /// What precedes each object's name. It is empty or ends in a slash.
+        /// The prefix of each object's name: empty, or ending in a slash.
         prefix: String,
     },
     /// `file:///PATH`. The folder must exist, so that a missing mount is not an empty store.

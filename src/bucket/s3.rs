@@ -174,7 +174,7 @@ impl fmt::Debug for S3 {
     }
 }
 
-/// Tells a missing object from a missing bucket or a proxy's 404.
+/// Distinguishes a missing object from a missing bucket or a proxy's 404.
 fn is_absent(reply: &Reply) -> bool {
     element(reply, "Code").is_some_and(|code| code == "NoSuchKey")
 }

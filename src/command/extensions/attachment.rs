@@ -1,4 +1,4 @@
-//! What the replicated state records about its store; see docs/design/store.md.
+//! The record of a cluster's store in its replicated state; see docs/design/store.md.
 
 use serde::{Deserialize, Serialize};
 

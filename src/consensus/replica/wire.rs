@@ -170,7 +170,7 @@ pub(crate) enum Call {
     },
 }
 
-/// What a replica with a store tells its leader.
+/// A replica's request for its leader's permit, with its own setting and ticket.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PermitRequest {
     pub(crate) ticket: Ticket,

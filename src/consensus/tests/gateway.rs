@@ -1,4 +1,4 @@
-//! What a gateway tells a light node about its writes.
+//! A gateway's replies to the writes of a light node.
 
 use tokio::sync::mpsc;
 

@@ -1,4 +1,4 @@
-//! What every replica does for the store: it shares its leader's permit, and leaves in order.
+//! Shares the leader's permit with each replica, and stores the last writes when a fleet stops.
 //!
 //! A shared permit lets a new leader serve at once. The same call tells the leader each replica's
 //! setting and ticket. Invariant: it is sent only at feature level 5, which every member understands.

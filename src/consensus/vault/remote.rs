@@ -21,7 +21,7 @@ const HEAD: &str = "head";
 const SPARE_HEAD: &str = "head.spare";
 const FORMAT: u16 = 1;
 
-/// What a node needs to open a store.
+/// The settings and secrets with which a node opens a store.
 #[derive(Clone, Debug)]
 pub(crate) struct StoreAccess {
     /// The name that the head must have. `None` accepts any, for a command that only reads.
@@ -56,7 +56,7 @@ impl StoreAccess {
 #[derive(Clone, Debug)]
 pub(crate) enum Found {
     Absent,
-    /// It is absent, but the spare head shows that the store has a state.
+    /// The head is absent, but the spare head shows that the store has a state.
     Lost,
     /// No secret of this node opens it.
     Unreadable(Version),

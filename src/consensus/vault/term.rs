@@ -78,7 +78,7 @@ impl Term {
 
     /// Changes the attachment through the log, in this term or not at all.
     ///
-    /// It has no timeout: a change that was still on its way could undo the next one.
+    /// There is no timeout, because a change that was still on its way could undo the next one.
     pub(super) async fn edit(
         &self,
         change: &(dyn Fn(&mut Option<Attachment>) + Sync),

@@ -29,13 +29,13 @@ pub(super) enum StoreStep {
     Break(Vec<usize>, Fault),
     Mend,
     DamageHead,
-    /// Gives an object another name.
+    /// Renames an object.
     Rename(&'static str, &'static str),
     /// Removes running machines from the DNS name.
     Unlist(Vec<usize>),
     /// Adds the store to the URL of the processes that start from now on, or removes it.
     Configure(bool),
-    /// Gives them the secrets that are made from these bytes.
+    /// Sets the secrets of the processes that start from now on, one for each byte.
     Secrets(Vec<u8>),
     /// Requires that a node serves within this time.
     ServesWithin(u64),
@@ -72,7 +72,7 @@ impl Store {
     }
 }
 
-/// What the checker knows of the takes of the lease.
+/// The checker's record of the takes of the lease.
 #[derive(Debug, Default)]
 pub(super) struct Takes {
     pub(super) has_store: bool,

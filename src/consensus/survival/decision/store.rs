@@ -15,7 +15,7 @@ use crate::consensus::vault::head::{Head, Hold};
 use crate::ids::{FormationId, NodeId};
 use crate::time::timeouts;
 
-/// What a node without a leader knows of its store.
+/// The store as seen by a node without a leader.
 #[derive(Clone, Debug)]
 pub(crate) struct StoreView<'a> {
     pub(crate) address: &'a str,
