@@ -425,7 +425,7 @@ await play(
   {},
   async (game) => {
     game.room.pile[1] = 3;
-    await assert.rejects(game.move(), /this\.pile\[1\] was 3, and is 2/);
+    await assert.rejects(game.move(), /this\.pile\[1\] was 3, and is 2\n.*'leaveOut'/);
     game.room.pile[1] = 2;
     after(game.room, 500, "ring");
     await game.move();

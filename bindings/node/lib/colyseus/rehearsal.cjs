@@ -83,7 +83,11 @@ async function testMove(match, clients, target) {
   if (!match.isOpen) throw fail(`it is ${match.stage}`);
   const checkCopy = (/** @type {Match} */ copy) => {
     const found = match.contents.differences(copy.contents);
-    if (found.length > 0) throw new Error(`its copy differs:\n  ${found.join("\n  ")}`);
+    if (found.length === 0) return;
+    const advice = match.hasHooks
+      ? "\nSave these fields in onCacheRoom. If one differs in every copy, as WebAssembly pointers do, name it in 'leaveOut'."
+      : "";
+    throw new Error(`its copy differs:\n  ${found.join("\n  ")}${advice}`);
   };
   const copy = await new Departure(match)
     .inPlace({ checkSave, checkCopy })
