@@ -76,7 +76,8 @@ class ClusterDriver {
     this.booted = true;
     meetColyseus();
     if (this.handle.shared?.isGone) await this.handle.rejoin();
-    await this.handle.ready();
+    const ready = this.handle.ready();
+    await (this.handle.shared?.awaitBoot?.(ready) ?? ready);
   }
 
   async has(roomId) {

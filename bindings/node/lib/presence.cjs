@@ -228,6 +228,7 @@ class ClusterPresence extends Leaderboard {
       this.roomCounts.forget();
       this.handle.shared.beginDrain(field);
     }
+    if (key === ROOM_COUNTS) this.handle.shared.abandonBoot?.();
     const written = this.handle.command(["HDEL", key, field]).then((count) => count > 0);
     return key === ROOM_COUNTS ? this.handle.books.keep(`count ${field}`, written, false, () => this.hdel(key, field)) : written;
   }

@@ -88,6 +88,8 @@ class Shared {
     this.drain = undefined;
     /** The id that Colyseus has for this process, once it has begun to shut down. */
     this.endingProcessId = undefined;
+    /** Whether Colyseus has waited for this node and seen it ready. `undefined` until it begins to wait. */
+    this.hasBooted = undefined;
     this.isGone = false;
     this.hold = setInterval(() => {}, FOREVER_MS).unref();
     shutdown.add(this);
@@ -99,6 +101,23 @@ class Shared {
     if (this.left || this.drain) return;
     this.drain = { number: this.next(), end: shutdown.beginHandOver() };
     this.native.drain(this.drain.number);
+  }
+
+  /** Tracks Colyseus' wait for the node at its start. @param {Promise<void>} ready */
+  async awaitBoot(ready) {
+    this.hasBooted ??= false;
+    await ready;
+    // The wait also ends when `abandonBoot` stops the node.
+    if (shutdown.hasSignal && this.left && !this.hasBooted) throw stopped();
+    this.hasBooted = true;
+  }
+
+  /**
+   * Leaves if a signal stops Colyseus while it still waits for the node. Such a process has no rooms, and each call of
+   * its shutdown would otherwise wait for its full timeout.
+   */
+  abandonBoot() {
+    if (shutdown.hasSignal && this.hasBooted === false) this.leave();
   }
 
   /** After a signal, waits until the process can exit without a leave and lose nothing. The node keeps serving. */

@@ -71,3 +71,22 @@ test("a process that cannot save the state exits with 1", async () => {
   assert.equal(code, 1);
   assert.match(err, /the state is not saved/);
 });
+
+for (const [state, options, awaited, out] of [
+  ["still waits for its cluster", `{ url: "quorate://${"ab".repeat(32)}@127.0.0.1:" + port + "/absent?join_only=true" }`, "", "STOPPED STOPPED"],
+  ["has booted", "{ alone: true }", "await boot;", "ok ok"],
+]) {
+  test(`the calls of a shutdown do not wait in a Colyseus that ${state}`, async () => {
+    const program = `import { createSocket } from "node:dgram"; import { once } from "node:events"; import { ClusterDriver } from "quorate";
+      const silent = createSocket("udp4").bind(0, "127.0.0.1"); await once(silent, "listening");
+      const { port } = silent.address();
+      const outcome = (call) => call.then(() => "ok", (error) => error.code);
+      const signal = once(process, "SIGTERM");
+      const p = new ClusterPresence(${options});
+      const boot = outcome(new ClusterDriver(p).boot()); ${awaited}
+      process.kill(process.pid, "SIGTERM"); await signal;
+      console.log(await outcome(p.hdel("roomcount", "id")), await boot); process.exit(0);`;
+    const result = await run(program);
+    assert.equal(result.out, out, result.err);
+  });
+}
