@@ -59,7 +59,19 @@ export interface Status {
     gateway?: string | null;
   };
   /** `served` counts the light nodes whose gateway this node is. */
-  counts?: { members: number; alive: number; replicas: number; light: number; served: number };
+  counts?: { members: number; alive: number; replicas: number; replicas_alive?: number; light: number; served: number };
+  /** Present if the fleet has a store. The counters are those of this process. */
+  store?: {
+    address: string;
+    /** Null on a light node, and until the store has a copy. */
+    copy_age_ms: number | null;
+    reads: number;
+    writes: number;
+    lists: number;
+    deletes: number;
+    sent_bytes: number;
+    received_bytes: number;
+  };
   cluster: {
     /** The cluster's name. */
     id: string;
