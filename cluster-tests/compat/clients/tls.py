@@ -164,7 +164,8 @@ def https_and_unix_socket():
             assert reply.read() == b"ok\n"
         assert node.id in run(QUORATE, "status", "--json", "--http", node.url)
         run(QUORATE, "backup", "--http", node.url, FOLDER / "backup")
-        assert "--url" in run(QUORATE, "status", "--http", secure, check=False)
+        assert node.id in run(QUORATE, "status", "--json", "--http", secure, "--tls-ca-cert-file", AUTHORITY)
+        assert "--tls-ca-cert-file" in run(QUORATE, "status", "--http", secure, check=False)
         local = ["redis-cli", "--no-auth-warning", "-s", FOLDER / "redis.sock"]
         assert "NOAUTH" in run(*local, "PING", check=False)
         assert "flags=U" in run(*local, "--user", USER, "--pass", PASSWORD, "CLIENT", "INFO")
