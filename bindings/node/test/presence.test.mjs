@@ -199,14 +199,14 @@ test("thousands of writes that are not awaited keep their order", async () => {
 
 test("a call that waits holds up neither a flush nor a leave", async () => {
   const other = new ClusterPresence({ ...(await ownCluster()), name: "waits" });
-  const waits = other.brpop("never", 0);
+  const isRefused = assert.rejects(other.brpop("never", 0), { code: "STOPPED" });
   await other.set("k", "v");
   await other.handle.flush();
   const begun = Date.now();
   other.shutdown();
   await other.handle.leave();
   assert.ok(Date.now() - begun < 3_000);
-  await assert.rejects(waits, { code: "STOPPED" });
+  await isRefused;
 });
 
 test("a read does not see a later write, and a message comes behind earlier ones", async () => {
