@@ -20,9 +20,9 @@ const { Task, cancelTask, taskOf } = require("./tasks.cjs");
 /** @typedef {import("./births.cjs").Birth} Birth */
 /**
  * A saved graph. `births` describes the tasks that `onCreate` started, and `born` has their keys. quorate 0.4 knows
- * only `born`.
+ * only `born`. `leftOut` is the `leaveOut` option of the release that wrote the save.
  *
- * @typedef {{ graph: Graph, born: string[], births?: Birth[] }} SavedContents
+ * @typedef {{ graph: Graph, born: string[], births?: Birth[], leftOut?: string[] }} SavedContents
  */
 
 const ENTRY = /^entry (\S+) of (.*)$/s;
@@ -207,6 +207,8 @@ class Contents {
   noteOrigin(saved) {
     const { classes } = this;
     const tasks = this.#tasks();
+    // Until `restore` ends, also leave out what the save did. Those fields would otherwise look deleted.
+    if (saved?.leftOut?.length) this.leaveOut = new Set([...this.leaveOut, ...saved.leftOut]);
     this.isOtherRelease = saved !== undefined && isOtherRelease(classes, saved.graph);
     this.#births = birthsOf(tasks, classes, this.self);
     const pairs = saved ? this.#pair(tasks, saved) : new Map();
@@ -263,7 +265,7 @@ class Contents {
   save() {
     const { graph, writer } = this.#write();
     writer.keepRows();
-    const contents = { graph, born: [...this.#born.keys()], births: this.#births };
+    const contents = { graph, born: [...this.#born.keys()], births: this.#births, leftOut: [...this.leaveOut] };
     return { contents, writer, obstacle: writer.obstacle ?? this.#obstacleBeside(writer.values) };
   }
 
@@ -340,6 +342,11 @@ class Contents {
       return roots;
     };
     const roots = read(!replay);
+    // A room with hooks leaves out what they carry, but they have no part in this save.
+    if (match.hasHooks && reader.skippedField)
+      throw new Error(
+        `it was saved without onCacheRoom, and the next release would lose its field '${reader.skippedField}'. Add the hooks in one release, and 'leaveOut' in the next`,
+      );
     /** @type {import("../../colyseus.js").Difference[]} */
     const found = [
       ...misfits(reader, roots, this.seats.all.size > 0),
@@ -348,6 +355,7 @@ class Contents {
     refuseMisfit(found, match.plan);
     if (replay) await replay().then(() => read(true));
     if (found.length > 0) await migrate(match, reader, found);
+    this.leaveOut = match.plan.leaveOut;
     this.#paired.clear();
     this.#origin.twins.clear();
   }

@@ -5,6 +5,25 @@ import { after, before, replace, swap } from "./changes.mjs";
 const ROOM = "DuelRoom.ts";
 const IMPORTS = `import { Room } from "@colyseus/core";`;
 
+const hooks = before(
+  ROOM,
+  `  onCreate() {`,
+  `onCacheRoom() {
+    return { weapon: this.weapon, says: this.rival?.greet() };
+  }
+  onRestoreRoom({ weapon, says }: any) {
+    this.weapon = weapon;
+    this.rival = { greet: () => says };
+  }`,
+);
+/** Adds a field that only `onCreate` writes. */
+const arena = [
+  before(ROOM, `  onCreate() {`, `arena!: { size: number };`),
+  after(ROOM, `  onCreate() {`, `this.arena = { size: 5 };`),
+  replace(ROOM, `{ reach: this.`, `{ size: this.arena?.size, reach: this.`),
+];
+const leaveOut = (name) => before("index.ts", `export {`, `export const leaveOut = ["${name}"];`);
+
 export const inputs = {
   before: ["arm sling", "call thief"],
   after: ["call knight", "arm bow", "call monk", "arm spear"],
@@ -35,5 +54,22 @@ export const edits = [
     name: "reorder-similar-constants",
     keepsShape: true,
     changes: [swap("gear.ts", `BOW = { reach: 30 }`, `SLING = { reach: 12 }`)],
+  },
+  { name: "add-hooks", keepsShape: true, mustMove: true, oldChanges: [], changes: [hooks] },
+  { name: "add-hooks-and-leave-out", oldChanges: [], changes: [hooks, leaveOut("weapon")] },
+  { name: "remove-hooks", oldChanges: [hooks], changes: [] },
+  {
+    name: "add-leave-out",
+    keepsShape: true,
+    mustMove: true,
+    oldChanges: arena,
+    changes: [...arena, leaveOut("arena")],
+  },
+  {
+    name: "remove-leave-out",
+    keepsShape: true,
+    mustMove: true,
+    oldChanges: [...arena, leaveOut("arena")],
+    changes: arena,
   },
 ];

@@ -4,6 +4,7 @@
 // release when it plays all inputs itself. An edit has these fields:
 //
 //   changes     what it does to the source
+//   oldChanges  what it does to the source of the old release, as for a rollback. Such an edit is not combined with others.
 //   keepsShape  whether the data of a running room still fits
 //   correct     for an edit that does change the earlier inputs' effect: takes that change out of a report
 //   mustMove    the room has to move, unless the build is minified
@@ -28,9 +29,9 @@ function read(name) {
 
 export const GAMES = Object.entries({ dungeon, cards, duel }).map(([name, game]) => ({ ...game, files: read(name) }));
 
-function apply(game, edits) {
+function apply(game, changes) {
   const files = { ...game.files };
-  for (const change of edits.flatMap((edit) => edit.changes)) change(files);
+  for (const change of changes) change(files);
   return files;
 }
 
@@ -42,14 +43,15 @@ export function pairNamed(name) {
   const edits = game.edits.filter((edit) => names.includes(edit.name));
   if (edits.some((edit) => edit.excludes?.some((other) => names.includes(other)))) throw new Conflict(name);
   const { isMinified = false } = BUILDS[build];
-  const shared = edits.filter((edit) => edit.isInBoth);
+  const oldChanges = edits.flatMap((edit) => (edit.isInBoth ? edit.changes : (edit.oldChanges ?? [])));
+  const changes = edits.flatMap((edit) => edit.changes);
   return {
     name,
     build,
     edits,
     isMinified,
     inputs: game.inputs,
-    sources: { old: apply(game, shared), new: apply(game, edits) },
+    sources: { old: apply(game, oldChanges), new: apply(game, changes) },
     keepsShape: edits.every((edit) => edit.keepsShape),
     mustMove: edits.every((edit) => edit.mustMove && (!isMinified || edit.changes.length === 0)),
   };
@@ -62,7 +64,7 @@ export function allPairs(seed, count) {
   const singles = builds.flatMap((build) => edits.map(({ name }) => pairNamed(`${build}:${name}`)));
   let state = (seed % 2147483646) + 1;
   const pick = (list) => list[(state = (state * 48271) % 2147483647) % list.length];
-  const real = edits.filter((edit) => edit.changes.length > 0);
+  const real = edits.filter((edit) => edit.changes.length > 0 && !edit.oldChanges);
   const doubles = new Map();
   while (doubles.size < count) {
     const first = pick(real);

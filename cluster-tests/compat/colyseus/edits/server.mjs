@@ -18,7 +18,8 @@ const presence = quorate && new quorate.ClusterPresence(place.cluster);
 const driver = quorate && new quorate.ClusterDriver(presence);
 const node = quorate && new quorate.Node(presence);
 const server = new Server({ greet: false, transport: new WebSocketTransport(), presence, driver });
-for (const [name, { Game, State }] of games) server.define(name, quorate?.movable(Game, { state: State }) ?? Game);
+for (const [name, { Game, State, leaveOut }] of games)
+  server.define(name, quorate?.movable(Game, { state: State, leaveOut }) ?? Game);
 quorate?.attach(server, { drainSeconds: Infinity });
 await server.listen(0, "127.0.0.1");
 

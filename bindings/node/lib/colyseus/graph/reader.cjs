@@ -31,6 +31,8 @@ class Reader {
    * The number of functions that `onCreate` has put into lists and that the release which wrote the save did not have.
    */
   newInLists = 0;
+  /** The first saved field that was not restored, because this release leaves it out. @type {string | undefined} */
+  skippedField;
   /** @type {any[]} */
   #made;
   /**
@@ -361,7 +363,11 @@ class Reader {
           Object.fromEntries(parts.map((/** @type {any[]} */ [part, held]) => [part, this.get(held)])),
         );
       }
-      if (at === names.length || isLeftOut(names[at])) continue;
+      if (at === names.length) break;
+      if (isLeftOut(names[at])) {
+        this.skippedField ??= names[at];
+        continue;
+      }
       // If this release has turned a function-valued field into a method, skip the saved function, which would shadow
       // it.
       const isMethod =
