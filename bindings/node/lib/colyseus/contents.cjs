@@ -182,13 +182,18 @@ class Contents {
     });
   }
 
-  /** @returns {Array<[string, any]>} */
-  #roots(tasks = this.#tasks()) {
+  #updateAnchors() {
     const { self, match } = this;
     const left = [...this.leaveOut]
       .filter((name) => !this.classes.program.names.has(Reflect.get(self, name)))
       .map((name) => /** @type {[string, any]} */ ([`this.${name}`, Reflect.get(self, name)]));
     this.anchors = new Map([...left, ...match.internals.belongingsOf(self), ["cancel", cancelTask]]);
+  }
+
+  /** @returns {Array<[string, any]>} */
+  #roots(tasks = this.#tasks()) {
+    const { self } = this;
+    this.#updateAnchors();
     let count = 0;
     return /** @type {Array<[string, any]>} */ ([
       ["this.state", self.state],
@@ -207,8 +212,6 @@ class Contents {
   noteOrigin(saved) {
     const { classes } = this;
     const tasks = this.#tasks();
-    // Until `restore` ends, also leave out what the save did. Those fields would otherwise look deleted.
-    if (saved?.leftOut?.length) this.leaveOut = new Set([...this.leaveOut, ...saved.leftOut]);
     this.isOtherRelease = saved !== undefined && isOtherRelease(classes, saved.graph);
     this.#births = birthsOf(tasks, classes, this.self);
     const pairs = saved ? this.#pair(tasks, saved) : new Map();
@@ -226,6 +229,11 @@ class Contents {
     this.#born = new Map(tasks.map((task) => [String(task.key), task]));
     this.#rewound = this.match.internals.rewoundCount(this.self);
     this.#firstOutline = outlineOf(this.#write(true));
+    if (saved?.leftOut?.length) {
+      // Until `restore` ends, also leave out what the save did. Those fields would otherwise look deleted.
+      this.leaveOut = new Set([...this.leaveOut, ...saved.leftOut]);
+      this.#updateAnchors();
+    }
     classes.outside.noteBirth();
     if (!saved) this.#origin.twins.clear();
   }
@@ -343,9 +351,9 @@ class Contents {
     };
     const roots = read(!replay);
     // A room with hooks leaves out what they carry, but they have no part in this save.
-    if (match.hasHooks && reader.skippedField)
+    if (match.hasHooks && reader.skippedFields.length > 0)
       throw new Error(
-        `it was saved without onCacheRoom, and the next release would lose its field '${reader.skippedField}'. Add the hooks in one release, and 'leaveOut' in the next`,
+        `it was saved without onCacheRoom, and the next release would lose its field '${reader.skippedFields[0].name}'. Add the hooks in one release, and 'leaveOut' in the next`,
       );
     /** @type {import("../../colyseus.js").Difference[]} */
     const found = [

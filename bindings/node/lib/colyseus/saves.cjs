@@ -34,7 +34,7 @@ const SUMMARY_LENGTH = 36;
  * @property {unknown} [cached] what `onCacheRoom` returned
  * @property {string} [family]
  * @property {string} [kind]
- * @property {boolean} [hasHooks] whether the room had `onCacheRoom` or `onRestoreRoom`; missing before quorate 0.5
+ * @property {boolean} [hasRestoreHook] whether the room had `onRestoreRoom`; missing before quorate 0.5
  * @property {string} [shape] the description of the schema
  * @property {Buffer} [contents] the room's serialized object graph, which only the next owner decodes
  * @property {Record<string, any>} [settings]

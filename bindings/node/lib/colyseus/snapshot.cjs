@@ -93,7 +93,7 @@ function captureState(match) {
   const { room, shape } = match;
   return {
     state: shape.save(room.state),
-    hasHooks: match.hasHooks,
+    hasRestoreHook: Boolean(room.onRestoreRoom),
     cached: room.onCacheRoom?.(),
     timers: namedTimers(match).map((task) => [task.settings, task.callback, task.args, task.progress]),
   };
@@ -182,7 +182,8 @@ async function runRestoreHook({ room, activity }, saved) {
 /** Restores a save into a paused room whose `onCreate` has run. @param {Match} match @param {Saved} saved */
 async function restore(match, saved) {
   const { room, internals, seats } = match;
-  if (!match.hasHooks && (saved.hasHooks || saved.cached !== undefined))
+  const needsHook = saved.hasRestoreHook ?? (saved.cached !== undefined && !room.onCacheRoom);
+  if (needsHook && !room.onRestoreRoom)
     throw new Error(
       "it was saved for onRestoreRoom, which the next release lacks. Keep the hooks, or let its match finish",
     );

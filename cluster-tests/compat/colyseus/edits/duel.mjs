@@ -22,6 +22,11 @@ const arena = [
   after(ROOM, `  onCreate() {`, `this.arena = { size: 5 };`),
   replace(ROOM, `{ reach: this.`, `{ size: this.arena?.size, reach: this.`),
 ];
+const sharedArena = [
+  ...arena,
+  after(ROOM, `this.arena = { size: 5 };`, `const match = { arena: this.arena };`),
+  replace(ROOM, `{ size: this.`, `{ isShared: match.arena === this.arena, size: this.`),
+];
 const leaveOut = (name) => before("index.ts", `export {`, `export const leaveOut = ["${name}"];`);
 
 export const inputs = {
@@ -57,6 +62,14 @@ export const edits = [
   },
   { name: "add-hooks", keepsShape: true, mustMove: true, oldChanges: [], changes: [hooks] },
   { name: "add-hooks-and-leave-out", oldChanges: [], changes: [hooks, leaveOut("weapon")] },
+  { name: "remove-one-of-the-hooks", oldChanges: [hooks], changes: [hooks, replace(ROOM, "onRestoreRoom", "unused")] },
+  {
+    name: "add-shared-to-leave-out",
+    keepsShape: true,
+    mustMove: true,
+    oldChanges: sharedArena,
+    changes: [...sharedArena, leaveOut("arena")],
+  },
   { name: "remove-hooks", oldChanges: [hooks], changes: [] },
   {
     name: "add-leave-out",

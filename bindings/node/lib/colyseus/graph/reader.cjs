@@ -31,8 +31,12 @@ class Reader {
    * The number of functions that `onCreate` has put into lists and that the release which wrote the save did not have.
    */
   newInLists = 0;
-  /** The first saved field that was not restored, because this release leaves it out. @type {string | undefined} */
-  skippedField;
+  /**
+   * The saved fields that this release leaves out.
+   *
+   * @type {Array<{ object: object, name: string, reference: any }>}
+   */
+  skippedFields = [];
   /** @type {any[]} */
   #made;
   /**
@@ -160,6 +164,11 @@ class Reader {
     this.finish();
     this.additions.insertEntries();
     this.finish();
+    // If the rest of the room holds the saved value of a skipped field too, both must keep sharing one object.
+    for (const { object, name, reference } of this.skippedFields) {
+      const shared = Array.isArray(reference) && this.madeFor(reference[0]);
+      if (shared) Reflect.set(object, name, shared);
+    }
     return roots;
   }
 
@@ -365,7 +374,7 @@ class Reader {
       }
       if (at === names.length) break;
       if (isLeftOut(names[at])) {
-        this.skippedField ??= names[at];
+        this.skippedFields.push({ object: value, name: names[at], reference: fields[at] });
         continue;
       }
       // If this release has turned a function-valued field into a method, skip the saved function, which would shadow
