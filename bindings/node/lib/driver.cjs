@@ -6,6 +6,7 @@
 "use strict";
 
 const { isOutage } = require("./bookkeeping.cjs");
+const { noteRemoval } = require("./lobby.cjs");
 const { isSearchOfJoin, meetColyseus, promiseForColyseus, throwWithStatus } = require("./matchmaker.cjs");
 
 /**
@@ -290,7 +291,9 @@ class RoomData {
   remove() {
     if (!this.roomId) return undefined;
     this.removed = true;
-    return remove(this.handle, this.roomId).then(Number);
+    const removal = remove(this.handle, this.roomId);
+    noteRemoval(this.roomId, removal);
+    return removal.then(Number);
   }
 }
 

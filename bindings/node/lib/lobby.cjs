@@ -15,6 +15,16 @@ function note(rooms, message) {
   else rooms.add(room);
 }
 
+/** The removals of listings that Colyseus has not awaited, by room id. @type {Map<string, Promise<unknown>>} */
+const removals = new Map();
+
+/** Records a removal until it has ended. @param {string} room @param {Promise<unknown>} removal */
+function noteRemoval(room, removal) {
+  removals.set(room, removal);
+  const end = () => removals.get(room) === removal && removals.delete(room);
+  removal.then(end, end);
+}
+
 class Lobby {
   constructor(presence) {
     this.presence = presence;
@@ -47,6 +57,13 @@ class Lobby {
   /** A room of this process is shown to lobbies, or no more. */
   published(message) {
     note(this.shown, message);
+    // Colyseus 0.15 and 0.16 tell lobbies to look up a closed room while its removal is still under way. A lobby that
+    // finds it would show it for ever, so repeat the message afterwards.
+    const [room] = String(message).split(",");
+    const removal = removals.get(room);
+    if (!removal) return;
+    this.shown.delete(room);
+    this.settle(removal.then(() => this.presence.handle.publish(LOBBY, JSON.stringify(message))));
   }
 
   /** The lobbies of this process are told of a room. */
@@ -88,4 +105,4 @@ class Lobby {
   }
 }
 
-module.exports = { Lobby, LOBBY };
+module.exports = { Lobby, LOBBY, noteRemoval };

@@ -4,7 +4,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { ClusterDriver, ClusterPresence } from "quorate";
-import { ownCluster } from "./cluster.mjs";
+import { ownCluster, until } from "./cluster.mjs";
 
 let presence;
 let driver;
@@ -73,4 +73,21 @@ test("a driver without a presence uses the shared node, and the last of the two 
   other.shutdown();
   await own.shutdown();
   await assert.rejects(other.get("k"), { code: "STOPPED" });
+});
+
+test("lobbies look up a closed room again when its removal has ended", async (t) => {
+  const listing = driver.createInstance(room("closed"));
+  await listing.save();
+  const { handle } = presence;
+  const remove = handle.driverRemove.bind(handle);
+  let release;
+  t.mock.method(handle, "driverRemove", (id) => new Promise((resolve) => (release = resolve)).then(() => remove(id)));
+  const seen = [];
+  await presence.subscribe("$lobby", async () => seen.push(await driver.has("closed")));
+  listing.remove();
+  await presence.publish("$lobby", "closed,0");
+  await until("the first message", () => seen.length === 1);
+  release();
+  await until("its repeat", () => seen.length === 2);
+  assert.deepEqual(seen, [true, false]);
 });

@@ -143,8 +143,6 @@ export async function end(sides, mode, { room, guest, lobby, news }) {
     for (const side of sides) {
       await until(async () => (await side.ask("query", { roomId: room.roomId })).length === 0);
     }
-    // Colyseus 0.16 tells its lobbies to look again before the removal is done. They may still find the room, also with Redis.
-    if (line === "0.16") await sides[0].ask("publish", "$lobby", `${room.roomId},0`);
     await until(() => news.some((item) => item[0] === "-" && item[1] === room.roomId));
     for (const side of sides) await assert.rejects(side.client.joinById(room.roomId));
     await lobby.leave();
