@@ -11,6 +11,7 @@ const { Node } = require("../node.cjs");
 const { outside, watchPresence, watchProcess } = require("./ambient.cjs");
 const { acceptArrivals } = require("./dialogue.cjs");
 const { guardJoins } = require("./joins.cjs");
+const { stopListening } = require("./listener.cjs");
 const { Listings } = require("./listings.cjs");
 const { matches } = require("./movable-class.cjs");
 const { Pace } = require("./pace.cjs");
@@ -230,8 +231,8 @@ class Fleet {
       )?.size !== 0 &&
       http?.listening
     ) {
-      http.close();
-      if (!this.hasCrashed) await sleep(ACCEPTED_MS);
+      if (this.hasCrashed) http.close();
+      else await stopListening(http).then(() => sleep(ACCEPTED_MS));
     }
     if (!this.hasCrashed && this.joins.size > 0) await within(Promise.allSettled(this.joins), JOINS_MS);
     await Promise.allSettled(this.#underWay);
