@@ -228,7 +228,7 @@ def problem(pods, words):
 def recreate(fleet, count):
     pods = fleet.start(count)
     with clients(pods) as calls:
-        time.sleep(3)
+        until(lambda: len(counts(calls)) >= 150)
         start = time.time()
         fleet.end(pods, True)
     stopped = time.time()
@@ -241,7 +241,8 @@ def recreate(fleet, count):
 def kill_all(fleet, pods=None):
     pods = pods or fleet.start(3)
     with clients(pods) as calls:
-        time.sleep(3.5)
+        # The clients make at most 50 calls a second, so these outlast the 2 s that may be lost.
+        until(lambda: len(counts(calls)) >= 170)
         killed = time.time()
         fleet.end(pods, False)
     pods = fleet.start(len(pods))
@@ -280,7 +281,7 @@ def pair(fleet, role, fault):
     victims = [it for it in pods if (it.machine == leader.machine) == (role == "leader")]
     # All pods contend for a new lock ten times a second. No lock ends during the case.
     with clients(pods) as calls, clients(pods, "SET lock-{slice} 1 NX PX 600000") as grants:
-        time.sleep(2)
+        until(lambda: len(counts(calls)) >= 100)
         if fault == "dies":
             fleet.end(victims, False)
         else:
@@ -291,6 +292,7 @@ def pair(fleet, role, fault):
             fleet.set_fault([victims[0].machine], "down" if fault == "isolated" else None)
         start = time.time()
         pause = min(until(lambda: [end for _, began, end, _ in counts(calls) if began > start])) - start
+        # The other side must not serve during this time.
         time.sleep(3)
         assert len({pod.machine for _, began, _, pod in counts(calls) if began > start}) == 1, "two sides serve"
         subprocess.run(["nft", "flush ruleset"], check=True)
@@ -324,7 +326,7 @@ def outage(fleet, fault):
 def damage(fleet):
     pods = fleet.start(1)
     with clients(pods):
-        time.sleep(4)
+        until(lambda: any(it.endswith("/4") for it in fleet.names()))
     fleet.end(pods, True)
     name, head = max(fleet.names(), key=lambda it: int(it.split("/")[-1])), fleet.read("head")
     fleet.damage("head")
@@ -336,7 +338,8 @@ def damage(fleet):
     until(lambda: problem(pods, name))
     output = fleet.command("recover")
     assert until(lambda: pods[0].call("GET counter")) and until(lambda: problem(pods, "may be lost")), output
-    time.sleep(2)
+    # The leader writes the spare head and then lists the objects: at its start, and after its new snapshot.
+    until(lambda: pods[0].status()["store"]["lists"] >= 2)
     fleet.end(pods, True)
     fleet.write("head", fleet.read("head.spare"))
     assert fleet.start(1)[0].call("GET counter")
@@ -370,9 +373,17 @@ def restore(fleet):
     return output.splitlines()[-1]
 
 
+def is_at_rest(pods):
+    """Waits until the store has all earlier entries, and returns whether none was added meanwhile."""
+    before, start = [it.status()["raft"]["applied"] for it in pods], time.time()
+    until(lambda: all(time.time() - it.metric("quorate_store_copy_age_seconds") > start for it in pods))
+    return before == [it.status()["raft"]["applied"] for it in pods]
+
+
 def cost(fleet):
     pods, texts = fleet.start(3), []
-    time.sleep(3)
+    until(lambda: all(len(it.status()["voters"]) == 3 and it.status()["store"]["copy_age_ms"] for it in pods))
+    until(lambda: is_at_rest(pods))
     for name, busy in [("idle", []), ("busy", pods)]:
         with clients(busy, f"SET key {'x' * 100}") as calls:
             before = [it.status()["store"] for it in pods]
