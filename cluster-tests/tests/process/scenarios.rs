@@ -44,10 +44,14 @@ async fn bound_state_of_a_killed_node_vanishes_before_the_session_timeout() -> O
 #[tokio::test(flavor = "multi_thread")]
 async fn no_acknowledged_write_is_lost_with_the_leader() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
-    for _ in 0..2 {
+    // A slow machine needs more rounds to check as many writes.
+    let (mut rounds, mut total) = (0, 0);
+    while rounds < 2 || total <= 200 {
         let round = kill_once().await?;
         let acknowledged: usize = round.records.iter().map(|record| record.times.len()).sum();
-        assert!(acknowledged > 100, "{round}");
+        assert!(acknowledged > 0, "{round}");
+        rounds += 1;
+        total += acknowledged;
     }
     Ok(())
 }
