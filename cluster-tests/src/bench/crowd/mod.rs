@@ -20,7 +20,10 @@ use crate::harness::figures::{exit_code, failed, note, quantile};
 use crate::harness::table::Table;
 
 /// Five voters and two spares.
-const REPLICAS_MAX: usize = 7;
+const REPLICAS: usize = 7;
+/// The leader wants [`REPLICAS`] machines with a copy. The copies of the oldest node and of a new
+/// one come on top if they share a machine with another, or if the others are pinned.
+const REPLICAS_MAX: usize = REPLICAS + 2;
 /// Lets the nodes with a process of their own take the seeds' ports.
 const HEAD_START: Duration = Duration::from_millis(100);
 /// How long the roles must stay the same before a measurement.
@@ -198,18 +201,20 @@ impl Run<'_> {
         self.fleet.wait_for("stable roles", is_stable).await
     }
 
-    /// Moves the copies to nodes with a process of their own, which can be measured and killed.
-    async fn isolate_replicas(&mut self) -> Outcome<Report> {
+    /// Moves the votes to nodes with a process of their own, which can be measured and killed.
+    ///
+    /// One copy stays in a shared process, because the leader keeps one among the newest nodes.
+    async fn isolate_voters(&mut self) -> Outcome<Report> {
         let mut report = self.fleet.wait_for("a leader", |_| true).await?;
         for _ in 0..SOLO_NODES {
             let replicas: Vec<_> = report.replicas.iter().map(|it| it.number).collect();
-            if replicas.iter().all(|it| *it < SOLO_NODES) {
+            if report.replicas.iter().all(|it| it.number < SOLO_NODES || !it.is_voter) {
                 return Ok(report);
             }
             note(format!("moving the copies of {replicas:?} out of the shared processes"));
             let mut chosen: Vec<_> = self.fleet.nodes.range(..SOLO_NODES).map(|it| *it.0).collect();
             chosen.sort_by_key(|it| !replicas.contains(it));
-            chosen.truncate(replicas.len().min(REPLICAS_MAX));
+            chosen.truncate(REPLICAS - 1);
             let order = |it| if chosen.contains(&it) { Order::KeepCopy } else { Order::Survey };
             self.fleet.ask(order).await?;
             let copies =
@@ -218,7 +223,7 @@ impl Run<'_> {
             self.fleet.start(|it| it >= SOLO_NODES && replicas.contains(&it)).await?;
             report = self.settle().await?;
         }
-        Err(Failure::new("the leader keeps choosing replicas in shared processes"))
+        Err(Failure::new("the leader keeps choosing voters in shared processes"))
     }
 
     /// Ends the load, waits for the calls in flight, and returns what has not been tallied yet.
@@ -249,7 +254,7 @@ impl Run<'_> {
     }
 
     async fn costs(&mut self) -> Outcome {
-        self.isolate_replicas().await?;
+        self.isolate_voters().await?;
         let (rate, time) = (f64::from(self.line.rate), Duration::from_secs(self.line.time));
         let idle = self.sample(Load::default(), WARM_UP, time).await?;
         let nodes = self.fleet.nodes.len() as f64;
@@ -268,8 +273,9 @@ impl Run<'_> {
     }
 
     async fn death(&mut self, phase: &str, is_leader: bool) -> Outcome {
-        let before = self.isolate_replicas().await?;
-        let candidates = before.replicas.iter().filter(|it| it.leads.is_some() == is_leader);
+        let before = self.isolate_voters().await?;
+        let solo = before.replicas.iter().filter(|it| it.number < SOLO_NODES);
+        let candidates = solo.filter(|it| it.leads.is_some() == is_leader);
         let victim =
             candidates.max_by_key(|it| before.gateways.iter().filter(|id| **id == it.id).count());
         let victim = victim.ok_or_else(|| Failure::new("there is no such replica"))?;
@@ -279,9 +285,7 @@ impl Run<'_> {
         note(format!("killing {victim:?}"));
         let start = Instant::now();
         self.fleet.kill(victim.number).await?;
-        self.fleet
-            .wait_for("a new replica", |it| it.replicas.len() >= before.replicas.len())
-            .await?;
+        self.fleet.wait_for("a new replica", |it| it.replicas.len() >= REPLICAS).await?;
         self.add(phase, &[("until its copy is replaced, s", start.elapsed().as_secs_f64())]);
         self.fleet.wait_for("a new voter", |it| it.voters() >= before.voters()).await?;
         self.add(phase, &[("until all votes are held too, s", start.elapsed().as_secs_f64())]);
@@ -298,7 +302,7 @@ impl Run<'_> {
 
     /// Doubles the rate until the fleet falls behind, and then tries one rate in between.
     async fn ramp(&mut self, phase: &str, load: fn(f64) -> Load) -> Outcome {
-        self.isolate_replicas().await?;
+        self.isolate_voters().await?;
         let (mut offered, mut best, mut is_last) = (2.0 * f64::from(self.line.rate), None, false);
         let mut lost_sessions = 0;
         loop {
