@@ -14,9 +14,15 @@ async fn fleet(network: &MemoryNetwork) -> Vec<Transport> {
         echo(incoming);
         nodes.push(node);
     }
+    // The connection id in quinn's Retry packet has 24 random bits. If it equals an id in use, the
+    // dial gets no answer. This many dials meet that now and then, so one may be repeated.
+    let mut has_redialled = false;
     for (number, node) in (1..).zip(&nodes) {
         for other in (1..=NODES).filter(|other| *other != number) {
-            within_timeout(ping(node, &peer(other))).await.unwrap();
+            while let Err(error) = within_timeout(ping(node, &peer(other))).await {
+                assert!(!has_redialled && matches!(error, Error::Unreachable { .. }), "{error}");
+                has_redialled = true;
+            }
         }
     }
     sleep(Duration::from_millis(3_210)).await;
