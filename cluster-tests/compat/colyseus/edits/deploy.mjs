@@ -89,10 +89,10 @@ async function rightReports(pair, plain, type, matches) {
 async function judge(pair, type, match, right) {
   const [old] = match.sides;
   const warnings = new RegExp(`'${type}'.* cannot move: (.*)`, "g");
-  const warning = () => [...old.output().matchAll(warnings)].at(-1)?.[1];
-  // On a busy machine a step of a move can time out, and is tried again.
-  const hasStayed = async () =>
-    warning() && !warning().includes("in time") && (await old.ask("isLocked", match.room.roomId).catch(() => false));
+  // On a busy machine a step of a move can time out, and is tried again. Each warning is printed only once, so the real
+  // cause may come before that of the timeout.
+  const warning = () => [...old.output().matchAll(warnings)].findLast(([, cause]) => !cause.includes("in time"))?.[1];
+  const hasStayed = async () => warning() && (await old.ask("isLocked", match.room.roomId).catch(() => false));
   await until(async () => match.hasMoved || match.left || (await hasStayed()));
   const outcome = match.hasMoved ? "moved" : "stayed";
   const reports = await match.play(pair.inputs.after);
@@ -143,8 +143,9 @@ export async function deploy(pairs, folder, packageName) {
     return await Promise.all(
       pairs.map(async (pair, at) => {
         const result = await within(PATIENCE_MS, judge(pair, types[at], played[at], rights[at])).catch((error) => {
-          const [, cause = ""] = new RegExp(`'${types[at]}'\\) ends(: .*)`).exec(fleet.output()) ?? [];
-          return { verdict: "wrong", text: error.message + cause };
+          const lines = fleet.output().match(new RegExp(`.*'${types[at]}'.*`, "g")) ?? [];
+          const place = played[at].hasMoved ? "after its move" : "in the old process";
+          return { verdict: "wrong", text: [`${error.message}, ${place}`, ...lines].join("\n    ") };
         });
         return { ...pair, ...result };
       }),

@@ -5,6 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 const HOUR_MS = 3_600_000;
 /** Longer than the games' timers of Node.js, so those are due first. */
 const SETTLE_MS = 150;
+const POLL_MS = 20;
 
 const place = JSON.parse(process.argv[2]);
 const load = place.isCommonJs ? createRequire(import.meta.url) : (name) => import(name);
@@ -30,9 +31,17 @@ const methods = {
   isLocked: (roomId) => matchMaker.getLocalRoomById(roomId)?.locked,
   /** Lets an hour pass for the timers of a room's clock. */
   async passHour(roomId) {
-    const timers = () => matchMaker.getLocalRoomById(roomId)?.clock.delayed.filter(({ active }) => active) ?? [];
+    const clock = () => matchMaker.getLocalRoomById(roomId)?.clock;
+    const timers = () => clock()?.delayed.filter(({ active }) => active) ?? [];
+    // Each attempt to move a room pauses all its timers, so wait by the room's own clock.
+    const play = async (ms) => {
+      const end = clock()?.elapsedTime + ms;
+      while (clock()?.elapsedTime < end) await sleep(POLL_MS);
+    };
     for (const timer of timers()) timer.elapsedTime += HOUR_MS;
-    do await sleep(SETTLE_MS);
+    // The first tick also counts time from before this call.
+    await play(1);
+    do await play(SETTLE_MS);
     while (timers().some(({ elapsedTime, time }) => elapsedTime >= time));
   },
 };
