@@ -1,4 +1,5 @@
 // One game process for `deploys.mjs`, whose rooms have no hooks for their saves. `place.isNext` makes it the game's next release.
+import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Room, Server, matchMaker } from "@colyseus/core";
 import { ArraySchema, MapSchema, Schema, type } from "@colyseus/schema";
@@ -10,6 +11,8 @@ const { attach, movable, save } = await import(`${place.package ?? "quorate"}/co
 const { Quest } = await import(place.quest ?? "./deploys-quest.mjs");
 const presence = new ClusterPresence(place.cluster);
 const node = new Node(presence);
+
+const block = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 
 function typed(fields, Class) {
   for (const [name, kind] of Object.entries(fields)) type(kind)(Class.prototype, name);
@@ -29,6 +32,7 @@ const State = typed(
 class Simple extends Room {
   async onCreate(_, { restored } = {}) {
     if (restored && place.refuses) throw new Error("no database");
+    if (place.createMs) block(place.createMs);
     this.state = new State().assign({
       turn: 0,
       bag: new MapSchema(),
@@ -187,6 +191,10 @@ const methods = {
       console.log("closing late");
       sleep(ms).then(() => (ref.resume(), close(code)));
     };
+  },
+  /** Blocks the event loop until a file exists. */
+  hangUntil(path) {
+    while (!existsSync(path)) block(20);
   },
   /** Ends this process at a step of the next hand-over to it. */
   dieAt(method) {

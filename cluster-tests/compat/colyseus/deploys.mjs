@@ -138,6 +138,69 @@ await play(
   },
 );
 
+const LONG_DRAIN = { attach: { drainSeconds: 60 } };
+const isUnlisted = async (observer, side) => !(side.processId in (await observer.ask("hash", "colyseus:processes")));
+
+/** Plays through several attempts to move the room, and checks that it has stayed. */
+async function playsIn(side, player) {
+  for (let round = 0; round < 100; round++) {
+    player.send("turn");
+    await until(() => player.answers.length > 0 || player.drops > 0);
+    assert.deepEqual([player.answers.pop()?.pid, player.drops], [side.pid, 0]);
+  }
+}
+
+await play("a room goes on while its only successor hangs, and then moves", 1, LONG_DRAIN, async (fleet, old) => {
+  const player = await enter(fleet, old, "cards");
+  const [next] = await Promise.all([add(fleet), mature()]);
+  const alarm = `${fleet.folder}/alarm`;
+  next.ask("hangUntil", alarm).catch(() => {});
+  await until(() => isUnlisted(old, next));
+  old.signal("SIGTERM");
+  await playsIn(old, player);
+  writeFileSync(alarm, "");
+  assert.equal((await old.ended).code, 0);
+  assert.equal((await turn(player)).pid, next.pid);
+});
+
+await play(
+  "a room is saved before the deadline if its only successor still hangs",
+  1,
+  { attach: { drainSeconds: 6 } },
+  async (fleet, old) => {
+    const player = await enter(fleet, old, "cards");
+    const [next] = await Promise.all([add(fleet), mature(), turn(player)]);
+    const alarm = `${fleet.folder}/alarm`;
+    next.ask("hangUntil", alarm).catch(() => {});
+    await until(() => isUnlisted(old, next));
+    await end(old);
+    writeFileSync(alarm, "");
+    const answer = await turn(player);
+    assert.deepEqual([answer.pid, answer.card], [next.pid, 2]);
+  },
+);
+
+await play("a room goes on when the only successor refuses it and dies", 1, LONG_DRAIN, async (fleet, old) => {
+  const player = await enter(fleet, old, "cards");
+  const [bad] = await Promise.all([add(fleet, { refuses: true }), mature()]);
+  old.signal("SIGTERM");
+  await until(() => old.output().includes("cannot move: no database"));
+  bad.kill();
+  await until(() => isUnlisted(old, bad));
+  await playsIn(old, player);
+  const good = await fleet.add();
+  assert.equal((await old.ended).code, 0);
+  assert.equal((await turn(player)).pid, good.pid);
+});
+
+await play("the only successor does not hang when many slow rooms arrive", 1, LONG_DRAIN, async (fleet, old) => {
+  const players = await Promise.all(Array.from({ length: 24 }, () => enter(fleet, old, "cards")));
+  const [next] = await Promise.all([add(fleet, { createMs: 200 }), mature()]);
+  await end(old);
+  assert.doesNotMatch(next.output(), /the program hangs/);
+  for (const player of players) assert.deepEqual([(await turn(player)).pid, player.returns], [next.pid, 1]);
+});
+
 await play("a message that a player sends while it reconnects is delivered", 1, {}, async (fleet, old) => {
   const player = await enter(fleet, old, "slow");
   const { pid } = await add(fleet);

@@ -10,7 +10,7 @@
 const { deserialize, serialize } = require("node:v8");
 const { Arrival, BUSY } = require("./arrival.cjs");
 const { frame, readFrame } = require("../frames.cjs");
-const { within } = require("./wait.cjs");
+const { timeSlice, within } = require("./wait.cjs");
 const { messageOf } = require("./warn.cjs");
 
 const SERVICE = "colyseus-moves";
@@ -20,6 +20,12 @@ const STEPS_MS = { create: 10_000, restore: 5_000, claim: 5_000, finish: 3_000 }
 const IDLE_MAX_MS = 12_000;
 
 /** @typedef {import("node:stream").Duplex} Duplex */
+
+/** Returns whether a step runs the game's code to build the copy. @param {keyof STEPS_MS} step */
+const buildsRoom = (step) => step === "create" || step === "restore";
+
+/** The error for a room that the next process has tried to build, and could not. */
+class Refusal extends Error {}
 
 /** An `Arrival` in another process. */
 class RemoteArrival {
@@ -47,7 +53,7 @@ class RemoteArrival {
     );
     if (answer === undefined) throw new Error(`the next process did not ${step} it in time`);
     const error = answer ? deserialize(answer) : BUSY;
-    if (error !== null) throw new Error(error);
+    if (error !== null) throw error !== BUSY && buildsRoom(step) ? new Refusal(error) : new Error(error);
   }
 
   close() {
@@ -63,6 +69,8 @@ async function answer(fleet, stream) {
       const bytes = await within(readFrame(stream, FRAME_MAX), arrival.isOpen ? STEPS_MS.finish : IDLE_MAX_MS);
       if (!bytes) break;
       const words = deserialize(bytes);
+      // Many rooms arrive at once. Building them all in one turn of the event loop could count as a hang.
+      if (buildsRoom(step)) await timeSlice();
       if (step === "create" && fleet.matches.has(words[0])) throw new Error(BUSY);
       await Reflect.apply(arrival[step], arrival, words);
       stream.write(frame(serialize(null)));
@@ -85,4 +93,19 @@ const acceptArrivals = (fleet) =>
     ),
   );
 
-module.exports = { RemoteArrival, acceptArrivals };
+/**
+ * Returns false if a node answers that it does not listen for arrivals. It answers even while its program hangs.
+ *
+ * @param {import("./fleet.cjs").Fleet} fleet
+ * @param {string} node
+ */
+async function mayHostRooms(fleet, node) {
+  try {
+    (await fleet.node.connect(node, SERVICE)).on("error", () => {}).destroy();
+    return true;
+  } catch (/** @type {any} */ error) {
+    return error.code !== "REFUSED";
+  }
+}
+
+module.exports = { Refusal, RemoteArrival, acceptArrivals, mayHostRooms };

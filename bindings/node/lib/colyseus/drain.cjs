@@ -4,9 +4,9 @@
 const { runsTests } = require("../context.cjs");
 const { BUSY, RETURN_MS } = require("./arrival.cjs");
 const { Departure } = require("./departure.cjs");
-const { RemoteArrival } = require("./dialogue.cjs");
+const { Refusal, RemoteArrival } = require("./dialogue.cjs");
 const { Ring } = require("./line.cjs");
-const { Obstacle } = require("./snapshot.cjs");
+const { Obstacle, capture } = require("./snapshot.cjs");
 const { sleep, until, within } = require("./wait.cjs");
 const { messageOf, warn } = require("./warn.cjs");
 
@@ -20,18 +20,57 @@ const REFUSED_MAX_MS = 60_000;
  * pending timer, clear sooner.
  */
 const PATIENCE_MS = 3_000;
+/** The wait for a successor ends this long before the deadline, which leaves time to save the room. */
+const RELEASE_MS = 4_000;
+/** The longest wait for a process that hangs, however late the deadline is. */
+const HANG_MAX_MS = 30_000;
 
 /** @typedef {import("./match.cjs").Match} Match */
-/** @typedef {Map<string, { count: number, until: number }>} Refusals */
+/**
+ * What the attempts to move one room have found so far.
+ *
+ * @typedef {object} Attempts
+ * @property {number} startedAt
+ * @property {Map<string, { count: number, until: number }>} refusals the backoff of each process that did not take it
+ * @property {boolean} isMisfit whether the release of another process could not restore it
+ */
 
-/** Tries once to move a room, and returns whether any process may be able to take it. @param {Match} match @param {Refusals} refusals */
-async function tryToMove(match, refusals) {
+/**
+ * Returns whether a room should keep running although no other process is listed. A released room is lost if the next
+ * process cannot restore it, whereas here it can finish.
+ *
+ * @param {Match} match
+ * @param {Attempts} attempts
+ */
+async function isSaferHere({ fleet }, { startedAt, isMisfit }) {
+  const end = Math.min(fleet.deadline - RELEASE_MS, isMisfit ? Infinity : startedAt + HANG_MAX_MS);
+  if (fleet.hasCrashed || performance.now() >= end) return false;
+  return isMisfit || within(fleet.processes.hasHidden(), end - performance.now());
+}
+
+/** Clears the room's obstacle if it can be saved now, so that an old one does not end its match. @param {Match} match */
+function recheckObstacle(match) {
+  try {
+    capture(match);
+    match.report(undefined);
+  } catch (error) {
+    match.report(messageOf(error));
+  }
+}
+
+/** Tries once to move a room, and returns whether any process may be able to take it. @param {Match} match @param {Attempts} attempts */
+async function tryToMove(match, attempts) {
+  const { refusals } = attempts;
   const { fleet, room } = match;
   const others = await within(
     fleet.processes.others().catch(() => undefined),
     fleet.deadline - performance.now(),
   );
   if (!others) return true;
+  if (others.size === 0 && (await isSaferHere(match, attempts))) {
+    if (match.obstacle && match.isOpen && !attempts.isMisfit) recheckObstacle(match);
+    return true;
+  }
   const ring = Ring.of(others, match.family);
   const heirs = ring.line(room.roomId);
   const heir = heirs.find((id) => (refusals.get(id)?.until ?? 0) <= performance.now());
@@ -40,10 +79,13 @@ async function tryToMove(match, refusals) {
     if (heir) await new Departure(match).to(new RemoteArrival(fleet, heir, String(others.get(heir)?.node)));
     else if (hasOlder || others.size === 0 || (fleet.hasCrashed && heirs.length === 0))
       await new Departure(match).release(hasOlder);
-    else if (heirs.length === 0)
+    else if (heirs.length === 0) {
+      attempts.isMisfit = true;
       match.report("no other process has this type of room with the same 'version' and line of Colyseus");
+    }
   } catch (error) {
     if (messageOf(error) !== BUSY) match.report(messageOf(error));
+    attempts.isMisfit ||= error instanceof Refusal;
     const count = refusals.get(heir ?? "")?.count ?? 0;
     const ms =
       error instanceof Obstacle || messageOf(error) === BUSY
@@ -76,8 +118,11 @@ async function isLastInDevelopment(fleet) {
   const { NODE_ENV, QUORATE_URL, pm_id: idInPm2 } = process.env;
   const isDeployed = (NODE_ENV === "production" || QUORATE_URL || idInPm2) && !runsTests();
   if (isDeployed || fleet.hasCrashed) return false;
-  const others = fleet.processes.others().catch(() => undefined);
-  return (await within(others, fleet.deadline - performance.now()))?.size === 0;
+  const isLast = fleet.processes.others().then(
+    async ({ size }) => size === 0 && !(await fleet.processes.hasHidden()),
+    () => false,
+  );
+  return within(isLast, fleet.deadline - performance.now());
 }
 
 /**
@@ -113,15 +158,15 @@ async function drain(match, onBeforeShutdown) {
       await until(() => !isHere(), fleet.deadline - performance.now());
     }
   }
-  /** @type {Refusals} */
-  const refusals = new Map();
+  /** @type {Attempts} */
+  const attempts = { startedAt: performance.now(), refusals: new Map(), isMisfit: false };
   let blockedAt = Infinity;
   let hasStayed = false;
   // Stop trying once the game's `onBeforeShutdown` has run. It starts to end the match, which must not continue in
   // another process.
   for (; isHere() && performance.now() < fleet.deadline && !(hasStayed && onBeforeShutdown); await sleep(RETRY_MS)) {
-    const hasTaker = await tryToMove(match, refusals);
-    if (match.obstacle) blockedAt = Math.min(blockedAt, performance.now());
+    const hasTaker = await tryToMove(match, attempts);
+    blockedAt = match.obstacle ? Math.min(blockedAt, performance.now()) : Infinity;
     if (!isHere()) return;
     // The uncaught error may have corrupted the room, so release it without a new save. The next owner uses the
     // previous one.

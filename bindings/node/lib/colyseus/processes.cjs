@@ -4,6 +4,9 @@
 // table in full, unless they are handing rooms over.
 "use strict";
 
+const { mayHostRooms } = require("./dialogue.cjs");
+const { within } = require("./wait.cjs");
+
 /** The key of the hash with one row per process. The cluster deletes a row when its process dies. */
 const KEY = "colyseus:processes";
 /** The minimum time for which the table is cached. */
@@ -19,8 +22,14 @@ const SMALL_CHANGE_MS = 10_000;
 const SMALL_CHANGE_ROOMS = 3;
 const SMALL_CHANGE_SHARE = 1 / 8;
 const RETRY_MS = 500;
+/** How many nodes without a row are asked at once whether they host rooms, and how long they may take to answer. */
+const PROBES_MAX = 32;
+const PROBE_MS = 1_000;
 
 /** @typedef {import("./line.cjs").Row} Row */
+
+/** @param {Row} row */
+const takesRooms = (row) => !row.isLeaving && !row.isStandalone;
 
 /**
  * Returns a cached version of `read`. Concurrent calls share one read, and `freshMs` returns how long its result is
@@ -58,6 +67,16 @@ class Processes {
     () => this.fleet.node.hlen(KEY),
     () => COUNT_FRESH_MS,
   );
+  /**
+   * Returns whether another process may be alive, but missing from `others`. The cluster hides the row of one that
+   * hangs.
+   *
+   * @type {() => Promise<boolean>}
+   */
+  hasHidden = cached(
+    () => this.#findHidden().catch(() => true),
+    () => FRESH_MIN_MS,
+  );
   /** @type {WeakMap<object, Map<string, Row>>} */
   #others = new WeakMap();
   /** @type {NodeJS.Timeout | undefined} */
@@ -78,6 +97,19 @@ class Processes {
     return new Map(rows.map(([id, row]) => [id, JSON.parse(row)]));
   }
 
+  async #findHidden() {
+    const { fleet } = this;
+    const [table, { node, members }] = await Promise.all([this.table(), fleet.node.status()]);
+    const unable = new Set([...table.values()].filter((row) => !takesRooms(row)).map((row) => row.node));
+    const unknown = members.filter(({ id, alive }) => alive && id !== node.id && !unable.has(id));
+    while (unknown.length > 0) {
+      const probes = unknown.splice(0, PROBES_MAX).map(({ id }) => mayHostRooms(fleet, id));
+      const answers = await within(Promise.all(probes), PROBE_MS);
+      if (!answers || answers.includes(true)) return true;
+    }
+    return false;
+  }
+
   /** @param {string} processId @returns {Promise<Row | undefined>} */
   async row(processId) {
     const text = await this.fleet.node.hget(KEY, processId);
@@ -93,8 +125,7 @@ class Processes {
     const table = await this.table();
     const { processId } = this.fleet.matchMaker;
     const others =
-      this.#others.get(table) ??
-      new Map([...table].filter(([id, row]) => id !== processId && !row.isLeaving && !row.isStandalone));
+      this.#others.get(table) ?? new Map([...table].filter(([id, row]) => id !== processId && takesRooms(row)));
     this.#others.set(table, others);
     return others;
   }
