@@ -45,7 +45,10 @@ export async function soak(network, { minutes }) {
       "line",
       (line) => line.startsWith("usage ") && samples.push(JSON.parse(line.slice(6))),
     );
-    await until(() => isHealthy(`http://${machine.ip}:2567/readyz`));
+    await until(() => {
+      assert.equal(child.exitCode ?? child.signalCode, null, `${machine.name} ended before it was ready`);
+      return isHealthy(`http://${machine.ip}:2567/readyz`);
+    });
     return { machine, child, samples };
   };
   const games = await boot(network, PERMANENT, start);
