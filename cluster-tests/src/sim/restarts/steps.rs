@@ -200,10 +200,31 @@ impl Fleet {
         processes.iter().for_each(|it| self.hosts[it].leave());
         let timeout =
             CHANGE_TIMEOUT + self.plan.light.map_or(Duration::ZERO, |_| SUCCESSOR_TIMEOUT);
-        let have_left = self.wait_until(timeout, TICK, |fleet| {
-            !fleet.running().any(|it| processes.contains(&it))
-        })?;
+        let are_gone = |fleet: &Self| !fleet.running().any(|it| processes.contains(&it));
+        let mut have_left = self.wait_until(timeout, TICK, are_gone)?;
+        if !have_left && self.hold_last_copies(processes) {
+            // They cannot know that a replica lives beyond the cut. They must leave once they do.
+            let cut_off = self.cut_off.clone();
+            self.cut(&[]);
+            have_left = self.wait_until(timeout, TICK, are_gone)?;
+            self.cut(&cut_off);
+        }
         ensure(have_left, || format!("a leave takes over {timeout:?}: {}", self.describe()))
+    }
+
+    /// Returns `true` if each of `leavers` that still runs is a replica, and would leave only light
+    /// nodes behind on its side of a cut.
+    fn hold_last_copies(&self, leavers: &[usize]) -> bool {
+        let side = |process: &usize| self.cut_off.contains(&(process / SLOTS));
+        let (leaving, staying): (Vec<_>, Vec<_>) =
+            self.running().partition(|it| leavers.contains(it));
+        let holds_last_copy = |leaver: &usize| {
+            let reached: Vec<_> = staying.iter().filter(|it| side(it) == side(leaver)).collect();
+            self.hosts[leaver].has_copy()
+                && !reached.is_empty()
+                && reached.into_iter().all(|it| !self.hosts[it].has_copy())
+        };
+        !self.cut_off.is_empty() && leaving.iter().all(holds_last_copy)
     }
 
     /// Starts a client at each ready node: a random one does `one`, and the rest do `others`.
