@@ -23,7 +23,8 @@ use crate::transport::{Class, Peer, Purpose, Transport};
 impl Consensus {
     /// Records the traits that each node advertises, including this one.
     pub(crate) fn set_traits(&self, traits: OrdMap<NodeId, NodeTraits>) {
-        let members = self.shared.requests.members();
+        let mut members = self.shared.requests.members();
+        members.extend(self.shared.members_of_move());
         self.shared.replica.links.peers.update_traits(traits, |node| members.contains_key(&node));
     }
 

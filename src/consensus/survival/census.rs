@@ -18,6 +18,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::decision::{Peer, Verdict, View, Wait, decide};
+use super::destination::Destination;
 use super::formation::Candidate;
 use super::shared::Survival;
 use super::take::Attempt;
@@ -63,6 +64,8 @@ pub(crate) struct Census {
     leaderless_since: Mutex<Option<Instant>>,
     /// The state that this node had when it last left a formation.
     pub(super) former_state: Mutex<Option<Record>>,
+    /// The formation for which this node has left `former_state`.
+    pub(super) destination: Mutex<Destination>,
     /// Whether the last verdict took `former_state` into account.
     saw_former_state: AtomicBool,
     /// Whether the only voter must not elect itself yet.
@@ -216,7 +219,9 @@ pub(crate) async fn gather(shared: &Survival, targets: &[Candidate]) -> View {
     };
     let others: Vec<_> = join_all(targets.iter().map(ask)).await.into_iter().flatten().collect();
     let local = shared.local_peer(&suspects).await;
-    let dead = shared.proofs.update(replica, &suspects, others.iter().chain([&local]));
+    let mut dead = shared.proofs.update(replica, &suspects, others.iter().chain([&local]));
+    // A peer also names the dead of its destination, which this node may never have met.
+    dead.extend(others.iter().flat_map(|it| &it.report.dead));
     let discovery = shared.census.discovery.borrow().clone();
     let is_member = replica.is_member();
     let waited = shared.census.leaderless_for(shared.has_leader());
@@ -282,9 +287,7 @@ impl Survival {
     pub(crate) fn has_left_state(&self) -> bool {
         let is_unsure =
             self.replica.state.is_light() && self.census.verdict() != Some(Verdict::Bootstrap);
-        is_unsure
-            || self.replica.state.awaited_snapshot().is_some()
-                && self.census.former_state.lock().is_some()
+        is_unsure || self.is_moving()
     }
 
     /// Returns `true` if this node, which has no cluster, may join `formation` through `member`.

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use super::destination::Destination;
 use super::rebase::Basis;
 use super::shared::Survival;
 use super::{reform, take};
@@ -347,6 +348,7 @@ async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
         && shared.replica.links.formation() == before
         && shared.replica.state.is_following()
     {
+        *shared.census.destination.lock() = Destination::new(formation, others);
         shared.replica.enter(formation, settings);
     }
 }
@@ -354,6 +356,9 @@ async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
 /// Registers this formation's members as sources, and learns its ancestry from one of them.
 async fn discover_members(shared: &Survival, others: &[Candidate]) {
     let current = shared.replica.links.formation();
+    if shared.is_moving() {
+        shared.census.destination.lock().add_members(others);
+    }
     let peers = &shared.replica.links.peers;
     let same =
         || others.iter().filter(|other| current.is_some() && other.formation == Some(current));

@@ -368,7 +368,7 @@ async fn recover_member(
     if mode == RecoveryMode::DryRun {
         return Ok(recovery);
     }
-    let known = census.records().map(|it| it.formation()).filter(|it| it.follows(before));
+    let known = census.formations().filter(|it| it.follows(before));
     let highest = known.map(|it| it.epoch).fold(epoch, u64::max);
     let epoch = recovery_epoch(shared, census, FormationId { epoch, ..before }, highest);
     let latest = claim.map_or(before, |claim| claim.next);

@@ -13,6 +13,7 @@ pub(super) mod bootstrap_promise;
 pub(super) mod census;
 pub(super) mod deaths;
 pub(super) mod decision;
+pub(super) mod destination;
 pub(super) mod formation;
 pub(super) mod loss;
 pub(super) mod manual_recovery;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::decision::Peer;
+use super::destination::Destination;
 use super::resume::promise_record;
 use super::shared::Survival;
 use crate::command::entry::Ticket;
@@ -33,6 +34,9 @@ pub(crate) struct Report {
     /// The formation that the node has promised or joined, while it has no state yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) entering: Option<FormationId>,
+    /// Where the node is going, if it has left a state and awaits the next one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) destination: Option<Destination>,
     /// The formations that the node left most recently. Read by release 0.3.0.
     pub(crate) left: Vec<FormationId>,
     /// The node's leader, if it has a quorum.
@@ -44,7 +48,7 @@ pub(crate) struct Report {
     pub(crate) is_pinned: bool,
     /// The last fork of the node's history. Read by release 0.3.0.
     pub(crate) fork: Option<Fork>,
-    /// The suspects that the node can prove dead.
+    /// The suspects that the node can prove dead. With a `destination`, it adds its own.
     pub(crate) dead: Vec<NodeId>,
     pub(crate) keeps_journals: bool,
     /// Epoch and last index of the newest journal of a dead process. Read by release 0.3.0.
@@ -117,7 +121,9 @@ impl Survival {
         let replica = &self.replica;
         let recorder = self.replica.state.recorder.get();
         // Check deaths first: a dead process's journal is final if it is read afterwards.
-        let about = about.iter().take(SUSPECTS_MAX).filter(|(node, _)| *node != replica.node);
+        let awaited = self.members_of_move();
+        let about = about.iter().take(SUSPECTS_MAX).chain(&awaited);
+        let about = about.filter(|(node, _)| *node != replica.node);
         let dead = about.filter(|(node, placement)| self.proves_dead(*node, placement));
         let dead = dead.map(|(node, _)| *node).collect();
         let mut records = match recorder {
@@ -153,6 +159,7 @@ impl Survival {
             is_new: began_empty && Duration::from_millis(age) < keep_state,
             formation: is_member.then_some(current),
             entering: (!is_member && !is_light && current.is_some()).then_some(current),
+            destination: self.destination(),
             left: self.splits.last_left(),
             leader: self.observers.leader().filter(|_| self.has_leader()).or(light_leader),
             is_current: self.is_current(),
@@ -185,8 +192,8 @@ impl Survival {
 
     /// Describes this node's former state, if no live node is in the cluster that it moved to.
     ///
-    /// No node can then send the snapshot that this one awaits. Reporting the old state lets the
-    /// fleet continue from it instead.
+    /// The awaited snapshot may then never come. Reporting the old state lets the fleet continue
+    /// from it, once the members of that cluster are proven dead.
     pub(super) fn former_record(&self) -> Option<Record> {
         let target = Some(self.replica.links.formation());
         let is_stranded = self.living.lock().iter().all(|other| other.formation != target);

@@ -73,11 +73,12 @@ impl Proofs {
 /// Returns the nodes that a recovery may wait for, and that are not known to be alive.
 ///
 /// These are the members, the nodes that this one has allowed to start a formation, and on a light
-/// node the last known voters and learners.
+/// node the last known voters and learners. A node between two formations adds the members of both.
 pub(super) fn suspects(shared: &Survival) -> Vec<(NodeId, Placement)> {
     let mut nodes = shared.requests.members();
     nodes.extend(shared.promises.all().into_iter().flat_map(|it| it.position.holders));
     nodes.extend(shared.replica.light_trace().into_iter().flat_map(|it| it.position.holders));
+    nodes.extend(shared.members_of_move());
     nodes.remove(&shared.replica.node);
     shared.living.lock().iter().for_each(|other| drop(nodes.remove(&other.node)));
     nodes.retain(|node, _| shared.replica.links.host.evidence(*node) != Evidence::Alive);

@@ -10,6 +10,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt as _};
 
 use super::arbiter::can_take_over;
+use super::destination::Destination;
 use super::shared::Survival;
 use crate::consensus::error::Error;
 use crate::consensus::replica::engine::Phase;
@@ -262,12 +263,13 @@ impl Survival {
         Ok(())
     }
 
-    /// Discards the log and awaits a snapshot of `formation`. The old state stays readable
+    /// Discards the log and awaits a snapshot of `destination`. The old state stays readable
     /// meanwhile.
-    pub(crate) async fn abandon(&self, formation: FormationId) -> Result<(), Error> {
+    pub(crate) async fn abandon(&self, destination: Destination) -> Result<(), Error> {
+        let formation = destination.formation;
         let change = async || {
             self.stop_engine().await;
-            self.leave_formation(0).await?;
+            self.leave_formation(destination, 0).await?;
             self.replica.links.set_formation(formation);
             Ok(())
         };
@@ -277,11 +279,13 @@ impl Survival {
     }
 
     /// Like [`Self::abandon`], but joins another cluster, awaiting a snapshot at `index` or later.
-    /// Returns `false` if this node has already left `before`.
+    /// Returns `false` if this node has already left `before`. `members` are known to be in
+    /// `cluster`.
     pub(crate) async fn yield_to(
         &self,
         before: FormationId,
         cluster: &History,
+        members: Vec<(NodeId, Placement)>,
         (index, settings): (u64, AdoptedSettings),
     ) -> Result<bool, Error> {
         let mut is_done = false;
@@ -290,7 +294,8 @@ impl Survival {
             self.stop_engine().await;
             // A lease promised to the old leader stays safe, as this node stops voting there.
             self.keep_for_merge(cluster, has_served);
-            self.leave_formation(index).await?;
+            let destination = Destination { formation: cluster.formation, members };
+            self.leave_formation(destination, index).await?;
             self.replica.state.time.reset();
             self.observers.upstream.forget_known();
             self.replica.enter_from(cluster.formation, settings, index);
@@ -321,7 +326,9 @@ impl Survival {
     }
 
     /// Clears the log and awaits a snapshot at `index` or later. The engine must be stopped.
-    async fn leave_formation(&self, index: u64) -> Result<(), Error> {
+    async fn leave_formation(&self, mut destination: Destination, index: u64) -> Result<(), Error> {
+        destination.add_members(&self.living.lock());
+        *self.census.destination.lock() = destination;
         if let Some(record) = self.applied_record() {
             *self.census.former_state.lock() = Some(record);
         }

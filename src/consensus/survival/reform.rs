@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::destination::Destination;
 use super::formation::{self, Candidate};
 use super::manual_recovery::skipped_epochs;
 use super::shared::Survival;
@@ -59,9 +60,10 @@ pub(crate) fn handle_announcement(
     }
     let shared = Arc::clone(shared);
     shared.replica.task("new formation").spawn(async move {
-        follow(&shared, formation).await;
         let member = Candidate { node, placement, formation: Some(formation), is_forming: false };
-        formation::step(&shared, &[member], None).await;
+        let members = [member];
+        follow(&shared, formation, &members).await;
+        formation::step(&shared, &members, None).await;
     });
     Answer::Done
 }
@@ -84,7 +86,9 @@ pub(super) fn needs_operator(shared: &Survival, next: FormationId) -> bool {
 }
 
 /// Moves to the successor formation `next`. A durable node stops, or moves through `split::join`.
-pub(crate) async fn follow(shared: &Survival, next: FormationId) {
+///
+/// `others` must include a member of `next`.
+pub(crate) async fn follow(shared: &Survival, next: FormationId, others: &[Candidate]) {
     let before = shared.replica.links.formation();
     if !next.follows(before) || shared.splits.has_left(next) {
         return;
@@ -101,7 +105,7 @@ pub(crate) async fn follow(shared: &Survival, next: FormationId) {
         return;
     }
     tracing::warn!(%before, %next, "the cluster was formed anew; following it with its state in place of this node's");
-    if let Err(error) = shared.abandon(next).await {
+    if let Err(error) = shared.abandon(Destination::new(next, others)).await {
         tracing::error!(%error, "could not follow");
         return;
     }

@@ -154,9 +154,6 @@ pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age
     if !is_due || !is_settled || replica.state.pending.is_retired() {
         return;
     }
-    if !view.is_forced && has_silent_neighbour(replica, &view, &plan.copy) {
-        return;
-    }
     let before = FormationId { epoch: plan.epoch, ..plan.copy.formation() };
     let (next, origin) = if plan.is_branch {
         let origin = match view.is_forced {
@@ -187,16 +184,6 @@ pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age
         }
         Err(error) => drop(replica.engines.phase.send_replace(Phase::Failed(error.to_string()))),
     }
-}
-
-/// Returns `true` if `copy` is a state that this node has left, and a holder that has not replied
-/// still runs on this machine. Gossip has lost that process, but it may serve the next formation.
-fn has_silent_neighbour(replica: &Replica, view: &View, copy: &Record) -> bool {
-    copy.kind == Kind::Memory
-        && copy.position.holders.iter().any(|(node, _)| {
-            view.peers().all(|peer| peer.node != *node)
-                && replica.links.host.evidence(*node) == Evidence::Alive
-        })
 }
 
 /// Gathers promises and starts `next`. Returns `false` if the replies invalidate the plan.

@@ -181,7 +181,7 @@ pub(crate) async fn track_rivals(shared: &Survival, others: &[Candidate]) {
     if let Some(next) = successor
         && leaderless >= shared.replica.timing().election_max * LEADERLESS_ELECTIONS
     {
-        reform::follow(shared, next).await;
+        reform::follow(shared, next, others).await;
     }
 }
 
@@ -224,7 +224,8 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
     };
     let before = ours.formation;
     tracing::warn!(%before, %formation, leader = %placement.address, "met another cluster of this fleet; joining it");
-    match shared.yield_to(before, cluster, (index, settings)).await {
+    let members = vec![(leader, placement.clone())];
+    match shared.yield_to(before, cluster, members, (index, settings)).await {
         Ok(true) => {
             if ours.diverged_at(cluster).is_some() {
                 let former = shared.census.former_state.lock().clone();

@@ -78,7 +78,7 @@ async fn give_way(shared: &Survival, head: &Head) {
     }
     tracing::warn!(before = %ours.formation, next = %head.history.formation, "other nodes have taken the store's lease; giving way to them");
     let settings = *replica.state.settings.borrow();
-    match shared.yield_to(ours.formation, &head.history, (0, settings)).await {
+    match shared.yield_to(ours.formation, &head.history, Vec::new(), (0, settings)).await {
         Ok(_) => shared.reset_recovery(None),
         Err(error) => tracing::error!(%error, "could not leave the replaced cluster"),
     }

@@ -64,11 +64,10 @@ pub(crate) async fn follow(shared: &Arc<Survival>, claim: Claim) {
     if !matches!(reply, Ok(Answer::GivenVote { .. })) {
         return;
     }
-    reform::follow(shared, claim.next).await;
+    let formation = Some(claim.next);
+    let members = [Candidate { node: claim.by, placement, formation, is_forming: false }];
+    reform::follow(shared, claim.next, &members).await;
     if shared.replica.links.is_formation(claim.next) {
-        let node = claim.by;
-        let formation = Some(claim.next);
-        let member = Candidate { node, placement, formation, is_forming: false };
-        formation::step(shared, &[member], None).await;
+        formation::step(shared, &members, None).await;
     }
 }

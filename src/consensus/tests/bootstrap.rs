@@ -7,6 +7,7 @@ use openraft::raft::VoteRequest;
 use super::*;
 use crate::consensus::replica::raft::Vote;
 use crate::consensus::replica::wire::Call;
+use crate::consensus::survival::destination::Destination;
 use crate::storage::{SimDisk, Survival as PowerCut};
 
 const EXPECT_THREE: Option<Expect> = Some(Expect { nodes: 3, voters: 3 });
@@ -137,7 +138,7 @@ async fn a_late_request_for_a_promise_does_not_bring_a_node_back() {
     let voter = node(&network, 2).await;
     let left = FormationId::first(7);
     assert!(gets_promise(&founder, &voter, left).await);
-    voter.consensus.shared.abandon(left.next(1)).await.unwrap();
+    voter.consensus.shared.abandon(Destination::new(left.next(1), &[])).await.unwrap();
     assert!(!gets_promise(&founder, &voter, left).await);
     assert_eq!(voter.consensus.shared.replica.links.formation(), left.next(1));
 }

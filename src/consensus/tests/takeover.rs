@@ -64,6 +64,32 @@ async fn one_of_a_partitioned_pair_takes_over_and_the_other_rejoins() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_loser_that_is_cut_off_before_the_snapshot_waits_until_the_winner_is_dead() {
+    let world = World::new();
+    let nodes = world.nodes(2).await;
+    write(&nodes[0], "f", "v").await.unwrap();
+    let (winner, loser) = partition_pair(&world, &nodes).await;
+    write(winner, "g", "v").await.unwrap();
+    let shared = &loser.consensus.shared;
+    shared.census.discovery.send_modify(|it| (it.is_settled, it.may_bootstrap) = (true, true));
+    let next = winner.consensus.formation().unwrap();
+    let member = Candidate { formation: Some(next), ..winner.candidate.clone() };
+    survival::reform::follow(shared, next, &[member]).await;
+    // Gossip loses the winner.
+    loser.consensus.step_towards_cluster(&[], None).await;
+
+    tokio::time::sleep(TEST_TIMEOUT).await;
+    assert_eq!(loser.consensus.formation(), None);
+    let reason = loser.consensus.wait_reason().unwrap();
+    assert!(reason.contains(&winner.candidate.placement.address.to_string()), "{reason}");
+
+    world.kill(winner);
+    until("a later epoch", || epoch(loser) == 3 && loser.consensus.has_leader()).await;
+    assert_ne!(shared.replica.links.formation().branch(), next.branch());
+    assert_eq!(read(loser, "f").await, bulk("v"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn takeover_works_after_three_voters_shrink_to_two() {
     for victim in 0..3 {
         let world = World::new();

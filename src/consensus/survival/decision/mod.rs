@@ -23,10 +23,11 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 pub(crate) use self::wait::Wait;
+use super::destination::Destination;
 use super::probe::{Report, is_same_machine};
 use crate::consensus::replica::history::{History, Origin};
 use crate::consensus::replica::record::{Completeness, Kind, Record, newest};
-use crate::ids::{NodeId, Placement};
+use crate::ids::{FormationId, NodeId, Placement};
 use crate::ordered::OrdMap;
 
 /// A node and its reply to a probe.
@@ -203,20 +204,19 @@ fn decide_for_lineage(
     // If the history continued past `base`, a holder of one of these records took part.
     let frontier: Vec<_> =
         records.iter().copied().filter(|it| view.may_be_ahead(it, base)).collect();
-    // The fleet of a light node may be running behind a cut, like that of a member.
-    let is_live = |it: &Record| {
-        it.kind == Kind::Log
-            || it.kind == Kind::Trace
-                && view.peers().any(|peer| peer.node == it.node && peer.report.is_light)
-    };
     let mut missing = OrdMap::new();
     for record in &frontier {
         let holders = record.position.holders.iter();
-        let kind = if is_live(record) { Kind::Log } else { record.kind };
+        let kind = if view.is_live(record) { Kind::Log } else { record.kind };
         missing.extend(holders.filter(|it| !view.accounts_for(it, kind)).cloned());
     }
+    let destinations = view.destinations_beside(base);
+    let unseen: Vec<_> = destinations.iter().filter(|it| !it.is_described_by(&frontier)).collect();
+    let members = unseen.iter().flat_map(|it| &it.members);
+    missing.extend(members.filter(|it| !view.accounts_for(it, Kind::Log)).cloned());
     // Where copies or records were destroyed, any other node may have the newest state.
-    let is_in_doubt = top.compare(base).is_gt() || has_lost_records(&frontier, records);
+    let is_in_doubt =
+        top.compare(base).is_gt() || !unseen.is_empty() || has_lost_records(&frontier, records);
     if !is_in_doubt && copy.is_some() {
         missing.retain(|node, placement| !view.is_displaced(*node, placement));
     }
@@ -224,7 +224,7 @@ fn decide_for_lineage(
         missing
             .extend(view.sessions.iter().filter(|it| !view.accounts_for(it, Kind::Log)).cloned());
     }
-    let is_running = records.iter().any(|it| is_live(it));
+    let is_running = !destinations.is_empty() || records.iter().any(|it| view.is_live(it));
     let wait = if !missing.is_empty() {
         Some(Wait::Machines { missing: missing.into_values().collect(), is_running })
     } else if is_in_doubt && !view.is_expired && !view.silent_seeds.is_empty() {
@@ -250,7 +250,9 @@ fn decide_for_lineage(
         let placement = owner.placement.clone();
         Verdict::Wait(Wait::Owner { node, placement, is_stored: copy.is_stored() })
     } else {
-        let epoch = frontier.iter().map(|it| it.formation().epoch).max().unwrap_or_default();
+        let lost = unseen.iter().map(|it| it.formation).filter(|it| it.follows(base.formation()));
+        let begun = frontier.iter().map(|it| it.formation()).chain(lost);
+        let epoch = begun.map(|it| it.epoch).max().unwrap_or_default();
         debug_assert!(
             is_branch || top.compare(base).is_le(),
             "only the newest copy may continue its branch"
@@ -317,6 +319,37 @@ impl View {
 
     fn has_replied(&self, node: NodeId) -> bool {
         self.peers().any(|it| it.node == node)
+    }
+
+    /// Returns `true` if `record` is the memory of a running node. Its cluster may then be serving
+    /// behind a cut, whereas a file may be all that is left after a full stop.
+    fn is_live(&self, record: &Record) -> bool {
+        matches!(record.kind, Kind::Log | Kind::Memory)
+            || record.kind == Kind::Trace
+                && self.peers().any(|peer| peer.node == record.node && peer.report.is_light)
+    }
+
+    /// Returns the formations that nodes are moving to, and that may be serving in place of `base`.
+    ///
+    /// An unrelated cluster does not count if it would have to yield to `base`, unless the node has
+    /// left the lineage of `base` for it.
+    fn destinations_beside(&self, base: &Record) -> Vec<&Destination> {
+        let is_related = |it: &FormationId| it.lineage == base.formation().lineage;
+        let reports = self.peers().map(|it| &it.report);
+        let destinations = reports.filter_map(|report| {
+            report.destination.as_ref().filter(|it| {
+                is_related(&it.formation)
+                    || report.left.iter().any(is_related)
+                    || !base.history.outranks(&report.history())
+            })
+        });
+        destinations.collect()
+    }
+
+    /// Returns every formation that may have begun, according to the peers.
+    pub(crate) fn formations(&self) -> impl Iterator<Item = FormationId> {
+        let destinations = self.peers().filter_map(|it| it.report.destination.as_ref());
+        self.records().map(Record::formation).chain(destinations.map(|it| it.formation))
     }
 
     /// Returns `true` if this node may join `history`. A pinned node leaves its branch only for a
@@ -416,6 +449,7 @@ impl View {
         // After a full stop, or on joining a halted fleet, the holder's boot id is unknown, so a
         // reboot cannot prove its death.
         let are_all_new = self.local.report.keeps_journals
+            && self.local.report.destination.is_none()
             && self.peers().all(|it| !it.report.is_current && !it.report.is_light);
         is_back && (kind != Kind::Log || are_all_new) && !self.living.contains(node)
     }

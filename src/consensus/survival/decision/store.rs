@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use super::{Peer, Plan, Verdict, View, Wait, decide};
 use crate::consensus::replica::record::{Kind, Record, newest};
+use crate::consensus::survival::destination::Destination;
 use crate::consensus::survival::take::SKIPPED_EPOCHS;
 use crate::consensus::vault::LAPSE_TIME;
 use crate::consensus::vault::head::{Head, Hold};
-use crate::ids::{FormationId, NodeId};
+use crate::ids::{FormationId, NodeId, Placement};
 use crate::time::timeouts;
 
 /// The store as seen by a node without a leader.
@@ -186,11 +187,10 @@ fn decide_take(view: &View, store: &StoreView<'_>, head: &Head) -> Ruling {
 ///
 /// The seeds need not list those voters, so answers from all seeds do not rule that out. An observer
 /// counts only if it saw the tickets waived. It never has one, and could otherwise never take over.
+/// The same holds for a node that awaits a snapshot, which does not know who votes.
 fn may_be_cut_off(view: &View, head: &Head, peer: &Peer) -> bool {
-    let log = peer.records().find(|it| it.kind == Kind::Log && head.covers(it.formation()));
-    let Some(log) = log else { return false };
-    let is_silent = |node: NodeId| {
-        let holder = log.position.holders.iter().find(|it| it.0 == node);
+    let is_silent = |node: NodeId, holders: &[(NodeId, Placement)]| {
+        let holder = holders.iter().find(|it| it.0 == node);
         let is_replaced = holder.is_some_and(|(_, placement)| {
             view.peers().any(|it| it.placement.address == placement.address)
         });
@@ -198,6 +198,14 @@ fn may_be_cut_off(view: &View, head: &Head, peer: &Peer) -> bool {
             view.dead.contains(&node) || view.records().any(|it| it.node == node && it.is_dead);
         !(view.has_replied(node) || is_replaced || is_dead)
     };
+    if let Some(Destination { formation, members }) = &peer.report.destination {
+        return peer.report.has_empty_roll
+            && head.covers(*formation)
+            && members.iter().any(|(node, _)| is_silent(*node, members));
+    }
+    let log = peer.records().find(|it| it.kind == Kind::Log && head.covers(it.formation()));
+    let Some(log) = log else { return false };
+    let is_silent = |node: NodeId| is_silent(node, &log.position.holders);
     let voters = &log.position.voters;
     (peer.report.has_empty_roll || voters.iter().any(|set| set.contains(&peer.node)))
         && voters.iter().any(|set| set.iter().filter(|it| is_silent(**it)).count() > set.len() / 2)
@@ -214,7 +222,7 @@ pub(crate) const fn is_epoch_of_take(epoch: u64, copy: FormationId) -> bool {
 
 /// Returns the highest epoch that may have begun in the tenure of `copy`.
 pub(crate) fn last_epoch_in_tenure(view: &View, copy: FormationId) -> u64 {
-    let later = view.records().map(Record::formation).filter(|it| it.follows(copy));
+    let later = view.formations().filter(|it| it.follows(copy));
     later.map(|it| it.epoch).filter(|it| !is_epoch_of_take(*it, copy)).fold(copy.epoch, u64::max)
 }
 

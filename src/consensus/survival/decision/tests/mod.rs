@@ -7,7 +7,6 @@ mod with_store;
 use super::*;
 use crate::consensus::replica::record::Position;
 use crate::consensus::survival::resume::promise_record;
-use crate::ids::FormationId;
 
 fn node_at(number: u8) -> (NodeId, Placement) {
     let address = SocketAddr::from(([10, 0, 0, number % 10], 7370));
@@ -57,6 +56,17 @@ fn leader(number: u8, history: &History) -> Peer {
     peer.report.records[0].history = history.clone();
     (peer.report.formation, peer.report.history) = (Some(history.formation), Some(history.clone()));
     peer.report.leader = Some(node_at(number));
+    peer
+}
+
+/// Returns a node that has left its state for `formation`, in which it has seen node `member`.
+fn moving(number: u8, voters: &[u8], formation: FormationId, member: u8) -> Peer {
+    let former = Record { kind: Kind::Memory, is_dead: false, ..stored(number, (1, 10), voters) };
+    let mut peer = peer(number, &[former]);
+    peer.report.entering = Some(formation);
+    peer.report.history = Some(History::new(formation, Origin::Established));
+    peer.report.left = vec![fleet().formation];
+    peer.report.destination = Some(Destination { formation, members: vec![node_at(member)] });
     peer
 }
 
@@ -138,6 +148,63 @@ fn a_light_node_on_the_port_of_a_wiped_voter_accounts_for_it() {
     assert_waits(&two_wiped, "for m2");
     view.others[1].placement.address.set_port(7371);
     assert_waits(&view, "for m3");
+}
+
+#[test]
+fn a_node_between_formations_waits_for_its_destination_beyond_keep_state() {
+    let old = fleet().formation;
+    for next in [old.next(1), old.branch_off(1, 1), FormationId::founded(9_000, 1)] {
+        let mut mover = moving(1, &[1], next, 4);
+        let expired = |peers: &[Peer]| View { is_expired: true, ..view(peers) };
+        assert_waits(&expired(&[mover.clone()]), "for m4");
+        // Another process on that machine proves nothing.
+        let mut neighbour = peer(14, &[]);
+        neighbour.placement.address.set_port(7371);
+        assert_waits(&expired(&[mover.clone(), neighbour]), "for m4");
+        let forced = View { is_forced: true, ..view(&[mover.clone()]) };
+        assert_eq!(resume_plan(&forced), (10, true));
+        // A journal of the former state waits too, even if the mover does not offer its own.
+        mover.report.records.clear();
+        assert_waits(&expired(&[restarted(2, 20, &[2]), mover]), "for m4");
+    }
+}
+
+#[test]
+fn a_former_state_continues_on_a_branch_after_the_epoch_of_a_dead_successor() {
+    let next = fleet().formation.next(1);
+    let mut view = view(&[moving(1, &[1], next, 4), peer(14, &[])]);
+    view.dead.insert(node_at(4).0);
+    let Verdict::Resume(plan) = decide(&view) else { panic!("{:?}", decide(&view)) };
+    assert_eq!((plan.epoch, plan.is_branch), (next.epoch, true));
+    // The formation that the node has left may still run.
+    view.local = moving(1, &[1, 2, 3], next, 4);
+    view.is_expired = true;
+    assert_waits(&view, "for m2");
+}
+
+#[test]
+fn an_old_record_of_the_destination_does_not_end_the_wait() {
+    let earlier = History::new(FormationId::founded(1_000, 1), Origin::Established);
+    let journal = Record { history: earlier.clone(), ..stored(5, (1, 5), &[4, 5]) };
+    for record in [Record { kind: Kind::Trace, ..journal.clone() }, journal] {
+        let mut mover = moving(1, &[1], earlier.formation, 4);
+        mover.report.records.push(record);
+        assert_waits(&View { is_expired: true, ..view(&[mover]) }, "for m4");
+    }
+}
+
+#[test]
+fn a_move_to_a_cluster_of_lower_rank_does_not_hold_up_an_unrelated_copy() {
+    let mut mover = moving(2, &[2], FormationId::founded(9_000, 1), 4);
+    (mover.report.records, mover.report.left) = (Vec::new(), Vec::new());
+    assert_eq!(resume_plan(&view(&[restarted(1, 10, &[1]), mover])), (10, false));
+}
+
+#[test]
+fn a_journal_of_the_destination_replaces_the_members_that_were_seen_there() {
+    let next = fleet().formation.next(1);
+    let journal = Record { history: fleet().for_formation(next), ..stored(5, (2, 20), &[5]) };
+    assert_eq!(resume_plan(&view(&[peer(15, &[journal]), moving(1, &[1], next, 4)])), (20, false));
 }
 
 #[test]

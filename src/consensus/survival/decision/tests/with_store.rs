@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{fleet, node_at, peer, survivor, view};
+use super::{fleet, moving, node_at, peer, survivor, view};
 use crate::consensus::replica::record::{Kind, Position, Record};
 use crate::consensus::survival::decision::View;
 use crate::consensus::survival::decision::store::{
@@ -51,6 +51,16 @@ fn an_observer_waits_for_a_silent_majority_only_after_an_outage() {
     assert!(takes(&alone));
     alone.local.report.has_empty_roll = true;
     assert!(!takes(&alone));
+}
+
+#[test]
+fn a_node_between_formations_waits_for_its_destination_after_an_outage() {
+    let mut alone = view(&[moving(1, &[1], fleet().formation.next(1), 4)]);
+    assert!(takes(&alone));
+    alone.local.report.has_empty_roll = true;
+    assert!(!takes(&alone));
+    alone.dead.insert(node_at(4).0);
+    assert!(takes(&alone));
 }
 
 #[test]
