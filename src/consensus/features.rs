@@ -46,6 +46,9 @@ pub(super) async fn run(shared: Arc<Replica>) {
     loop {
         shared.publish_settings();
         let current = (*levels.borrow_and_update(), changes.borrow_and_update().in_effect);
+        if current.0 > Level::V0_2 {
+            shared.log.set_first_level(None);
+        }
         if current.0 != level {
             tracing::info!(from = %level, to = %current.0, "the feature level has changed");
         }

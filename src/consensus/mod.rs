@@ -286,13 +286,13 @@ impl Consensus {
         let (read_indexes, waiters) = ReadIndexQueue::new();
         let requests = Requests {
             observers: Arc::new(Observers::new(Arc::clone(&replica))),
+            features: Features::new(&replica),
             replica,
             session_clocks: SessionClocks::default(),
             departed: Departed::default(),
             clients,
             read_indexes,
             order: Sequencer::default(),
-            features: Features::default(),
             evictions: Mutex::default(),
             unreadable_batch: Mutex::default(),
             last_renewal: Mutex::new(Instant::now()),

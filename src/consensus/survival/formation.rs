@@ -61,7 +61,7 @@ async fn initialize(
     if shared.replica.state.is_light() {
         shared.replica.state.await_no_snapshot();
     }
-    shared.requests.features.skip_wait();
+    shared.requests.features.skip_wait(&shared.replica);
     let count = members.len();
     if shared.replica.log.vote().is_some_and(|vote| vote.leader_id.term > 0) {
         shared.initialize_after_vote(members.into()).await?;
@@ -90,7 +90,7 @@ pub(crate) async fn restore(
     }
     // No session opens before index 2, so this is a Redis RDB file and the cluster is new.
     if index <= 1 {
-        shared.requests.features.skip_wait();
+        shared.requests.features.skip_wait(&shared.replica);
     }
     let failed = |error: crate::bucket::Error| {
         Error::Fatal(format!("cannot restore into the store: {error}"))
@@ -171,7 +171,7 @@ async fn bootstrap_with_store(
         tokio::time::sleep(timeouts::UPKEEP_INTERVAL).await;
         return Ok(());
     }
-    shared.requests.features.skip_wait();
+    shared.requests.features.skip_wait(&shared.replica);
     if shared.rebase(before, Basis::Loaded(Box::new((copy, keyspace))), formation).await? {
         tracing::info!(%formation, store = remote.address, "formed a cluster");
     }

@@ -297,6 +297,8 @@ impl Survival {
             let destination = Destination { formation: cluster.formation, members };
             self.leave_formation(destination, index).await?;
             self.replica.state.time.reset();
+            // The cluster that this node leaves may be new, and the other one just upgraded.
+            self.requests.features.set_since(&self.replica, None);
             self.observers.upstream.forget_known();
             self.replica.enter_from(cluster.formation, settings, index);
             self.learn_history(cluster);

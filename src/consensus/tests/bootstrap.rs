@@ -208,3 +208,28 @@ async fn nodes_that_voted_for_a_founder_that_is_gone_form_a_cluster() {
     finish(&network, &nodes[0], &nodes[1..]).await;
     assert!(nodes[0].consensus.shared.replica.log.vote().unwrap().leader_id.term > 3);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_cluster_that_stops_before_its_level_has_risen_does_not_wait_a_day() {
+    let network = MemoryNetwork::new(1);
+    let disks = [SimDisk::new(), SimDisk::new(), SimDisk::new()];
+    let start_all = async |network: &MemoryNetwork, disks: &[SimDisk]| {
+        let mut nodes = Vec::new();
+        for (number, disk) in (1..).zip(disks) {
+            nodes.push(durable_node(network, number, disk).await);
+        }
+        nodes
+    };
+    let nodes = start_all(&network, &disks).await;
+    step(&nodes[0], &nodes[1..]).await;
+    network.isolate(address(3));
+    until("a session", || nodes[0].consensus.session().is_some()).await;
+    write(&nodes[0], "f", "v").await.unwrap();
+    assert_eq!(nodes[0].consensus.level(), Level::V0_2);
+
+    let disks = disks.map(|disk| disk.power_cut(PowerCut::Everything));
+    let network = MemoryNetwork::new(2);
+    let nodes = start_all(&network, &disks).await;
+    let has_risen = || nodes.iter().all(|it| it.consensus.level() == Level::NEWEST);
+    recovery::gossip_until("the level", &Vec::from_iter(&nodes), has_risen).await;
+}

@@ -43,6 +43,9 @@ const SETTINGS: u8 = 6;
 /// The cluster's id across restarts (its lineage), while it is provisional: it began while a seed
 /// was silent. Earlier releases preserve but ignore this slot.
 const PROVISIONAL: u8 = 7;
+/// The feature level that a new cluster has yet to reach, and the generation that wrote it. Earlier
+/// releases preserve but ignore this slot.
+const FIRST_LEVEL: u8 = 8;
 
 #[derive(Debug, Default)]
 struct LogData {
@@ -58,6 +61,7 @@ struct LogData {
     generation: Option<u64>,
     /// The shared settings that this node followed last.
     settings: Option<AdoptedSettings>,
+    first_level: Option<Level>,
     /// Slots to write together with the next entries or vote.
     dirty_slots: BTreeMap<u8, Bytes>,
 }
@@ -124,6 +128,11 @@ impl LogStore {
             let (generation, settings) = codec::decode(bytes).map_err(|_| bad_slot())?;
             // A mismatch means that a release which ignores these settings has run since.
             memory.settings = (memory.generation == generation).then_some(settings);
+        }
+        if let Some(Ok((generation, level))) = slot(FIRST_LEVEL).map(|it| codec::decode(it))
+            && memory.generation == generation
+        {
+            memory.first_level = level;
         }
         if let Some((_, id)) = &recovered.purged {
             memory.purged = Some(codec::decode(id).map_err(|_| bad_slot())?);
@@ -295,6 +304,22 @@ impl LogStore {
         memory.dirty_slots.insert(SETTINGS, value);
     }
 
+    /// Returns the feature level that a new cluster has yet to reach, unless an older release has
+    /// used the disk since.
+    pub(crate) fn first_level(&self) -> Option<Level> {
+        self.0.memory.lock().first_level
+    }
+
+    /// Sets [`Self::first_level`]. It becomes durable with the next entry or vote.
+    pub(crate) fn set_first_level(&self, level: Option<Level>) {
+        let mut memory = self.0.memory.lock();
+        if level.is_some() || memory.first_level.is_some() {
+            memory.first_level = level;
+            let value = codec::encode(&(memory.generation, level));
+            memory.dirty_slots.insert(FIRST_LEVEL, value);
+        }
+    }
+
     /// Flushes the log, because a new engine assumes that all entries are durable. Resets the
     /// commit index to `applied`; the leader reports the rest.
     pub(crate) async fn prepare_restart(&self, applied: Option<LogId>) -> Result<(), Error> {
@@ -401,7 +426,8 @@ impl LogStore {
             let last = &mut self.0.memory.lock().generation;
             *last.insert(last.map_or(now, |last| now.max(last.saturating_add(1))))
         };
-        // Stored settings are valid only with the current generation, so rewrite them.
+        // These two slots are valid only with the current generation, so rewrite them.
+        self.set_first_level(self.first_level());
         if let Some(settings) = self.settings() {
             self.set_settings(settings);
         }

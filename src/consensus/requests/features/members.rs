@@ -81,8 +81,8 @@ impl Requests {
     /// Stores the leader's `support`, and returns this node's description.
     pub(crate) fn describe(&self, support: Option<Support>) -> Answer {
         match support {
-            Some(Support::Since(since)) => *self.features.since.lock() = Some(since),
-            Some(Support::Lacking) => *self.features.since.lock() = None,
+            Some(Support::Since(since)) => self.features.set_since(&self.replica, Some(since)),
+            Some(Support::Lacking) => self.features.set_since(&self.replica, None),
             None => {}
         }
         match serde_json::to_string(&self.description()) {

@@ -21,6 +21,7 @@ use self::members::Members;
 use super::shared::Requests;
 use crate::command::{self, Level};
 use crate::consensus::error::Error;
+use crate::consensus::replica::shared::Replica;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::{NodeId, Placement};
 use crate::time::Timestamp;
@@ -46,9 +47,28 @@ pub(crate) struct Features {
 }
 
 impl Features {
+    pub(crate) fn new(replica: &Replica) -> Self {
+        let features = Self::default();
+        // With another supported level, this start is an upgrade or a rollback.
+        let is_new = replica.log.first_level() == Some(replica.local.supported);
+        features.set_since(replica, is_new.then_some(Timestamp::ZERO));
+        features
+    }
+
     /// Skips the waiting period, because the cluster is new.
-    pub(crate) fn skip_wait(&self) {
-        *self.since.lock() = Some(Timestamp::ZERO);
+    pub(crate) fn skip_wait(&self, replica: &Replica) {
+        self.set_since(replica, Some(Timestamp::ZERO));
+    }
+
+    /// Sets the start of the waiting period. A data folder records that the period is skipped, or a
+    /// new cluster that stops before all its members have answered would pass for an upgraded one.
+    pub(crate) fn set_since(&self, replica: &Replica, since: Option<Timestamp>) {
+        let mut current = self.since.lock();
+        *current = since;
+        let is_new = since == Some(Timestamp::ZERO)
+            && replica.state.level() <= Level::V0_2
+            && replica.local.allowed > Level::V0_2;
+        replica.log.set_first_level(is_new.then_some(replica.local.supported));
     }
 
     pub(crate) fn set_arriving(&self, nodes: Vec<(NodeId, Placement)>) {

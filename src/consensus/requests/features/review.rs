@@ -98,7 +98,7 @@ async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
     let mut reviewed = shared.features.reviewed.lock().await;
     if has_never_served(shared) {
         // The node that bootstrapped may have restarted, and forgotten that the cluster is new.
-        shared.features.skip_wait();
+        shared.features.skip_wait(&shared.replica);
     }
     let since = *shared.features.since.lock();
     let members = Members::ask(shared, since.map(Support::Since)).await;
@@ -146,7 +146,7 @@ async fn automatic_level(shared: &Requests, members: &Members) -> Level {
     let clock = shared.replica.state.stamp();
     let next = Level::new(level.number().saturating_add(1));
     let since = (members.supported() > level).then(|| members.since().unwrap_or(clock));
-    *shared.features.since.lock() = since;
+    shared.features.set_since(&shared.replica, since);
     if since.is_none() && members.since().is_some() {
         Members::ask(shared, Some(Support::Lacking)).await;
     }
