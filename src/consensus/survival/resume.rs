@@ -174,6 +174,8 @@ pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age
             let text = "the fleet continues with the newest copy in reach; a machine that has lost its folder or stays away may have had later writes";
             if may_be_old && plan.copy.position.leader.is_some() && !is_reported {
                 shared.report_rollback(text);
+            } else if plan.is_branch && plan.copy.kind == Kind::Memory {
+                shared.report_rollback("this node continues from its former state, because the cluster that it was joining has left no copy in reach; later writes may be lost");
             }
         }
         // Random backoff, so that competing founders do not collide again.

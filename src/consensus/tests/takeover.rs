@@ -68,6 +68,9 @@ async fn a_loser_that_is_cut_off_before_the_snapshot_waits_until_the_winner_is_d
     let world = World::new();
     let nodes = world.nodes(2).await;
     write(&nodes[0], "f", "v").await.unwrap();
+    for node in &nodes {
+        assert_eq!(read(node, "f").await, bulk("v"));
+    }
     let (winner, loser) = partition_pair(&world, &nodes).await;
     write(winner, "g", "v").await.unwrap();
     let shared = &loser.consensus.shared;
@@ -87,6 +90,7 @@ async fn a_loser_that_is_cut_off_before_the_snapshot_waits_until_the_winner_is_d
     until("a later epoch", || epoch(loser) == 3 && loser.consensus.has_leader()).await;
     assert_ne!(shared.replica.links.formation().branch(), next.branch());
     assert_eq!(read(loser, "f").await, bulk("v"));
+    assert!(loser.consensus.take_warning().unwrap().contains("later writes may be lost"));
 }
 
 #[tokio::test(start_paused = true)]
