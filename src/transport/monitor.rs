@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::close::{SILENT, STALLED};
 use super::health::Health;
 use super::load::Load;
-use super::silence::{Sample, SilenceDetector, Verdict};
+use super::silence::{Blockage, Sample, SilenceDetector, Verdict};
 
 /// The last byte of a probe or an alarm. Other datagrams end with their class.
 pub(super) const PROBE_TAG: u8 = 0x80;
@@ -64,6 +64,7 @@ pub(super) struct Monitor {
     idle_timeout: Duration,
     /// Free space of the datagram send buffer when it is empty.
     datagram_capacity: usize,
+    blockage: Blockage,
     suspended_at: Option<Instant>,
     /// The end of the last suspension, or of the last stall of this process.
     pub(super) resumed_at: Option<Instant>,
@@ -107,6 +108,7 @@ impl Monitor {
             dialler,
             health,
             idle_timeout,
+            blockage: Blockage::default(),
             suspended_at: None,
             resumed_at: None,
             unheard: None,
@@ -160,7 +162,7 @@ impl Monitor {
             (None, Verdict::Suspect) => Some(Change::Suspected),
             (Some(_), _) | (None, Verdict::Wait) => None,
         };
-        self.close_if_hopeless(round, sample.round_trip);
+        self.close_if_hopeless(round, sample);
         self.track_load(round, sample.acks);
         let is_due = match self.suspended_at {
             // One probe and its acknowledgement resume both ends.
@@ -178,7 +180,7 @@ impl Monitor {
         change
     }
 
-    fn close_if_hopeless(&mut self, round: &Round, round_trip: Duration) {
+    fn close_if_hopeless(&mut self, round: &Round, sample: Sample) {
         let age = |at: Instant| round.now.saturating_duration_since(at);
         if self.suspended_at.is_some_and(|at| age(at) > round.linger) {
             return self.connection.close(SILENT, b"");
@@ -186,16 +188,18 @@ impl Monitor {
         // An overloaded node may misjudge the conditions below, and cannot afford new handshakes.
         if round.load.slowdown() > 1 {
             self.unheard = None;
+            self.blockage = Blockage::default();
             return;
         }
         // A full congestion window blocks our probes, and QUIC's loss probes back off unboundedly.
-        let is_blocked = self.suspended_at.is_some()
-            && self.silence.last_probe < round.before
-            && self.connection.datagram_send_buffer_space() < self.datagram_capacity;
+        let has_queued = self.connection.datagram_send_buffer_space() < self.datagram_capacity;
+        let blocked_for = self.blockage.check(has_queued, sample.acks, round.now);
+        let is_blocked = blocked_for > self.idle_timeout.saturating_mul(2)
+            || has_queued && self.suspended_at.is_some() && self.silence.last_probe < round.before;
         // The peer's probes arrive, but nothing gets back to it.
         let is_one_way = self.unheard.is_some_and(|(first, last)| last - first > self.idle_timeout);
         // The outage has inflated QUIC's round-trip estimate, which throttles its pacing.
-        let is_sluggish = round_trip > self.idle_timeout
+        let is_sluggish = sample.round_trip > self.idle_timeout
             && self.resumed_at.is_some_and(|at| age(at) < self.idle_timeout);
         if is_blocked || is_one_way || is_sluggish {
             tracing::debug!(is_blocked, is_one_way, is_sluggish, "giving up a connection");

@@ -141,6 +141,25 @@ impl SilenceDetector {
     }
 }
 
+/// Measures how long a connection has been unable to send.
+///
+/// After a stall, QUIC's round-trip estimate can put its next loss probe many seconds away. If the
+/// congestion window fills meanwhile, nothing is sent until then, even though the peer is heard.
+#[derive(Debug, Default)]
+pub(super) struct Blockage {
+    since: Option<Instant>,
+    acks: u64,
+}
+
+impl Blockage {
+    /// Returns how long datagrams have been queued without any acknowledgement arriving.
+    pub(super) fn check(&mut self, has_queued: bool, acks: u64, now: Instant) -> Duration {
+        let has_progressed = std::mem::replace(&mut self.acks, acks) != acks;
+        self.since = (has_queued && !has_progressed).then(|| self.since.unwrap_or(now));
+        self.since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -216,5 +235,17 @@ mod tests {
         fixture.silence.on_probe_sent(fixture.now);
         fixture.silence.discount_stall(TICK * 2);
         assert_eq!(fixture.run_checks(50), [(14, Verdict::Suspect), (32, Verdict::Dead)]);
+    }
+
+    #[test]
+    fn a_blockage_lasts_until_the_queue_empties_or_an_ack_arrives() {
+        let start = Instant::now();
+        let mut blockage = Blockage::default();
+        let checks =
+            [(true, 0, 0), (true, 0, 1), (true, 0, 2), (true, 1, 0), (true, 1, 0), (true, 1, 1)];
+        for (tick, (has_queued, acks, ticks)) in (0..).zip(checks) {
+            assert_eq!(blockage.check(has_queued, acks, start + TICK * tick), TICK * ticks);
+        }
+        assert_eq!(blockage.check(false, 1, start + TICK * 6), Duration::ZERO);
     }
 }
