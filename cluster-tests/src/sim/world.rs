@@ -317,12 +317,30 @@ impl World {
     pub(super) fn kill(&mut self, number: usize, survival: Survival, start_at: Duration) {
         if self.hosts[number].is_alive() {
             self.record_process(number, ProcessEvent::Killed);
+            self.restart_hand_overs_to(number);
         }
         self.hosts[number].kill(&self.network, survival);
         self.forget_unless_durable(number);
         let state = &mut self.states[number];
         state.leaving_since = None;
         state.start_at = state.should_run.then_some(start_at);
+    }
+
+    /// Restarts the time limit of each leaving voter for which `victim` is the only voter that
+    /// stays. Such a node must hand over again, or the state would leave with it.
+    fn restart_hand_overs_to(&mut self, victim: usize) {
+        if self.states.iter().all(|state| state.leaving_since.is_none()) {
+            return;
+        }
+        for (leaver, status) in self.statuses() {
+            let votes = |n: usize| self.states[n].id.is_some_and(|id| status.voters.contains(&id));
+            let stays =
+                |n: usize| self.hosts[n].is_alive() && self.states[n].leaving_since.is_none();
+            let successors = (0..self.hosts.len()).filter(|n| votes(*n) && stays(*n));
+            if votes(leaver) && !stays(leaver) && successors.eq([victim]) {
+                self.states[leaver].leaving_since = Some(self.now);
+            }
+        }
     }
 
     /// Empties the disk of a host that has no process.
