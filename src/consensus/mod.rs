@@ -395,6 +395,12 @@ impl Consensus {
         self.shared.replica.state.pending.is_retired()
     }
 
+    /// Stops opening sessions, as the first step of a leave does.
+    #[cfg(test)]
+    pub(crate) fn retire(&self) {
+        self.shared.replica.state.pending.retire();
+    }
+
     /// The clients of this node.
     #[must_use]
     pub fn clients(&self) -> &Clients {

@@ -99,7 +99,12 @@ impl LeaderPath for Direct {
         let links = &shared.replica.links;
         let (leader, placement) = shared.observers.leader()?;
         let peer = links.peer(leader, &placement);
-        Some(Target { peer, purpose: links.purpose(Class::Forward), feed: None })
+        let purpose = links.purpose(Class::Forward);
+        // The engine names the leader of a new formation before its snapshot is installed. Until
+        // then, this node's session id is that of the old formation.
+        let state = &shared.replica.state;
+        let is_unverified = state.awaited_snapshot().is_some() && state.pending.session().is_some();
+        (!is_unverified).then_some(Target { peer, purpose, feed: None })
     }
 
     fn may_rest(&self, shared: &Requests) -> bool {

@@ -189,12 +189,16 @@ impl Writer {
                 }
             }
         }
+        // Read first: the snapshot that makes a target available may also end the session.
+        let target = self.target();
         if pending.is_session_lost() {
-            tracing::warn!("this node's session has ended; opening another");
+            if !pending.is_retired() {
+                tracing::warn!("this node's session has ended; opening another");
+            }
             self.close_stream();
             pending.begin_session(shared.replica.random_u64());
         }
-        let Some(target) = self.target() else {
+        let Some(target) = target else {
             // Hold new batches back, so that they fail as "no effect" if no route comes.
             if shared.replica.state.is_light() {
                 self.close_stream();
@@ -224,7 +228,7 @@ impl Writer {
     fn open_session(&mut self, replica: Peer) {
         // If the leader has already opened the session, its entry will arrive with the log.
         let pending = &self.shared.replica.state.pending;
-        if pending.known_session().is_some() || pending.is_retired() {
+        if pending.known_session().is_some() || pending.is_session_lost() || pending.is_retired() {
             return;
         }
         if self.open_task.as_ref().is_some_and(|opening| !opening.is_finished()) {
@@ -238,6 +242,7 @@ impl Writer {
             let placement = shared.replica.placement.clone();
             let replica = &shared.replica;
             let feed = shared.replica.uplink.attachment();
+            let formation = replica.links.formation();
             let opened = if replica.is_leader() {
                 Some(shared.open_session(nonce, node, placement, SessionRole::Pinned).await)
             } else if replica.state.is_following() {
@@ -254,6 +259,7 @@ impl Writer {
             // A later feed may have begun after the session's end.
             if let Some(Answer::Opened { session }) = opened
                 && feed == replica.uplink.attachment()
+                && formation == replica.links.formation()
             {
                 replica.state.pending.announce_session(nonce, session);
             } else {

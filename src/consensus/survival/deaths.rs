@@ -198,7 +198,10 @@ async fn end_sessions(shared: Arc<Survival>) {
             is_new
         });
         replace_dead_leader(&shared, &dead, verified_vote, &mut attempt).await;
-        for (session, _, is_durable) in dead {
+        for (session, node, is_durable) in dead {
+            if !is_still_owner(&shared, node, session) {
+                continue;
+            }
             let is_leader = shared.replica.is_leader();
             let leader =
                 if is_leader { Some(shared.replica.node) } else { shared.requests.leader() };
@@ -219,6 +222,13 @@ async fn end_sessions(shared: Arc<Survival>) {
             }
         }
     }
+}
+
+/// Returns `false` if `session` may be of an earlier formation. Its id can belong to a living node
+/// in the current one.
+fn is_still_owner(shared: &Survival, node: NodeId, session: SessionId) -> bool {
+    let state = &shared.replica.state;
+    (state.is_light() || state.awaited_snapshot().is_none()) && state.node_of(session) == Some(node)
 }
 
 /// Returns the sessions whose locks may be on this machine.

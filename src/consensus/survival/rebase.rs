@@ -259,6 +259,8 @@ impl Survival {
         let vote = Vote::new(term.saturating_add(1), self.replica.node);
         self.replica.log.start_over(last, vote, formation).await.map_err(|e| fatal(&e))?;
         self.replica.links.set_formation(formation);
+        // The entry that opened an announced session may not be part of this state.
+        self.replica.state.pending.forget_announced();
         self.learn_history(&history);
         Ok(())
     }

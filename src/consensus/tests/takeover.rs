@@ -269,3 +269,16 @@ async fn a_takeover_waits_for_the_lease_that_it_has_just_promised() {
     );
     assert!(leader.requests.confirm_by_lease().await.is_none());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_leave_with_a_session_id_of_an_earlier_formation_ends_no_other_session() {
+    let world = World::new();
+    let nodes = world.nodes(2).await;
+    let (winner, loser) = partition_pair(&world, &nodes).await;
+    write(winner, "before", "v").await.unwrap();
+    let session = winner.consensus.session();
+    let voters = &winner.consensus.shared.voters;
+    leave::handle_leave(voters, loser.candidate.node, session, true).await;
+    write(winner, "after", "v").await.unwrap();
+    assert_eq!(winner.consensus.session(), session);
+}

@@ -323,6 +323,9 @@ pub(crate) async fn handle_leave(
     session: Option<SessionId>,
     is_end: bool,
 ) -> Answer {
+    // A node that comes from another formation may still name the session that it had there.
+    let is_own = |id: &SessionId| shared.replica.state.node_of(*id).is_none_or(|it| it == node);
+    let session = session.filter(is_own);
     // The leaving node may not know its session yet.
     let open_session = || {
         let sessions = shared.replica.state.sessions();

@@ -38,6 +38,8 @@ struct Inner {
     receivers: OrdMap<WaitId, ReplyReceiver>,
     /// The session has ended or was never known; a new one is needed.
     is_session_lost: bool,
+    /// A snapshot lacks the session. In another formation, its id may belong to another node.
+    is_id_stale: bool,
     /// A batch was applied out of order, so all batches must be resent.
     is_resend_due: bool,
     /// The node is stopping and needs no new session.
@@ -184,6 +186,7 @@ impl PendingWrites {
             blocked: OrdMap::new(),
             receivers: OrdMap::new(),
             is_session_lost: false,
+            is_id_stale: false,
             is_resend_due: false,
             is_retired: false,
             lost_bindings: LostBindings::default(),
@@ -211,10 +214,13 @@ impl PendingWrites {
         let lost = inner.session.take();
         if let Some(session) = lost {
             inner.lost_bindings.session_lost(session);
-            inner.notices.put(Notice::SessionLost { session });
+            if !inner.is_retired {
+                inner.notices.put(Notice::SessionLost { session });
+            }
         }
         inner.announced = None;
         inner.is_session_lost = false;
+        inner.is_id_stale = false;
         let batches = std::mem::take(&mut inner.batches);
         for (mut batch, serial) in batches.into_iter().zip(first..) {
             if !batch.restores.is_empty() {
@@ -264,7 +270,8 @@ impl PendingWrites {
     }
 
     pub(crate) fn session(&self) -> Option<SessionId> {
-        self.inner.lock().session
+        let inner = self.inner.lock();
+        inner.session.filter(|_| !inner.is_id_stale)
     }
 
     /// Records the session that the leader reports as opened, unless `nonce` is outdated.
@@ -282,7 +289,7 @@ impl PendingWrites {
     /// The session that must be kept alive, applied here or not.
     pub(crate) fn known_session(&self) -> Option<SessionId> {
         let inner = self.inner.lock();
-        inner.session.or(inner.announced)
+        inner.session.or(inner.announced).filter(|_| !inner.is_id_stale)
     }
 
     pub(crate) fn take_receiver(&self, wait: WaitId) -> Option<ReplyReceiver> {
@@ -303,6 +310,9 @@ impl PendingWrites {
         let mut inner = self.inner.lock();
         let current = inner.session;
         inner.record_lost_bindings(&mut outcome);
+        if inner.is_id_stale {
+            return;
+        }
         let changed = match outcome.event {
             Event::Opened { session, nonce, .. } if nonce == inner.nonce && current.is_none() => {
                 inner.begin(session);
@@ -376,6 +386,7 @@ impl PendingWrites {
         }
         let Some(current) = inner.session else { return };
         let session = open.filter(|(id, _)| *id == current).map(|(_, session)| session);
+        inner.is_id_stale = session.is_none();
         // After a recovery that has lost acknowledged batches, no later one could be applied.
         match session.filter(|it| it.last_serial().saturating_add(1) >= inner.first_serial()) {
             None => inner.is_session_lost = true,
@@ -423,9 +434,10 @@ impl PendingWrites {
     /// Marks all pending batches as sent, and returns them in order.
     pub(crate) fn resend_all(&self) -> Vec<OutgoingBatch> {
         let mut inner = self.inner.lock();
-        let (Some(session), first) = (inner.session, inner.first_serial()) else {
+        let Some(session) = inner.session.filter(|_| !inner.is_id_stale) else {
             return Vec::new();
         };
+        let first = inner.first_serial();
         inner.is_resend_due = false;
         let outgoing = inner.batches.iter_mut().zip(first..).map(|(batch, serial)| {
             // The leader may refuse this copy and still have the previous one in its log.
@@ -475,7 +487,9 @@ impl PendingWrites {
     /// Forgets what holds only within one formation.
     pub(crate) fn leave_formation(&self) {
         self.written.set(0);
-        self.inner.lock().lost_bindings.has_left_formation = true;
+        let mut inner = self.inner.lock();
+        inner.announced = None;
+        inner.lost_bindings.has_left_formation = true;
     }
 
     pub(crate) fn unproven_sessions(&self) -> Vec<SessionId> {
@@ -527,9 +541,11 @@ impl PendingWrites {
         was_hidden
     }
 
+    /// Returns `true` if the session must be dropped. A node that shuts down ends its session on
+    /// purpose, and keeps the id unless that is stale.
     pub(crate) fn is_session_lost(&self) -> bool {
         let inner = self.inner.lock();
-        inner.is_session_lost && !inner.is_retired
+        inner.is_id_stale || (inner.is_session_lost && !inner.is_retired)
     }
 
     /// Stops opening new sessions, because the node is shutting down.

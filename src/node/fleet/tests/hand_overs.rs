@@ -185,3 +185,21 @@ async fn a_recovery_without_any_copy_brings_back_every_light_node() {
     until_one_cluster(&light).await;
     until(&light[0], "KEYS *", &Reply::Array(vec![bulk("mine")])).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_yields_while_it_leaves_does_not_use_the_session_of_another() {
+    let mut world = World::new(&[1, 2]);
+    world.cut(&[1], &[2]);
+    let old = world.fleet(&[1]).await.remove(0);
+    let young = world.fleet(&[2]).await.remove(0);
+    let session = old.consensus().session();
+    assert_eq!(young.consensus().session(), session, "both founders have the same session id");
+    young.consensus().retire();
+    world.network.heal();
+    wait_until("it has yielded", || young.status().voters == old.status().voters).await;
+    wait_until("it drops the id", || young.consensus().session().is_none()).await;
+    assert!(young.command(command("INCR count")).await.is_err());
+    young.leave().await;
+    assert_eq!(exec(&old, "INCR count").await, Reply::Integer(1));
+    assert_eq!(old.consensus().session(), session);
+}

@@ -73,3 +73,29 @@ async fn expired_requests_are_removed_only_from_unlogged_batches() {
     pending.settle(2, outcome(Event::Replied { session, serial: 1, replies }));
     assert_eq!(pending.len(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn replies_to_another_owner_of_the_session_id_complete_no_write() {
+    let pending = with_open_session();
+    let (write, mut answer) = submission("mine", Instant::now());
+    let OutgoingBatch { session, serial, .. } = pending.add(vec![write]).unwrap();
+    pending.retire();
+    pending.leave_formation();
+    pending.settle_snapshot(9, &Excerpt::default(), &Excerpt::default());
+    assert_eq!(pending.known_session(), None);
+    let replies = [Reply::Integer(1)].into();
+    pending.settle(10, outcome(Event::Replied { session, serial, replies }));
+    assert!(pending.is_session_lost());
+    pending.begin_session(8);
+    assert_eq!(answer.try_recv().unwrap(), Err(Error::Unknown));
+}
+
+#[test]
+fn an_announced_session_stays_behind_in_its_formation() {
+    let pending = with_open_session();
+    pending.begin_session(8);
+    pending.announce_session(8, SessionId(5));
+    assert_eq!(pending.known_session(), Some(SessionId(5)));
+    pending.leave_formation();
+    assert_eq!(pending.known_session(), None);
+}
