@@ -150,6 +150,8 @@ impl<'a> Intake<'a> {
             return Err("it has no newer leader than this node was".to_owned());
         }
         if meta.last_log_id.map(|id| id.index()) < self.shared.state.awaited_snapshot() {
+            // The next request then names the awaited index, and may go to another source.
+            *self.partial = None;
             return Err("it sent a snapshot that is too old for this node".to_owned());
         }
         let covers = |last: LogId| vote.committed && *last.committed_leader_id() <= vote.leader_id;

@@ -27,9 +27,7 @@ use super::shared::Observers;
 use super::sources::{self, SourceLoad};
 use crate::codec;
 use crate::consensus::replica::raft::{LogId, SnapshotMeta, Types, Vote};
-use crate::consensus::replica::wire::{
-    FollowRequest, RelayFrame, ResumePoint, SourceStatus, Urgency,
-};
+use crate::consensus::replica::wire::{FollowRequest, RelayFrame, ResumePoint, SourceStatus};
 use crate::ids::{NodeId, Placement};
 use crate::time::beat;
 use crate::transport::{Error, FrameSender, Inbound};
@@ -64,7 +62,7 @@ impl Observers {
         SourceStatus { committed: self.replica.state.applied_index(), vote, age_ms, depth }
     }
 
-    fn admit(&self, urgency: Urgency, followers: usize) -> Result<(), &'static str> {
+    fn admit(&self, request: &FollowRequest, followers: usize) -> Result<(), &'static str> {
         let voters = self.replica.voters();
         let (age, depth) = self.freshness();
         let sessions = self.replica.state.replicas();
@@ -79,8 +77,10 @@ impl Observers {
             leader_followers_max: self.replica.config.followers_of_leader_max,
             depth,
             is_fresh: age <= sources::stale_after(self.replica.timing().election_max),
+            is_first_copy: request.applied.is_none()
+                && awaited_index(request.resume) <= self.replica.state.applied_index(),
         };
-        sources::admit(&load, urgency)
+        sources::admit(&load, request.urgency)
     }
 
     /// Returns the voters and this node's followers, as alternatives for a refused node.
@@ -191,7 +191,7 @@ pub(crate) async fn serve(shared: &Observers, inbound: Inbound) -> Result<(), Er
     let next = request.applied.map_or(0, |id| id.index().saturating_add(1));
     let follower = Follower { node: request.node, next };
     let admitted = if shared.replica.is_member() && request.node != shared.replica.node {
-        let admit = |count| shared.admit(request.urgency, count);
+        let admit = |count| shared.admit(&request, count);
         check_log_matches(shared, &request)
             .and_then(|()| {
                 shared.replica.links.host.share().map_err(|_| "it may not share its state")
@@ -240,6 +240,11 @@ fn check_log_matches(shared: &Observers, request: &FollowRequest) -> Result<(), 
     Ok(())
 }
 
+/// Returns the lowest index at which a follower accepts a snapshot, if it has named one.
+fn awaited_index(resume: Option<ResumePoint>) -> u64 {
+    resume.filter(|it| it.chunks == 0).map_or(0, |it| it.last.index())
+}
+
 fn closed_error(reason: &str) -> Error {
     Error::Closed { reason: reason.to_owned() }
 }
@@ -258,7 +263,7 @@ struct Feed<'a> {
 impl Feed<'_> {
     async fn run(mut self) -> Result<(), Error> {
         // A follower without state is resuming a snapshot, or accepts no entries until it has one.
-        if self.next == 0 && self.resume.is_some() {
+        if self.next == 0 && (self.resume.is_some() || self.is_detached()) {
             self.send_status().await?;
             self.send_snapshot().await?;
         }
@@ -290,6 +295,12 @@ impl Feed<'_> {
                 }
             }
         }
+    }
+
+    /// Returns `true` if no chain of sources connects this node to a voter. It then refuses a
+    /// follower that returns for the rest of the log, so its snapshot must hold everything.
+    fn is_detached(&self) -> bool {
+        self.shared.freshness().1 >= sources::DEPTH_MAX
     }
 
     fn status_interval(&self) -> Duration {
@@ -352,10 +363,10 @@ impl Feed<'_> {
     /// Returns a snapshot that the log continues from: the cached one, the latest, or a new one.
     async fn take_snapshot(&mut self) -> Result<SnapshotInUse, Error> {
         let deadline = Instant::now() + SETUP_TIMEOUT;
+        let floor = if self.is_detached() { self.shared.replica.state.applied_index() } else { 0 };
         while Instant::now() < deadline {
             let purged = self.shared.replica.log.purged().map_or(0, |id| id.index());
-            let min_index =
-                self.resume.filter(|it| it.chunks == 0).map_or(0, |it| it.last.index()).max(purged);
+            let min_index = awaited_index(self.resume).max(purged).max(floor);
             let is_usable =
                 |meta: &SnapshotMeta| meta.last_log_id.is_some_and(|id| id.index() >= min_index);
             if let Some(cached) =

@@ -134,6 +134,8 @@ pub(crate) struct SourceLoad {
     pub(crate) depth: u8,
     /// Whether the source has had recent contact with a leader.
     pub(crate) is_fresh: bool,
+    /// Whether the node that asks has no state yet, and that of the source is new enough for it.
+    pub(crate) is_first_copy: bool,
 }
 
 /// Accepts one more follower, or returns the reason for refusing it.
@@ -153,7 +155,10 @@ pub(crate) fn admit(load: &SourceLoad, urgency: Urgency) -> Result<(), &'static 
     if votes && urgency == Urgency::Ordinary && followers >= share {
         return Err("it feeds its share");
     }
-    if !votes && load.depth >= DEPTH_MAX {
+    // An observer without a source has unlimited depth, and may have the last copy. A node without
+    // a state feeds nobody, so it cannot close a cycle.
+    let is_rescue = load.is_first_copy && !load.is_fresh;
+    if !votes && load.depth >= DEPTH_MAX && !is_rescue {
         return Err("too many observers follow each other");
     }
     if !votes && urgency == Urgency::Ordinary {
@@ -287,6 +292,7 @@ mod tests {
             leader_followers_max: 2,
             depth: 0,
             is_fresh: true,
+            is_first_copy: false,
         };
         assert!(admit(&voter, Urgency::Ordinary).is_ok());
         assert!(admit(&SourceLoad { followers: 7, ..voter }, Urgency::Ordinary).is_err());
@@ -302,6 +308,10 @@ mod tests {
         assert!(admit(&observer, Urgency::Ordinary).is_err());
         assert!(admit(&observer, Urgency::Crowded).is_ok());
         assert!(admit(&SourceLoad { depth: DEPTH_MAX, ..observer }, Urgency::Last).is_err());
+        let orphan = SourceLoad { depth: u8::MAX, is_fresh: false, ..observer };
+        assert!(admit(&orphan, Urgency::Last).is_err());
+        assert!(admit(&SourceLoad { is_first_copy: true, ..orphan }, Urgency::Crowded).is_err());
+        assert!(admit(&SourceLoad { is_first_copy: true, ..orphan }, Urgency::Last).is_ok());
     }
 
     #[test]

@@ -203,3 +203,22 @@ async fn a_node_that_yields_while_it_leaves_does_not_use_the_session_of_another(
     assert_eq!(exec(&old, "INCR count").await, Reply::Integer(1));
     assert_eq!(old.consensus().session(), session);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_observer_passes_on_the_last_copy_after_all_voters_have_died() {
+    let mut world = World::new(&[1, 4]);
+    let (voters, light) = filled_fleet(&mut world, 1, 1).await;
+    voters.iter().for_each(|node| node.consensus().pause_voter_changes(true));
+    world.copy = CopyMode::Always;
+    let observer = [world.start((5, 0)).await];
+    until_one_cluster(&observer).await;
+    assert_holds("one stays light", 2, || !light[0].has_copy()).await;
+    for node in &voters {
+        world.kill(node).await;
+    }
+    wait_until("the light node has a copy", || light[0].has_copy()).await;
+    leave_all(&world, &observer).await;
+    light[0].consensus().recover_with(RecoveryMode::Execute).await.unwrap();
+    until_one_cluster(&light).await;
+    assert_eq!(exec(&light[0], "DBSIZE").await, Reply::Integer(KEYS));
+}
