@@ -220,7 +220,7 @@ pub(crate) async fn gather(shared: &Survival, targets: &[Candidate]) -> View {
     let others: Vec<_> = join_all(targets.iter().map(ask)).await.into_iter().flatten().collect();
     let local = shared.local_peer(&suspects).await;
     let mut dead = shared.proofs.update(replica, &suspects, others.iter().chain([&local]));
-    // A peer also names the dead of its destination, which this node may never have met.
+    // A peer also names dead nodes that it waits for, and that this node may never have met.
     dead.extend(others.iter().flat_map(|it| &it.report.dead));
     let discovery = shared.census.discovery.borrow().clone();
     let is_member = replica.is_member();
@@ -235,13 +235,20 @@ pub(crate) async fn gather(shared: &Survival, targets: &[Candidate]) -> View {
     let reports = || others.iter().chain([&local]).map(|it| &it.report);
     let may_force = !reports().any(|it| it.is_light)
         || reports().flat_map(|it| &it.records).any(Record::has_state);
+    // Before an empty start, a light node waits for the observers too. Its trace omits them.
+    let may_begin_empty = local.report.is_light && !may_force && shared.vault.setting().is_none();
     let late = targets.iter().filter(is_late).map(|it| it.placement.clone()).collect();
     View {
         local,
         others,
         living,
         dead,
-        sessions: shared.requests.members().into_iter().filter(|_| is_member).collect(),
+        sessions: shared
+            .requests
+            .members()
+            .into_iter()
+            .filter(|_| is_member || may_begin_empty)
+            .collect(),
         silent_seeds: discovery.silent_seeds,
         late,
         is_expired: waited.saturating_add(discovery.waited) >= discovery.keep_state,

@@ -48,7 +48,7 @@ pub(crate) struct Report {
     pub(crate) is_pinned: bool,
     /// The last fork of the node's history. Read by release 0.3.0.
     pub(crate) fork: Option<Fork>,
-    /// The suspects that the node can prove dead. With a `destination`, it adds its own.
+    /// The suspects that the node can prove dead. If it is light or moving, it adds its own.
     pub(crate) dead: Vec<NodeId>,
     pub(crate) keeps_journals: bool,
     /// Epoch and last index of the newest journal of a dead process. Read by release 0.3.0.
@@ -125,7 +125,9 @@ impl Survival {
         let about = about.iter().take(SUSPECTS_MAX).chain(&awaited);
         let about = about.filter(|(node, _)| *node != replica.node);
         let dead = about.filter(|(node, placement)| self.proves_dead(*node, placement));
-        let dead = dead.map(|(node, _)| *node).collect();
+        // New nodes wait for the replicas that a light node names, but cannot prove their deaths.
+        let proven = replica.state.is_light().then(|| self.proofs.all());
+        let dead = dead.map(|(node, _)| *node).chain(proven.into_iter().flatten()).collect();
         let mut records = match recorder {
             Some(recorder) if self.has_leader() => recorder.records(),
             Some(recorder) => recorder.scan().await,

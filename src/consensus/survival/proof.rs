@@ -33,6 +33,10 @@ impl Proofs {
         self.0.lock().contains(&node)
     }
 
+    pub(super) fn all(&self) -> BTreeSet<NodeId> {
+        self.0.lock().clone()
+    }
+
     /// Stores and returns the suspects that one of `witnesses` proves dead.
     pub(super) fn update<'a>(
         &self,

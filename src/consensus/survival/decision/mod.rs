@@ -47,7 +47,7 @@ pub(crate) struct View {
     pub(crate) living: BTreeSet<NodeId>,
     /// The nodes that kept their state in memory, and are proven dead.
     pub(crate) dead: BTreeSet<NodeId>,
-    /// The nodes with a session, if this node is a member.
+    /// The replicas with a session, if this node is a member, or light and without a copy in reach.
     pub(crate) sessions: Vec<(NodeId, Placement)>,
     /// Live nodes that have records of a cluster but did not reply in time.
     pub(crate) late: Vec<Placement>,
@@ -444,7 +444,7 @@ impl View {
         let is_back = self.peers().any(|it| is_same_machine(&it.placement, placement));
         if self.dead.contains(node) {
             // The holder may have left a journal, which only its machine can report.
-            return is_back || !self.local.report.keeps_journals;
+            return is_back || !self.peers().any(|it| it.report.keeps_journals);
         }
         // After a full stop, or on joining a halted fleet, the holder's boot id is unknown, so a
         // reboot cannot prove its death.

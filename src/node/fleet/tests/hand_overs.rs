@@ -222,3 +222,42 @@ async fn an_observer_passes_on_the_last_copy_after_all_voters_have_died() {
     until_one_cluster(&light).await;
     assert_eq!(exec(&light[0], "DBSIZE").await, Reply::Integer(KEYS));
 }
+
+#[tokio::test(start_paused = true)]
+async fn new_nodes_accept_a_light_nodes_proof_that_all_replicas_are_dead() {
+    let mut world = World::new(&[1, 2, 3, 4]);
+    let (replicas, mut nodes) = filled_fleet(&mut world, 1, 1).await;
+    nodes[0].bound().command(command("SET mine 1")).await.unwrap();
+    for node in &replicas {
+        world.kill(node).await;
+    }
+    world.config.cluster.join_only = true;
+    for machine in 1..=3 {
+        nodes.push(world.start((machine, 0)).await);
+    }
+    until_one_cluster(&nodes).await;
+    until(&nodes[1], "KEYS *", &Reply::Array(vec![bulk("mine")])).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_light_node_allows_no_empty_start_while_an_observer_is_cut_off() {
+    let mut world = World::new(&[1, 2, 3, 4]);
+    let (voters, mut nodes) = filled_fleet(&mut world, 1, 1).await;
+    voters.iter().for_each(|node| node.consensus().pause_voter_changes(true));
+    world.copy = CopyMode::Always;
+    let observer = [world.start((5, 0)).await];
+    until_one_cluster(&observer).await;
+    assert_holds("one stays light", 2, || !nodes[0].has_copy()).await;
+    for node in &voters {
+        world.kill(node).await;
+    }
+    world.cut(&[5], &[1, 2, 3, 4]);
+    world.config.cluster.join_only = true;
+    for machine in 1..=3 {
+        nodes.push(world.start((machine, 0)).await);
+    }
+    assert_holds("they wait", 40, || !nodes[1..].iter().any(is_ready)).await;
+    world.network.heal();
+    until_one_cluster(&nodes).await;
+    assert_eq!(exec(&nodes[1], "DBSIZE").await, Reply::Integer(KEYS));
+}
