@@ -140,6 +140,15 @@ fn must_wait(world: &World) -> Option<(WaitReason, usize)> {
             clusters.entry(state.formation).or_default().push((host.number, node, state));
         }
     }
+    // A node between two formations counts only if it has the last copy of its lineage.
+    let lineages: BTreeSet<_> = clusters.keys().map(|it| it.lineage).collect();
+    for host in world.hosts.iter().filter(|host| host.has_copy()) {
+        let Some(node) = host.node().map(quorate::Node::id) else { continue };
+        let state = world.invariants.state_before_move(node);
+        if let Some(state) = state.filter(|it| !lineages.contains(&it.formation.lineage)) {
+            clusters.entry(state.formation).or_default().push((host.number, node, state));
+        }
+    }
     if clusters.is_empty() && world.setup.light.is_some() {
         let mut processes = world.fleet.monitor.processes.keys();
         processes

@@ -242,6 +242,8 @@ pub(super) struct Facts {
     pub(super) formations: BTreeMap<FormationId, Ledger>,
     /// Each node's facts at the time it left a formation.
     pub(super) former: BTreeMap<(FormationId, NodeId), NodeFacts>,
+    /// The formation whose state each node keeps while it awaits the snapshot of another one.
+    pub(super) moving_from: BTreeMap<NodeId, FormationId>,
     /// The formations that each node has left. A demotion is no departure.
     pub(super) departures: BTreeSet<(FormationId, NodeId)>,
     /// The running nodes that have no copy.
@@ -327,6 +329,11 @@ impl Facts {
         if matches!(event, Seen::Cleared | Seen::StartedOver(..)) && facts.last().is_some() {
             self.former.insert((before, node), facts.clone());
             self.departures.extend((!is_demotion).then_some((before, node)));
+        }
+        if matches!(event, Seen::Cleared) && !is_demotion && facts.applied.is_some() {
+            self.moving_from.insert(node, before);
+        } else if matches!(event, Seen::Opened(_) | Seen::Installed(_) | Seen::StartedOver(..)) {
+            self.moving_from.remove(&node);
         }
         facts.update(node, event);
         if is_demotion {

@@ -153,7 +153,17 @@ impl Invariants {
     /// Returns a node's state, or `None` if it has applied nothing in any formation.
     #[must_use]
     pub fn node_state(&self, node: NodeId) -> Option<NodeState<'_>> {
-        let state = self.facts.nodes.get(&node).filter(|state| state.applied.is_some())?;
+        self.state_of(self.facts.nodes.get(&node).filter(|state| state.applied.is_some())?)
+    }
+
+    /// Returns the state that a node keeps while it awaits the snapshot of another formation.
+    #[must_use]
+    pub fn state_before_move(&self, node: NodeId) -> Option<NodeState<'_>> {
+        let formation = *self.facts.moving_from.get(&node)?;
+        self.state_of(self.facts.former.get(&(formation, node))?)
+    }
+
+    fn state_of<'a>(&self, state: &'a facts::NodeFacts) -> Option<NodeState<'a>> {
         Some(NodeState {
             formation: state.formation,
             history: self.facts.formations.get(&state.formation)?.history,
