@@ -28,6 +28,8 @@ struct Owner {
     end: Nanos,
     /// The times at which each session loss and its renewal were reported.
     losses: Vec<(Nanos, Nanos)>,
+    /// When the process was asked to leave. It ends its session between then and its exit.
+    leaving_since: Option<Nanos>,
 }
 
 /// Checks all keys with bound fields.
@@ -49,7 +51,8 @@ fn find_owners(run: &Run<'_>) -> Vec<Owner> {
     let mut current: BTreeMap<u8, Owner> = BTreeMap::new();
     for (at, node, event) in &run.processes {
         let (at, node) = (*at, *node);
-        let new_owner = |start| Owner { node, start, end: Nanos::MAX, losses: Vec::new() };
+        let new_owner =
+            |start| Owner { node, start, end: Nanos::MAX, losses: Vec::new(), leaving_since: None };
         match event {
             ProcessEvent::Started => owners.extend(
                 current
@@ -58,7 +61,12 @@ fn find_owners(run: &Run<'_>) -> Vec<Owner> {
             ),
             ProcessEvent::Killed | ProcessEvent::Left | ProcessEvent::Ended => {
                 let owner = current.remove(&node).unwrap_or_else(|| new_owner(0));
-                owners.push(Owner { end: at, ..owner });
+                // The harness records the request to leave as a session end without a renewal.
+                let is_request = |loss: &&(Nanos, Nanos)| {
+                    loss.1 == Nanos::MAX && matches!(event, ProcessEvent::Left)
+                };
+                let leaving_since = owner.losses.last().filter(is_request).map(|loss| loss.0);
+                owners.push(Owner { end: at, leaving_since, ..owner });
             }
             ProcessEvent::SessionEnded => {
                 let owner = current.entry(node).or_insert_with(|| new_owner(0));
@@ -86,6 +94,7 @@ fn find_owners(run: &Run<'_>) -> Vec<Owner> {
         start: 0,
         end: Nanos::MAX,
         losses: Vec::new(),
+        leaving_since: None,
     }));
     owners
 }
@@ -124,6 +133,9 @@ fn check_sessions(run: &Run<'_>, owners: &[Owner], verdict: &mut Verdict) {
 impl Owner {
     /// Returns `true` if the session may have been lost, and not fully restored, at `read`.
     fn may_be_lost(&self, run: &Run<'_>, bound: &Operation, read: &Operation) -> bool {
+        if self.leaving_since.is_some_and(|since| since <= bound.invoked) {
+            return true;
+        }
         let is_reported = self
             .losses
             .iter()

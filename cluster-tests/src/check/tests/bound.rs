@@ -257,3 +257,18 @@ fn a_bind_during_a_leave_ends_with_the_leaving_process() {
     assert!(!is_found_by(&verdict(&visible_until(12_000)), "bound"));
     assert_finding(&visible_until(13_000), "half gone");
 }
+
+#[test]
+fn a_bind_after_the_request_to_leave_may_vanish_before_the_exit() {
+    // The checker judges the missing bind with the lowest value.
+    let ending_with = |exit| {
+        let mut history = alter(10_030, 12_000, |hash| hash.extend([(7, 7)]));
+        history[3] = process(13_000, 0, exit);
+        history.push(process(10_000, 0, ProcessEvent::SessionEnded));
+        history.push(bind(0, 10_020, 7, 7));
+        let findings = verdict(&history).findings;
+        findings.iter().any(|it| it.text.contains("missing while its process lives"))
+    };
+    assert!(!ending_with(ProcessEvent::Left));
+    assert!(ending_with(ProcessEvent::Killed));
+}
