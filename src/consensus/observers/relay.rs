@@ -62,6 +62,11 @@ impl Observers {
         SourceStatus { committed: self.replica.state.applied_index(), vote, age_ms, depth }
     }
 
+    /// Returns `true` if no chain of sources connects this node to a voter.
+    fn is_detached(&self) -> bool {
+        self.freshness().1 >= sources::DEPTH_MAX
+    }
+
     fn admit(&self, request: &FollowRequest, followers: usize) -> Result<(), &'static str> {
         let voters = self.replica.voters();
         let (age, depth) = self.freshness();
@@ -190,6 +195,7 @@ pub(crate) async fn serve(shared: &Observers, inbound: Inbound) -> Result<(), Er
     };
     let next = request.applied.map_or(0, |id| id.index().saturating_add(1));
     let follower = Follower { node: request.node, next };
+    let was_detached = shared.is_detached();
     let admitted = if shared.replica.is_member() && request.node != shared.replica.node {
         let admit = |count| shared.admit(&request, count);
         check_log_matches(shared, &request)
@@ -220,6 +226,7 @@ pub(crate) async fn serve(shared: &Observers, inbound: Inbound) -> Result<(), Er
         slot: slot.number,
         next,
         resume: request.resume,
+        was_detached,
         last_status: None,
         head,
     };
@@ -256,6 +263,7 @@ struct Feed<'a> {
     slot: u64,
     next: u64,
     resume: Option<ResumePoint>,
+    was_detached: bool,
     last_status: Option<Instant>,
     head: watch::Receiver<u64>,
 }
@@ -297,10 +305,10 @@ impl Feed<'_> {
         }
     }
 
-    /// Returns `true` if no chain of sources connects this node to a voter. It then refuses a
-    /// follower that returns for the rest of the log, so its snapshot must hold everything.
+    /// Returns `true` if this node is detached, or was when it admitted the follower. It may then
+    /// refuse a follower that returns for the rest of the log, so its snapshot must be complete.
     fn is_detached(&self) -> bool {
-        self.shared.freshness().1 >= sources::DEPTH_MAX
+        self.was_detached || self.shared.is_detached()
     }
 
     fn status_interval(&self) -> Duration {
