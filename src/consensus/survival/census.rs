@@ -44,6 +44,8 @@ pub(crate) struct DiscoveryState {
     pub(crate) do_seeds_answer: bool,
     /// Nodes without a cluster whose machines have a record of one, with the gossiped index.
     pub(crate) stored: OrdMap<NodeId, u64>,
+    /// Whether any node, this one included, has gossiped a record of a cluster.
+    pub(crate) has_seen_record: bool,
     pub(crate) keep_state: Duration,
     /// How long earlier processes of this machine have waited.
     pub(crate) waited: Duration,

@@ -70,6 +70,7 @@ async fn initialize(
         initialized.map_err(|error| Error::Fatal(error.to_string()))?;
     }
     tracing::info!(%formation, voters = count, "formed a cluster");
+    shared.check_empty_start();
     Ok(())
 }
 
@@ -174,6 +175,7 @@ async fn bootstrap_with_store(
     shared.requests.features.skip_wait(&shared.replica);
     if shared.rebase(before, Basis::Loaded(Box::new((copy, keyspace))), formation).await? {
         tracing::info!(%formation, store = remote.address, "formed a cluster");
+        shared.check_empty_start();
     }
     Ok(())
 }

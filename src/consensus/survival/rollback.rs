@@ -1,13 +1,20 @@
 //! Reports that a cluster continues from a copy which may lack acknowledged writes.
 
 use super::shared::Survival;
-use crate::consensus::replica::record::Record;
+use crate::consensus::replica::record::{ALL_LOST, Record};
 
 impl Survival {
     /// Logs `text`, and has the node list it among its problems.
     pub(super) fn report_rollback(&self, text: &str) {
         tracing::error!("{text}");
         *self.census.warning.lock() = Some(text.to_owned());
+    }
+
+    /// Reports the loss if the empty cluster that this node has just begun had a predecessor.
+    pub(super) fn check_empty_start(&self) {
+        if self.census.discovery.borrow().has_seen_record {
+            self.report_rollback(ALL_LOST);
+        }
     }
 
     /// Reports it if `records` show that `copy`, from which this node continues, is incomplete.

@@ -145,6 +145,8 @@ struct JoinLoop<'a> {
     gossiped_index: u64,
     /// Whether this node has ever been in a cluster.
     has_joined: bool,
+    /// Whether a live node has ever gossiped a record of a cluster.
+    has_seen_record: bool,
 }
 
 impl JoinLoop<'_> {
@@ -173,13 +175,7 @@ impl JoinLoop<'_> {
         if let Some(origin) = origin
             .filter(|_| self.mode == BootstrapMode::Any && self.should_bootstrap(&view, &others))
         {
-            let index_of = |it: &Member| facts::read::<u64>(&it.facts, STORED_INDEX);
-            let had_state = view.values().any(|it| it.alive && index_of(it) > Some(0));
             consensus.bootstrap(&others, origin).await?;
-            if had_state && consensus.formation_of_copy().is_some() {
-                tracing::error!("{}", consensus::ALL_LOST);
-                node.report_incident(consensus::ALL_LOST.to_owned());
-            }
             node.0.membership.put(START_INDEX, "0").await;
         }
         if let Some(branch) = consensus.take_diverged() {
@@ -221,6 +217,7 @@ impl JoinLoop<'_> {
         table.is_state_gossiped = view
             .values()
             .any(|it| it.alive && facts::read::<u64>(&it.facts, STORED_INDEX) > Some(0));
+        self.has_seen_record |= table.is_state_gossiped;
         let has_answers = are_seeds_settled(&table, others, config.cluster.is_fleet());
         // Leave consensus time to ask another cluster whether it has replaced this one.
         let is_rival = |it: &Candidate| {
@@ -249,6 +246,7 @@ impl JoinLoop<'_> {
                 && table.silent().next().is_none()
                 && table.unresolved.is_empty(),
             stored: stored.collect(),
+            has_seen_record: self.has_seen_record,
             waited: machine.filter(|_| !self.has_joined).map_or(Duration::ZERO, |it| it.waited()),
             keep_state: machine.map_or(Duration::ZERO, |it| it.keep_state()),
             may_bootstrap: config.node.vote && !config.cluster.join_only,
@@ -388,6 +386,7 @@ pub(in crate::node) async fn seek_cluster(
         announced: None,
         gossiped_index: 0,
         has_joined: false,
+        has_seen_record: false,
     };
     let mut views = node.0.membership.changes();
     while node.life().is_running() {

@@ -227,6 +227,7 @@ async fn an_observer_passes_on_the_last_copy_after_all_voters_have_died() {
 async fn new_nodes_accept_a_light_nodes_proof_that_all_replicas_are_dead() {
     let mut world = World::new(&[1, 2, 3, 4]);
     let (replicas, mut nodes) = filled_fleet(&mut world, 1, 1).await;
+    assert!(!replicas.iter().any(|node| has_problem(node, "has begun empty")));
     nodes[0].bound().command(command("SET mine 1")).await.unwrap();
     for node in &replicas {
         world.kill(node).await;
@@ -237,6 +238,7 @@ async fn new_nodes_accept_a_light_nodes_proof_that_all_replicas_are_dead() {
     }
     until_one_cluster(&nodes).await;
     until(&nodes[1], "KEYS *", &Reply::Array(vec![bulk("mine")])).await;
+    assert!(has_problem(&nodes[0], "has begun empty"), "{:?}", nodes[0].status().problems);
 }
 
 #[tokio::test(start_paused = true)]
