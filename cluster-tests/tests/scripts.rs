@@ -148,10 +148,15 @@ async fn supports_command(address: SocketAddr, command: &str) -> Outcome<bool> {
 }
 
 /// Runs the scripts through each of three nodes, on separate clusters. The runs are concurrent
-/// because they mostly wait.
+/// because they mostly wait. In the quick tier, unless tests are named, each node gets a third.
 async fn on_clusters(report: &mut Report, scripts: &[&Script]) {
-    let [one, two, three] =
-        [1, 2, 3].map(|node| report.select(&format!("cluster::node{node}"), scripts));
+    let is_quick = std::env::var_os("QUICK_TESTS").is_some_and(|value| value == "1")
+        && report.filter.patterns.is_empty();
+    let [one, two, three] = [1, 2, 3].map(|node| {
+        let (skip, step) = if is_quick { (node - 1, 3) } else { (0, 1) };
+        let share: Vec<_> = scripts.iter().copied().skip(skip).step_by(step).collect();
+        report.select(&format!("cluster::node{node}"), &share)
+    });
     let all = tokio::join!(through_node(0, one), through_node(1, two), through_node(2, three));
     for (name, outcome) in all.0.into_iter().chain(all.1).chain(all.2) {
         report.add(&name, &outcome);
