@@ -97,14 +97,7 @@ fn subscriber_logs<'a>(run: &Run<'a>) -> BTreeMap<u32, SubscriberLog<'a>> {
                 logs.entry(*subscriber).or_default().lost.push((*at, *cause, *count));
             }
             Line::Subscribed { invoked, at, node, subscriber, channel } => {
-                let is_exit = |event: &ProcessEvent| {
-                    matches!(event, ProcessEvent::Killed | ProcessEvent::Left | ProcessEvent::Ended)
-                };
-                let ending = run
-                    .processes
-                    .iter()
-                    .find(|(when, exited, event)| when >= at && exited == node && is_exit(event))
-                    .map_or(Nanos::MAX, |(when, ..)| *when);
+                let ending = exit_time(run, *node, *at);
                 let (requested, confirmed, ended) = (*invoked, *at, Nanos::MAX);
                 let subscription = Subscription { requested, confirmed, ending, ended, line };
                 let log = logs.entry(*subscriber).or_default();
@@ -125,6 +118,20 @@ fn subscriber_logs<'a>(run: &Run<'a>) -> BTreeMap<u32, SubscriberLog<'a>> {
         }
     }
     logs
+}
+
+/// Returns when the process that last started on `node` before `time` exits, or is asked to leave.
+/// That can be before `time`, because a leaving process still confirms subscriptions.
+fn exit_time(run: &Run<'_>, node: u8, time: Nanos) -> Nanos {
+    let events = run.processes.iter().filter(|(_, of, _)| *of == node);
+    let start =
+        events.clone().rfind(|(at, _, event)| *at <= time && *event == ProcessEvent::Started);
+    let started = start.map_or(0, |(at, ..)| *at);
+    let is_exit = |event: ProcessEvent| {
+        matches!(event, ProcessEvent::Killed | ProcessEvent::Left | ProcessEvent::Ended)
+    };
+    let mut later = events.filter(|(at, ..)| *at > started);
+    later.find(|(.., event)| is_exit(*event)).map_or(Nanos::MAX, |(at, ..)| *at)
 }
 
 /// Checks that each delivery was published, and came once, in order and during a subscription.

@@ -6,7 +6,7 @@
 
 use super::{is_found_by, rules, verdict};
 use crate::check::history::{
-    Answer, Call, FaultOutcome, Line, LossCause, Nanos, Operation, Outcome,
+    Answer, Call, FaultOutcome, Line, LossCause, Nanos, Operation, Outcome, ProcessEvent,
 };
 use crate::check::{Rules, check};
 
@@ -95,6 +95,28 @@ fn a_silent_gap_is_found() {
     let mut history = history();
     history.retain(|line| !matches!(line, Line::Lost { .. }));
     assert_finding(&history, "silent gap: 6 messages");
+}
+
+#[test]
+fn a_subscription_ends_with_the_process_that_confirmed_it() {
+    // Subscriber 10 asks at 104 ms, is confirmed at 105 ms, and then hears nothing.
+    let with_restart = |left_us: u64, started_us: u64| {
+        let mut history = history();
+        history
+            .retain(|line| !matches!(line, Line::Heard { subscriber: 10, .. } | Line::Lost { .. }));
+        let events = [
+            (0, ProcessEvent::Started),
+            (left_us, ProcessEvent::Left),
+            (started_us, ProcessEvent::Started),
+        ];
+        history.extend(events.map(|(us, what)| Line::Process { at: us * 1_000, node: 3, what }));
+        history
+    };
+    for left_us in [103_000, 104_500, 106_000] {
+        let verdict = verdict(&with_restart(left_us, 400_000));
+        assert!(verdict.passed(), "asked to leave at {left_us} µs: {verdict}");
+    }
+    assert_finding(&with_restart(50_000, 100_000), "silent gap");
 }
 
 #[test]
