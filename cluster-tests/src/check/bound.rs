@@ -68,13 +68,16 @@ fn find_owners(run: &Run<'_>) -> Vec<Owner> {
                 let leaving_since = owner.losses.last().filter(is_request).map(|loss| loss.0);
                 owners.push(Owner { end: at, leaving_since, ..owner });
             }
-            ProcessEvent::SessionEnded => {
-                let owner = current.entry(node).or_insert_with(|| new_owner(0));
-                owner.losses.push((at, Nanos::MAX));
-            }
-            ProcessEvent::SessionRenewed => {
-                let owner = current.entry(node).or_insert_with(|| new_owner(0));
-                if let Some(open) = owner.losses.iter_mut().find(|loss| loss.1 == Nanos::MAX) {
+            ProcessEvent::SessionEnded | ProcessEvent::SessionRenewed => {
+                // A process still reports these after it was asked to leave.
+                let previous = owners.iter_mut().rfind(|owner| owner.node == node);
+                let owner = match previous {
+                    Some(leaving) if !current.contains_key(&node) => leaving,
+                    _ => current.entry(node).or_insert_with(|| new_owner(0)),
+                };
+                if *event == ProcessEvent::SessionEnded {
+                    owner.losses.push((at, Nanos::MAX));
+                } else if let Some(open) = owner.losses.iter_mut().find(|it| it.1 == Nanos::MAX) {
                     open.1 = at;
                 }
             }
@@ -151,7 +154,7 @@ impl Owner {
         let within = nanos(run.rules.bound_gone_within_ms);
         let is_over = read.invoked > self.end.saturating_add(within)
             && run.is_calm(read.invoked - within, read.returned);
-        let was_lost = self.losses.iter().any(|(_, renewed)| *renewed == Nanos::MAX);
+        let was_lost = self.losses.iter().any(|(_, renewed)| *renewed >= read.invoked);
         was_lost && !is_over
     }
 

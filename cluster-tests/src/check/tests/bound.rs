@@ -187,6 +187,26 @@ fn a_restore_may_apply_only_shortly_after_its_process_exits() {
 }
 
 #[test]
+fn a_leaving_process_may_restore_its_fields_only_if_it_reports_a_lost_session() {
+    let remove = |hash: &mut BTreeMap<u32, u64>| hash.retain(|field, _| !(10..15).contains(field));
+    let restore =
+        |hash: &mut BTreeMap<u32, u64>| hash.extend((0..5).map(|n| (10 + n, 300 + u64::from(n))));
+    // n1 is asked to leave before it learns of the loss, and its leave ends at 37 s.
+    let mut renewed = alter(37_000, 50_000, remove);
+    renewed.push(process(35_000, 1, ProcessEvent::Left));
+    let mut unconfirmed = renewed.clone();
+    unconfirmed.retain(|line| *line != process(36_600, 1, ProcessEvent::SessionRenewed));
+    for history in [&renewed, &unconfirmed] {
+        let verdict = verdict(history);
+        assert!(verdict.passed(), "{verdict}");
+    }
+    assert_finding(&alter_reads(renewed, 37_500, 37_900, restore), "came back");
+    assert_finding(&alter_reads(unconfirmed.clone(), 45_000, 45_400, restore), "came back");
+    unconfirmed.retain(|line| *line != process(36_200, 1, ProcessEvent::SessionEnded));
+    assert_finding(&unconfirmed, "came back");
+}
+
+#[test]
 fn old_values_of_the_same_process_are_found() {
     let old = |hash: &mut BTreeMap<u32, u64>| hash.extend((0..5).map(|n| (n, 100 + u64::from(n))));
     assert_finding(&alter(20_000, 20_400, old), "stale");
