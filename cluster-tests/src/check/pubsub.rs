@@ -25,7 +25,7 @@ struct Delivery<'a> {
 struct Subscription<'a> {
     requested: Nanos,
     confirmed: Nanos,
-    /// After this time, messages may be missing.
+    /// After this time, the last messages may be missing.
     ending: Nanos,
     /// After this time, no message may arrive.
     ended: Nanos,
@@ -226,8 +226,7 @@ impl GapCheck<'_, '_> {
             }
             let is_overtaken = newest.is_some_and(|newest| newest > *number);
             let is_late = is_calm && message.returned.saturating_add(within) <= due_by;
-            let is_due = message.invoked < due_by && (is_overtaken || is_late);
-            if message.is_ok() && message.invoked > from && is_due {
+            if message.is_ok() && message.invoked > from && (is_overtaken || is_late) {
                 missing.push(message);
             }
         }

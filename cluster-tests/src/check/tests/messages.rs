@@ -120,6 +120,17 @@ fn a_subscription_ends_with_the_process_that_confirmed_it() {
 }
 
 #[test]
+fn a_silent_gap_is_found_during_a_leave() {
+    for left_ms in [104, 500] {
+        let mut history = history();
+        history.push(Line::Process { at: left_ms * MS, node: 3, what: ProcessEvent::Left });
+        assert!(verdict(&history).passed());
+        history.retain(|line| *line != delivery(10, 2, 100));
+        assert_finding(&history, "silent gap: 1 messages");
+    }
+}
+
+#[test]
 fn a_late_or_unrelated_loss_notice_excuses_no_gap() {
     for (at, cause) in [(2_115, LossCause::Link(2)), (2_115, LossCause::Keyspace)] {
         let mut history = history();
