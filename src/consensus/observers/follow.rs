@@ -46,11 +46,18 @@ const LARGE_FRAME_BYTES: usize = 64 * 1024;
 
 impl Observers {
     fn must_follow(&self) -> bool {
+        let leads = self.replica.is_leader();
+        let silence = if leads {
+            self.replica.quorum_age().unwrap_or(Duration::MAX)
+        } else {
+            self.contact.silence()
+        };
         sources::must_follow(&RoleStatus {
             has_formation: self.replica.links.formation().is_some(),
-            leads: self.replica.is_leader(),
+            leads,
+            is_handing_over: leads && self.replica.lease.is_renounced(self.replica.log.vote()),
             votes: self.replica.votes(),
-            silence: self.contact.silence(),
+            silence,
             election_max: self.replica.timing().election_max,
         })
     }

@@ -171,8 +171,10 @@ pub(crate) fn admit(load: &SourceLoad, urgency: Urgency) -> Result<(), &'static 
 pub(crate) struct RoleStatus {
     pub(crate) has_formation: bool,
     pub(crate) leads: bool,
+    /// Whether this node has begun to transfer its leadership in the current term.
+    pub(crate) is_handing_over: bool,
     pub(crate) votes: bool,
-    /// Time since the last message from a leader.
+    /// Time since the last message from a leader or, on a leader, from a majority.
     pub(crate) silence: Duration,
     pub(crate) election_max: Duration,
 }
@@ -180,10 +182,16 @@ pub(crate) struct RoleStatus {
 /// Returns `true` for an observer, and for a voter that no leader has contacted for a while.
 ///
 /// Such a voter may have been removed without receiving that entry. No leader contacts it then, so
-/// it can learn of its removal only from a source.
+/// it can learn of its removal only from a source. The same holds for a leader that is handing
+/// over: it sends no more heartbeats, so no reply tells it of a later term.
 pub(crate) fn must_follow(role: &RoleStatus) -> bool {
     let is_leaderless = role.silence > role.election_max.saturating_mul(LEADERLESS_ELECTIONS);
-    role.has_formation && !role.leads && (!role.votes || is_leaderless)
+    let needs_source = if role.leads {
+        role.is_handing_over && is_leaderless
+    } else {
+        !role.votes || is_leaderless
+    };
+    role.has_formation && needs_source
 }
 
 /// Returns how long a source may be without direct or relayed leader contact.
@@ -321,6 +329,7 @@ mod tests {
         let observer = RoleStatus {
             has_formation: true,
             leads: false,
+            is_handing_over: false,
             votes: false,
             silence: Duration::ZERO,
             election_max,
@@ -331,5 +340,10 @@ mod tests {
         let voter = RoleStatus { votes: true, ..observer };
         assert!(!must_follow(&voter));
         assert!(must_follow(&RoleStatus { silence: second, ..voter }));
+        let cut_off = RoleStatus { leads: true, silence: second, ..voter };
+        assert!(!must_follow(&cut_off));
+        let handing_over = RoleStatus { is_handing_over: true, ..cut_off };
+        assert!(must_follow(&handing_over));
+        assert!(!must_follow(&RoleStatus { silence: Duration::ZERO, ..handing_over }));
     }
 }

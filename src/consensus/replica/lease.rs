@@ -103,4 +103,9 @@ impl Lease {
     pub(crate) fn renounce(&self, vote: Option<Vote>) {
         *self.0.lock() = Inner { renounced: vote, ..Inner::default() };
     }
+
+    /// Returns `true` if [`Self::renounce`] was last called with `vote`.
+    pub(crate) fn is_renounced(&self, vote: Option<Vote>) -> bool {
+        self.0.lock().renounced == vote
+    }
 }

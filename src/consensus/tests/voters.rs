@@ -176,6 +176,55 @@ async fn a_dead_voter_is_replaced_by_a_spare() {
     assert_eq!(write(&fleet.nodes[0], "f", "v").await, Ok(vec![Reply::Integer(1)]));
 }
 
+/// Cuts the leader off as it begins to hand over, until the next leader has removed it. Returns the
+/// fleet and the index of the former leader.
+async fn remove_leader_during_hand_over() -> (Fleet, usize) {
+    let fleet = Fleet::with_hosts(3, &["", "", "", ""]).await;
+    let former = fleet.leader();
+    let id = former.candidate.node;
+    let replica = &former.consensus.shared.replica;
+    // The leader must be idle, or the reply to a repeated request would reveal the next term.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let successor = fleet.voters().into_iter().find(|voter| *voter != id).unwrap();
+    fleet.network.isolate(former.candidate.placement.address);
+    assert!(replica.transfer_to(successor).await);
+    let is_removed = || {
+        let next = fleet.find_leader();
+        next.is_some_and(|it| it.consensus.shared.replica.membership().get_node(&id).is_none())
+    };
+    until("its removal", is_removed).await;
+    // The cut outlasts the connections, which would still deliver the next leader's heartbeats.
+    tokio::time::sleep(Duration::from_secs(15)).await;
+    assert!(replica.is_leader());
+    fleet.network.heal();
+    let index = fleet.index_of(id);
+    (fleet, index)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_was_removed_during_its_hand_over_serves_again() {
+    let (fleet, index) = remove_leader_during_hand_over().await;
+    let former = &fleet.nodes[index];
+    let replica = &former.consensus.shared.replica;
+    until("its resignation", || !replica.is_leader() && !replica.votes()).await;
+    let has_session = || {
+        let sessions = fleet.leader().consensus.shared.replica.state.sessions();
+        former.consensus.session().is_some_and(|it| sessions.borrow().contains_key(&it))
+    };
+    until("a new session", has_session).await;
+    assert_eq!(write(former, "f", "v").await, Ok(vec![Reply::Integer(1)]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_was_removed_during_its_hand_over_can_leave() {
+    let (mut fleet, index) = remove_leader_during_hand_over().await;
+    // A leave does not wait for voters that are out of reach.
+    let former = &fleet.nodes[index];
+    until("its links", || former.transport.linked().borrow().len() >= 2).await;
+    timeout(TEST_TIMEOUT, fleet.leave(index)).await.expect("the leave ends");
+    fleet.until_voters(3).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_dead_voter_without_a_spare_keeps_its_vote() {
     let mut fleet = Fleet::with_hosts(3, &["", "", ""]).await;
