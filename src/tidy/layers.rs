@@ -49,6 +49,7 @@ const LAYERS: &[(&str, u8)] = &[
 const OWNERS: &[(&str, &[&str])] = &[
     ("quinn", &["transport"]),
     ("quinn_proto", &["transport"]),
+    ("rustc_hash", &["transport"]),
     ("rustls", &["transport"]),
     ("rustls_native_certs", &["transport"]),
     ("tokio_rustls", &["transport"]),

@@ -14,10 +14,10 @@ use quinn::{
     AsyncUdpSocket, ClientConfig, Endpoint, EndpointConfig, IdleTimeout, ServerConfig, TimeSource,
     TransportConfig, VarInt,
 };
-use quinn_proto::HashedConnectionIdGenerator;
 use ring::{hkdf, hmac};
 use tokio::time::Instant;
 
+use super::connection_ids::DistinctIds;
 use super::runtime::QuicRuntime;
 use super::tls::{Tls, derive};
 use super::{Config, Error, Parts, liveness};
@@ -99,7 +99,7 @@ pub(super) fn build(
     let keys = Keys::derive(&tls.material, advertised, &parts.rng_seed);
     let mut endpoint_config = EndpointConfig::new(Arc::new(keys.reset));
     let ids = keys.connection_ids;
-    endpoint_config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(ids)));
+    endpoint_config.cid_generator(move || Box::new(DistinctIds::new(ids)));
     endpoint_config.rng_seed(Some(keys.rng_seed));
     let mut transport = transport_config(config)?;
     if advertised.ip().is_loopback() && matches!(parts.socket, Socket::Real(_)) {

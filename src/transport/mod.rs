@@ -17,6 +17,7 @@ mod calls;
 mod capabilities;
 mod close;
 mod config;
+mod connection_ids;
 mod credentials;
 mod datagrams;
 mod dial;
