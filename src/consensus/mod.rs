@@ -242,7 +242,8 @@ impl Consensus {
         let (followed, gate) = restore_settings(&log, &local);
         let state = Arc::new(State::new(followed, pending, log.witness(), time));
         let links = Arc::new(Links::new(transport, config.clone(), parts.host, log.clone()));
-        let engines = Engines::new(Timing::from_settings(&followed.in_effect));
+        let lease = Arc::new(Lease::default());
+        let engines = Engines::new(Timing::from_settings(&followed.in_effect), Arc::clone(&lease));
         let raft = engines.start(node, &links, &log, &snapshots, &state).await?;
         let copy = CopyState::new(local.policy.copy == CopyMode::Always || log.is_durable());
         let replica = Replica {
@@ -260,7 +261,7 @@ impl Consensus {
             copy,
             uplink: Uplink::default(),
             yield_promise: YieldPromise::default(),
-            lease: Lease::default(),
+            lease,
             gate,
             decode_failure: DecodeFailure::default(),
             formation_lock: tokio::sync::RwLock::default(),

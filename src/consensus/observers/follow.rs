@@ -79,8 +79,9 @@ impl Observers {
             return Answer::Refused { reason: "no other voter to lead in a later term".to_owned() };
         };
         tracing::warn!(%node, %vote, %successor, "handing over, for a removed node has voted in a later term");
-        // `tasks::failed` reports a stopped engine.
-        let _is_running = self.replica.transfer_to(successor).await;
+        if !self.replica.transfer_to(successor).await {
+            return Answer::Refused { reason: "the leader or the voters have changed".to_owned() };
+        }
         Answer::Done
     }
 

@@ -10,6 +10,7 @@ use futures_util::FutureExt;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::lease::Lease;
 use super::links::Links;
 use super::log::LogStore;
 use super::machine::{ApplyGate, StateMachine};
@@ -38,6 +39,7 @@ pub(crate) struct Engines {
     /// The timing that the current engine was started with.
     timing: parking_lot::Mutex<Timing>,
     started_at: parking_lot::Mutex<Instant>,
+    lease: Arc<Lease>,
     pub(crate) phase: watch::Sender<Phase>,
     /// Guards the current engine's access to the state.
     pub(crate) gate: parking_lot::Mutex<ApplyGate>,
@@ -46,10 +48,11 @@ pub(crate) struct Engines {
 }
 
 impl Engines {
-    pub(crate) fn new(timing: Timing) -> Self {
+    pub(crate) fn new(timing: Timing, lease: Arc<Lease>) -> Self {
         Self {
             timing: parking_lot::Mutex::new(timing),
             started_at: parking_lot::Mutex::new(Instant::now()),
+            lease,
             phase: watch::Sender::new(Phase::Running(0)),
             gate: parking_lot::Mutex::default(),
             restart_lock: tokio::sync::Mutex::new(0),
@@ -79,7 +82,8 @@ impl Engines {
         let gate = ApplyGate::default();
         *self.gate.lock() = gate.clone();
         let machine = StateMachine::new(Arc::clone(state), gate, snapshots.clone());
-        let network = Network { links: Arc::clone(links), state: Arc::clone(state) };
+        let lease = Arc::clone(&self.lease);
+        let network = Network { links: Arc::clone(links), state: Arc::clone(state), lease };
         let raft = Raft::new(node, settings, network, log.clone(), machine).boxed().await;
         *self.started_at.lock() = Instant::now();
         raft.map_err(|error| {

@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::append_stream::{AppendResult, AppendStream, unreachable};
+use super::lease::Lease;
 use super::links::Links;
 use super::outbox::Outbox;
 use super::raft::{LogId, Types, Vote};
@@ -41,6 +42,7 @@ type RpcError = RPCError<Types>;
 pub(crate) struct Network {
     pub(crate) links: Arc<Links>,
     pub(crate) state: Arc<State>,
+    pub(crate) lease: Arc<Lease>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +56,7 @@ enum ClientKind {
 pub(crate) struct Client {
     links: Arc<Links>,
     state: Arc<State>,
+    lease: Arc<Lease>,
     target: NodeId,
     placement: Placement,
     kind: ClientKind,
@@ -63,9 +66,15 @@ pub(crate) struct Client {
 
 impl Network {
     fn client(&self, target: NodeId, node: &Placement, kind: ClientKind) -> Client {
-        let links = Arc::clone(&self.links);
-        let state = Arc::clone(&self.state);
-        Client { links, state, target, placement: node.clone(), kind, late_ack: Arc::default() }
+        Client {
+            links: Arc::clone(&self.links),
+            state: Arc::clone(&self.state),
+            lease: Arc::clone(&self.lease),
+            target,
+            placement: node.clone(),
+            kind,
+            late_ack: Arc::default(),
+        }
     }
 }
 
@@ -239,6 +248,11 @@ impl RaftNetworkV2<Types> for Client {
         rpc: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RpcError> {
+        // The engine transfers under its vote of the moment, which can be later than the renounced
+        // one. If no request is sent, the voters keep their promises and then elect a leader.
+        if !self.lease.is_renounced(Some(*rpc.from_leader())) {
+            return Err(RPCError::Unreachable(Unreachable::from_string("a lease may still hold")));
+        }
         let Answer::TransferLeader(response) =
             self.call(&Call::TransferLeader(rpc), option.hard_ttl()).await?
         else {

@@ -55,7 +55,7 @@ pub(crate) struct Replica {
     pub(crate) copy: CopyState,
     pub(crate) uplink: Uplink,
     pub(crate) yield_promise: YieldPromise,
-    pub(crate) lease: Lease,
+    pub(crate) lease: Arc<Lease>,
     pub(crate) gate: VoteGate,
     pub(crate) decode_failure: DecodeFailure,
     /// See [`Self::hold_formation`] and [`Self::lock_if_empty`].
@@ -176,11 +176,27 @@ impl Replica {
         LeaseStamp { at: self.clock.elapsed(), version: self.log.lease_version() }
     }
 
-    /// Drops the lease and starts a leadership transfer. Returns `false` if the engine stopped.
+    /// Drops the lease and starts a leadership transfer.
+    ///
+    /// Returns `false` if this node does not lead, or if `successor` is not going to be a voter.
+    /// openraft refuses writes from a transfer until the next election, so a leader that is left as
+    /// the only voter would refuse them forever.
     pub(crate) async fn transfer_to(&self, successor: NodeId) -> bool {
-        // Renounce first: voters ignore their lease promises in the election that follows.
-        self.lease.renounce(self.log.vote());
-        self.raft().trigger().transfer_leader(successor).await.is_ok()
+        let raft = self.raft();
+        let lease = Arc::clone(&self.lease);
+        // Ask the engine itself, because its metrics may be out of date.
+        let can_transfer = raft.with_raft_state(move |state| {
+            let next_voters = state.membership_state.effective().get_joint_config().last();
+            let can_transfer = state.server_state == ServerState::Leader
+                && next_voters.is_some_and(|voters| voters.contains(&successor));
+            if can_transfer {
+                // Renounce first: voters ignore their lease promises in the election that follows.
+                lease.renounce(Some(*state.vote_ref()));
+            }
+            can_transfer
+        });
+        can_transfer.await.unwrap_or(false)
+            && raft.trigger().transfer_leader(successor).await.is_ok()
     }
 
     pub(crate) fn random_u64(&self) -> u64 {

@@ -94,6 +94,23 @@ async fn a_leader_gets_no_new_lease_after_starting_a_transfer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_transfer_under_a_vote_that_was_not_renounced_waits_for_the_lease() {
+    let network = MemoryNetwork::new(1);
+    let nodes = group(&network).await;
+    let old = nodes.iter().find(leads).unwrap();
+    acquire_lease(old).await;
+    let others: Vec<_> = nodes.iter().filter(|node| address_of(node) != address_of(old)).collect();
+    // The leader can send its request, but does not hear of the election.
+    for other in &others {
+        network.cut(address_of(other), address_of(old));
+    }
+    let raft = old.consensus.shared.replica.raft();
+    raft.trigger().transfer_leader(others[0].candidate.node).await.unwrap();
+    poll_until(Duration::from_millis(1), "another leader", || others.iter().any(leads)).await;
+    assert!(old.consensus.shared.requests.confirm_by_lease().await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_leadership_transfer_overrides_the_lease_only_in_the_next_term() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network).await;

@@ -71,8 +71,7 @@ async fn led_by_a_neighbour(
     until("all sessions", || nodes.iter().all(|it| it.consensus.status().sessions == 3)).await;
     for successor in [&nodes[1], &nodes[2]] {
         let leader = nodes.iter().find(|node| node.consensus.shared.replica.is_leader()).unwrap();
-        let raft = leader.consensus.shared.replica.raft();
-        raft.trigger().transfer_leader(successor.candidate.node).await.unwrap();
+        assert!(leader.consensus.shared.replica.transfer_to(successor.candidate.node).await);
         let follows =
             |node: &TestNode| node.consensus.status().leader == Some(successor.candidate.node);
         until("another leader", || nodes.iter().all(follows)).await;

@@ -311,8 +311,7 @@ async fn a_leader_on_another_host_is_told_of_a_death() {
     let leader = nodes[0].consensus.status().leader.unwrap();
     if leader != nodes[0].candidate.node {
         let old_leader = nodes.iter().find(|node| node.candidate.node == leader).unwrap();
-        let raft = old_leader.consensus.shared.replica.raft();
-        raft.trigger().transfer_leader(nodes[0].candidate.node).await.unwrap();
+        assert!(old_leader.consensus.shared.replica.transfer_to(nodes[0].candidate.node).await);
         until("another leader", || nodes[0].consensus.shared.replica.is_leader()).await;
     }
     write(&nodes[1], "f", "v").await.unwrap();

@@ -176,6 +176,16 @@ async fn a_dead_voter_is_replaced_by_a_spare() {
     assert_eq!(write(&fleet.nodes[0], "f", "v").await, Ok(vec![Reply::Integer(1)]));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_sole_voter_starts_no_transfer() {
+    let fleet = Fleet::with_hosts(1, &["", ""]).await;
+    let leader = fleet.leader();
+    let observer = fleet.nodes.iter().find(|node| !node.consensus.shared.replica.votes()).unwrap();
+    let has_started = leader.consensus.shared.replica.transfer_to(observer.candidate.node).await;
+    assert_eq!(write(leader, "f", "v").await, Ok(vec![Reply::Integer(1)]));
+    assert!(!has_started);
+}
+
 /// Cuts the leader off as it begins to hand over, until the next leader has removed it. Returns the
 /// fleet and the index of the former leader.
 async fn remove_leader_during_hand_over() -> (Fleet, usize) {
