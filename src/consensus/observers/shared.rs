@@ -86,8 +86,8 @@ impl Observers {
     /// leader, and the number of hops to that voter (zero if it is this node).
     pub(crate) fn freshness(&self) -> (Duration, u8) {
         if self.replica.is_leader() {
-            // A sole voter is its own quorum.
-            let alone = self.replica.voters().len() <= 1;
+            // A sole voter is its own quorum. A leader that has lost its vote is not.
+            let alone = self.replica.voters() == [self.replica.node].into();
             let age = if alone { Some(Duration::ZERO) } else { self.replica.quorum_age() };
             return (age.unwrap_or(Duration::MAX), 0);
         }

@@ -186,6 +186,21 @@ async fn a_sole_voter_starts_no_transfer() {
     assert!(!has_started);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_leader_without_a_vote_notices_the_loss_of_the_only_voter() {
+    let fleet = Fleet::with_hosts(3, &["", "", ""]).await;
+    let leader = fleet.leader();
+    let shared = &leader.consensus.shared;
+    let heir = fleet.voters().into_iter().find(|voter| *voter != leader.candidate.node).unwrap();
+    // The previous change of voters must be committed first.
+    write(leader, "f", "v").await.unwrap();
+    // The planner never removes its own leader, but a new leader can inherit such a change.
+    shared.replica.raft().change_membership([heir], true).await.unwrap();
+    fleet.network.isolate(leader.candidate.placement.address);
+    until("no live leader", || !shared.observers.has_live_leader()).await;
+    assert!(shared.replica.is_leader());
+}
+
 /// Cuts the leader off as it begins to hand over, until the next leader has removed it. Returns the
 /// fleet and the index of the former leader.
 async fn remove_leader_during_hand_over() -> (Fleet, usize) {
