@@ -73,7 +73,7 @@ impl Observers {
         {
             return Answer::Refused { reason: "not called for".to_owned() };
         }
-        let others = self.replica.voters().into_iter().filter(|id| *id != self.replica.node);
+        let others = self.replica.successors().into_iter();
         let alive = others.filter(|id| self.replica.is_alive(*id, Duration::from_secs(1)));
         let Some(successor) = alive.min_by_key(|id| self.replica.last_ack_age(*id)) else {
             return Answer::Refused { reason: "no other voter to lead in a later term".to_owned() };

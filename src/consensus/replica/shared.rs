@@ -223,6 +223,13 @@ impl Replica {
         self.membership().voter_ids().collect()
     }
 
+    /// Returns the other nodes that keep their vote after the current change of voters, if any.
+    pub(crate) fn successors(&self) -> BTreeSet<NodeId> {
+        let membership = self.membership();
+        let next_voters = membership.get_joint_config().last().into_iter().flatten();
+        next_voters.copied().filter(|id| *id != self.node).collect()
+    }
+
     pub(crate) fn is_voter(&self, node: NodeId) -> bool {
         self.membership().voter_ids().any(|id| id == node)
     }

@@ -70,10 +70,10 @@ fn measure(shared: &Survival, last_needed: &mut Instant) {
 }
 
 async fn retime(shared: &Survival) {
-    if shared.replica.is_leader() && shared.replica.voters().len() > 1 {
+    if shared.replica.is_leader() && shared.replica.voters() != [shared.replica.node].into() {
         // Wait until the restarted followers' promises have expired and they can vote again.
         sleep(RESTART_GRACE + PROMISE_MAX).await;
-        let others = shared.replica.voters().into_iter().filter(|id| *id != shared.replica.node);
+        let others = shared.replica.successors().into_iter();
         let successor =
             others.min_by_key(|id| shared.replica.last_ack_age(*id).unwrap_or(Duration::MAX));
         if let Some(successor) = successor.filter(|_| shared.replica.is_leader()) {
