@@ -119,7 +119,19 @@ fn hand_over(view: &View, current: &Nodes) -> Decision {
     };
     let mut goal = current.clone();
     goal.insert(successor);
-    step_towards(view, current, goal, &format!("the leader leaves, {successor} is to take over"))
+    // Replace a voter that has gone. If it stayed, the successor's death could cost the quorum.
+    let has_gone = |id: &&NodeId| match view.liveness(**id) {
+        Liveness::Responsive => false,
+        Liveness::Silent => view.nodes.get(id).is_some_and(|node| node.session.is_none()),
+        Liveness::Dead => true,
+    };
+    let mut reason = format!("the leader leaves, {successor} is to take over");
+    // With a store, that could give one of two machines the majority.
+    if let Some(gone) = current.iter().find(has_gone).filter(|_| !view.has_store) {
+        goal.remove(gone);
+        reason = format!("{reason} and replace {gone}, which has gone");
+    }
+    step_towards(view, current, goal, &reason)
 }
 
 /// Plans for a leader that is staying.

@@ -158,6 +158,21 @@ fn a_leaving_leader_hands_over_or_promotes_a_successor_first() {
 }
 
 #[test]
+fn the_successor_of_a_leaving_leader_replaces_a_voter_that_has_gone() {
+    let mut view = healthy(&[1, 2, 3], &[1, 2, 3, 4]);
+    leave(&mut view, 1);
+    leave(&mut view, 2);
+    set_silence(&mut view, 3, 11);
+    assert_eq!(plan(&view).step, Step::SetVoters(ids(&[1, 2, 4])));
+    set_silence(&mut view, 3, 5);
+    assert_eq!(plan(&view).step, Step::SetVoters(ids(&[1, 2, 3, 4])), "it still has a session");
+    view.nodes.get_mut(&id(3)).unwrap().session = None;
+    assert_eq!(plan(&view).step, Step::SetVoters(ids(&[1, 2, 4])));
+    view.has_store = true;
+    assert_eq!(plan(&view).step, Step::SetVoters(ids(&[1, 2, 3, 4])));
+}
+
+#[test]
 fn a_leader_without_a_vote_hands_over() {
     let mut view = healthy(&[1, 2, 3], &[1, 2, 3]);
     view.configs.push(ids(&[2, 3]));
