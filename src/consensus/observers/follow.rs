@@ -181,7 +181,8 @@ async fn try_sources(
     // then never finish on a machine that is busy enough to break a stream now and then.
     let resume = lost.filter(|_| partial.is_some());
     let resume = resume.map(|source| Attempt { source, urgency: Urgency::Last });
-    for attempt in resume.into_iter().chain(sources::attempts(&shared.candidates(lost))) {
+    let candidates = shared.candidates(lost);
+    for attempt in resume.into_iter().chain(sources::attempts(&candidates)) {
         let Some(placement) = shared.placement_of(attempt.source) else {
             continue;
         };
@@ -200,7 +201,13 @@ async fn try_sources(
                     return lost;
                 }
             }
-            FollowEnd::Failed(reason) => tracing::debug!(source, reason, "no source"),
+            FollowEnd::Failed(reason) => {
+                tracing::debug!(source, reason, "no source");
+                // Each attempt at a dead node takes a second, so start over if a live one appears.
+                if !candidates.has_linked_source() && shared.candidates(lost).is_first_linked() {
+                    return lost;
+                }
+            }
             FollowEnd::Closed(reason) => {
                 tracing::info!(source, reason, "seeking another source");
                 // A restart of this node's engine is no reason to prefer a worse source.

@@ -44,6 +44,18 @@ pub(crate) struct Candidates {
     pub(crate) linked: BTreeSet<NodeId>,
 }
 
+impl Candidates {
+    /// Returns `true` if this node is connected to one of its possible sources.
+    pub(crate) fn has_linked_source(&self) -> bool {
+        self.voters.union(&self.others).any(|id| self.linked.contains(id))
+    }
+
+    /// Returns `true` if this node is connected to the source that it would try first.
+    pub(crate) fn is_first_linked(&self) -> bool {
+        attempts(self).first().is_some_and(|attempt| self.linked.contains(&attempt.source))
+    }
+}
+
 /// Returns the preferred sources in this region: non-leading voters, or else the observers with the
 /// lowest ids. The lowest follows a remote voter, so the log crosses regions only once.
 pub(crate) fn regional(view: &Candidates) -> Vec<NodeId> {

@@ -418,3 +418,29 @@ async fn a_new_observer_soon_leaves_a_far_voter_for_a_near_one() {
     write(&observer, "own", "v").await.unwrap();
     until_equal(nodes.iter().chain([&observer])).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_live_source_that_appears_is_tried_before_the_remaining_dead_ones() {
+    let network = MemoryNetwork::new(1);
+    let nodes = voters(&network, 1, &Config::default()).await;
+    let source = &nodes[0];
+    let joiner = node(&network, 2).await;
+    let shared = &joiner.consensus.shared;
+    let dead = (10..16).map(|number| {
+        let placement =
+            Placement { address: address(number), ..source.candidate.placement.clone() };
+        (NodeId::from_random(number.into()), placement)
+    });
+    shared.observers.upstream.add_known(dead);
+    let settings = *source.consensus.shared.replica.state.settings.borrow();
+    shared.replica.enter(source.consensus.shared.replica.links.formation(), settings);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+
+    joiner.transport.reach(source.candidate.placement.address).await.unwrap();
+    let Candidate { node, placement, .. } = source.candidate.clone();
+    shared.observers.upstream.add_known([(node, placement)]);
+    let appeared = Instant::now();
+    until("a source", || joiner.consensus.status().follows.is_some()).await;
+    // In virtual time. Three attempts at each dead node would take 18 seconds.
+    assert!(appeared.elapsed() < Duration::from_secs(3), "{:?}", appeared.elapsed());
+}
