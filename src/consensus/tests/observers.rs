@@ -444,3 +444,26 @@ async fn a_live_source_that_appears_is_tried_before_the_remaining_dead_ones() {
     // In virtual time. Three attempts at each dead node would take 18 seconds.
     assert!(appeared.elapsed() < Duration::from_secs(3), "{:?}", appeared.elapsed());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_learns_of_its_vote_while_it_leaves_stays_for_the_quorum() {
+    let network = MemoryNetwork::new(1);
+    let nodes = voters(&network, 1, &Config::default()).await;
+    let leader = &nodes[0];
+    let dying = join(&network, 2, leader, Config::default()).await;
+    let leaver = join(&network, 3, leader, Config::default()).await;
+    until_following([&dying, &leaver].into_iter()).await;
+
+    network.isolate(leaver.candidate.placement.address);
+    let added = [&dying, &leaver].map(|it| (it.candidate.node, it.candidate.placement.clone()));
+    let raft = leader.consensus.shared.replica.raft();
+    raft.change_membership(ChangeMembers::AddVoters(added.into()), true).await.unwrap();
+    leaver.consensus.hand_over().await;
+    assert!(!leaver.consensus.shared.replica.votes());
+
+    network.heal();
+    network.isolate(dying.candidate.placement.address);
+    // The leader's planner is paused, so the vote cannot move.
+    timeout(Duration::from_secs(5), leaver.consensus.leave()).await.unwrap_err();
+    assert!(leaver.consensus.shared.replica.votes());
+}

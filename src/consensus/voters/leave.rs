@@ -76,11 +76,13 @@ pub(crate) async fn resign(shared: &Voters) {
             () = wait_while_needed(shared, started) => {}
             () = keep_announcing => {}
         }
+        shared.replica.votes()
     };
     // Observers announce their leave too, so that they are not promoted.
-    tokio::join!(announce_if_due(shared), wait);
+    let ((), votes) = tokio::join!(announce_if_due(shared), wait);
     if let Some(departure) = &mut *shared.departure.lock() {
         departure.has_resigned = true;
+        departure.resigned_with_vote = votes;
     }
 }
 
@@ -184,8 +186,10 @@ pub(crate) async fn leave(shared: &Arc<Voters>) {
         && replica.recorded_role().is_some_and(|(_, role)| role.has_copy());
     end_session(shared).await;
     let is_confirmed = shared.has_confirmation();
-    if replica.votes() && !is_confirmed {
-        // A leader that heard of the leave late may have given this node a vote meanwhile.
+    let knew_of_vote = shared.departure.lock().as_ref().is_some_and(|it| it.resigned_with_vote);
+    if replica.votes() && !(knew_of_vote && is_confirmed) {
+        // A leader that heard of the leave late may have given this node a vote meanwhile, or the
+        // node was cut off when it got one. The leader ends a session even if the vote cannot move.
         resign(shared).await;
     } else if is_promoted || !is_confirmed {
         // Voters that leave too would otherwise await this node as their successor for ever.

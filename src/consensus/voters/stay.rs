@@ -87,6 +87,8 @@ pub(crate) struct Departure {
     /// Whether the first wait has ended. The node then stops polling DNS, so a later wait for a
     /// silent node could never end.
     pub(super) has_resigned: bool,
+    /// Whether this node knew that it had a vote when its last wait ended.
+    pub(super) resigned_with_vote: bool,
 }
 
 impl Departure {
@@ -102,6 +104,7 @@ impl Departure {
             is_released: false,
             is_confirmed: false,
             has_resigned: false,
+            resigned_with_vote: false,
         }
     }
 }
