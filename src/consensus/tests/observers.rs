@@ -433,8 +433,9 @@ async fn a_live_source_that_appears_is_tried_before_the_remaining_dead_ones() {
     });
     shared.observers.upstream.add_known(dead);
     let settings = *source.consensus.shared.replica.state.settings.borrow();
+    let sent = network.trace().sent;
     shared.replica.enter(source.consensus.shared.replica.links.formation(), settings);
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    until("a dial to a dead node", || network.trace().sent > sent).await;
 
     joiner.transport.reach(source.candidate.placement.address).await.unwrap();
     let Candidate { node, placement, .. } = source.candidate.clone();
