@@ -110,13 +110,18 @@ impl Image {
     /// Remounts the image, as a reboot would.
     ///
     /// # Errors
-    /// When a process still uses the file system.
+    /// When a process still uses the file system, or the image cannot be copied or mounted.
     pub fn remount(&self) -> Outcome {
         // Ignore errors: an earlier failed attempt may have left the image unmounted.
         drop(Command::new("umount").arg(&self.folder).output());
         if std::fs::read_to_string("/proc/mounts")?.contains(path_str(&self.folder)?) {
             return Err(Failure::new("it is still in use"));
         }
+        // A mount namespace that was created meanwhile, by another test for example, still holds
+        // the file system that lost power. Mounting the same file would return that one.
+        let copy = self.file.with_extension("copy");
+        run("cp", &["--sparse=always", path_str(&self.file)?, path_str(&copy)?])?;
+        std::fs::rename(copy, &self.file)?;
         self.mount()
     }
 }
