@@ -291,6 +291,17 @@ impl Connection {
         Ok(())
     }
 
+    /// Ends all subscriptions for RESET or QUIT. As with UNSUBSCRIBE, the messages that `PUBLISH`
+    /// has counted are written first, and it counts no more once this returns.
+    pub(super) async fn end_subscriptions(&mut self) -> Result<(), ListenError> {
+        if self.pubsub.is_active() {
+            self.pubsub.sync_with_gateway().await;
+            self.unsubscribe_all().await;
+            self.pubsub.sync_with_gateway().await;
+        }
+        self.push_all().await
+    }
+
     /// Unsubscribes in slices, so that dropping many subscriptions does not stall other clients.
     pub(super) async fn unsubscribe_all(&mut self) {
         let Some(subscriber) = &self.pubsub.subscriber else { return };

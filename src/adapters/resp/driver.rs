@@ -415,11 +415,7 @@ impl Driver {
         let connection = &mut self.connection;
         connection.handle.update(|info| info.last_command = row.name);
         if matches!(row.name, "quit" | "reset") {
-            // Queued messages can no longer be delivered after this command.
-            connection.push_all().await?;
-        }
-        if row.name == "reset" {
-            connection.unsubscribe_all().await;
+            connection.end_subscriptions().await?;
         }
         let mark = connection.out.mark();
         connection.run(row, words, 0).await;

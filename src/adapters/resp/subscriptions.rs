@@ -97,6 +97,15 @@ impl Subscriptions {
         self.subscriber.as_ref().map_or_else(QueueReport::default, |sub| sub.meter().read())
     }
 
+    /// On a light node, waits until the gateway has delivered the messages that it has counted, and
+    /// knows the current subscriptions. Otherwise `PUBLISH` could count a subscriber that never
+    /// gets the message.
+    pub(super) async fn sync_with_gateway(&self) {
+        if let Some(subscriber) = &self.subscriber {
+            subscriber.synced().await;
+        }
+    }
+
     /// Waits for a message. Never resolves without a subscriber.
     pub(super) async fn receive(&self) -> Result<Delivery, Error> {
         match &self.subscriber {

@@ -8,8 +8,8 @@ use super::causal::MockPositions;
 use super::*;
 use crate::transport::Peer;
 
-pub(super) struct Fleet {
-    pub(super) network: MemoryNetwork,
+pub(crate) struct Fleet {
+    pub(crate) network: MemoryNetwork,
     pub(super) nodes: BTreeMap<u8, (PubSub, Arc<MockPositions>)>,
     /// The gateway of each node with a session. A replica has its own number.
     pub(super) gateways: BTreeMap<u8, u8>,
@@ -17,7 +17,7 @@ pub(super) struct Fleet {
 
 impl Fleet {
     /// Starts nodes 1, 2, … with the given gateways.
-    pub(super) async fn start(rng_seed: u64, gateways: &[u8], config: Config) -> Self {
+    pub(crate) async fn start(rng_seed: u64, gateways: &[u8], config: Config) -> Self {
         let network = MemoryNetwork::new(rng_seed);
         let mut nodes = BTreeMap::new();
         let gateways: BTreeMap<u8, u8> = (1..).zip(gateways.iter().copied()).collect();
@@ -39,7 +39,7 @@ impl Fleet {
         fleet
     }
 
-    pub(super) fn node(&self, number: u8) -> &PubSub {
+    pub(crate) fn node(&self, number: u8) -> &PubSub {
         &self.nodes[&number].0
     }
 

@@ -4,7 +4,7 @@ mod answer;
 mod causal;
 mod delivery;
 mod faults;
-mod light;
+pub(crate) mod light;
 mod patterns;
 mod queue;
 mod reach;
@@ -98,7 +98,7 @@ fn publish(node: &PubSub, channel: &str, payload: impl Into<Bytes>) {
 }
 
 /// Publishes to a channel and waits for the count.
-async fn count(node: &PubSub, kind: Kind, channel: &str) -> u64 {
+pub(crate) async fn count(node: &PubSub, kind: Kind, channel: &str) -> u64 {
     node.publish(kind, channel.as_bytes(), Bytes::from_static(b"x"), true).unwrap().await
 }
 

@@ -10,7 +10,7 @@ use super::super::connection::Connection;
 use super::super::slots::SlotShare;
 use super::super::subscriptions::Unconfirmed;
 use super::{Handler, MANY_ARGS, PortCommand, SUBSCRIBER, help, word};
-use crate::pubsub::{Kind, Subscriber, Subscription};
+use crate::pubsub::{Kind, Subscription};
 
 pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::later("subscribe", SUBSCRIBER | MANY_ARGS, |connection, words| {
@@ -142,7 +142,7 @@ async fn unsubscribe(connection: &mut Connection, kind: Kind, words: &[Bytes]) {
     if all.is_empty() {
         return confirm(connection, command, None, connection.pubsub.reported_count(kind));
     }
-    sync_with_gateway(subscriber).await;
+    connection.pubsub.sync_with_gateway().await;
     for name in all {
         if let Some(subscriber) = &connection.pubsub.subscriber
             && subscriber.unsubscribe(kind, &name)
@@ -154,16 +154,7 @@ async fn unsubscribe(connection: &mut Connection, kind: Kind, words: &[Bytes]) {
         confirm(connection, command, Some(&name), connection.pubsub.reported_count(kind));
         connection.budget.spend(1).await;
     }
-    sync_with_gateway(connection.pubsub.subscriber.as_ref()).await;
-}
-
-/// On a light node, waits until the gateway has delivered the messages that it has counted, and
-/// knows the current subscriptions. Otherwise `PUBLISH` could count a subscriber that never gets
-/// the message.
-async fn sync_with_gateway(subscriber: Option<&Subscriber>) {
-    if let Some(subscriber) = subscriber {
-        subscriber.synced().await;
-    }
+    connection.pubsub.sync_with_gateway().await;
 }
 
 /// Writes messages that arrived before the unsubscribe. An overflow resurfaces on the next receive.

@@ -77,6 +77,10 @@ struct FakeNode {
 
 impl FakeNode {
     fn new(patterns: Patterns) -> Arc<Self> {
+        Self::with_pubsub(patterns, PubSub::local(pubsub::Config::default()))
+    }
+
+    fn with_pubsub(patterns: Patterns, pubsub: PubSub) -> Arc<Self> {
         Arc::new(Self {
             patterns,
             clients: Clients::default(),
@@ -88,7 +92,7 @@ impl FakeNode {
             dumps: Mutex::new(node::dumps::Dumps::new(None, Clock::system())),
             keyspace: Mutex::new(Keyspace::new(Limits::default())),
             changed: Notify::new(),
-            pubsub: PubSub::local(pubsub::Config::default()),
+            pubsub,
             batches: Mutex::default(),
             waits: AtomicUsize::new(0),
             refusal: Mutex::new(None),
@@ -336,7 +340,10 @@ impl Fixture {
     }
 
     async fn open_with_patterns(rules: &[Bind], change: impl FnOnce(&mut Config)) -> Self {
-        let node = FakeNode::new(Patterns::new(rules));
+        Self::serve(FakeNode::new(Patterns::new(rules)), change).await
+    }
+
+    async fn serve(node: Arc<FakeNode>, change: impl FnOnce(&mut Config)) -> Self {
         let mut config =
             Config { listen: SocketAddr::from(([127, 0, 0, 1], 0)), ..Config::default() };
         change(&mut config);

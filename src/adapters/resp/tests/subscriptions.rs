@@ -4,6 +4,9 @@
 //! Source of replies: Redis 7.0.15, and 7.2 for a connection's own pushes.
 
 use super::*;
+use crate::pubsub::tests::count;
+use crate::pubsub::tests::light::Fleet;
+use crate::transport::Link;
 
 #[tokio::test]
 async fn resp2_subscriber_mode_restricts_commands() {
@@ -176,4 +179,24 @@ async fn binary_channels_and_payloads_pass_as_they_are() {
     let Some(Value::Array(items)) = a.next().await else { panic!("a message") };
     assert_eq!(items[1], Value::Bulk(Bytes::from_static(b"\r\n\0\xff")));
     assert_eq!(items[2], Value::Bulk(Bytes::new()));
+}
+
+#[tokio::test]
+async fn a_light_node_delivers_what_was_counted_before_a_subscription_ends() {
+    let config = pubsub::Config { graft_timeout: TIMEOUT, ..pubsub::Config::default() };
+    let fleet = Fleet::start(1, &[1, 1], config).await;
+    // Far slower than the client's socket, so that a command overtakes a message.
+    fleet.network.set_default(Link { delay: Duration::from_millis(50), ..Link::default() });
+    let gateway = fleet.node(1);
+    let light = FakeNode::with_pubsub(Patterns::default(), fleet.node(2).clone());
+    let fixture = Fixture::serve(light, |_| {}).await;
+    for (command, reply) in
+        [("UNSUBSCRIBE", "['unsubscribe' 'c' :0]"), ("RESET", "+RESET"), ("QUIT", "+OK")]
+    {
+        let mut client = fixture.connect().await;
+        client.check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
+        assert_eq!(count(gateway, Kind::Channel, "c").await, 1, "before {command}");
+        client.check(command, &["['message' 'c' 'x']", reply]).await;
+        assert_eq!(count(gateway, Kind::Channel, "c").await, 0, "after {command}");
+    }
 }
