@@ -71,7 +71,21 @@ impl Requests {
 
     /// Runs any scripts in `action`, then proposes it after all earlier proposals.
     pub(super) async fn append(&self, action: Action) -> Result<Outcome, ProposeError> {
-        let mut order = self.order.state.lock().await;
+        self.append_locked(&mut *self.order.state.lock().await, action).await
+    }
+
+    /// Holds back all proposals, as a slow script does, until the guard is dropped.
+    #[cfg(test)]
+    pub(crate) async fn hold_proposals(&self) -> impl Sized {
+        self.order.state.lock().await
+    }
+
+    /// Like [`Self::append`], for a caller that holds the order lock.
+    pub(super) async fn append_locked(
+        &self,
+        order: &mut SequencerState,
+        action: Action,
+    ) -> Result<Outcome, ProposeError> {
         // Under the lock, so that no batch can follow the entry that closes a store.
         if !self.replica.may_serve()
             && matches!(action, Action::Batch { .. })
@@ -79,13 +93,13 @@ impl Requests {
         {
             return Err(ProposeError::NotLeader);
         }
-        if has_scripts(&action) || self.needs_protection(&order, &action) {
-            let appended = self.append_scripts(&mut order, action).boxed().await;
+        if has_scripts(&action) || self.needs_protection(order, &action) {
+            let appended = self.append_scripts(order, action).boxed().await;
             self.order.script_timer.end();
             return appended;
         }
         let entry = Entry { at: self.replica.state.stamp(), action };
-        let fork = self.advance_fork(&mut order, &entry);
+        let fork = self.advance_fork(order, &entry);
         let written = self.write(entry, None).await;
         // Put the fork back only now, so that cancellation cannot leave it ahead of the log.
         order.fork = fork;

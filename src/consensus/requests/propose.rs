@@ -48,9 +48,11 @@ pub(crate) async fn run(
                     shared.evict_before((session, serial), &requests).boxed().await;
                 }
                 let action = Action::Batch { session, serial, acknowledged, requests };
-                match shared.append(action).await {
+                let mut order = shared.order.state.lock().await;
+                match shared.append_locked(&mut order, action).await {
                     Ok(outcome) => {
                         // Renew again: a batch with scripts may have waited for a commit.
+                        // Do so under the lock, so that an expiry that waits for it sees this.
                         shared.session_clocks.touch(session);
                         in_flight.push_back(async move { (serial, outcome.await) });
                     }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
@@ -83,6 +84,7 @@ pub(crate) async fn run(shared: Arc<Requests>) {
     let mut compaction = Compaction::default();
     let mut last_led = Instant::now();
     let mut grace_end = Instant::now();
+    let mut last_term = None;
     let is_search_slow =
         || shared.replica.pace() > 1 || shared.replica.links.transport.load().slowdown() > 1;
     let mut sessions = shared.replica.state.roster.all.subscribe();
@@ -106,6 +108,11 @@ pub(crate) async fn run(shared: Arc<Requests>) {
             shared.session_clocks.step_down();
             continue;
         }
+        // Another node may have led since the last check, and heard from the sessions.
+        let term = current_term(&shared);
+        if std::mem::replace(&mut last_term, term) != term {
+            shared.session_clocks.step_down();
+        }
         let silent =
             shared.session_clocks.timed_out(&shared.replica, has_quorum && now >= grace_end);
         // Without a quorum, no expiry can commit.
@@ -113,10 +120,7 @@ pub(crate) async fn run(shared: Arc<Requests>) {
             continue;
         }
         for group in silent.chunks(EXPIRY_BATCH_LEN) {
-            // A session may have been renewed while the previous ones were being ended.
-            let timeout = Some(shared.replica.timing().session_timeout);
-            let due = group.iter().filter(|it| shared.session_clocks.idle_time(**it) > timeout);
-            join_all(due.map(|session| end_session(&shared, *session))).await;
+            join_all(group.iter().map(|session| end_if_silent(&shared, *session, now, term))).await;
         }
         let due = || shared.replica.state.with(crate::keyspace::Keyspace::next_deadline);
         if due().is_some_and(|due| due <= shared.replica.state.stamp()) {
@@ -129,7 +133,19 @@ pub(crate) async fn run(shared: Arc<Requests>) {
     }
 }
 
-async fn end_session(shared: &Requests, session: SessionId) {
+fn current_term(shared: &Requests) -> Option<u64> {
+    shared.replica.log.vote().map(|vote| vote.leader_id.term)
+}
+
+/// Ends a session that had timed out at `due`, while this node led in `term`.
+async fn end_if_silent(shared: &Requests, session: SessionId, due: Instant, term: Option<u64>) {
+    // Decide only under the lock: earlier expiries and scripts can take long. Meanwhile the session
+    // may have been renewed, here or at another leader.
+    let mut order = shared.order.state.lock().await;
+    let is_silent = shared.session_clocks.idle_time(session) > Some(due.elapsed());
+    if !is_silent || current_term(shared) != term {
+        return;
+    }
     let node =
         shared.replica.state.with(|keyspace| keyspace.sessions().get(&session).map(|s| s.node));
     // Recorded first, so that a leave sees either the open session or its timeout. The record
@@ -137,7 +153,12 @@ async fn end_session(shared: &Requests, session: SessionId) {
     shared.departed.record_timeout(session);
     let timeout = shared.replica.timing().session_timeout;
     tracing::warn!(%session, ?node, ?timeout, "ending a session that was silent for too long");
-    shared.propose(Action::Expire { session }).await;
+    let appended = shared.append_locked(&mut order, Action::Expire { session }).boxed().await;
+    drop(order);
+    if let Ok(outcome) = appended {
+        // If this fails, the session stays open and times out again.
+        let _outcome = outcome.await;
+    }
 }
 
 /// The task that keeps this node's session alive at the leader. Runs until the node is dropped.

@@ -420,6 +420,38 @@ async fn a_session_renewed_while_another_expires_stays_open() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_session_renewed_while_its_expiry_waits_for_a_script_stays_open() {
+    let network = MemoryNetwork::new(1);
+    let nodes = [node(&network, 1).await, node(&network, 2).await, node(&network, 3).await];
+    form(&nodes).await;
+    nodes.iter().for_each(|node| node.consensus.shared.voters.tracker.pause());
+    let leader = nodes.iter().find(|node| node.consensus.status().role == Role::Leader).unwrap();
+    let shared = &leader.consensus.shared;
+    let open = async |number| {
+        let id = NodeId::from_random(number);
+        let placement = Placement::new("guest", address(9));
+        let opened = shared.requests.open_session(number, id, placement, Default::default()).await;
+        let Answer::Opened { session } = opened else { panic!("{opened:?}") };
+        session
+    };
+    let (returns, stays_silent) = (open(8).await, open(9).await);
+    let clocks = &shared.requests.session_clocks;
+    until("their clocks", || clocks.idle_time(stays_silent).is_some()).await;
+    clocks.touch(returns);
+    clocks.touch(stays_silent);
+
+    let script = shared.requests.hold_proposals().await;
+    let long_due = Some(shared.replica.timing().session_timeout * 5);
+    until("their timeout", || clocks.idle_time(returns) > long_due).await;
+    assert!(matches!(shared.requests.renew_session(returns), Answer::Done));
+    // Silence while the leader is held up does not count.
+    until("more time", || clocks.idle_time(returns) > long_due).await;
+    drop(script);
+    until("the silent one's end", || !shared.replica.state.is_open(stays_silent)).await;
+    assert!(shared.replica.state.is_open(returns));
+}
+
+#[tokio::test(start_paused = true)]
 async fn megabytes_of_state_cross_a_slow_and_lossy_link_and_replication_goes_on() {
     const ROUNDS: usize = 12;
     let network = MemoryNetwork::new(1);
