@@ -291,8 +291,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Ends all subscriptions for RESET or QUIT. As with UNSUBSCRIBE, the messages that `PUBLISH`
-    /// has counted are written first, and it counts no more once this returns.
+    /// Ends all subscriptions for RESET or QUIT. Writes the messages that were published before,
+    /// and returns once `PUBLISH` no longer counts this client.
     pub(super) async fn end_subscriptions(&mut self) -> Result<(), ListenError> {
         if self.pubsub.is_active() {
             self.pubsub.sync_with_gateway().await;
