@@ -18,7 +18,16 @@ async function server(n) {
   const adapter = sharded ? createShardedAdapter(pub, sub) : createAdapter(pub, sub);
   const http = createServer();
   const server = new Server(http, { adapter });
-  server.on("connection", (socket) => socket.on("join", (room, done) => (socket.join(room), done())));
+  // The adapter does not wait for the replies to its subscriptions. A PING is answered after them.
+  const subscribed = () => sub.ping();
+  await subscribed();
+  server.on("connection", (socket) => {
+    socket.on("join", async (room, done) => {
+      socket.join(room);
+      await subscribed();
+      done();
+    });
+  });
   await new Promise((resolve) => http.listen(0, "127.0.0.1", resolve));
   return { server, url: `http://127.0.0.1:${http.address().port}` };
 }
