@@ -49,6 +49,11 @@ export interface NodeOptions {
    */
   keepStateMs?: number;
   /**
+   * How long the event loop may be blocked before this process loses its rooms, claims and bound state. Default 45,000; a shorter
+   * time than `cluster.session_timeout` counts as that.
+   */
+  hangTimeoutMs?: number;
+  /**
    * Under a test runner, use a cluster that only this test process and its children share, even if a URL is set. Default true if
    * nothing names a cluster, else false.
    */

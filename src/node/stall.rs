@@ -13,6 +13,14 @@ use crate::command::settings::Setting;
 pub(super) type StalledSince = Mutex<Option<Instant>>;
 
 impl Node {
+    /// Shows in the status that the program has not run since `since`, until
+    /// [`Node::resume_program`]. Unlike [`Node::stall_program`], this takes nothing from it.
+    pub fn report_blocked_program(&self, since: Instant) {
+        if self.0.stalled_since.lock().replace(since).is_none() {
+            self.0.history.mark_changed();
+        }
+    }
+
     /// Reports that the program has not run since `since`. A watchdog calls this repeatedly, until
     /// [`Node::resume_program`].
     ///
@@ -20,9 +28,7 @@ impl Node {
     /// written through [`Node::bound`] is hidden. The program must have no write in flight, and
     /// must start none until it resumes.
     pub fn stall_program(&self, since: Instant) {
-        if self.0.stalled_since.lock().replace(since).is_none() {
-            self.0.history.mark_changed();
-        }
+        self.report_blocked_program(since);
         let consensus = self.consensus();
         let has_peers = consensus.sessions().borrow().values().any(|peer| peer.node != self.0.id);
         if has_peers {

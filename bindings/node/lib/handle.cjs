@@ -92,10 +92,11 @@ class Handle {
     });
   }
 
-  publish(channel, payload, isCounted = false) {
+  /** With `isExact`, the count is null unless every node has answered. */
+  publish(channel, payload, isCounted = false, isExact = false) {
     return this.shared.askWithinLimit((call) => {
       if (this.isStrict) checkMessage(channel, payload);
-      this.lane.publish(call, word(channel), word(payload), isCounted);
+      this.lane.publish(call, word(channel), word(payload), isCounted, isExact);
     });
   }
 

@@ -80,11 +80,11 @@ pub(crate) enum Call {
     },
     /// The end of a claim, which shares a log entry in the same way.
     Finish(Arc<Claim>),
-    /// Publishes a message. Resolves to the receiver count if `is_counted`.
+    /// Publishes a message. Resolves to what `count` asks for.
     Publish {
         channel: Bytes,
         payload: Bytes,
-        is_counted: bool,
+        count: crate::listen::Count,
     },
     Subscribe {
         kind: Kind,

@@ -349,9 +349,13 @@ impl CallQueue {
             Call::Finish(claim) => {
                 Dispatch::Pending(async move { claims::outcome(claim.finish().await) }.boxed())
             }
-            Call::Publish { channel, payload, is_counted } => Dispatch::from_result(
-                listen::publish(&node, &self.presence, &channel, payload, is_counted),
-            ),
+            Call::Publish { channel, payload, count } => Dispatch::from_result(listen::publish(
+                &node,
+                &self.presence,
+                &channel,
+                payload,
+                count,
+            )),
             Call::Subscribe { kind, name } => {
                 Dispatch::from_result(listen::subscribe(&self.subscriber, kind, &name))
             }

@@ -23,7 +23,7 @@ use crate::call::{Call, CallFlags, Class, Limits};
 use crate::call_queue::{self, Job, Stage};
 use crate::claims::Claims;
 use crate::driver_call::DriverCall;
-use crate::listen::{self, MessageSink, PendingRequests};
+use crate::listen::{self, Count, MessageSink, PendingRequests};
 use crate::options::{self, Context, Setup};
 use crate::port::{Kind as ItemKind, Port};
 use crate::runtime::runtime;
@@ -96,7 +96,7 @@ impl NativeNode {
         let setup = options::read(&options, &mut context).map_err(|failure| js_error(&failure))?;
         let limits = Limits::of(&setup.config.cluster.shared());
         let has_default_name = context.has_default_name;
-        let port = Arc::new(Port::new(&wake)?);
+        let port = Arc::new(Port::new(&wake, context.hang_timeout)?);
         let (stage_tx, stage) = watch::channel(Stage::Starting);
         let ports = crate::ports::State::new(&setup.ports);
         let shutdown = Arc::default();
@@ -505,11 +505,23 @@ impl NativeCallQueue {
 
     /// Publishes a message.
     #[napi]
-    pub fn publish(&self, call: u32, channel: Word, payload: Word, is_counted: bool) -> Result<()> {
+    pub fn publish(
+        &self,
+        call: u32,
+        channel: Word,
+        payload: Word,
+        is_counted: bool,
+        is_exact: Option<bool>,
+    ) -> Result<()> {
+        let count = match (is_counted, is_exact) {
+            (false, _) => Count::None,
+            (true, Some(true)) => Count::Exact,
+            (true, _) => Count::Answered,
+        };
         let channel = bytes(channel);
         let payload = bytes(payload);
         let size = channel.len() + payload.len();
-        self.enqueue(call, size, Call::Publish { channel, payload, is_counted })
+        self.enqueue(call, size, Call::Publish { channel, payload, count })
     }
 
     /// Subscribes to a channel or pattern.

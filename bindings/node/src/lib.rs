@@ -11,6 +11,7 @@ pub mod classes;
 pub mod command_line;
 mod driver_call;
 pub mod follow;
+mod life_sign;
 mod listen;
 mod log;
 mod options;

@@ -15,7 +15,9 @@ use parking_lot::Mutex;
 use quorate::Node;
 use quorate::node::Event;
 use quorate::presence::{ClusterPresence, Presence as _};
-use quorate::pubsub::{Cause, Delivery, Error, Kind, Policy, Request, Responder, Subscriber};
+use quorate::pubsub::{
+    Cause, Delivery, Error, Kind, Policy, Reach, Request, Responder, Subscriber,
+};
 use tokio::task::unconstrained;
 
 use crate::call;
@@ -27,6 +29,17 @@ const BATCH_BYTES_MAX: u64 = 1024 * 1024;
 
 type PendingValue = BoxFuture<'static, Value>;
 
+/// What a published message resolves to.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Count {
+    /// Null, without waiting for other nodes.
+    None,
+    /// The number of receivers on the nodes that have answered.
+    Answered,
+    /// The number of receivers, or null unless every node has answered.
+    Exact,
+}
+
 /// Publishes a message. `Err` holds a future for a result that is not ready yet.
 ///
 /// The message is in flight on return, because call queues run only on a ready node. Uncounted
@@ -37,9 +50,9 @@ pub(crate) fn publish(
     presence: &ClusterPresence,
     channel: &[u8],
     payload: Bytes,
-    is_counted: bool,
+    count: Count,
 ) -> Result<Value, PendingValue> {
-    if let (Ok(topic), false) = (str::from_utf8(channel), is_counted) {
+    if let (Ok(topic), Count::None) = (str::from_utf8(channel), count) {
         let presence = presence.clone();
         let topic = topic.to_owned();
         // Opt out of Tokio's cooperative budget: a forced yield would reorder messages.
@@ -52,8 +65,17 @@ pub(crate) fn publish(
         .boxed();
         return (&mut future).now_or_never().ok_or(future);
     }
+    if matches!(count, Count::Exact) {
+        let value = |it: Reach| if it.is_whole { Value::number(it.count) } else { Value::Null };
+        return match node.pubsub().publish_reaching(Kind::Channel, channel, payload) {
+            Ok(reach) => Err(reach.map(value).boxed()),
+            Err(error) => Ok(error_value(&error)),
+        };
+    }
     match node.publish(Kind::Channel, channel, payload) {
-        Ok(count) if is_counted => Err(count.map(Value::number).boxed()),
+        Ok(receivers) if matches!(count, Count::Answered) => {
+            Err(receivers.map(Value::number).boxed())
+        }
         Ok(_) => Ok(Value::Null),
         Err(error) => Ok(error_value(&error)),
     }

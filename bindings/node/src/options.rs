@@ -17,6 +17,9 @@ use crate::value::Failure;
 
 /// Maximum length of a cluster name.
 const NAME_MAX: usize = 63;
+/// The default of `hangTimeoutMs`. Socket.IO's clients give up after this long, and proxies
+/// commonly close a silent connection after a minute.
+const HANG_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The node options that JavaScript passes.
 #[derive(Debug, Default, Deserialize)]
@@ -39,6 +42,7 @@ pub(crate) struct Options {
     zone: Option<String>,
     bootstrap_expect: Option<serde_json::Value>,
     keep_state_ms: Option<u64>,
+    hang_timeout_ms: Option<u64>,
     join_only: bool,
     vote: Option<bool>,
     alone: bool,
@@ -58,6 +62,9 @@ pub(crate) struct Context {
     pub(crate) is_worker: bool,
     /// Whether a debugger may pause JavaScript, which must then not count as a hang.
     pub(crate) is_debugged: bool,
+    /// How long JavaScript may be blocked before the process loses its bound state.
+    #[serde(skip)]
+    pub(crate) hang_timeout: Duration,
     /// Whether nothing has named the cluster.
     #[serde(skip)]
     pub(crate) has_default_name: bool,
@@ -138,6 +145,7 @@ pub(crate) fn read(json: &str, context: &mut Context) -> Result<Setup, Failure> 
         }
         rendezvous = rendezvous.keep_state(Duration::from_millis(time));
     }
+    context.hang_timeout = options.hang_timeout_ms.map_or(HANG_TIMEOUT, Duration::from_millis);
     config.check().map_err(|error| config_error(&error))?;
     Ok(Setup { config, discovery, rendezvous, ports })
 }

@@ -5,6 +5,7 @@
 //! events are bounded, because their sources can wait.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use napi::Status;
 use napi::bindgen_prelude::Function;
@@ -71,14 +72,14 @@ pub(crate) struct Port {
 
 impl Port {
     /// Creates a port that calls `wake` on the JavaScript thread when items are pending.
-    pub(crate) fn new(wake: &Function<'_, (), ()>) -> napi::Result<Self> {
+    pub(crate) fn new(wake: &Function<'_, (), ()>, hang_timeout: Duration) -> napi::Result<Self> {
         let wake = wake
             .build_threadsafe_function::<()>()
             .weak::<true>()
             .callee_handled::<false>()
             .build()?;
         let pending = Mutex::default();
-        let liveness = Liveness::of_this_thread();
+        let liveness = Liveness::of_this_thread(hang_timeout);
         Ok(Self { pending, wake, drained: Notify::new(), liveness })
     }
 

@@ -1,7 +1,10 @@
 //! Detects a hung JavaScript thread. The node has its own thread, and would otherwise keep a hung
 //! process's rooms listed.
 //!
-//! An event-loop turn or a call counts as activity; `Node::stall_program` handles a stall.
+//! An event-loop turn or a call counts as activity. Without any, the thread is *blocked* after
+//! `cluster.session_timeout`, which is only reported. It is *hung* after `hangTimeoutMs`, which
+//! `Node::stall_program` handles.
+//!
 //! Invariants: no ordered call is in flight when a stall begins, and the first call after it waits
 //! until bound state is restored. Waiting for a processor is not a hang: on a busy machine, each
 //! process would otherwise pass its rooms to others that are just as slow.
@@ -12,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate::Node;
 use quorate::command::settings::Setting;
 use quorate::time::beat;
@@ -24,8 +28,14 @@ use crate::port::Port;
 /// whole process is not a stall.
 const CHECKS_PER_TIMEOUT: u32 = 4;
 
-/// After this many checks without activity, even a starved thread counts as hung.
-const MISSED_MAX: u32 = 15 * CHECKS_PER_TIMEOUT;
+/// After this many times a limit without activity, even a starved thread has reached it.
+const STARVED_FACTOR: u32 = 15;
+
+/// A check that comes this much too late shows that the whole process was stopped.
+const STOPPED_MIN: Duration = Duration::from_secs(1);
+
+/// How long a process may need after a stall to rejoin its cluster, and to claim its rooms again.
+const WAKING_TIME: Duration = Duration::from_secs(10);
 
 /// The unit of processor time in `/proc`.
 const CLOCK_TICK_MS: u64 = 10;
@@ -38,9 +48,26 @@ struct Usage {
     processor_time: Duration,
 }
 
+/// What the checks have found, for the life sign.
+#[derive(Default)]
+struct Findings {
+    next_check: Option<Instant>,
+    is_blocked: bool,
+    /// When the process last came back from being stopped or hung.
+    woke_at: Option<Instant>,
+}
+
+impl Findings {
+    fn is_check_overdue(&self) -> bool {
+        self.next_check.is_some_and(|due| due.elapsed() > STOPPED_MIN)
+    }
+}
+
 /// State shared between JavaScript and a node's watchdog.
 #[derive(Default)]
 pub(crate) struct Liveness {
+    hang_timeout: Duration,
+    findings: Mutex<Findings>,
     has_run: AtomicBool,
     woke: Notify,
     is_stalled: watch::Sender<bool>,
@@ -51,8 +78,42 @@ pub(crate) struct Liveness {
 }
 
 impl Liveness {
-    pub(crate) fn of_this_thread() -> Self {
-        Self { stat: File::open("/proc/thread-self/stat").ok(), ..Self::default() }
+    pub(crate) fn of_this_thread(hang_timeout: Duration) -> Self {
+        Self { hang_timeout, stat: File::open("/proc/thread-self/stat").ok(), ..Self::default() }
+    }
+
+    pub(crate) const fn hang_timeout(&self) -> Duration {
+        self.hang_timeout
+    }
+
+    /// Returns the word with which the life sign answers. `lib/life-sign.cjs` explains each.
+    pub(crate) fn state(&self) -> &'static str {
+        let findings = self.findings.lock();
+        let has_woken = findings.woke_at.is_some_and(|at| at.elapsed() < WAKING_TIME);
+        match (findings.is_blocked, *self.is_stalled.borrow()) {
+            (true, true) => "hung",
+            (true, false) => "blocked",
+            // After a stop, this can run before the check that notices it.
+            _ if has_woken || findings.is_check_overdue() => "waking",
+            _ => "running",
+        }
+    }
+
+    fn plan_check(&self, due: Instant) {
+        let mut findings = self.findings.lock();
+        if findings.is_check_overdue() {
+            findings.woke_at = Some(Instant::now());
+        }
+        findings.next_check = Some(due);
+    }
+
+    /// Records that JavaScript runs, and returns whether it was blocked.
+    fn unblock(&self) -> bool {
+        let mut findings = self.findings.lock();
+        if *self.is_stalled.borrow() {
+            findings.woke_at = Some(Instant::now());
+        }
+        std::mem::take(&mut findings.is_blocked)
     }
 
     fn usage(&self) -> Option<Usage> {
@@ -111,17 +172,18 @@ async fn check(node: &Node, port: &Port) {
     let mut missed = 0u32;
     let mut hung = Duration::ZERO;
     loop {
-        let interval = node.settings().duration(Setting::SessionTimeout) / CHECKS_PER_TIMEOUT;
+        let session_timeout = node.settings().duration(Setting::SessionTimeout);
+        let interval = session_timeout / CHECKS_PER_TIMEOUT;
         let begun = Instant::now();
+        liveness.plan_check(begun + interval);
         let before = liveness.usage();
         port.ping();
         tokio::select! {
             () = beat::next(interval) => {}
             () = liveness.woke.notified() => {}
         }
-        let is_stalled = *liveness.is_stalled.borrow();
         if liveness.take_activity() {
-            if is_stalled {
+            if liveness.unblock() {
                 node.resume_program().await;
                 liveness.is_stalled.send_replace(false);
             }
@@ -129,7 +191,13 @@ async fn check(node: &Node, port: &Port) {
         } else {
             missed = missed.saturating_add(1);
             hung += time_hung(interval, begun.elapsed(), before.zip(liveness.usage()));
-            if is_stalled || hung >= interval * CHECKS_PER_TIMEOUT || missed >= MISSED_MAX {
+            let counted = hung.max(interval.saturating_mul(missed) / STARVED_FACTOR);
+            if counted < interval * CHECKS_PER_TIMEOUT {
+                continue;
+            }
+            liveness.findings.lock().is_blocked = true;
+            node.report_blocked_program(since);
+            if counted >= liveness.hang_timeout || *liveness.is_stalled.borrow() {
                 liveness.is_stalled.send_replace(true);
                 node.stall_program(since);
             }

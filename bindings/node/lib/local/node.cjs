@@ -22,6 +22,7 @@ const OPTIONS = {
   project: (value) => typeof value === "string",
   zone: (value) => typeof value === "string",
   keepStateMs: (value, { alone }) => Number.isSafeInteger(value) && value >= 0 && !alone,
+  hangTimeoutMs: (value) => Number.isSafeInteger(value) && value >= 0,
   alone: (value) => typeof value === "boolean",
   isolateTests: (value) => typeof value === "boolean",
 };

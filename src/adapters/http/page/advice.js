@@ -125,7 +125,7 @@ function aboutStalls({ shown }, figures) {
   return [{
     level: "warn",
     title: `${list(stalled.map(called))} ${isOne ? "is" : "are"} stalled`,
-    cause: `${isOne ? "Its event loop has" : "Their event loops have"} been blocked${longest > 0 ? ` for ${isOne ? "" : "up to "}${time(longest)}` : ""}. Players there get no answers. Movable rooms go to other processes; the rest are hidden until the code runs again.`,
+    cause: `${isOne ? "Its event loop has" : "Their event loops have"} been blocked${longest > 0 ? ` for ${isOne ? "" : "up to "}${time(longest)}` : ""}. Players there get no answers. After hangTimeoutMs, by default 45 s, movable rooms go to other processes, and the rest are hidden until the code runs again.`,
     remedy: "Look for an endless loop, a long synchronous call, or a breakpoint.",
   }];
 }
