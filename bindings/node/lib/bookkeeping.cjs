@@ -13,7 +13,7 @@ const AGAIN_MS = 500;
  * Returns whether an error comes from a cluster outage, so that the same call may succeed later.
  *
  * @param {unknown} error
- * @returns {boolean}
+ * @returns {error is Error}
  */
 const isOutage = (error) => error instanceof Error && "code" in error && OUTAGES.has(String(error.code));
 

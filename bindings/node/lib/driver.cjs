@@ -8,6 +8,8 @@
 const { isOutage } = require("./bookkeeping.cjs");
 const { noteRemoval } = require("./lobby.cjs");
 const { isSearchOfJoin, meetColyseus, promiseForColyseus, throwWithStatus } = require("./matchmaker.cjs");
+const { Phases } = require("./phases.cjs");
+const { Unresponsive } = require("./unresponsive.cjs");
 
 /**
  * What the driver asks of the handle around the native node. Every call waits by itself until the node is ready.
@@ -68,6 +70,7 @@ class ClusterDriver {
     }
     this.handle = presence?.handle ?? require("./shared.cjs").open();
     this.booted = false;
+    this.unresponsive = new Unresponsive(this.handle.shared);
     /** Whether the game may look at `clients` in the results of Colyseus' own searches, as a subclass can. */
     this.showsCounts = this.findOne !== ClusterDriver.prototype.findOne;
   }
@@ -124,9 +127,17 @@ class ClusterDriver {
       return (await this.findByIds([conditions.roomId])).get(conditions.roomId);
     }
     // With these conditions Colyseus looks for a seat.
-    const admission = conditions.locked === false && conditions.private === false && this.handle.shared?.admission;
-    const first = () => this.first(conditions, sort, needsCount);
+    if (conditions.locked !== false || conditions.private !== false) return this.first(conditions, sort, needsCount);
+    const admission = this.handle.shared?.admission;
+    const first = () => (this.unresponsive.isEmpty ? this.first(conditions, sort, needsCount) : this.firstResponsive(conditions, sort, needsCount));
     return admission ? admission.admit(first) : first();
+  }
+
+  /** Like `first`, but passes over the rooms of processes that do not answer. */
+  async firstResponsive(conditions, sort, needsCount) {
+    const isUsable = (row) => !this.unresponsive.passesOver(row, conditions);
+    const row = await this.first(conditions, sort, needsCount);
+    return !row || isUsable(row) ? row : (await this.query(conditions, sort)).find(isUsable);
   }
 
   async first(conditions, sort, needsCount = true) {
@@ -171,10 +182,17 @@ class ClusterDriver {
   }
 
   async cleanup(processId) {
-    await this.handle.driverCleanup(processId);
-    // Colyseus 0.15 and 0.16 exit without awaiting `shutdown`. This is the last call that they await, so the hand-over ends here.
     const { shared } = this.handle;
-    if (!this.booted && shared && shared.endingProcessId === processId) await shared.handOverBeforeExit();
+    const remove = () => this.handle.driverCleanup(processId);
+    if (!shared) return void (await remove());
+    if (shared.endingProcessId !== processId) {
+      // The addon keeps the rooms of a process that is still a member.
+      if ((await Phases.of(shared).patiently(remove)) === 0) this.unresponsive.add(processId);
+      return;
+    }
+    await Phases.of(shared).unlessHalted(remove(), 0);
+    // Colyseus 0.15 and 0.16 exit without awaiting `shutdown`. This is the last call that they await, so the hand-over ends here.
+    if (!this.booted) await shared.handOverBeforeExit();
   }
 
   async clear() {

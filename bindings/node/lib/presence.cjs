@@ -11,6 +11,7 @@ const { Leaderboard } = require("./leaderboard.cjs");
 const { Lobby, LOBBY } = require("./lobby.cjs");
 const { LostMessages } = require("./lost-messages.cjs");
 const { isCalledByColyseus, isUnlockOfJoin, meetColyseus, throwWithStatus } = require("./matchmaker.cjs");
+const { Phases } = require("./phases.cjs");
 const { Ports } = require("./ports.cjs");
 const { checkReply } = require("./projects.cjs");
 const { RoomCounts } = require("./room-counts.cjs");
@@ -78,6 +79,7 @@ class ClusterPresence extends Leaderboard {
     super();
     this.subscriptions = new EventEmitter();
     this.handle = open(options);
+    this.phases = Phases.of(this.handle.shared);
     this.lobby = new Lobby(this);
     this.roomCounts = new RoomCounts();
     this.colyseus = { line: undefined };
@@ -92,6 +94,9 @@ class ClusterPresence extends Leaderboard {
     if (`${topic}`.startsWith(PROCESS_TOPICS)) {
       this.colyseus.line ??= meetColyseus();
       if (this.handle.shared.isGone) await this.handle.rejoin();
+      this.phases.isStarting = true;
+      await this.phases.patiently(() => this.handle.subscribe(topic));
+      return this;
     }
     if (topic === LOBBY) this.lobby.begin();
     await this.handle.subscribe(topic);
@@ -112,7 +117,7 @@ class ClusterPresence extends Leaderboard {
   }
 
   async channels(pattern = "*") {
-    return this.handle.channels(pattern);
+    return this.phases.patiently(() => this.handle.channels(pattern));
   }
 
   async publish(topic, data) {
@@ -177,6 +182,7 @@ class ClusterPresence extends Leaderboard {
   hset(key, field, value) {
     // An `await` here would keep the value in memory until the answer comes.
     if (key !== ROOM_COUNTS) return this.handle.command(["HSET", key, field, value]).then((count) => count > 0);
+    if (isOwnProcess(this, field)) this.phases.isStarting = false;
     const writeLater = () => writeCount(this.handle, field, value, PATIENT | BACKGROUND).catch(warn);
     if (isOwnProcess(this, field) && this.roomCounts.hold(value, writeLater)) return Promise.resolve(false);
     return writeCount(this.handle, field, value, PATIENT);
@@ -214,7 +220,7 @@ class ClusterPresence extends Leaderboard {
         const [count, sample] = await Promise.all([this.hlen(key), this.handle.command(["HRANDFIELD", key, SAMPLE_SIZE, "WITHVALUES"])]);
         if (count > EXACT_CHOICE_MAX) return record(sample.flat());
       }
-      const list = await this.handle.command(["HGETALL", key]);
+      const list = await this.phases.patiently(() => this.handle.command(["HGETALL", key]));
       this.roomCounts.isLarge = list.length / 2 > EXACT_CHOICE_MAX;
       return record(list);
     } catch (error) {
@@ -224,13 +230,16 @@ class ClusterPresence extends Leaderboard {
 
   async hdel(key, field) {
     // Colyseus begins its shutdown by removing the count of its own process.
-    if (key === ROOM_COUNTS && isOwnProcess(this, field)) {
+    const isEnding = key === ROOM_COUNTS && isOwnProcess(this, field);
+    if (isEnding) {
       this.roomCounts.forget();
       this.handle.shared.beginDrain(field);
     }
     if (key === ROOM_COUNTS) this.handle.shared.abandonBoot?.();
     const written = this.handle.command(["HDEL", key, field]).then((count) => count > 0);
-    return key === ROOM_COUNTS ? this.handle.books.keep(`count ${field}`, written, false, () => this.hdel(key, field)) : written;
+    if (key !== ROOM_COUNTS) return written;
+    const kept = this.handle.books.keep(`count ${field}`, written, false, () => this.hdel(key, field));
+    return isEnding ? this.phases.unlessHalted(kept, false) : kept;
   }
 
   hlen(key) {

@@ -61,7 +61,13 @@ const own = {
     while (!existsSync(file));
   },
   cleanup: (processId) => driver.cleanup(processId),
-  takeCalls: (processId) => presence.subscribe(`p:${processId}`, () => {}).then(() => {}),
+  /** Answers Colyseus' health checks for a process. */
+  async takeCalls(processId) {
+    await presence.subscribe(`p:${processId}`, ([, request]) => presence.publish(`ipc:${request}`, [0, true]));
+  },
+  seat: async (filter) => (await driver.findOne({ name: "game", locked: false, private: false, ...filter }))?.roomId ?? null,
+  /** Opens a life sign with the package's own module, whose path the test gives. */
+  openSign: async (path) => (await (await import(path)).openSign(presence.handle.shared)).sign,
   bind: (key, value) => node.bound.set(key, value),
   bindField: (key, field, value) => node.bound.hset(key, field, value),
   respond: (channel) => node.respond(channel, (payload) => `${payload} from ${process.pid}`).then(() => process.pid),

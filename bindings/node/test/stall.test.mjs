@@ -11,13 +11,94 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { Worker } from "node:worker_threads";
 import { Node } from "quorate";
-import { meeting, place, until } from "./cluster.mjs";
+import { readSign } from "../lib/life-sign.cjs";
+import { cluster, meeting, place, until } from "./cluster.mjs";
 
 const SECRET = "5e".repeat(32);
+const IMPATIENT = { hangTimeoutMs: 2_000 };
+const LIFE_SIGN = new URL("../lib/life-sign.cjs", import.meta.url).href;
+
+test("a blocked process keeps its rooms and claims", async (t) => {
+  const folder = place();
+  const [blocked, other] = await meeting(t, folder, [{}, {}]);
+  for (const roomId of ["stays", "ends"]) await blocked.call("persist", { roomId, processId: "blocked" });
+  const epoch = await blocked.call("hold", "match", "saved");
+  const sign = await blocked.call("openSign", LIFE_SIGN);
+  const woke = blocked.call("hang", join(folder, "wake"), "ends");
+  await until("it counts as blocked", async () => (await readSign(sign)) === "blocked");
+  // The stall goes on for another session timeout.
+  await sleep(2_500);
+  assert.equal((await other.call("rooms")).length, 2);
+  assert.equal((await other.call("node.owner", "match")).epoch, epoch);
+  writeFileSync(join(folder, "wake"), "");
+  assert.deepEqual(await woke, [true, ["stays"]]);
+  await until("it runs", async () => (await readSign(sign)) === "running");
+  assert.equal((await blocked.call("node.status")).node.stalled_ms, null);
+});
+
+test("a life sign tells a hung, a stopped and a dead process apart", async (t) => {
+  const folder = place();
+  const [member] = await meeting(t, folder, [IMPATIENT]);
+  const sign = await member.call("openSign", LIFE_SIGN);
+  const becomes = (state) => until(`it is ${state}`, async () => (await readSign(sign)) === state);
+  await becomes("running");
+  assert.equal(await readSign({ ...sign, node: "another" }), "gone");
+  assert.equal(await readSign(undefined), "unreachable");
+  member.child.kill("SIGSTOP");
+  await becomes("stopped");
+  await becomes("frozen");
+  member.child.kill("SIGCONT");
+  await becomes("waking");
+  member.call("hang", join(folder, "never")).catch(() => {});
+  await becomes("hung");
+  member.child.kill("SIGSTOP");
+  await becomes("stopped");
+  await member.kill();
+  await becomes("gone");
+});
+
+test("a search for a seat passes over a process that has failed a health check, until it answers", async (t) => {
+  const folder = place();
+  const [blocked, other] = await meeting(t, folder, [{}, {}]);
+  const room = { name: "game", locked: false, private: false, code: "abc" };
+  await blocked.call("takeCalls", "blocked");
+  await blocked.call("persist", { ...room, roomId: "party", processId: "blocked" });
+  const woke = blocked.call("hang", join(folder, "wake"), "none");
+  assert.equal(await other.call("seat"), "party");
+  await other.call("cleanup", "blocked");
+  assert.deepEqual(await Promise.all([other.call("seat"), other.call("seat", { code: "abc" })]), [null, "party"]);
+  await other.call("persist", { ...room, code: "xyz", roomId: "second", processId: "other" });
+  assert.equal(await other.call("seat"), "second");
+  await until("a party gives up too", async () => (await other.call("seat", { code: "abc" })) === null, 30_000);
+  writeFileSync(join(folder, "wake"), "");
+  await woke;
+  await until("its room is found again", async () => (await other.call("seat", { code: "abc" })) === "party");
+});
+
+test("the start of Colyseus outlasts an outage, and its shutdown does not wait for one", async (t) => {
+  const [starting, ...others] = await cluster(t, 3);
+  const hasThreeVoters = async (member) => /3 of 3 voters/.test((await member.call("node.status")).manager?.decision);
+  await until("all vote", async () => (await Promise.all([starting, ...others].map(hasThreeVoters))).includes(true));
+  await starting.call("takeCalls", "starting");
+  for (const other of others) other.child.kill("SIGSTOP");
+  await until("it is halted", async () => (await starting.call("node.status")).node.state === "halted");
+  const counts = starting.call("presence.hgetall", "roomcount");
+  // This read starts later, and fails when its time is up.
+  await assert.rejects(starting.call("node.get", "key"), { code: /CLUSTERDOWN|TRYAGAIN/ });
+  for (const other of others) other.child.kill("SIGCONT");
+  assert.deepEqual(await counts, {});
+
+  for (const other of others) other.child.kill("SIGSTOP");
+  const read = starting.call("node.hgetall", "key").catch(() => "failed");
+  const shutdown = starting
+    .call("presence.hdel", "roomcount", "starting")
+    .then(() => starting.call("cleanup", "starting"));
+  assert.equal(await Promise.race([shutdown.then(() => "shut down"), read]), "shut down");
+});
 
 test("the rooms of a hung process are hidden, and back before its first call", async (t) => {
   const folder = place();
-  const [hung, other] = await meeting(t, folder, [{}, {}]);
+  const [hung, other] = await meeting(t, folder, [IMPATIENT, {}]);
   for (const roomId of ["stays", "ends"]) await hung.call("persist", { roomId, processId: "hung" });
   await hung.call("hold", "match", "saved");
   const woke = hung.call("hang", join(folder, "wake"), "ends");
@@ -34,7 +115,7 @@ test("the rooms of a hung process are hidden, and back before its first call", a
 test("JavaScript that waits for a processor does not hang", async (t) => {
   if (process.platform !== "linux") return console.error("left out: starving a thread, which needs Linux");
   const folder = place();
-  const [starved, other] = await meeting(t, folder, [{}, {}]);
+  const [starved, other] = await meeting(t, folder, [IMPATIENT, {}]);
   await starved.call("hold", "match", "saved");
   // Both settings apply only to the main thread.
   const [, core] = /Cpus_allowed_list:\s*(\d+)/.exec(readFileSync("/proc/self/status", "utf8"));
@@ -51,7 +132,7 @@ test("JavaScript that waits for a processor does not hang", async (t) => {
 
 test("an endless loop hangs", { timeout: 60_000 }, async (t) => {
   const folder = place();
-  const [hung, other] = await meeting(t, folder, [{}, {}]);
+  const [hung, other] = await meeting(t, folder, [IMPATIENT, {}]);
   await hung.call("hold", "match", "saved");
   hung.call("spin", join(folder, "never")).catch(() => {});
   while (await other.call("node.owner", "match")) await sleep(50);

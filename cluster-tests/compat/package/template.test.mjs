@@ -70,14 +70,13 @@ test("the README's set-up", async (t) => {
     await enter(two.client.joinById(before[0][0]));
   });
 
-  await t.test("hides the rooms of a process while it hangs", async () => {
+  await t.test("keeps the rooms of a process while it is blocked, and seats new players elsewhere", async () => {
     const before = await listed(two);
     rooms.find(({ roomId }) => roomId === before[0]).send("hang", join(folder, "wake"));
-    await until("its rooms are hidden", async () => (await listed(two)).length === 0);
-    await assert.rejects(one.client.joinById(before[0]), /not found/);
+    await assert.rejects(one.client.joinById(before[0]), /is not available/);
     await enter(one.client.joinOrCreate("my_room"));
+    assert.deepEqual((await listed(two)).sort(), before.toSorted());
     writeFileSync(join(folder, "wake"), "");
-    await until("its rooms are back", async () => (await listed(two)).length === before.length);
     await enter(one.client.joinById(before[0]));
   });
 
