@@ -4,8 +4,8 @@
 export interface AttachOptions {
   /**
    * What a process does with the players of its movable rooms while it cannot reach a majority of the cluster. With
-   * "disconnect", the default, they are disconnected so that they can reconnect to the room's next owner. With "play"
-   * they stay, and their progress is lost if another process has taken the room over.
+   * "disconnect", the default, the rooms pause, and the players are disconnected so that they can reconnect to a room's
+   * next owner. With "play" they stay, and their progress is lost if another process has taken the room over.
    */
   whenCutOff?: "disconnect" | "play";
   /**

@@ -9,7 +9,7 @@
 # `port` plays a game with RedisPresence at the Redis ports of three nodes, and again with bound keys and kills.
 # Invariant: what cannot be installed or started fails; the redis-server beside which things are measured is the test's own.
 options="[--redis] [--bench] [--line 0.18|0.17|0.16|0.15|CORE+TRANSPORT]... [--rounds N] [--rooms N]
-  [port|play|counts|oldest|tools|compare|death|reload|query|matchmaking|idle|overload|moves|shapes|deploys|browser|deploy|kill|kill-apart|freeze|cut|cost|saving|recreate|upgrade]...
+  [port|play|counts|oldest|tools|compare|death|reload|query|matchmaking|idle|overload|moves|shapes|deploys|stalls|browser|deploy|kill|kill-apart|freeze|cut|cost|saving|recreate|upgrade]...
   [edits [-- OPTION...]]"
 
 words=() lines=() place=embedded is_bench= rounds=2 rooms= wrapper=()
@@ -21,7 +21,7 @@ while (($#)); do
     --rounds) rounds=${2:?$options} && shift ;;
     --rooms) rooms=${2:?$options} && shift ;;
     port | play | counts | oldest | tools | compare | death | reload | query | matchmaking | idle | overload) words+=("$1") ;;
-    moves | shapes | deploys | browser | deploy | kill | kill-apart | freeze | cut | cost | saving) words+=("$1") ;;
+    moves | shapes | deploys | stalls | browser | deploy | kill | kill-apart | freeze | cut | cost | saving) words+=("$1") ;;
     edits | recreate | upgrade) words+=("$1") ;;
     --) shift && break ;;
     *) usage "$options" ;;
@@ -70,7 +70,7 @@ for word in "${words[@]}"; do
       [[ $place == redis ]] || run 0.18 300 crash.mjs
       ;;
     counts) for line in "${lines[@]}"; do [[ $place == redis || $line == 0.1[56]* ]] || run "$line" 300 counts.mjs; done ;;
-    moves | shapes | deploys) for line in "${lines[@]}"; do [[ $line == 0.1[56]* ]] || run "$line" 900 "$word.mjs"; done ;;
+    moves | shapes | deploys | stalls) for line in "${lines[@]}"; do [[ $line == 0.1[56]* ]] || run "$line" 900 "$word.mjs"; done ;;
     edits) run "$newest" 3600 edits.mjs "$@" ;;
     recreate) wrapper=(unshare --net --map-root-user env QUORATE_TEST_NETWORK=1) && run "$newest" 300 recreate.mjs ;;
     upgrade)

@@ -88,8 +88,9 @@ function restoreRequest(description, request) {
  * @param {IncomingMessage} request
  * @param {Duplex} socket
  * @param {Buffer} head
+ * @param {number} [openUntil] if the stream breaks, the socket stays open until this `performance.now()` time
  */
-async function forwardUpgrade(stream, request, socket, head) {
+async function forwardUpgrade(stream, request, socket, head, openUntil = 0) {
   stream.on("error", () => {}).write(Buffer.concat([frame(describeRequest(request)), head]));
   const close = () => stream.destroy();
   socket.once("close", close);
@@ -101,9 +102,12 @@ async function forwardUpgrade(stream, request, socket, head) {
   }
   /** @type {import("node:net").Socket} */ (socket).setNoDelay?.(true);
   socket.write(first);
-  stream.on("close", () =>
-    stream.readableEnded ? /** @type {import("node:net").Socket} */ (socket).destroySoon() : socket.destroy(),
-  );
+  stream.on("close", () => {
+    const leftMs = openUntil - performance.now();
+    if (stream.readableEnded) /** @type {import("node:net").Socket} */ (socket).destroySoon();
+    else if (leftMs > 0) setTimeout(() => socket.destroy(), leftMs).unref();
+    else socket.destroy();
+  });
   // The other process never half-closes, so destroy the stream when it ends. Otherwise a player that keeps its socket
   // open would keep the stream open too.
   stream.on("end", close);

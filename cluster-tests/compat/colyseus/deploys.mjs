@@ -152,7 +152,7 @@ async function playsIn(side, player) {
 
 await play("a room goes on while its only successor hangs, and then moves", 1, LONG_DRAIN, async (fleet, old) => {
   const player = await enter(fleet, old, "cards");
-  const [next] = await Promise.all([add(fleet), mature()]);
+  const [next] = await Promise.all([add(fleet, { hangTimeoutMs: 2_000 }), mature()]);
   const alarm = `${fleet.folder}/alarm`;
   next.ask("hangUntil", alarm).catch(() => {});
   await until(() => isUnlisted(old, next));
@@ -169,7 +169,7 @@ await play(
   { attach: { drainSeconds: 6 } },
   async (fleet, old) => {
     const player = await enter(fleet, old, "cards");
-    const [next] = await Promise.all([add(fleet), mature(), turn(player)]);
+    const [next] = await Promise.all([add(fleet, { hangTimeoutMs: 2_000 }), mature(), turn(player)]);
     const alarm = `${fleet.folder}/alarm`;
     next.ask("hangUntil", alarm).catch(() => {});
     await until(() => isUnlisted(old, next));
@@ -195,7 +195,7 @@ await play("a room goes on when the only successor refuses it and dies", 1, LONG
 
 await play("the only successor does not hang when many slow rooms arrive", 1, LONG_DRAIN, async (fleet, old) => {
   const players = await Promise.all(Array.from({ length: 24 }, () => enter(fleet, old, "cards")));
-  const [next] = await Promise.all([add(fleet, { createMs: 200 }), mature()]);
+  const [next] = await Promise.all([add(fleet, { createMs: 200, hangTimeoutMs: 2_000 }), mature()]);
   await end(old);
   assert.doesNotMatch(next.output(), /the program hangs/);
   for (const player of players) assert.deepEqual([(await turn(player)).pid, player.returns], [next.pid, 1]);

@@ -16,6 +16,7 @@ import { Fleet, Player, complaints } from "./moving-fleet.mjs";
 import { embedded, freePort } from "./place.mjs";
 
 const PATIENCE_MS = 60_000;
+const IMPATIENT = { hangTimeoutMs: 2_000 };
 /** Only the packages of the newest line have it. */
 const PM2 = "node_modules/pm2/bin/pm2";
 
@@ -191,7 +192,7 @@ await play(
 await play(
   "a frozen owner that wakes changes neither the listing nor the save",
   3,
-  { saveEveryMs: 100 },
+  { saveEveryMs: 100, ...IMPATIENT },
   async (fleet, enter) => {
     const player = await enter(fleet.address, "create", "game", { name: "first", tickMs: 40 });
     const owner = fleet.byPid((await player.ask("truth", false)).pid);
@@ -215,24 +216,29 @@ await play(
   },
 );
 
-await play("a former owner that wakes does not refuse the token of its successor", 3, {}, async (fleet, enter) => {
-  const player = await enter(fleet.address, "create", "game", { name: "first" });
-  const owner = fleet.byPid((await player.ask("truth", false)).pid);
-  await player.mature();
-  owner.signal("SIGSTOP");
-  fleet.markDown(owner);
-  await until(() => player.isBack && player.pauses.length > 0);
-  // A move keeps the token, and a broken connection changes it.
-  fleet.reroute(fleet.sides.filter((side) => side !== owner));
-  await until(() => player.isBack && player.pauses.length > 1);
-  await player.hears();
-  fleet.reroute([owner]);
-  // The request waits in the kernel, so it is the first thing that the former owner sees.
-  await until(() => owner.sockets.size > 0);
-  owner.signal("SIGCONT");
-  await until(() => player.isBack && player.pauses.length > 2);
-  assert.notEqual((await player.agrees()).pid, owner.pid);
-});
+await play(
+  "a former owner that wakes does not refuse the token of its successor",
+  3,
+  IMPATIENT,
+  async (fleet, enter) => {
+    const player = await enter(fleet.address, "create", "game", { name: "first" });
+    const owner = fleet.byPid((await player.ask("truth", false)).pid);
+    await player.mature();
+    owner.signal("SIGSTOP");
+    fleet.markDown(owner);
+    await until(() => player.isBack && player.pauses.length > 0);
+    // A move keeps the token, and a broken connection changes it.
+    fleet.reroute(fleet.sides.filter((side) => side !== owner));
+    await until(() => player.isBack && player.pauses.length > 1);
+    await player.hears();
+    fleet.reroute([owner]);
+    // The request waits in the kernel, so it is the first thing that the former owner sees.
+    await until(() => owner.sockets.size > 0);
+    owner.signal("SIGCONT");
+    await until(() => player.isBack && player.pauses.length > 2);
+    assert.notEqual((await player.agrees()).pid, owner.pid);
+  },
+);
 
 await play("a player that reconnects while saves fail survives the owner's death", 3, {}, async (fleet, enter) => {
   const player = await enter(fleet.address, "create", "game", { name: "first" });

@@ -98,7 +98,8 @@ export class Fleet {
       bootstrapExpect: 3,
       config,
     };
-    const cluster = enter ? apart : this.#together.place().cluster;
+    const { hangTimeoutMs } = { ...this.place, ...more };
+    const cluster = { ...(enter ? apart : this.#together.place().cluster), hangTimeoutMs };
     const side = await start({
       file: "moving-game.mjs",
       enter,

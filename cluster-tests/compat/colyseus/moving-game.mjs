@@ -1,7 +1,7 @@
 // One game process whose rooms move, with something of everything in their state.
 // It writes a line to `place.journal` for each claim and each acknowledged save.
 // Invariant: the game uses only what docs/moving-rooms.md describes.
-import { appendFileSync } from "node:fs";
+import { appendFileSync, existsSync } from "node:fs";
 import { Room, Server, matchMaker } from "@colyseus/core";
 import { ArraySchema, MapSchema, Schema, SetSchema, StateView, type, view } from "@colyseus/schema";
 import { WebSocketTransport } from "@colyseus/ws-transport";
@@ -222,9 +222,10 @@ server.define(
   "game",
   movable(Game, { state: State, saveEveryMs: place.saveEveryMs, reconnectSeconds: place.reconnectSeconds }),
 );
+server.define("party", movable(class Party extends Room {})).filterBy(["code"]);
 server.define("plain", Plain);
 server.define("quiet", movable(Quiet, { saveEveryMs: place.saveEveryMs }));
-attach(server);
+attach(server, place.attach);
 await server.listen(place.port ?? 0, place.ip);
 
 const methods = {
@@ -242,6 +243,10 @@ const methods = {
   stats: () => matchMaker.stats.fetchAll(),
   choose: () => matchMaker.selectProcessIdToCreateRoom(),
   saved: async (roomId) => (await node.saved(`room:${roomId}`))?.length ?? null,
+  hangUntil(path) {
+    while (!existsSync(path)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+  },
+  owner: (roomId) => node.owner(`room:${roomId}`),
   exit: () => process.exit(0),
 };
 process.on("message", async ({ id, method, args }) => {

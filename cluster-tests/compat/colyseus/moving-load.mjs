@@ -14,7 +14,12 @@ const HEALTH_CHECK_MS = 2_000;
 
 const fleet = await Fleet.start(
   4,
-  { package: process.env.QUORATE_TEST_PACKAGE, saveEveryMs: fault === "deploy" ? 0 : SAVE_EVERY_MS },
+  {
+    package: process.env.QUORATE_TEST_PACKAGE,
+    saveEveryMs: fault === "deploy" ? 0 : SAVE_EVERY_MS,
+    // Without a life sign, a stopped process looks like a frozen machine.
+    hangTimeoutMs: fault === "freeze" ? 0 : undefined,
+  },
   fault === "kill-apart" || fault === "cut",
 );
 const players = [];

@@ -114,7 +114,7 @@ class Detours {
     const room = matchMaker.getLocalRoomById(player.roomId);
     const client = internals.clientOn(room, player.sessionId, stream);
     if (!client) return false;
-    StandIns.of(internals, room).reroute(client, isReachable);
+    StandIns.of(this.fleet, room).reroute(client, isReachable);
     // `StandIns` has wrapped `checkReconnectionToken`, and bypasses the inner method for its own tokens. Wrap it again
     // to see those too.
     this.#watchReloads(room);

@@ -27,6 +27,9 @@ const buildsRoom = (step) => step === "create" || step === "restore";
 /** The error for a room that the next process has tried to build, and could not. */
 class Refusal extends Error {}
 
+/** The error for a process that has not answered in time. It says nothing about the room. */
+class Timeout extends Error {}
+
 /** An `Arrival` in another process. */
 class RemoteArrival {
   /** @type {Duplex | undefined} */
@@ -51,7 +54,7 @@ class RemoteArrival {
       exchange().catch(() => null),
       ms,
     );
-    if (answer === undefined) throw new Error(`the next process did not ${step} it in time`);
+    if (answer === undefined) throw new Timeout(`the next process did not ${step} it in time`);
     const error = answer ? deserialize(answer) : BUSY;
     if (error !== null) throw error !== BUSY && buildsRoom(step) ? new Refusal(error) : new Error(error);
   }
@@ -69,7 +72,7 @@ async function answer(fleet, stream) {
       const bytes = await within(readFrame(stream, FRAME_MAX), arrival.isOpen ? STEPS_MS.finish : IDLE_MAX_MS);
       if (!bytes) break;
       const words = deserialize(bytes);
-      // Many rooms arrive at once. Building them all in one turn of the event loop could count as a hang.
+      // Many rooms arrive at once. Building them all in one turn of the event loop would hold up the others.
       if (buildsRoom(step)) await timeSlice();
       if (step === "create" && fleet.matches.has(words[0])) throw new Error(BUSY);
       await Reflect.apply(arrival[step], arrival, words);
@@ -108,4 +111,4 @@ async function mayHostRooms(fleet, node) {
   }
 }
 
-module.exports = { Refusal, RemoteArrival, acceptArrivals, mayHostRooms };
+module.exports = { Refusal, RemoteArrival, Timeout, acceptArrivals, mayHostRooms };

@@ -1,10 +1,15 @@
-// Drains one room during shutdown: keeps trying to move it, and ends it if it is still here at the deadline.
+// Drains one room during shutdown: keeps trying to move it until the deadline.
+//
+// Invariant: a room ends only if it cannot move. If merely the cluster or the successors are unavailable, it is left to
+// whichever process can restore it later, as after a crash.
 "use strict";
 
+const { isOutage } = require("../bookkeeping.cjs");
 const { runsTests } = require("../context.cjs");
+const { readSign } = require("../life-sign.cjs");
 const { BUSY, RETURN_MS } = require("./arrival.cjs");
 const { Departure } = require("./departure.cjs");
-const { Refusal, RemoteArrival } = require("./dialogue.cjs");
+const { Refusal, RemoteArrival, Timeout } = require("./dialogue.cjs");
 const { Ring } = require("./line.cjs");
 const { Obstacle, capture } = require("./snapshot.cjs");
 const { sleep, until, within } = require("./wait.cjs");
@@ -24,6 +29,8 @@ const PATIENCE_MS = 3_000;
 const RELEASE_MS = 4_000;
 /** The longest wait for a process that hangs, however late the deadline is. */
 const HANG_MAX_MS = 30_000;
+/** How long the last save may take after the deadline. */
+const LAST_SAVE_MS = 3_000;
 
 /** @typedef {import("./match.cjs").Match} Match */
 /**
@@ -33,6 +40,7 @@ const HANG_MAX_MS = 30_000;
  * @property {number} startedAt
  * @property {Map<string, { count: number, until: number }>} refusals the backoff of each process that did not take it
  * @property {boolean} isMisfit whether the release of another process could not restore it
+ * @property {boolean} isLate whether the last attempt failed only because the successor took too long
  */
 
 /**
@@ -58,6 +66,24 @@ function recheckObstacle(match) {
   }
 }
 
+/**
+ * Returns the first of `heirs` that may be asked now, and whether all of them are stalled.
+ *
+ * @param {string[]} heirs
+ * @param {Map<string, import("./line.cjs").Row>} rows
+ * @param {Attempts} attempts
+ */
+async function chooseHeir(heirs, rows, { refusals }) {
+  let stalled = 0;
+  for (const heir of heirs) {
+    if ((refusals.get(heir)?.until ?? 0) > performance.now()) continue;
+    const state = await readSign(rows.get(heir)?.sign);
+    if (state !== "blocked" && state !== "stopped") return { heir, areAllStalled: false };
+    stalled++;
+  }
+  return { heir: undefined, areAllStalled: stalled > 0 && stalled === heirs.length };
+}
+
 /** Tries once to move a room, and returns whether any process may be able to take it. @param {Match} match @param {Attempts} attempts */
 async function tryToMove(match, attempts) {
   const { refusals } = attempts;
@@ -67,33 +93,56 @@ async function tryToMove(match, attempts) {
     fleet.deadline - performance.now(),
   );
   if (!others) return true;
-  if (others.size === 0 && (await isSaferHere(match, attempts))) {
+  const ring = Ring.of(others, match.family);
+  const heirs = ring.line(room.roomId);
+  const { heir, areAllStalled } = await chooseHeir(heirs, others, attempts);
+  const isAlone = others.size === 0 || areAllStalled;
+  if (isAlone && (await isSaferHere(match, attempts))) {
     if (match.obstacle && match.isOpen && !attempts.isMisfit) recheckObstacle(match);
     return true;
   }
-  const ring = Ring.of(others, match.family);
-  const heirs = ring.line(room.roomId);
-  const heir = heirs.find((id) => (refusals.get(id)?.until ?? 0) <= performance.now());
   const hasOlder = Ring.of(others, match.kind).ids.some((id) => !ring.indexes.has(id));
   try {
     if (heir) await new Departure(match).to(new RemoteArrival(fleet, heir, String(others.get(heir)?.node)));
-    else if (hasOlder || others.size === 0 || (fleet.hasCrashed && heirs.length === 0))
+    else if (hasOlder || isAlone || (fleet.hasCrashed && heirs.length === 0))
       await new Departure(match).release(hasOlder);
     else if (heirs.length === 0) {
       attempts.isMisfit = true;
       match.report("no other process has this type of room with the same 'version' and line of Colyseus");
     }
   } catch (error) {
-    if (messageOf(error) !== BUSY) match.report(messageOf(error));
+    const isPassing = messageOf(error) === BUSY || isOutage(error);
+    if (!isPassing) match.report(messageOf(error));
+    if (!isPassing) attempts.isLate = error instanceof Timeout;
     attempts.isMisfit ||= error instanceof Refusal;
     const count = refusals.get(heir ?? "")?.count ?? 0;
     const ms =
-      error instanceof Obstacle || messageOf(error) === BUSY
-        ? 2 * RETRY_MS
-        : Math.min(REFUSED_MS * 2 ** count, REFUSED_MAX_MS);
+      error instanceof Obstacle || isPassing ? 2 * RETRY_MS : Math.min(REFUSED_MS * 2 ** count, REFUSED_MAX_MS);
     if (heir) refusals.set(heir, { count: count + Number(ms >= REFUSED_MS), until: performance.now() + ms });
   }
   return heirs.length > 0 || hasOlder || others.size === 0;
+}
+
+/**
+ * Leaves a room that is still here at the deadline to a later owner: with a last save, or else with the one before, as
+ * after a crash. Does nothing if the room itself cannot be saved.
+ *
+ * @param {Match} match
+ */
+async function leaveBehind(match) {
+  const { fleet } = match;
+  const release = () =>
+    new Departure(match, true).release(false).then(
+      () => undefined,
+      (error) => error ?? true,
+    );
+  const error = fleet.outage.isHalted ? undefined : await within(release(), LAST_SAVE_MS);
+  if (match.stage !== "playing" || match.isEnding) return;
+  if (error && !isOutage(error) && messageOf(error) !== BUSY) return;
+  if (match.saver.isUnrestorable) return;
+  warn(`the room ${match.room.roomId} goes on from its last save, because the cluster is unavailable`);
+  // The listing goes with this process' session.
+  await match.stop({ isListed: true });
 }
 
 /** @param {Match} match @param {(() => unknown) | undefined} onBeforeShutdown */
@@ -117,7 +166,7 @@ async function stay(match, onBeforeShutdown) {
 async function isLastInDevelopment(fleet) {
   const { NODE_ENV, QUORATE_URL, pm_id: idInPm2 } = process.env;
   const isDeployed = (NODE_ENV === "production" || QUORATE_URL || idInPm2) && !runsTests();
-  if (isDeployed || fleet.hasCrashed) return false;
+  if (isDeployed || fleet.hasCrashed || fleet.outage.isHalted) return false;
   const isLast = fleet.processes.others().then(
     async ({ size }) => size === 0 && !(await fleet.processes.hasHidden()),
     () => false,
@@ -159,12 +208,13 @@ async function drain(match, onBeforeShutdown) {
     }
   }
   /** @type {Attempts} */
-  const attempts = { startedAt: performance.now(), refusals: new Map(), isMisfit: false };
+  const attempts = { startedAt: performance.now(), refusals: new Map(), isMisfit: false, isLate: false };
   let blockedAt = Infinity;
   let hasStayed = false;
   // Stop trying once the game's `onBeforeShutdown` has run. It starts to end the match, which must not continue in
   // another process.
   for (; isHere() && performance.now() < fleet.deadline && !(hasStayed && onBeforeShutdown); await sleep(RETRY_MS)) {
+    if (fleet.outage.isHalted) continue;
     const hasTaker = await tryToMove(match, attempts);
     blockedAt = match.obstacle ? Math.min(blockedAt, performance.now()) : Infinity;
     if (!isHere()) return;
@@ -172,6 +222,8 @@ async function drain(match, onBeforeShutdown) {
     // previous one.
     if (fleet.hasCrashed && match.hasHooks)
       return fleet.track(match.stop().then(() => fleet.release(/** @type {any} */ (match.claim), undefined)));
+    // The game's hook would end a match that only lacks a quick successor.
+    if (attempts.isLate && onBeforeShutdown) continue;
     if (hasStayed || !match.obstacle || (hasTaker && !fleet.hasCrashed && performance.now() - blockedAt < PATIENCE_MS))
       continue;
     hasStayed = true;
@@ -181,6 +233,7 @@ async function drain(match, onBeforeShutdown) {
     if (fleet.hasCrashed && !onBeforeShutdown) break;
   }
   if (onBeforeShutdown) await until(() => !isHere(), fleet.deadline - performance.now(), RETRY_MS);
+  if (isHere() && !attempts.isMisfit && !(hasStayed && onBeforeShutdown)) await leaveBehind(match);
   if (isHere())
     await match.end(SERVER_SHUTDOWN, "it could not move before its process ends. 'drainSeconds' gives it more time");
 }

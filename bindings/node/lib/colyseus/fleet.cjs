@@ -5,6 +5,7 @@
 
 const { randomUUID } = require("node:crypto");
 const { survey } = require("../claim.cjs");
+const { isOutage } = require("../bookkeeping.cjs");
 const { QuorateError } = require("../error.cjs");
 const { LOCAL } = require("../local/claims.cjs");
 const { Node } = require("../node.cjs");
@@ -14,7 +15,9 @@ const { guardJoins } = require("./joins.cjs");
 const { stopListening } = require("./listener.cjs");
 const { Listings } = require("./listings.cjs");
 const { matches } = require("./movable-class.cjs");
+const { Outage } = require("./outage.cjs");
 const { Pace } = require("./pace.cjs");
+const { Peers } = require("./peers.cjs");
 const { Processes } = require("./processes.cjs");
 const { keepMoving } = require("./rehearsal.cjs");
 const { RoomTypes } = require("./room-types.cjs");
@@ -30,11 +33,6 @@ const { warn } = require("./warn.cjs");
 const OBSTACLES = "colyseus:unmovable";
 const OBSTACLE_LENGTH_MAX = 400;
 const RETRY_MS = 500;
-/**
- * How long the node must stay halted (without a majority) before this process counts as cut off. A newly elected leader
- * briefly reports a halt until its followers respond.
- */
-const HALT_MIN_MS = 500;
 /**
  * How long a shutdown waits for join requests on connections that were just accepted. After that, Colyseus refuses
  * them.
@@ -80,7 +78,6 @@ class Fleet {
   hasEnded = false;
   /** Whether the process leaves because of an uncaught error. */
   hasCrashed = false;
-  isCutOff = false;
   /**
    * Counts the events, such as leader changes, after which the cluster may have lost recent saves. A change makes rooms
    * save even if they are unchanged.
@@ -119,6 +116,10 @@ class Fleet {
     this.survey = new Survey((names, tailLength) => survey(presence.handle.shared, names, tailLength));
     /** @type {Processes} */
     this.processes = new Processes(this);
+    /** @type {Peers} */
+    this.peers = new Peers(this);
+    /** @type {Outage} */
+    this.outage = new Outage(this);
     /** @type {RoomTypes} */
     this.types = new RoomTypes(this);
     /** @type {Router} */
@@ -130,7 +131,8 @@ class Fleet {
     /** @type {Singletons} */
     this.singletons = new Singletons(this);
     this.#guardShutdown();
-    this.#watchContact();
+    for (const event of /** @type {const} */ (["leaderChanged", "resumed", "missed"]))
+      this.node.on(event, () => this.failovers++);
     if (server.transport) this.#useTransport(server.transport);
     else
       internals.transportOf(server).then(
@@ -151,6 +153,7 @@ class Fleet {
 
   async #serve() {
     // A game's tests start the same server again for each suite.
+    if (this.hasEnded) this.outage.reset();
     if (this.hasEnded)
       [this.isLeaving, this.hasEnded, this.deadline, this.#pace, /** @type {any} */ (this.node).handle.isMarked] = [
         false,
@@ -162,6 +165,7 @@ class Fleet {
     if (this.hasCluster)
       this.id = this.presence.handle.status({ withMembers: false }).then((/** @type {any} */ status) => status.node.id);
     this.id.catch(() => {});
+    await this.#begin(() => this.peers.open());
     for (const { name } of this.takesRooms ? this.types.all() : []) {
       this.types.classesOf(name);
       // Yield between room types. Analyzing them all at once could block the event loop long enough to be reported as a
@@ -169,33 +173,27 @@ class Fleet {
       await sleep(0);
     }
     if (this.hasCluster) this.#stops.push(...(await this.router.listen()), await acceptArrivals(this));
-    this.#stops.push(await this.listings.listen());
+    await this.#begin(() => this.listings.listen());
+    await this.#begin(() => this.peers.listen());
     await this.processes.enter();
-    this.#stops.push(await this.node.vacant(PREFIX, (name) => this.vacancies.note(name), { delay: false }));
+    await this.#begin(() => this.node.vacant(PREFIX, (name) => this.vacancies.note(name), { delay: false }));
+    this.peers.greet();
     if (this.settings.moveEveryMs > 0) keepMoving(this, this.settings.moveEveryMs);
   }
 
   /**
-   * Disconnects the players of movable rooms when this process loses contact with the cluster, unless `whenCutOff` is
-   * "play". Other processes may have restored those rooms, and the players must reconnect to reach them.
+   * Starts a service that runs until shutdown. Waits while the cluster is unavailable.
+   *
+   * @param {() => Promise<() => void>} start returns the function that stops the service
    */
-  #watchContact() {
-    /** @type {NodeJS.Timeout | undefined} */
-    let timer;
-    const cutOff = () => {
-      this.isCutOff = true;
-      this.router.dropMovable();
-    };
-    this.node.on(
-      "halted",
-      () => (timer = this.settings.playsWhenCutOff ? undefined : setTimeout(cutOff, HALT_MIN_MS).unref()),
-    );
-    this.node.on("resumed", () => {
-      clearTimeout(timer);
-      this.isCutOff = false;
-    });
-    for (const event of /** @type {const} */ (["leaderChanged", "resumed", "missed"]))
-      this.node.on(event, () => this.failovers++);
+  async #begin(start) {
+    for (; ; await sleep(RETRY_MS)) {
+      try {
+        return void this.#stops.push(await start());
+      } catch (error) {
+        if (!isOutage(error) || this.isLeaving) throw error;
+      }
+    }
   }
 
   #guardShutdown() {

@@ -5,11 +5,18 @@
 // rooms and waiters.
 "use strict";
 
+const { QuorateError } = require("../error.cjs");
+const { throwWithStatus } = require("../matchmaker.cjs");
+const { isFiltered } = require("../unresponsive.cjs");
 const { outside } = require("./ambient.cjs");
 const { PREFIX, hasSeats, unpack } = require("./saves.cjs");
 const { sleep, timeSlice, until, within } = require("./wait.cjs");
 
 const WAIT_MAX_MS = 5_000;
+/** How long a search for one room or party waits for a stalled owner. */
+const STALL_WAIT_MS = 8_000;
+/** For how long after its owner has stalled a room holds up searches that any other room would satisfy. */
+const STALL_NEW_MS = 2_000;
 const POLL_MS = 25;
 const POLL_MAX_MS = 500;
 /**
@@ -29,7 +36,21 @@ const POLL_PER_PROCESS_MS = 0.25;
  * @property {Promise<unknown>} [back] resolves when the room takes calls
  */
 
+/**
+ * A room whose owner is stalled. That can last much longer than a gap.
+ *
+ * @typedef {{ since: number, hasSeats: boolean, listing: Record<string, any> }} Stall
+ */
+
+/** Returns whether a search for a seat would find a room. @param {Stall} stall @param {object} conditions */
+function isFound({ hasSeats, listing }, conditions) {
+  const valueOf = (/** @type {string} */ name) => (name in listing ? listing[name] : listing.metadata?.[name]);
+  return hasSeats && Object.entries(conditions).every(([name, value]) => name === "locked" || valueOf(name) === value);
+}
+
 class Gaps {
+  /** @type {Map<string, Stall>} */
+  #stalls = new Map();
   /** @type {Map<string, Gap>} */
   #gaps = new Map();
   /** The promise that searches await, by room type. @type {Map<unknown, Promise<unknown>>} */
@@ -51,6 +72,28 @@ class Gaps {
     setTimeout(() => this.#gaps.get(roomId) === gap && this.#gaps.delete(roomId), WAIT_MAX_MS).unref();
   }
 
+  /** Replaces the gap of a room, because nobody restores it for now. @param {string} roomId @param {import("./saves.cjs").Saved} saved */
+  noteStall(roomId, saved) {
+    const listing = { private: false, ...saved.listing };
+    this.#stalls.set(roomId, { since: performance.now(), hasSeats: hasSeats(saved), listing });
+    const gap = this.#gaps.get(roomId);
+    this.#gaps.delete(roomId);
+    this.#searches.clear();
+    if (!gap) return;
+    gap.listed ??= Promise.resolve(false);
+    this.#settle(gap, false);
+  }
+
+  /** @param {string} roomId */
+  endStall(roomId) {
+    this.#stalls.delete(roomId);
+  }
+
+  /** @param {string} roomId */
+  isStalled(roomId) {
+    return this.#stalls.has(roomId);
+  }
+
   /** Opens a gap that lasts until a promise settles, for a room that stays listed. @param {string} roomId @param {Promise<unknown>} opened */
   hold(roomId, opened) {
     const back = opened.catch(() => {}).then(() => this.#gaps.delete(roomId));
@@ -63,6 +106,17 @@ class Gaps {
    * @param {string} roomId
    */
   awaitRoom(roomId) {
+    if (!this.#gaps.has(roomId) && !this.#stalls.has(roomId)) return undefined;
+    return (async () => {
+      await this.#awaitGap(roomId);
+      if (!this.#stalls.has(roomId)) return;
+      await until(() => !this.#stalls.has(roomId), STALL_WAIT_MS, POLL_MS);
+      await this.#awaitGap(roomId);
+    })();
+  }
+
+  /** @param {string} roomId */
+  #awaitGap(roomId) {
     const gap = this.#gaps.get(roomId);
     if (!gap) return undefined;
     // Colyseus 0.18 lists a room before it listens for calls.
@@ -76,12 +130,32 @@ class Gaps {
 
   /**
    * Waits until the ownerless rooms that could match a search are listed again. Returns whether the search should be
-   * repeated.
+   * repeated. Throws if the search names a room that exists, but whose owner stays stalled.
    *
    * @param {{ roomId?: string, name?: string }} conditions
    */
-  async awaitMissed({ roomId, name }) {
-    if (roomId !== undefined) return this.awaitRoom(roomId)?.then(() => true) ?? false;
+  async awaitMissed(conditions) {
+    const { roomId, name } = conditions;
+    if (roomId !== undefined) {
+      const back = this.awaitRoom(roomId);
+      await back;
+      if (this.#stalls.has(roomId))
+        throwWithStatus(new QuorateError("TRYAGAIN", `the process of the room ${roomId} does not answer`));
+      return back !== undefined;
+    }
+    const hasWaited = await this.#awaitGaps(name);
+    const isWanted = (/** @type {Stall} */ stall) =>
+      isFound(stall, conditions) && (isFiltered(conditions) || performance.now() - stall.since < STALL_NEW_MS);
+    const wanted = [...this.#stalls].filter(([, stall]) => isWanted(stall));
+    if (wanted.length === 0) return hasWaited;
+    const isOver = () => wanted.some(([id, stall]) => this.#stalls.get(id) !== stall || !isWanted(stall));
+    await until(isOver, STALL_WAIT_MS, POLL_MS);
+    await this.#awaitGaps(name);
+    return true;
+  }
+
+  /** Waits for the gaps of all rooms of a type that have free seats. Returns false if there is no gap. @param {string | undefined} name */
+  async #awaitGaps(name) {
     if (this.#gaps.size === 0) return false;
     const wait = (/** @type {Gap} */ gap) =>
       this.#about(gap).then((about) => about?.hasSeats && about.name === name && this.#listed(gap));

@@ -84,7 +84,7 @@ function interceptLeaves(match) {
     if (!isReplay && match.stage === "restoring") await until(() => match.stage !== "restoring", Infinity);
     // Confirm ownership before the game's `onLeave`, which must not run in two processes. The save alone needs no
     // check, because the cluster refuses saves from a former owner.
-    const needsProof = onLeave || match.frozen || match.fleet.isCutOff || match.stage !== "playing";
+    const needsProof = onLeave || match.frozen || match.fleet.outage.isCutOff || match.stage !== "playing";
     if (!isReplay && needsProof && !(await match.owns())) return;
     try {
       await call("onLeave", client, code);

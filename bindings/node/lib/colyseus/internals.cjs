@@ -305,6 +305,23 @@ class Internals {
     room["_reconnections"] = {};
   }
 
+  /**
+   * Replaces the timer with which Colyseus gives up a seat that `allowReconnection` keeps.
+   *
+   * @param {Room} room
+   * @param {string} sessionId
+   * @param {NodeJS.Timeout} timer
+   */
+  replaceSeatTimer(room, sessionId, timer) {
+    clearTimeout(room["_reservedSeatTimeouts"][sessionId]);
+    room["_reservedSeatTimeouts"][sessionId] = timer;
+  }
+
+  /** Returns the node that forwards a client's connection, if any. @param {Client} client @returns {string | undefined} */
+  forwarderOf({ ref }) {
+    return /** @type {any} */ (ref._socket)?.peer;
+  }
+
   /** Adds players to the statistics of this process. @param {number} count */
   countPlayers(count) {
     const { stats } = this.core.matchMaker;

@@ -8,9 +8,15 @@
 const { createHash } = require("node:crypto");
 
 /**
- * A row of the process table. `kinds` has the digests of the room types that the process can restore.
+ * A row of the process table.
  *
- * @typedef {{ node: string, kinds: string[], rooms: number, isLeaving: boolean, isStandalone?: boolean }} Row
+ * @typedef {object} Row
+ * @property {string} node
+ * @property {string[]} kinds the digests of the room types that the process can restore
+ * @property {number} rooms
+ * @property {boolean} isLeaving
+ * @property {boolean} [isStandalone]
+ * @property {import("../life-sign.cjs").Sign} [sign] missing up to quorate 0.5
  */
 
 /** How many processes are ordered by load. In a fleet up to this size, the order matches that of quorate 0.3. */

@@ -6,6 +6,7 @@
 
 const { prolongNextTimeout, scopes } = require("./ambient.cjs");
 const { Gaps } = require("./gaps.cjs");
+const { Reservations } = require("./reservations.cjs");
 const { until } = require("./wait.cjs");
 
 const ROOMS = "roomcaches";
@@ -129,18 +130,26 @@ class Listings {
     const [subscribe, publish] = [presence.subscribe, presence.publish].map((method) => method.bind(presence));
     const roomOf = (/** @type {unknown} */ topic) =>
       typeof topic === "string" && topic[0] === "$" ? topic.slice(1) : "";
+    const reservations = new Reservations(this.fleet, presence);
     presence.subscribe = (/** @type {string} */ topic, /** @type {any} */ handle) => {
       const calls = this.fleet.matches.get(roomOf(topic))?.calls;
-      return subscribe(
-        topic,
-        calls && !("listener" in handle) ? (/** @type {unknown} */ message) => calls.receive(message, handle) : handle,
-      );
+      const isOfRoom = calls || (roomOf(topic) && this.fleet.matchMaker.getLocalRoomById(roomOf(topic)));
+      if (!isOfRoom || "listener" in handle) return subscribe(topic, handle);
+      const run = reservations.once(handle);
+      return subscribe(topic, calls ? (/** @type {unknown} */ message) => calls.receive(message, run) : run);
     };
     presence.publish = (/** @type {string} */ topic, /** @type {unknown} */ message) => {
       const back = this.#gaps.awaitRoom(roomOf(topic));
       const end = roomOf(topic) && performance.now() + PAUSE_MAX_MS;
-      if (end) prolongNextTimeout(() => this.#moving.has(roomOf(topic)) && performance.now() < end);
-      return back ? back.then(() => publish(topic, message)) : publish(topic, message);
+      if (end)
+        prolongNextTimeout(
+          () => (this.#moving.has(roomOf(topic)) || this.#gaps.isStalled(roomOf(topic))) && performance.now() < end,
+        );
+      const send = () => {
+        if (end) reservations.noteSent(message, () => publish(topic, message));
+        return publish(topic, message);
+      };
+      return back ? back.then(send) : send();
     };
   }
 
@@ -215,6 +224,20 @@ class Listings {
   expect(roomId) {
     this.#noteMove(roomId);
     this.#gaps.open(roomId);
+  }
+
+  /**
+   * Makes searches and calls wait for a room whose owner is stalled. Returns the function to call when that has ended.
+   *
+   * @param {string} roomId
+   * @param {import("./saves.cjs").Saved} saved
+   */
+  expectOwner(roomId, saved) {
+    this.#gaps.noteStall(roomId, saved);
+    return () => {
+      this.#gaps.endStall(roomId);
+      this.expect(roomId);
+    };
   }
 }
 

@@ -15,6 +15,7 @@ const { PREFIX, familyFor, kindFor, pack, unpack } = require("./saves.cjs");
 const { Seats } = require("./seats.cjs");
 const { MAY_RECONNECT } = require("./stand-ins.cjs");
 const { Shape } = require("./state.cjs");
+const { Tenure } = require("./tenure.cjs");
 const { sleep, until } = require("./wait.cjs");
 const { messageOf, warn, warnOnce } = require("./warn.cjs");
 
@@ -90,7 +91,9 @@ class Match {
     if (!this.hasHooks) watchPromises();
     this.family = familyFor(internals.line, room.roomName, plan.version);
     this.shape = Shape.of(internals.trees, plan.State);
-    this.seats = new Seats(internals, room, plan);
+    this.seats = new Seats(fleet, room, plan);
+    /** @type {Tenure} */
+    this.tenure = new Tenure(this);
     activity.isFrozen = () => this.frozen !== undefined || (this.stage === "restoring" && activity.isPaused);
     activity.classes = fleet.types.classesOf(room.roomName);
     /** @type {Contents} */
@@ -206,9 +209,15 @@ class Match {
     return contents || timers?.length || seats.players.some(({ shape }) => shape) ? this.family : this.kind;
   }
 
-  /** Returns a save that only says why the room cannot be restored. @param {string} lacks */
-  note(lacks) {
-    return pack(this.family, { name: this.room.roomName, options: this.options, family: this.family, lacks });
+  /**
+   * Returns a save that only says why the room cannot be restored.
+   *
+   * @param {string} lacks
+   * @param {import("./saves.cjs").Saved["owner"]} [owner] given if the room plays on
+   */
+  note(lacks, owner) {
+    const { options, family } = this;
+    return pack(family, { name: this.room.roomName, options, family, lacks, owner });
   }
 
   /**
@@ -245,9 +254,17 @@ class Match {
   }
 
   checkLoss() {
-    if (!this.claim?.lost.aborted || !this.isOpen || this.frozen) return;
+    if (this.claim?.lost.aborted) this.#regainOrStop();
+  }
+
+  /** Takes a lost claim back, or stops the room if the match has gone on elsewhere. Returns whether it goes on here. */
+  async #regainOrStop() {
+    if (!this.isOpen || this.frozen) return false;
+    if (await this.tenure.regain()) return this.stage === "playing";
+    if (!this.isOpen || this.frozen) return false;
     warn(`this process has lost the room ${this.room.roomId}; if the cluster has a save of it, it goes on from there`);
     this.stop();
+    return false;
   }
 
   /**
@@ -317,14 +334,14 @@ class Match {
   }
 
   /**
-   * Like `isOwner`, but waits for a move in progress and retries until the cluster answers. With `whenCutOff: "play"`,
-   * an error counts as still owning the room.
+   * Like `isOwner`, but waits for a move in progress, retries until the cluster answers, and takes a lost claim back.
+   * With `whenCutOff: "play"`, an error counts as still owning the room.
    */
   async owns() {
-    while (this.stage === "playing" && !this.claim?.lost.aborted) {
+    while (this.stage === "playing") {
       try {
         await this.frozen;
-        return await this.isOwner();
+        return (await this.isOwner()) || (await this.#regainOrStop());
       } catch {
         if (this.fleet.settings.playsWhenCutOff) return this.stage === "playing";
         await sleep(RETRY_MS);
@@ -381,6 +398,7 @@ class Match {
         return true;
       } catch (error) {
         const { code } = /** @type {QuorateError} */ (error);
+        if (code === "LOST" && !mayBeDone && (await this.tenure.regain())) continue;
         if (code === "LOST" || code === "STOPPED")
           return mayBeDone && !(await this.fleet.node.saved(PREFIX + this.room.roomId).catch(() => true));
         mayBeDone ||= code === "UNKNOWN";

@@ -148,6 +148,7 @@ class Processes {
         rooms: fleet.matches.size,
         isLeaving: fleet.isLeaving,
         isStandalone: !fleet.takesRooms,
+        sign: fleet.peers.own,
       };
       [this.#announcedRooms, this.#announcedTypes] = [row.rooms, fleet.types.all().length];
       await fleet.node.bound.hset(KEY, fleet.matchMaker.processId, JSON.stringify(row));

@@ -8,10 +8,12 @@
 "use strict";
 
 const { forwardUpgrade, receiveUpgrade } = require("../forwarded.cjs");
+const { isStalled } = require("../life-sign.cjs");
 const { Detours } = require("./detours.cjs");
 const { PREFIX } = require("./saves.cjs");
 const { YOUNG_MS } = require("./seats.cjs");
-const { sleep, until } = require("./wait.cjs");
+const { StandIns } = require("./stand-ins.cjs");
+const { sleep, until, within } = require("./wait.cjs");
 
 const SERVICE = "colyseus";
 /** How long a request waits for its room before its socket is closed. A reconnecting client retries after that. */
@@ -28,6 +30,7 @@ const REROUTE_MS = 2_500;
  * A parsed request to connect to a room.
  *
  * @typedef {object} Wish
+ * @property {string} processId the process that had the room when the player joined
  * @property {string} roomId
  * @property {string} sessionId
  * @property {string | null} token
@@ -41,7 +44,7 @@ const REROUTE_MS = 2_500;
 /** Parses the URL of a request for a room. Returns nothing for any other. @param {string} url @returns {Wish | undefined} */
 function wishOf(url) {
   const at = url.indexOf("?");
-  const roomId = at < 0 ? undefined : /\/[\w-]+\/([\w-]{1,256})$/.exec(url.slice(0, at))?.[1];
+  const [, processId, roomId] = (at < 0 ? null : /\/([\w-]+)\/([\w-]{1,256})$/.exec(url.slice(0, at))) ?? [];
   const query = new URLSearchParams(url.slice(at + 1));
   const sessionId = query.get("sessionId");
   const token = query.get("reconnectionToken");
@@ -50,7 +53,7 @@ function wishOf(url) {
   // `skipHandshake=1` in the others. But "1" is ambiguous: the JavaScript SDK also sends it for `client.reconnect()`
   // with a schema class, which does reset the uptime.
   const skipHandshake = token && query.get("skipHandshake");
-  return { roomId, sessionId, token, isYoung: skipHandshake !== "true", isUnsure: skipHandshake === "1" };
+  return { processId, roomId, sessionId, token, isYoung: skipHandshake !== "true", isUnsure: skipHandshake === "1" };
 }
 
 /** @param {string | undefined} url one with a query @param {string} name @param {string} value */
@@ -78,7 +81,7 @@ class Router {
   /**
    * The connections to local or remote movable rooms, each with its `matureAt` time.
    *
-   * @type {Map<Duplex, number>}
+   * @type {Map<Duplex, Wish & { from: number }>}
    */
   #movable = new Map();
   /** The requests that have not reached their room yet. @type {Map<Duplex, Wish>} */
@@ -157,22 +160,25 @@ class Router {
   }
 
   /**
-   * While this process is cut off from the cluster, disconnects each player of a movable room as soon as its client is
-   * no longer young.
+   * Disconnects the players of movable rooms, except those whose client is still young. The players of this process'
+   * own rooms stay in them meanwhile.
    */
-  async dropMovable() {
-    // Close pending reconnections now. They may be blocked on a cluster lookup until its timeout.
-    for (const [socket, { token }] of this.#waiting) if (token) socket.destroy();
-    while (this.fleet.isCutOff && this.#movable.size > 0) {
-      for (const [socket, from] of this.#movable) if (from <= performance.now()) socket.destroy();
-      await sleep(LOOK_MAX_MS, undefined, { ref: false });
+  dropMovable() {
+    const { fleet } = this;
+    for (const [socket, { roomId, sessionId, from }] of this.#movable) {
+      if (from > performance.now()) continue;
+      this.#movable.delete(socket);
+      const match = fleet.matches.get(roomId);
+      const client = match?.isOpen && !match.frozen && fleet.internals.clientOn(match.room, sessionId, socket);
+      if (client) StandIns.of(fleet, match.room).reroute(client, true);
+      else socket.destroy();
     }
   }
 
   /** @param {Duplex} socket @param {Wish} wish */
   #noteMovable(socket, wish) {
     if (socket.destroyed) return;
-    this.#movable.set(socket, matureAt(wish));
+    this.#movable.set(socket, { ...wish, from: matureAt(wish) });
     socket.once("close", () => this.#movable.delete(socket));
   }
 
@@ -184,7 +190,7 @@ class Router {
   /** @param {Wish} wish @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head */
   async #route(wish, request, socket, head) {
     const { fleet } = this;
-    const end = performance.now() + HOLD_MAX_MS;
+    let end = performance.now() + HOLD_MAX_MS;
     for (
       let pause = LOOK_MS;
       !socket.destroyed && performance.now() < end;
@@ -192,11 +198,20 @@ class Router {
     ) {
       if (await this.#admit(wish, request, socket, head)) return;
       // A player that reconnects can try another process.
-      if (wish.token && (fleet.isCutOff || fleet.isLeaving)) break;
-      const place = await this.#find(wish.roomId);
-      if (place === null && !fleet.matchMaker.getLocalRoomById(wish.roomId))
-        return this.#upgrade(request, socket, head);
-      if (place && (await this.#forward(place.node, request, socket, head))) {
+      if (wish.token && fleet.isLeaving) break;
+      if (wish.token && fleet.outage.isCutOff) {
+        if (!(await fleet.outage.hold(wish.sessionId, socket))) break;
+        end = performance.now() + HOLD_MAX_MS;
+        continue;
+      }
+      const place = await this.#awaitPlace(wish);
+      if (place === null && !fleet.matchMaker.getLocalRoomById(wish.roomId)) {
+        const state = await this.#stateOfUnlisted(wish.processId);
+        // The process is cut off from this one, but the player's next attempt may reach it.
+        if (state === "running") break;
+        if (!isStalled(state)) return this.#upgrade(request, socket, head);
+      }
+      if (place && (await this.#forward(place.node, request, socket, head, matureAt(wish)))) {
         if (place.isMovable) this.#noteMovable(socket, wish);
         if (!socket.destroyed)
           this.#forwarded.set(
@@ -208,6 +223,25 @@ class Router {
       await sleep(pause);
     }
     socket.destroy();
+  }
+
+  /** Like `#find`, but a reconnecting player does not wait for it once this process is cut off. @param {Wish} wish */
+  async #awaitPlace({ roomId, token }) {
+    const finding = this.#find(roomId).then((place) => ({ place }));
+    for (;;) {
+      const found = await within(finding, LOOK_MAX_MS);
+      if (found || (token && this.fleet.outage.isCutOff)) return found?.place;
+    }
+  }
+
+  /**
+   * Returns the state of a process whose rooms are unlisted because it has lost its session, or undefined if it has one.
+   *
+   * @param {string} processId
+   */
+  async #stateOfUnlisted(processId) {
+    const state = await this.fleet.peers.stateOf(processId);
+    return state === "running" && (await this.fleet.processes.row(processId)) ? undefined : state;
   }
 
   /**
@@ -260,9 +294,9 @@ class Router {
       if (fleet.arrivals.has(roomId) || match?.frozen) continue;
       // A refused client does not retry, so confirm ownership before refusing an unknown seat or token. A newer owner
       // may have issued it.
-      if (match?.isOpen && !fleet.isCutOff && !match.seats.knows(sessionId, token) && !(await match.isOwner()))
+      if (match?.isOpen && !fleet.outage.isCutOff && !match.seats.knows(sessionId, token) && !(await match.isOwner()))
         return false;
-      if (match ? !match.isOpen || fleet.isCutOff : !fleet.matchMaker.getLocalRoomById(roomId)) return false;
+      if (match ? !match.isOpen || fleet.outage.isCutOff : !fleet.matchMaker.getLocalRoomById(roomId)) return false;
       if (match?.frozen) continue;
       if (match && token) {
         const expected = match.seats.expect(sessionId, token);
@@ -290,10 +324,11 @@ class Router {
    * Forwards a connection to another node. Returns false if that node is unreachable or declines it.
    *
    * @param {string} node @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head
+   * @param {number} from until when the client would not reconnect
    */
-  async #forward(node, request, socket, head) {
+  async #forward(node, request, socket, head, from) {
     const stream = await this.fleet.node.connect(node, SERVICE).catch(() => undefined);
-    return stream !== undefined && forwardUpgrade(stream, request, socket, head);
+    return stream !== undefined && forwardUpgrade(stream, request, socket, head, from);
   }
 
   /** Takes a connection that another process forwards. @param {Duplex} stream */

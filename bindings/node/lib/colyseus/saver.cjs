@@ -36,6 +36,8 @@ class Saver {
   overrunMs;
   /** Whether the room has ever been captured without an error. `write` captures it before its first `await`. */
   hasCaptured = false;
+  /** Whether the cluster is known to have only a note, so that no other process can restore the room. */
+  isUnrestorable = false;
   /** Why the last save failed. @type {unknown} */
   error;
   /** @type {Promise<boolean> | undefined} */
@@ -103,6 +105,7 @@ class Saver {
       if (!usesClock || stored.elapsed === elapsed) return;
     }
     this.#stored = undefined;
+    this.isUnrestorable = false;
     await claim?.save(bytes);
     this.#stored = { version, elapsed, at };
   }
@@ -114,7 +117,7 @@ class Saver {
     this.#savedAt = performance.now();
     try {
       const saved = capture(match);
-      const bytes = pack(match.markFor(saved), saved);
+      const bytes = pack(match.markFor(saved), { owner: match.tenure.owner, ...saved });
       [this.#savedId, this.#blockedAt] = [saved.nextId, undefined];
       this.hasCaptured = true;
       await this.#store(bytes, saved.elapsed, maySkip && !this.error);
@@ -133,8 +136,9 @@ class Saver {
       this.#blockedAt ??= performance.now();
       if (this.#players === null || (this.#players === players && performance.now() - this.#blockedAt < STALE_MS))
         return;
-      await match.claim?.save(match.note(messageOf(error)));
+      await match.claim?.save(match.note(messageOf(error), match.tenure.owner));
       this.#players = null;
+      this.isUnrestorable = true;
     }
   }
 
@@ -159,15 +163,22 @@ class Saver {
     // Wait for a move in progress. Even without one, the `await` lets the caller's synchronous code finish before the
     // room is captured.
     await match.frozen;
+    if (match.claim?.lost.aborted) await match.owns();
     if (match.stage !== "playing") return match.isHandedOver;
     try {
       await this.write(maySkip);
     } catch (error) {
-      if (match.stage === "playing" && !this.error)
+      if (match.stage === "playing" && !this.error && !match.claim?.lost.aborted)
         warn(`the room ${match.room.roomId} is not saved: ${messageOf(error)}`);
       this.error = error;
     }
     return !this.error;
+  }
+
+  /** Saves the room under a new claim. Even a note is written again, because another process may have deleted it. */
+  renew() {
+    if (this.#players === null) this.#players = undefined;
+    this.save();
   }
 
   /** Like `save`, but rejects on failure. */

@@ -42,6 +42,8 @@ const SUMMARY_LENGTH = 36;
  *   `contents`
  * @property {string} [underWay] an async call that had not ended
  * @property {string} [lacks] why the room cannot be restored; such a save has only a name and options beside this
+ * @property {{ copy: string, sign?: import("../life-sign.cjs").Sign }} [owner] the copy of the room that has written the
+ *   save and plays on, and the sign of its process; missing in the last save of a move, and up to quorate 0.5
  * @property {string} [heir] the process to which the room is being handed
  * @property {string[]} [failedIn] the processes that could not restore it
  * @property {string} [failure] the error from the last failed restore

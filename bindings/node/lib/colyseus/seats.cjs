@@ -6,6 +6,7 @@
 "use strict";
 
 const { scopes } = require("./ambient.cjs");
+const { GRACE_MS, countDown, keepsOut } = require("./countdown.cjs");
 const { textOf } = require("./graph/source.cjs");
 const { BROKEN, MAY_RECONNECT, OPEN, StandIn, StandIns } = require("./stand-ins.cjs");
 const { until } = require("./wait.cjs");
@@ -24,14 +25,13 @@ const LEFT_MIN_S = 1;
 
 /** @typedef {import("./internals.cjs").Room} Room */
 /** @typedef {import("./internals.cjs").Client} Client */
-/** @typedef {import("./internals.cjs").Internals} Internals */
 /** @typedef {{ name: "onDrop" | "onLeave", code: number }} Hook */
 /**
  * @typedef {object} Seat
  * @property {Client} client the last connection of the player
  * @property {string} [used] the token with which the player reconnected; it stays valid until the player acknowledges
  *   its new token
- * @property {number} [until] while the seat is kept: when that ends, by `performance.now()`
+ * @property {() => number} [leftMs] once the seat is kept: returns for how much longer
  * @property {any} [reconnection] while the seat is kept: what `allowReconnection` has returned
  * @property {number} [seconds] for a seat from a save: for how long it is kept
  * @property {number} [since] for a player that was connected at the save: when it was restored
@@ -62,12 +62,13 @@ class Seats {
   /** The client objects that a reconnection has replaced. */
   #former = new WeakSet();
 
-  /** @param {Internals} internals @param {Room} room @param {import("./room-types.cjs").Plan} plan */
-  constructor(internals, room, plan) {
-    this.internals = internals;
+  /** @param {import("./fleet.cjs").Fleet} fleet @param {Room} room @param {import("./room-types.cjs").Plan} plan */
+  constructor(fleet, room, plan) {
+    this.fleet = fleet;
+    this.internals = fleet.internals;
     this.room = room;
     this.plan = plan;
-    this.standIns = StandIns.of(internals, room);
+    this.standIns = StandIns.of(fleet, room);
     this.standIns.onConfirmed = (client) => this.#confirm(client);
   }
 
@@ -108,9 +109,9 @@ class Seats {
   /** Whether a player is just connecting, or a kept seat is about to be given up. */
   get isChanging() {
     const { JOINED } = this.internals.core.ClientState;
-    return [...this.all.values()].some(({ client, reconnection, until: end = 0 }) =>
+    return [...this.all.values()].some(({ client, reconnection, leftMs }) =>
       reconnection
-        ? end - performance.now() < ENDING_MS
+        ? Number(leftMs?.()) < ENDING_MS
         : client.state !== JOINED && !this.standIns.waitingFor(client.reconnectionToken),
     );
   }
@@ -161,7 +162,7 @@ class Seats {
     Object.assign(seat, {
       reconnection,
       hasRemoved: seat.running?.ids.some((id) => !(id in objects)),
-      until: typeof seconds === "number" ? performance.now() + seconds * 1000 : Infinity,
+      leftMs: Number.isFinite(seconds) ? this.#limit(client, Number(seconds) * 1000, reconnection) : () => Infinity,
     });
     const end = () =>
       seat.reconnection === reconnection && Object.assign(seat, { reconnection: undefined, hook: undefined });
@@ -177,6 +178,21 @@ class Seats {
         return reconnection.promise[method](...handlers);
       };
     }
+  }
+
+  /**
+   * Gives up a kept seat after `ms` in which its player could have come back. Returns a function that tells the time
+   * left.
+   *
+   * @param {Client} client
+   * @param {number} ms
+   * @param {any} reconnection
+   */
+  #limit(client, ms, reconnection) {
+    const { timer, leftMs } = countDown(ms, keepsOut(this.fleet, client), () => reconnection.reject(false));
+    this.internals.replaceSeatTimer(this.room, client.sessionId, timer);
+    reconnection.promise.catch(() => clearTimeout(timer));
+    return leftMs;
   }
 
   /** Notes that a player is back, and returns its seat. @param {Client} client */
@@ -243,10 +259,11 @@ class Seats {
   /** Keeps the seat of a dropped player, if the game has not. Returns whether the seat is kept. @param {Client} client @param {number} code */
   drop(client, code) {
     const seat = this.#of(client);
-    // If `until` is set, the game has called `allowReconnection` itself. Respect its timeout, even if that has already
+    // If `leftMs` is set, the game has called `allowReconnection` itself. Respect its timeout, even if that has already
     // expired.
-    if (this.plan.holdsSeats && seat && seat.until === undefined && this.#isBlameless(client, code)) {
-      const waited = (performance.now() - (seat.since ?? performance.now())) / 1000;
+    if (this.plan.holdsSeats && seat && seat.leftMs === undefined && this.#isBlameless(client, code)) {
+      // A restored player has had the time of a stand-in already.
+      const waited = Math.min(GRACE_MS, performance.now() - (seat.since ?? performance.now())) / 1000;
       this.room.allowReconnection(client, Math.max(0, this.plan.reconnectSeconds - waited)).catch(() => {});
     }
     return this.isKept(client);
@@ -300,9 +317,9 @@ class Seats {
       (a, b) => (places.get(a.client) ?? places.size) - (places.get(b.client) ?? places.size),
     );
     const views = withData ? [...new Set(seats.map((seat) => seat.client.view).filter(Boolean))] : [];
-    const players = seats.map(({ client, used, until: end, hook, hasLeft, shape, reconnection }) => {
+    const players = seats.map(({ client, used, leftMs, hook, hasLeft, shape, reconnection }) => {
       const { sessionId, reconnectionToken, auth, userData } = client;
-      const seconds = reconnection ? Math.max(LEFT_MIN_S, (Number(end) - performance.now()) / 1000) : undefined;
+      const seconds = reconnection ? Math.max(LEFT_MIN_S, Number(leftMs?.()) / 1000) : undefined;
       const fields = { sessionId, id: sessionId, reconnectionToken, ...(withData && { auth, userData }) };
       return {
         fields,

@@ -4,7 +4,7 @@
 "use strict";
 
 const { EventEmitter } = require("node:events");
-const { outside } = require("./ambient.cjs");
+const { GRACE_MS, countDown, keepsOut } = require("./countdown.cjs");
 
 /** The WebSocket close code for a connection that ended without a close frame. */
 const BROKEN = 1006;
@@ -12,8 +12,8 @@ const BROKEN = 1006;
 const MAY_RECONNECT = 4010;
 const OPEN = 1;
 const CLOSED = 3;
-/** How long a player has to reconnect. The Colyseus SDK retries at least every 5 s. */
-const GRACE_MS = 8_000;
+/** With more bytes than this queued for a player, an outage does not extend its time to reconnect. */
+const QUEUED_BYTES_MAX = 4 * 1024 * 1024;
 /**
  * A reconnected client flushes its queued messages at once. This many seconds' worth of `maxMessagesPerSecond` are
  * exempt from the limit.
@@ -160,14 +160,16 @@ class StandIns {
    */
   #credits = new WeakMap();
 
-  /** @param {Internals} internals @param {Room} room */
-  static of(internals, room) {
-    if (!ofRooms.has(room)) ofRooms.set(room, new StandIns(internals, room));
+  /** @param {import("./fleet.cjs").Fleet} fleet @param {Room} room */
+  static of(fleet, room) {
+    if (!ofRooms.has(room)) ofRooms.set(room, new StandIns(fleet, room));
     return /** @type {StandIns} */ (ofRooms.get(room));
   }
 
-  /** @param {Internals} internals @param {Room} room */
-  constructor(internals, room) {
+  /** @param {import("./fleet.cjs").Fleet} fleet @param {Room} room */
+  constructor(fleet, room) {
+    const { internals } = fleet;
+    this.fleet = fleet;
     this.internals = internals;
     this.room = room;
     const { checkReconnectionToken, onReconnect } = room;
@@ -234,10 +236,16 @@ class StandIns {
   hold(client, { isQuiet, isInSync, ms = GRACE_MS }) {
     const { internals, room } = this;
     const queue = internals.beginQueue(client);
+    const isKeptOut = keepsOut(this.fleet, client);
     const socket = (client.ref = new NoSocket((bytes) => queue.push(Buffer.from(bytes))));
+    let [counted, size] = [0, 0];
+    const hasSpace = () => {
+      while (counted < queue.length) size += queue[counted++].length + OVERHEAD;
+      return size <= QUEUED_BYTES_MAX;
+    };
     const expire = () =>
       client.ref === socket ? internals.drop(room, client, socket.closing?.[0] ?? BROKEN) : client.ref.terminate();
-    const timer = outside(() => setTimeout(expire, Math.min(ms, GRACE_MS)).unref());
+    const { timer } = countDown(Math.min(ms, GRACE_MS), () => isKeptOut() && hasSpace(), expire);
     this.absent.set(client, {
       socket,
       timer,
@@ -266,4 +274,4 @@ class StandIns {
   }
 }
 
-module.exports = { BROKEN, GRACE_MS, MAY_RECONNECT, OPEN, StandIn, StandIns };
+module.exports = { BROKEN, MAY_RECONNECT, OPEN, StandIn, StandIns };

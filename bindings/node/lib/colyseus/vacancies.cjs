@@ -1,7 +1,7 @@
 // Restores rooms that have a save but no owner, after a crash or after the last process shut down.
 //
 // Every process is notified of such a room. To avoid a stampede, each waits according to its position in a per-room
-// order, the line (see `line.cjs`).
+// order, the line (see `line.cjs`). All wait for an owner that is only stalled, because its copy is newer than the save.
 //
 // Invariants: a room is restored completely, or its save is deleted with a warning. A process far back in the line does
 // not query the room before its turn.
@@ -129,6 +129,8 @@ class Vacancies {
       : [drawPlace(count)];
     const waitedMs = places.length > 0 ? Math.min(...places) * TURN_MS : 0;
     if (waitedMs > 0) await rest(attempt, waitedMs).then(timeSlice);
+    // If the room waits for a stalled owner, all processes would otherwise come to fetch its save.
+    while (!table && waitedMs > 0 && fleet.peers.hasStalled) if (await isSettledAfter(waitedMs)) return;
     if (attempt.isStale) return;
     const { isOwned, summary } = await fleet.survey.of(name);
     if (isOwned) return;
@@ -142,6 +144,17 @@ class Vacancies {
     if (!bytes) return;
     const isOurs = saved ? fleet.types.isDefined(saved.name) : fleet.types.marks().includes(markOf(bytes));
     if (!isOurs) return;
+    if (saved && (await fleet.peers.isReturning(saved.owner?.sign))) {
+      const endWait = fleet.listings.expectOwner(roomId, saved);
+      try {
+        do if (await isSettledAfter(TURN_MS)) return;
+        while (!fleet.isLeaving && (await fleet.peers.isReturning(saved.owner?.sign)));
+      } finally {
+        endWait();
+      }
+      // The owner will not come back, so the processes line up again.
+      return void (attempt.isStale = true);
+    }
     let heirMs = 0;
     for (; waitedMs + heirMs < HEIR_MS && saved?.heir && (await fleet.processes.row(saved.heir)); heirMs += TURN_MS)
       if (await isSettledAfter(TURN_MS)) return;

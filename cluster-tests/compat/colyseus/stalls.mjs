@@ -1,0 +1,232 @@
+// Tests rooms whose process is blocked or stopped, or has no majority: `node stalls.mjs [part of a name]`.
+// Invariant: rooms are saved only when a player joins, so a room that goes on from its save has lost every move.
+import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Client } from "@colyseus/sdk";
+import { finish, step, until, within } from "./harness.mjs";
+import { Fleet, Player } from "./moving-fleet.mjs";
+
+const PATIENCE_MS = 90_000;
+/** Without a life sign, a stopped process cannot be told from one that is cut off. */
+const NO_SIGN = { hangTimeoutMs: 0 };
+/** Longer than any seat is kept in these tests. */
+const LONG_MS = 12_000;
+
+async function play(name, count, place, check) {
+  if (!name.includes(process.argv[2] ?? "")) return;
+  const players = [];
+  let fleet;
+  /** Creates a room in `owner`, with one player behind each of `entrances`. Each makes a move that no save has. */
+  const enter = async (owner, entrances, type = "game") => {
+    const { roomId } = await owner.ask("create", type, {});
+    const own = [];
+    for (const entrance of entrances) {
+      for (const side of fleet.sides) side.isDown = side !== entrance;
+      own.push(await Player.enter(await fleet.listen(), "joinById", roomId, { name: "first" }));
+    }
+    for (const side of fleet.sides) side.isDown = false;
+    players.push(...own);
+    if (type === "game") await Promise.all(own.map((player) => player.hears()));
+    return own;
+  };
+  const run = async () => {
+    fleet = await Fleet.start(count, { reconnectSeconds: 2, ...place });
+    await check(fleet, enter, ...fleet.sides);
+  };
+  await step(
+    name,
+    () => within(PATIENCE_MS, run()).catch((error) => Promise.reject(new Error(`${error.stack}\n${fleet?.output()}`))),
+    2 * PATIENCE_MS,
+  );
+  players.forEach((player) => player.quit());
+  await fleet?.close();
+}
+
+const mature = (players) => Promise.all(players.map((player) => player.mature()));
+const isListed = async (observer, side) => side.processId in (await observer.ask("hash", "colyseus:processes"));
+const isHalted = async (side) => (await side.ask("status")).node.state === "halted";
+
+function stop(...sides) {
+  for (const side of sides) Object.assign(side, { isDown: true }).signal("SIGSTOP");
+  return () => sides.forEach((side) => Object.assign(side, { isDown: false }).signal("SIGCONT"));
+}
+
+function block(fleet, ...sides) {
+  for (const side of sides) side.ask("hangUntil", `${fleet.folder}/alarm`).catch(() => {});
+  return () => writeFileSync(`${fleet.folder}/alarm`, "");
+}
+
+/** Checks that the players are in `owner`'s room, with their moves, and that none has left. */
+async function playOn(fleet, owner, players) {
+  for (const player of players) {
+    const { pid, state } = await player.ask("truth");
+    assert.deepEqual([pid, state.players[player.room.sessionId].moves, player.lost], [owner.pid, 1, 0]);
+  }
+  assert.deepEqual(await fleet.sides[0].ask("hash", "left"), {});
+}
+
+await play("an owner that was stopped goes on from memory, with all its players", 3, {}, async (fleet, enter, a, b) => {
+  // The last player has only just joined, and would not reconnect yet.
+  const players = await enter(a, [a, b]);
+  await mature(players);
+  players.push(...(await enter(a, [b])));
+  const resume = stop(a);
+  await until(async () => !(await isListed(b, a)));
+  await sleep(LONG_MS);
+  resume();
+  await playOn(fleet, a, players);
+  assert.ok(fleet.checkSaves() > 0);
+});
+
+await play("the rooms of a stopped owner move at once when it is killed", 3, {}, async (fleet, enter, a, b) => {
+  const [player] = await enter(a, [b]);
+  await player.mature();
+  stop(a);
+  await until(async () => !(await isListed(b, a)));
+  a.kill();
+  assert.notEqual((await within(20_000, player.ask("truth"))).pid, a.pid);
+});
+
+await play(
+  "rooms stay where they are when all processes hang",
+  2,
+  { hangTimeoutMs: 2_000 },
+  async (fleet, enter, a, b) => {
+    const [ofA, ofB] = [await enter(a, [a, b]), await enter(b, [a, b])];
+    await mature(ofB);
+    const wake = block(fleet, a, b);
+    await until(() => [a, b].every((side) => side.output().includes("the program hangs")));
+    wake();
+    await playOn(fleet, a, ofA);
+    await playOn(fleet, b, ofB);
+  },
+);
+
+await play(
+  "a room that cannot be saved outlives its owner's hang",
+  2,
+  { hangTimeoutMs: 2_000, file: "deploys-game.mjs" },
+  async (fleet, _, a, b) => {
+    const { roomId } = await a.ask("create", "stuck");
+    const room = await new Client(a.address).joinById(roomId);
+    const wake = block(fleet, a);
+    await until(() => b.output().includes(`${roomId} is given up`));
+    wake();
+    const answer = new Promise((resolve) => room.onMessage("turned", resolve));
+    await until(() => a.ask("saved", roomId));
+    await (await new Client(b.address).joinById(roomId)).leave();
+    room.send("turn");
+    assert.equal((await answer).pid, a.pid);
+    await room.leave();
+  },
+);
+
+await play("a player keeps its seat while its forwarder is stopped", 3, {}, async (fleet, enter, a, b) => {
+  const players = await enter(a, [a, b]);
+  await mature(players);
+  const resume = stop(b);
+  await until(async () => !(await isListed(a, b)));
+  await sleep(LONG_MS);
+  resume();
+  await playOn(fleet, a, players);
+});
+
+await play("a forwarded player returns to a plain room of a stopped process", 3, {}, async (fleet, enter, a, b) => {
+  const [player] = await enter(a, [b], "plain");
+  await player.mature();
+  const resume = stop(a);
+  await until(async () => !(await isListed(b, a)));
+  await sleep(LONG_MS);
+  resume();
+  await until(() => player.isReturning || player.left);
+  player.droppedAt = undefined;
+  assert.equal((await player.ask()).pid, a.pid);
+});
+
+await play("friends wait for the room of a stopped process, and others do not", 3, {}, async (fleet, _, a, b) => {
+  const { roomId } = await a.ask("create", "party", { code: "abc" });
+  const rooms = [await a.client.joinById(roomId)];
+  const resume = stop(a);
+  await until(async () => !(await isListed(b, a)));
+  rooms.push(await b.client.joinOrCreate("party", { code: "xyz" }));
+  await assert.rejects(b.client.joinById(roomId), /does not answer/);
+  const friends = [b.client.joinById(roomId), b.client.joinOrCreate("party", { code: "abc" })];
+  rooms.push(await b.client.joinOrCreate("party", { code: "xyz" }));
+  resume();
+  rooms.push(...(await Promise.all(friends)));
+  assert.deepEqual(
+    rooms.map((room) => room.roomId === roomId),
+    [true, false, false, true, true],
+  );
+  await Promise.all(rooms.map((room) => room.leave()));
+});
+
+await play("players notice nothing while the other voters are stopped", 3, {}, async (fleet, enter, a, b, c) => {
+  const [player] = await enter(a, [a]);
+  await player.mature();
+  const resume = stop(b, c);
+  await until(() => isHalted(a));
+  for (const end = performance.now() + LONG_MS; performance.now() < end; await sleep(100)) await player.ask("ping");
+  resume();
+  await playOn(fleet, a, [player]);
+  assert.deepEqual(player.pauses, []);
+});
+
+await play("an outage pauses a match, and the game's hooks see nothing", 3, NO_SIGN, async (fleet, enter, a, b, c) => {
+  const [player] = await enter(a, [a]);
+  // Without the holds, these attempts would be used up in less than two seconds.
+  Object.assign(player.room.reconnection, { maxRetries: 4, maxDelay: 200 });
+  await player.mature();
+  const resume = stop(b, c);
+  await until(() => !player.isBack);
+  await sleep(LONG_MS);
+  resume();
+  await playOn(fleet, a, [player]);
+  assert.equal((await player.ask("truth")).drops, 0);
+});
+
+await play("a seat does not expire during an outage", 3, NO_SIGN, async (fleet, enter, a, b, c) => {
+  const players = await enter(a, [a, b]);
+  await mature(players);
+  const resume = stop(b, c);
+  fleet.markDown(b);
+  await until(() => isHalted(a));
+  await sleep(LONG_MS);
+  resume();
+  await playOn(fleet, a, players);
+});
+
+await play(
+  "SIGTERM during an outage leaves the match to the others",
+  3,
+  { attach: { drainSeconds: 3 } },
+  async (fleet, enter, a, b, c) => {
+    const [player] = await enter(a, [a]);
+    await Promise.all([player.ask("save"), player.mature()]);
+    const resume = stop(b, c);
+    a.signal("SIGTERM");
+    assert.equal((await a.ended).code, 0);
+    resume();
+    await until(() => player.isBack && player.pauses.length > 0);
+    await playOn(fleet, fleet.byPid((await player.ask("truth")).pid), [player]);
+  },
+);
+
+await play(
+  "SIGTERM loses no match to a successor that blocks meanwhile",
+  2,
+  { attach: { drainSeconds: 3 } },
+  async (fleet, enter, a, b) => {
+    const [player] = await enter(a, [a]);
+    await player.mature();
+    const wake = block(fleet, b);
+    a.signal("SIGTERM");
+    assert.equal((await a.ended).code, 0);
+    wake();
+    await until(() => player.isBack && player.pauses.length > 0);
+    await playOn(fleet, b, [player]);
+  },
+);
+
+finish();
