@@ -13,7 +13,7 @@ const { QuorateError } = require("../error.cjs");
 if (!MessageType)
   throw new Error("quorate/socket.io needs socket.io-adapter 2.5.4 or later: run `npm update socket.io-adapter`");
 
-const { holdBack } = require("./hold.cjs");
+const { exceptInOrder, holdBack } = require("./hold.cjs");
 const { isRecoverable, offsetOf } = require("./log.cjs");
 const { Online } = require("./online.cjs");
 const { Sessions } = require("./sessions.cjs");
@@ -245,7 +245,8 @@ class QuorateAdapter extends ClusterAdapter {
       if (isRecoverable(data.packet, data.opts.flags))
         this.each(data.opts, ({ id }) => this.recovery?.sent(id, offset));
     }
-    this.onMessage(/** @type {any} */ (Object.assign(message, { uid })), offset);
+    const opts = type === MessageType.BROADCAST && { ...data.opts, except: exceptInOrder(data.opts.except) };
+    this.onMessage(/** @type {any} */ ({ ...message, uid, data: opts ? { ...data, opts } : data }), offset);
     if (type === MessageType.SOCKETS_JOIN && message.isRequest) {
       this.inEffect(data.rooms).then(() => this.fleet.requests.respond(uid, type, { requestId: seq }));
     } else if (type === MessageType.BROADCAST && message.isRequest) {
@@ -277,7 +278,8 @@ class QuorateAdapter extends ClusterAdapter {
     const offset = log && isRecoverable(packet, opts.flags) && offsetOf(log.position);
     if (offset) this.each(opts, ({ id }) => this.recovery?.sent(id, offset));
     // Copy the packet, because a parent namespace passes the same object to all its children.
-    local.broadcast.call(this, { ...packet, data: offset ? [...packet.data, offset] : packet.data }, opts);
+    const copy = { ...packet, data: offset ? [...packet.data, offset] : packet.data };
+    local.broadcast.call(this, copy, { ...opts, except: new Set(exceptInOrder(opts.except)) });
   }
 
   /** @param {any} packet @param {Options} opts @param {(count: number) => void} countClients @param {(response: unknown) => void} ack */
@@ -390,7 +392,7 @@ class QuorateAdapter extends ClusterAdapter {
 
   /**
    * Waits for this server's pending writes, and returns the replicated member sets. Returns undefined if they may be
-   * incomplete: a server lacks the `online` setting, or the sets are being rebuilt.
+   * incomplete: a server lacks the `online` setting or has lost its session, or the sets are being rebuilt.
    */
   async completeSets() {
     if (!(await this.fleet.whenStarted())) throw new QuorateError("TRYAGAIN", "the adapter has not joined its cluster");
@@ -400,7 +402,7 @@ class QuorateAdapter extends ClusterAdapter {
     // A database flush deletes both the server table and the sets, so a missing row means that the sets need
     // rebuilding.
     if (!(await reader.command(["HGET", table, uid], 0))) await this.fleet.readTable();
-    return this.fleet.refilling ? undefined : this.online;
+    return this.fleet.refilling || !this.fleet.absences.isEmpty ? undefined : this.online;
   }
 
   /** @param {string} [room] */

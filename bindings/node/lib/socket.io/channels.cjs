@@ -12,9 +12,9 @@ const { backOff } = require("./backoff.cjs");
 const UID_LENGTH = 12;
 /**
  * The payload types. A `REQUEST` is never batched, because its receivers are counted. A `MIRROR` is a copy of a message
- * in the recovery log, for servers that do not read the log.
+ * in the recovery log, for servers that do not read the log. A `CATCH_UP` has no lines (see `catch-up.cjs`).
  */
-const Kind = { PLAIN: "m", REQUEST: "q", RESPONSE: "r", MIRROR: "l" };
+const Kind = { PLAIN: "m", REQUEST: "q", RESPONSE: "r", MIRROR: "l", CATCH_UP: "c" };
 /** Consecutive messages to one channel are batched into payloads of up to this many characters. */
 const BATCH_MAX = 64 * 1024;
 /** With this many payloads queued, they are published without waiting for the end of the event loop turn. */
@@ -25,7 +25,7 @@ const SENDERS_MAX = 4096;
 const newUid = () => randomBytes(UID_LENGTH).toString("base64url").slice(0, UID_LENGTH);
 
 /** @typedef {import("./fleet.cjs").Fleet} Fleet */
-/** @typedef {{ channel: string, kind: string, text: string, counted?: (count: Promise<number>) => void }} Payload */
+/** @typedef {{ channel: string, kind: string, text: string, lastSeq: number, counted?: (count: Promise<number | null>) => void }} Payload */
 
 class Channels {
   /** @param {Fleet} fleet */
@@ -33,7 +33,7 @@ class Channels {
     /** @type {Fleet} */
     this.fleet = fleet;
     this.handle = fleet.handle;
-    /** @type {Map<string, { users: number, inEffect?: Promise<void> }>} */
+    /** @type {Map<string, { users: number, since: number, inEffect?: Promise<void> }>} */
     this.held = new Map();
     /** @type {Payload[]} */
     this.waiting = [];
@@ -60,7 +60,7 @@ class Channels {
    * @param {string} channel
    */
   hold(channel) {
-    const held = this.held.get(channel) ?? { users: 0 };
+    const held = this.held.get(channel) ?? { users: 0, since: performance.now() };
     held.users += 1;
     if (held.users === 1 && !this.isClosed) {
       this.held.set(channel, held);
@@ -81,6 +81,12 @@ class Channels {
       () => this.handle.unsubscribe(channel),
       () => !this.held.has(channel),
     );
+  }
+
+  /** Returns for how many milliseconds each channel has been held. @returns {Array<[string, number]>} */
+  ages() {
+    const now = performance.now();
+    return [...this.held].map(([channel, { since }]) => [channel, Math.ceil(now - since)]);
   }
 
   /** @param {string} channel */
@@ -119,7 +125,7 @@ class Channels {
 
   /**
    * Queues a message, to be published by the end of this event loop turn. `counted` receives a promise of the number of
-   * subscriptions that it reached.
+   * subscriptions that it reached, or of null if a node has not answered.
    *
    * @param {string} channel
    * @param {string} kind
@@ -128,18 +134,21 @@ class Channels {
    */
   send(channel, kind, line, counted) {
     const last = this.waiting.at(-1);
+    const lastSeq = parseInt(line, 10);
     if (last?.channel === channel && last.kind === kind && !counted && last.text.length + line.length < BATCH_MAX) {
       last.text += `\n${line}`;
+      last.lastSeq = lastSeq;
       return;
     }
-    const count = this.waiting.push({ channel, kind, text: this.fleet.uid + kind + line, counted });
+    const count = this.waiting.push({ channel, kind, text: this.fleet.uid + kind + line, lastSeq, counted });
     if (count === 1) setImmediate(() => this.flush());
     else if (count === WAITING_MAX) this.flush();
   }
 
   flush() {
-    for (const { channel, text, counted } of this.waiting.splice(0)) {
-      const sent = this.handle.publish(channel, text, counted !== undefined);
+    for (const { channel, text, lastSeq, counted } of this.waiting.splice(0)) {
+      this.fleet.catchUp.keep(channel, text, lastSeq);
+      const sent = this.handle.publish(channel, text, counted !== undefined, true);
       if (counted) counted(sent);
       else
         sent.catch((/** @type {Error} */ error) =>
@@ -148,14 +157,33 @@ class Channels {
     }
   }
 
+  /** Sends a `CATCH_UP` to one server. Its sender repeats a question that fails. @param {string} uid @param {string} text */
+  sendUnnumbered(uid, text) {
+    this.handle.publish(this.fleet.inbox(uid), this.fleet.uid + Kind.CATCH_UP + text).catch(() => {});
+  }
+
+  /** Returns the sequence number of a payload's first message. @param {string} payload */
+  seqOf(payload) {
+    return parseInt(payload.slice(UID_LENGTH + 1), 10);
+  }
+
   /** @param {string} _channel @param {string} payload */
   receive(_channel, payload) {
     const { fleet } = this;
-    const kind = payload[UID_LENGTH];
-    if (payload.startsWith(fleet.uid)) {
-      if (kind === Kind.REQUEST) fleet.requests.echoed(parseInt(payload.slice(UID_LENGTH + 1), 10));
-      return;
+    const [uid, kind] = [payload.slice(0, UID_LENGTH), payload[UID_LENGTH]];
+    if (uid === fleet.uid) {
+      if (kind === Kind.REQUEST) fleet.requests.echoed(this.seqOf(payload));
+    } else if (kind === Kind.CATCH_UP) {
+      fleet.catchUp.receive(uid, payload.slice(UID_LENGTH + 1));
+    } else if (!fleet.catchUp.holds(uid, payload)) {
+      this.handlePayload(payload);
     }
+  }
+
+  /** Delivers the messages of another server. @param {string} payload */
+  handlePayload(payload) {
+    const { fleet } = this;
+    const kind = payload[UID_LENGTH];
     if (kind === Kind.MIRROR && fleet.log) return;
     const uid = payload.slice(0, UID_LENGTH);
     for (const line of payload.slice(UID_LENGTH + 1).split("\n")) {

@@ -8,7 +8,9 @@
 const { setImmediate: nextTurn, setTimeout: sleep } = require("node:timers/promises");
 const { QuorateError } = require("../error.cjs");
 const { BOUND, Handle } = require("../handle.cjs");
+const { Absences } = require("./absences.cjs");
 const { PASSING, backOff } = require("./backoff.cjs");
+const { CatchUp, REVISION } = require("./catch-up.cjs");
 const { Channels, Kind, newUid } = require("./channels.cjs");
 const { Emitters } = require("./emitters.cjs");
 const { Log, audienceOf } = require("./log.cjs");
@@ -35,9 +37,9 @@ const WARNING_MS = 10_000;
 /** @typedef {{ key: string, online: boolean, requestTimeoutMs: number, recoveryBytesMax: number }} Settings */
 /**
  * A row of the server table. `since` is the log index at which the server started. Servers of quorate 0.3 write neither
- * `revision` nor `node`.
+ * `revision` nor `node`, and those up to 0.5 no `sign`.
  *
- * @typedef {{ hasLog: boolean, online: boolean, revision?: number, since?: number, node?: string }} Peer
+ * @typedef {{ hasLog: boolean, online: boolean, revision?: number, since?: number, node?: string, sign?: import("../life-sign.cjs").Sign }} Peer
  */
 /**
  * A message between servers. A numeric `type` is a Socket.IO `MessageType`, and a string is one of this adapter's own
@@ -83,6 +85,8 @@ class Fleet {
     this.isStarted = false;
     /** Whether the adapter has stopped, because its node has stopped, it has failed, or the server has closed. */
     this.isOver = false;
+    /** Whether the node has no contact with a majority. */
+    this.isHalted = false;
     this.isTableStale = false;
     /** The servers whose rows have to be read again. @type {Set<string>} */
     this.staleRows = new Set();
@@ -99,6 +103,10 @@ class Fleet {
     this.reading = undefined;
     /** @type {Promise<void> | undefined} */
     this.closed = undefined;
+    /** @type {Absences} */
+    this.absences = new Absences(this);
+    /** @type {CatchUp} */
+    this.catchUp = new CatchUp(this);
     /** @type {Channels} */
     this.channels = new Channels(this);
     /** @type {Requests} */
@@ -116,7 +124,7 @@ class Fleet {
     /** @type {Emitters} */
     this.emitters = new Emitters(this);
     /** @type {Peer} */
-    this.own = { hasLog: this.log !== undefined, online: settings.online, revision: 1 };
+    this.own = { hasLog: this.log !== undefined, online: settings.online, revision: REVISION };
     this.onEvent = this.onEvent.bind(this);
     handle.shared.events.on("event", this.onEvent);
     handle.onLost = /** @type {any} */ (this.onLost.bind(this));
@@ -210,6 +218,7 @@ class Fleet {
   async start() {
     await Promise.all([this.channels.hold(this.inbox(this.uid)), this.channels.hold(this.everyone)]);
     if (this.hasCluster) this.own.node = (await this.handle.status({ withMembers: false })).node.id;
+    this.own.sign = await this.absences.open();
     await this.log?.start();
     this.own.since = this.log?.history;
     await Promise.all([this.emitters.start(), this.log && this.shares.refresh()]);
@@ -249,7 +258,7 @@ class Fleet {
     }
   }
 
-  /** Notifies the other servers that the table has changed. @param {Peer} [own] @param {(count: Promise<number>) => void} [counted] */
+  /** Notifies the other servers that the table has changed. @param {Peer} [own] @param {(count: Promise<number | null>) => void} [counted] */
   announce(own, counted) {
     this.channels.send(this.everyone, Kind.PLAIN, this.line({ type: "table", data: { own } }), counted);
   }
@@ -294,7 +303,7 @@ class Fleet {
       // An announcement that arrived during the read is newer than the row.
       if (uid === this.uid || staleRows.has(uid)) continue;
       if (rows.get(uid)) peers.set(uid, JSON.parse(rows.get(uid)));
-      else if (!this.refilling) peers.delete(uid);
+      else if (!this.refilling && !this.absences.keeps(uid)) peers.delete(uid);
     }
     this.setPeers(peers);
   }
@@ -325,6 +334,8 @@ class Fleet {
   /** @param {string} name @param {string} [reason] @param {string} [node] */
   onEvent(name, reason, node) {
     if (name === "stopped") this.fail(new QuorateError("STOPPED", reason));
+    if (name === "halted" || name === "resumed") this.isHalted = name === "halted";
+    if (name === "halted") for (const uid of this.peers.keys()) this.absences.checkDeath(uid);
     if (name === "sessionRenewed" && !this.closed) this.announce(this.own);
     if (name === "boundTaken") {
       this.endedNodes.add(String(node));
@@ -336,9 +347,15 @@ class Fleet {
   /**
    * @param {string} cause
    * @param {number | null} count the number of lost messages; null if unknown, as after a process dies
+   * @param {string | null} [publisher] the id of the node whose link has broken, unless several have
    */
-  onLost(cause, count) {
+  onLost(cause, count, publisher) {
     if (cause === "keyspace") return;
+    if (cause !== "link" || !this.catchUp.begin(publisher, count)) this.noteLoss(cause, count);
+  }
+
+  /** Reports messages that are lost for good. @param {string} cause @param {number | null} count */
+  noteLoss(cause, count) {
     if (count !== null) this.requests.lost();
     const why = cause === "slow" ? "this process was too slow" : "the link to another process broke";
     this.report(count === null ? "messages may be missing" : "messages are missing", new QuorateError("LOST", why));
@@ -475,6 +492,7 @@ class Fleet {
   fail(error) {
     if (this.isOver) return;
     this.isOver = true;
+    this.absences.close();
     this.warn("the adapter has stopped, and this process takes no clients", error);
     this.dropClients();
   }
@@ -503,6 +521,7 @@ class Fleet {
       // could take over logging the Redis emitters' packets while this one still writes them.
       if (this.outbox.running && (await this.whenStarted()))
         await Promise.race([this.outbox.running, sleep(START_MAX_MS, undefined, { ref: false })]);
+      this.absences.close();
       const removed = this.writes.put(this.table, () => this.writer.command(["HDEL", this.table, this.uid], BOUND));
       const deadline = performance.now() + CLOSE_MAX_MS;
       const isBusy = () => this.requests.pending.size > 0 || (this.writes.running ?? this.outbox.running) !== undefined;

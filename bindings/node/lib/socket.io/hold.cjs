@@ -13,6 +13,10 @@
  * @type {WeakMap<object, (until: Promise<unknown>) => void>}
  */
 const holders = new WeakMap();
+/** The number of barriers, on all connections, that are not over. */
+let barriers = 0;
+/** A room without members. */
+const NOBODY = Symbol("nobody");
 
 /** @param {any} conn */
 function wrap(conn) {
@@ -55,7 +59,9 @@ function wrap(conn) {
   return (/** @type {Promise<unknown>} */ until) => {
     const wait = { isOver: false };
     queue.push(wait);
+    barriers += 1;
     until.then(() => {
+      barriers -= 1;
       wait.isOver = true;
       release(false);
       // Compact the queue, which may never become empty if the client joins rooms continuously.
@@ -71,4 +77,13 @@ function holdBack(conn, until) {
   hold(until);
 }
 
-module.exports = { holdBack };
+/**
+ * Returns the rooms to exclude from a broadcast, such that it cannot overtake buffered packets. On uWebSockets.js,
+ * Socket.IO bypasses `write` for a broadcast that excludes no room.
+ *
+ * @param {Iterable<string>} [except]
+ * @returns {any[]}
+ */
+const exceptInOrder = (except = []) => (barriers === 0 ? [...except] : [...except, NOBODY]);
+
+module.exports = { exceptInOrder, holdBack };

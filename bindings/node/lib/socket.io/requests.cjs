@@ -28,7 +28,7 @@ const PER_SERVER_MS = 5;
  * @property {(response: Message, uid: string) => boolean} take takes a response, and tells whether it was that
  *   server's last
  * @property {(error?: Error) => void} end
- * @property {number} copies the number of copies delivered; `Infinity` until publishing returns it
+ * @property {number} copies the number of copies delivered; `Infinity` unless publishing has counted them all
  * @property {number} confirmed
  * @property {Set<string>} heard the servers that have confirmed a copy or the roll call
  * @property {Set<string>} open the servers that have sent `got`, but not their last response
@@ -104,7 +104,8 @@ class Requests {
         (channel) => new Promise((counted) => fleet.channels.send(channel, Kind.REQUEST, line, counted)),
       );
       Promise.all(counts).then((all) => {
-        request.copies = all.reduce((sum, count) => sum + count, 0);
+        // The count leaves out nodes that do not answer, or that have lost their session, although they may be alive.
+        if (fleet.absences.isEmpty) request.copies = all.reduce((sum, count) => sum + (count ?? Infinity), 0);
         this.check(request);
       }, end);
     });
@@ -140,6 +141,7 @@ class Requests {
     if (isLogged && fleet.isLogged) fleet.route([fleet.everyone], line);
     else fleet.channels.send(fleet.everyone, Kind.PLAIN, line);
     for (const request of roll) this.expectAll(request);
+    if (fleet.isHalted) for (const uid of fleet.peers.keys()) fleet.absences.checkDeath(uid);
   }
 
   /** @param {Request} request */

@@ -102,16 +102,27 @@ for (const [mode, options] of MODES) {
     const clients = await spread(servers, { rooms: "a" });
     const leaver = await servers.connect(servers[2], { rooms: "a" });
     servers[2].child.kill("SIGSTOP");
-    assert.equal(await servers[0].run(async ({ io }) => (await io.fetchSockets()).length), 2);
-    await until("its members are gone", async () => (await sizeOf(servers[0], "a")) === 2);
-    leaver.disconnect();
+    const count = () => servers[0].run(async ({ io }) => (await io.fetchSockets()).length);
+    const early = count();
+    await until("its row is gone", () =>
+      servers[0].run(async ({ node }) => (await node.hlen("socket.io:servers")) === 2),
+    );
+    await servers[0].run(({ io }) => io.to("a").emit("news", 1));
+    const late = [count(), sizeOf(servers[0], "a")];
+    await assert.rejects(
+      servers[0].run(({ io }) => io.in("a").timeout(500).fetchSockets()),
+      { code: "TIMEOUT" },
+    );
     servers[2].child.kill("SIGCONT");
+    assert.deepEqual(await Promise.all([early, ...late]), [4, 4, 4]);
+    leaver.disconnect();
     await servers.know(3);
     await until(
       "its members are back",
       async () => String(await membersOf(servers[0], "a")) === String(ids(...clients)),
     );
     await drain(servers[0], clients);
+    assert.deepEqual(clients[2].got("news"), [1]);
     assert.equal(await servers[0].run(async ({ io }) => (await io.in("a").fetchSockets()).length), 3);
   });
 
@@ -132,6 +143,84 @@ for (const [mode, options] of MODES) {
     assert.deepEqual([await membersOf(servers[0]), await errorsOf(servers[0])], [ids(clients[0], clients[1]), []]);
   });
 }
+
+test("broadcasts that a stop has interrupted arrive once and in order, but not in a room joined later", async (t) => {
+  const servers = await start(t, 3, { isApart: true });
+  const clients = await spread(servers, { rooms: ["a", "b"] });
+  await servers[0].run(({ io }) => io.to("later").emit("early"));
+  await clients[2].emitWithAck("join", "later");
+  await servers[0].run(({ io, seen }) => {
+    seen.timer = setInterval(() => io.to(seen.length % 3 ? "a" : ["a", "b"]).emit("n", seen.push(0) - 1), 10);
+  });
+  servers[2].child.kill("SIGSTOP");
+  await until("its row is gone", () =>
+    servers[1].run(async ({ node }) => (await node.hlen("socket.io:servers")) === 2),
+  );
+  servers[2].child.kill("SIGCONT");
+  const before = clients[1].got("n").length;
+  await until("the later ones arrive", () => clients[2].got("n").at(-1) > before + 50, 30_000);
+  const sent = await servers[0].run(({ seen }) => clearInterval(seen.timer) ?? seen.length);
+  await drain(servers[0], clients);
+  assert.deepEqual([clients[2].got("n"), clients[2].got("early"), await errorsOf(servers[2])], [range(sent), [], []]);
+});
+
+test("a loss that the sender cannot make up for is reported", async (t) => {
+  const servers = await start(t, 3, { isApart: true });
+  const client = await servers.connect(servers[2], { rooms: "a" });
+  servers[2].child.kill("SIGSTOP");
+  await until("its row is gone", () =>
+    servers[0].run(async ({ node }) => (await node.hlen("socket.io:servers")) === 2),
+  );
+  await servers[0].run(({ io }) => [0, 1, 2, 3, 4].forEach((n) => io.to("a").emit("n", n, "x".repeat(1 << 20))));
+  servers[2].child.kill("SIGCONT");
+  await until("the last one arrives", () => client.got("n").includes(4), 30_000);
+  assert.deepEqual(client.got("n"), [2, 3, 4]);
+  assert.match(String(await errorsOf(servers[2])), /LOST messages .* missing/);
+});
+
+test("a stopped process counts as dead after its limit, or when it is killed", async (t) => {
+  const servers = await start(t, 2, { node: {}, settings: PATIENT });
+  const [first, second] = [await servers.add({ node: { hangTimeoutMs: 2_000 } }), await servers.add()];
+  await servers.know(4);
+  await servers.haveThreeVoters();
+  await spread(servers);
+  const count = () => servers[0].run(async ({ io }) => (await io.fetchSockets()).length);
+  first.child.kill("SIGSTOP");
+  assert.equal(await count(), 3);
+  await first.kill();
+  await servers.haveThreeVoters(servers.living());
+  second.child.kill("SIGSTOP");
+  const counted = count();
+  await until("its row is gone", () =>
+    servers[0].run(async ({ node }) => (await node.hlen("socket.io:servers")) === 2),
+  );
+  await second.kill();
+  assert.equal(await counted, 2);
+});
+
+test("a broadcast that uWebSockets.js would publish does not overtake packets that are held back", async (t) => {
+  const servers = await start(t, 2);
+  await servers[0].run(({ io }) => {
+    // Socket.IO replaces this method on uWebSockets.js, with one that does not call `write` unless rooms are excluded.
+    const memory = Object.getPrototypeOf(Object.getPrototypeOf(Object.getPrototypeOf(io.of("/").adapter)));
+    const { broadcast } = memory;
+    memory.broadcast = function (packet, opts) {
+      if (opts.except.size > 0) return broadcast.call(this, packet, opts);
+      this.apply(opts, ({ conn }) => conn.transport.socket.send(`42${JSON.stringify(packet.data)}`));
+    };
+    io.on("connection", (socket) =>
+      socket.on("enter", () => {
+        socket.join("table");
+        socket.emit("state");
+        io.to("table").emit("change");
+      }),
+    );
+  });
+  const client = await servers.connect(servers[0]);
+  client.emit("enter");
+  await until("both arrive", () => client.events.length === 2);
+  assert.deepEqual(client.events, [["state"], ["change"]]);
+});
 
 test("slow requests share their roll calls", async (t) => {
   const servers = await start(t, 3, { settings: { requestTimeoutMs: 1_000 } });

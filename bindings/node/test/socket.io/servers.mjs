@@ -101,9 +101,9 @@ export class Servers extends Array {
   }
 
   /** Asks the leader, because `voters` in a status also lists the nodes of a change that is half done. */
-  async haveThreeVoters() {
+  async haveThreeVoters(servers = this) {
     const decisions = () =>
-      Promise.all(this.map((server) => server.run(async ({ node }) => (await node.status()).manager?.decision)));
+      Promise.all(servers.map((server) => server.run(async ({ node }) => (await node.status()).manager?.decision)));
     await until("three voters", async () => (await decisions()).includes("nothing: 3 of 3 voters answer"));
   }
 
