@@ -32,12 +32,13 @@ class Fleet {
   /** @param {string[]} command @param {FleetOptions} options */
   constructor(command, options) {
     const { machines = 3, timeoutMs = 60_000, waitForPort = true, urlOptions, rngSeed, ...others } = options;
-    const { cwd, env, verbose, ...unknown } = others;
+    const { waitForNodes = true, cwd, env, verbose, ...unknown } = others;
     if (!Array.isArray(command) || command.length === 0)
       throw new TypeError('the command must be an array, such as ["node", "server.mjs"]');
     for (const name of Object.keys(unknown)) throw new TypeError(`${name} is not an option of a test fleet`);
     const words = ["chaos", "--control", `--machines=${machines}`, `--timeout=${timeoutMs}ms`];
     if (waitForPort) words.push("--wait-for-port");
+    if (!waitForNodes) words.push("--without-nodes");
     if (urlOptions) words.push(`--url-options=${urlOptions}`);
     if (rngSeed !== undefined) words.push(`--rng-seed=${rngSeed}`);
     // Pass NODE_OPTIONS under another name, so that they apply only to the game's processes. A module preloaded into
@@ -97,6 +98,10 @@ class Fleet {
   stop = (machine) => this.#step({ stop: machine });
   /** @param {number} machine */
   restart = (machine) => this.#step({ restart: machine });
+  /** @param {number} machine */
+  stall = (machine) => this.#step({ stall: machine });
+  /** @param {number} machine */
+  resume = (machine) => this.#step({ resume: machine });
   settle = () => this.#step("settle");
 
   /** @param {() => unknown} condition */

@@ -10,6 +10,11 @@ export interface FleetOptions {
   urlOptions?: string;
   /** Whether `start` and `settle` wait until each process listens at its `PORT`. Default `true`. */
   waitForPort?: boolean;
+  /**
+   * Whether `start` and `settle` wait for the nodes. Default `true`. Set it to `false` for a game that has no node, such
+   * as one that uses Redis. `settle` then resolves to `undefined`, and network faults have no effect.
+   */
+  waitForNodes?: boolean;
   /** How long `start`, `settle`, `stop` and `until` wait. Default 60,000. */
   timeoutMs?: number;
   /** Seeds the loss of packets. */
@@ -42,17 +47,21 @@ export declare class Fleet {
   delay(one: number[], other: number[], delayMs: number): Promise<void>;
   /** Drops a share, from 0 to 1, of the packets between two groups. */
   lose(one: number[], other: number[], share: number): Promise<void>;
-  /** Ends all cuts, delays and losses. */
+  /** Ends all cuts, delays, losses and stalls. */
   heal(): Promise<void>;
   /** Sends SIGKILL, and waits until the process has ended. */
   kill(machine: number): Promise<void>;
-  /** Sends SIGTERM, and waits until the process has ended. */
+  /** Sends SIGTERM, resumes a stalled process, and waits until the process has ended. */
   stop(machine: number): Promise<void>;
   /** Starts a new process, after killing one that still runs. `settle` waits until it is ready. */
   restart(machine: number): Promise<void>;
+  /** Freezes the process with SIGSTOP. Rejects on Windows, and if the machine has no process. */
+  stall(machine: number): Promise<void>;
+  /** Lets a stalled process continue, with SIGCONT. */
+  resume(machine: number): Promise<void>;
   /**
    * Waits until all running nodes are ready under one leader, enough of them are voters, and the sessions of killed
-   * nodes have ended. Returns the number of the leader's machine.
+   * and stalled nodes have ended. Returns the number of the leader's machine.
    */
   settle(): Promise<number>;
   /**

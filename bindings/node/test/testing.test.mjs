@@ -48,6 +48,42 @@ describe("a test fleet", { concurrency: true }, () => {
     assert.deepEqual(readdirSync(TMPDIR), []);
   });
 
+  it("settles without a stalled machine, and takes it back", async (t) => {
+    const fleet = await Fleet.start(program(SHOP), { cwd });
+    t.after(() => fleet.close());
+    const stalled = await fleet.settle();
+    await fleet.stall(stalled);
+    assert.notEqual(await fleet.settle(), stalled);
+    await fleet.resume(stalled);
+    await fleet.settle();
+    assert.equal(await (await fetch(fleet.url(stalled, "/open"))).json(), true);
+  });
+
+  it("stalls a game without nodes, and ends it while it is stalled", async () => {
+    const game = program(`import { createServer } from "node:http";
+      process.on("SIGTERM", () => (console.log("graceful"), process.exit()));
+      createServer((_, response) => response.end()).listen(process.env.PORT, "127.0.0.1");`);
+    // The shell stays as the game's parent.
+    const fleet = await Fleet.start(["sh", "-c", '"$@"; exit', "sh", ...game], { machines: 2, waitForNodes: false });
+    await fleet.stall(0);
+    let isAnswered = false;
+    const answer = fetch(fleet.url(0)).then(() => (isAnswered = true));
+    assert.equal(await fleet.settle(), undefined);
+    await fetch(fleet.url(1));
+    assert.equal(isAnswered, false);
+    await Promise.all([fleet.heal(), answer]);
+
+    await Promise.all([fleet.stall(0), fleet.stop(0)]);
+    await fleet.until(() => fleet.log.includes("0 | graceful"));
+    await assert.rejects(fleet.stall(0), /machine 0 has no process/);
+    await assert.rejects(fleet.resume(2), /no machine 2/);
+    await Promise.all([fleet.stall(1), fleet.restart(1), fleet.settle()]);
+    await fetch(fleet.url(1));
+    await fleet.stall(1);
+    await fleet.close();
+    await fleet.until(() => fetch(fleet.url(1)).then(() => false, Boolean));
+  });
+
   it("says why it cannot start", async () => {
     await assert.rejects(Fleet.start(["sh", "-c", "exit 7"]), /has ended by itself \(exit status: 7\)/);
     await assert.rejects(Fleet.start(["./no-such-game"]), /cannot run/);

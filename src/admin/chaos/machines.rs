@@ -39,6 +39,13 @@ struct Machine {
     process: Option<Process>,
 }
 
+impl Machine {
+    /// Returns whether it has a process that is not stalled.
+    fn is_running(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| !process.is_stalled())
+    }
+}
+
 pub(super) struct Machines<'a> {
     flags: &'a Chaos,
     // Dropped before the testbed, so that no process writes into a removed folder.
@@ -108,7 +115,7 @@ impl<'a> Machines<'a> {
         }
     }
 
-    /// Executes `step`. Returns the leader's machine after [`Step::Settle`].
+    /// Executes `step`. Returns the leader's machine after [`Step::Settle`], if the game has nodes.
     pub(super) async fn apply(&mut self, step: &Step) -> Result<Option<usize>, String> {
         self.note(&step.to_string());
         match step {
@@ -119,16 +126,35 @@ impl<'a> Machines<'a> {
                 self.testbed.delay(one, other, Duration::from_millis(*ms))?
             }
             Step::Lose(one, other, share) => self.testbed.lose(one, other, *share)?,
-            Step::Heal => self.testbed.heal(),
+            Step::Heal => {
+                self.testbed.heal();
+                let processes = self.machines.iter_mut().filter_map(|it| it.process.as_mut());
+                processes.for_each(Process::resume);
+            }
             Step::Kill(machine) => self.end(*machine, Process::kill).await?,
             Step::Stop(machine) => self.end(*machine, Process::terminate).await?,
             Step::Restart(machine) => {
                 self.end(*machine, Process::kill).await?;
                 self.spawn(*machine)?;
             }
-            Step::Settle => return Box::pin(self.settle()).await.map(Some),
+            Step::Stall(machine) => {
+                let missing = || format!("machine {machine} has no process to stall");
+                self.process(*machine)?.ok_or_else(missing)?.stall()?;
+            }
+            Step::Resume(machine) => {
+                if let Some(process) = self.process(*machine)? {
+                    process.resume();
+                }
+            }
+            Step::Settle => return Box::pin(self.settle()).await,
         }
         Ok(None)
+    }
+
+    /// Returns a machine's process, or an error if the fleet has no such machine.
+    fn process(&mut self, machine: usize) -> Result<Option<&mut Process>, String> {
+        self.testbed.address(machine)?;
+        Ok(self.machines[machine].process.as_mut())
     }
 
     fn spawn(&mut self, machine: usize) -> Result<(), String> {
@@ -208,9 +234,9 @@ impl<'a> Machines<'a> {
         failure.map_or(Ok(()), |status| Err(format!("the check has failed ({status})")))
     }
 
-    async fn settle(&mut self) -> Result<usize, String> {
-        let Chaos { timeout, wait_for_port, .. } = *self.flags;
-        let running = self.machines.iter().enumerate().filter(|(_, it)| it.process.is_some());
+    async fn settle(&mut self) -> Result<Option<usize>, String> {
+        let Chaos { timeout, wait_for_port, without_nodes, .. } = *self.flags;
+        let running = self.machines.iter().enumerate().filter(|(_, it)| it.is_running());
         let running: Vec<_> = running.map(|(number, it)| (number, it.private, it.public)).collect();
         let mut config = Config::default();
         self.url.apply(&mut config);
@@ -222,12 +248,14 @@ impl<'a> Machines<'a> {
                 // The private address is not behind the relay, so a node answers during a cut too.
                 let silent =
                     |_| format!("machine {machine} runs no node with the given QUORATE_URL");
-                statuses.push((machine, client.status(private).await.map_err(silent)?.1));
+                if !without_nodes {
+                    statuses.push((machine, client.status(private).await.map_err(silent)?.1));
+                }
                 if wait_for_port && TcpStream::connect(public).await.is_err() {
                     return Err(format!("machine {machine} does not listen at its PORT, {public}"));
                 }
             }
-            settled_leader(&statuses, &config.cluster)
+            (!without_nodes).then(|| settled_leader(&statuses, &config.cluster)).transpose()
         };
         let mut reason = "not all nodes answer".to_owned();
         let settled = async {
@@ -246,7 +274,10 @@ impl<'a> Machines<'a> {
         client.close().await;
         let unsettled = || format!("the fleet has not settled within {timeout:?}: {reason}");
         let leader = leader?.ok_or_else(unsettled)?;
-        self.note(&format!("settled; machine {leader} leads"));
+        match leader {
+            Some(leader) => self.note(&format!("settled; machine {leader} leads")),
+            None => self.note("settled"),
+        }
         Ok(leader)
     }
 }

@@ -32,7 +32,7 @@ pub struct Chaos {
     /// How many faults to apply, one after the other
     #[arg(long, value_name = "N", default_value_t = 10)]
     rounds: u32,
-    /// The kinds of fault to choose from
+    /// The kinds of fault to choose from. A stall freezes a process, and is not available on Windows
     #[arg(
         long,
         value_name = "KINDS",
@@ -63,6 +63,9 @@ pub struct Chaos {
     /// Take the steps from standard input
     #[arg(long, hide = true)]
     control: bool,
+    /// The game runs no node, so do not wait for one
+    #[arg(long, hide = true, requires = "control")]
+    without_nodes: bool,
     /// The game's command. It gets QUORATE_URL, a free TCP port in PORT, and its number in
     /// QUORATE_MACHINE. {port} and {machine} in its arguments are replaced
     #[arg(value_name = "COMMAND", last = true, required = true)]
@@ -84,6 +87,9 @@ impl Chaos {
         if self.machines == 1 && !self.control && self.faults.iter().any(|it| it.needs_link()) {
             let text = "one machine has no link to cut; give --faults kill,stop or more machines";
             return Err(Failure::Usage(text.to_owned()));
+        }
+        if self.faults.contains(&Fault::Stall) {
+            process::check_stall_support().map_err(Failure::Usage)?;
         }
         let mut rng = StdRng::from_seed(random().map_err(|error| Failure::of_node(&error))?);
         let rng_seed = self.rng_seed.unwrap_or_else(|| rng.random_range(0..1_000_000));

@@ -14,6 +14,14 @@ use tokio::time::Instant;
 /// Longer lines of output are split.
 const LINE_BYTES_MAX: u64 = 16 * 1024;
 
+/// Fails on a system that cannot stall a process.
+pub(super) fn check_stall_support() -> Result<(), String> {
+    if cfg!(unix) {
+        return Ok(());
+    }
+    Err("a stall needs the signal SIGSTOP, which Windows does not have".to_owned())
+}
+
 /// Writes one line of the timeline, with the time since `started`.
 pub(super) fn write_line(out: &mut dyn Write, started: Instant, text: &str) {
     let line = format!("{:7.2}s  {text}\n", started.elapsed().as_secs_f64());
@@ -26,6 +34,7 @@ pub(super) fn write_line(out: &mut dyn Write, started: Instant, text: &str) {
 pub(super) struct Process {
     child: Child,
     output: JoinHandle<()>,
+    is_stalled: bool,
 }
 
 impl Process {
@@ -37,7 +46,7 @@ impl Process {
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
         let copy = move || copy_output(reader, &label, started);
         let output = std::thread::Builder::new().spawn(copy)?;
-        Ok(Self { child: command.spawn()?, output })
+        Ok(Self { child: command.spawn()?, output, is_stalled: false })
     }
 
     pub(super) fn exit_status(&mut self) -> Option<ExitStatus> {
@@ -55,6 +64,31 @@ impl Process {
         let _already_gone = kill_process_group(Pid::from_child(&self.child), Signal::TERM);
         #[cfg(not(unix))]
         self.kill();
+        // A stalled process handles the signal only when it runs again.
+        self.resume();
+    }
+
+    pub(super) const fn is_stalled(&self) -> bool {
+        self.is_stalled
+    }
+
+    /// Sends SIGSTOP.
+    pub(super) fn stall(&mut self) -> Result<(), String> {
+        check_stall_support()?;
+        #[cfg(unix)]
+        kill_process_group(Pid::from_child(&self.child), Signal::STOP)
+            .map_err(|error| format!("cannot stall the process: {error}"))?;
+        self.is_stalled = true;
+        Ok(())
+    }
+
+    /// Sends SIGCONT if the process is stalled.
+    pub(super) fn resume(&mut self) {
+        #[cfg(unix)]
+        if self.is_stalled {
+            let _already_gone = kill_process_group(Pid::from_child(&self.child), Signal::CONT);
+        }
+        self.is_stalled = false;
     }
 
     pub(super) fn kill(&mut self) {

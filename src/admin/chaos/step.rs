@@ -23,6 +23,8 @@ pub(super) enum Step {
     Kill(usize),
     Stop(usize),
     Restart(usize),
+    Stall(usize),
+    Resume(usize),
     Settle,
 }
 
@@ -40,13 +42,15 @@ impl fmt::Display for Step {
             Self::Kill(machine) => write!(f, "kill machine {machine}"),
             Self::Stop(machine) => write!(f, "stop machine {machine}"),
             Self::Restart(machine) => write!(f, "restart machine {machine}"),
+            Self::Stall(machine) => write!(f, "stall machine {machine}"),
+            Self::Resume(machine) => write!(f, "resume machine {machine}"),
             Self::Settle => f.write_str("wait for the fleet"),
         }
     }
 }
 
 /// A kind of fault, as `--faults` names it.
-#[derive(Clone, Copy, Debug, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Fault {
     Cut,
     OneWay,
@@ -54,11 +58,12 @@ pub(super) enum Fault {
     Loss,
     Kill,
     Stop,
+    Stall,
 }
 
 impl Fault {
     pub(super) const fn needs_link(self) -> bool {
-        !matches!(self, Self::Kill | Self::Stop)
+        !matches!(self, Self::Kill | Self::Stop | Self::Stall)
     }
 
     /// Chooses a fault of this kind, and returns it with the step that ends it.
@@ -74,6 +79,7 @@ impl Fault {
             Self::Loss => (Step::Lose(one, other, rng.random_range(0.05..0.4)), Step::Heal),
             Self::Kill => (Step::Kill(order[0]), Step::Restart(order[0])),
             Self::Stop => (Step::Stop(order[0]), Step::Restart(order[0])),
+            Self::Stall => (Step::Stall(order[0]), Step::Resume(order[0])),
         }
     }
 }
