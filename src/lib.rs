@@ -88,6 +88,8 @@ pub mod time;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod transport;
 pub mod tunnel;
+#[doc(hidden)]
+pub mod variables;
 
 pub use self::api::room;
 #[doc(hidden)]

@@ -8,6 +8,7 @@ use super::Failure;
 use crate::ids::Label;
 use crate::node::config::Url;
 use crate::rendezvous::lookup::{LocalCluster, SecretInfo, running_clusters};
+use crate::variables;
 
 /// A command's inputs other than its flags.
 #[derive(Clone, Debug)]
@@ -20,7 +21,7 @@ pub(super) struct Environment {
 
 impl Environment {
     pub(super) fn read() -> Self {
-        let url = std::env::var(Url::VARIABLE).ok().filter(|text| !text.trim().is_empty());
+        let url = variables::text(Url::VARIABLE).filter(|text| !text.trim().is_empty());
         // Without the folder in which this machine's processes meet, there are no local clusters to
         // find.
         let folder = crate::rendezvous::default_folder().unwrap_or_default();

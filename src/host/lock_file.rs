@@ -17,6 +17,7 @@ use super::temp_file::{STALE_FILE_RETENTION, create_new};
 use super::watch::Watch;
 use super::{Claim, Error, Evidence, claims};
 use crate::ids::{FormationId, NodeId};
+use crate::variables;
 
 const EXTENSION: &str = "lock";
 const READ_BYTES_MAX: u64 = 512;
@@ -304,7 +305,7 @@ pub(super) fn ensure_private(folder: &Path) -> Result<(), Error> {
 }
 
 pub(super) fn default_folder() -> Result<PathBuf, Error> {
-    let temporary = std::env::temp_dir();
+    let temporary = variables::temp_dir();
     #[cfg(unix)]
     let name = {
         use std::os::unix::fs::MetadataExt;

@@ -46,6 +46,7 @@ use crate::storage::{self, Disk, RealDisk};
 use crate::task;
 use crate::time::Clock;
 use crate::transport::{Class, Identity, Inbound, Incoming, Socket, Transport};
+use crate::variables;
 
 /// A node's external dependencies, which a simulation can replace.
 #[derive(Debug)]
@@ -205,10 +206,10 @@ impl Node {
 
 /// Reads `QUORATE_COPY`, which applies unless the URL has the option `copy`.
 pub(crate) fn copy_variable() -> Result<Option<CopyMode>, StartError> {
-    let Some(text) = std::env::var_os("QUORATE_COPY").filter(|it| !it.is_empty()) else {
+    let Some(text) = variables::text("QUORATE_COPY") else {
         return Ok(None);
     };
-    let mode = text.to_string_lossy().trim().parse().map(Some);
+    let mode = text.trim().parse().map(Some);
     Ok(mode.map_err(|expected| {
         super::config::Error::Url(format!("QUORATE_COPY must be {expected}"))
     })?)
@@ -283,7 +284,7 @@ fn init_fleet(
         Place::Folder(folder) => Some(folder.clone()),
         // A simulated fleet has real folders, but keeps its locks in memory.
         Place::Memory(_) if machine.is_some() => config.node.lock_dir.clone(),
-        Place::Memory(_) | Place::Nowhere => (!is_simulated).then(std::env::temp_dir),
+        Place::Memory(_) | Place::Nowhere => (!is_simulated).then(variables::temp_dir),
     };
     (Fleet::new(machine, folder, kernel), facts)
 }

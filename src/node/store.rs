@@ -11,6 +11,7 @@ use crate::consensus::{self, Backup, Consensus, LocalSettings, Remote, StoreAcce
 use crate::keyspace::Limits;
 use crate::time::Clock;
 use crate::transport::Credentials;
+use crate::variables::Variables;
 
 pub(super) struct StoreSetup {
     access: StoreAccess,
@@ -38,7 +39,8 @@ impl StoreSetup {
         };
         let (location, simulated) = machine.map(Machine::store).unwrap_or_default();
         let cluster = Some(config.cluster.id.to_string());
-        let access = StoreAccess { cluster, secrets, clock: clock.clone(), simulated };
+        let variables = Variables::current();
+        let access = StoreAccess { cluster, secrets, clock: clock.clone(), variables, simulated };
         let remote = location.map(|it| access.open(&it.to_string())).transpose();
         Ok(Self { remote: remote.map_err(|it| unusable(&it))?, access })
     }

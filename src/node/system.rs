@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::consensus::Budget;
+use crate::variables;
 
 /// `USER_HZ`, which is the same on every Linux architecture that Rust supports.
 const TICKS_PER_SECOND: u32 = 100;
@@ -33,7 +34,7 @@ impl Memory {
 /// Returns this process's memory budget, given a log of `log` bytes.
 pub(super) fn budget(log: u64) -> Budget {
     // PM2 passes its settings in the environment, this one in bytes.
-    let pm2 = std::env::var("max_memory_restart").ok().and_then(|bytes| bytes.parse().ok());
+    let pm2 = variables::text("max_memory_restart").and_then(|bytes| bytes.parse().ok());
     let limits = read_or_empty("/proc/self/limits");
     let rlimits = ["Max data size", "Max address space"].map(|name| soft_limit(&limits, name));
     Budget {

@@ -19,6 +19,7 @@ use crate::node::{Config, random};
 use crate::ordered::OrdSet;
 use crate::time::{Clock, timeouts};
 use crate::transport::{self, Capabilities, Identity, LinkInfo, Parts, Peer, Socket, Transport};
+use crate::variables::Variables;
 
 /// How long a seed may take to dial back and answer.
 const PROBE_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT;
@@ -113,6 +114,7 @@ async fn check_store(url: &Url) -> Result<Option<Finding>, Error> {
         cluster: url.cluster.as_ref().map(ToString::to_string),
         secrets: vec![url.secret.clone()],
         clock: Clock::system(),
+        variables: Variables::current(),
         simulated: None,
     };
     let id = random()?.first_chunk().copied().map_or(0, u64::from_le_bytes);

@@ -55,6 +55,7 @@ use crate::host;
 use crate::ids::Label;
 use crate::node::config::Url;
 use crate::node::{Config, Node, StartError};
+use crate::variables;
 
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -270,7 +271,7 @@ pub fn assemble_in<'a>(
 /// # Errors
 /// Fails if the user id cannot be determined.
 pub fn default_folder() -> Result<PathBuf, Error> {
-    match std::env::var_os(FOLDER_VARIABLE).filter(|folder| !folder.is_empty()) {
+    match variables::get(FOLDER_VARIABLE) {
         Some(folder) => Ok(folder.into()),
         None => Ok(host::Place::default_folder()?),
     }

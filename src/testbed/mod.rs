@@ -15,6 +15,7 @@ pub(crate) use self::settled::settled_leader;
 use crate::node::random;
 use crate::ordered::OrdMap;
 use crate::transport::{Link, MemoryNetwork, Secret};
+use crate::variables;
 
 const MACHINES_MAX: usize = 64;
 const DELAY_MAX: Duration = Duration::from_secs(60);
@@ -52,7 +53,7 @@ impl Testbed {
         };
         let seeds: Vec<_> = addresses.iter().map(ToString::to_string).collect();
         let url = format!("quorate://{}@{}/test?{url_options}", random_text()?, seeds.join(","));
-        let folder = std::env::temp_dir().join(format!("quorate-fleet-{:.16}", random_text()?));
+        let folder = variables::temp_dir().join(format!("quorate-fleet-{:.16}", random_text()?));
         let builder = &mut DirBuilder::new();
         #[cfg(unix)]
         std::os::unix::fs::DirBuilderExt::mode(builder, 0o700);

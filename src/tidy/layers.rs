@@ -17,6 +17,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("codec", 0),
     ("rdb", 0),
     ("ordered", 0),
+    ("variables", 0),
     ("command", 1),
     ("resp", 1),
     ("keyspace", 2),
@@ -79,6 +80,9 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("clap", &["main", "cli", "admin"]),
     ("tracing_subscriber", &["main", "cli", "bindings/node"]),
     ("ureq", &["admin"]),
+    ("std::env::var", &["variables", "main", "tier"]),
+    ("std::env::var_os", &["variables", "main", "tier"]),
+    ("std::env::temp_dir", &["variables"]),
     ("std::time::SystemTime", &["time"]),
     ("std::time::UNIX_EPOCH", &["time"]),
     ("std::time::Instant", &["time"]),
@@ -131,6 +135,8 @@ pub(super) fn check_paths(
                 }
             }
             Some(_) => {}
+            // Tests read their own switches.
+            None if home.contains(&"tests") && path.parts.starts_with(&["std", "env"]) => {}
             None => {
                 if let Some(advice) = owner_advice(top, &path.parts) {
                     report(path.line, advice);

@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::codec;
+use crate::{codec, variables};
 
 #[derive(Clone, Debug)]
 pub(crate) struct TlsClient(pub(super) Arc<ClientConfig>);
@@ -29,7 +29,7 @@ impl TlsClient {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(match authorities {
             Some(path) => read::<CertificateDer<'_>>(path)?,
-            None => rustls_native_certs::load_native_certs().certs,
+            None => system_authorities(),
         });
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
@@ -54,6 +54,21 @@ impl TlsClient {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         TlsConnector::from(Arc::clone(&self.0)).connect(name, stream).await.map_err(explain)
     }
+}
+
+/// Loads the authorities that `SSL_CERT_FILE` and `SSL_CERT_DIR` name, or else those of the system.
+fn system_authorities() -> Vec<CertificateDer<'static>> {
+    use rustls_native_certs::{load_certs_from_paths, load_native_certs};
+    let file = variables::get("SSL_CERT_FILE");
+    let folders = variables::get("SSL_CERT_DIR");
+    if file.is_none() && folders.is_none() {
+        return load_native_certs().certs;
+    }
+    let mut authorities = load_certs_from_paths(file.as_deref().map(Path::new), None).certs;
+    for folder in folders.iter().flat_map(std::env::split_paths) {
+        authorities.extend(load_certs_from_paths(None, Some(&folder)).certs);
+    }
+    authorities
 }
 
 /// Returns a certificate's `SubjectPublicKeyInfo` in DER.

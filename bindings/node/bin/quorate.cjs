@@ -3,9 +3,11 @@
 // The addon shares these commands with the `quorate` program.
 "use strict";
 
+const { entriesOf } = require("../lib/variables.cjs");
+
 /** @returns {number} the exit code */
 function main() {
-  /** @type {{ runCommandLine?: (words: string[]) => number }} */
+  /** @type {{ runCommandLine?: (words: string[], variables: string[][]) => number }} */
   const addon = require("../lib/native.cjs");
   if (!addon.runCommandLine)
     throw new Error(
@@ -17,7 +19,7 @@ function main() {
   // `testing.cjs` passes the game's NODE_OPTIONS under another name, so that they apply to the game's processes but not
   // to this one.
   if (process.env.QUORATE_GAME_NODE_OPTIONS) process.env.NODE_OPTIONS = process.env.QUORATE_GAME_NODE_OPTIONS;
-  return addon.runCommandLine(process.argv.slice(2));
+  return addon.runCommandLine(process.argv.slice(2), entriesOf(process.env));
 }
 
 try {

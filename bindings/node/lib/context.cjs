@@ -8,6 +8,7 @@ const { existsSync, realpathSync, rmSync } = require("node:fs");
 const { dirname, join } = require("node:path");
 const { runInThisContext } = require("node:vm");
 const { isMainThread } = require("node:worker_threads");
+const { entriesOf } = require("./variables.cjs");
 
 const VARIABLE = "QUORATE_TEST_RUN";
 /**
@@ -93,7 +94,13 @@ function context({ cluster }) {
   } catch {
     // The working directory was deleted. That is harmless, because `folder` is needed only for a warning.
   }
-  return { testRun: testRun(), project: folder, isWorker: !isMainThread, isDebugged: isDebugged() };
+  return {
+    testRun: testRun(),
+    project: folder,
+    isWorker: !isMainThread,
+    isDebugged: isDebugged(),
+    variables: entriesOf(process.env),
+  };
 }
 
 /** @type {Set<string>} */

@@ -118,6 +118,7 @@ class Handle {
 
   /** Returns the queue of the driver, whose calls keep an order of their own, as on the connection of RedisDriver. */
   driverQueue() {
+    this.shared.use();
     return (this.driverLane ??= this.shared.native.lane(this.shared.next(), false));
   }
 

@@ -19,6 +19,7 @@ const { QuorateError } = require("./error.cjs");
  * @property {boolean} isGone
  * @property {Login} [privateRedis]
  * @property {() => number} next
+ * @property {() => void} use
  * @property {(begin: (call: number) => void) => Promise<any>} askWithinLimit
  *
  * @typedef {import("node:http").IncomingMessage & { originalUrl?: string }} Request
@@ -119,6 +120,7 @@ class Ports {
   ioredis() {
     const shared = this.#shared;
     if (shared.isGone) throw new QuorateError("STOPPED", "this node has left its cluster");
+    shared.use();
     // The addon answers this call only when the port closes. Bypass `shared.ask`, which would keep the event loop alive
     // until then.
     const login =

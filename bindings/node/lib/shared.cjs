@@ -12,6 +12,7 @@ const { Handle } = require("./handle.cjs");
 const { NativeNode } = require("./native.cjs");
 const { checkProject } = require("./projects.cjs");
 const { shutdown } = require("./shutdown.cjs");
+const { FleetVariables } = require("./variables.cjs");
 
 /** The kinds of what comes from the addon, as `src/port.rs` numbers them. */
 const [ANSWER, FAILURE, MESSAGE, LOST, EVENT, REQUEST, STREAM] = [0, 1, 2, 3, 4, 5, 6];
@@ -26,8 +27,8 @@ const LATE_ANSWER_MS = 1_000;
  * the event loop, so one long turn could make any number of calls, each of which holds its promises.
  */
 const UNANSWERED_MAX = 131_072;
-/** A timer of this length only holds the event loop. */
-const FOREVER_MS = 2 ** 31 - 1;
+/** How often an idle node looks for a change of `QUORATE_URL` or `QUORATE_STORE`. */
+const VARIABLES_INTERVAL_MS = 1_000;
 
 /** The nodes that are shared, by their options; one table for ESM and CommonJS. */
 const nodes = (globalThis[Symbol.for("quorate.nodes")] ??= new Map());
@@ -56,6 +57,7 @@ function text(options) {
 class Shared {
   constructor(options, key) {
     this.key = key;
+    this.options = options;
     this.calls = new Map();
     this.admission = new Admission();
     this.handles = new Set();
@@ -65,21 +67,30 @@ class Shared {
     this.number = 0;
     this.backlogError = undefined;
     this.tooMany = undefined;
-    this.start(options);
+    /** The leave of a native node that `replace` has given up. The next one starts after it. */
+    this.replacing = undefined;
+    this.start();
   }
 
-  start(options) {
+  start() {
+    const { options } = this;
     const given = JSON.parse(options);
     const found = context(given);
     this.project = given.project ?? found.project;
     // A trial of a release must never join the real cluster, whatever its code and its variables say.
     const settings = process.env.QUORATE_TRIAL ? JSON.stringify({ alone: true }) : options;
+    let native;
     try {
-      this.native = new NativeNode(settings, () => this.pump(), JSON.stringify(found));
+      native = new NativeNode(settings, () => (native === this.native ? this.pump() : this.onReplaced(native)), JSON.stringify(found));
     } catch (error) {
       throw refusal(error);
     }
-    removeAtExit(this.native.testFolder);
+    this.native = native;
+    /** The values with which the node has begun. `undefined` until then. */
+    this.variables = undefined;
+    this.isUsed = false;
+    // ES modules run their imports first, so `dotenv.config()` often runs after this line, but in the same tick.
+    Promise.resolve(this.replacing).then(() => this.begin(given));
     this.privateRedis = undefined;
     /** The call queue that collects saves now. See `Handle.batchWithSaves`. */
     this.batchQueue = undefined;
@@ -91,8 +102,62 @@ class Shared {
     /** Whether Colyseus has waited for this node and seen it ready. `undefined` until it begins to wait. */
     this.hasBooted = undefined;
     this.isGone = false;
-    this.hold = setInterval(() => {}, FOREVER_MS).unref();
+    /** This timer also keeps the event loop alive while a call is under way. */
+    this.hold = setInterval(() => this.followVariables(), VARIABLES_INTERVAL_MS).unref();
     shutdown.add(this);
+  }
+
+  /** Starts the prepared node with the variables as they are now. */
+  begin(given) {
+    this.variables = new FleetVariables();
+    this.native.begin?.(JSON.stringify(context(given)));
+    removeAtExit(this.native.testFolder);
+  }
+
+  /** Notes that the program relies on the node's cluster from now on. Call it before reading `native`. */
+  use() {
+    if (!this.isUsed) this.followVariables();
+    this.isUsed = true;
+  }
+
+  /**
+   * Reacts if `QUORATE_URL` or `QUORATE_STORE` now leads elsewhere. An unused node is replaced. A used one may have
+   * data and players in the wrong cluster, so the process gets an uncaught exception.
+   *
+   * @returns {Error | undefined} that exception
+   */
+  followVariables() {
+    const name = this.left || this.drain ? undefined : this.variables?.takeChange();
+    if (!name) return undefined;
+    const given = JSON.parse(this.options);
+    const found = context(given);
+    if (!(this.native.isMisplaced?.(JSON.stringify(found)) ?? !given.alone)) return undefined;
+    const text = `${name} was set or changed after this process had begun to use its node, which cannot follow it. Set it before the node is created: for example, make \`import "dotenv/config"\` the first import`;
+    let error = new QuorateError("CONFIG", text);
+    try {
+      if (!this.isUsed) return void this.replace();
+    } catch (refused) {
+      error = refused;
+    }
+    // A test may set the variable for another node, or for its child processes.
+    if (found.testRun) return void process.emitWarning(error.message, "QuorateWarning");
+    process.nextTick(() => {
+      throw error;
+    });
+    return error;
+  }
+
+  /** Exchanges the unused node for one that has the current variables. */
+  replace() {
+    const { native, hold } = this;
+    let hasLeft;
+    // The next node may need the same ports and folders.
+    this.replacing = within(START_MAX_MS, new Promise((resolve) => (hasLeft = resolve)));
+    this.onReplaced = (old) => old.take().some((kind, at) => at % 3 === 0 && kind <= FAILURE) && hasLeft();
+    this.restart();
+    clearInterval(hold);
+    native.cancelStart?.();
+    native.leave(this.next(), false);
   }
 
   /** Begins to give the lead and the vote away. Nothing waits for the answer, so this does not keep the event loop alive. */
@@ -129,14 +194,18 @@ class Shared {
 
   /** Starts another node for the same handles, after this shared one has left. */
   restart() {
-    this.start(this.key);
-    if (!nodes.has(this.key)) nodes.set(this.key, this);
+    this.start();
+    if (this.key && !nodes.has(this.key)) nodes.set(this.key, this);
     for (const handle of this.handles) handle.connect();
   }
 
   /** Makes a promise of what `begin` asks the addon under the number that it is given. */
   ask(begin) {
     if (this.isGone) return Promise.reject(stopped());
+    // Reading `process.env` is slow, so a burst of calls does it once.
+    const misplaced = this.calls.size === 0 && this.followVariables();
+    this.isUsed = true;
+    if (misplaced) return Promise.reject(misplaced);
     return new Promise((resolve, reject) => {
       const number = this.next();
       this.calls.set(number, { resolve, reject });
@@ -249,6 +318,8 @@ class Shared {
   /** Ends what is under way, hands over, leaves. */
   leave() {
     this.left ??= (async () => {
+      // `left` is not set yet, and the calls of a leave must not replace the node.
+      this.variables = undefined;
       this.forget();
       this.native.cancelStart?.();
       await this.settle([...this.handles]);

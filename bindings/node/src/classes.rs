@@ -19,6 +19,7 @@ use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+use crate::begin::Plan;
 use crate::call::{Call, CallFlags, Class, Limits};
 use crate::call_queue::{self, Job, Stage};
 use crate::claims::Claims;
@@ -64,11 +65,10 @@ pub struct NativeNode {
     pub(crate) streams: Arc<Streams>,
     limits: Limits,
     pub(crate) stage: watch::Receiver<Stage>,
-    shutdown: Arc<Notify>,
+    pub(crate) shutdown: Arc<Notify>,
     requests: Arc<PendingRequests>,
     responders: Mutex<BTreeMap<u32, AbortHandle>>,
-    test_folder: Option<String>,
-    has_default_name: bool,
+    pub(crate) plan: Plan,
 }
 
 impl std::fmt::Debug for NativeNode {
@@ -79,8 +79,8 @@ impl std::fmt::Debug for NativeNode {
 
 #[napi]
 impl NativeNode {
-    /// Starts a node in the background from JSON options and context. Calls `wake` whenever `take`
-    /// has items.
+    /// Prepares a node from JSON options and context. Calls wait until `begin` has started it. Calls
+    /// `wake` whenever `take` has items.
     ///
     /// # Errors
     /// Fails if an option is unknown or invalid.
@@ -95,19 +95,13 @@ impl NativeNode {
             Context::from_json(context.as_deref()).map_err(|failure| js_error(&failure))?;
         let setup = options::read(&options, &mut context).map_err(|failure| js_error(&failure))?;
         let limits = Limits::of(&setup.config.cluster.shared());
-        let has_default_name = context.has_default_name;
         let port = Arc::new(Port::new(&wake, context.hang_timeout)?);
         let (stage_tx, stage) = watch::channel(Stage::Starting);
         let ports = crate::ports::State::new(&setup.ports);
         let shutdown = Arc::default();
-        let is_worker = context.is_worker;
-        let test_folder = context.test_folder.take();
-        let task = start(setup, context, stage_tx, Arc::clone(&port), Arc::clone(&shutdown));
-        or_throw(runtime())?.spawn(task);
-        if is_worker {
+        if context.is_worker {
             leave_with_thread(env, stage.clone())?;
         }
-        let test_folder = test_folder.map(|folder| folder.display().to_string());
         let requests = Arc::default();
         let responders = Mutex::default();
         let claims = Claims::default();
@@ -122,15 +116,8 @@ impl NativeNode {
             shutdown,
             requests,
             responders,
-            test_folder,
-            has_default_name,
+            plan: Plan::new(options, stage_tx),
         })
-    }
-
-    /// Returns `true` if the node joins this machine's default, unnamed cluster.
-    #[napi(getter)]
-    pub fn has_default_name(&self) -> bool {
-        self.has_default_name
     }
 
     /// Returns `true` if the node has a copy of the state.
@@ -140,12 +127,6 @@ impl NativeNode {
             return false;
         };
         node.has_copy()
-    }
-
-    /// Returns the cluster's folder if it is private to this test run.
-    #[napi(getter)]
-    pub fn test_folder(&self) -> Option<String> {
-        self.test_folder.clone()
     }
 
     /// Takes all pending items as a flat array of kind, number and value.
@@ -364,8 +345,8 @@ fn leave_with_thread(env: &Env, mut stage: watch::Receiver<Stage>) -> Result<()>
 }
 
 /// Starts a node and publishes its progress to `stage`.
-async fn start(
-    Setup { config, discovery, rendezvous, ports }: Setup,
+pub(crate) async fn start(
+    Setup { config, discovery, rendezvous, ports, .. }: Setup,
     context: Context,
     stage: watch::Sender<Stage>,
     port: Arc<Port>,

@@ -4,6 +4,7 @@
 //! crate decides what a call means. Invariants: JavaScript is called only through a node's one
 //! channel (`port.rs`); nothing here keeps the event loop alive.
 
+mod begin;
 mod call;
 mod call_queue;
 mod claims;

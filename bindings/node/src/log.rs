@@ -4,7 +4,9 @@
 //! disturbed.
 
 use std::io;
+use std::sync::Once;
 
+use quorate::variables::Variables;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -13,9 +15,15 @@ const DEFAULT_FILTER: &str = "warn,openraft=error,openraft::raft=off";
 /// The filter for `QUORATE_LOG=info`, which quiets dependencies that are noisy at that level.
 const INFO_FILTER: &str = "info,openraft=error,openraft::raft=off,chitchat=warn";
 
-/// Starts logging to stderr. An invalid filter is reported and replaced by the default.
-pub(crate) fn init() {
-    let level = std::env::var("QUORATE_LOG").unwrap_or_else(|_| DEFAULT_FILTER.to_owned());
+/// Starts logging to stderr, with the filter of the first node of this process.
+pub(crate) fn init(variables: &Variables) {
+    static FIRST: Once = Once::new();
+    FIRST.call_once(|| install(variables.text("QUORATE_LOG")));
+}
+
+/// An invalid filter is reported and replaced by the default.
+fn install(level: Option<String>) {
+    let level = level.unwrap_or_else(|| DEFAULT_FILTER.to_owned());
     let level = if level == "info" { INFO_FILTER.to_owned() } else { level };
     let (filter, parse_error) = match level.parse::<Targets>() {
         Ok(filter) => (filter, None),

@@ -7,9 +7,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate::adapters::Ports;
-use quorate::node::config::ClusterConfig;
+use quorate::bucket::Location;
+use quorate::node::config::{ClusterConfig, Url};
 use quorate::start::{Discovery, Preference};
 use quorate::transport::Secret;
+use quorate::variables::Variables;
 use quorate::{Config, rendezvous};
 use serde::Deserialize;
 
@@ -51,9 +53,11 @@ pub(crate) struct Options {
 }
 
 /// Process information collected by `lib/context.cjs`.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Context {
+    /// The entries of `process.env`.
+    variables: Vec<(String, String)>,
     /// The id of the current test run, if any.
     test_run: Option<String>,
     /// The project's folder, or the option `project`. Cleared unless the node meets the processes
@@ -76,6 +80,13 @@ pub(crate) struct Context {
 impl Context {
     pub(crate) fn from_json(json: Option<&str>) -> Result<Self, Failure> {
         serde_json::from_str(json.unwrap_or("{}")).map_err(|error| config_error(&error))
+    }
+
+    /// Returns the environment variables of this thread. A worker also sees those of its process,
+    /// so that it joins the same fleet even if it was created with only a few variables.
+    pub(crate) fn variables(&self) -> Variables {
+        let variables = Variables::new(self.variables.clone());
+        if self.is_worker { variables.inheriting() } else { variables }
     }
 
     /// Isolates a test run in its own cluster.
@@ -103,10 +114,26 @@ pub(crate) struct Setup {
     pub(crate) discovery: Discovery,
     pub(crate) rendezvous: rendezvous::Options,
     pub(crate) ports: Ports,
+    pub(crate) variables: Variables,
+}
+
+/// The URL and the store of a node, or `None` if it is in no fleet.
+pub(crate) type Destination = Option<(Box<Url>, Option<Location>)>;
+
+impl Setup {
+    pub(crate) fn destination(&self) -> Result<Destination, Failure> {
+        let Discovery::Fleet(url) = &self.discovery else { return Ok(None) };
+        let store = self.variables.with(|| url.store_or_variable());
+        Ok(Some((url.clone(), store.map_err(|error| config_error(&error))?)))
+    }
 }
 
 /// Parses and validates the JSON options.
 pub(crate) fn read(json: &str, context: &mut Context) -> Result<Setup, Failure> {
+    context.variables().with(|| read_in_scope(json, context))
+}
+
+fn read_in_scope(json: &str, context: &mut Context) -> Result<Setup, Failure> {
     let options: Options = serde_json::from_str(json).map_err(|error| config_error(&error))?;
     let text = options.config.as_deref().unwrap_or_default();
     let (mut config, ports) = Ports::read(text).map_err(|error| config_error(&error))?;
@@ -147,7 +174,7 @@ pub(crate) fn read(json: &str, context: &mut Context) -> Result<Setup, Failure> 
     }
     context.hang_timeout = options.hang_timeout_ms.map_or(HANG_TIMEOUT, Duration::from_millis);
     config.check().map_err(|error| config_error(&error))?;
-    Ok(Setup { config, discovery, rendezvous, ports })
+    Ok(Setup { config, discovery, rendezvous, ports, variables: Variables::current() })
 }
 
 fn apply_options(config: &mut Config, options: &Options) -> Result<(), Failure> {

@@ -7,8 +7,6 @@ use std::sync::OnceLock;
 
 use tokio::runtime::{Builder, Runtime};
 
-use crate::log;
-
 /// One thread is enough for a game server's node, and avoids cross-thread wakeups.
 const THREADS: usize = 1;
 
@@ -23,8 +21,5 @@ pub(crate) fn runtime() -> io::Result<&'static Runtime> {
         .thread_name("quorate")
         .enable_all()
         .build()?;
-    Ok(RUNTIME.get_or_init(|| {
-        log::init();
-        built
-    }))
+    Ok(RUNTIME.get_or_init(|| built))
 }

@@ -15,6 +15,7 @@ use crate::bucket::{Bucket, Condition, DataKey, Error, Location, Version};
 use crate::codec;
 use crate::time::{Clock, timeouts};
 use crate::transport::Secret;
+use crate::variables::Variables;
 
 const HEAD: &str = "head";
 /// An earlier head, which an operator can copy over a damaged one.
@@ -28,6 +29,8 @@ pub(crate) struct StoreAccess {
     pub(crate) cluster: Option<String>,
     pub(crate) secrets: Vec<Secret>,
     pub(crate) clock: Clock,
+    /// The source of the credentials.
+    pub(crate) variables: Variables,
     /// Stands for every address in a simulation.
     pub(crate) simulated: Option<Bucket>,
 }
@@ -41,7 +44,7 @@ impl StoreAccess {
         let location: Location = address.parse()?;
         let bucket = match &self.simulated {
             Some(bucket) => bucket.clone(),
-            None => Bucket::open(&location, &|name| std::env::var(name).ok(), self.clock.clone())?,
+            None => Bucket::open(&location, &|name| self.variables.text(name), self.clock.clone())?,
         };
         Ok(Arc::new(Remote {
             address: location.to_string(),
@@ -198,6 +201,7 @@ mod tests {
             cluster: None,
             secrets: vec![Secret::generate([1; 32])],
             clock: Clock::system(),
+            variables: Variables::current(),
             simulated: Some(Bucket::new(memory.clone())),
         };
         let remote = access.open("s3://simulated").unwrap();

@@ -13,6 +13,7 @@ use crate::consensus::CopyMode;
 use crate::ids::Label;
 use crate::time::duration_text;
 use crate::transport::Secret;
+use crate::variables;
 
 const SCHEME: &str = "quorate://";
 const SYNTAX_HINT: &str = "the form is quorate://SECRET@HOST[:7370][,HOST[:PORT]]...[/CLUSTER][?option=value], and `quorate keygen --url HOST` makes one";
@@ -84,9 +85,8 @@ fn url_error(message: impl Into<String>) -> Error {
 }
 
 fn store_variable() -> Option<String> {
-    let text = std::env::var_os(STORE_VARIABLE)?;
-    Some(text.to_string_lossy().trim().trim_matches(['"', '\'']).to_owned())
-        .filter(|it| !it.is_empty())
+    let text = variables::text(STORE_VARIABLE)?;
+    Some(text.trim().trim_matches(['"', '\'']).to_owned()).filter(|it| !it.is_empty())
 }
 
 fn quoted(word: &str) -> String {
@@ -207,8 +207,7 @@ impl Url {
     /// # Errors
     /// Fails if the value is not a valid URL.
     pub fn from_env() -> Result<Option<Self>, Error> {
-        let text = std::env::var_os(Self::VARIABLE).unwrap_or_default();
-        let text = text.to_string_lossy();
+        let text = variables::text(Self::VARIABLE).unwrap_or_default();
         (!text.trim().is_empty()).then(|| text.parse()).transpose()
     }
 
@@ -227,7 +226,7 @@ impl Url {
         if !config.can_be_joined() && config.node.seeds.is_empty() {
             return Self::from_env();
         }
-        if std::env::var_os(Self::VARIABLE).is_some_and(|text| !text.is_empty()) {
+        if variables::get(Self::VARIABLE).is_some() {
             tracing::warn!(
                 "QUORATE_URL is ignored, because this node is given seeds or a secret of its own"
             );
@@ -237,7 +236,11 @@ impl Url {
 
     /// Returns the store of this URL, or else that of `QUORATE_STORE`. A test fleet ignores the
     /// variable, which may name the store of a real one.
-    pub(crate) fn store_or_variable(&self) -> Result<Option<Location>, Error> {
+    ///
+    /// # Errors
+    /// Fails if the variable is invalid.
+    #[doc(hidden)]
+    pub fn store_or_variable(&self) -> Result<Option<Location>, Error> {
         if self.store.is_some() || self.test_machine.is_some() {
             return Ok(self.store.as_deref().cloned());
         }

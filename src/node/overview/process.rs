@@ -15,6 +15,7 @@ use crate::membership::{Member, State};
 use crate::node::Node;
 use crate::node::roster::Record;
 use crate::ordered::OrdMap;
+use crate::variables;
 
 const PID_FACT: &str = "pid";
 /// The process's name in PM2 or Kubernetes.
@@ -42,7 +43,7 @@ pub(crate) enum ProcessState {
 }
 
 pub(in crate::node) fn process_facts() -> impl Iterator<Item = (String, String)> {
-    let title = title(|name| std::env::var(name).ok());
+    let title = title(variables::text);
     let facts = [(PID_FACT, Some(std::process::id().to_string())), (TITLE_FACT, title)];
     facts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?)))
 }

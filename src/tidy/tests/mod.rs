@@ -62,6 +62,7 @@ fn each_rule_finds_its_planted_violation() {
             "'std::time::Instant' belongs to 'time' alone",
         ),
         ("src/node/a.rs", "//! h\nuse std::{time::SystemTime, fmt};", "belongs to 'time' alone"),
+        ("src/node/a.rs", "//! h\nfn f() { std::env::var(A); }", "belongs to 'variables'"),
         ("src/keyspace/a.rs", &long, "a.rs:2: function 'long' of 72 lines exceeds 70"),
         ("src/keyspace/a.rs", &tall, "601 lines exceed 600"),
         ("src/keyspace/a_tests.rs", "//! h\n", "in a folder named 'tests'"),

@@ -1,0 +1,98 @@
+//! Starts a prepared node, and tells whether later environment variables lead to another fleet.
+//!
+//! The constructor only checks the options. They are read again here, because a game often loads
+//! its `.env` file just after it has created the node. Invariant: a node begins at most once.
+
+use std::sync::Arc;
+
+use napi::Result;
+use napi_derive::napi;
+use tokio::sync::watch;
+
+use crate::call_queue::Stage;
+use crate::classes::{NativeNode, or_throw, start};
+use crate::options::{self, Context, Destination, Setup};
+use crate::port::Kind;
+use crate::runtime::runtime;
+use crate::value::Failure;
+use crate::{listen, log};
+
+/// A node's options, and what `begin` has made of them.
+pub(crate) struct Plan {
+    options: String,
+    /// `None` once the node has begun.
+    stage: Option<watch::Sender<Stage>>,
+    destination: Destination,
+    test_folder: Option<String>,
+    has_default_name: bool,
+}
+
+impl Plan {
+    pub(crate) const fn new(options: String, stage: watch::Sender<Stage>) -> Self {
+        let stage = Some(stage);
+        Self { options, stage, destination: None, test_folder: None, has_default_name: false }
+    }
+
+    fn settle(&mut self, context: &str) -> std::result::Result<(Setup, Context), Failure> {
+        let mut context = Context::from_json(Some(context))?;
+        let variables = context.variables();
+        variables.make_default();
+        log::init(&variables);
+        let setup = options::read(&self.options, &mut context)?;
+        self.destination = setup.destination()?;
+        self.test_folder = context.test_folder.take().map(|folder| folder.display().to_string());
+        self.has_default_name = context.has_default_name;
+        Ok((setup, context))
+    }
+}
+
+#[napi]
+impl NativeNode {
+    /// Starts the node in the background. If the variables in the JSON `context` are invalid, all
+    /// calls fail with the reason.
+    ///
+    /// # Errors
+    /// Fails if the runtime cannot be started.
+    #[napi]
+    pub fn begin(&mut self, context: String) -> Result<()> {
+        let Some(stage) = self.plan.stage.take() else { return Ok(()) };
+        let runtime = or_throw(runtime())?;
+        match self.plan.settle(&context) {
+            Ok((setup, context)) => {
+                let variables = setup.variables.clone();
+                let port = Arc::clone(&self.port);
+                let task = start(setup, context, stage, port, Arc::clone(&self.shutdown));
+                runtime.spawn(variables.scope(Box::pin(task)));
+            }
+            Err(failure) => {
+                self.port.send(Kind::Event, 0, listen::stopped_event(failure.text.clone(), false));
+                stage.send_replace(Stage::Failed(failure));
+                // Keep the channel open for later readers.
+                runtime.spawn(async move { stage.closed().await });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if the variables in the JSON `context` are invalid, or would give this node
+    /// another URL or store.
+    #[napi]
+    pub fn is_misplaced(&self, context: String) -> bool {
+        let destination = Context::from_json(Some(&context))
+            .and_then(|mut context| options::read(&self.plan.options, &mut context))
+            .and_then(|setup| setup.destination());
+        !destination.is_ok_and(|destination| destination == self.plan.destination)
+    }
+
+    /// Returns `true` if the node joins this machine's default, unnamed cluster.
+    #[napi(getter)]
+    pub fn has_default_name(&self) -> bool {
+        self.plan.has_default_name
+    }
+
+    /// Returns the cluster's folder if it is private to this test run.
+    #[napi(getter)]
+    pub fn test_folder(&self) -> Option<String> {
+        self.plan.test_folder.clone()
+    }
+}
