@@ -29,6 +29,7 @@ export declare class Fleet {
   /**
    * Runs a command, such as `["node", "server.mjs"]`, once for each machine, and waits until the fleet has settled.
    * Each process gets `QUORATE_URL`, `PORT` and `QUORATE_MACHINE`. `{port}` and `{machine}` in arguments are replaced.
+   * Its node joins the test fleet, whatever its options and its `.env` files say.
    */
   static start(command: string[], options?: FleetOptions): Promise<Fleet>;
   /** The `PORT` of each machine. It stays the same after a restart. */

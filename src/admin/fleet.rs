@@ -68,7 +68,7 @@ impl FleetConnection {
         let (client, node) = runtime.block_on(async {
             let seeds = resolve_seeds(target).await?;
             let to_failure = |error| Failure::of_meeting(&error);
-            let (socket, local) = lookup::socket_for(&seeds).map_err(to_failure)?;
+            let (socket, local) = lookup::socket_for(&target.url, &seeds).map_err(to_failure)?;
             let client = Client::new(&target.url, socket).await.map_err(to_failure)?;
             let seeds = seeds.into_iter().filter(|seed| seed.is_ipv4() == local.is_ipv4());
             match client.choose(seeds.collect(), preference).await {

@@ -21,7 +21,8 @@ pub(super) struct Environment {
 
 impl Environment {
     pub(super) fn read() -> Self {
-        let url = variables::text(Url::VARIABLE).filter(|text| !text.trim().is_empty());
+        let url = variables::text(variables::TEST_FLEET).or_else(|| variables::text(Url::VARIABLE));
+        let url = url.filter(|text| !text.trim().is_empty());
         // Without the folder in which this machine's processes meet, there are no local clusters to
         // find.
         let folder = crate::rendezvous::default_folder().unwrap_or_default();
@@ -44,6 +45,9 @@ pub(super) fn find(
     environment: &Environment,
 ) -> Result<Target, Failure> {
     let clusters = running_clusters(&environment.folder);
+    if let Some(test_fleet) = variables::text(variables::TEST_FLEET) {
+        return find_fleet(&test_fleet, None, &clusters);
+    }
     if let Some(url) = url {
         return find_fleet(url, name, &clusters);
     }

@@ -65,7 +65,8 @@ impl Discovery {
         url: Option<Url>,
         preference: Preference,
     ) -> Result<Self, config::Error> {
-        let test_fleet = Url::of_test_fleet().filter(|_| preference != Preference::Alone);
+        let is_private = preference == Preference::Alone && !config.has_peers();
+        let test_fleet = Url::of_test_fleet()?.filter(|_| !is_private);
         let url = match (preference, url) {
             _ if test_fleet.is_some() => test_fleet,
             (Preference::Alone, Some(_)) => {
@@ -79,8 +80,7 @@ impl Discovery {
             url.apply(config);
             return Ok(Self::Fleet(Box::new(url)));
         }
-        let describes_cluster = config.can_be_joined()
-            || !config.node.seeds.is_empty()
+        let describes_cluster = config.has_peers()
             || config.node.data_dir.is_some()
             || config.cluster.bootstrap_expect != 1;
         if !matches!(preference, Preference::Test | Preference::Alone) {

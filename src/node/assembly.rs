@@ -70,14 +70,19 @@ impl Node {
     /// `cluster.bootstrap_expect` nodes; see [`Node::ready`].
     ///
     /// Unlike [`rendezvous::start`](crate::rendezvous::start), this ignores `QUORATE_URL` and
-    /// `QUORATE_STORE`.
+    /// `QUORATE_STORE`. Under `quorate chaos`, a node with seeds or credentials joins the test fleet.
     ///
     /// # Errors
     /// Fails if the configuration, a file it names, the data folder or the cluster port is
     /// unusable.
-    pub fn start(config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(async {
-            Self::start_on_system(config, None, copy_variable()?.unwrap_or(CopyMode::Always)).await
+    pub fn start(mut config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let mut copy = copy_variable()?;
+            if let Some(url) = super::config::Url::of_test_fleet()?.filter(|_| config.has_peers()) {
+                url.apply(&mut config);
+                copy = url.copy.or(copy);
+            }
+            Self::start_on_system(config, None, copy.unwrap_or(CopyMode::Always)).await
         })
     }
 

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Error;
 use crate::membership::resolve_all;
+use crate::node::config::Url;
 use crate::time::timeouts;
 
 const PORT_ATTEMPTS: u16 = 256;
@@ -83,6 +84,18 @@ pub(super) fn bind(first: SocketAddr) -> Result<(UdpSocket, SocketAddr), Error> 
         }
     }
     Err(Error::Address(format!("all {PORT_ATTEMPTS} UDP ports from {first} to {last} are taken")))
+}
+
+/// Binds one of the relay's ports if `url` is that of `chaos --check`. Returns the socket, its
+/// address, and the address to advertise.
+pub(super) fn bind_for_check(url: &Url) -> Result<Option<(UdpSocket, [SocketAddr; 2])>, Error> {
+    let pairs = url.check_addresses();
+    let bound = pairs.iter().find_map(|pair| Some((UdpSocket::bind(pair[0]).ok()?, *pair)));
+    if bound.is_none() && !pairs.is_empty() {
+        let count = pairs.len();
+        return Err(Error::Address(format!("a check can run at most {count} nodes at a time")));
+    }
+    Ok(bound)
 }
 
 #[cfg(test)]

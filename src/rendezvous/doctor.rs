@@ -130,6 +130,9 @@ async fn check_store(url: &Url) -> Result<Option<Finding>, Error> {
 
 /// Listens on the next process's port, so that the dial-back tests the same firewall rule.
 async fn listen(url: &Url, first: SocketAddr) -> Result<(Transport, transport::Incoming), Error> {
+    if let Some((socket, [_, advertise])) = address::bind_for_check(url)? {
+        return guest_transport(url, socket, "doctor", Some(advertise)).await;
+    }
     let (socket, listen) = address::bind(first)?;
     guest_transport(
         url,

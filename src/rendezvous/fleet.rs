@@ -51,7 +51,13 @@ pub(super) async fn start(
     };
     let is_configured = config.node.listen != NodeConfig::default().listen;
     let first = if is_configured { config.node.listen } else { detected };
-    let (socket, listen) = address::bind(first)?;
+    let (socket, listen) = match address::bind_for_check(url)? {
+        Some((socket, [listen, advertise])) => {
+            config.node.advertise = Some(advertise);
+            (socket, listen)
+        }
+        None => address::bind(first)?,
+    };
     let ip = url
         .advertise
         .unwrap_or_else(|| if listen.ip().is_unspecified() { detected.ip() } else { listen.ip() });

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use super::cluster_dir::ClusterDir;
 use super::{Error, address};
 use crate::ids::Label;
+use crate::node::config::Url;
 use crate::ordered::ColdSort;
 use crate::transport::Secret;
 
@@ -58,7 +59,13 @@ pub(crate) fn has_state(folder: &Path) -> bool {
 }
 
 /// Binds any free UDP port, on the address by which this machine reaches `seeds`.
-pub(crate) fn socket_for(seeds: &[SocketAddr]) -> Result<(UdpSocket, SocketAddr), Error> {
+pub(crate) fn socket_for(
+    url: &Url,
+    seeds: &[SocketAddr],
+) -> Result<(UdpSocket, SocketAddr), Error> {
+    if let Some((socket, [listen, _])) = address::bind_for_check(url)? {
+        return Ok((socket, listen));
+    }
     let local = address::choose(seeds).map_err(Error::Address)?;
     address::bind(SocketAddr::new(local.ip(), 0))
 }

@@ -207,11 +207,11 @@ impl Options {
     ) -> BoxFuture<'a, Result<Node, Error>> {
         Box::pin(async move {
             let name: Label = name.parse()?;
-            let url = match &self.url {
-                None if !self.is_local => Url::from_env_for(&config),
-                url => Ok(url.clone()),
+            let url = match Url::of_test_fleet().map_err(StartError::Config)?.or(self.url.clone()) {
+                None if !self.is_local => Url::from_env_for(&config).map_err(StartError::Config)?,
+                url => url,
             };
-            if let Some(url) = Url::of_test_fleet().or(url.map_err(StartError::Config)?) {
+            if let Some(url) = url {
                 config.cluster.id = name;
                 return self.begin_in_fleet(&url, config, None).await;
             }
@@ -232,7 +232,9 @@ impl Options {
         config: Config,
         cancel: Option<BoxFuture<'_, ()>>,
     ) -> Result<Node, Error> {
-        let folder = self.folder.clone().map_or_else(default_folder, Ok)?;
+        let folder =
+            self.folder.clone().filter(|_| variables::get(variables::TEST_FOLDER).is_none());
+        let folder = folder.map_or_else(default_folder, Ok)?;
         fleet::start(&folder, url, config, self.keep_state, cancel).boxed().await
     }
 }
@@ -264,14 +266,14 @@ pub fn assemble_in<'a>(
 }
 
 /// Returns the rendezvous folder: `QUORATE_RENDEZVOUS`, or else `quorate-<user id>` in the
-/// temporary directory.
+/// temporary directory. A test fleet gives each of its machines a folder that overrides both.
 ///
 /// `XDG_RUNTIME_DIR` is not used, because services have none and a user's is removed at logout.
 ///
 /// # Errors
 /// Fails if the user id cannot be determined.
 pub fn default_folder() -> Result<PathBuf, Error> {
-    match variables::get(FOLDER_VARIABLE) {
+    match variables::get(variables::TEST_FOLDER).or_else(|| variables::get(FOLDER_VARIABLE)) {
         Some(folder) => Ok(folder.into()),
         None => Ok(host::Place::default_folder()?),
     }

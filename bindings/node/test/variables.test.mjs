@@ -7,13 +7,14 @@ import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { readdirSync, writeFileSync } from "node:fs";
 import { after, before, describe, it } from "node:test";
-import { pathToFileURL } from "node:url";
+import { fileURLToPath, pathToFileURL } from "node:url";
 import { Member, NO_TEST, place } from "./cluster.mjs";
 
 const at = (path) => new URL(`../${path}`, import.meta.url);
 const IMPORT = `import { ClusterDriver, ClusterPresence, Node } from "${at("index.mjs")}";`;
 const PRESENCE = `${IMPORT} const presence = new ClusterPresence({ cluster: "game" });`;
 const REPORT = `console.log(await presence.get("where")); await new ClusterDriver(presence).shutdown();`;
+const BIN = fileURLToPath(at("bin/quorate.cjs"));
 const NEXT_TICK = "await new Promise(setImmediate);";
 // These fleets have no other replica.
 delete process.env.QUORATE_COPY;
@@ -113,5 +114,29 @@ describe("beside a running fleet", { concurrency: 2 }, () => {
     const s3 = { QUORATE_STORE: "s3://bucket", AWS_ENDPOINT_URL: "http://127.0.0.1:1", AWS_ACCESS_KEY_ID: "id" };
     const refused = await inWorker(text, { env: { ...env, ...s3, AWS_SECRET_ACCESS_KEY: "" } });
     assert.match(refused.stderr, /AWS_SECRET_ACCESS_KEY is not set/);
+  });
+
+  it("keeps the game and the check of chaos in the test fleet, whatever they set", async () => {
+    const [store, folder] = [place(), place()];
+    const overrides = `${IMPORT} ${setUrl}
+      Object.assign(process.env, { QUORATE_STORE: "${pathToFileURL(store)}", QUORATE_RENDEZVOUS: "${folder}" });`;
+    const [secret, seeds] = /\/\/(.*)@(.*)\//.exec(url).slice(1);
+    const options = [{}, { url }, { alone: true, secret, seeds }];
+    const files = {
+      "game.mjs": `${overrides}
+        const node = await Node.start(${JSON.stringify(options)}[process.env.QUORATE_MACHINE]);
+        await node.sadd("writers", process.env.QUORATE_MACHINE);
+        (await import("node:net")).createServer().listen(process.env.PORT, "127.0.0.1");`,
+      "check.mjs": `${overrides}
+        const nodes = await Promise.all(${JSON.stringify(options)}.map(Node.start));
+        await nodes[0].sadd("writers", "check");
+        for (const node of nodes) console.log("sees", await node.scard("writers")), await node.leave();`,
+    };
+    const check = `"${process.execPath}" check.mjs && "${process.execPath}" "${BIN}" status --url "${url}"`;
+    const flags = ["--rounds=1", "--faults=kill", "--hold=100ms", "--wait-for-port", `--check=${check}`];
+    const { code, stderr } = await run([BIN, "chaos", ...flags, "--", process.execPath, "game.mjs"], files);
+    assert.deepEqual([code, stderr.match(/sees 4/g)?.length], [0, 6], stderr);
+    assert.match(stderr, /check \| .*machine-2/);
+    assert.deepEqual([await fleet.call("node.scard", "writers"), readdirSync(store), readdirSync(folder)], [0, [], []]);
   });
 });

@@ -20,14 +20,18 @@ use crate::admin::fleet::Client;
 use crate::node::Config;
 use crate::node::config::Url;
 use crate::rendezvous::FOLDER_VARIABLE;
-use crate::task;
 use crate::testbed::{Testbed, check_size, settled_leader};
 use crate::transport::relay::{self, RelayPort};
+use crate::{task, variables};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Below the ports that systems assign by themselves, so none is taken while its process is down.
 const PORTS: Range<u16> = 12_000..32_000;
 const PORT_ATTEMPTS: usize = 100;
+/// How many nodes the command of `--check` can run at a time.
+const CHECK_NODES_MAX: usize = 16;
+/// The nodes of a check never vote or keep the state, so their end is no fault.
+const CHECK_OPTIONS: &str = "copy=never&vote=false&join_only=true";
 
 struct Machine {
     /// The game's TCP address, which is also the UDP address of its relay port.
@@ -50,6 +54,8 @@ pub(super) struct Machines<'a> {
     flags: &'a Chaos,
     // Dropped before the testbed, so that no process writes into a removed folder.
     machines: Vec<Machine>,
+    /// The places at the relay for the nodes of `--check`. No fault affects them.
+    check_places: Vec<Machine>,
     testbed: Testbed,
     url: Url,
     started: Instant,
@@ -82,9 +88,12 @@ impl<'a> Machines<'a> {
         port_rng: &mut StdRng,
     ) -> Result<Self, String> {
         check_size(flags.machines)?;
+        let places = flags.machines + flags.check.as_ref().map_or(0, |_| CHECK_NODES_MAX);
         let bound: io::Result<(Vec<Machine>, Vec<RelayPort>)> =
-            (0..flags.machines).map(|_| new_machine(port_rng)).collect();
-        let (machines, ports) = bound.map_err(|error| format!("cannot open a port: {error}"))?;
+            (0..places).map(|_| new_machine(port_rng)).collect();
+        let (mut machines, ports) =
+            bound.map_err(|error| format!("cannot open a port: {error}"))?;
+        let check_places = machines.split_off(flags.machines);
         let addresses = machines.iter().map(|machine| machine.public).collect();
         let options = flags.url_options.as_deref().unwrap_or_default();
         let testbed = Testbed::new(addresses, options, rng_seed)?;
@@ -96,7 +105,7 @@ impl<'a> Machines<'a> {
                 write_line(&mut io::stderr(), started, &format!("the relay has failed: {error}"));
             }
         });
-        let mut fleet = Self { flags, machines, testbed, url, started };
+        let mut fleet = Self { flags, machines, check_places, testbed, url, started };
         fleet.note(&format!("start with seed {rng_seed}, on the ports {:?}", fleet.ports()));
         (0..flags.machines).try_for_each(|machine| fleet.spawn(machine))?;
         Ok(fleet)
@@ -158,20 +167,33 @@ impl<'a> Machines<'a> {
     }
 
     fn spawn(&mut self, machine: usize) -> Result<(), String> {
-        let Machine { public, private, .. } = self.machines[machine];
-        let port = public.port().to_string();
+        let port = self.machines[machine].public.port().to_string();
         let number = machine.to_string();
         let fill = |word: &String| word.replace("{port}", &port).replace("{machine}", &number);
         let (program, arguments) = self.flags.command.split_first().ok_or("no command is given")?;
-        let url = format!("{}&test_machine=machine-{machine},{private},{public}", self.testbed.url);
         let mut command = Command::new(program);
         command.args(arguments.iter().map(fill));
-        command.env(Url::VARIABLE, url).env(FOLDER_VARIABLE, self.testbed.folder(machine));
+        let option = format!("test_machine=machine-{machine}");
+        self.confine(&mut command, &option, &self.machines[machine..=machine], machine);
         command.env("PORT", &port).env("QUORATE_MACHINE", &number);
         let process = Process::spawn(command, number, self.started);
         let process = process.map_err(|error| format!("cannot run {program}: {error}"))?;
         self.machines[machine].process = Some(process);
         Ok(())
+    }
+
+    /// Makes each node that `command` starts join this fleet. `options` ends with `test_machine`,
+    /// which gets the addresses of `places`.
+    fn confine(&self, command: &mut Command, options: &str, places: &[Machine], folder: usize) {
+        let url = |places: &[Machine]| {
+            let pairs: Vec<_> =
+                places.iter().map(|it| format!("{},{}", it.private, it.public)).collect();
+            format!("{}&{options},{}", self.testbed.url, pairs.join(","))
+        };
+        let folder = self.testbed.folder(folder);
+        command.env(variables::TEST_FLEET, url(places)).env(variables::TEST_FOLDER, &folder);
+        // Release 0.5.0 reads only these two, and takes one pair of addresses.
+        command.env(Url::VARIABLE, url(&places[..1])).env(FOLDER_VARIABLE, &folder);
     }
 
     /// Signals a machine's process, if it has one, and waits until it is gone.
@@ -225,8 +247,9 @@ impl<'a> Machines<'a> {
         let (shell, flag) = if cfg!(windows) { ("cmd", "/C") } else { ("sh", "-c") };
         let ports: Vec<_> = self.ports().iter().map(ToString::to_string).collect();
         let mut command = Command::new(shell);
-        // An inherited URL would lead the check to a real fleet.
-        command.arg(flag).arg(line).env("PORTS", ports.join(" ")).env_remove(Url::VARIABLE);
+        command.arg(flag).arg(line).env("PORTS", ports.join(" "));
+        let options = format!("{CHECK_OPTIONS}&test_machine=check");
+        self.confine(&mut command, &options, &self.check_places, self.machines.len());
         let process = Process::spawn(command, "check".to_owned(), self.started);
         let mut process = process.map_err(|error| format!("cannot run {shell}: {error}"))?;
         self.wait_until_gone(&mut process, "the check").await?;

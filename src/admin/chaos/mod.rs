@@ -48,7 +48,7 @@ pub struct Chaos {
     #[arg(long, value_name = "N")]
     rng_seed: Option<u64>,
     /// A shell command that must succeed at the start and after each round. PORTS has the ports of
-    /// all machines
+    /// all machines. A node that it starts joins the test fleet
     #[arg(long, value_name = "COMMAND")]
     check: Option<String>,
     /// Also wait until each process accepts connections at its PORT

@@ -15,7 +15,7 @@ use crate::bucket::{Bucket, Condition, DataKey, Error, Location, Version};
 use crate::codec;
 use crate::time::{Clock, timeouts};
 use crate::transport::Secret;
-use crate::variables::Variables;
+use crate::variables::{TEST_FLEET, Variables};
 
 const HEAD: &str = "head";
 /// An earlier head, which an operator can copy over a damaged one.
@@ -40,6 +40,12 @@ impl StoreAccess {
     pub(crate) fn open(&self, address: &str) -> Result<Arc<Remote>, Error> {
         if self.secrets.is_empty() {
             return Err(Error::Invalid("the store is encrypted with the cluster's secret, and this node has none; set QUORATE_URL".to_owned()));
+        }
+        // A data folder or a backup can name the store of a real fleet.
+        if self.variables.text(TEST_FLEET).is_some_and(|url| !url.contains("store=")) {
+            return Err(Error::Invalid(
+                "a test fleet uses only the store in its URL options".to_owned(),
+            ));
         }
         let location: Location = address.parse()?;
         let bucket = match &self.simulated {

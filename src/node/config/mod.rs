@@ -195,4 +195,9 @@ impl<R, H> File<R, H> {
     pub const fn can_be_joined(&self) -> bool {
         self.node.certificate_file.is_some() || self.cluster.has_secret()
     }
+
+    /// Returns whether this node dials other nodes, or can be joined by them.
+    pub(crate) const fn has_peers(&self) -> bool {
+        self.can_be_joined() || !self.node.seeds.is_empty()
+    }
 }

@@ -62,21 +62,42 @@ pub struct Url {
 
 /// The option `test_machine=NAME,LISTEN,ADVERTISE`, by which `quorate chaos` makes a process a
 /// machine of its own behind the relay. It is not for users, and overrides the game's settings.
+///
+/// The command of `--check` gets further pairs of addresses, because it may start several nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct TestMachine {
     name: Label,
-    listen: SocketAddr,
-    advertise: SocketAddr,
+    /// One or more pairs of an address to listen at and the address to advertise for it.
+    addresses: Vec<[SocketAddr; 2]>,
 }
 
 impl TestMachine {
     fn parse(text: &str) -> Option<Box<Self>> {
-        let mut parts = text.splitn(3, ',');
-        Some(Box::new(Self {
-            name: parts.next()?.parse().ok()?,
-            listen: parts.next()?.parse().ok()?,
-            advertise: parts.next()?.parse().ok()?,
-        }))
+        let (name, rest) = text.split_once(',')?;
+        let all: Vec<SocketAddr> =
+            rest.split(',').map(|it| it.parse().ok()).collect::<Option<_>>()?;
+        let (pairs, []) = all.as_chunks() else { return None };
+        Some(Box::new(Self { name: name.parse().ok()?, addresses: pairs.to_vec() }))
+    }
+
+    fn apply<R, H>(&self, config: &mut File<R, H>) {
+        let File { cluster, node, .. } = config;
+        if self.addresses.len() == 1 {
+            node.name.get_or_insert_with(|| self.name.clone());
+        } else {
+            // A check keeps no copy of the state.
+            node.data_dir = None;
+        }
+        node.host = Some(self.name.to_string());
+        let [listen, advertise] = self.addresses[0];
+        node.listen = listen;
+        node.advertise = Some(advertise);
+        // Without the credentials of a real fleet, no stored address can lead the node into it.
+        cluster.secret_file = None;
+        cluster.secret_file_previous = None;
+        node.certificate_file = None;
+        node.key_file = None;
+        node.authorities_file = None;
     }
 }
 
@@ -211,10 +232,21 @@ impl Url {
         (!text.trim().is_empty()).then(|| text.parse()).transpose()
     }
 
-    /// Returns `QUORATE_URL` if `quorate chaos` has set it. It then replaces the game's own URL and
-    /// seeds, which may be those of a real fleet.
-    pub(crate) fn of_test_fleet() -> Option<Self> {
-        Self::from_env().ok()?.filter(|url| url.test_machine.is_some())
+    /// Returns the URL of the test fleet that has started this process. It replaces the game's own
+    /// URL and seeds, which may be those of a real fleet.
+    pub(crate) fn of_test_fleet() -> Result<Option<Self>, Error> {
+        match variables::text(variables::TEST_FLEET) {
+            Some(text) => text.parse().map(Some),
+            // The `chaos` of release 0.5.0 sets only `QUORATE_URL`.
+            None => Ok(Self::from_env().ok().flatten().filter(|url| url.test_machine.is_some())),
+        }
+    }
+
+    /// Returns the pairs of addresses, to listen at and to advertise, from which a process of
+    /// `chaos --check` chooses. Any other URL has none.
+    pub(crate) fn check_addresses(&self) -> &[[SocketAddr; 2]] {
+        let addresses = self.test_machine.as_ref().map(|machine| machine.addresses.as_slice());
+        addresses.filter(|pairs| pairs.len() > 1).unwrap_or_default()
     }
 
     /// Like [`Url::from_env`], but warns and returns `None` if `config` has its own seeds or
@@ -223,7 +255,7 @@ impl Url {
     /// # Errors
     /// See [`Url::from_env`].
     pub fn from_env_for<R, H>(config: &File<R, H>) -> Result<Option<Self>, Error> {
-        if !config.can_be_joined() && config.node.seeds.is_empty() {
+        if !config.has_peers() {
             return Self::from_env();
         }
         if variables::get(Self::VARIABLE).is_some() {
@@ -279,12 +311,8 @@ impl Url {
             node.zone.clone_from(zone);
         }
         if let Some(machine) = &self.test_machine {
-            node.name.get_or_insert_with(|| machine.name.clone());
-            node.host = Some(machine.name.to_string());
-            node.listen = machine.listen;
-            node.advertise = Some(machine.advertise);
             node.seeds.clone_from(&self.seeds);
-            cluster.secret_file = None;
+            machine.apply(config);
         }
     }
 
@@ -377,6 +405,32 @@ mod tests {
             (&node.seeds[..], node.vote, cluster.join_only),
             (&["a:7370".to_owned()][..], false, false)
         );
+    }
+
+    #[test]
+    fn a_test_fleet_replaces_the_url_the_store_and_the_credentials() {
+        let test = format!("quorate://{}@a/test?test_machine=m,127.0.0.1:1,127.0.0.1:2", secret());
+        let read = |test: &str| {
+            let given = [
+                (Url::VARIABLE, "not even valid"),
+                (STORE_VARIABLE, "s3://real"),
+                (variables::TEST_FLEET, test),
+            ];
+            let given = given.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            variables::Variables::new(given.into()).with(|| {
+                let url = Url::of_test_fleet()?.unwrap();
+                url.store_or_variable().map(|store| (url, store))
+            })
+        };
+        let (url, store) = read(&test).unwrap();
+        let mut config = Config::default();
+        config.node.seeds = vec!["real:7370".to_owned()];
+        config.node.certificate_file = Some("real.pem".into());
+        config.cluster.secret_file_previous = Some("real.secret".into());
+        url.apply(&mut config);
+        assert_eq!((store, config.node.seeds), (None, vec!["a:7370".to_owned()]));
+        assert_eq!(config.node.certificate_file.or(config.cluster.secret_file_previous), None);
+        assert!(read(&format!("{test},127.0.0.1:3")).is_err());
     }
 
     #[test]
