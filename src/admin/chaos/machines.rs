@@ -28,6 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Below the ports that systems assign by themselves, so none is taken while its process is down.
 const PORTS: Range<u16> = 12_000..32_000;
 const PORT_ATTEMPTS: usize = 100;
+/// How long a check waits for a port before it runs anyway, since a game need not have one.
+const PORT_GRACE: Duration = Duration::from_secs(10);
 /// How many nodes the command of `--check` can run at a time.
 const CHECK_NODES_MAX: usize = 16;
 /// The nodes of a check never vote or keep the state, so their end is no fault.
@@ -56,6 +58,8 @@ pub(super) struct Machines<'a> {
     machines: Vec<Machine>,
     /// The places at the relay for the nodes of `--check`. No fault affects them.
     check_places: Vec<Machine>,
+    /// The addresses that a check waits for: at first all, and later those that the game has opened.
+    game_addresses: Vec<SocketAddr>,
     testbed: Testbed,
     url: Url,
     started: Instant,
@@ -80,6 +84,17 @@ fn new_machine(rng: &mut StdRng) -> io::Result<(Machine, RelayPort)> {
     Ok((Machine { public, private, _reservation: reservation, process: None }, port))
 }
 
+async fn closed_addresses(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    let mut closed = Vec::new();
+    for address in addresses {
+        // A game whose backlog is full listens, but leaves the attempt unanswered.
+        if let Ok(Err(_)) = tokio::time::timeout(PORT_GRACE, TcpStream::connect(address)).await {
+            closed.push(address);
+        }
+    }
+    closed
+}
+
 impl<'a> Machines<'a> {
     /// Starts the relay, which ends with the runtime, and one process for each machine.
     pub(super) fn start(
@@ -94,9 +109,9 @@ impl<'a> Machines<'a> {
         let (mut machines, ports) =
             bound.map_err(|error| format!("cannot open a port: {error}"))?;
         let check_places = machines.split_off(flags.machines);
-        let addresses = machines.iter().map(|machine| machine.public).collect();
+        let game_addresses: Vec<_> = machines.iter().map(|machine| machine.public).collect();
         let options = flags.url_options.as_deref().unwrap_or_default();
-        let testbed = Testbed::new(addresses, options, rng_seed)?;
+        let testbed = Testbed::new(game_addresses.clone(), options, rng_seed)?;
         let url = testbed.url.parse::<Url>().map_err(|error| error.to_string())?;
         let started = Instant::now();
         let relaying = relay::run(testbed.network.clone(), ports);
@@ -105,7 +120,8 @@ impl<'a> Machines<'a> {
                 write_line(&mut io::stderr(), started, &format!("the relay has failed: {error}"));
             }
         });
-        let mut fleet = Self { flags, machines, check_places, testbed, url, started };
+        let mut fleet =
+            Self { flags, machines, check_places, game_addresses, testbed, url, started };
         fleet.note(&format!("start with seed {rng_seed}, on the ports {:?}", fleet.ports()));
         (0..flags.machines).try_for_each(|machine| fleet.spawn(machine))?;
         Ok(fleet)
@@ -241,9 +257,42 @@ impl<'a> Machines<'a> {
         Ok(())
     }
 
-    /// Runs the command of `--check`, if there is one.
-    pub(super) async fn check(&self) -> Result<(), String> {
-        let Some(line) = &self.flags.check else { return Ok(()) };
+    /// Runs the command of `--check`, if there is one, once the game listens.
+    ///
+    /// A game that listens late looks like one that has no port. So the check runs after a short
+    /// wait. If it fails and the missing ports open afterwards, it runs again.
+    pub(super) async fn check(&mut self) -> Result<(), String> {
+        let Chaos { check: Some(line), timeout, .. } = self.flags else { return Ok(()) };
+        let closed = self.wait_for_ports(PORT_GRACE.min(*timeout)).await?;
+        let result = self.run_check(line).await;
+        if let (Err(failure), Some(address)) = (&result, closed.first()) {
+            self.note(&format!("{failure}, but nothing listened at {address} yet"));
+            if self.wait_for_ports(*timeout).await?.len() < closed.len() {
+                return self.run_check(line).await;
+            }
+        }
+        let all = self.machines.iter().map(|machine| machine.public).collect();
+        let closed = closed_addresses(all).await;
+        let open = self.machines.iter().map(|it| it.public).filter(|it| !closed.contains(it));
+        self.game_addresses = open.collect();
+        result
+    }
+
+    /// Waits up to `time` until the game listens. Returns the addresses that are still closed.
+    async fn wait_for_ports(&mut self, time: Duration) -> Result<Vec<SocketAddr>, String> {
+        let since = Instant::now();
+        let mut closed = closed_addresses(self.game_addresses.clone()).await;
+        if !closed.is_empty() {
+            self.note(&format!("wait up to {time:?} for the game to listen at its PORT"));
+        }
+        while !closed.is_empty() && since.elapsed() < time {
+            self.wait(POLL_INTERVAL).await?;
+            closed = closed_addresses(closed).await;
+        }
+        Ok(closed)
+    }
+
+    async fn run_check(&self, line: &str) -> Result<(), String> {
         let (shell, flag) = if cfg!(windows) { ("cmd", "/C") } else { ("sh", "-c") };
         let ports: Vec<_> = self.ports().iter().map(ToString::to_string).collect();
         let mut command = Command::new(shell);
