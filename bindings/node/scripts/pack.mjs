@@ -17,6 +17,7 @@ import { fileURLToPath } from "node:url";
 import { build, SHARED } from "./cargo.mjs";
 import { rewriteLinks } from "./links.mjs";
 
+const LICENCES = ["LICENSE-APACHE", "LICENSE-MIT"];
 const { platform: own } = createRequire(import.meta.url)("../lib/platform.cjs");
 const root = fileURLToPath(new URL("..", import.meta.url));
 const out = join(root, "npm");
@@ -26,8 +27,10 @@ const repository = process.env.QUORATE_REPOSITORY ? { type: "git", url: `git+${p
 
 /** Packs a folder of `npm/` with this package.json, and removes it; gives the path of the tarball. */
 function pack(folder, description, destination = ".") {
-  writeFileSync(join(folder, "package.json"), `${JSON.stringify({ ...description, repository }, undefined, 2)}\n`);
-  for (const licence of ["LICENSE-APACHE", "LICENSE-MIT"]) copyFileSync(join(root, "../..", licence), join(folder, licence));
+  // npm adds a file named LICENSE by itself, but not these.
+  const files = [...description.files, ...LICENCES];
+  writeFileSync(join(folder, "package.json"), `${JSON.stringify({ ...description, files, repository }, undefined, 2)}\n`);
+  for (const licence of LICENCES) copyFileSync(join(root, "../..", licence), join(folder, licence));
   // On Windows npm is a script, which only a shell finds.
   const words = ["pack", "--json", "--pack-destination", destination];
   const told = execFileSync("npm", [...words, `./${basename(folder)}`], { cwd: out, encoding: "utf8", shell: process.platform === "win32" });
