@@ -3,7 +3,37 @@
 // The addon shares these commands with the `quorate` program.
 "use strict";
 
-const { entriesOf } = require("../lib/variables.cjs");
+const { entriesOf, readEnvFile } = require("../lib/variables.cjs");
+
+/** The variables that are taken from a `.env` file. */
+const SETTING = /^(QUORATE_|AWS_|SSL_CERT_|TMPDIR$)/;
+
+/**
+ * Returns the environment of a command. `status` and `doctor` add the settings of the `.env` file that the game would
+ * load. Commands that write do not, so that a file cannot redirect them to a real fleet.
+ *
+ * @param {string[]} words
+ * @returns {NodeJS.ProcessEnv}
+ */
+function environment([command, ...flags]) {
+  const { env } = process;
+  const hasTarget = env.QUORATE_TEST_FLEET || flags.some((flag) => /quorate:\/\/|^--http\b/.test(flag));
+  if (hasTarget || !["status", "doctor", "backup", "restore", "recover"].includes(command)) return env;
+  for (const file of [`.env.${env.NODE_ENV || "development"}`, ".env"]) {
+    const found = readEnvFile(".", file);
+    const names = Object.keys(found).filter((name) => SETTING.test(name) && found[name] && env[name] === undefined);
+    // The store and the credentials in the file belong to the fleet that it names.
+    const isOtherFleet = found.QUORATE_URL && env.QUORATE_URL !== undefined && found.QUORATE_URL !== env.QUORATE_URL;
+    if (isOtherFleet || !names.some((name) => name.startsWith("QUORATE_"))) continue;
+    if (command !== "status" && command !== "doctor") {
+      console.error(`quorate: ${command} does not read ${file}; export its variables if you mean that fleet`);
+      return env;
+    }
+    console.error(`quorate: using ${names.join(", ")} from ${file}`);
+    return { ...env, ...Object.fromEntries(names.map((name) => [name, found[name]])) };
+  }
+  return env;
+}
 
 /** @returns {number} the exit code */
 function main() {
@@ -19,7 +49,8 @@ function main() {
   // `testing.cjs` passes the game's NODE_OPTIONS under another name, so that they apply to the game's processes but not
   // to this one.
   if (process.env.QUORATE_GAME_NODE_OPTIONS) process.env.NODE_OPTIONS = process.env.QUORATE_GAME_NODE_OPTIONS;
-  return addon.runCommandLine(process.argv.slice(2), entriesOf(process.env));
+  const words = process.argv.slice(2);
+  return addon.runCommandLine(words, entriesOf(environment(words)));
 }
 
 try {

@@ -2,7 +2,13 @@
 // Invariant: nothing here changes `process.env`, and no message contains a value, because the URL is a secret.
 "use strict";
 
+const { readFileSync, statSync } = require("node:fs");
+const { join } = require("node:path");
+
 const FLEET_VARIABLES = ["QUORATE_URL", "QUORATE_STORE"];
+/** `NAME=value` in the format of dotenv. The value is in quotes, or ends at a comment. */
+const ASSIGNMENT = /^[ \t]*(?:export[ \t]+)?(\w+)[ \t]*=[ \t]*(?:(["'`])([^]*?)\2|([^#\r\n]*))/gm;
+const FILE_BYTES_MAX = 1024 * 1024;
 
 /**
  * Lists variables for the addon. It cannot read them itself: on Bun, in a worker thread and under Jest, `process.env`
@@ -36,4 +42,23 @@ class FleetVariables {
   }
 }
 
-module.exports = { entriesOf, FleetVariables };
+/**
+ * Reads a `.env` file. One that is missing or unreadable has no variables.
+ *
+ * @param {string} folder
+ * @param {string} name
+ * @returns {Record<string, string>}
+ */
+function readEnvFile(folder, name) {
+  try {
+    const stats = statSync(join(folder, name));
+    // Reading a pipe, as secret managers create, could block.
+    if (!stats.isFile() || stats.size > FILE_BYTES_MAX) return {};
+    const text = readFileSync(join(folder, name), "utf8").replace(/^\uFEFF/, "");
+    return Object.fromEntries([...text.matchAll(ASSIGNMENT)].map((match) => [match[1], match[3] ?? match[4].trim()]));
+  } catch {
+    return {};
+  }
+}
+
+module.exports = { entriesOf, FleetVariables, readEnvFile };

@@ -116,6 +116,17 @@ describe("beside a running fleet", { concurrency: 2 }, () => {
     assert.match(refused.stderr, /AWS_SECRET_ACCESS_KEY is not set/);
   });
 
+  it("lets status and doctor read .env, but no command that writes", async () => {
+    const files = { ".env": `# the fleet\r\nPORT=1\r\nexport QUORATE_URL="${url}" # a comment\r\n` };
+    for (const command of ["status", "doctor"]) {
+      const { code, stderr } = await run([BIN, command], files);
+      assert.deepEqual([code, stderr], [0, "quorate: using QUORATE_URL from .env\n"]);
+    }
+    const { code, stderr } = await run([BIN, "restore", "file"], files);
+    assert.match(stderr, /restore does not read .env.*set QUORATE_URL/s);
+    assert.equal(code, 2);
+  });
+
   it("keeps the game and the check of chaos in the test fleet, whatever they set", async () => {
     const [store, folder] = [place(), place()];
     const overrides = `${IMPORT} ${setUrl}
