@@ -8,7 +8,7 @@ const { existsSync, realpathSync, rmSync } = require("node:fs");
 const { dirname, join } = require("node:path");
 const { runInThisContext } = require("node:vm");
 const { isMainThread } = require("node:worker_threads");
-const { entriesOf } = require("./variables.cjs");
+const { entriesOf, namesFromEnvFiles } = require("./variables.cjs");
 
 const VARIABLE = "QUORATE_TEST_RUN";
 /**
@@ -81,12 +81,31 @@ function isDebugged() {
   );
 }
 
+/** @type {Set<string>} */
+const warned = new Set();
+
+/**
+ * Returns the variables for a node in a test. A URL or store from the project's `.env` file is that of the real game,
+ * so it is hidden.
+ *
+ * @param {string | undefined} folder the project's folder
+ */
+function variablesOfTest(folder) {
+  const names = process.env.QUORATE_TEST_FLEET ? [] : namesFromEnvFiles(folder ? [".", folder] : ["."]);
+  for (const name of names.filter((name) => !warned.has(name))) {
+    warned.add(name);
+    const text = `this test ignores ${name}, because it is from a .env file. To use it, give isolateTests: false or move it to .env.test`;
+    process.emitWarning(text, "QuorateWarning");
+  }
+  return { ...process.env, ...Object.fromEntries(names.map((name) => [name, ""])) };
+}
+
 /**
  * Collects what the addon needs to know about this process to choose and configure its cluster.
  *
- * @param {{ cluster?: unknown }} options the node's options
+ * @param {{ cluster?: unknown, isolateTests?: unknown, alone?: unknown }} options the node's options
  */
-function context({ cluster }) {
+function context({ cluster, isolateTests, alone }) {
   let folder;
   try {
     // Skip the detection if the default cluster name is given explicitly: such a project intends to share the cluster.
@@ -94,12 +113,14 @@ function context({ cluster }) {
   } catch {
     // The working directory was deleted. That is harmless, because `folder` is needed only for a warning.
   }
+  const run = testRun();
+  const env = run && isolateTests === undefined && !alone ? variablesOfTest(folder) : process.env;
   return {
-    testRun: testRun(),
+    testRun: run,
     project: folder,
     isWorker: !isMainThread,
     isDebugged: isDebugged(),
-    variables: entriesOf(process.env),
+    variables: entriesOf(env),
   };
 }
 

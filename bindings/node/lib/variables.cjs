@@ -2,7 +2,7 @@
 // Invariant: nothing here changes `process.env`, and no message contains a value, because the URL is a secret.
 "use strict";
 
-const { readFileSync, statSync } = require("node:fs");
+const { readFileSync, readdirSync, statSync } = require("node:fs");
 const { join } = require("node:path");
 
 const FLEET_VARIABLES = ["QUORATE_URL", "QUORATE_STORE"];
@@ -61,4 +61,25 @@ function readEnvFile(folder, name) {
   }
 }
 
-module.exports = { entriesOf, FleetVariables, readEnvFile };
+/**
+ * Returns the variables that choose a fleet and have the value of a `.env` file in one of `folders`. Files for tests,
+ * such as `.env.test`, do not count.
+ *
+ * @param {string[]} folders
+ * @returns {string[]}
+ */
+function namesFromEnvFiles(folders) {
+  const names = FLEET_VARIABLES.filter((name) => process.env[name]);
+  if (names.length === 0) return [];
+  const files = folders.flatMap((folder) => {
+    try {
+      const found = readdirSync(folder).filter((file) => /^\.env(\.|$)/.test(file) && !/\.test/.test(file));
+      return found.map((file) => readEnvFile(folder, file));
+    } catch {
+      return [];
+    }
+  });
+  return names.filter((name) => files.some((file) => file[name] === process.env[name]));
+}
+
+module.exports = { entriesOf, FleetVariables, namesFromEnvFiles, readEnvFile };

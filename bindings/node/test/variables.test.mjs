@@ -127,6 +127,18 @@ describe("beside a running fleet", { concurrency: 2 }, () => {
     assert.equal(code, 2);
   });
 
+  it("keeps a test from the fleet in .env, unless it asks for that fleet", async () => {
+    const inTest = (file, options) => {
+      const text = `${setUrl} ${PRESENCE.replace('cluster: "game"', options)} ${REPORT}`;
+      return run(["main.test.mjs"], { "main.test.mjs": text, [file]: `QUORATE_URL=${url}` });
+    };
+    const unaware = await inTest(".env", 'cluster: "game"');
+    assert.match(unaware.stderr, /this test ignores QUORATE_URL/);
+    const others = [await inTest(".env", "isolateTests: true"), await inTest(".env", "isolateTests: false")];
+    const all = [unaware, ...others, await inTest(".env.test", "")];
+    assert.deepEqual(all.map(({ stdout }) => stdout.trim()), ["null", "null", "fleet", "fleet"]);
+  });
+
   it("keeps the game and the check of chaos in the test fleet, whatever they set", async () => {
     const [store, folder] = [place(), place()];
     const overrides = `${IMPORT} ${setUrl}
