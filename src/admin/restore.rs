@@ -79,5 +79,7 @@ fn read_config(path: &Path) -> Result<Config, Failure> {
     let invalid = |reason: &dyn Display| Failure::Usage(format!("{}: {reason}", path.display()));
     let bytes = std::fs::read(path).map_err(|error| invalid(&error))?;
     let text = crate::codec::text::decode(&bytes).map_err(|error| invalid(&error))?;
-    Ok(Ports::read(&text).map_err(|error| invalid(&error))?.0)
+    let (mut config, _) = Ports::read(&text).map_err(|error| invalid(&error))?;
+    config.cluster.locate_users(path);
+    Ok(config)
 }

@@ -144,6 +144,7 @@ impl Builder {
         let text = read_config_file(path).map_err(|error| invalid(&error));
         let parsed = text.and_then(|text| Ports::read(&text).map_err(|error| invalid(&error)));
         (self.config, self.ports) = self.defer_error(parsed).unwrap_or_default();
+        self.config.cluster.locate_users(path);
         self
     }
 

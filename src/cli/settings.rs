@@ -49,7 +49,9 @@ pub(crate) fn check_config(path: &Path) -> Result<(), Failure> {
 fn read(path: &Path) -> Result<Settings, Failure> {
     let invalid = |reason: String| Failure::Usage(format!("{}: {reason}", path.display()));
     let text = read_config_file(path).map_err(|error| invalid(error.to_string()))?;
-    Settings::read(&text).map_err(|error| invalid(error.to_string()))
+    let mut settings = Settings::read(&text).map_err(|error| invalid(error.to_string()))?;
+    settings.cluster.locate_users(path);
+    Ok(settings)
 }
 
 fn apply_flags(settings: &mut Settings, flags: &Serve) -> Result<(), Failure> {

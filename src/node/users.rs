@@ -45,6 +45,17 @@ impl ClusterConfig {
         read(path).map(Some).map_err(|why| config::Error::Secret(with_path(why)))
     }
 
+    /// Looks for a relative `users_file` beside the configuration file at `config_path`, unless the
+    /// working directory has it.
+    #[doc(hidden)]
+    pub fn locate_users(&mut self, config_path: &Path) {
+        let missing = self.users_file.as_ref().filter(|path| !path.exists());
+        let beside = missing.zip(config_path.parent()).map(|(path, folder)| folder.join(path));
+        if let Some(path) = beside.filter(|path| path.exists()) {
+            self.users_file = Some(path);
+        }
+    }
+
     /// Like [`ClusterConfig::read_users`], for a file that is about to take effect.
     pub(super) fn load_users(&self) -> Result<Option<UsersFile>, config::Error> {
         let file = self.read_users()?;

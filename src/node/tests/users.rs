@@ -97,3 +97,18 @@ async fn a_users_file_takes_effect_once_and_users_are_in_snapshots() {
     assert_eq!(names(&restored), ["default", "made", "new"]);
     assert_eq!(restored.snapshot().digest(), snapshot.digest());
 }
+
+#[test]
+fn a_relative_users_file_is_found_beside_the_configuration() {
+    let folder = tempfile::tempdir().unwrap();
+    // The working directory has the second file too, and neither has the third.
+    let names = ["users.acl", "Cargo.toml", "missing.acl"];
+    names[..2].iter().for_each(|name| std::fs::write(folder.path().join(name), "").unwrap());
+    let found = names.map(|name| {
+        let mut cluster = crate::node::config::ClusterConfig::default();
+        cluster.users_file.replace(name.into());
+        cluster.locate_users(&folder.path().join("node.toml"));
+        cluster.users_file.unwrap()
+    });
+    assert_eq!(found, [folder.path().join(names[0]), names[1].into(), names[2].into()]);
+}
