@@ -433,6 +433,24 @@ mod tests {
         assert!(read(&format!("{test},127.0.0.1:3")).is_err());
     }
 
+    #[tokio::test]
+    async fn a_configured_node_starts_in_the_test_fleet_unless_it_is_private() {
+        let machine = "test_machine=m,127.0.0.1:0,127.0.0.1:1";
+        let test = format!("quorate://{}@127.0.0.1:1/test?{machine}", secret());
+        let given = variables::Variables::new(vec![(variables::TEST_FLEET.to_owned(), test)]);
+        let folder = tempfile::tempdir().unwrap();
+        for (seeds, expected) in [(vec!["127.0.0.1:2".to_owned()], "test"), (vec![], "quorate")] {
+            let mut config = Config::default();
+            config.node.listen = "127.0.0.1:0".parse().unwrap();
+            config.node.lock_dir = Some(folder.path().to_owned());
+            config.node.seeds = seeds;
+            let node = given.clone().scope(crate::node::Node::start(config)).await.unwrap();
+            assert_eq!(node.config().cluster.id.as_str(), expected);
+            assert!(node.config().node.seeds.iter().all(|seed| seed == "127.0.0.1:1"));
+            node.leave().await;
+        }
+    }
+
     #[test]
     fn errors_name_the_problem_but_not_the_secret() {
         let secret = secret();
