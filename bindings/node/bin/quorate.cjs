@@ -24,7 +24,7 @@ function environment([command, ...flags]) {
     const names = Object.keys(found).filter((name) => SETTING.test(name) && found[name] && env[name] === undefined);
     // The store and the credentials in the file belong to the fleet that it names.
     const isOtherFleet = found.QUORATE_URL && env.QUORATE_URL !== undefined && found.QUORATE_URL !== env.QUORATE_URL;
-    if (isOtherFleet || !names.some((name) => name.startsWith("QUORATE_"))) continue;
+    if (isOtherFleet || !names.some((name) => /^QUORATE_(URL|STORE|RENDEZVOUS)$/.test(name))) continue;
     if (command !== "status" && command !== "doctor") {
       console.error(`quorate: ${command} does not read ${file}; export its variables if you mean that fleet`);
       return env;

@@ -63,7 +63,7 @@ function readEnvFile(folder, name) {
 
 /**
  * Returns the variables that choose a fleet and have the value of a `.env` file in one of `folders`. Files for tests,
- * such as `.env.test`, do not count.
+ * such as `.env.test`, and `.env.example` do not count.
  *
  * @param {string[]} folders
  * @returns {string[]}
@@ -73,7 +73,7 @@ function namesFromEnvFiles(folders) {
   if (names.length === 0) return [];
   const files = folders.flatMap((folder) => {
     try {
-      const found = readdirSync(folder).filter((file) => /^\.env(\.|$)/.test(file) && !/\.test/.test(file));
+      const found = readdirSync(folder).filter((file) => /^\.env(\.|$)/.test(file) && !/\.(test|example)/.test(file));
       return found.map((file) => readEnvFile(folder, file));
     } catch {
       return [];
