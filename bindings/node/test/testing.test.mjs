@@ -102,7 +102,15 @@ describe("a test fleet", { concurrency: true }, () => {
     const game = program(SHOP.replace("let claim,", "await new Promise((done) => setTimeout(done, 4000)); let claim,"));
     const script = `for (const port of process.env.PORTS.split(" ")) await fetch("http://127.0.0.1:" + port)`;
     const check = `--check="${process.execPath}" --input-type=module --eval '${script}'`;
-    const { code, stderr } = await chaos("--machines=1", "--rounds=1", "--faults=kill", "--hold=0s", check, "--", ...game);
+    const { code, stderr } = await chaos(
+      "--machines=1",
+      "--rounds=1",
+      "--faults=kill",
+      "--hold=0s",
+      check,
+      "--",
+      ...game,
+    );
     assert.deepEqual([code, stderr.includes("ECONNREFUSED")], [0, false], stderr);
   });
 
@@ -111,8 +119,18 @@ describe("a test fleet", { concurrency: true }, () => {
     const flags = ["--machines=1", "--rounds=1", "--faults=stall", "--hold=0s"];
     const wait = `while (!(await import("node:fs")).existsSync("${file}")) await new Promise((done) => setTimeout(done, 50));`;
     const [late, portless] = await Promise.all([
-      chaos(...flags, `--check=[ -e ${file} ] || ! touch ${file}`, "--", ...program(SHOP.replace("let claim,", `${wait} $&`))),
-      chaos(...flags, "--check=true", "--", ...program(SHOP.replace(/createServer\(.*/s, "setInterval(() => {}, 1000);"))),
+      chaos(
+        ...flags,
+        `--check=[ -e ${file} ] || ! touch ${file}`,
+        "--",
+        ...program(SHOP.replace("let claim,", `${wait} $&`)),
+      ),
+      chaos(
+        ...flags,
+        "--check=true",
+        "--",
+        ...program(SHOP.replace(/createServer\(.*/s, "setInterval(() => {}, 1000);")),
+      ),
     ]);
     assert.match(late.stdout, /nothing listened at.*stall machine 0.*resume machine 0.*passed/s);
     assert.deepEqual([portless.code, portless.stdout.match(/for the game to listen/g).length], [0, 1]);

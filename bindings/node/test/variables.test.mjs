@@ -136,7 +136,10 @@ describe("beside a running fleet", { concurrency: 2 }, () => {
     assert.match(unaware.stderr, /this test ignores QUORATE_URL/);
     const others = [await inTest(".env", "isolateTests: true"), await inTest(".env", "isolateTests: false")];
     const all = [unaware, ...others, await inTest(".env.test", "")];
-    assert.deepEqual(all.map(({ stdout }) => stdout.trim()), ["null", "null", "fleet", "fleet"]);
+    assert.deepEqual(
+      all.map(({ stdout }) => stdout.trim()),
+      ["null", "null", "fleet", "fleet"],
+    );
   });
 
   it("keeps the game and the check of chaos in the test fleet, whatever they set", async () => {
