@@ -8,7 +8,8 @@
 //!    object, it renames in the other direction.
 //!
 //! Anyone may revoke the lock by removing `.lock/ID`. That is safe at any time, because the
-//! holder's last rename has then either happened or can no longer succeed.
+//! holder's last rename has then either happened or can no longer succeed. Nothing else in `.work`
+//! or `.lock` is ever removed.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -31,6 +32,7 @@ use crate::time::timeouts::{
 
 /// Limits the threads that a hanging file system can occupy.
 const THREADS_MAX: usize = 8;
+const ID_BYTES: usize = 16;
 
 #[derive(Debug)]
 pub(super) struct Folder {
@@ -127,7 +129,7 @@ pub(super) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub(super) fn lock(root: &'a Path, bytes: Option<&'a [u8]>) -> Result<Self, Error> {
-        let writer = Self { root, id: hex(&random()?[..16]), bytes };
+        let writer = Self { root, id: hex(&random()?[..ID_BYTES]), bytes };
         writer
             .prepare()
             .and_then(|own| take_lock(&own, &root.join(".lock")))
@@ -145,8 +147,10 @@ impl<'a> Writer<'a> {
         let now = fs::metadata(&own)?.modified()?;
         for entry in fs::read_dir(&work)?.flatten() {
             let modified = entry.metadata().and_then(|found| found.modified()).unwrap_or(now);
-            if now.duration_since(modified).is_ok_and(|age| age > TOUCH_INTERVAL) {
-                discard(&entry.path());
+            if now.duration_since(modified).is_ok_and(|age| age > TOUCH_INTERVAL)
+                && discard(&entry.path().join(entry.file_name()))
+            {
+                let _left_if_not_empty = fs::remove_dir(entry.path());
             }
         }
         if let Some(bytes) = self.bytes {
@@ -175,7 +179,9 @@ impl<'a> Writer<'a> {
 impl Drop for Writer<'_> {
     fn drop(&mut self) {
         discard(&self.root.join(".lock").join(&self.id));
-        discard(&self.root.join(".work").join(&self.id));
+        let own = self.root.join(".work").join(&self.id);
+        discard(&own.join(&self.id));
+        let _absent_if_locked = fs::remove_dir(own);
     }
 }
 
@@ -203,8 +209,18 @@ fn take_lock(own: &Path, lock: &Path) -> io::Result<()> {
     }
 }
 
-fn discard(folder: &Path) {
-    let _left_to_a_later_writer = fs::remove_dir_all(folder);
+/// Removes a writer's folder, which has an id as its name, and at most the file `object`. Returns
+/// `false` if `folder` is something else, or is left to a later writer.
+fn discard(folder: &Path) -> bool {
+    let name = folder.file_name().unwrap_or_default().as_encoded_bytes();
+    let is_id =
+        name.len() == 2 * ID_BYTES && name.iter().all(|it| b"0123456789abcdef".contains(it));
+    let is_folder = || fs::symlink_metadata(folder).is_ok_and(|it| it.is_dir());
+    let has_only_object = |all: fs::ReadDir| all.flatten().all(|it| it.file_name() == "object");
+    is_id && is_folder() && fs::read_dir(folder).is_ok_and(has_only_object) && {
+        let _absent = fs::remove_file(folder.join("object"));
+        fs::remove_dir(folder).is_ok()
+    }
 }
 
 fn read(path: &Path) -> io::Result<Option<Bytes>> {

@@ -60,6 +60,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns `true` if the object exceeds [`OBJECT_BYTES_MAX`], so that no bucket has written it.
+    pub(crate) fn is_too_large(&self) -> bool {
+        self.to_string().contains(&too_large(&""))
+    }
+
     /// Returns the error for a request that cannot have changed an object.
     fn without_effect(self) -> Self {
         if let Self::OutcomeUnknown(cause) = self { Self::Failed(cause) } else { self }

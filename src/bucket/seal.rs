@@ -43,6 +43,15 @@ impl DataKey {
         seal(&self.0, name, plain).map(Bytes::from)
     }
 
+    /// Returns `true` if `bytes` has the layout of a sealed object, under whichever key: the format
+    /// byte, a salt that looks random, and room for a tag. Real ones fail less than once in 2^48.
+    pub(crate) fn has_seal(bytes: &[u8]) -> bool {
+        let Some([FORMAT, salt @ ..]) = bytes.get(..HEADER_BYTES) else { return false };
+        let is_first = |at: &usize| !salt[..*at].contains(&salt[*at]);
+        let distinct = (0..salt.len()).filter(is_first).count();
+        bytes.len() > Self::OVERHEAD && distinct >= salt.len() / 2 && !bytes.is_ascii()
+    }
+
     /// Decrypts the object `name`.
     ///
     /// # Errors

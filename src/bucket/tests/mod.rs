@@ -86,6 +86,37 @@ async fn folder_conforms() {
     all_requests_fail(&folder(&root.path().join("missing")), "missing").await;
 }
 
+#[cfg(unix)]
+#[tokio::test]
+async fn a_folder_loses_only_what_killed_writers_have_left() {
+    let root = tempfile::tempdir().unwrap();
+    let work = root.path().join(".work");
+    let [killed, other] = ["a", "b"].map(|digit| digit.repeat(32));
+    let left = format!("{killed}/{killed}/object");
+    let kept = [
+        "notes/notes/object".to_owned(),
+        format!("{other}/{other}/map"),
+        format!("{other}/object"),
+    ];
+    for name in kept.iter().chain([&left]) {
+        std::fs::create_dir_all(work.join(name).parent().unwrap()).unwrap();
+        std::fs::write(work.join(name), "x").unwrap();
+    }
+    for entry in std::fs::read_dir(&work).unwrap() {
+        let old = std::fs::File::open(entry.unwrap().path()).unwrap();
+        let modified = old.metadata().unwrap().modified().unwrap();
+        old.set_modified(modified - Duration::from_secs(30 * 86_400)).unwrap();
+    }
+    let bucket = folder(root.path());
+    bucket.put("a", "x".into(), Absent).await.unwrap();
+    assert!(!work.join(killed).exists());
+    assert!(kept.iter().all(|name| work.join(name).exists()));
+
+    let large = std::fs::File::create(root.path().join("large")).unwrap();
+    large.set_len(OBJECT_BYTES_MAX as u64 + 1).unwrap();
+    assert!(bucket.get("large").await.unwrap_err().is_too_large());
+}
+
 async fn all_requests_fail(bucket: &Bucket, cause: &str) {
     for error in [
         bucket.get("a").await.unwrap_err(),

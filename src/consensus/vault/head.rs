@@ -80,6 +80,15 @@ impl Run {
     pub(super) fn name(&self, number: u64) -> String {
         format!("{}{number}", self.folder())
     }
+
+    /// Returns the shortest run that has the object `name`, if [`Self::name`] gives exactly that.
+    fn ending_with(name: &str) -> Option<Self> {
+        let (sequence, rest) = name.strip_prefix(DATA_PREFIX)?.split_once('-')?;
+        let (id, number) = rest.split_once('/')?;
+        let number: u64 = number.parse().ok()?;
+        let run = Self::new(sequence.parse().ok()?, u64::from_str_radix(id, 16).ok()?);
+        (run.name(number) == name).then_some(Self { objects: number.checked_add(1)?, ..run })
+    }
 }
 
 impl Chain {
@@ -141,17 +150,28 @@ impl Head {
         Attachment { address, tenure: self.tenure, permit_id, takes: self.takes, roll: Vec::new() }
     }
 
-    /// Returns `true` if neither this confirmed head nor any later one names the object.
+    /// Returns the run of this head that has the same folder as `other`.
+    fn run_like(&self, other: Run) -> Option<&Run> {
+        let chains = self.previous.iter().chain([&self.chain]);
+        let mut runs = chains.flat_map(|it| it.entries.iter().chain([&it.snapshot]));
+        runs.find(|it| (it.sequence, it.id) == (other.sequence, other.id))
+    }
+
+    /// Returns `true` if this head names the object, which proves that a fleet has written it.
+    pub(super) fn names(&self, name: &str) -> bool {
+        Run::ending_with(name)
+            .is_some_and(|run| self.run_like(run).is_some_and(|it| it.objects >= run.objects))
+    }
+
+    /// Returns `true` if `name` has the format of a run's object, and neither this confirmed head
+    /// nor any later one names it. That does not prove who has written it.
     ///
     /// A later head adds only runs that began after this head's snapshot did. So a writer may
     /// delete by this rule however long it has stalled.
     pub(super) fn is_garbage(&self, name: &str) -> bool {
-        let sequence = name.strip_prefix(DATA_PREFIX).and_then(|it| it.split_once('-'));
-        let sequence = sequence.and_then(|(it, _)| it.parse::<u64>().ok());
-        let chains = self.previous.iter().chain([&self.chain]);
-        let mut runs = chains.flat_map(|it| it.entries.iter().chain([&it.snapshot]));
-        sequence.is_some_and(|it| it < self.chain.snapshot.sequence)
-            && !runs.any(|run| name.starts_with(&run.folder()))
+        Run::ending_with(name).is_some_and(|run| {
+            run.sequence < self.chain.snapshot.sequence && self.run_like(run).is_none()
+        })
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::OnceCell;
 
-use super::head::Head;
+use super::head::{DATA_PREFIX, Head};
 use crate::bucket::{Bucket, Condition, DataKey, Error, Location, Version};
 use crate::codec;
 use crate::time::{Clock, timeouts};
@@ -163,17 +163,54 @@ impl Remote {
     }
 
     /// Replaces the spare head, unless it is newer. An old leader's would name deleted objects.
-    pub(super) async fn write_spare(&self, head: &Head) -> Result<(), Error> {
+    /// Returns the spare head that was there.
+    async fn write_spare(&self, head: &Head) -> Result<Option<Head>, Error> {
         let (bytes, version) = self.bucket.get(SPARE_HEAD).await?.unzip();
-        if let Some(plain) = bytes.and_then(|it| self.unseal(&it))
-            && let Ok((FORMAT, _, stored)) = codec::decode::<(u16, String, Head)>(&plain)
-            && stored.sequence >= head.sequence
-        {
-            return Ok(());
+        let plain = bytes.and_then(|it| self.unseal(&it));
+        let stored = plain.and_then(|it| codec::decode::<(u16, String, Head)>(&it).ok());
+        let stored = stored.filter(|(format, ..)| *format == FORMAT).map(|(.., it)| it);
+        if stored.as_ref().is_none_or(|it| it.sequence < head.sequence) {
+            let condition = version.map_or(Condition::Absent, Condition::Matches);
+            let spare = Head { hold: super::head::Hold::Held, roll: Vec::new(), ..head.clone() };
+            self.bucket.put(SPARE_HEAD, self.seal(spare)?, condition).await?;
         }
-        let condition = version.map_or(Condition::Absent, Condition::Matches);
-        let spare = Head { hold: super::head::Hold::Held, roll: Vec::new(), ..head.clone() };
-        self.bucket.put(SPARE_HEAD, self.seal(spare)?, condition).await.map(drop)
+        Ok(stored)
+    }
+
+    /// Makes the confirmed `head` the spare one, and deletes the objects that no head needs.
+    ///
+    /// The bucket may have other files, with any name. So an object is deleted only if the last
+    /// spare head names it, or if it is sealed, as those of a failed upload are.
+    pub(super) async fn delete_garbage(&self, head: &Head) -> Result<(), Error> {
+        let earlier = self.write_spare(head).await?;
+        let mut cursor: Option<String> = None;
+        loop {
+            let page = self.bucket.list(DATA_PREFIX, cursor.as_deref()).await?;
+            for name in &page.names {
+                let is_named = || earlier.as_ref().is_some_and(|it| it.names(name));
+                if head.is_garbage(name) && (is_named() || self.is_sealed(name).await?) {
+                    self.bucket.delete(name).await?;
+                }
+            }
+            cursor = page.next;
+            if cursor.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Judges by the object's layout, because its key has gone with its head.
+    async fn is_sealed(&self, name: &str) -> Result<bool, Error> {
+        let is_sealed = match self.bucket.with_timeout(timeouts::TRANSFER_TIMEOUT).get(name).await {
+            Ok(None) => return Ok(false),
+            Ok(Some((bytes, _))) => DataKey::has_seal(&bytes),
+            Err(error) if error.is_too_large() => false,
+            Err(error) => return Err(error),
+        };
+        if !is_sealed {
+            tracing::info!(name, store = self.address, "keeping an object of another program");
+        }
+        Ok(is_sealed)
     }
 }
 
@@ -200,17 +237,61 @@ mod tests {
         })
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn an_old_leader_cannot_replace_the_spare_head() {
-        let memory = Memory::default().handle();
+    fn open(bucket: Bucket) -> Arc<Remote> {
         let access = StoreAccess {
             cluster: None,
             secrets: vec![Secret::generate([1; 32])],
             clock: Clock::system(),
             variables: Variables::current(),
-            simulated: Some(Bucket::new(memory.clone())),
+            simulated: Some(bucket),
         };
-        let remote = access.open("s3://simulated").unwrap();
+        access.open("s3://simulated").unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_objects_that_a_fleet_has_written_are_deleted() {
+        let remote = open(Bucket::new(Memory::default().handle()));
+        let put = async |name: &str, bytes: Bytes| {
+            remote.bucket.put(name, bytes, Condition::Always).await.unwrap();
+        };
+        let sealed = DataKey::generate().unwrap().seal("any", b"state").unwrap();
+        let mut earlier = head(&remote, 1 << 40);
+        earlier.chain.snapshot.objects = 1;
+        let run = earlier.chain.snapshot;
+        remote.delete_garbage(&earlier).await.unwrap();
+        put(&run.name(0), "damaged, but named by a head".into()).await;
+        put(&Run::new(7, 7).name(0), sealed.clone()).await;
+
+        let other_names = [
+            "data/01-forest.tmx",
+            "data/2026-03-01/purchases.csv",
+            "data/2026-03/1",
+            "data/07-0000000000000007/0",
+            "data/7-0000000000000007/00",
+            "data/7-0000000000000007/0.bak",
+        ];
+        for name in other_names {
+            put(name, sealed.clone()).await;
+        }
+        let other_contents = [
+            (run.name(1), Bytes::from("a replay")),
+            (Run::new(2026, 3).name(0), Bytes::new()),
+            (Run::new(2026, 3).name(1), vec![1; 100].into()),
+            (Run::new(2026, 3).name(2), (1..100).collect()),
+        ];
+        for (name, bytes) in &other_contents {
+            put(name, bytes.clone()).await;
+        }
+        remote.delete_garbage(&head(&remote, 1 << 41)).await.unwrap();
+        let left = remote.bucket.list(DATA_PREFIX, None).await.unwrap().names;
+        assert_eq!(left.len(), other_names.len() + other_contents.len(), "{left:?}");
+        assert!(!left.contains(&run.name(0)) && !left.contains(&Run::new(7, 7).name(0)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_old_leader_cannot_replace_the_spare_head() {
+        let memory = Memory::default().handle();
+        let remote = open(Bucket::new(memory.clone()));
         assert!(matches!(remote.read().await, Ok(Found::Absent)));
         remote.write_spare(&head(&remote, 1)).await.unwrap();
         assert!(matches!(remote.read().await, Ok(Found::Lost)));

@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use tokio::time::sleep;
 
 use super::chain::OBJECT_BYTES;
-use super::head::{Chain, DATA_PREFIX, Head, Run};
+use super::head::{Chain, Head, Run};
 use super::remote::Remote;
 use super::term::{Term, no_majority};
 use crate::bucket::Error;
@@ -162,29 +162,12 @@ async fn replace(term: &Term, remote: &Remote, tail: &mut Tail, chain: Chain) ->
 pub(super) async fn prune(term: &Term) {
     let mut pruned = None;
     while let Some((head, remote)) = next_head(term, pruned).await {
-        let failure = delete_garbage(&remote, &head).await.err();
+        let failure = remote.delete_garbage(&head).await.err();
         *term.prune_failure.lock() =
             failure.as_ref().map(|error| format!("old objects cannot be removed: {error}"));
         match failure {
             None => pruned = Some(head.chain.snapshot),
             Some(_) => beat::next(timeouts::SILENCE_TIMEOUT).await,
-        }
-    }
-}
-
-async fn delete_garbage(remote: &Remote, head: &Head) -> Result<(), Error> {
-    remote.write_spare(head).await?;
-    let mut cursor: Option<String> = None;
-    loop {
-        let page = remote.bucket.list(DATA_PREFIX, cursor.as_deref()).await?;
-        for name in &page.names {
-            if head.is_garbage(name) {
-                remote.bucket.delete(name).await?;
-            }
-        }
-        cursor = page.next;
-        if cursor.is_none() {
-            return Ok(());
         }
     }
 }
