@@ -17,9 +17,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::crc::crc32c;
 use super::disk::{Disk, DiskFile};
 use super::error::Error;
+use super::series::SNAPSHOTS;
 
-const MAGIC: [u8; 8] = *b"QUORSNAP";
+pub(super) const MAGIC: [u8; 8] = *b"QUORSNAP";
 const VERSION: u32 = 1;
+const TEMP_SUFFIX: &str = ".part";
 const PIECE_HEADER_LEN: usize = 9;
 const FILE_HEADER_LEN: usize = 12;
 /// Maximum length of a piece. Bounds the allocation that a corrupt length can cause.
@@ -214,15 +216,6 @@ fn has_chunk(bytes: &[u8], number: u64) -> bool {
     within_budget.any(|(chunk, sum)| checksum(number, CHUNK, chunk) == sum)
 }
 
-fn file_name(number: u64) -> String {
-    format!("snapshot-{number:016x}")
-}
-
-fn parse_file_name(name: &str) -> Option<u64> {
-    let digits = name.strip_prefix("snapshot-").filter(|digits| digits.len() == 16)?;
-    u64::from_str_radix(digits, 16).ok()
-}
-
 /// A snapshot file. Cheap to clone, and stays readable after a newer snapshot replaces it.
 #[derive(Clone, Debug)]
 pub struct SnapshotFile {
@@ -240,13 +233,16 @@ impl SnapshotFile {
     pub fn newest(disk: &dyn Disk) -> Result<Option<Self>, Error> {
         let folder = disk.place("");
         let names = disk.list().map_err(Error::io(folder, "list the folder"))?;
-        for name in names.iter().filter(|name| name.ends_with(".part")) {
-            disk.remove(name).map_err(Error::io(disk.place(name), "remove it"))?;
+        let is_partial = |name: &str| {
+            name.strip_suffix(TEMP_SUFFIX).and_then(|it| SNAPSHOTS.number(it)).is_some()
+        };
+        for name in names.iter().filter(|name| is_partial(name)) {
+            SNAPSHOTS.remove(disk, name).map_err(Error::io(disk.place(name), "remove it"))?;
         }
-        let Some(number) = names.iter().filter_map(|name| parse_file_name(name)).max() else {
+        let Some(number) = names.iter().filter_map(|name| SNAPSHOTS.number(name)).max() else {
             return Ok(None);
         };
-        let name = file_name(number);
+        let name = SNAPSHOTS.name(number);
         let path = disk.place(&name);
         let file = disk.open(&name).map_err(Error::io(path.clone(), "open it"))?;
         let mut snapshot = Self { file: file.into(), path, number, head: Bytes::new() };
@@ -324,9 +320,10 @@ impl SnapshotWriter {
     /// # Errors
     /// Returns any I/O error.
     pub fn create(disk: Arc<dyn Disk>, number: u64, head: Bytes) -> Result<Self, Error> {
-        let temp_name = format!("{}.part", file_name(number));
+        let temp_name = format!("{}{TEMP_SUFFIX}", SNAPSHOTS.name(number));
         let file =
-            disk.create(&temp_name).map_err(Error::io(disk.place(&temp_name), "create it"))?;
+            SNAPSHOTS.check_replaceable(&*disk, &temp_name).and_then(|()| disk.create(&temp_name));
+        let file = file.map_err(Error::io(disk.place(&temp_name), "create it"))?;
         let (encoder, bytes) = Encoder::begin(&head);
         let file = file.into();
         let offset = 0;
@@ -369,16 +366,18 @@ impl SnapshotWriter {
         let bytes = std::mem::take(&mut self.encoder).end();
         self.write(&bytes)?;
         self.file.sync_data().map_err(self.io_error("sync it"))?;
-        let name = file_name(number);
+        let name = SNAPSHOTS.name(number);
         let folder = self.disk.place("");
+        SNAPSHOTS.check_replaceable(&*self.disk, &name).map_err(self.io_error("rename it"))?;
         self.disk.rename(&self.temp_name, &name).map_err(self.io_error("rename it"))?;
         self.is_renamed = true;
         // The new name must be durable before the older snapshots are removed.
         self.disk.sync_folder().map_err(Error::io(folder.clone(), "sync the folder"))?;
         let names = self.disk.list().map_err(Error::io(folder, "list the folder"))?;
-        let is_older = |name: &String| parse_file_name(name).is_some_and(|other| other < number);
+        let is_older = |name: &String| SNAPSHOTS.number(name).is_some_and(|other| other < number);
         for older in names.iter().filter(|name| is_older(name)) {
-            self.disk.remove(older).map_err(Error::io(self.disk.place(older), "remove it"))?;
+            let removed = SNAPSHOTS.remove(&*self.disk, older);
+            removed.map_err(Error::io(self.disk.place(older), "remove it"))?;
         }
         let path = self.disk.place(&name);
         Ok(SnapshotFile { file: Arc::clone(&self.file), path, number, head: self.head.clone() })

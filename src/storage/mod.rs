@@ -14,6 +14,7 @@ mod memory_log;
 mod positioned_io;
 mod real;
 mod scan;
+mod series;
 mod sim;
 #[cfg(test)]
 mod tests;

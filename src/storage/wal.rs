@@ -12,6 +12,7 @@ use super::disk::{Disk, DiskFile};
 use super::error::Error;
 use super::format::{self, Record, SECTOR};
 use super::scan::{Replay, Scan, Segment, Span};
+use super::series::SEGMENTS;
 use crate::ordered::ColdSort;
 
 const FIRST_SEGMENT: u64 = 1;
@@ -98,19 +99,16 @@ pub(super) struct Wal<E> {
     failure: Option<Error>,
 }
 
-fn file_name(number: u64) -> String {
-    format!("log-{number:016x}")
-}
-
-fn parse_file_name(name: &str) -> Option<u64> {
-    let digits = name.strip_prefix("log-").filter(|digits| digits.len() == 16)?;
-    u64::from_str_radix(digits, 16).ok()
+/// Creates an empty segment. It replaces only one that a crash has left.
+fn create_segment(disk: &dyn Disk, name: &str) -> std::io::Result<Box<dyn DiskFile>> {
+    SEGMENTS.check_replaceable(disk, name)?;
+    disk.create(name)
 }
 
 /// Returns the newest run of consecutive segment numbers, and the last number before that run.
 fn list_segments(disk: &dyn Disk) -> Result<(Vec<u64>, Option<u64>), Error> {
     let names = disk.list().map_err(Error::io(disk.place(""), "list the folder"))?;
-    let mut numbers: Vec<u64> = names.iter().filter_map(|name| parse_file_name(name)).collect();
+    let mut numbers: Vec<u64> = names.iter().filter_map(|name| SEGMENTS.number(name)).collect();
     numbers.cold_sort();
     let mut from = numbers.len().saturating_sub(1);
     while let (Some(before), Some(number)) =
@@ -124,7 +122,7 @@ fn list_segments(disk: &dyn Disk) -> Result<(Vec<u64>, Option<u64>), Error> {
 }
 
 fn read_segment(disk: &dyn Disk, number: u64) -> Result<Vec<u8>, Error> {
-    let name = file_name(number);
+    let name = SEGMENTS.name(number);
     let io_error = |what| Error::io(disk.place(&name), what);
     let file = disk.open(&name).map_err(io_error("open it"))?;
     let len = file.len().map_err(io_error("read its length"))?;
@@ -160,7 +158,7 @@ impl Recovery {
             Self { replay: Replay::default(), segments: VecDeque::new(), tail: None, torn: None };
         let mut before: Option<(u64, Scan)> = None;
         for number in numbers {
-            let path = disk.place(&file_name(number));
+            let path = disk.place(&SEGMENTS.name(number));
             let bytes = read_segment(disk, number)?;
             // If the previous segment is unsealed, skip the frame number reserved for its seal, the
             // closing record that names the next segment.
@@ -189,13 +187,13 @@ impl Recovery {
             && recovery.tail.is_some_and(|tail| tail.number == number)
         {
             let what = "the segment before it says that it is there";
-            return Err(Error::Missing { place: disk.place(&file_name(next)), what });
+            return Err(Error::Missing { place: disk.place(&SEGMENTS.name(next)), what });
         }
         if !recovery.replay.is_complete() {
             let first = recovery.segments.front().map_or(FIRST_SEGMENT, |(number, _)| *number);
             let missing = first.saturating_sub(1).max(stale.map_or(0, |stale| stale + 1));
             let what = "entries in it are still needed";
-            return Err(Error::Missing { place: disk.place(&file_name(missing)), what });
+            return Err(Error::Missing { place: disk.place(&SEGMENTS.name(missing)), what });
         }
         Ok(recovery)
     }
@@ -220,7 +218,7 @@ impl Recovery {
         self.segments.push_back((number, highest));
         let is_fresh = scan.frames.len() < 2;
         self.tail = Some(Tail { number, end: scan.end, frame: next, is_fresh });
-        self.torn = scan.is_torn.then(|| disk.place(&file_name(number)));
+        self.torn = scan.is_torn.then(|| disk.place(&SEGMENTS.name(number)));
         Ok(())
     }
 }
@@ -245,11 +243,11 @@ impl<E> Wal<E> {
         let slots = if tail.is_some() { slots } else { initial_slots };
         let new = Tail { number: FIRST_SEGMENT, end: 0, frame: 1, is_fresh: true };
         let Tail { number, end, frame, is_fresh } = tail.unwrap_or(new);
-        let name = file_name(number);
+        let name = SEGMENTS.name(number);
         let io_error = |what| Error::io(disk.place(&name), what);
         let file = match tail {
             Some(_) => disk.open(&name).map_err(io_error("open it"))?,
-            None => disk.create(&name).map_err(io_error("create it"))?,
+            None => create_segment(&*disk, &name).map_err(io_error("create it"))?,
         };
         let recovered = Recovered {
             entries: entries.into(),
@@ -300,7 +298,7 @@ impl<E> Wal<E> {
 
     /// Zeroes everything after the last frame and removes stray segments.
     fn clean_tail(&mut self) -> Result<(), Error> {
-        let io_error = |what| Error::io(self.disk.place(&file_name(self.number)), what);
+        let io_error = |what| Error::io(self.disk.place(&SEGMENTS.name(self.number)), what);
         let end = self.end.saturating_mul(SECTOR as u64);
         let len = self.file.len().map_err(io_error("read its length"))?;
         if len > end {
@@ -314,12 +312,12 @@ impl<E> Wal<E> {
         let first = self.segments.front().map(|(number, _)| *number);
         let names = self.disk.list().map_err(Error::io(path.clone(), "list the folder"))?;
         for name in names {
-            let is_stray = parse_file_name(&name).is_some_and(|number| {
+            let is_stray = SEGMENTS.number(&name).is_some_and(|number| {
                 number > self.number || first.is_some_and(|first| number < first)
             });
             if is_stray {
                 let path = self.disk.place(&name);
-                self.disk.remove(&name).map_err(Error::io(path, "remove it"))?;
+                SEGMENTS.remove(&*self.disk, &name).map_err(Error::io(path, "remove it"))?;
             }
         }
         self.disk.sync_folder().map_err(Error::io(path, "sync the folder"))
@@ -344,7 +342,7 @@ impl<E> Wal<E> {
 
     /// Writes `self.records` as one frame and syncs it.
     fn write_frame(&mut self) -> Result<(), Error> {
-        let io_error = |what| Error::io(self.disk.place(&file_name(self.number)), what);
+        let io_error = |what| Error::io(self.disk.place(&SEGMENTS.name(self.number)), what);
         self.frame_buf.clear();
         format::encode_frame(self.number, self.end, self.frame, &self.records, &mut self.frame_buf);
         let begin = self.end.saturating_mul(SECTOR as u64);
@@ -369,8 +367,8 @@ impl<E> Wal<E> {
             return Ok(());
         }
         let next = self.number.saturating_add(1);
-        let name = file_name(next);
-        let file = self.disk.create(&name);
+        let name = SEGMENTS.name(next);
+        let file = create_segment(&*self.disk, &name);
         let file = file.map_err(Error::io(self.disk.place(&name), "create it"))?;
         let before = (std::mem::replace(&mut self.file, file), self.number, self.end);
         // Reserve the seal's frame number, which precedes that of the new segment's first frame.
@@ -456,7 +454,7 @@ impl<E> Wal<E> {
         match write {
             Write::Entry { index, .. } => {
                 if !self.span.push(*index) {
-                    let path = self.disk.place(&file_name(self.number));
+                    let path = self.disk.place(&SEGMENTS.name(self.number));
                     return Err(damaged(path, "an entry was written out of its order"));
                 }
                 if let Some((_, highest)) = self.segments.back_mut() {
@@ -484,7 +482,7 @@ impl<E> Wal<E> {
             && let Some((number, highest)) = self.segments.front().copied()
             && highest.is_none_or(|highest| highest <= purged)
         {
-            let name = file_name(number);
+            let name = SEGMENTS.name(number);
             let path = self.disk.place(&name);
             self.disk.remove(&name).map_err(Error::io(path, "remove it"))?;
             self.segments.pop_front();

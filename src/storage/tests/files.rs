@@ -87,3 +87,33 @@ fn every_flipped_bit_and_every_cut_is_an_error() {
         assert!(open(&cut).is_err(), "cut to {offset}");
     }
 }
+
+#[test]
+fn other_files_in_the_folder_are_neither_removed_nor_replaced() {
+    let disk = SimDisk::new();
+    store(&disk, 1).unwrap();
+    let others = [
+        "map.zip.part",
+        "snapshot-0000000000000002",
+        "snapshot-0000000000000003.part",
+        "snapshot-000000000000001e.part",
+        "snapshot-1.part",
+    ];
+    for name in others {
+        disk.create(name).unwrap().write_at(0, b"the user's").unwrap();
+    }
+    SnapshotFile::newest(&disk).unwrap();
+    store(&disk, 2).unwrap();
+    assert!(store(&disk, 3).unwrap_err().to_string().contains("move it out of the folder"));
+    assert_eq!(disk.list().unwrap().len(), others.len() + 1);
+    assert!(others.iter().all(|name| disk.open(name).unwrap().len().unwrap() == 10));
+}
+
+#[test]
+fn a_new_log_does_not_replace_another_file() {
+    let disk = SimDisk::new();
+    let file = disk.create("log-0000000000000001").unwrap();
+    file.write_at(0, b"the user's").unwrap();
+    assert!(Wal::open(Arc::new(disk.clone()), LAYOUT, encode, BTreeMap::new()).is_err());
+    assert_eq!(disk.open("log-0000000000000001").unwrap().len().unwrap(), 10);
+}
