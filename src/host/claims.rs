@@ -14,7 +14,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use super::temp_file::{STALE_FILE_RETENTION, create_new};
-use super::{Claim, Evidence};
+use super::{Claim, Evidence, is_own_file, is_own_text};
 use crate::ids::{FormationId, NodeId};
 
 const EXTENSION: &str = "claim";
@@ -92,7 +92,10 @@ pub(super) fn remove_if_stale(
     path: &Path,
     evidence: impl Fn(NodeId) -> Evidence,
 ) -> io::Result<()> {
-    // An unreadable file counts as unneeded.
+    if !is_own_file(path, &is_own_text) {
+        return Ok(());
+    }
+    // An invalid file counts as unneeded.
     let claim = read(path).ok().flatten();
     let is_needed = claim.is_some_and(|claim| evidence(claim.other) == Evidence::Alive);
     let age = fs::metadata(path)?.modified()?.elapsed().unwrap_or_default();

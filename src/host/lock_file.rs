@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 
-use super::temp_file::{STALE_FILE_RETENTION, create_new};
+use super::temp_file::{STALE_FILE_RETENTION, create_new, is_temporary};
 use super::watch::Watch;
-use super::{Claim, Error, Evidence, claims};
+use super::{Claim, Error, Evidence, claims, is_own_file, is_own_text};
 use crate::ids::{FormationId, NodeId};
 use crate::variables;
 
@@ -337,13 +337,11 @@ fn sweep(folder: &Path, boot: &str) {
         return;
     };
     let is_ours = |path: &PathBuf| {
-        let extension = path.extension().and_then(|extension| extension.to_str());
-        let name = path.file_stem().and_then(|name| name.to_str()).unwrap_or_default();
-        match extension {
-            Some(EXTENSION) => name.parse::<NodeId>().is_ok(),
-            Some("new") => name.starts_with(".quorate-"),
-            Some(_) | None => false,
-        }
+        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        let node = name.split_once('.').and_then(|(id, _)| id.parse().ok());
+        // A time in milliseconds is a valid node id too, so the name alone proves nothing.
+        let is_lock = node.is_some_and(|node| path_of(folder, node) == *path);
+        is_temporary(name) || is_lock && is_own_file(path, &is_own_text)
     };
     for path in entries.filter_map(|entry| Some(entry.ok()?.path())) {
         // Best effort: the next sweep retries.

@@ -11,6 +11,7 @@ mod evidence;
 mod folder;
 mod lock_file;
 mod memory;
+mod origin;
 mod temp_file;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ pub use self::error::Error;
 pub use self::evidence::{Claim, Evidence};
 pub use self::folder::{Folder, Share, Turn};
 pub use self::memory::MemoryHost;
+pub(crate) use self::origin::{check_replaceable, is_own_file, is_own_text};
 pub use self::watch::Watch;
 use crate::ids::{FormationId, NodeId};
 

@@ -13,6 +13,14 @@ pub(super) const STALE_FILE_RETENTION: Duration = Duration::from_secs(24 * 60 * 
 
 static NEXT_FILE_NUMBER: AtomicU64 = AtomicU64::new(0);
 
+/// Returns `true` for exactly the names of [`create_new`], and that of a rendezvous' new marker.
+pub(super) fn is_temporary(name: &str) -> bool {
+    let middle = name.strip_prefix(".quorate-").and_then(|it| it.strip_suffix(".new"));
+    middle.and_then(|it| it.split_once('-')).is_some_and(|(process, number)| {
+        process.parse::<u32>().is_ok() && (number == "marker" || number.parse::<u64>().is_ok())
+    })
+}
+
 pub(super) fn create_new(folder: &Path) -> io::Result<(PathBuf, File)> {
     let process = std::process::id();
     let mut options = OpenOptions::new();

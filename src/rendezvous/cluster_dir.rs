@@ -1,6 +1,7 @@
 //! The folder in which the processes of one cluster meet: the names and formats of its files.
 //!
-//! Invariant: a member is listed only after it has joined, and only while its process is alive.
+//! Invariants: a member is listed only after it has joined, and only while its process is alive. A
+//! file whose contents quorate has not written is neither removed nor replaced.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -9,7 +10,7 @@ use std::time::Duration;
 use rand::TryRng;
 
 use super::Error;
-use crate::host::{Folder, Place, Share, Turn};
+use crate::host::{self, Folder, Place, Share, Turn};
 use crate::ids::NodeId;
 use crate::ordered::{OrdMap, OrdSet};
 use crate::transport::Secret;
@@ -90,10 +91,32 @@ impl ClusterDir {
     }
 
     fn write_secret(&self, secret: &Secret) -> Result<(), Error> {
-        Ok(self.0.write(SECRET_FILE, &format!("{}\n", secret.to_text()))?)
+        let text = format!("{}\n", secret.to_text());
+        let stored = self.0.read(SECRET_FILE)?.and_then(|it| Secret::from_text(&it).ok());
+        // A user may have provided the file, so keep its bytes. It may also be read-only.
+        if stored.is_some_and(|it| it.to_text() == secret.to_text()) {
+            let _read_only = self.touch(SECRET_FILE);
+            return Ok(());
+        }
+        self.check_replaceable(SECRET_FILE, &|it| {
+            it.trim_ascii().iter().all(u8::is_ascii_hexdigit)
+        })?;
+        Ok(self.0.write(SECRET_FILE, &text)?)
     }
 
-    /// Writes the member file and rewrites the secret, so that cleaners of temporary files keep
+    pub(super) fn is_own(&self, name: &str, is_format: &dyn Fn(&[u8]) -> bool) -> bool {
+        host::is_own_file(&self.path().join(name), is_format)
+    }
+
+    pub(super) fn check_replaceable(
+        &self,
+        name: &str,
+        is_format: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<(), Error> {
+        host::check_replaceable(&self.path().join(name), is_format).map_err(|it| self.io_error(it))
+    }
+
+    /// Writes the member file and touches the secret, so that cleaners of temporary files keep
     /// both.
     pub(super) fn write_member(
         &self,
@@ -128,7 +151,12 @@ impl ClusterDir {
     }
 
     pub(super) fn set_waited(&self, time: Option<Duration>) -> Result<(), Error> {
-        let Some(time) = time else { return self.remove(WAITED_FILE) };
+        let is_number = |text: &[u8]| !text.is_empty() && text.iter().all(u8::is_ascii_digit);
+        let Some(time) = time else {
+            let is_own = self.is_own(WAITED_FILE, &is_number);
+            return if is_own { self.remove(WAITED_FILE) } else { Ok(()) };
+        };
+        self.check_replaceable(WAITED_FILE, &is_number)?;
         Ok(self.0.write(WAITED_FILE, &time.as_secs().to_string())?)
     }
 
@@ -180,7 +208,9 @@ impl ClusterDir {
                 continue;
             };
             if !locks.is_held(node)? {
-                self.0.remove(&name)?;
+                if self.is_own(&name, &host::is_own_text) {
+                    self.0.remove(&name)?;
+                }
             } else if let Some(text) = self.0.read(&name)? {
                 let member = parse_member(&text).ok_or_else(|| Error::Foreign {
                     folder: self.path().to_owned(),

@@ -63,8 +63,7 @@ impl StoredCopies {
     }
 
     pub(super) fn nodes(&self) -> BTreeSet<NodeId> {
-        let names = self.dir.names().unwrap_or_default();
-        names.iter().filter_map(|it| Some(JournalName::from_file_name(it)?.node)).collect()
+        self.dir.journal_files().into_iter().map(|(name, _)| name.node).collect()
     }
 
     /// Returns all records, without reading any journal. Their indexes are lower bounds.

@@ -13,8 +13,9 @@ use std::time::Duration;
 
 use super::Error;
 use super::cluster_dir::ClusterDir;
-use super::state_file::{STATE_FILE, create_private};
+use super::state_file::{STATE_FILE, create_private, is_snapshot};
 use crate::command::Level;
+use crate::host;
 
 /// Where release 0.2.0 moves a state that it cannot load.
 const DAMAGED: &str = "state.damaged";
@@ -37,6 +38,7 @@ impl ClusterDir {
         }
         let damaged = self.path().join(DAMAGED);
         if damaged.is_file() {
+            host::check_replaceable(&self.path().join(DAMAGED_OLD), &is_snapshot)?;
             ignore_kind(
                 fs::rename(&damaged, self.path().join(DAMAGED_OLD)),
                 io::ErrorKind::NotFound,
@@ -88,9 +90,14 @@ impl ClusterDir {
         if self.has_marker() {
             self.remove(STATE_FILE)?;
         }
+        // The note is written in place, so a crash can leave only its beginning.
+        if self.is_own(README, &|text| README_TEXT.as_bytes().starts_with(text)) {
+            self.remove(README)?;
+        }
         let damaged = self.path().join(DAMAGED);
         if damaged.is_dir() {
-            fs::remove_dir_all(damaged).map_err(|source| self.io_error(source))?;
+            ignore_kind(fs::remove_dir(damaged), io::ErrorKind::DirectoryNotEmpty)
+                .map_err(|source| self.io_error(source))?;
         }
         Ok(())
     }

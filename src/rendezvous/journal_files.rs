@@ -24,7 +24,7 @@ use bytes::{Buf, Bytes};
 
 use super::cluster_dir::ClusterDir;
 use super::fence::ignore_kind;
-use super::state_file::{SIZE_MAX, create_private, too_large};
+use super::state_file::{SIZE_MAX, create_private, is_snapshot, too_large};
 use crate::codec;
 use crate::command::{Entry, Level};
 use crate::consensus::Record;
@@ -78,18 +78,31 @@ impl JournalName {
         (self.node, self.generation) == (other.node, other.generation)
     }
 
-    /// Returns the journal that a file belongs to, even if the file is incomplete.
-    pub(super) fn from_file_name(file: &str) -> Option<Self> {
-        let mut parts = file.split('.');
-        let node = parts.next()?.parse().ok()?;
-        let generation = parts.next()?.parse().ok()?;
-        let is_fenced = match parts.next()? {
-            "base" | "entries" | "epoch" | BRANCH_SUFFIX => false,
-            "snapshot" | "log" => true,
+    /// Returns the journal that has a file of exactly this name, even an incomplete one, and the
+    /// test for that file's first bytes.
+    fn from_file_name(file: &str) -> Option<(Self, FormatTest)> {
+        let (node, rest) = file.split_once('.')?;
+        let (generation, suffix) = rest.split_once('.')?;
+        let is_format: FormatTest = match suffix {
+            "base" | "base.new" | "entries" | "snapshot" | "snapshot.new" | "log" => is_snapshot,
+            BRANCH_SUFFIX => is_branch,
+            RECORDS_SUFFIX | "branch.json.new" => |start| start.starts_with(b"[{\"node\":"),
+            // Marks and epochs have no data.
+            "branch.mark" => |_| false,
+            _ if suffix.strip_prefix("epoch.")?.parse::<u64>().is_ok() => |_| false,
             _ => return None,
         };
-        Some(Self { node, generation, is_fenced })
+        let is_fenced = matches!(suffix, "snapshot" | "snapshot.new" | "log");
+        let name =
+            Self { node: node.parse().ok()?, generation: generation.parse().ok()?, is_fenced };
+        (name.file(suffix) == file).then_some((name, is_format))
     }
+}
+
+type FormatTest = fn(&[u8]) -> bool;
+
+fn is_branch(text: &[u8]) -> bool {
+    str::from_utf8(text).is_ok_and(|text| Branch::parse_at(text, 1).is_some())
 }
 
 #[derive(Debug)]
@@ -281,14 +294,28 @@ impl ClusterDir {
         Branch::parse_at(&branch, self.epoch_of(name)?)
     }
 
+    /// Lists the files of all journals. Empty if the folder is unreadable.
+    ///
+    /// A user's `1772366400000.1.log` has a valid name too. So the contents of some file must show
+    /// that the id is a node's. That node's other files then count even if they are damaged.
+    pub(super) fn journal_files(&self) -> Vec<(JournalName, String)> {
+        let mut nodes = OrdSet::new();
+        let mut files = Vec::new();
+        for file in self.names().unwrap_or_default() {
+            let Some((name, is_format)) = JournalName::from_file_name(&file) else { continue };
+            if !nodes.contains(&name.node) && self.is_own(&file, &is_format) {
+                nodes.insert(name.node);
+            }
+            files.push((name, file));
+        }
+        files.retain(|(name, _)| nodes.contains(&name.node));
+        files
+    }
+
     /// Lists all journals, including incomplete ones. Empty if the folder is unreadable.
     pub(super) fn journals(&self) -> OrdSet<JournalName> {
-        let names = self.names().unwrap_or_default();
-        names
-            .iter()
-            .filter_map(|it| JournalName::from_file_name(it))
-            .filter(|it| it.generation > 0)
-            .collect()
+        let names = self.journal_files().into_iter().map(|(name, _)| name);
+        names.filter(|it| it.generation > 0).collect()
     }
 
     /// Lists the journals that have a base and are younger than `age_max`.
@@ -302,13 +329,11 @@ impl ClusterDir {
 
     /// Removes the matching journals on a blocking thread, since large files take long.
     pub(super) async fn remove_journals(&self, should_remove: impl Fn(JournalName) -> bool) {
-        let mut files = self.names().unwrap_or_default();
-        files.retain(|file| JournalName::from_file_name(file).is_some_and(&should_remove));
+        let mut files = self.journal_files();
+        files.retain(|(name, _)| should_remove(*name));
         // Remove the base first: without it, the other files are ignored.
-        files.cold_sort_by_key(|file| {
-            JournalName::from_file_name(file).is_some_and(|it| it.base() != *file)
-        });
-        for file in files {
+        files.cold_sort_by_key(|(name, file)| name.base() != *file);
+        for (_, file) in files {
             let path = self.path().join(file);
             // Another process may have removed the file. Otherwise the next cleanup retries.
             let _removed = task::spawn_blocking(|| fs::remove_file(path)).await;

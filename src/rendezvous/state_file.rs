@@ -23,6 +23,11 @@ pub(super) const STATE_FILE: &str = "state";
 /// The size limit for a saved state, since the folder may be a tmpfs.
 pub(super) const SIZE_MAX: ByteSize = ByteSize::gib(1);
 
+/// Returns `true` for the first bytes of a saved state, a marker, or a journal's base or entries.
+pub(super) fn is_snapshot(start: &[u8]) -> bool {
+    start.starts_with(b"QUORSNAP")
+}
+
 impl ClusterDir {
     /// Writes the state file and returns its size. The caller must hold the entry lock.
     pub(super) async fn save(
@@ -56,6 +61,7 @@ impl ClusterDir {
         if age < age_max {
             return Ok(Some(self.path().join(STATE_FILE)));
         }
+        self.check_replaceable(STATE_FILE, &is_snapshot)?;
         tracing::info!(?age, limit = ?age_max, "the state that the last process saved is too old; starting empty");
         self.remove_saved_state()?;
         Ok(None)
@@ -67,7 +73,8 @@ impl ClusterDir {
     }
 
     pub(super) fn remove_saved_state(&self) -> Result<(), Error> {
-        if self.has_marker() { Ok(()) } else { self.remove(STATE_FILE) }
+        let is_saved = self.is_own(STATE_FILE, &is_snapshot) && !self.has_marker();
+        if is_saved { self.remove(STATE_FILE) } else { Ok(()) }
     }
 
     pub(super) fn io_error(&self, source: io::Error) -> Error {
@@ -82,6 +89,8 @@ pub(super) fn write_atomically(
     size_max: ByteSize,
 ) -> io::Result<ByteSize> {
     let temp_path = path.with_added_extension("new");
+    host::check_replaceable(path, &is_snapshot)?;
+    host::check_replaceable(&temp_path, &is_snapshot)?;
     let mut write = || {
         let mut file = create_private(&temp_path)?;
         let mut size = 0_u64;

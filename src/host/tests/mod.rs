@@ -215,6 +215,24 @@ fn a_lock_file_is_removed_a_day_after_it_is_marked_dead() {
 }
 
 #[test]
+fn a_sweep_leaves_the_files_of_other_programs() {
+    let folder = tempfile::tempdir().unwrap();
+    let locks = folder.path().join("locks");
+    let place = Place::Folder(locks.clone());
+    let host = place.hold(node(1), false).unwrap();
+    drop(place.hold(node(2), false).unwrap());
+    host.invalidate(node(2)).unwrap();
+    let claim = format!("{}.claim", formation(7));
+    let others = ["1772366400000.lock", ".quorate-notes.new", &claim].map(|it| locks.join(it));
+    let own = [format!("{}.lock", node(2)), ".quorate-1-2.new".to_owned()].map(|it| locks.join(it));
+    others.iter().chain(&own[1..]).for_each(|path| fs::write(path, "some text").unwrap());
+    others.iter().chain(&own).for_each(|path| backdate(path, 100));
+    drop(place.hold(node(9), false).unwrap());
+    assert!(others.iter().all(|path| fs::read(path).unwrap() == b"some text"));
+    assert!(!own.iter().any(|path| path.exists()));
+}
+
+#[test]
 fn renew_updates_only_the_modification_time() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::Folder(folder.path().join("locks"));

@@ -2,6 +2,7 @@
 
 mod fleet;
 mod kills;
+mod other_files;
 mod restarts;
 mod secrets;
 mod unreadable;
