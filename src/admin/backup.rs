@@ -28,7 +28,8 @@ pub(super) fn backup(arguments: &Backup) -> Result<String, Failure> {
 
 pub(super) fn write(connection: &Connection, arguments: &Backup) -> Result<String, Failure> {
     let path = &arguments.file;
-    let temp_path = PathBuf::from(format!("{}.part", path.display()));
+    // Not `.part`, which could be a user's unfinished download of that file.
+    let temp_path = PathBuf::from(format!("{}.quorate-part", path.display()));
     let result = download(connection, arguments.format, &temp_path).and_then(|bytes| {
         let mut note = "";
         let contents = match arguments.format {

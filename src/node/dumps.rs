@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::{Config, Error, Node};
+use crate::host;
 use crate::ids::NodeId;
 use crate::keyspace::Keyspace;
 use crate::rdb::FileWriter;
@@ -125,9 +126,18 @@ impl Drop for Permit {
     }
 }
 
+/// Tells this program's RDB files from those of a Redis, which begin with an auxiliary field.
+fn is_own_dump(start: &[u8]) -> bool {
+    const AUXILIARY_FIELD: u8 = 250;
+    let rest = start.strip_prefix(FileWriter::begin().as_slice());
+    rest.is_some_and(|rest| rest.first() != Some(&AUXILIARY_FIELD))
+}
+
 /// Writes an owner-only file, and renames it into place once it is complete and synced.
 fn write_atomically(path: &Path, mut chunks: mpsc::Receiver<Bytes>) -> io::Result<()> {
     let temp_path = path.with_extension("rdb.part");
+    host::check_replaceable(path, &is_own_dump)?;
+    host::check_replaceable(&temp_path, &is_own_dump)?;
     let mut options = OpenOptions::new();
     // Remove a crash's leftover instead of opening it: in a shared folder it could be a symlink.
     let _absent = fs::remove_file(&temp_path);

@@ -83,13 +83,16 @@ fn write_atomically(path: &Path, chunks: &mut dyn Iterator<Item = Bytes>) -> io:
     // A cleaner of temporary files may have removed the folder.
     path.parent().map_or(Ok(()), |parent| folder.recursive(true).create(parent))?;
     let temp_path = path.with_added_extension("part");
-    let result = options.write(true).create_new(true).open(&temp_path).and_then(|mut file| {
+    let mut file = options.write(true).create_new(true).open(&temp_path)?;
+    let write = || {
         for chunk in chunks {
             file.write_all(&chunk)?;
         }
         file.sync_data()?;
+        drop(file);
         fs::rename(&temp_path, path)
-    });
+    };
+    let result = write();
     if result.is_err() {
         // The first error is the one to report.
         let _ignored = fs::remove_file(&temp_path);

@@ -50,6 +50,20 @@ async fn a_save_that_fails_names_the_file() {
 }
 
 #[tokio::test]
+async fn a_save_replaces_no_file_of_another_program() {
+    for name in ["dump.rdb", "dump.rdb.part"] {
+        let folder = tempfile::tempdir().unwrap();
+        let of_redis = b"REDIS0009\xfa\x09redis-ver";
+        std::fs::write(folder.path().join(name), of_redis).unwrap();
+        let fixture = saving_in(folder.path()).await;
+        let mut client = fixture.connect().await;
+        client.request("SAVE").await;
+        assert!(client.next_text().await.ends_with("move it out of the folder"));
+        assert_eq!(std::fs::read(folder.path().join(name)).unwrap(), of_redis);
+    }
+}
+
+#[tokio::test]
 async fn sync_requires_rdb_only() {
     let fixture = Fixture::open().await;
     let mut client = fixture.connect().await;
