@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::{http, resp};
 use crate::node::config::{self, Extended, File};
-use crate::node::{Config, Node, PortNumber};
+use crate::node::{Config, LeaveStep, Node, PortNumber};
 use crate::time::beat;
 
 const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -189,6 +189,7 @@ impl PrivateRedis {
             let listener = tokio::net::TcpListener::from_std(self.listener)?;
             let password = resp::Password::new(self.password);
             let server = resp::Server::private(listener, node.clone(), config, password)?;
+            let _delay = node.delay_leave(LeaveStep::Ports);
             node.ends().await;
             server.shutdown().await;
             Ok(())
@@ -274,6 +275,7 @@ impl Port {
                 node.announce_http_port(None).await;
             }
             Server::Resp(server) => {
+                let _delay = node.delay_leave(LeaveStep::Ports);
                 node.ends().await;
                 server.shutdown().await;
             }
@@ -390,6 +392,35 @@ mod tests {
             stream.read_line(&mut line).await.ok()?;
         }
         Some(line.trim_end().to_owned())
+    }
+
+    #[tokio::test]
+    async fn a_leave_ends_only_after_the_redis_port_has_answered_its_writes() {
+        let folder = tempfile::tempdir().unwrap();
+        let leaving = start(&folder, None).await;
+        let staying = start(&folder, Some(&leaving)).await;
+        Ports::default().redis(ANY_PORT).open(&leaving).await.unwrap();
+        let stream = TcpStream::connect(leaving.redis_address().unwrap()).await.unwrap();
+        let mut stream = BufReader::new(stream);
+        let (answered, mut answers) = tokio::sync::watch::channel(0);
+        let write = async {
+            let mut line = String::new();
+            while stream.write_all(b"INCR n\r\n").await.is_ok()
+                && stream.read_line(&mut line).await.is_ok_and(|count| count > 0)
+            {
+                assert!(std::mem::take(&mut line).starts_with(':'));
+                answered.send_modify(|count| *count += 1);
+            }
+        };
+        let leave = async {
+            answers.wait_for(|count| *count > 10).await.unwrap();
+            leaving.leave().await;
+        };
+        timeout(Duration::from_secs(60), async { tokio::join!(write, leave) }).await.unwrap();
+        let get = crate::command::Command::parse(&["GET".into(), "n".into()]).unwrap();
+        let count = answered.borrow().to_string();
+        assert_eq!(staying.command(get).await, Ok(crate::command::Reply::Bulk(count.into())));
+        staying.leave().await;
     }
 
     #[tokio::test]

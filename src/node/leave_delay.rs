@@ -1,4 +1,4 @@
-//! Lets rooms and seats finish their work before the node starts to leave.
+//! Lets rooms, seats and ports finish their work before the node stops serving.
 //!
 //! Invariant: a step begins only when every delay of the step before it has been dropped.
 
@@ -6,16 +6,18 @@ use tokio::sync::watch;
 
 use super::Node;
 
-/// What a node winds down while it still serves, in this order. Seats come last, because their
-/// players go on playing in a room that cannot move.
+/// What a node winds down while it still serves, in this order. Seats follow rooms, because
+/// their players go on playing in a room that cannot move.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LeaveStep {
     Rooms,
     Seats,
+    /// Redis ports answer their running writes. This step comes after the hand-over.
+    Ports,
 }
 
 /// Whether each [`LeaveStep`] has begun. Each delay is a receiver.
-pub(super) type LeaveSteps = [watch::Sender<bool>; 2];
+pub(super) type LeaveSteps = [watch::Sender<bool>; 3];
 
 /// Keeps the node from leaving until it is dropped.
 #[derive(Clone, Debug)]
@@ -36,8 +38,9 @@ impl Node {
         LeaveDelay(self.0.leave_steps[step as usize].subscribe())
     }
 
-    pub(super) async fn await_leave_delays(&self) {
-        for step in &self.0.leave_steps {
+    pub(super) async fn await_leave_delays(&self, steps: &[LeaveStep]) {
+        for step in steps {
+            let step = &self.0.leave_steps[*step as usize];
             step.send_replace(true);
             step.closed().await;
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
-use super::Node;
+use super::{LeaveStep, Node};
 
 /// Preserves the state when a node leaves. Every method must complete in bounded time.
 pub(crate) trait LeaveHook: fmt::Debug + Send + Sync {
@@ -34,7 +34,7 @@ impl Node {
     }
 
     pub(super) async fn before_leave(&self) -> bool {
-        self.await_leave_delays().await;
+        self.await_leave_delays(&[LeaveStep::Rooms, LeaveStep::Seats]).await;
         match self.0.leave_hook.get() {
             Some(hook) => hook.before_leave(self).await,
             None => false,

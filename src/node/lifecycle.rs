@@ -8,7 +8,7 @@ use tokio::sync::broadcast::error::RecvError;
 use super::Event;
 use super::fleet::{self, BootstrapMode};
 use super::life::{Life, LifeEvent};
-use super::{Config, Node, peer_links};
+use super::{Config, LeaveStep, Node, peer_links};
 use crate::consensus::{Backup, Recovered, Refusal};
 use crate::membership::State;
 use crate::task;
@@ -118,6 +118,7 @@ impl Node {
     pub fn leave(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             let is_last = self.resign().await;
+            self.await_leave_delays(&[LeaveStep::Ports]).await;
             if self.has_failed() {
                 self.stop_abruptly().await;
                 return self.transition(&LifeEvent::Stopped);

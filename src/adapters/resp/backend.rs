@@ -57,6 +57,11 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
 
     fn key_max(&self) -> usize;
 
+    /// Returns how long a write may take.
+    fn request_timeout(&self) -> Duration {
+        crate::consensus::Config::default().request_timeout
+    }
+
     /// Returns the patterns of keys that are bound automatically.
     fn patterns(&self) -> Patterns;
 
@@ -231,6 +236,10 @@ impl Backend for Node {
 
     fn key_max(&self) -> usize {
         Self::key_max(self)
+    }
+
+    fn request_timeout(&self) -> Duration {
+        self.config().consensus.request_timeout
     }
 
     fn patterns(&self) -> Patterns {

@@ -10,13 +10,13 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
-use tokio::time::sleep_until;
+use tokio::time::{Instant, sleep_until};
 
 use super::admit::Route;
 use super::driver::{CloseReason, Driver};
 use super::transaction::Transaction;
 use crate::bridge::{RawCommand, RoutePermit};
-use crate::command::{Error, Operation, Reply, users};
+use crate::command::{Command, Error, ListCommand, Operation, Reply, users};
 use crate::consensus::Receipt;
 use crate::node::{self, Interrupt};
 use crate::pubsub::RequestError;
@@ -101,7 +101,7 @@ impl Driver {
                 self.drain().await?;
             }
         }
-        Ok(())
+        self.check_open()
     }
 
     async fn wait(
@@ -119,7 +119,24 @@ impl Driver {
         }
         let backend = Arc::clone(&self.connection.shared.backend);
         let caller = self.connection.login.caller();
-        self.pump_until(backend.wait_for(caller, operation, interrupt)).await.map(WaitOutcome::Node)
+        let is_final = operation.command.is_write()
+            && !matches!(&operation.command, Command::List(ListCommand::Blocking(it)) if it.is_pop());
+        let began = Instant::now();
+        let mut wait = backend.wait_for(caller, operation, interrupt);
+        let result = self.pump_until(Box::pin(&mut wait)).await;
+        if !(is_final && self.is_interrupted(&result)) {
+            return result.map(WaitOutcome::Node);
+        }
+        // The port closes. A pop is put back, but a move or a group's read stays, so its client
+        // must learn of it. Only a young one can still be a write on its way to the log.
+        let handle = &self.connection.handle;
+        handle.closing.set_writing(began.elapsed() < backend.request_timeout());
+        handle.unblock(Interrupt::Timeout);
+        let outcome = wait.await;
+        if matches!(outcome, Ok((Reply::Nil | Reply::NilArray, _))) {
+            return Err(CloseReason::Killed);
+        }
+        Ok(WaitOutcome::Node(outcome))
     }
 
     pub(super) async fn pump_until<T>(

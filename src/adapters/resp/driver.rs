@@ -29,7 +29,7 @@ use super::{reply, restore};
 use crate::bridge::RawCommand;
 use crate::command::key::key_before_payload;
 use crate::command::table::Spec;
-use crate::command::{Command, Error, Operation, Reply};
+use crate::command::{Command, Error, Operation, Reply, Request};
 use crate::consensus::KnownUsers;
 use crate::node;
 use crate::pubsub::{Draft, Error as ListenError, Kind};
@@ -129,11 +129,13 @@ impl Driver {
     /// Serves the client until the connection ends. Returns the socket still open, so that the
     /// client sees it close only after all cleanup is done.
     pub(super) async fn run(mut self) -> (CloseReason, Wire) {
-        let reason = loop {
-            if let Err(reason) = self.serve().await {
-                break reason;
-            }
+        let handle = std::sync::Arc::clone(&self.connection.handle);
+        let reason = tokio::select! {
+            biased;
+            Err(reason) = self.serve() => reason,
+            () = handle.closing.overdue() => CloseReason::Killed,
         };
+        let reason = self.answer_last(reason).await;
         self.connection.unsubscribe_all().await;
         let out = std::mem::take(&mut self.connection.out);
         out.discard(&mut self.connection.budget).await;
@@ -141,14 +143,16 @@ impl Driver {
         (reason, wire)
     }
 
-    async fn serve(&mut self) -> Result<(), CloseReason> {
-        match self.connection.tracking.as_ref().map(|it| it.inbox()) {
-            Some(inbox) => Box::pin(self.process_tracked(inbox)).await?,
-            None => self.process().await?,
+    async fn serve(&mut self) -> Result<std::convert::Infallible, CloseReason> {
+        loop {
+            match self.connection.tracking.as_ref().map(|it| it.inbox()) {
+                Some(inbox) => Box::pin(self.process_tracked(inbox)).await?,
+                None => self.process().await?,
+            }
+            self.write().await?;
+            self.connection.redirect_invalidations();
+            self.pump(false).await?;
         }
-        self.write().await?;
-        self.connection.redirect_invalidations();
-        self.pump(false).await
     }
 
     /// Runs all buffered requests. Pending messages are written first, because a client may treat
@@ -417,7 +421,11 @@ impl Driver {
         if matches!(row.name, "quit" | "reset") {
             connection.end_subscriptions().await?;
         }
+        self.check_open()?;
+        let connection = &mut self.connection;
         let mark = connection.out.mark();
+        let is_write = matches!(row.name, "exec" | "acl|setuser" | "acl|deluser" | "config|set");
+        connection.handle.closing.set_writing(is_write);
         connection.run(row, words, 0).await;
         // CLIENT REPLY ON gets a reply even if replies were off; CLIENT REPLY OFF does not.
         // Subscription confirmations, like messages, are always sent.
@@ -427,6 +435,7 @@ impl Driver {
             let suppressed = connection.out.split_off(mark);
             suppressed.discard(&mut connection.budget).await;
         }
+        connection.handle.closing.set_writing(false);
         connection.end_exec();
         connection.update_info();
         self.wire.set_authenticated(connection.is_authenticated);
@@ -460,6 +469,7 @@ impl Driver {
             Box::pin(self.connection.confirm_subscriptions()).await;
             self.push_pending()?;
         }
+        self.check_open()?;
         if self.batch.is_empty() {
             return Ok(());
         }
@@ -467,6 +477,8 @@ impl Driver {
         let mut size = 0usize;
         let CommandBatch { drafts, requests, admitted, verbatim, slots, command: latest, .. } =
             std::mem::take(&mut self.batch);
+        let is_write = !drafts.is_empty() || requests.iter().any(Request::is_write);
+        self.connection.handle.closing.set_writing(is_write);
         let mut per_request = Duration::ZERO;
         let mut counts = self.publish_all(drafts).await;
         let mut replies = Vec::new().into_iter();
@@ -508,13 +520,15 @@ impl Driver {
                 ReplySource::Error(_) | ReplySource::Queued => {}
             }
             if self.connection.out.len() > OUTPUT_HIGH_WATER {
-                self.drain().await?;
+                self.drain_while_open().await?;
             }
         }
+        self.connection.handle.closing.set_writing(false);
         (self.batch.command, self.connection.command) = (latest, latest);
         if has_bulk_reads {
             self.bulk_limit.adjust(size);
         }
+        self.check_open()?;
         self.push_pending()
     }
 

@@ -13,6 +13,7 @@ mod batch;
 mod binding;
 mod blocking;
 mod bridged;
+mod closing;
 mod commands;
 mod config;
 mod connection;

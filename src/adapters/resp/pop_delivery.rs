@@ -74,7 +74,7 @@ impl Driver {
             return Ok(());
         }
         connection.add_reply(reply, size, 0).await;
-        self.drain().await?;
+        self.drain_while_open().await?;
         self.pending_pop = Some(PendingPop { receipt, written_at: Instant::now() });
         Ok(())
     }

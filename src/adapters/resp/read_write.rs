@@ -43,6 +43,12 @@ impl Driver {
         }
     }
 
+    /// Like [`Self::drain`], but leaves the rest to `closing.rs` if the port closes.
+    pub(super) async fn drain_while_open(&mut self) -> Result<(), CloseReason> {
+        let result = self.drain().await;
+        if self.is_interrupted(&result) { Ok(()) } else { result }
+    }
+
     /// Waits for and handles one event: socket readiness, a push, a timeout or a disconnect.
     ///
     /// Cancel safety: safe.

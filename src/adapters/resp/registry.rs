@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use super::closing::Closing;
 use super::socket::Address;
 use crate::command::users::DEFAULT;
 use crate::consensus::Inbox;
@@ -40,6 +41,7 @@ pub(super) struct ClientHandle {
     info: Mutex<ClientInfo>,
     is_killed: AtomicBool,
     kill: Notify,
+    pub(super) closing: Closing,
     unblock_tx: Mutex<Option<oneshot::Sender<Interrupt>>>,
     /// Invalidations that other connections redirect to this one.
     pub(super) invalidations: Inbox,
@@ -100,6 +102,7 @@ impl Registry {
             info: Mutex::new(ClientInfo::new(now)),
             is_killed: AtomicBool::new(false),
             kill: Notify::new(),
+            closing: Closing::default(),
             unblock_tx: Mutex::new(None),
             invalidations: Inbox::default(),
         });
@@ -109,6 +112,19 @@ impl Registry {
 
     pub(super) fn find(&self, id: u64) -> Option<Arc<ClientHandle>> {
         self.inner.lock().clients.get(&id).filter(|handle| !handle.is_killed()).cloned()
+    }
+
+    /// Tells all connections that the port closes.
+    pub(super) fn close_all(&self) {
+        for handle in self.inner.lock().clients.values() {
+            handle.closing.begin();
+            handle.kill();
+        }
+    }
+
+    /// Returns `true` if no connection will send anything more.
+    pub(super) fn have_all_answered(&self) -> bool {
+        self.inner.lock().clients.values().all(|handle| handle.closing.has_answered())
     }
 
     /// All connections that have not been killed, in the order of their ids.

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::access::Access;
 use super::backend::Backend;
+use super::closing::GRACE;
 use super::commands::InertSettings;
 use super::config::{Config, Password};
 use super::connection::Connection;
@@ -49,8 +50,6 @@ use crate::time::beat;
 /// The Redis version reported to clients. redis-py disables client-side caching below 7.4.
 pub(super) const REDIS_VERSION: &str = "7.4.0";
 
-/// How long connections may take to end when the port closes.
-const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
@@ -278,7 +277,10 @@ impl Server {
         self.address
     }
 
-    /// Stops accepting clients and closes all connections, after a grace period of one second.
+    /// Stops accepting clients and commands, and closes all connections.
+    ///
+    /// A running write first gets its reply, or the error of its deadline. Other commands, and
+    /// clients that do not read, get one second.
     pub async fn shutdown(mut self) {
         drop(self.stop.take());
         if let Err(error) = (&mut self.task).await {
@@ -394,10 +396,12 @@ async fn serve(
     if is_announced {
         shared.backend.advertise_redis_endpoint(None).await;
     }
-    shared.registry.all().iter().for_each(|handle| handle.kill());
-    let all_ended = async { while connections.join_next().await.is_some() {} };
-    if timeout(SHUTDOWN_GRACE, all_ended).await.is_err() {
-        connections.shutdown().await;
+    shared.registry.close_all();
+    loop {
+        let all_ended = async { while connections.join_next().await.is_some() {} };
+        if timeout(GRACE, all_ended).await.is_ok() || shared.registry.have_all_answered() {
+            return connections.shutdown().await;
+        }
     }
 }
 

@@ -282,11 +282,13 @@ impl Driver {
 
     /// Like `process`, but disconnects if a cache flush is held up beyond `LEADER_LOSS_GRACE`.
     pub(super) async fn process_tracked(&mut self, inbox: Arc<Inbox>) -> Result<(), CloseReason> {
+        let handle = Arc::clone(&self.connection.handle);
         let notice_overdue = async {
             loop {
                 inbox.cut_off().await;
                 sleep(LEADER_LOSS_GRACE).await;
-                if inbox.is_cut_off() {
+                // A closing port ends the connection itself, after the reply to its write.
+                if inbox.is_cut_off() && !handle.closing.has_begun() {
                     return;
                 }
             }

@@ -162,6 +162,12 @@ impl Wire {
         }
     }
 
+    /// Like [`Self::read`], but discards all input.
+    pub(super) fn skip_input(&mut self) -> Result<usize, CloseReason> {
+        self.input.clear();
+        self.read()
+    }
+
     /// Reads once and returns the number of bytes read.
     pub(super) fn read(&mut self) -> Result<usize, CloseReason> {
         self.make_space();

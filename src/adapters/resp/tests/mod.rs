@@ -7,6 +7,7 @@ mod access;
 mod admin;
 mod binding;
 mod blocking;
+mod closing;
 mod commands;
 mod discovery;
 mod fairness;
@@ -63,6 +64,8 @@ struct FakeNode {
     /// How many requests each call of `execute` had.
     batches: Mutex<Vec<usize>>,
     waits: AtomicUsize,
+    /// Locked to keep requests from finishing.
+    brake: tokio::sync::RwLock<()>,
     refusal: Mutex<Option<node::Error>>,
     clients: Clients,
     receipts: Receipts,
@@ -95,6 +98,7 @@ impl FakeNode {
             pubsub,
             batches: Mutex::default(),
             waits: AtomicUsize::new(0),
+            brake: tokio::sync::RwLock::default(),
             refusal: Mutex::new(None),
         })
     }
@@ -139,6 +143,7 @@ impl Backend for FakeNode {
             });
             self.bindings.lock().extend(bindings);
             self.batches.lock().push(requests.len());
+            drop(self.brake.read().await);
             if let Some(error) = self.refusal.lock().clone() {
                 return vec![Err(error); requests.len()];
             }
@@ -298,6 +303,7 @@ impl Accounts for FakeNode {
             }
             self.waits.fetch_add(1, Ordering::SeqCst);
             let _guard = WaitGuard(&self.waits);
+            drop(self.brake.read().await);
             let request = Request::One(operation);
             loop {
                 let changed = self.changed.notified();
