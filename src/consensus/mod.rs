@@ -21,6 +21,7 @@ mod hide_bound;
 mod light;
 mod local_reads;
 mod observers;
+mod removals;
 mod replica;
 mod requests;
 mod roles;
@@ -93,6 +94,7 @@ pub use self::requests::speculative::Settings as ScriptSettings;
 use self::session::batch::Submission;
 pub use self::session::clients::{BOUND_MAX, Client, Clients};
 pub(crate) use self::session::followers::{ChangeQueue, EntryChanges};
+pub(crate) use self::session::lost_bindings::BoundItem;
 use self::session::notices;
 pub use self::session::notices::Notice;
 /// The earlier name of [`Announcement`].
@@ -104,6 +106,7 @@ pub use self::session::readers::StreamWait;
 pub use self::session::receipts::Receipt;
 #[cfg(test)]
 pub(crate) use self::session::receipts::Receipts;
+pub(crate) use self::session::removals::{Filter, Target};
 pub(crate) use self::session::tracking::{Inbox, Invalidations, Tracker, Trackers};
 pub use self::status::{Role, Status};
 pub(crate) use self::store::StoreStatus;

@@ -42,6 +42,7 @@ mod ports;
 pub(crate) mod queries;
 mod reads;
 mod redis_endpoints;
+mod removals;
 mod report;
 mod requests;
 mod rooms;

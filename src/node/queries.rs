@@ -23,6 +23,7 @@ use super::overview::PageQuery;
 use super::ports::{IsPortAnnounced, NodesWithClients};
 use super::reads::{Read, Watch};
 use super::redis_endpoints::ListEndpoints;
+use super::removals::OwnsAlone;
 use super::rooms::{FindRooms, LocateRooms, RoomSessions};
 use super::script_pubsub::MayCallPubSub;
 use super::streams::{AwaitEntries, ReadStreams};
@@ -91,6 +92,7 @@ queries! {
     SurveyClaims,
     AwaitCounts,
     LocateRooms,
+    OwnsAlone,
 }
 
 /// Why a gateway has no answer.

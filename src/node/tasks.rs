@@ -35,6 +35,7 @@ pub(super) fn start(node: &Node, incoming: Incoming, backup: Option<Backup>) {
     node.spawn("ports", ports::run(node.clone()));
     node.spawn("capacity", fleet::capacity::run(node.clone()));
     node.spawn("cache", cache::run(node.clone()));
+    node.spawn_until_end("failed removals", super::removals::run(node.clone()));
     operator::start(node);
 }
 

@@ -44,7 +44,10 @@ pub(crate) async fn submit(
     let mut refusals = OrdMap::new();
     let levels: BTreeSet<_> = requests.iter().map(Request::level).collect();
     for level in levels.into_iter().rev() {
-        let Err(refusal) = shared.require_level(level, deadline).boxed().await? else { break };
+        let pending = &shared.replica.state.pending;
+        let required = shared.require_level(level, deadline).boxed().await;
+        let record = |_: &Error| pending.record_failed(pending.next_number(), &requests);
+        let Err(refusal) = required.inspect_err(record)? else { break };
         refusals.insert(level, refusal);
     }
     let refused: Vec<_> = requests.iter().map(|it| refusals.get(&it.level())).collect();
@@ -83,9 +86,13 @@ async fn enqueue(
     if bytes > shared.submission_max {
         return Err(Error::TooLarge { size: bytes, limit: shared.submission_max });
     }
-    let submission = Submission { requests, bytes, deadline, done };
-    let queued = timeout_at(deadline, submissions.send(submission)).await;
-    queued.map_err(|_| Error::TryAgain)?.map_err(|_| Error::Stopped)?;
+    let pending = &shared.replica.state.pending;
+    let number = pending.next_number();
+    let Ok(slot) = timeout_at(deadline, submissions.reserve()).await else {
+        pending.record_failed(number, &requests);
+        return Err(Error::TryAgain);
+    };
+    slot.map_err(|_| Error::Stopped)?.send(Submission { number, requests, bytes, deadline, done });
     // This node has stopped, but the batch may be in the leader's log.
     replies.await.map_err(|_| Error::Unknown)?
 }

@@ -182,6 +182,7 @@ impl Writer {
         if self.backlog.iter().any(is_late) {
             for submission in std::mem::take(&mut self.backlog) {
                 if is_late(&submission) {
+                    pending.record_failed(submission.number, &submission.requests);
                     // The caller may have been cancelled.
                     let _gone = submission.done.send(Err(Error::TryAgain));
                 } else {

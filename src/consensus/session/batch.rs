@@ -2,6 +2,7 @@
 //!
 //! A caller is told that its requests had no effect only if they are in no log.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
@@ -20,6 +21,8 @@ pub(crate) type ReplyReceiver = oneshot::Receiver<Result<Vec<Reply>, Error>>;
 
 #[derive(Debug)]
 pub(crate) struct Submission {
+    /// Grows with each submission of a caller. 0 for the node's own removal of withdrawn values.
+    pub(crate) number: u64,
     pub(crate) requests: Vec<Request>,
     pub(crate) bytes: usize,
     pub(crate) deadline: Instant,
@@ -29,6 +32,8 @@ pub(crate) struct Submission {
 /// One caller's share of a batch.
 #[derive(Debug)]
 pub(crate) struct CallerShare {
+    /// The number of its submission.
+    pub(crate) number: u64,
     pub(crate) count: usize,
     pub(crate) deadline: Instant,
     pub(crate) done: Option<ReplySender>,
@@ -53,7 +58,7 @@ pub(crate) fn combine(submissions: Vec<Submission>) -> (Arc<[Request]>, Vec<Call
     let mut all = Vec::new();
     let mut shares = Vec::<CallerShare>::with_capacity(submissions.len());
     let mut guard_at = 0;
-    for Submission { requests, deadline, done, .. } in submissions {
+    for Submission { number, requests, deadline, done, .. } in submissions {
         let caller = sole_caller(&requests).cloned();
         let start = all.len();
         let is_merged = caller.is_some() && shares.last().is_some_and(|last| last.caller == caller);
@@ -68,6 +73,7 @@ pub(crate) fn combine(submissions: Vec<Submission>) -> (Arc<[Request]>, Vec<Call
             Some(_) | None => guard_at = start,
         }
         shares.push(CallerShare {
+            number,
             count: all.len() - start,
             deadline,
             done: Some(done),
@@ -105,6 +111,21 @@ pub(crate) struct PendingBatch {
 impl PendingBatch {
     pub(crate) const fn may_have_effect(&self) -> bool {
         self.is_sent || self.may_be_logged
+    }
+
+    /// Lists the callers' shares, each with its positions in `requests`.
+    pub(super) fn parts(&self) -> impl Iterator<Item = (&CallerShare, Range<usize>)> {
+        let mut end = 0;
+        let all = self.shares.iter().map(move |share| {
+            end += share.count;
+            (share, end - share.count..end)
+        });
+        all.filter(|(share, _)| share.number > 0)
+    }
+
+    /// Returns `true` if the node has made this batch from what its session owned.
+    pub(super) fn removes_withdrawn(&self) -> bool {
+        self.shares.iter().any(|share| share.number == 0)
     }
 
     /// Removes expired shares and fails them with `TryAgain`. The batch must not be in any log.
@@ -180,6 +201,7 @@ mod tests {
             let (done, replies) = oneshot::channel();
             (
                 Submission {
+                    number: 1,
                     requests,
                     bytes: 0,
                     deadline: now + Duration::from_secs(seconds),

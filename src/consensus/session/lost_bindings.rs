@@ -3,8 +3,9 @@
 //!
 //! An item is restored at most once, and only if nothing has replaced it. This process's
 //! contribution to a counter is added back only if the end of a session subtracted it. An item
-//! that another client deleted stays deleted.
+//! that another client deleted stays deleted, and so does one that this process tried to delete.
 
+use super::failed_removals::FailedRemovals;
 use crate::codec;
 use crate::command::entry::Binding;
 use crate::command::expire::Expiry;
@@ -48,6 +49,7 @@ pub(crate) struct LostBindings {
     in_flight: usize,
     restored: usize,
     lost: Vec<Taken>,
+    pub(super) failed_removals: FailedRemovals,
     /// Whether the node's own items are withheld, because the embedding program hangs.
     pub(crate) is_hidden: bool,
 }
@@ -130,6 +132,23 @@ impl LostBindings {
         self.unconfirmed.push((session, serial, items));
     }
 
+    /// Lists the items that may yet be restored.
+    pub(super) fn waiting(&self) -> impl Iterator<Item = &BoundItem> {
+        let unconfirmed = self.unconfirmed.iter().flat_map(|(.., items)| items);
+        self.to_restore.iter().chain(self.last_known.values().flatten()).chain(unconfirmed)
+    }
+
+    /// Returns `true` if each session but `open` has handed its items over.
+    pub(super) fn has_all_but(&self, open: Option<SessionId>) -> bool {
+        self.sessions.iter().all(|it| Some(*it) == open)
+    }
+
+    /// Drops the hidden items that `removals` withdraws, or else the recorded removals.
+    pub(super) fn drop_withdrawn(&mut self, removals: Option<&FailedRemovals>) {
+        let removals = removals.unwrap_or(&self.failed_removals);
+        self.to_restore.retain(|(_, item)| !removals.is_withdrawn(item));
+    }
+
     /// Requeues items that were certainly not restored.
     pub(crate) fn requeue(&mut self, items: Vec<BoundItem>) {
         self.to_restore.extend(items);
@@ -155,6 +174,7 @@ impl LostBindings {
             items.extend(unconfirmed);
         }
         items.retain(|(client, _)| *client == 0 || is_alive(*client));
+        items.retain(|(_, item)| !self.failed_removals.is_withdrawn(item));
         if self.is_hidden {
             self.to_restore = items.extract_if(.., |(client, _)| *client == 0).collect();
         }

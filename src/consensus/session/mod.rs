@@ -7,6 +7,7 @@
 
 pub(super) mod batch;
 pub(super) mod clients;
+mod failed_removals;
 pub(super) mod followers;
 pub(super) mod lost_bindings;
 pub(super) mod notices;
@@ -15,4 +16,5 @@ pub(super) mod pending;
 pub(super) mod progress;
 pub(super) mod readers;
 pub(super) mod receipts;
+pub(super) mod removals;
 pub(super) mod tracking;

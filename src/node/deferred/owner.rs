@@ -95,9 +95,11 @@ impl Node {
         deadline: &mut Instant,
     ) -> Vec<Result<Reply, Error>> {
         if let Err(error) = self.await_counts_for(&requests, *deadline).await {
+            self.consensus().record_failed(&requests);
             return vec![Err(error); requests.len()];
         }
         let Ok(write) = timeout_at(*deadline, self.0.deferred.begin_write(rooms)).await else {
+            self.consensus().record_failed(&requests);
             return vec![Err(Error::TryAgain); requests.len()];
         };
         let counts = write.counts();

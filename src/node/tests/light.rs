@@ -48,7 +48,7 @@ impl TestFleet {
     }
 }
 
-async fn join(network: &MemoryNetwork, number: u8, mode: CopyMode) -> Node {
+pub(super) async fn join(network: &MemoryNetwork, number: u8, mode: CopyMode) -> Node {
     let config = config(number, &[1, 2, 3], 3);
     let parts = parts(network, number);
     let node = Box::pin(Node::assemble_with_copy(config, parts, mode)).await.unwrap();

@@ -13,6 +13,7 @@ mod logged_messages;
 mod operators;
 mod panics;
 mod random;
+mod removals;
 mod script_pubsub;
 mod tunnels;
 mod users;

@@ -99,19 +99,20 @@ impl ClusterDriver {
         let budget = &mut self.new_budget();
         let guard = self.order.begin(room_id);
         budget.charge(guard.wait_for_earlier()).await;
+        let withdraw = |_: &Error| self.node.withdraw_rooms(Some(room_id), process_id);
         if let Some(row) = expected
             && row.room_id() == room_id
             && row.text("processId") == Some(process_id)
-            && self.remove_all(budget, &[row]).await? > 0
+            && self.remove_all(budget, &[row]).await.inspect_err(withdraw)? > 0
         {
             return Ok(true);
         }
         for _ in 0..ATTEMPTS_MAX {
-            let row = self.stored_row(budget, room_id).await?;
+            let row = self.stored_row(budget, room_id).await.inspect_err(withdraw)?;
             let Some(row) = row.filter(|row| row.text("processId") == Some(process_id)) else {
                 return Ok(false);
             };
-            if self.remove_all(budget, &[row]).await? > 0 {
+            if self.remove_all(budget, &[row]).await.inspect_err(withdraw)? > 0 {
                 return Ok(true);
             }
         }
@@ -471,10 +472,12 @@ impl Driver for ClusterDriver {
         let budget = &mut self.new_budget();
         let mut removed = 0usize;
         for _ in 0..ATTEMPTS_MAX {
-            let mut rows = self.locate_all(budget, &Search::of_process(process_id)).await?;
+            let withdraw = |_: &Error| self.node.withdraw_rooms(None, process_id);
+            let search = Search::of_process(process_id);
+            let mut rows = self.locate_all(budget, &search).await.inspect_err(withdraw)?;
             rows.retain(|row| row.text("processId") == Some(process_id));
             let _guard = self.order.begin("");
-            let count = self.remove_all(budget, &rows).await?;
+            let count = self.remove_all(budget, &rows).await.inspect_err(withdraw)?;
             removed = removed.saturating_add(count);
             // A lower count means that some rows changed meanwhile, which needs another scan.
             if count >= rows.len() {

@@ -4,8 +4,11 @@
 //! produced when this node applies the entry, so a later read sees the write. The pending serials
 //! are consecutive and end before `next_serial`.
 
+mod removals;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -56,6 +59,7 @@ struct Inner {
 #[derive(Debug)]
 pub(crate) struct PendingWrites {
     inner: Mutex<Inner>,
+    next_number: AtomicU64,
     /// Wakes the writer.
     pub(crate) changed: Notify,
     /// The index of this node's last write.
@@ -132,6 +136,7 @@ impl Inner {
         let Some(batch) = self.batches.pop_front() else {
             return;
         };
+        self.record_applied(&batch, replies);
         if !batch.restores.is_empty() {
             self.lost_bindings.record_replies(batch.restores, replies);
             return self.notify_renewal();
@@ -163,6 +168,7 @@ impl Inner {
             return self.complete_first(&[]);
         }
         if let Some(mut batch) = self.batches.pop_front() {
+            self.record_applied(&batch, &[]);
             batch.fail(error);
         }
     }
@@ -197,6 +203,7 @@ impl PendingWrites {
         };
         Self {
             inner: Mutex::new(inner),
+            next_number: AtomicU64::new(1),
             changed: Notify::new(),
             written: WriteIndex::default(),
             receipts,
@@ -229,7 +236,8 @@ impl PendingWrites {
                     Some(session) => inner.lost_bindings.add_unconfirmed(session, serial, items),
                     None => inner.lost_bindings.requeue(items),
                 }
-            } else if batch.may_have_effect() {
+            } else if batch.may_have_effect() || batch.removes_withdrawn() {
+                removals::record(&mut inner.lost_bindings.failed_removals, &batch, None);
                 batch.fail(&Error::Unknown);
             } else {
                 inner.batches.push_back(batch);
@@ -468,7 +476,7 @@ impl PendingWrites {
     /// Fails callers whose deadline has passed. If their batch cannot be in any log, also removes
     /// their requests, so that these never take effect. Other batches must be resent unchanged.
     pub(crate) fn expire(&self, now: Instant) {
-        let mut inner = self.inner.lock();
+        let inner = &mut *self.inner.lock();
         let is_late =
             |batch: &&mut PendingBatch| batch.shares.iter().any(|share| share.deadline <= now);
         for batch in inner.batches.iter_mut().filter(is_late) {
@@ -479,6 +487,7 @@ impl PendingWrites {
                     let _gone = done.send(Err(Error::Unknown));
                 }
             } else {
+                removals::record(&mut inner.lost_bindings.failed_removals, batch, Some(now));
                 batch.remove_expired(now);
             }
         }
@@ -531,6 +540,7 @@ impl PendingWrites {
         let was_hidden = std::mem::take(&mut inner.lost_bindings.is_hidden);
         // Without a live session, the next one restores the state when it opens.
         if was_hidden && inner.session.is_some() && !inner.is_session_lost {
+            inner.drop_hidden_under_removal();
             let plan = inner.lost_bindings.plan_hidden(inner.restore_bytes_max);
             inner.next_serial = inner.next_serial.saturating_add(plan.len() as u64);
             inner.batches.extend(plan.into_iter().map(restore_batch));

@@ -1,0 +1,312 @@
+//! Remembers the removals that this node's callers have attempted without success.
+//!
+//! A bound value that one of them names is *withdrawn*: no new session restores it, and
+//! `node/removals.rs` removes it from a session that has lasted. Invariants: a bind that was
+//! submitted after a removal and has taken effect ends that removal's claim on its value. The
+//! records take at most [`BYTES_MAX`].
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::Notify;
+
+use super::lost_bindings::BoundItem;
+use super::removals::{Filter, Target, bound_by, is_refused, removed_by};
+use crate::command::{Operation, Reply, Request};
+use crate::keyspace::Taken;
+use crate::ordered::{OrdMap, OrdSet};
+
+const BYTES_MAX: usize = 64 << 20;
+/// The memory of a record, without its names.
+const RECORD_BYTES: usize = 256;
+/// Above this size, records that concern no bound value are dropped even without a leader.
+const PRUNE_BYTES: usize = 1 << 20;
+
+/// The number of a submission, and the position of an operation in it.
+pub(super) type Order = (u64, usize);
+
+#[derive(Debug)]
+struct Attempt {
+    order: Order,
+    filter: Option<Filter>,
+    /// Whether it was recorded before the last call of [`FailedRemovals::mark`].
+    is_marked: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct FailedRemovals {
+    attempts: OrdMap<Target, Vec<Attempt>>,
+    /// The last bind of each target in a key that has attempts.
+    binds: OrdMap<Target, Order>,
+    bytes: usize,
+    has_overflowed: bool,
+    pub(super) added: Arc<Notify>,
+}
+
+/// Lists the operations of `requests`, each with its reply if `replies` has it. Leaves out the
+/// transactions that the replies show as aborted.
+fn operations<'a>(
+    requests: &'a [Request],
+    replies: &'a [Reply],
+) -> Vec<(&'a Operation, Option<&'a Reply>)> {
+    let mut all = Vec::new();
+    for (at, request) in requests.iter().enumerate() {
+        match (request, replies.get(at)) {
+            (Request::One(operation), reply) => all.push((operation, reply)),
+            (Request::Transaction { operations, .. }, None) => {
+                all.extend(operations.iter().map(|it| (it, None)));
+            }
+            (Request::Transaction { operations, .. }, Some(Reply::Array(replies))) => {
+                all.extend(operations.iter().zip(replies.iter().map(Some)));
+            }
+            (Request::Transaction { .. }, Some(_)) => {}
+        }
+    }
+    all
+}
+
+/// Adds the targets that `requests` may bind to `targets`.
+pub(super) fn collect_binds(requests: &[Request], targets: &mut OrdSet<Target>) {
+    for (operation, _) in operations(requests, &[]) {
+        bound_by(operation, &mut |target| {
+            targets.insert(target);
+        });
+    }
+}
+
+/// Copies the names, which could otherwise keep a connection's whole read buffer in memory.
+fn detached(target: &Target) -> Target {
+    let element = target.element.as_deref().map(Bytes::copy_from_slice);
+    Target { database: target.database, key: Bytes::copy_from_slice(&target.key), element }
+}
+
+fn size_of(target: &Target, filter: Option<&Filter>) -> usize {
+    let element = target.element.as_ref().map_or(0, Bytes::len);
+    RECORD_BYTES + target.key.len() + element + filter.map_or(0, |it| it.bytes)
+}
+
+impl FailedRemovals {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.attempts.is_empty()
+    }
+
+    pub(super) const fn is_large(&self) -> bool {
+        self.bytes > PRUNE_BYTES
+    }
+
+    pub(super) fn add(&mut self, target: &Target, filter: Option<Filter>, order: Order) {
+        let bytes = self.bytes.saturating_add(size_of(target, filter.as_ref()));
+        if bytes > BYTES_MAX {
+            if !std::mem::replace(&mut self.has_overflowed, true) {
+                tracing::error!(
+                    "too many removals have failed to remember them all; bound values that further ones name stay until they are removed again"
+                );
+            }
+            return;
+        }
+        self.bytes = bytes;
+        let attempt = Attempt { order, filter, is_marked: false };
+        self.attempts.entry(detached(target)).or_default().push(attempt);
+        self.added.notify_one();
+    }
+
+    /// Records the removals of submission `number`. `replies` is empty unless it was applied.
+    pub(super) fn record(&mut self, number: u64, requests: &[Request], replies: &[Reply]) {
+        for (at, (operation, reply)) in operations(requests, replies).into_iter().enumerate() {
+            if !matches!(reply, Some(Reply::Error(_))) {
+                removed_by(operation, &mut |target, filter| {
+                    self.add(&target, filter, (number, at))
+                });
+            }
+        }
+    }
+
+    /// Records the binds of submission `number`, which was applied.
+    pub(super) fn record_binds(&mut self, number: u64, requests: &[Request], replies: &[Reply]) {
+        for (at, (operation, reply)) in operations(requests, replies).into_iter().enumerate() {
+            if reply.is_some_and(|reply| is_refused(&operation.command, reply)) {
+                continue;
+            }
+            bound_by(operation, &mut |target| {
+                if self.has_key(&target) {
+                    self.binds.insert(detached(&target), (number, at));
+                }
+            });
+        }
+    }
+
+    fn has_key(&self, target: &Target) -> bool {
+        let key = target.whole_key();
+        self.attempts.range(key.clone()..).next().is_some_and(|(it, _)| it.whole_key() == key)
+    }
+
+    /// Returns the last removal that applies to `item`, unless a bind has followed it.
+    fn last_removal(&self, item: &Taken) -> Option<Order> {
+        let target = Target::of(item);
+        let targets = [target.whole_key(), target];
+        let bound_at = targets.iter().filter_map(|it| self.binds.get(it).copied()).max();
+        let attempts = targets.iter().filter_map(|it| self.attempts.get(it)).flatten();
+        let applies = |it: &&Attempt| it.filter.as_ref().is_none_or(|it| it.accepts(&item.what));
+        attempts.filter(applies).map(|it| it.order).max().filter(|it| Some(*it) > bound_at)
+    }
+
+    pub(super) fn is_withdrawn(&self, item: &Taken) -> bool {
+        !self.is_empty() && self.last_removal(item).is_some()
+    }
+
+    /// Marks all attempts so far. Returns `true` if one is new.
+    pub(super) fn mark(&mut self) -> bool {
+        let mut has_new = false;
+        for attempt in self.attempts.values_mut().flatten() {
+            has_new |= !std::mem::replace(&mut attempt.is_marked, true);
+        }
+        has_new
+    }
+
+    /// Replaces the marked attempts by one for each item of `owned` that is withdrawn, and returns
+    /// those items. `owned` must include all that was submitted before the mark.
+    pub(super) fn narrow(&mut self, mut owned: Vec<BoundItem>) -> Vec<BoundItem> {
+        let mut narrowed = Vec::new();
+        owned.retain(|(_, item)| {
+            let order = self.last_removal(item);
+            narrowed.extend(order.map(|order| (Target::of(item), order)));
+            order.is_some()
+        });
+        self.attempts.values_mut().for_each(|all| all.retain(|it| !it.is_marked));
+        self.tidy();
+        for (target, order) in narrowed {
+            self.bytes = self.bytes.saturating_add(size_of(&target, None));
+            let attempt = Attempt { order, filter: None, is_marked: true };
+            self.attempts.entry(target).or_default().push(attempt);
+        }
+        owned
+    }
+
+    /// Forgets the marked attempts on `items`, which have been removed.
+    pub(super) fn forget(&mut self, items: &[BoundItem]) {
+        for (_, item) in items {
+            if let Some(all) = self.attempts.get_mut(&Target::of(item)) {
+                all.retain(|it| !it.is_marked);
+            }
+        }
+        self.tidy();
+    }
+
+    /// Forgets the marked attempts that concern none of `bound`.
+    pub(super) fn prune(&mut self, bound: &OrdSet<Target>) {
+        let keys: OrdSet<_> = bound.iter().map(Target::whole_key).collect();
+        for (target, all) in &mut self.attempts {
+            let is_relevant = keys.contains(target)
+                || bound.contains(target)
+                || bound.contains(&target.whole_key());
+            all.retain(|it| is_relevant || !it.is_marked);
+        }
+        self.tidy();
+    }
+
+    /// Drops what no attempt needs, and counts the rest.
+    fn tidy(&mut self) {
+        self.attempts.retain(|_, all| !all.is_empty());
+        let mut binds = std::mem::take(&mut self.binds);
+        binds.retain(|target, _| self.has_key(target));
+        self.binds = binds;
+        self.bytes = 0;
+        for (target, all) in &self.attempts {
+            self.bytes += all.iter().map(|it| size_of(target, it.filter.as_ref())).sum::<usize>();
+        }
+        self.has_overflowed &= self.bytes > BYTES_MAX / 2;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::Command;
+    use crate::command::entry::Binding;
+    use crate::command::score::Score;
+    use crate::keyspace::{Left, TakenWhat};
+
+    fn requests(words: &str) -> [Request; 1] {
+        let words: Vec<_> = words.split(' ').map(|word| word.to_owned().into()).collect();
+        let command = Command::parse(&words).unwrap();
+        [Request::One(Operation { database: 0, binding: Binding::Node, command })]
+    }
+
+    fn item(what: TakenWhat) -> Taken {
+        Taken { database: 0, key: "k".into(), what, left: Left::All }
+    }
+
+    fn field(name: &'static str) -> Taken {
+        item(TakenWhat::Field { field: name.into(), value: "v".into() })
+    }
+
+    #[test]
+    fn a_removal_withdraws_only_the_values_that_it_names() {
+        let string = item(TakenWhat::Key { value: "v".into(), deadline: None });
+        let field = field("a");
+        let scored =
+            item(TakenWhat::Scored { member: "a".into(), score: Score::new(2.0).unwrap() });
+        let cases: [(&Taken, &[&str], &[&str]); 3] = [
+            (
+                &string,
+                &["UNLINK k", "GETDEL k", "EXPIRE k 0", "DELEX k IFEQ v"],
+                &["DEL j", "EXPIRE k 1", "DELEX k IFEQ w", "RENAME k j"],
+            ),
+            (
+                &field,
+                &["HDEL k b a", "DEL k", "HGETDEL k FIELDS 1 a", "HEXPIRE k 0 FIELDS 1 a"],
+                &["HDEL k b", "GETDEL k", "DELEX k IFEQ v"],
+            ),
+            (
+                &scored,
+                &[
+                    "ZREM k a",
+                    "ZREMRANGEBYSCORE k 1 2",
+                    "ZREMRANGEBYLEX k - [a",
+                    "ZREMRANGEBYRANK k 0 -1",
+                ],
+                &[
+                    "ZREMRANGEBYSCORE k 1 (2",
+                    "ZREMRANGEBYLEX k (a +",
+                    "ZREMRANGEBYRANK k 0 0",
+                    "ZPOPMIN k",
+                ],
+            ),
+        ];
+        for (item, removing, others) in cases {
+            for words in removing.iter().chain(others) {
+                let mut failed = FailedRemovals::default();
+                failed.record(1, &requests(words), &[]);
+                assert_eq!(failed.is_withdrawn(item), removing.contains(words), "{words}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_later_bind_that_takes_effect_outlasts_a_removal() {
+        let mut failed = FailedRemovals::default();
+        failed.record(5, &requests("DEL k"), &[]);
+        failed.record_binds(4, &requests("HSET k earlier v"), &[Reply::Integer(1)]);
+        failed.record_binds(6, &requests("HSET k later v"), &[Reply::Integer(0)]);
+        failed.record_binds(7, &requests("HSETNX k refused v"), &[Reply::Integer(0)]);
+        let owned = ["earlier", "later", "refused"].map(|name| (0, field(name)));
+        assert!(failed.mark());
+        let withdrawn = failed.narrow(owned.to_vec());
+        assert_eq!(withdrawn, [owned[0].clone(), owned[2].clone()]);
+        assert!(!failed.is_withdrawn(&field("later")) && !failed.mark());
+        failed.forget(&withdrawn);
+        assert!(failed.is_empty() && failed.binds.is_empty() && failed.bytes == 0);
+    }
+
+    #[test]
+    fn the_records_are_bounded_and_those_of_unbound_keys_make_room() {
+        let mut failed = FailedRemovals::default();
+        failed.record(1, &requests("HDEL k a"), &[]);
+        let long = "x".repeat(1 << 20);
+        (2..100).for_each(|at| failed.record(at, &requests(&format!("DEL {at}{long}")), &[]));
+        assert!(failed.is_large() && failed.has_overflowed && failed.bytes <= BYTES_MAX);
+        failed.mark();
+        failed.prune(&[Target::of(&field("a"))].into());
+        assert!(!failed.is_large() && failed.is_withdrawn(&field("a")));
+    }
+}
