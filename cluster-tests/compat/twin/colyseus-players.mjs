@@ -1,0 +1,85 @@
+// The players of the Colyseus game, with the stock client: two in the match of each process, and friends who join them.
+import { Client } from "@colyseus/sdk";
+import { Balancer } from "./balancer.mjs";
+import { Player } from "./player.mjs";
+import { expect } from "./waiting.mjs";
+
+const codeOf = (role) => `code-${role}`;
+
+export class ColyseusPlayers {
+  static CALLS = ["joinById", "joinOrCreate"];
+  /** The players of each match, by the role of the machine on which it began. */
+  matches = [];
+  #site;
+  #balancer;
+  #roomIds = [];
+  #rooms = [];
+
+  constructor(site) {
+    this.#site = site;
+    this.#balancer = new Balancer(site, "colyseus");
+  }
+
+  async enter() {
+    const { serving } = this.#site;
+    for (const [role, machine] of serving.entries()) {
+      machine.order("openMatch", { code: codeOf(role) });
+      await expect("a match opens", () => machine.roomId);
+      this.#roomIds.push(machine.roomId);
+      // A join is a request and then a WebSocket. On quorate, the first player's WebSocket thus goes straight to the
+      // room's process, and the second one's through the next process.
+      const entries = [serving.at(role - 1), machine];
+      this.matches.push(await Promise.all(entries.map((entry) => this.#play(entry, machine.roomId))));
+    }
+    // The client does not reconnect in its first seconds.
+    const isSettled = (room) => Date.now() - room.joinedAtTime > room.reconnection.minUptime;
+    await expect("the players are old enough", () => this.#rooms.every(isSettled));
+  }
+
+  async #play(entry, roomId) {
+    const room = await new Client(await this.#balancer.urlFor(entry)).joinById(roomId);
+    const player = new Player((input) => room.send("input", input));
+    room.onMessage("answer", (answer) => player.hear(answer));
+    room.onLeave((code) => player.end(`close code ${code}`));
+    this.#rooms.push(room);
+    return player;
+  }
+
+  /** A friend asks the process of the role `from` for the match of the role `to`, and leaves at once. */
+  async call({ kind, from, to }) {
+    const client = new Client(await this.#balancer.urlFor(this.#site.machines[from]));
+    const roomId = this.#roomIds[to];
+    try {
+      const room = await (kind === "joinById"
+        ? client.joinById(roomId)
+        : client.joinOrCreate("arena", { code: codeOf(to) }));
+      room.leave();
+      return room.roomId === roomId ? {} : { failure: "a second room", isDenial: true };
+    } catch (error) {
+      return { failure: error.message || "no connection", isDenial: /not found/.test(error.message) };
+    }
+  }
+
+  /** Returns whether the match that a call denied was alive. One that is played at the end has been alive all along. */
+  wasPresent({ to }) {
+    return this.matches[to].every((player) => !player.endedBy);
+  }
+
+  /** Resolves when a new player has got an answer to an input, after entering at this machine. */
+  async playAt(machine) {
+    const room = await new Client(await this.#balancer.urlFor(machine, { isSticky: true })).create("arena");
+    this.#rooms.push(room);
+    await new Promise((resolve, reject) => {
+      room.onMessage("answer", resolve);
+      room.onLeave(reject);
+      room.send("input", 0);
+    });
+  }
+
+  close() {
+    for (const room of this.#rooms) {
+      room.reconnection.enabled = false;
+      room.connection.close();
+    }
+  }
+}

@@ -1,0 +1,51 @@
+// The Colyseus game: each input adds one to the score of its match, and friends find a match by its code.
+// It runs on Redis as the documentation of Colyseus says, or on quorate with the lines of the README.
+import { matchMaker, Room, Server } from "@colyseus/core";
+import { schema, t } from "@colyseus/schema";
+import { WebSocketTransport } from "@colyseus/ws-transport";
+
+const State = schema({ score: t.number() }, "State");
+
+class Arena extends Room {
+  onCreate() {
+    this.state = new State({ score: 0 });
+    this.onMessage("input", (client, input) => client.send("answer", { input, score: ++this.state.score }));
+  }
+}
+
+async function onRedis(redisUrl, port) {
+  const { RedisDriver } = await import("@colyseus/redis-driver");
+  const { RedisPresence } = await import("@colyseus/redis-presence");
+  const server = new Server({
+    transport: new WebSocketTransport(),
+    presence: new RedisPresence(redisUrl),
+    driver: new RedisDriver(redisUrl),
+    publicAddress: `127.0.0.1:${port}`,
+  });
+  server.define("arena", Arena).filterBy(["code"]);
+  return server;
+}
+
+async function onQuorate() {
+  const { ClusterDriver, ClusterPresence } = await import("quorate");
+  const { attach, movable } = await import("quorate/colyseus");
+  const presence = new ClusterPresence({ cluster: "my-game", isolateTests: true });
+  const server = new Server({ transport: new WebSocketTransport(), presence, driver: new ClusterDriver(presence) });
+  server.define("arena", movable(Arena, { saveEveryMs: 1000 })).filterBy(["code"]);
+  attach(server);
+  return server;
+}
+
+/** Resolves to the port, once the game listens. */
+export async function serve(redisUrl) {
+  const port = Number(process.env.PORT);
+  const server = redisUrl ? await onRedis(redisUrl, port) : await onQuorate();
+  await server.listen(port, "127.0.0.1");
+  return port;
+}
+
+/** Creates a room in this process, and resolves to its id. */
+export async function openMatch(code) {
+  const { roomId } = await matchMaker.handleCreateRoom("arena", { code });
+  return roomId;
+}

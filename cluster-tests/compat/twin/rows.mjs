@@ -1,0 +1,70 @@
+// The table: which events are played at which sizes, and which rows are known to be worse.
+//
+// A trial is one event at one size, and is played once on each side. It gives one row for each of its games.
+
+/**
+ * Rows that may be worse, each as `{ rows: /pattern of names/, kind, reason }`.
+ * With the kind "open", a row may be worse in any way. With "longer wait", only its waits may be.
+ */
+export const KNOWN = [];
+
+/** The rows of `--gate`. */
+export const GATE = /: (block all 3 s, 3 processes|block one 3 s, 3 processes|SIGTERM, 3 processes)$/;
+
+const GAMES = { colyseus: "Colyseus", socketio: "Socket.IO" };
+
+/** Each is played with one, two and three processes, unless it names its `sizes`. */
+const VARIANTS = [
+  ...["block", "stop"].flatMap((event) =>
+    [1, 3, 8, 40].flatMap((seconds) => [
+      { event, seconds },
+      { event, seconds, hitsAll: true, sizes: [2, 3] },
+    ]),
+  ),
+  { event: "cut", seconds: 8 },
+  { event: "cut", seconds: 40 },
+  { event: "exception" },
+  { event: "exit" },
+  { event: "SIGTERM" },
+  { event: "SIGINT", sizes: [2] },
+  { event: "SIGKILL" },
+
+  // A start during each kind of event. All lengths would nearly double the time of the whole table.
+  { event: "block", seconds: 8, hasStart: true },
+  { event: "block", seconds: 8, hasStart: true, hitsAll: true, sizes: [2, 3] },
+  { event: "stop", seconds: 40, hasStart: true },
+  { event: "stop", seconds: 40, hasStart: true, hitsAll: true, sizes: [2, 3] },
+  { event: "cut", seconds: 40, hasStart: true },
+  { event: "exception", hasStart: true },
+  { event: "exit", hasStart: true },
+  { event: "SIGTERM", hasStart: true },
+  { event: "SIGKILL", hasStart: true },
+
+  { event: "block", seconds: 8, isVictimFollower: true, sizes: [3] },
+  { event: "stop", seconds: 8, isVictimFollower: true, sizes: [3] },
+  { event: "cut", seconds: 8, isVictimFollower: true, sizes: [3] },
+];
+
+/**
+ * Both games share their processes where that changes nothing, to save CPU time. Colyseus handles signals and
+ * exceptions, also those that a cut raises in a Redis client, and would do so for Socket.IO too.
+ */
+function gamesTogether({ event }) {
+  const games = Object.keys(GAMES);
+  return ["block", "stop", "exit", "SIGKILL"].includes(event) ? [games] : games.map((game) => [game]);
+}
+
+export const TRIALS = VARIANTS.flatMap(({ sizes = [1, 2, 3], ...variant }) =>
+  sizes.flatMap((size) => gamesTogether(variant).map((games) => ({ ...variant, size, games }))),
+);
+
+/** Returns a name such as "Colyseus: block one 3 s, with a start, 2 processes". */
+export function rowName({ event, seconds, hitsAll, isVictimFollower, hasStart, size }, game) {
+  const victim = isVictimFollower ? "a follower" : "one";
+  const parts = [
+    seconds ? `${event} ${hitsAll ? "all" : victim} ${seconds} s` : event,
+    ...(hasStart ? ["with a start"] : []),
+    size === 1 ? "1 process" : `${size} processes`,
+  ];
+  return `${GAMES[game]}: ${parts.join(", ")}`;
+}
