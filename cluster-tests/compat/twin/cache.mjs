@@ -2,6 +2,7 @@
 import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { STARVED } from "./slowdown.mjs";
 
 /** These files cannot change what happens in a given trial. */
 const WITHOUT_EFFECT = ["cache.mjs", "compare.mjs", "main.mjs", "rows.mjs"];
@@ -13,12 +14,12 @@ const inputs = [...scripts.filter((name) => !WITHOUT_EFFECT.includes(name)), "..
 const suiteHash = createHash("sha256");
 for (const name of inputs.sort()) suiteHash.update(readFileSync(join(import.meta.dirname, name)));
 
-/** Resolves to the kept run of a trial, or else to that of `play`, which is kept unless it was spoiled. */
+/** Resolves to the kept run of a trial, or else to that of `play`, which is kept unless it failed or was starved. */
 export async function cached(trial, play) {
   const file = join(folder, `${suiteHash.copy().update(JSON.stringify(trial)).digest("hex").slice(0, 20)}.json`);
   if (existsSync(file)) return { ...JSON.parse(readFileSync(file, "utf8")), file };
   const run = await play();
-  if (run.error) return run;
+  if (run.error || run.slowdown >= STARVED) return run;
   mkdirSync(folder, { recursive: true });
   writeFileSync(`${file}.${process.pid}`, JSON.stringify(run));
   renameSync(`${file}.${process.pid}`, file);

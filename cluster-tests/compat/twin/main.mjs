@@ -9,6 +9,7 @@ import { cached } from "./cache.mjs";
 import { COLUMNS, compare, WAIT_TOLERANCE_MS } from "./compare.mjs";
 import { play } from "./play.mjs";
 import { GATE, KNOWN, rowName, TRIALS } from "./rows.mjs";
+import { STARVED } from "./slowdown.mjs";
 
 /** Starting a fleet takes most of its CPU time. Many starts at once would stall the fleets that are being measured. */
 const START_INTERVAL_MS = 2500;
@@ -64,7 +65,8 @@ function judge({ game, name }, runs) {
   }
   const known = KNOWN.find(({ rows }) => rows.test(name));
   const row = compare(runs.redis.results[game], runs.quorate.results[game], known);
-  for (const [side, { results }] of sides) {
+  for (const [side, { results, slowdown }] of sides) {
+    if (slowdown >= STARVED) row.verdict += `; starved on ${side} (${slowdown.toFixed(1)} times slower)`;
     if (results[game].crashes > 0) row.verdict += `; ${results[game].crashes} crashed on ${side}`;
   }
   return row;

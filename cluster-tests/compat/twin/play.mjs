@@ -6,6 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { ColyseusPlayers } from "./colyseus-players.mjs";
 import { EVENTS } from "./events.mjs";
 import { Site } from "./site.mjs";
+import { measureSlowdown } from "./slowdown.mjs";
 import { SocketIoPlayers } from "./socketio-players.mjs";
 import { expect, until } from "./waiting.mjs";
 
@@ -138,7 +139,7 @@ async function playEvent(trial, site, games) {
   await Promise.all(waves(SECONDS_AFTER, (at) => `${at} s after`));
 }
 
-/** Resolves to the `log` of the fleet, and either to `results` by game, or to the `error` that spoiled the run. */
+/** Resolves to the fleet's `log`, with the `slowdown` and the `results` by game, or with an `error` in the run. */
 export async function play(trial, side, { isSticky }) {
   const site = new Site(trial, side);
   const games = trial.games.map((name) => new Game(name, site, { isSticky }));
@@ -147,11 +148,13 @@ export async function play(trial, side, { isSticky }) {
     // Socket.IO comes last, just before the event. Its clients give up 45 s after they connect unless they get a ping,
     // so a longer lead would make it a matter of chance whether they outlast 40 s.
     for (const game of games) await game.enter();
+    const slowdownSoFar = measureSlowdown();
     await playEvent(trial, site, games);
+    const slowdown = slowdownSoFar();
     const started = site.machines.filter((machine) => machine.plannedEnds > 0);
     const results = await Promise.all(games.map((game) => game.finish(started)));
     const log = `the machines by role: ${site.machines.map(({ number }) => number)}\n${site.fleet.log}`;
-    return { log, results: Object.fromEntries(trial.games.map((name, index) => [name, results[index]])) };
+    return { log, slowdown, results: Object.fromEntries(trial.games.map((name, index) => [name, results[index]])) };
   } catch (error) {
     return { log: `${site.fleet?.log ?? ""}\n${error.stack}`, error: error.message.split("\n")[0] };
   } finally {
