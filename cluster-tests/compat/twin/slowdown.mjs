@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 
 /** From this slowdown on, a run is marked as starved. */
-export const STARVED = 3;
+export const STARVED = 5;
 
 /** Linux counts for how long this thread has run, and for how long it has waited for a core. */
 function times() {
