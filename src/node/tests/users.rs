@@ -105,7 +105,7 @@ fn a_relative_users_file_is_found_beside_the_configuration() {
     let names = ["users.acl", "Cargo.toml", "missing.acl"];
     names[..2].iter().for_each(|name| std::fs::write(folder.path().join(name), "").unwrap());
     let found = names.map(|name| {
-        let mut cluster = crate::node::config::ClusterConfig::default();
+        let mut cluster = config::ClusterConfig::default();
         cluster.users_file.replace(name.into());
         cluster.locate_users(&folder.path().join("node.toml"));
         cluster.users_file.unwrap()
