@@ -34,7 +34,7 @@ impl Plan {
     }
 
     fn settle(&mut self, context: &str) -> std::result::Result<(Setup, Context), Failure> {
-        let mut context = Context::from_json(Some(context))?;
+        let mut context = Context::from_json(context)?;
         let variables = context.variables();
         variables.make_default();
         log::init(&variables);
@@ -78,7 +78,7 @@ impl NativeNode {
     /// another URL or store.
     #[napi]
     pub fn is_misplaced(&self, context: String) -> bool {
-        let destination = Context::from_json(Some(&context))
+        let destination = Context::from_json(&context)
             .and_then(|mut context| options::read(&self.plan.options, &mut context))
             .and_then(|setup| setup.destination());
         !destination.is_ok_and(|destination| destination == self.plan.destination)

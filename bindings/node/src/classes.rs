@@ -91,8 +91,8 @@ impl NativeNode {
         wake: Function<'_, (), ()>,
         context: Option<String>,
     ) -> Result<Self> {
-        let mut context =
-            Context::from_json(context.as_deref()).map_err(|failure| js_error(&failure))?;
+        let json = context.unwrap_or_else(|| "{}".to_owned());
+        let mut context = Context::from_json(&json).map_err(|failure| js_error(&failure))?;
         let setup = options::read(&options, &mut context).map_err(|failure| js_error(&failure))?;
         let limits = Limits::of(&setup.config.cluster.shared());
         let port = Arc::new(Port::new(&wake, context.hang_timeout)?);
@@ -106,7 +106,7 @@ impl NativeNode {
         let responders = Mutex::default();
         let claims = Claims::default();
         let streams = Arc::default();
-        Ok(Self {
+        let mut node = Self {
             port,
             ports,
             claims,
@@ -117,7 +117,12 @@ impl NativeNode {
             requests,
             responders,
             plan: Plan::new(options, stage_tx),
-        })
+        };
+        // The JavaScript of earlier releases does not call `begin`.
+        if context.variables.is_none() {
+            node.begin(json)?;
+        }
+        Ok(node)
     }
 
     /// Returns `true` if the node has a copy of the state.

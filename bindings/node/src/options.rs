@@ -56,8 +56,9 @@ pub(crate) struct Options {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Context {
-    /// The entries of `process.env`.
-    variables: Vec<(String, String)>,
+    /// The entries of `process.env`. Missing in the JavaScript of earlier releases, which the
+    /// upgrade tests run on this addon.
+    pub(crate) variables: Option<Vec<(String, String)>>,
     /// The id of the current test run, if any.
     test_run: Option<String>,
     /// The project's folder, or the option `project`. Cleared unless the node meets the processes
@@ -78,15 +79,15 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn from_json(json: Option<&str>) -> Result<Self, Failure> {
-        serde_json::from_str(json.unwrap_or("{}")).map_err(|error| config_error(&error))
+    pub(crate) fn from_json(json: &str) -> Result<Self, Failure> {
+        serde_json::from_str(json).map_err(|error| config_error(&error))
     }
 
     /// Returns the environment variables of this thread. A worker also sees those of its process,
     /// so that it joins the same fleet even if it was created with only a few variables.
     pub(crate) fn variables(&self) -> Variables {
-        let variables = Variables::new(self.variables.clone());
-        if self.is_worker { variables.inheriting() } else { variables }
+        let variables = Variables::new(self.variables.clone().unwrap_or_default());
+        if self.is_worker || self.variables.is_none() { variables.inheriting() } else { variables }
     }
 
     /// Isolates a test run in its own cluster.
