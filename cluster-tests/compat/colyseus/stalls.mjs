@@ -10,7 +10,8 @@ import { Fleet, Player } from "./moving-fleet.mjs";
 const PATIENCE_MS = 90_000;
 /** Without a life sign, a stopped process cannot be told from one that is cut off. */
 const NO_SIGN = { hangTimeoutMs: 0 };
-/** Longer than any seat is kept in these tests. */
+const SHORT_DRAIN = { attach: { drainSeconds: 3 }, reconnectSeconds: 30 };
+/** Longer than a seat is kept in these tests, unless the room moves. */
 const LONG_MS = 12_000;
 
 async function play(name, count, place, check) {
@@ -79,7 +80,7 @@ await play("an owner that was stopped goes on from memory, with all its players"
   assert.ok(fleet.checkSaves() > 0);
 });
 
-await play("the rooms of a stopped owner move at once when it is killed", 3, {}, async (fleet, enter, a, b) => {
+await play("the rooms of a stopped owner move at once when it is killed", 3, { reconnectSeconds: 30 }, async (fleet, enter, a, b) => {
   const [player] = await enter(a, [b]);
   await player.mature();
   stop(a);
@@ -167,10 +168,11 @@ await play("players notice nothing while the other voters are stopped", 3, {}, a
   await player.mature();
   const resume = stop(b, c);
   await until(() => isHalted(a));
+  const friend = a.client.joinById(player.room.roomId, { name: "friend" });
   for (const end = performance.now() + LONG_MS; performance.now() < end; await sleep(100)) await player.ask("ping");
   resume();
   await playOn(fleet, a, [player]);
-  assert.deepEqual(player.pauses, []);
+  assert.deepEqual([player.pauses, (await friend).roomId], [[], player.room.roomId]);
 });
 
 await play("an outage pauses a match, and the game's hooks see nothing", 3, NO_SIGN, async (fleet, enter, a, b, c) => {
@@ -200,7 +202,7 @@ await play("a seat does not expire during an outage", 3, NO_SIGN, async (fleet, 
 await play(
   "SIGTERM during an outage leaves the match to the others",
   3,
-  { attach: { drainSeconds: 3 } },
+  SHORT_DRAIN,
   async (fleet, enter, a, b, c) => {
     const [player] = await enter(a, [a]);
     await Promise.all([player.ask("save"), player.mature()]);
@@ -216,7 +218,7 @@ await play(
 await play(
   "SIGTERM loses no match to a successor that blocks meanwhile",
   2,
-  { attach: { drainSeconds: 3 } },
+  SHORT_DRAIN,
   async (fleet, enter, a, b) => {
     const [player] = await enter(a, [a]);
     await player.mature();

@@ -100,7 +100,7 @@ class Fleet {
       throw refuse("that does not listen yet: call it before listen()");
     this.internals = internals;
     this.matchMaker = internals.core.matchMaker;
-    this.joins = guardJoins(this.matchMaker.controller);
+    this.joins = guardJoins(this.matchMaker.controller, () => this.outage.isHalted && !this.isLeaving);
     this.server = server;
     this.settings = settings;
     this.exported = exported;

@@ -1,38 +1,54 @@
 // Tracks and retries this process' matchmaking requests. Colyseus fails a request if this process, or the one chosen to
-// create the room, starts to shut down meanwhile.
+// create the room, starts to shut down meanwhile. It also fails one during an outage of the cluster, whereas it would
+// wait for Redis.
 "use strict";
 
-const { sleep } = require("./wait.cjs");
+const { sleep, until } = require("./wait.cjs");
 
 /**
  * Matches Colyseus' error for a new room that it discarded because its process is shutting down. No seat was reserved,
  * so the request is safe to retry.
  */
 const REFUSAL = /not created: shutting down$/;
+/** Matches the errors that an outage causes. A seat or a room that such a request has got expires by itself. */
+const OUTAGE = /^(CLUSTERDOWN|TRYAGAIN|UNKNOWN) |^process \S+ is not available/;
 const TRIES_MAX = 10;
 const RETRY_MS = 50;
+/** How long a request may wait for the end of an outage. Proxies commonly give up after a minute. */
+const HOLD_MAX_MS = 45_000;
+/** With this many requests in flight, further ones do not wait for the end of an outage. */
+const HELD_MAX = 4_096;
+const LOOK_MS = 100;
 
-/** @type {WeakMap<object, Set<Promise<unknown>>>} */
+/** @type {WeakMap<object, { pending: Set<Promise<unknown>>, isInOutage: () => boolean }>} */
 const guarded = new WeakMap();
 
 /**
- * Wraps the controller to retry requests that a process refused because it is shutting down. Returns the live set of
- * requests in flight.
+ * Wraps the controller to retry requests that a process refused because it is shutting down, and to hold them during
+ * an outage. Returns the live set of requests in flight.
  *
  * @param {{ invokeMethod: (...words: unknown[]) => Promise<unknown> }} controller
+ * @param {() => boolean} [isInOutage]
  */
-function guardJoins(controller) {
-  const pending = guarded.get(controller) ?? new Set();
-  if (guarded.has(controller)) return pending;
-  guarded.set(controller, pending);
+function guardJoins(controller, isInOutage = () => false) {
+  const known = guarded.get(controller);
+  if (known) return Object.assign(known, { isInOutage }).pending;
+  const guard = { pending: new Set(), isInOutage };
+  const { pending } = guard;
+  guarded.set(controller, guard);
   const invoke = controller.invokeMethod;
   /** @param {unknown[]} words */
   const run = async (words) => {
+    const end = performance.now() + HOLD_MAX_MS;
+    const mayHold = pending.size < HELD_MAX;
+    const hold = () => until(() => !guard.isInOutage(), end - performance.now(), LOOK_MS);
+    if (mayHold && guard.isInOutage()) await hold();
     for (let tries = 1; ; tries++) {
       try {
         return await invoke.apply(controller, words);
       } catch (/** @type {any} */ error) {
-        if (tries >= TRIES_MAX || !REFUSAL.test(error?.message)) throw error;
+        const isHeld = mayHold && guard.isInOutage() && OUTAGE.test(error?.message);
+        if (tries >= TRIES_MAX || !(isHeld ? await hold() : REFUSAL.test(error?.message))) throw error;
         await sleep(RETRY_MS);
       }
     }

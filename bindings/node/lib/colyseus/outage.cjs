@@ -1,7 +1,7 @@
 // What this process does with its movable rooms while it cannot reach a majority of the cluster.
 //
 // If a majority may be running elsewhere, it restores the rooms, and the players must reconnect to reach them. So this
-// process pauses its rooms and disconnects their players. It plays on if the voters are provably stopped.
+// process pauses its rooms and disconnects their players. It plays on if the voters are provably stopped or dead.
 //
 // Invariant: the game's hooks see nothing of a pause. A room that nobody has taken goes on where it was.
 "use strict";
@@ -56,10 +56,10 @@ class Outage {
     const { fleet } = this;
     this.#isWatching = true;
     // Begin to read the signs now, so that they do not delay the decision.
-    this.#isMajorityStopped();
+    this.#isNoMajorityElsewhere();
     await sleep(HALT_MIN_MS, undefined, { ref: false });
     while (this.isHalted && !fleet.hasEnded) {
-      if (!this.isCutOff && !(await this.#isMajorityStopped())) this.isCutOff = this.isHalted;
+      if (!this.isCutOff && !(await this.#isNoMajorityElsewhere())) this.isCutOff = this.isHalted;
       if (this.isCutOff) {
         for (const match of fleet.matches.values()) this.#pause(match);
         fleet.router.dropMovable();
@@ -69,17 +69,14 @@ class Outage {
     this.#isWatching = false;
   }
 
-  /** Returns whether the halt comes from a stall of this process, or of so many voters that no majority can run. */
-  async #isMajorityStopped() {
+  /** Returns whether the halt comes from a stall of this process, or from so many voters that no majority can run. */
+  async #isNoMajorityElsewhere() {
     const { presence, peers } = this.fleet;
     /** @type {{ voters: string[] }} */
     const { voters } = await presence.handle.status({ withMembers: false }).catch(() => ({ voters: [] }));
-    const [isWaking, states] = await Promise.all([
-      peers.isWaking(),
-      Promise.all(voters.map((node) => peers.stateOfNode(node))),
-    ]);
-    const stopped = states.filter((state) => state === "stopped" || state === "frozen" || state === "waking");
-    return isWaking || (stopped.length > 0 && 2 * stopped.length >= voters.length);
+    const [isWaking, ...areOut] = await Promise.all([peers.isWaking(), ...voters.map((id) => peers.isOutOfAction(id))]);
+    const out = areOut.filter(Boolean).length;
+    return isWaking || (out > 0 && 2 * out >= voters.length);
   }
 
   /** @param {Match} match */

@@ -11,6 +11,8 @@ const { sleep } = require("./wait.cjs");
 
 const CHANNEL = "colyseus:signs";
 const POLL_MS = 500;
+/** Up to this many signs are tried when they become known. A larger fleet keeps its majority when a process dies. */
+const TRIED_MAX = 16;
 
 /** @typedef {import("../life-sign.cjs").Sign} Sign */
 
@@ -23,6 +25,9 @@ class Peers {
   #watched = new WeakSet();
   /** The signs of the processes that have lost their session, but are only stalled. @type {Set<Sign>} */
   #stalled = new Set();
+
+  /** The signs that have answered once. @type {WeakSet<Sign>} */
+  #reachable = new WeakSet();
 
   /** @param {import("./fleet.cjs").Fleet} fleet */
   constructor(fleet) {
@@ -68,8 +73,14 @@ class Peers {
   }
 
   /** @param {string} processId @param {Sign | undefined} sign */
-  #note(processId, sign) {
-    if (sign && processId !== this.fleet.matchMaker.processId) this.#signs.set(processId, sign);
+  async #note(processId, sign) {
+    if (!sign || processId === this.fleet.matchMaker.processId) return;
+    const known = this.#signs.get(processId);
+    this.#signs.set(processId, sign);
+    if (known?.port === sign.port && this.#reachable.has(known)) return void this.#reachable.add(sign);
+    if (this.#signs.size > TRIED_MAX) return;
+    const state = await readSign(sign);
+    if (state !== "gone" && state !== "unreachable") this.#reachable.add(sign);
   }
 
   /** Follows a process that has lost its session, until it is back or counts as dead. @param {string} processId @param {Sign} sign */
@@ -107,9 +118,13 @@ class Peers {
     return readSign(this.#signs.get(processId));
   }
 
-  /** @param {string} node */
-  stateOfNode(node) {
-    return readSign([...this.#signs.values()].find((sign) => sign.node === node));
+  /** Returns whether a node provably takes no part in any cluster now. @param {string} node */
+  async isOutOfAction(node) {
+    const sign = [...this.#signs.values()].find((sign) => sign.node === node);
+    const state = await readSign(sign);
+    // A firewall may refuse connections too.
+    if (state === "gone") return sign !== undefined && this.#reachable.has(sign);
+    return state === "stopped" || state === "frozen" || state === "waking";
   }
 
   /** Returns whether this process has just come back from a stall. */
