@@ -114,7 +114,7 @@ async function tryToMove(match, attempts) {
     const isPassing = messageOf(error) === BUSY || isOutage(error);
     if (!isPassing) match.report(messageOf(error));
     if (!isPassing) attempts.isLate = error instanceof Timeout;
-    attempts.isMisfit ||= error instanceof Refusal;
+    attempts.isMisfit ||= error instanceof Refusal || (!heir && hasOlder && error instanceof Obstacle);
     const count = refusals.get(heir ?? "")?.count ?? 0;
     const ms =
       error instanceof Obstacle || isPassing ? 2 * RETRY_MS : Math.min(REFUSED_MS * 2 ** count, REFUSED_MAX_MS);

@@ -259,7 +259,7 @@ class Match {
 
   /** Takes a lost claim back, or stops the room if the match has gone on elsewhere. Returns whether it goes on here. */
   async #regainOrStop() {
-    if (!this.isOpen || this.frozen) return false;
+    if (this.stage !== "playing" || this.frozen) return false;
     if (await this.tenure.regain()) return this.stage === "playing";
     if (!this.isOpen || this.frozen) return false;
     warn(`this process has lost the room ${this.room.roomId}; if the cluster has a save of it, it goes on from there`);

@@ -1,7 +1,7 @@
 // Knows the life signs of the other game processes (see `life-sign.cjs`), and which of them are stalled.
 //
 // A sign is needed when its process has dropped out of the process table, or when that table cannot be read. So each
-// process reads the table once, and announces its own sign to the others.
+// process reads the table once, and tells the others to read its row.
 //
 // Invariant: a process that has lost its session is forgotten once it is dead, or after its limit for a hang.
 "use strict";
@@ -26,6 +26,8 @@ class Peers {
   /** The signs of the processes that have lost their session, but are only stalled. @type {Set<Sign>} */
   #stalled = new Set();
 
+  /** Whether the table had a process without a sign when it was last read. */
+  hasOlder = false;
   /** The signs that have answered once. @type {WeakSet<Sign>} */
   #reachable = new WeakSet();
 
@@ -34,6 +36,7 @@ class Peers {
     this.fleet = fleet;
     fleet.node.on("boundTaken", ({ node }) => {
       for (const [processId, sign] of this.#signs) if (sign.node === node) this.#watch(processId, sign);
+      if (this.hasOlder) this.#read();
     });
     for (const event of /** @type {const} */ (["sessionRenewed", "resumed", "missed"]))
       fleet.node.on(event, () => this.greet());
@@ -51,23 +54,26 @@ class Peers {
 
   /** Listens for the signs of new processes. Returns the function that stops this. */
   listen() {
-    return this.fleet.node.subscribe(CHANNEL, (text) => {
-      try {
-        const [processId, sign] = JSON.parse(String(text));
-        this.#note(processId, sign);
-      } catch {
-        // Any client of the cluster can publish on the channel.
-      }
+    // Any client of the cluster can publish on the channel, so the message only says which row to read.
+    return this.fleet.node.subscribe(CHANNEL, async (text) => {
+      const processId = String(text);
+      if (processId === this.fleet.matchMaker.processId) return;
+      const row = await this.fleet.processes.row(processId).catch(() => undefined);
+      this.#note(processId, row?.sign);
     });
   }
 
   /** Announces this process' sign, and reads those of the others. A failure is made up for when the cluster is back. */
   async greet() {
-    const { node, processes, matchMaker } = this.fleet;
     if (!this.own) return;
-    node.send(CHANNEL, JSON.stringify([matchMaker.processId, this.own])).catch(() => {});
-    const table = await processes.table().catch(() => undefined);
+    this.fleet.node.send(CHANNEL, this.fleet.matchMaker.processId).catch(() => {});
+    await this.#read();
+  }
+
+  async #read() {
+    const table = await this.fleet.processes.table().catch(() => undefined);
     if (!table) return;
+    this.hasOlder = [...table.values()].some(({ sign }) => !sign);
     for (const [processId, sign] of this.#signs) if (!table.has(processId)) this.#watch(processId, sign);
     for (const [processId, { sign }] of table) this.#note(processId, sign);
   }

@@ -24,6 +24,7 @@ class Reservations {
 
   /** @param {import("./fleet.cjs").Fleet} fleet @param {any} presence */
   constructor(fleet, presence) {
+    this.fleet = fleet;
     this.presence = presence;
     const unsubscribe = presence.unsubscribe.bind(presence);
     presence.unsubscribe = (/** @type {string} */ topic, /** @type {unknown} */ callback) => {
@@ -46,6 +47,8 @@ class Reservations {
     while (performance.now() < this.#repeatUntil) {
       const older = [...this.#open.keys()];
       await sleep(REPEAT_EVERY_MS, undefined, { ref: false });
+      // A process of quorate 0.5 would reserve the seat again.
+      if (this.fleet.peers.hasOlder) continue;
       for (const topic of older)
         this.#open
           .get(topic)?.()

@@ -114,6 +114,7 @@ class Saver {
   async write(maySkip = false) {
     const { match } = this;
     const players = [...match.seats.all.keys()].join();
+    const wasUnrestorable = this.isUnrestorable;
     this.#savedAt = performance.now();
     try {
       const saved = capture(match);
@@ -134,6 +135,8 @@ class Saver {
       this.error = error;
       match.report(messageOf(error));
       this.#blockedAt ??= performance.now();
+      // The cluster has refused the save, so it still has the note.
+      if (this.#players === null && wasUnrestorable) this.isUnrestorable = true;
       if (this.#players === null || (this.#players === players && performance.now() - this.#blockedAt < STALE_MS))
         return;
       await match.claim?.save(match.note(messageOf(error), match.tenure.owner));

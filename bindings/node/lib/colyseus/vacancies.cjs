@@ -129,8 +129,10 @@ class Vacancies {
       : [drawPlace(count)];
     const waitedMs = places.length > 0 ? Math.min(...places) * TURN_MS : 0;
     if (waitedMs > 0) await rest(attempt, waitedMs).then(timeSlice);
-    // If the room waits for a stalled owner, all processes would otherwise come to fetch its save.
-    while (!table && waitedMs > 0 && fleet.peers.hasStalled) if (await isSettledAfter(waitedMs)) return;
+    // If the room waits for a stalled owner, all processes would otherwise come to fetch its save. A few still
+    // go on in each turn, because the stalled process may be another one.
+    while (!table && waitedMs > 0 && fleet.peers.hasStalled && drawPlace(count) > 0)
+      if (await isSettledAfter(TURN_MS)) return;
     if (attempt.isStale) return;
     const { isOwned, summary } = await fleet.survey.of(name);
     if (isOwned) return;
