@@ -8,12 +8,16 @@ const { setTimeout: sleep } = require("node:timers/promises");
 const { isStalled, openSign, readSign } = require("../life-sign.cjs");
 
 const POLL_MS = 250;
+/** Up to this many signs are tried when they become known. A larger fleet keeps its majority when a process dies. */
+const TRIED_MAX = 16;
 
 /** @typedef {import("./fleet.cjs").Peer} Peer */
 
 class Absences {
   /** The servers that have lost their row. @type {Map<string, Peer>} */
   #absent = new Map();
+  /** The servers whose sign has been tried, and whether it has answered. @type {Map<string, Promise<boolean>>} */
+  #reachable = new Map();
   #close = () => {};
 
   /** @param {import("./fleet.cjs").Fleet} fleet */
@@ -62,9 +66,19 @@ class Absences {
     if (isAbsent()) this.#forget(uid);
   }
 
+  /** Tries the signs of new peers. Where a firewall refuses all connections, a refusal proves no death. */
+  notePeers() {
+    const { peers } = this.fleet;
+    const hasAnswered = (/** @type {string} */ state) => state !== "gone" && state !== "unreachable";
+    for (const uid of this.#reachable.keys()) if (!peers.has(uid)) this.#reachable.delete(uid);
+    for (const [uid, { sign }] of peers.size <= TRIED_MAX ? peers : [])
+      if (!this.#reachable.has(uid)) this.#reachable.set(uid, readSign(sign).then(hasAnswered));
+  }
+
   /** Forgets a server if its sign is closed. Without a majority, nothing would delete its row. @param {string} uid */
   async checkDeath(uid) {
     const peer = this.fleet.peers.get(uid);
+    if (!(await this.#reachable.get(uid))) return;
     if ((await readSign(peer?.sign)) === "gone" && this.fleet.peers.get(uid) === peer) this.#forget(uid);
   }
 

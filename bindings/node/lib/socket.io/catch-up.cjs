@@ -80,7 +80,8 @@ class CatchUp {
     const { channels } = fleet;
     while (this.#gaps.get(uid) === gap && !fleet.isOver) {
       if (!fleet.peers.has(uid)) return this.#giveUp(uid, gap);
-      const question = { id: gap.id, after: channels.last.get(uid) ?? 0, channels: channels.ages() };
+      const after = channels.last.get(uid) ?? 0;
+      const question = { id: gap.id, after, channels: [...channels.held.keys()] };
       channels.sendUnnumbered(uid, JSON.stringify({ question }));
       await sleep(ASK_EVERY_MS, undefined, { ref: false });
     }
@@ -107,28 +108,35 @@ class CatchUp {
     }
   }
 
-  /**
-   * @param {string} uid
-   * @param {{ id: number, after: number, channels: Array<[string, number]> }} question with the age of each subscription,
-   *   because a room's members must not get what was sent before they joined
-   */
+  /** @param {string} uid @param {{ id: number, after: number, channels: string[] }} question */
   #answer(uid, { id, after, channels }) {
     this.fleet.channels.flush();
-    const ages = new Map(channels);
+    const wanted = new Set(channels);
     const now = performance.now();
     const kept = /** @type {Sent[]} */ (this.#sent.slice(this.#first));
-    const missed = kept.filter(({ channel, lastSeq, at }) => lastSeq > after && now - at <= (ages.get(channel) ?? -1));
-    const answer = { id, droppedSeq: this.#droppedSeq, payloads: missed.map(({ text }) => text) };
+    const missed = kept
+      .filter(({ channel, lastSeq }) => lastSeq > after && wanted.has(channel))
+      .map(({ channel, text, at }) => [channel, text, Math.floor(now - at)]);
+    const answer = { id, droppedSeq: this.#droppedSeq, missed };
     this.fleet.channels.sendUnnumbered(uid, JSON.stringify({ answer }));
   }
 
-  /** @param {string} uid @param {{ id: number, droppedSeq: number, payloads: string[] }} answer */
-  #finish(uid, { id, droppedSeq, payloads }) {
+  /**
+   * @param {string} uid
+   * @param {{ id: number, droppedSeq: number, missed: Array<[channel: string, text: string, ageMs: number]> }} answer
+   */
+  #finish(uid, { id, droppedSeq, missed }) {
     const { channels } = this.fleet;
     const gap = this.#gaps.get(uid);
     if (gap?.id !== id) return;
     this.#gaps.delete(uid);
     if (droppedSeq > (channels.last.get(uid) ?? 0)) this.fleet.noteLoss("link", gap.count);
+    // A room's members must not get what was sent before they joined. A slow answer makes a payload seem younger, so it
+    // loses none.
+    const now = performance.now();
+    const isWanted = (/** @type {string} */ channel, /** @type {number} */ ageMs) =>
+      now - ageMs >= (channels.held.get(channel)?.since ?? Infinity);
+    const payloads = missed.filter(([channel, , ageMs]) => isWanted(channel, ageMs)).map(([, text]) => text);
     // The answer repeats what was held back, as far as the sender still has it.
     const answered = new Set(payloads);
     const all = [...gap.held.filter((payload) => !answered.has(payload)), ...payloads];

@@ -83,12 +83,6 @@ class Channels {
     );
   }
 
-  /** Returns for how many milliseconds each channel has been held. @returns {Array<[string, number]>} */
-  ages() {
-    const now = performance.now();
-    return [...this.held].map(([channel, { since }]) => [channel, Math.ceil(now - since)]);
-  }
-
   /** @param {string} channel */
   async subscribe(channel) {
     try {

@@ -175,6 +175,7 @@ class Fleet {
     const before = this.peers;
     const hadOlder = this.hasOlder(false);
     this.peers = peers;
+    this.absences.notePeers();
     this.readers = [...peers.values()].filter(({ hasLog }) => hasLog).length;
     if (this.readers > 0) this.hasNotedUnlogged = false;
     if (this.log && hadOlder !== this.hasOlder(false)) this.noteUnlogged();
