@@ -80,14 +80,19 @@ await play("an owner that was stopped goes on from memory, with all its players"
   assert.ok(fleet.checkSaves() > 0);
 });
 
-await play("the rooms of a stopped owner move at once when it is killed", 3, { reconnectSeconds: 30 }, async (fleet, enter, a, b) => {
-  const [player] = await enter(a, [b]);
-  await player.mature();
-  stop(a);
-  await until(async () => !(await isListed(b, a)));
-  a.kill();
-  assert.notEqual((await within(20_000, player.ask("truth"))).pid, a.pid);
-});
+await play(
+  "the rooms of a stopped owner move at once when it is killed",
+  3,
+  { reconnectSeconds: 30 },
+  async (fleet, enter, a, b) => {
+    const [player] = await enter(a, [b]);
+    await player.mature();
+    stop(a);
+    await until(async () => !(await isListed(b, a)));
+    a.kill();
+    assert.notEqual((await within(20_000, player.ask("truth"))).pid, a.pid);
+  },
+);
 
 await play(
   "rooms stay where they are when all processes hang",
@@ -199,21 +204,16 @@ await play("a seat does not expire during an outage", 3, NO_SIGN, async (fleet, 
   await playOn(fleet, a, players);
 });
 
-await play(
-  "SIGTERM during an outage leaves the match to the others",
-  3,
-  SHORT_DRAIN,
-  async (fleet, enter, a, b, c) => {
-    const [player] = await enter(a, [a]);
-    await Promise.all([player.ask("save"), player.mature()]);
-    const resume = stop(b, c);
-    a.signal("SIGTERM");
-    assert.equal((await a.ended).code, 0);
-    resume();
-    await until(() => player.isBack && player.pauses.length > 0);
-    await playOn(fleet, fleet.byPid((await player.ask("truth")).pid), [player]);
-  },
-);
+await play("SIGTERM during an outage leaves the match to the others", 3, SHORT_DRAIN, async (fleet, enter, a, b, c) => {
+  const [player] = await enter(a, [a]);
+  await Promise.all([player.ask("save"), player.mature()]);
+  const resume = stop(b, c);
+  a.signal("SIGTERM");
+  assert.equal((await a.ended).code, 0);
+  resume();
+  await until(() => player.isBack && player.pauses.length > 0);
+  await playOn(fleet, fleet.byPid((await player.ask("truth")).pid), [player]);
+});
 
 await play(
   "SIGTERM loses no match to a successor that blocks meanwhile",
