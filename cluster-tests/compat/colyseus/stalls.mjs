@@ -168,6 +168,18 @@ await play("friends wait for the room of a stopped process, and others do not", 
   await Promise.all(rooms.map((room) => room.leave()));
 });
 
+await play("a join in flight survives the end of a stopped owner's session", 3, {}, async (fleet, enter, a, b) => {
+  const [player] = await enter(a, [a]);
+  const resume = stop(a);
+  // The join begins while the room is still listed, but late enough that Colyseus' own timeout is not the first.
+  await sleep(1_000);
+  const friend = b.client.joinById(player.room.roomId, { name: "friend" });
+  await until(async () => !(await isListed(b, a)));
+  await sleep(1_000);
+  resume();
+  assert.equal((await friend).roomId, player.room.roomId);
+});
+
 await play("players notice nothing while the other voters are stopped", 3, {}, async (fleet, enter, a, b, c) => {
   const [player] = await enter(a, [a]);
   await player.mature();

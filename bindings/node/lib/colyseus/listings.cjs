@@ -43,13 +43,16 @@ class Listings {
     this.#gaps = new Gaps(fleet);
     /** Finds a listing without waiting. @type {(conditions: any, sort?: object) => Promise<any>} */
     this.find = driver.findOne.bind(driver);
+    const reservations = new Reservations(fleet, presence);
     this.#guardWrites();
-    this.#guardCalls(presence);
+    this.#guardCalls(presence, reservations);
     driver.findOne = async (/** @type {any} */ conditions = {}, /** @type {object} */ sort) => {
-      const row = await this.find(conditions, sort);
+      let row = await this.find(conditions, sort);
       // A room that is being restored must not wait for itself.
-      if (row || fleet.arrivals.has(scopes.getStore()?.activity.room?.roomId ?? "")) return row;
-      return (await this.#gaps.awaitMissed(conditions)) ? this.find(conditions, sort) : row;
+      const mayWait = !row && !fleet.arrivals.has(scopes.getStore()?.activity.room?.roomId ?? "");
+      if (mayWait && (await this.#gaps.awaitMissed(conditions))) row = await this.find(conditions, sort);
+      if (row) reservations.noteFound(row);
+      return row;
     };
   }
 
@@ -125,13 +128,14 @@ class Listings {
     return now;
   }
 
-  /** @param {any} presence */
-  #guardCalls(presence) {
+  /** @param {any} presence @param {Reservations} reservations */
+  #guardCalls(presence, reservations) {
     const [subscribe, publish] = [presence.subscribe, presence.publish].map((method) => method.bind(presence));
     const roomOf = (/** @type {unknown} */ topic) =>
       typeof topic === "string" && topic[0] === "$" ? topic.slice(1) : "";
-    const reservations = new Reservations(this.fleet, presence);
     presence.subscribe = (/** @type {string} */ topic, /** @type {any} */ handle) => {
+      if (String(topic).startsWith("ipc:") && !("listener" in handle))
+        return subscribe(topic, reservations.patient(topic, handle));
       const calls = this.fleet.matches.get(roomOf(topic))?.calls;
       const isOfRoom = calls || (roomOf(topic) && this.fleet.matchMaker.getLocalRoomById(roomOf(topic)));
       if (!isOfRoom || "listener" in handle) return subscribe(topic, handle);
@@ -146,7 +150,7 @@ class Listings {
           () => (this.#moving.has(roomOf(topic)) || this.#gaps.isStalled(roomOf(topic))) && performance.now() < end,
         );
       const send = () => {
-        if (end) reservations.noteSent(message, () => publish(topic, message));
+        if (end) reservations.noteSent(roomOf(topic), message, () => publish(topic, message));
         return publish(topic, message);
       };
       return back ? back.then(send) : send();
