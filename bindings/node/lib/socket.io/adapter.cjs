@@ -7,6 +7,7 @@
 // of every room that has a local member.
 "use strict";
 
+const { setTimeout: sleep } = require("node:timers/promises");
 const { Adapter, ClusterAdapter, MessageType } = require("socket.io-adapter");
 const { QuorateError } = require("../error.cjs");
 
@@ -23,6 +24,9 @@ const { nameOf } = require("./wire.cjs");
 const ROOMS_MAX = 16;
 /** How long `socketsJoin` waits for confirmation from a process whose event loop is blocked. */
 const JOIN_TIMEOUT_MS = 60_000;
+/** How long `fetchSockets` waits for this server to reach a majority of the cluster again. */
+const OUTAGE_MAX_MS = 45_000;
+const OUTAGE_POLL_MS = 250;
 
 /** The methods of the in-memory adapter, which affect only this server's sockets. */
 const local = Adapter.prototype;
@@ -339,8 +343,30 @@ class QuorateAdapter extends ClusterAdapter {
     local.disconnectSockets.call(this, opts, close);
   }
 
-  /** @param {Options} opts */
+  /**
+   * Asks again after an outage, unless the caller has given a timeout. The Redis adapter also waits for its connection
+   * before its timeout begins.
+   *
+   * @param {Options} opts
+   */
   async fetchSockets(opts) {
+    const { fleet } = this;
+    const end = performance.now() + OUTAGE_MAX_MS;
+    for (;;) {
+      const began = performance.now();
+      try {
+        return await this.fetchSocketsOnce(opts);
+      } catch (error) {
+        const hasMetOutage = fleet.isHalted || fleet.resumedAt > began;
+        if (/** @type {any} */ (error).code !== "TIMEOUT" || opts.flags?.timeout || !hasMetOutage) throw error;
+        while (fleet.isHalted && !fleet.isOver && performance.now() < end) await sleep(OUTAGE_POLL_MS);
+        if (performance.now() >= end) throw error;
+      }
+    }
+  }
+
+  /** @param {Options} opts */
+  async fetchSocketsOnce(opts) {
     /** @type {any[][]} */
     const remote = [];
     const asked = this.ask(

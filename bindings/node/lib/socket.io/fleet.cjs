@@ -87,6 +87,8 @@ class Fleet {
     this.isOver = false;
     /** Whether the node has no contact with a majority. */
     this.isHalted = false;
+    /** When the node has last regained a majority, by `performance.now()`. */
+    this.resumedAt = -Infinity;
     this.isTableStale = false;
     /** The servers whose rows have to be read again. @type {Set<string>} */
     this.staleRows = new Set();
@@ -336,6 +338,7 @@ class Fleet {
   onEvent(name, reason, node) {
     if (name === "stopped") this.fail(new QuorateError("STOPPED", reason));
     if (name === "halted" || name === "resumed") this.isHalted = name === "halted";
+    if (name === "resumed") this.resumedAt = performance.now();
     if (name === "halted") for (const uid of this.peers.keys()) this.absences.checkDeath(uid);
     if (name === "sessionRenewed" && !this.closed) this.announce(this.own);
     if (name === "boundTaken") {

@@ -198,6 +198,20 @@ test("a stopped process counts as dead after its limit, or when it is killed", a
   assert.equal(await counted, 2);
 });
 
+test("fetchSockets outlasts an outage that is longer than its timeout", async (t) => {
+  const servers = await start(t, 2, { isApart: true, settings: { requestTimeoutMs: 3_000 } });
+  await spread(servers);
+  servers[1].child.kill("SIGSTOP");
+  await until("the other halts", () => servers[0].run(({ io }) => io.of("/").adapter.fleet.isHalted));
+  const counted = servers[0].run(async ({ io }) => (await io.fetchSockets()).length);
+  await assert.rejects(
+    servers[0].run(({ io }) => io.timeout(4_000).fetchSockets()),
+    { code: "TIMEOUT" },
+  );
+  servers[1].child.kill("SIGCONT");
+  assert.equal(await counted, 2);
+});
+
 test("a broadcast that uWebSockets.js would publish does not overtake packets that are held back", async (t) => {
   const servers = await start(t, 2);
   await servers[0].run(({ io }) => {
