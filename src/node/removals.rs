@@ -87,6 +87,7 @@ impl Remover<'_> {
         let withdrawn = pending.withdrawn(session, owned).ok_or(Error::TryAgain)?;
         let (mut items, shared) = self.choose(session, withdrawn).await;
         if items.is_empty() {
+            self.aborts = 0;
             return Ok(false);
         }
         let is_watched = self.aborts % UNWATCHED_EVERY != UNWATCHED_EVERY - 1;

@@ -120,7 +120,9 @@ impl Node {
         if caller.is_some()
             && let Err(error) = self.await_users(deadline).await
         {
-            self.consensus().record_failed(&requests);
+            if caller.is_some_and(Caller::is_default) {
+                self.consensus().record_failed(&requests);
+            }
             return vec![Err(error); requests.len()];
         }
         let mut replies = Vec::with_capacity(requests.len());

@@ -84,6 +84,10 @@ impl Caller {
         self.name.as_deref().unwrap_or(b"default")
     }
 
+    pub(crate) const fn is_default(&self) -> bool {
+        self.name.is_none()
+    }
+
     /// Returns the request that precedes `count` requests of this caller in the log. It makes all
     /// nodes reject them if the user has changed since the permission check.
     pub(crate) fn guard(&self, count: usize) -> Request {

@@ -38,7 +38,7 @@ pub(crate) struct CallerShare {
     pub(crate) deadline: Instant,
     pub(crate) done: Option<ReplySender>,
     /// The ACL user, if the caller's guard can be merged with those of its neighbours.
-    caller: Option<Caller>,
+    pub(super) caller: Option<Caller>,
     /// Whether the guard was merged into an earlier one. `count` then excludes it.
     is_merged: bool,
 }

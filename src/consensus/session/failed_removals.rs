@@ -2,9 +2,10 @@
 //!
 //! A bound value that one of them names is *withdrawn*: no new session restores it, and
 //! `node/removals.rs` removes it from a session that has lasted. Invariants: a bind that was
-//! submitted after a removal and has taken effect ends that removal's claim on its value. The
-//! records take at most [`BYTES_MAX`].
+//! submitted after a removal and has taken effect ends that removal's claim on its value. No part
+//! of a transaction is carried out alone. The records take at most [`BYTES_MAX`].
 
+use std::slice;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,7 +13,7 @@ use tokio::sync::Notify;
 
 use super::lost_bindings::BoundItem;
 use super::removals::{Filter, Target, bound_by, is_refused, removed_by};
-use crate::command::{Operation, Reply, Request};
+use crate::command::{ClusterCommand, Command, Operation, Reply, Request};
 use crate::keyspace::Taken;
 use crate::ordered::{OrdMap, OrdSet};
 
@@ -31,12 +32,15 @@ struct Attempt {
     filter: Option<Filter>,
     /// Whether it was recorded before the last call of [`FailedRemovals::mark`].
     is_marked: bool,
+    /// Whether its transaction has other writes. The node then does not carry the removal out, but
+    /// only refrains from restoring the value.
+    is_partial: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct FailedRemovals {
     attempts: OrdMap<Target, Vec<Attempt>>,
-    /// The last bind of each target in a key that has attempts.
+    /// The last bind of each target that an attempt concerns.
     binds: OrdMap<Target, Order>,
     bytes: usize,
     has_overflowed: bool,
@@ -63,6 +67,24 @@ fn operations<'a>(
         }
     }
     all
+}
+
+/// Returns `true` if `requests` are those of an ACL user, who may have lost the permission by now.
+fn are_of_named_user(requests: &[Request]) -> bool {
+    requests.iter().flat_map(Request::as_slice).any(|operation| {
+        matches!(
+            &operation.command,
+            Command::Cluster(ClusterCommand::Guard { caller, .. }) if !caller.is_default()
+        )
+    })
+}
+
+fn has_other_writes(request: &Request) -> bool {
+    request.as_slice().iter().any(|operation| {
+        let mut is_removal = false;
+        removed_by(operation, &mut |_, _| is_removal = true);
+        !is_removal && operation.command.is_write()
+    })
 }
 
 /// Adds the targets that `requests` may bind to `targets`.
@@ -95,7 +117,11 @@ impl FailedRemovals {
     }
 
     pub(super) fn add(&mut self, target: &Target, filter: Option<Filter>, order: Order) {
-        let bytes = self.bytes.saturating_add(size_of(target, filter.as_ref()));
+        self.insert(target, Attempt { order, filter, is_marked: false, is_partial: false });
+    }
+
+    fn insert(&mut self, target: &Target, attempt: Attempt) {
+        let bytes = self.bytes.saturating_add(size_of(target, attempt.filter.as_ref()));
         if bytes > BYTES_MAX {
             if !std::mem::replace(&mut self.has_overflowed, true) {
                 tracing::error!(
@@ -105,18 +131,39 @@ impl FailedRemovals {
             return;
         }
         self.bytes = bytes;
-        let attempt = Attempt { order, filter, is_marked: false };
         self.attempts.entry(detached(target)).or_default().push(attempt);
         self.added.notify_one();
     }
 
     /// Records the removals of submission `number`. `replies` is empty unless it was applied.
     pub(super) fn record(&mut self, number: u64, requests: &[Request], replies: &[Reply]) {
-        for (at, (operation, reply)) in operations(requests, replies).into_iter().enumerate() {
-            if !matches!(reply, Some(Reply::Error(_))) {
-                removed_by(operation, &mut |target, filter| {
-                    self.add(&target, filter, (number, at))
-                });
+        let has_failed = replies.is_empty();
+        if has_failed && are_of_named_user(requests) {
+            return;
+        }
+        let mut first = 0;
+        for (at, request) in requests.iter().enumerate() {
+            let own =
+                operations(slice::from_ref(request), replies.get(at..=at).unwrap_or_default());
+            let positions = first..first + own.len();
+            first = positions.end;
+            // Nobody knows whether the condition of a failed transaction would have held.
+            if has_failed
+                && matches!(request, Request::Transaction { watched, .. } if !watched.is_empty())
+            {
+                continue;
+            }
+            let is_partial = has_failed && has_other_writes(request);
+            for (position, (operation, reply)) in positions.zip(own) {
+                if !matches!(reply, Some(Reply::Error(_))) {
+                    let order = (number, position);
+                    removed_by(operation, &mut |target, filter| {
+                        self.insert(
+                            &target,
+                            Attempt { order, filter, is_marked: false, is_partial },
+                        );
+                    });
+                }
             }
         }
     }
@@ -128,30 +175,36 @@ impl FailedRemovals {
                 continue;
             }
             bound_by(operation, &mut |target| {
-                if self.has_key(&target) {
+                if self.concerns(&target) {
                     self.binds.insert(detached(&target), (number, at));
                 }
             });
         }
     }
 
-    fn has_key(&self, target: &Target) -> bool {
+    /// Returns `true` if an attempt names `target`, a part of it, or its whole key.
+    fn concerns(&self, target: &Target) -> bool {
         let key = target.whole_key();
+        if target.element.is_some() {
+            return self.attempts.contains_key(target) || self.attempts.contains_key(&key);
+        }
         self.attempts.range(key.clone()..).next().is_some_and(|(it, _)| it.whole_key() == key)
     }
 
     /// Returns the last removal that applies to `item`, unless a bind has followed it.
-    fn last_removal(&self, item: &Taken) -> Option<Order> {
+    fn last_removal(&self, item: &Taken, counts: fn(&Attempt) -> bool) -> Option<Order> {
         let target = Target::of(item);
         let targets = [target.whole_key(), target];
         let bound_at = targets.iter().filter_map(|it| self.binds.get(it).copied()).max();
         let attempts = targets.iter().filter_map(|it| self.attempts.get(it)).flatten();
-        let applies = |it: &&Attempt| it.filter.as_ref().is_none_or(|it| it.accepts(&item.what));
+        let applies = |it: &&Attempt| {
+            counts(it) && it.filter.as_ref().is_none_or(|it| it.accepts(&item.what))
+        };
         attempts.filter(applies).map(|it| it.order).max().filter(|it| Some(*it) > bound_at)
     }
 
     pub(super) fn is_withdrawn(&self, item: &Taken) -> bool {
-        !self.is_empty() && self.last_removal(item).is_some()
+        !self.is_empty() && self.last_removal(item, |_| true).is_some()
     }
 
     /// Marks all attempts so far. Returns `true` if one is new.
@@ -168,7 +221,7 @@ impl FailedRemovals {
     pub(super) fn narrow(&mut self, mut owned: Vec<BoundItem>) -> Vec<BoundItem> {
         let mut narrowed = Vec::new();
         owned.retain(|(_, item)| {
-            let order = self.last_removal(item);
+            let order = self.last_removal(item, |it| !it.is_partial);
             narrowed.extend(order.map(|order| (Target::of(item), order)));
             order.is_some()
         });
@@ -176,7 +229,7 @@ impl FailedRemovals {
         self.tidy();
         for (target, order) in narrowed {
             self.bytes = self.bytes.saturating_add(size_of(&target, None));
-            let attempt = Attempt { order, filter: None, is_marked: true };
+            let attempt = Attempt { order, filter: None, is_marked: true, is_partial: false };
             self.attempts.entry(target).or_default().push(attempt);
         }
         owned
@@ -208,7 +261,7 @@ impl FailedRemovals {
     fn tidy(&mut self) {
         self.attempts.retain(|_, all| !all.is_empty());
         let mut binds = std::mem::take(&mut self.binds);
-        binds.retain(|target, _| self.has_key(target));
+        binds.retain(|target, _| self.concerns(target));
         self.binds = binds;
         self.bytes = 0;
         for (target, all) in &self.attempts {
@@ -221,9 +274,10 @@ impl FailedRemovals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::Command;
+    use crate::command::Watched;
     use crate::command::entry::Binding;
     use crate::command::score::Score;
+    use crate::command::users::{Caller, User};
     use crate::keyspace::{Left, TakenWhat};
 
     fn requests(words: &str) -> [Request; 1] {
@@ -296,6 +350,43 @@ mod tests {
         assert!(!failed.is_withdrawn(&field("later")) && !failed.mark());
         failed.forget(&withdrawn);
         assert!(failed.is_empty() && failed.binds.is_empty() && failed.bytes == 0);
+    }
+
+    #[test]
+    fn no_removal_is_carried_out_without_its_condition_its_transaction_or_its_permission() {
+        let transaction = |watched, all: &[&str]| {
+            let operations = all.iter().map(|it| requests(it)[0].as_slice()[0].clone()).collect();
+            vec![Request::Transaction { watched, operations }]
+        };
+        let watched = vec![Watched { database: 0, key: "k".into(), revision: 1 }];
+        let of_user = |name: &'static str| {
+            let guard = Caller::new(&name.into(), &User::default()).guard(1);
+            [guard].into_iter().chain(requests("HDEL k a")).collect()
+        };
+        // Whether a new session leaves the field out, and whether the node removes it.
+        let cases: [(Vec<Request>, bool, bool); 5] = [
+            (transaction(Vec::new(), &["HDEL k a", "DEL j", "GET j"]), true, true),
+            (transaction(Vec::new(), &["HDEL k a", "SADD playing a"]), true, false),
+            (transaction(watched, &["HDEL k a"]), false, false),
+            (of_user("default"), true, true),
+            (of_user("worker"), false, false),
+        ];
+        for (requests, is_withdrawn, is_removed) in cases {
+            let mut failed = FailedRemovals::default();
+            failed.record(1, &requests, &[]);
+            assert_eq!(failed.is_withdrawn(&field("a")), is_withdrawn, "{requests:?}");
+            failed.mark();
+            let removed = failed.narrow(vec![(0, field("a"))]);
+            assert_eq!(!removed.is_empty(), is_removed, "{requests:?}");
+        }
+    }
+
+    #[test]
+    fn binds_of_other_fields_are_not_recorded() {
+        let mut failed = FailedRemovals::default();
+        failed.record(1, &requests("HDEL k a"), &[]);
+        failed.record_binds(2, &requests("HSET k b v"), &[Reply::Integer(1)]);
+        assert!(failed.binds.is_empty());
     }
 
     #[test]

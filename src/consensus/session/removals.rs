@@ -99,6 +99,7 @@ impl fmt::Debug for Filter {
 }
 
 /// Calls `visit` for each target that `operation` removes.
+#[expect(clippy::wildcard_enum_match_arm, reason = "few commands name the values that they remove")]
 pub(super) fn removed_by(operation: &Operation, visit: &mut dyn FnMut(Target, Option<Filter>)) {
     let database = operation.database;
     let mut remove = |key: &Bytes, element: Option<&Bytes>, filter| {
@@ -158,6 +159,7 @@ pub(super) fn removed_by(operation: &Operation, visit: &mut dyn FnMut(Target, Op
 }
 
 /// Calls `visit` for each target that `operation` may bind. A whole key stands for all its values.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other commands bind whole keys")]
 pub(super) fn bound_by(operation: &Operation, visit: &mut dyn FnMut(Target)) {
     let database = operation.database;
     let mut bind = |key: &Bytes, element: Option<&Bytes>| {

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Inner, PendingWrites};
+use crate::command::users::Caller;
 use crate::command::{Reply, Request};
 use crate::consensus::session::batch::{PendingBatch, ReplyReceiver, Submission, combine};
 use crate::consensus::session::failed_removals::{FailedRemovals, collect_binds};
@@ -21,7 +22,9 @@ use crate::ordered::OrdSet;
 /// Records the removals of `batch`. With `now`, only those whose deadline has passed.
 pub(super) fn record(failed: &mut FailedRemovals, batch: &PendingBatch, now: Option<Instant>) {
     for (share, range) in batch.parts() {
-        if now.is_none_or(|now| share.deadline <= now) {
+        // A share that was merged with its neighbour has no guard of its own.
+        let is_trusted = share.caller.as_ref().is_none_or(Caller::is_default);
+        if is_trusted && now.is_none_or(|now| share.deadline <= now) {
             failed.record(share.number, &batch.requests[range], &[]);
         }
     }
