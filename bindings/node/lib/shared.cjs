@@ -50,6 +50,11 @@ function text(options) {
   if (typeof options !== "object" || options === null || Array.isArray(options)) {
     throw new TypeError("the options of a node are an object");
   }
+  // JSON would turn Infinity and NaN into null, which means the default.
+  const limit = options.hangTimeoutMs ?? 0;
+  if (!Number.isSafeInteger(limit) || limit < 0) {
+    throw new QuorateError("CONFIG", `hangTimeoutMs must be a whole number of milliseconds, 0 or more, and not the ${typeof limit} ${limit}`);
+  }
   return JSON.stringify(Object.fromEntries(Object.entries(options).sort(([a], [b]) => (a < b ? -1 : 1))));
 }
 
