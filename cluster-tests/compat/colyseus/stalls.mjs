@@ -168,6 +168,26 @@ await play("friends wait for the room of a stopped process, and others do not", 
   await Promise.all(rooms.map((room) => room.leave()));
 });
 
+await play(
+  "a room that cannot move is found after a short stop, with its new player",
+  3,
+  {},
+  async (fleet, enter, a, b) => {
+    const [player] = await enter(a, [b], "plain");
+    const resume = stop(a);
+    await until(async () => !(await isListed(b, a)));
+    const friend = b.client.joinById(player.room.roomId);
+    await sleep(500);
+    resume();
+    assert.equal((await friend).roomId, player.room.roomId);
+    await until(() => player.isReturning || player.left);
+    assert.equal(player.left, undefined);
+    const echo = new Promise((resolve) => player.room.onMessage("echo", resolve));
+    player.room.send("echo", "back");
+    assert.equal(await echo, "back");
+  },
+);
+
 await play("a join in flight survives the end of a stopped owner's session", 3, {}, async (fleet, enter, a, b) => {
   const [player] = await enter(a, [a]);
   const resume = stop(a);

@@ -110,7 +110,10 @@ class Detours {
   #reroute(stream, isReachable) {
     const { internals, matchMaker, matches } = this.fleet;
     const player = this.#streams.get(stream);
-    if (!player || player.from > performance.now() || matches.get(player.roomId)?.frozen) return false;
+    if (!player || matches.get(player.roomId)?.frozen) return false;
+    // A client that has just joined would not reconnect. If its stream has broken, the forwarder keeps its socket open
+    // until it would.
+    if (isReachable && player.from > performance.now()) return false;
     const room = matchMaker.getLocalRoomById(player.roomId);
     const client = internals.clientOn(room, player.sessionId, stream);
     if (!client) return false;

@@ -17,6 +17,11 @@ const WAIT_MAX_MS = 5_000;
 const STALL_WAIT_MS = 8_000;
 /** For how long after its owner has stalled a room holds up searches that any other room would satisfy. */
 const STALL_NEW_MS = 2_000;
+/**
+ * For how long after a stalled process has lost its session a search for one room or party waits for that process' rooms
+ * that are not movable. Nothing tells which those are, so this also delays searches that have no room to find.
+ */
+const UNLISTED_WAIT_MS = 4_000;
 const POLL_MS = 25;
 const POLL_MAX_MS = 500;
 /**
@@ -135,6 +140,19 @@ class Gaps {
    * @param {{ roomId?: string, name?: string }} conditions
    */
   async awaitMissed(conditions) {
+    const { roomId, name } = conditions;
+    const isUnknown =
+      roomId === undefined
+        ? isFiltered(conditions) && !this.fleet.types.isMovable(name)
+        : !this.#gaps.has(roomId) && !this.#stalls.has(roomId);
+    const mayReturn = () => this.fleet.peers.hasMissing(UNLISTED_WAIT_MS);
+    const waits = isUnknown && mayReturn();
+    if (waits) await until(() => !mayReturn(), UNLISTED_WAIT_MS, POLL_MS);
+    return (await this.#awaitMovable(conditions)) || waits;
+  }
+
+  /** @param {{ roomId?: string, name?: string }} conditions */
+  async #awaitMovable(conditions) {
     const { roomId, name } = conditions;
     if (roomId !== undefined) {
       const back = this.awaitRoom(roomId);

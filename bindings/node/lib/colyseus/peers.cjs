@@ -26,6 +26,9 @@ class Peers {
   /** The signs of the processes that have lost their session, but are only stalled. @type {Set<Sign>} */
   #stalled = new Set();
 
+  /** When each process that may be only stalled has lost its session. @type {Map<Sign, number>} */
+  #missing = new Map();
+
   /** Whether the table had a process without a sign when it was last read. */
   hasOlder = false;
   /** The signs that have answered once. @type {WeakSet<Sign>} */
@@ -93,15 +96,16 @@ class Peers {
   async #watch(processId, sign) {
     if (this.#watched.has(sign)) return;
     this.#watched.add(sign);
+    this.#missing.set(sign, performance.now());
     const isMissing = () => this.#signs.get(processId) === sign;
     for (const end = performance.now() + sign.limitMs; isMissing() && performance.now() < end; ) {
       const state = await readSign(sign);
       if (isStalled(state)) this.#stalled.add(sign);
-      else this.#stalled.delete(sign);
+      else for (const signs of [this.#stalled, this.#missing]) signs.delete(sign);
       if (!isStalled(state) && state !== "running") break;
       await sleep(POLL_MS, undefined, { ref: false });
     }
-    this.#stalled.delete(sign);
+    for (const signs of [this.#stalled, this.#missing]) signs.delete(sign);
     // The table may have been older than the announcement of the process.
     const row = isMissing() ? await this.fleet.processes.row(processId).catch(() => undefined) : undefined;
     if (row) this.#note(processId, row.sign);
@@ -111,6 +115,12 @@ class Peers {
   /** Whether any process has lost its session, but is only stalled. */
   get hasStalled() {
     return this.#stalled.size > 0;
+  }
+
+  /** Returns whether a process that may be only stalled has lost its session within the last `ms`. @param {number} ms */
+  hasMissing(ms) {
+    for (const since of this.#missing.values()) if (performance.now() - since < ms) return true;
+    return false;
   }
 
   /** Returns whether a node has lost its session, but its process is only stalled. @param {string | undefined} node */

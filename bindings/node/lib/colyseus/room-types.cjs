@@ -63,6 +63,11 @@ class RoomTypes {
       .map(([name, Class, defaults]) => ({ name, Class, plan: Class[PLAN], defaults }));
   }
 
+  /** @param {string | undefined} name */
+  isMovable(name) {
+    return this.all().some((type) => type.name === name);
+  }
+
   /** @param {string} name */
   isDefined(name) {
     return this.internals.definitions().some(([other]) => other === name);
