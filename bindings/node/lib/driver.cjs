@@ -103,7 +103,8 @@ class ClusterDriver {
   /** The rows as they are stored. One that is asked for by its id, as lobbies do, is looked up and not looked for. */
   async rows(conditions, asked, sort) {
     if (typeof conditions.roomId !== "string") return JSON.parse(await this.handle.driverQuery(asked, order(sort)));
-    const row = await this.handle.driverFindOne(asked, order(sort));
+    const read = () => this.handle.driverFindOne(asked, order(sort));
+    const row = await (this.handle.shared ? Phases.of(this.handle.shared).lookUp(read) : read());
     return row === null ? [] : [JSON.parse(row)];
   }
 

@@ -4,9 +4,15 @@
 // Colyseus uses itself: `<room>,0` for a room to show, `<room>,1` for one that is gone.
 "use strict";
 
+const { Handle } = require("./handle.cjs");
+
 /** The topic of all lobbies. Source: `@colyseus/core` 0.15 to 0.18, `matchmaker/Lobby.ts`. */
 const LOBBY = "$lobby";
 const ROOMS = "roomcaches";
+/** The topic on which a process whose lobbies have missed messages asks all processes to show their rooms again. */
+const AGAIN = "colyseus:lobby-again";
+/** Losses within this time share one catch-up. The other processes also need it to hear of this one's subscriptions. */
+const CATCH_UP_MS = 1_000;
 
 /** Puts a room in a set, or takes it out, as a message of Colyseus says. */
 function note(rooms, message) {
@@ -32,11 +38,18 @@ class Lobby {
     this.shown = new Set();
     this.swept = Promise.resolve();
     this.isSweepDue = false;
+    this.isCatchUpDue = false;
+    this.isShowDue = false;
+    /** Listens to `AGAIN`, once this process has shown a room. */
+    this.listener = undefined;
     presence.handle.shared.events.on("event", (name) => {
       // What another process had bound is gone, and its rooms with it.
       if (name === "boundTaken" || name === "missed") this.sweepSoon();
       // This process was thought dead, and its rooms are listed again.
-      if (name === "sessionRenewed") this.show();
+      if (name === "sessionRenewed") {
+        this.show();
+        this.catchUpSoon();
+      }
     });
   }
 
@@ -57,6 +70,7 @@ class Lobby {
   /** A room of this process is shown to lobbies, or no more. */
   published(message) {
     note(this.shown, message);
+    this.listen();
     // Colyseus 0.15 and 0.16 tell lobbies to look up a closed room while its removal is still under way. A lobby that
     // finds it would show it for ever, so repeat the message afterwards.
     const [room] = String(message).split(",");
@@ -93,6 +107,39 @@ class Lobby {
       // What a callback throws is uncaught, as with any message.
       setImmediate(() => this.presence.subscriptions.emit(LOBBY, `${room},1`));
     }
+  }
+
+  /** Brings the lobbies of this process up to date, after messages to it may have been lost. */
+  catchUpSoon() {
+    if (this.isCatchUpDue || this.presence.subscriptions.listenerCount(LOBBY) === 0) return;
+    this.isCatchUpDue = true;
+    const catchUp = () => {
+      this.isCatchUpDue = false;
+      this.sweepSoon();
+      this.settle(this.presence.handle.publish(AGAIN, ""));
+    };
+    setTimeout(catchUp, CATCH_UP_MS).unref();
+  }
+
+  listen() {
+    if (this.listener) return;
+    this.listener = new Handle(this.presence.handle.shared);
+    // This handle must not keep the node from leaving.
+    this.listener.isMarked = true;
+    this.listener.onMessage = () => this.showSoon();
+    this.listener.topics = () => [AGAIN];
+    this.settle(this.listener.subscribe(AGAIN));
+  }
+
+  /** Answers the requests of many processes at once. */
+  showSoon() {
+    if (this.isShowDue) return;
+    this.isShowDue = true;
+    const show = () => {
+      this.isShowDue = false;
+      this.show();
+    };
+    setTimeout(show, CATCH_UP_MS).unref();
   }
 
   show() {

@@ -23,9 +23,10 @@ class LostMessages {
   /** The peers whose links have just broken. @type {Set<string> | undefined} */
   #suspects;
 
-  /** @param {import("./handle.cjs").Handle} handle */
-  constructor(handle) {
+  /** @param {import("./handle.cjs").Handle} handle @param {() => void} [onWarning] */
+  constructor(handle, onWarning) {
     this.handle = handle;
+    this.onWarning = onWarning;
   }
 
   /** @param {string} cause @param {number | null} count @param {string | null} [publisher] the id of its node */
@@ -54,6 +55,7 @@ class LostMessages {
     const loss =
       count === null ? "an unknown number of messages to this process may be" : `${count} messages to this process are`;
     process.emitWarning([`${loss} lost (${cause})`, REMEDIES[cause] ?? []].flat().join(". "), "QuorateWarning");
+    this.onWarning?.();
   }
 }
 

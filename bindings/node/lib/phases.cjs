@@ -1,4 +1,4 @@
-// Keeps an outage of the cluster from failing the start of a Colyseus server, or from holding up its shutdown.
+// Keeps an outage of the cluster from failing the start of a Colyseus server or its lobbies, or from holding up its shutdown.
 //
 // `listen` reads the other processes' statistics, and would end the process with an error after ten seconds. A shutdown
 // removes this process' records, one call after the other, although they are bound state and go with it anyway.
@@ -15,6 +15,7 @@ const ofNodes = new WeakMap();
 class Phases {
   /** Set from the first call of `listen` until Colyseus writes the statistics of its process, which is the last. */
   isStarting = false;
+  #isTellingLobbies = false;
   #isHalted = false;
   #hasWarned = false;
   /** Called when the node halts. @type {Set<() => void>} */
@@ -32,6 +33,30 @@ class Phases {
       if (name === "halted" || name === "resumed") this.#isHalted = name === "halted";
       if (name === "halted") this.#waiters.forEach((wake) => wake());
     });
+  }
+
+  /** Runs the callbacks of lobbies, which look up a room and catch no error. @param {() => void} tell */
+  tellLobbies(tell) {
+    this.#isTellingLobbies = true;
+    try {
+      tell();
+    } finally {
+      this.#isTellingLobbies = false;
+    }
+  }
+
+  /**
+   * Makes a read. For a lobby, repeats it until the cluster is available.
+   *
+   * @template T
+   * @param {() => Promise<T>} read
+   * @returns {Promise<T>}
+   */
+  lookUp(read) {
+    /** @returns {Promise<T>} */
+    const insist = () =>
+      read().catch((error) => (isOutage(error) ? sleep(RETRY_MS).then(insist) : Promise.reject(error)));
+    return this.#isTellingLobbies ? insist() : read();
   }
 
   /**

@@ -14,6 +14,7 @@ const { isCalledByColyseus, isUnlockOfJoin, meetColyseus, throwWithStatus } = re
 const { Phases } = require("./phases.cjs");
 const { Ports } = require("./ports.cjs");
 const { checkReply } = require("./projects.cjs");
+const { surviveOutages } = require("./rejections.cjs");
 const { RoomCounts } = require("./room-counts.cjs");
 const { open } = require("./shared.cjs");
 
@@ -85,7 +86,7 @@ class ClusterPresence extends Leaderboard {
     this.colyseus = { line: undefined };
     this.handle.onMessage = (topic, message) => this.handleSubscription(topic, message);
     this.handle.topics = () => this.subscriptions.eventNames();
-    const lost = new LostMessages(this.handle);
+    const lost = new LostMessages(this.handle, () => this.lobby.catchUpSoon());
     this.handle.onLost = (cause, count, publisher) => lost.report(cause, count, publisher);
   }
 
@@ -94,6 +95,7 @@ class ClusterPresence extends Leaderboard {
     if (`${topic}`.startsWith(PROCESS_TOPICS)) {
       this.colyseus.line ??= meetColyseus();
       if (this.handle.shared.isGone) await this.handle.rejoin();
+      surviveOutages();
       this.phases.isStarting = true;
       await this.phases.patiently(() => this.handle.subscribe(topic));
       return this;
@@ -300,7 +302,8 @@ class ClusterPresence extends Leaderboard {
     if (topic === LOBBY) this.lobby.heard(data);
     this.handle.shared.admission.end(topic, true);
     checkReply(topic, data);
-    this.subscriptions.emit(topic, data);
+    if (topic === LOBBY) this.phases.tellLobbies(() => this.subscriptions.emit(topic, data));
+    else this.subscriptions.emit(topic, data);
   }
 }
 

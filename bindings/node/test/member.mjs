@@ -7,6 +7,7 @@ const presence = new ClusterPresence(JSON.parse(process.argv[2]));
 const node = new Node(presence);
 const driver = new ClusterDriver(presence);
 const received = [];
+const lobby = new Set();
 let counting;
 let held;
 let hasSurvived = false;
@@ -64,6 +65,20 @@ const own = {
   /** Answers Colyseus' health checks for a process. */
   async takeCalls(processId) {
     await presence.subscribe(`p:${processId}`, ([, request]) => presence.publish(`ipc:${request}`, [0, true]));
+  },
+  /** Looks up each room that it is told of, and catches no error, as Colyseus' lobby does. */
+  async openLobby() {
+    await presence.subscribe("$lobby", async (message) => {
+      const [roomId, isGone] = message.split(",");
+      if (isGone === "0" && (await driver.query({ roomId })).length > 0) lobby.add(roomId);
+      else lobby.delete(roomId);
+    });
+  },
+  lobby: () => [...lobby].sort(),
+  /** Makes a call whose error nothing catches. Resolves to the next warning of an uncaught error. */
+  incrementCarelessly(key) {
+    presence.incr(key).then(() => {});
+    return new Promise((resolve) => process.on("warning", ({ message }) => /nothing catches/.test(message) && resolve(message)));
   },
   seat: async (filter) => (await driver.findOne({ name: "game", locked: false, private: false, ...filter }))?.roomId ?? null,
   /** Opens a life sign with the package's own module, whose path the test gives. */

@@ -57,6 +57,47 @@ test("a life sign tells a hung, a stopped and a dead process apart", async (t) =
   await becomes("gone");
 });
 
+test("a limit for a hang that is no whole number is refused", async () => {
+  for (const hangTimeoutMs of [Infinity, NaN, -1, 1.5, "30000"])
+    await assert.rejects(Node.start({ alone: true, hangTimeoutMs }), { code: "CONFIG", message: /hangTimeoutMs/ });
+});
+
+async function show(member, roomId) {
+  await member.call("persist", { roomId, processId: "shower" });
+  await member.call("presence.publish", "$lobby", `${roomId},0`);
+}
+
+test("a lobby catches up after its process was stopped", async (t) => {
+  const [stopped, shower] = await cluster(t, 3);
+  const shows = (rooms) =>
+    until(`it shows ${rooms}`, async () => String(await stopped.call("lobby")) === rooms, 30_000);
+  await stopped.call("openLobby");
+  await stopped.call("bind", "here", "1");
+  await show(shower, "old");
+  await shows("old");
+  stopped.child.kill("SIGSTOP");
+  await until("its session has ended", async () => (await shower.call("presence.get", "here")) === null, 30_000);
+  await shower.call("presence.hdel", "roomcaches", "old");
+  await shower.call("presence.publish", "$lobby", "old,1");
+  await show(shower, "new");
+  stopped.child.kill("SIGCONT");
+  await shows("new");
+});
+
+test("neither a lobby nor an uncaught call ends a server during an outage", { timeout: 90_000 }, async (t) => {
+  const [healthy, ...others] = await cluster(t, 3);
+  await until("all vote", async () => (await healthy.call("node.status")).voters.length === 3, 30_000);
+  await healthy.call("takeCalls", "healthy");
+  await healthy.call("openLobby");
+  await healthy.call("persist", { roomId: "match", processId: "healthy" });
+  others.forEach(({ child }) => child.kill("SIGSTOP"));
+  await until("it halts", async () => (await healthy.call("node.status")).node.state === "halted", 30_000);
+  await healthy.call("presence.publish", "$lobby", "match,0");
+  assert.match(await healthy.call("incrementCarelessly", "score"), /CLUSTERDOWN|UNKNOWN|TRYAGAIN/);
+  others.forEach(({ child }) => child.kill("SIGCONT"));
+  await until("the lobby has the room", async () => String(await healthy.call("lobby")) === "match", 30_000);
+});
+
 test("a search for a seat passes over a process that has failed a health check, until it answers", async (t) => {
   const folder = place();
   const [blocked, other] = await meeting(t, folder, [{}, {}]);
