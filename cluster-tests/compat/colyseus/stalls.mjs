@@ -188,6 +188,26 @@ await play(
   },
 );
 
+await play(
+  "friends find their room as soon as its only process listens again",
+  1,
+  { reconnectSeconds: 30 },
+  async (fleet, _, a) => {
+    const { roomId } = await a.ask("create", "party", { code: "abc" });
+    const first = await a.client.joinById(roomId);
+    await until(async () => (await a.ask("saves", roomId)) >= 2);
+    a.kill();
+    await a.ended;
+    const { client } = await fleet.add();
+    const friends = await Promise.all([client.joinById(roomId), client.joinOrCreate("party", { code: "abc" })]);
+    assert.deepEqual(
+      friends.map((room) => room.roomId),
+      [roomId, roomId],
+    );
+    first.reconnection.enabled = false;
+  },
+);
+
 await play("a join in flight survives the end of a stopped owner's session", 3, {}, async (fleet, enter, a, b) => {
   const [player] = await enter(a, [a]);
   const resume = stop(a);

@@ -52,6 +52,12 @@ const REROUTE_MS = 3_000;
 const refuse = (why) => new QuorateError("CONFIG", `attach() needs a server ${why}`);
 
 class Fleet {
+  /**
+   * Set from when the server listens until this process knows which rooms have no owner.
+   *
+   * @type {Promise<unknown> | undefined}
+   */
+  starting;
   /** The rooms of this process that can move. @type {Map<string, Match>} */
   matches = new Map();
   /** @type {Map<string, import("./arrival.cjs").Arrival>} */
@@ -146,9 +152,11 @@ class Fleet {
     const http = this.internals.httpOf(transport);
     if (!http) throw refuse("whose 'transport' is a WebSocketTransport");
     this.router.takeOver(http);
-    http.on("listening", () =>
-      this.#serve().catch((error) => this.isLeaving || warn(`this process takes no rooms over: ${error.message}`)),
-    );
+    http.on("listening", () => {
+      this.starting = this.#serve()
+        .catch((error) => this.isLeaving || warn(`this process takes no rooms over: ${error.message}`))
+        .finally(() => (this.starting = undefined));
+    });
   }
 
   async #serve() {
@@ -179,6 +187,8 @@ class Fleet {
     await this.#begin(() => this.node.vacant(PREFIX, (name) => this.vacancies.note(name), { delay: false }));
     this.peers.greet();
     if (this.settings.moveEveryMs > 0) keepMoving(this, this.settings.moveEveryMs);
+    // The node is now reading which rooms are vacant already. A later read takes at least as long.
+    await this.survey.of(PREFIX).catch(() => {});
   }
 
   /**

@@ -141,6 +141,9 @@ class Gaps {
    */
   async awaitMissed(conditions) {
     const { roomId, name } = conditions;
+    const { starting } = this.fleet;
+    // After a restart, players can ask for their room before this process has looked for saves.
+    if (starting) await within(starting, WAIT_MAX_MS);
     const isUnknown =
       roomId === undefined
         ? isFiltered(conditions) && !this.fleet.types.isMovable(name)
@@ -148,7 +151,7 @@ class Gaps {
     const mayReturn = () => this.fleet.peers.hasMissing(UNLISTED_WAIT_MS);
     const waits = isUnknown && mayReturn();
     if (waits) await until(() => !mayReturn(), UNLISTED_WAIT_MS, POLL_MS);
-    return (await this.#awaitMovable(conditions)) || waits;
+    return (await this.#awaitMovable(conditions)) || waits || starting !== undefined;
   }
 
   /** @param {{ roomId?: string, name?: string }} conditions */
