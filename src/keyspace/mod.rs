@@ -71,7 +71,7 @@ use self::lua::store::ScriptStore;
 pub(crate) use self::messages::{LoggedMessage, MessageCount};
 use self::notifications::Notifications;
 pub use self::notifications::{Flags, Notification, UnknownFlag, What};
-pub(crate) use self::protected::{may_need_protection, reserve_group};
+pub(crate) use self::protected::{COUNT_MARKERS_KEY, may_need_protection, reserve_group};
 pub use self::read::Seen;
 use self::records::access::Writer;
 pub use self::records::deferred_drop::Removed;

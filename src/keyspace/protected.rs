@@ -123,6 +123,9 @@ pub(crate) fn may_need_protection(requests: &[Request]) -> bool {
     requests.iter().flat_map(Request::as_slice).any(|it| is_flush(it) || written_key(it).is_some())
 }
 
+/// The hash in which a node marks that its listings have outdated counts (see `node/deferred`).
+pub(crate) const COUNT_MARKERS_KEY: &str = "colyseus:deferred";
+
 /// Returns a sort key that groups bound keys by the reserve that they may use, for restoring them
 /// after a lost session. A full state refuses a transaction as a whole, so groups must not be mixed
 /// in one. A table of servers sorts before the keys that depend on it, and keys without a reserve

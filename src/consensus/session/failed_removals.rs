@@ -382,6 +382,13 @@ mod tests {
     }
 
     #[test]
+    fn a_marker_of_deferred_counts_is_never_withdrawn() {
+        let mut failed = FailedRemovals::default();
+        failed.record(1, &requests("HDEL colyseus:deferred 7"), &[]);
+        assert!(failed.is_empty());
+    }
+
+    #[test]
     fn binds_of_other_fields_are_not_recorded() {
         let mut failed = FailedRemovals::default();
         failed.record(1, &requests("HDEL k a"), &[]);

@@ -19,7 +19,7 @@ use crate::command::{
     BoundCommand, Command, ExpireCommand, HashCommand, KeyCommand, Operation, Reply, ScriptCommand,
     SetCommand, SortedSetCommand, StringCommand, made,
 };
-use crate::keyspace::{Taken, TakenWhat};
+use crate::keyspace::{COUNT_MARKERS_KEY, Taken, TakenWhat};
 
 /// A key, or one of its fields or members.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,6 +106,8 @@ pub(super) fn removed_by(operation: &Operation, visit: &mut dyn FnMut(Target, Op
         visit(Target { database, key: key.clone(), element: element.cloned() }, filter);
     };
     match &operation.command {
+        // A marker may only go together with the write of the counts, which its node repeats.
+        Command::Hash(HashCommand::Delete { key, .. }) if key == COUNT_MARKERS_KEY => {}
         Command::Key(KeyCommand::Delete { keys }) => {
             keys.iter().for_each(|key| remove(key, None, None));
         }
