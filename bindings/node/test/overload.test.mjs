@@ -46,6 +46,7 @@ test("a process of a large fleet reads no table, and only the saves of the rooms
     survey,
     takesRooms: true,
     processes: { count: async () => 1_000 },
+    peers: { hasStalled: false },
     matchMaker: { processId: "n0" },
   });
   await Promise.all(names(800).map((id) => vacancies.lookAfter(`room:${id}`)));

@@ -130,11 +130,12 @@ test("the start of Colyseus outlasts an outage, and its shutdown does not wait f
   assert.deepEqual(await counts, {});
 
   for (const other of others) other.child.kill("SIGSTOP");
-  const read = starting.call("node.hgetall", "key").catch(() => "failed");
+  // A read could still succeed under the leader's lease.
+  const write = starting.call("node.incr", "key").catch(() => "failed");
   const shutdown = starting
     .call("presence.hdel", "roomcount", "starting")
     .then(() => starting.call("cleanup", "starting"));
-  assert.equal(await Promise.race([shutdown.then(() => "shut down"), read]), "shut down");
+  assert.equal(await Promise.race([shutdown.then(() => "shut down"), write]), "shut down");
 });
 
 test("the rooms of a hung process are hidden, and back before its first call", async (t) => {
