@@ -6,7 +6,33 @@
  * Rows that may be worse, each as `{ rows: /pattern of names/, kind, reason }`.
  * With the kind "open", a row may be worse in any way. With "longer wait", only its waits may be.
  */
-export const KNOWN = [];
+export const KNOWN = [
+  {
+    rows: /^Colyseus: cut .* 3 processes/,
+    kind: "open",
+    reason: "the majority cannot tell a cut from a dead machine, so it restores the rooms from their saves",
+  },
+  {
+    rows: /^Colyseus: cut .* 2 processes/,
+    kind: "longer wait",
+    reason: "neither side has a majority that confirms its rooms, and forwarded players cannot reach theirs",
+  },
+  {
+    rows: /^Colyseus: stop /,
+    kind: "longer wait",
+    reason: "a process that was stopped must rejoin the cluster and claim its rooms again before they go on",
+  },
+  {
+    rows: /^Colyseus: (exit|SIGKILL), .*2 processes/,
+    kind: "open",
+    reason: "a process that ends without a hand-over takes the majority along, until its machine proves its death",
+  },
+  {
+    rows: /^Socket.IO: (exception|exit|SIGTERM|SIGINT|SIGKILL), .*[23] processes/,
+    kind: "longer wait",
+    reason: "a request waits until the cluster has noticed the death, whereas Redis sees a closed connection",
+  },
+];
 
 /** The rows of `--gate`. */
 export const GATE = /block all 3 s, 2 processes|block one 3 s, 3 processes|Colyseus: SIGTERM, 3 processes/;
