@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::replica::elections::{self, Hold};
 use super::replica::wire::Call;
 use super::survival::decision::Verdict;
 use super::survival::probe::{self as probes, Report};
@@ -159,7 +160,7 @@ impl Consensus {
         let is_alone = replica.voters() == [replica.node].into();
         if is_alone || !is_held {
             self.shared.census.holds_election.store(is_held, Ordering::SeqCst);
-            replica.raft().runtime_config().elect(!is_held);
+            elections::hold(&replica.raft(), Hold::Fleet, is_held);
         }
         is_alone
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::StreamExt;
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use tokio::sync::mpsc;
 
 use crate::codec;
@@ -200,26 +200,25 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
         Call::Vote(_) | Call::PreVote(_) if !shared.replica.gate.is_open() => {
             refusal("back for too short a time to vote")
         }
-        Call::Vote(mut request) => {
-            // A leadership transfer bypasses the lease promise. Ignore the flag unless the term is
-            // newer than ours, so that a stale transfer cannot break the current lease.
-            let term = shared.replica.log.vote().map_or(0, |vote| vote.leader_id.term);
-            request.leadership_transfer &= request.vote.leader_id.term > term;
+        Call::Vote(request) => {
+            let request = request.for_engine(shared.replica.log.vote());
             match shared.replica.raft().vote(request).await {
                 Ok(response) => Answer::Vote(response),
                 Err(error) => refused(&error),
             }
         }
-        Call::PreVote(request) => match shared.replica.raft().pre_vote(request).await {
-            Ok(response) => Answer::Vote(response),
-            Err(error) => refused(&error),
-        },
+        Call::PreVote(request) => {
+            match shared.replica.raft().pre_vote(request.for_engine(None)).await {
+                Ok(response) => Answer::Vote(response),
+                Err(error) => refused(&error),
+            }
+        }
         Call::Append(request) => match shared.replica.raft().append_entries(request).await {
             Ok(response) => {
-                if response.is_success() {
+                if response.is_ok() {
                     shared.observers.contact.record_direct(|| shared.replica.log.vote());
                 }
-                Answer::Append(response)
+                Answer::Append(response.into())
             }
             Err(error) => refused(&error),
         },
@@ -266,6 +265,8 @@ async fn serve_append(
         if result.is_ok() {
             shared.observers.contact.record_direct(|| shared.replica.log.vote());
         }
+        // The wire has no room for the engine's hint about a conflict.
+        let result: StreamAppendResult<Types> = result.map_err(Into::into);
         sender.send(codec::encode(&result)).await?;
         // Commit only after the append has succeeded: the engine trusts `leader_commit` even in a
         // request that it rejects.

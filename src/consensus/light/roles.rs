@@ -227,7 +227,6 @@ pub(crate) fn stand_by(shared: &Light) -> bool {
         return false;
     }
     shared.survival.stop_following(RoleEvent::StandsBy);
-    replica.raft().runtime_config().tick(false);
     true
 }
 

@@ -1,21 +1,22 @@
-//! Pauses the engine's timer while the leader is healthy, and sends idle heartbeats.
+//! Pauses the engine's timers while the leader is healthy, and sends idle heartbeats.
 //!
-//! openraft checks its timers five times per heartbeat interval, which would be most of an idle
-//! node's work. Invariant: the timer resumes after one missed heartbeat, long before a follower may
-//! start an election.
+//! A healthy leader sends fewer heartbeats than its engine would. A follower that wakes from a stall
+//! starts no election before this task has judged its load. Invariant: the timers resume after one
+//! missed heartbeat, long before a follower may start an election.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::shared::Observers;
 use crate::consensus::config::Timing;
+use crate::consensus::replica::elections::{self, Hold};
 
 /// Returns the heartbeat interval used while a majority replies in time.
 pub(super) fn period(timing: &Timing) -> Duration {
     timing.heartbeat.saturating_mul(2).min(timing.election_min / 2).max(timing.heartbeat)
 }
 
-/// Toggles the engine's timer and triggers heartbeats, until the node is dropped.
+/// Toggles the engine's timers and triggers heartbeats, until the node is dropped.
 pub(crate) async fn run(shared: Arc<Observers>) {
     let mut beats = shared.replica.ticker(period);
     loop {
@@ -35,8 +36,13 @@ pub(crate) async fn run(shared: Arc<Observers>) {
         let is_bystander = !is_leader
             && replica.pace() > 1
             && replica.membership().get_node(&replica.node).is_none();
-        raft.runtime_config()
-            .tick(!is_patient && !is_bystander && (is_missed || !shared.has_live_leader()));
+        let is_timed = !is_patient && !is_bystander && (is_missed || !shared.has_live_leader());
+        // The tick is only the leader's timer for heartbeats. Each use of its switch wakes the engine.
+        if raft.runtime_config().is_tick_enabled() != is_timed {
+            raft.runtime_config().tick(is_timed);
+        }
+        // A leader stands for election only when its leadership transfer has failed.
+        elections::hold(&raft, Hold::Leader, !is_leader && !is_timed);
         if is_leader {
             // `tasks::failed` reports a stopped engine.
             let _stopped = raft.trigger().heartbeat().await;

@@ -11,7 +11,7 @@ use futures_util::StreamExt;
 use openraft::EntryPayload;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::entry::RaftEntry;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -201,7 +201,7 @@ impl<'a> Intake<'a> {
         let committed = raft.metrics().borrow_watched().local_committed;
         let is_older = committed.is_some_and(|local| last.index() <= local.index());
         if is_older || self.shared.log.id_at(last.index()) == Some(last) {
-            // Installing the snapshot would roll the engine back behind later entries in its log.
+            // The log has all of it, so the state need not be replaced.
             sync_log(self.shared, vote, last).await?;
             let index = last.index();
             tracing::info!(index, chunks, "a snapshot holds nothing that is not in the log");
@@ -256,20 +256,18 @@ fn open_input(shared: &Replica) -> EngineInput {
 
 /// Waits until the log is durable up to `last`, as the sender of a skipped snapshot assumes.
 async fn sync_log(shared: &Replica, vote: Vote, last: LogId) -> Result<(), String> {
-    match append_empty(shared, vote, last, Some(last)).await? {
-        AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => Ok(()),
-        AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => {
-            Err("the log has another entry where the snapshot ends".to_owned())
-        }
+    if append_empty(shared, vote, last, Some(last)).await? {
+        Ok(())
+    } else {
+        Err("the log has another entry where the snapshot ends".to_owned())
     }
 }
 
 /// Truncates the log from the snapshot's last index if it has a different entry there. Such entries
 /// can never be committed.
 ///
-/// openraft 0.10.0-alpha.37 would remove every entry not known to be committed, and only then store
-/// the snapshot. A power loss in between would lose entries that this node has acknowledged as part
-/// of a majority.
+/// openraft would remove every entry not known to be committed, and only then store the snapshot. A
+/// power loss in between would lose entries that this node has acknowledged as part of a majority.
 async fn truncate_conflict(shared: &Replica, vote: Vote, last: LogId) -> Result<(), String> {
     if shared.log.id_at(last.index()).is_some_and(|local| local != last) {
         // The mismatch of `prev_log_id` makes the engine truncate.
@@ -278,19 +276,20 @@ async fn truncate_conflict(shared: &Replica, vote: Vote, last: LogId) -> Result<
     Ok(())
 }
 
+/// Returns `true` if the log has the entry `last`.
 async fn append_empty(
     shared: &Replica,
     vote: Vote,
     last: LogId,
     leader_commit: Option<LogId>,
-) -> Result<AppendEntriesResponse<Types>, String> {
+) -> Result<bool, String> {
     let request =
         AppendEntriesRequest { vote, prev_log_id: Some(last), entries: Vec::new(), leader_commit };
     match shared.raft().append_entries(request).await {
-        Ok(AppendEntriesResponse::HigherVote(newer)) => {
+        Ok(Err(AppendError::HigherVote(newer))) => {
             Err(format!("this node knows of a newer vote, {newer}"))
         }
-        Ok(response) => Ok(response),
+        Ok(result) => Ok(result.is_ok()),
         Err(fatal) => Err(fatal.to_string()),
     }
 }

@@ -16,16 +16,18 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::links::Links;
+use super::log::LogStore;
 use super::outbox::{BATCH_DELAY, Outbox};
 use super::raft::Types;
 use crate::codec;
 use crate::transport::{FrameReceiver, FrameSender};
 
 type RpcError = RPCError<Types>;
-pub(super) type AppendResult = Result<StreamAppendResult<Types>, RpcError>;
+pub(super) type AppendResult = Result<openraft::raft::AppendResult<Types>, RpcError>;
 
 pub(super) struct AppendStream<S> {
     outbox: Outbox,
+    log: LogStore,
     /// The request that was taken from `input` before the stream was opened.
     first: Option<AppendEntriesRequest<Types>>,
     /// Requests from the engine. `None` once exhausted.
@@ -75,6 +77,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
         let flush_timer = Box::pin(sleep(Duration::ZERO));
         Self {
             outbox,
+            log: links.log().clone(),
             first,
             input,
             sender,
@@ -100,7 +103,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
                 Ok(None) => None,
                 Ok(Some(result)) => {
                     let is_ok = result.is_ok();
-                    Some((Ok(result), is_ok.then_some((stream, purges))))
+                    Some((Ok(result.map_err(Into::into)), is_ok.then_some((stream, purges))))
                 }
                 Err(error) => Some((Err(error), None)),
             }
@@ -146,6 +149,11 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
     }
 
     async fn send(&mut self, request: &AppendEntriesRequest<Types>) -> Result<(), RpcError> {
+        // The engine reads the replies to the end, even after it has stopped or lost its leadership.
+        // A delayed request must not record its commit index in a later formation.
+        if self.log.vote().is_none_or(|vote| vote.leader_id != request.vote.leader_id) {
+            return Err(RPCError::Unreachable(Unreachable::from_string("no longer the leader")));
+        }
         let sent = self.sender.send_all(&mut self.outbox.frames(request)).await;
         sent.map_err(|error| unreachable(&error))?;
         self.in_flight = self.in_flight.saturating_add(1);

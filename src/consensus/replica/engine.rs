@@ -7,9 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
+use openraft::type_config::alias::WatchReceiverOf;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::elections::{self, Hold};
 use super::lease::Lease;
 use super::links::Links;
 use super::log::LogStore;
@@ -86,9 +90,49 @@ impl Engines {
         let network = Network { links: Arc::clone(links), state: Arc::clone(state), lease };
         let raft = Raft::new(node, settings, network, log.clone(), machine).boxed().await;
         *self.started_at.lock() = Instant::now();
-        raft.map_err(|error| {
+        let raft = raft.map_err(|error| {
             disk_error(log, snapshots).unwrap_or_else(|| Error::Fatal(error.to_string()))
-        })
+        })?;
+        // A sole voter would elect itself before the caller could prevent it.
+        elections::hold(&raft, Hold::Start, true);
+        let started = raft.clone();
+        links.transport.task("first election").spawn(async move {
+            tokio::time::sleep(timing.heartbeat * 2 / 5).await;
+            elections::hold(&started, Hold::Start, false);
+        });
+        Ok(raft)
+    }
+}
+
+/// Watches an engine's vote, role, leader and membership.
+///
+/// The engine's own channel also reports each message from the leader.
+pub(crate) struct RoleChanges {
+    metrics: WatchReceiverOf<Types, RaftServerMetrics<Types>>,
+    seen: RaftServerMetrics<Types>,
+}
+
+impl RoleChanges {
+    pub(crate) fn new(raft: &Raft) -> Self {
+        let metrics = raft.server_metrics();
+        let seen = metrics.borrow_watched().clone();
+        Self { metrics, seen }
+    }
+
+    /// Waits for a change. Returns `false` if the engine has stopped.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub(crate) async fn changed(&mut self) -> bool {
+        while self.metrics.changed().await.is_ok() {
+            let now = self.metrics.borrow_watched();
+            self.seen.last_leader_contact = now.last_leader_contact;
+            if *now != self.seen {
+                self.seen = now.clone();
+                return true;
+            }
+        }
+        false
     }
 }
 
@@ -112,12 +156,14 @@ fn settings(config: &Config, timing: &Timing) -> Result<openraft::Config, Error>
         // Purged by size, see `compaction`.
         max_in_snapshot_log_to_keep: u64::MAX,
         purge_batch_size: 1024,
+        // See `elections.rs`.
+        enable_elect: false,
         enable_pre_vote: Some(true),
         quorum_loss_probe_interval: Some(millis(timing.election_max.saturating_mul(3))),
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
         // Retry quickly at first: an unreachable peer may be back at once, or never.
-        backoff: "10ms 20ms 40ms..200ms".to_owned(),
+        backoff: Some("10ms 20ms 40ms..200ms".to_owned()),
         ..openraft::Config::default()
     };
     engine.validate().map_err(|error| Error::Fatal(error.to_string()))

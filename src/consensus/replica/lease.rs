@@ -8,7 +8,8 @@
 //! openraft enforces that, and `restart` does so after a restart. With its vote, a voter reports
 //! how much of that time is left. The leader counts from before it asked, and uses a fifth of the
 //! time, because clocks may run at different rates. Only an election that the leader itself
-//! requests bypasses this promise, so a leader that hands over takes no further lease.
+//! requests bypasses this promise, so a leader that hands over takes no further lease. A leader that
+//! stands for election again has changed its vote, which ends its lease.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

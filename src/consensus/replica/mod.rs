@@ -9,6 +9,7 @@ pub(super) mod background_drop;
 pub(super) mod budget;
 pub(super) mod cluster_time;
 pub(super) mod copy;
+pub(super) mod elections;
 pub(super) mod endings;
 pub(super) mod engine;
 pub(super) mod feed_wire;

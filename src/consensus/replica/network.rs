@@ -11,8 +11,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
@@ -26,7 +26,7 @@ use super::outbox::Outbox;
 use super::raft::{LogId, Types, Vote};
 use super::snapshots::SnapshotData;
 use super::state::State;
-use super::wire::{Answer, Call, SnapshotDone, SnapshotHeader};
+use super::wire::{Answer, AppendResponse, Call, SnapshotDone, SnapshotHeader};
 use crate::codec;
 use crate::ids::{NodeId, Placement};
 use crate::transport::{Class, Peer};
@@ -60,7 +60,7 @@ pub(crate) struct Client {
     target: NodeId,
     placement: Placement,
     kind: ClientKind,
-    /// When a heartbeat was last acknowledged after the engine had stopped waiting for it.
+    /// When a heartbeat was last acknowledged after this client had stopped waiting for it.
     late_ack: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -106,7 +106,7 @@ impl Client {
 
     /// Returns the last log id of a large `request`, if the follower has that entry already.
     ///
-    /// A new leader finds the end of each follower's log by a binary search, and the engine puts
+    /// After a conflict, a leader finds the end of the follower's log by a binary search, and the engine puts
     /// megabytes of entries into every step. Nothing commits until the search ends, which would take
     /// many seconds on a slow link. An empty request that follows the last entry asks the same
     /// question: by Raft's log matching, a follower that accepts it has all earlier entries too.
@@ -123,13 +123,14 @@ impl Client {
             AppendEntriesRequest { prev_log_id: Some(last), entries: Vec::new(), ..*request };
         self.links.record_sent_commit(&probe);
         let answer = self.call(&Call::Append(probe), heartbeat * LATE_HEARTBEATS_MAX).await;
-        matches!(answer, Ok(Answer::Append(AppendEntriesResponse::Success))).then_some(last)
+        matches!(answer, Ok(Answer::Append(AppendResponse::Success))).then_some(last)
     }
 
     /// Sends a heartbeat. If the reply is slow, a recent late acknowledgement stands in for it.
     ///
-    /// The engine waits only one `interval`, so busy followers would look like a lost quorum.
-    /// Commits, leases and reads do not depend on this reply.
+    /// The engine sends no other heartbeat until this returns, so it waits only one `interval`.
+    /// Busy followers would then look like a lost quorum. Commits, leases and reads do not depend
+    /// on this reply.
     async fn heartbeat(&self, call: Call, interval: Duration) -> Result<Answer, RpcError> {
         let links = Arc::clone(&self.links);
         let late_ack = Arc::clone(&self.late_ack);
@@ -138,15 +139,15 @@ impl Client {
         links.transport.task("heartbeat").spawn(async move {
             let answer = links.call(&peer, &call, interval * LATE_HEARTBEATS_MAX).await;
             let unread = reply_tx.send(answer);
-            let is_late = matches!(unread, Err(Ok(Answer::Append(AppendEntriesResponse::Success))));
+            let is_late = matches!(unread, Err(Ok(Answer::Append(AppendResponse::Success))));
             *late_ack.lock() = is_late.then(Instant::now);
         });
         let has_late_ack =
             || self.late_ack.lock().take().is_some_and(|at| at.elapsed() < interval * 4);
         let answer = match timeout(interval * 3 / 4, &mut reply).await {
             Ok(answer) => answer,
-            Err(_) if has_late_ack() => return Ok(Answer::Append(AppendEntriesResponse::Success)),
-            Err(_) => reply.await,
+            Err(_) if has_late_ack() => return Ok(Answer::Append(AppendResponse::Success)),
+            Err(_) => timeout(interval / 4, reply).await.map_err(|error| unreachable(&error))?,
         };
         answer.map_err(|_| unexpected())?.map_err(|error| unreachable(&error))
     }
@@ -159,8 +160,10 @@ impl RaftNetworkV2<Types> for Client {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RpcError> {
+    ) -> AppendResult {
         self.links.record_sent_commit(&rpc);
+        let prev = rpc.prev_log_id;
+        let last = rpc.last_log_id();
         let answer = if self.kind == ClientKind::Heartbeat && rpc.entries.is_empty() {
             self.heartbeat(Call::Append(rpc), option.hard_ttl()).await?
         } else {
@@ -169,7 +172,7 @@ impl RaftNetworkV2<Types> for Client {
         let Answer::Append(response) = answer else {
             return Err(unexpected());
         };
-        Ok(response)
+        response.for_engine(prev, last).ok_or_else(unexpected)
     }
 
     fn stream_append<'s, S>(
@@ -184,8 +187,8 @@ impl RaftNetworkV2<Types> for Client {
             return stream_append_sequential(self, input, option);
         }
         Box::pin(async move {
-            // The engine's backoff delays the first request. Await it before dialing, or a dial
-            // that fails at once would be retried in a busy loop.
+            // Await the first request before dialing: it may need no stream, and a leader without a
+            // quorum holds it back.
             let Some(first) = input.next().await else {
                 return Ok(futures_util::stream::empty().boxed());
             };
@@ -212,7 +215,8 @@ impl RaftNetworkV2<Types> for Client {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RpcError> {
-        let Answer::Vote(response) = self.call(&Call::Vote(rpc), option.hard_ttl()).await? else {
+        let Answer::Vote(response) = self.call(&Call::Vote(rpc.into()), option.hard_ttl()).await?
+        else {
             return Err(unexpected());
         };
         Ok(response)
@@ -223,7 +227,8 @@ impl RaftNetworkV2<Types> for Client {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RpcError> {
-        let Answer::Vote(response) = self.call(&Call::PreVote(rpc), option.hard_ttl()).await?
+        let Answer::Vote(response) =
+            self.call(&Call::PreVote(rpc.into()), option.hard_ttl()).await?
         else {
             return Err(unexpected());
         };

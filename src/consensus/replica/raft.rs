@@ -23,7 +23,9 @@ impl openraft::RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Proposal, NodeId, Placement>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<NodeId, Placement>;
+    type Payload = openraft::EntryPayload<Proposal, Membership>;
     type Entry =
         openraft::Entry<<Self::LeaderId as openraft::vote::RaftLeaderId>::Committed, Self::Payload>;
     type Responder<T>
@@ -44,10 +46,6 @@ pub(crate) type LogEntry = openraft::type_config::alias::EntryOf<Types>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<Types>;
 pub(crate) type Membership = openraft::Membership<NodeId, Placement>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
-pub(crate) type ServerMetrics = openraft::type_config::alias::WatchReceiverOf<
-    Types,
-    openraft::metrics::RaftServerMetrics<Types>,
->;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Proposal(pub(crate) Arc<Entry>);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::elections::{self, Hold};
 use super::engine::Raft;
 use crate::task;
 
@@ -18,7 +19,8 @@ pub(crate) const PROMISE_MAX: Duration = Duration::from_millis(400);
 /// Keeps this node out of elections until its lease promises have expired.
 ///
 /// A lease relies on followers refusing to vote for a while after the last heartbeat. A new engine
-/// has forgotten that heartbeat, and could help elect a second leader during the lease.
+/// waits only for its own election timeout, which may be shorter than the promise, and could help
+/// elect a second leader during the lease.
 #[derive(Debug)]
 pub(crate) struct VoteGate(Mutex<Deadlines>);
 
@@ -61,11 +63,11 @@ impl VoteGate {
         if self.is_open() {
             return;
         }
-        raft.runtime_config().elect(false);
+        elections::hold(&raft, Hold::Promise, true);
         let until = self.0.lock().closed_until;
         owner.task("election delay").spawn(async move {
             tokio::time::sleep_until(until).await;
-            raft.runtime_config().elect(true);
+            elections::hold(&raft, Hold::Promise, false);
         });
     }
 }

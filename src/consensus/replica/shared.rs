@@ -4,14 +4,14 @@
 //! Each higher layer has a similar struct, with a field for each lower layer. Tasks must fetch the
 //! engine for each use, because a new formation may replace it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::{Instant as _, ServerState};
+use openraft::{ChangeMembers, EntryPayload, Instant as _, Precondition, ServerState};
 use parking_lot::{Mutex, RwLock};
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -23,7 +23,7 @@ use super::feed_wire::Question;
 use super::lease::{Lease, LeaseStamp};
 use super::links::Links;
 use super::log::LogStore;
-use super::raft::StoredMembership;
+use super::raft::{LogId, Membership, StoredMembership};
 use super::restart::VoteGate;
 use super::settings::{AdoptedSettings, LocalSettings, Ticker};
 use super::snapshots::Snapshots;
@@ -179,8 +179,8 @@ impl Replica {
     /// Drops the lease and starts a leadership transfer.
     ///
     /// Returns `false` if this node does not lead, or if `successor` is not going to be a voter.
-    /// openraft refuses writes from a transfer until the next election, so a leader that is left as
-    /// the only voter would refuse them forever.
+    /// openraft refuses writes from a transfer until the next election, so a transfer that cannot
+    /// succeed would stop them for an election timeout.
     pub(crate) async fn transfer_to(&self, successor: NodeId) -> bool {
         let raft = self.raft();
         let lease = Arc::clone(&self.lease);
@@ -197,6 +197,31 @@ impl Replica {
         });
         can_transfer.await.unwrap_or(false)
             && raft.trigger().transfer_leader(successor).await.is_ok()
+    }
+
+    /// Changes the voters through a joint configuration, unless the membership is no longer the one
+    /// at `planned_on`. Former voters become learners.
+    ///
+    /// openraft would skip the joint configuration where the old and the new majorities intersect.
+    /// One of two voters could then lose its part in commits without seeing any entry, and take
+    /// over with a state that lacks acknowledged writes; see `can_take_over`.
+    pub(crate) async fn set_voters(
+        &self,
+        voters: BTreeSet<NodeId>,
+        planned_on: Option<LogId>,
+    ) -> Result<(), String> {
+        let raft = self.raft();
+        let current = self.membership();
+        let configs = current.get_joint_config().last().cloned().into_iter().chain([voters]);
+        let nodes: BTreeMap<_, _> = current.nodes().map(|(id, at)| (*id, at.clone())).collect();
+        let joint = Membership::new(configs.collect(), nodes).map_err(|error| error.to_string())?;
+        let is_at = |id| [Precondition::LastMembershipLogId { last_membership_log_id: id }];
+        let entered = raft.append_membership(joint, EntryPayload::Blank, is_at(planned_on)).await;
+        let joint_id = entered.map_err(|error| error.to_string())?.log_id;
+        // An empty change makes openraft leave the joint configuration.
+        let finish = ChangeMembers::AddVoterIds(BTreeSet::new());
+        let left = raft.change_membership_if(finish, true, is_at(Some(joint_id))).await;
+        left.map(|_| ()).map_err(|error| error.to_string())
     }
 
     pub(crate) fn random_u64(&self) -> u64 {

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, TransferLeaderResponse,
+    VoteResponse,
 };
 use serde::{Deserialize, Serialize};
 
@@ -33,8 +33,8 @@ pub(crate) const COMMIT_NEXT: Bytes = Bytes::new();
 /// An RPC request between nodes.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Call {
-    Vote(VoteRequest<Types>),
-    PreVote(VoteRequest<Types>),
+    Vote(VoteRequest),
+    PreVote(VoteRequest),
     /// A heartbeat. Entries use a separate stream.
     Append(AppendEntriesRequest<Types>),
     /// Asks a voter to take over as leader.
@@ -170,6 +170,72 @@ pub(crate) enum Call {
     },
 }
 
+/// A candidate's request for a vote. The engine's own type has other bytes than released nodes read.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct VoteRequest {
+    pub(crate) vote: Vote,
+    pub(crate) last_log_id: Option<LogId>,
+    /// Whether a leader has asked for this election.
+    pub(crate) leadership_transfer: bool,
+}
+
+impl VoteRequest {
+    /// Returns the request for the engine of a node whose last vote is `own_vote`.
+    ///
+    /// A leadership transfer bypasses the lease promise, if it names the vote that it ends. Only a
+    /// request with a newer term does that, so that a stale transfer cannot break the current lease.
+    pub(crate) fn for_engine(self, own_vote: Option<Vote>) -> openraft::raft::VoteRequest<Types> {
+        let Self { vote, last_log_id, leadership_transfer } = self;
+        let leadership_transfer_from =
+            own_vote.filter(|own| leadership_transfer && vote.leader_id.term > own.leader_id.term);
+        openraft::raft::VoteRequest { vote, last_log_id, leadership_transfer_from }
+    }
+}
+
+impl From<openraft::raft::VoteRequest<Types>> for VoteRequest {
+    fn from(request: openraft::raft::VoteRequest<Types>) -> Self {
+        let leadership_transfer = request.leadership_transfer_from.is_some();
+        Self { vote: request.vote, last_log_id: request.last_log_id, leadership_transfer }
+    }
+}
+
+/// The reply to [`Call::Append`]. The engine's own type cannot be serialized.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum AppendResponse {
+    Success,
+    /// No release sends this.
+    PartialSuccess(Option<LogId>),
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl AppendResponse {
+    /// Returns the engine's result for a request from `prev` to `last`, or `None` if this reply
+    /// cannot belong to that request.
+    pub(crate) fn for_engine(
+        self,
+        prev: Option<LogId>,
+        last: Option<LogId>,
+    ) -> Option<AppendResult<Types>> {
+        match self {
+            Self::Success => Some(Ok(last)),
+            Self::PartialSuccess(id) => (prev..=last).contains(&id).then_some(Ok(id)),
+            Self::Conflict => Some(Err(AppendError::Conflict { log_id: prev?, hint: None })),
+            Self::HigherVote(vote) => Some(Err(AppendError::HigherVote(vote))),
+        }
+    }
+}
+
+impl From<AppendResult<Types>> for AppendResponse {
+    fn from(result: AppendResult<Types>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
+
 /// A replica's request for its leader's permit, with its own setting and ticket.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PermitRequest {
@@ -284,7 +350,7 @@ pub(crate) enum Support {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Answer {
     Vote(VoteResponse<Types>),
-    Append(AppendEntriesResponse<Types>),
+    Append(AppendResponse),
     TransferLeader(TransferLeaderResponse<Types>),
     ReadIndex {
         index: u64,

@@ -80,8 +80,8 @@ impl Requests {
                 Ok(Ok((current, at))) if current.committed && vote == Some(current) => at,
                 _ => None,
             };
-        // A new engine stamps its vote with its start time, but refuses no candidate until it has
-        // heard from a leader. So only contact after the start counts.
+        // A new engine stamps its vote while it loads it, before it refuses any candidate. So only
+        // a time after the start counts.
         let age = self.replica.engines.age();
         let since =
             contact.map(|at| at.elapsed()).filter(|since| *since < age).unwrap_or(Duration::MAX);

@@ -15,9 +15,9 @@
 //! of these voters, so there was no later leader. Every acknowledged write is therefore in this
 //! leader's log, and is known to be committed once an entry of its own term is.
 //!
-//! Why the engine is not asked: openraft 0.10.0-alpha.37 counts acknowledgements of appends, and
-//! matches each to its append by log id. An acknowledgement from before an election that a
-//! partition has delayed can thus be mistaken for that of a later empty append.
+//! Why the engine is not asked: it counts acknowledgements of heartbeats, and `replica::network`
+//! lets a late one stand in for a later one. That one may be from before an election. The engine
+//! also does not know which commits were delegated to followers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

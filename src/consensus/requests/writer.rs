@@ -8,7 +8,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::task::JoinHandle;
@@ -20,8 +19,8 @@ use super::{endings, propose};
 use crate::codec;
 use crate::command::entry::SessionRole;
 use crate::consensus::error::Error;
+use crate::consensus::replica::engine::RoleChanges;
 use crate::consensus::replica::long_entry::LONG_EFFORT;
-use crate::consensus::replica::raft::ServerMetrics;
 use crate::consensus::replica::wire::{Answer, BatchRejection, Call, ForwardedBatch, LightCall};
 use crate::consensus::session::batch::{OutgoingBatch, Submission};
 use crate::time::{beat, until};
@@ -95,7 +94,7 @@ impl Writer {
         let mut route = self.shared.replica.uplink.changed.subscribe();
         let shared = Arc::clone(&self.shared);
         let mut incoming = Vec::new();
-        let mut metrics = Some(shared.replica.raft().server_metrics());
+        let mut metrics = Some(RoleChanges::new(&shared.replica.raft()));
         loop {
             let space = shared.replica.config.queue_max.saturating_sub(self.backlog.len());
             let is_idle = self.is_idle();
@@ -129,7 +128,7 @@ impl Writer {
                 () = until(self.linger_until) => {}
                 _ = tick(&mut ticks, idle_ticks, is_idle) => {
                     if metrics.is_none() {
-                        metrics = Some(shared.replica.raft().server_metrics());
+                        metrics = Some(RoleChanges::new(&shared.replica.raft()));
                     }
                     if let pace @ 2.. = shared.replica.pace() {
                         ticks.reset_after(POLL_INTERVAL * pace);
@@ -360,9 +359,9 @@ async fn tick(ticks: &mut Interval, idle_ticks: &mut Interval, is_idle: bool) ->
 }
 
 /// Waits for a change of leader or role. Returns `false` if the engine has stopped.
-async fn metrics_changed(metrics: &mut Option<ServerMetrics>) -> bool {
+async fn metrics_changed(metrics: &mut Option<RoleChanges>) -> bool {
     match metrics {
-        Some(metrics) => metrics.changed().await.is_ok(),
+        Some(metrics) => metrics.changed().await,
         None => std::future::pending().await,
     }
 }

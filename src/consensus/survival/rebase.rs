@@ -166,7 +166,6 @@ impl Survival {
             Ok(())
         };
         self.replace_engine(|now| now == formation && replica.state.is_light(), change).await?;
-        replica.raft().runtime_config().tick(replica.state.is_following());
         Ok(())
     }
 

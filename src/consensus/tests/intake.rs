@@ -165,8 +165,8 @@ async fn a_frame_encoded_during_an_election_is_dropped_when_it_is_won() {
     relay_entry(&node, 3, 0).await;
     relay_entry(&node, 3, 1).await;
     let vote = Vote { leader_id: leader(4), committed: false };
-    let request =
-        VoteRequest { leadership_transfer: true, ..VoteRequest::new(vote, Some(id(3, 2))) };
+    let leadership_transfer_from = observers.replica.log.vote();
+    let request = VoteRequest { vote, last_log_id: Some(id(3, 2)), leadership_transfer_from };
     assert!(raft.vote(request).await.unwrap().vote_granted);
     until("the election", || current_vote() == vote).await;
     ring.lock().reset(Some(0));

@@ -1,9 +1,8 @@
 //! Lease reads need no round trip and are never stale after another leader is elected.
 
-use openraft::raft::VoteRequest;
-
 use super::*;
 use crate::consensus::replica::wire::Call;
+use crate::consensus::replica::wire::VoteRequest;
 
 pub(super) async fn group(network: &MemoryNetwork) -> Vec<TestNode> {
     let mut nodes = Vec::new();
@@ -129,7 +128,7 @@ async fn a_leadership_transfer_overrides_the_lease_only_in_the_next_term() {
             },
             false,
         );
-        let request = VoteRequest { leadership_transfer: true, ..VoteRequest::new(vote, last) };
+        let request = VoteRequest { vote, last_log_id: last, leadership_transfer: true };
         let peer = leader
             .consensus
             .shared

@@ -33,6 +33,7 @@ use tokio::time::{Instant, timeout};
 use super::replica::wire::Answer;
 use super::*;
 use crate::command::{Action, Command, HashCommand, Operation, Reply, Request};
+use crate::consensus::replica::elections::{self, Hold};
 use crate::host::Place;
 use crate::transport::{Credentials, Identity, Link, MemoryNetwork, Secret, Socket};
 
@@ -339,7 +340,7 @@ async fn a_leader_does_not_reject_a_session_that_it_has_yet_to_apply() {
     let third = others.remove(0);
     let at = |node: &TestNode| node.candidate.placement.address;
     let interval = Duration::from_millis(1);
-    third.consensus.shared.replica.raft().runtime_config().elect(false);
+    hold_elections(&third.consensus);
     // The followers receive the entry, but never learn that it is committed.
     network.cut(at(next), at(old));
     network.cut(at(third), at(old));
@@ -536,4 +537,9 @@ async fn the_end_of_a_task_is_noticed() {
     node.consensus.tasks.lock().abort_all();
     let failed = timeout(TEST_TIMEOUT, node.consensus.failed()).await.unwrap();
     assert!(matches!(failed, Error::Fatal(_)), "{failed:?}");
+}
+
+/// Keeps a node from standing for election on a timeout.
+fn hold_elections(consensus: &Consensus) {
+    elections::hold(&consensus.shared.replica.raft(), Hold::Fleet, true);
 }

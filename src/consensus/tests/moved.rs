@@ -86,7 +86,7 @@ async fn a_durable_leader_that_dies_right_after_its_election_is_succeeded_withou
     let host = MemoryHost::default();
     let [neighbour, other, killed] = led_by_a_neighbour(&network, &host, &SimDisk::new()).await;
     for node in [&neighbour, &other] {
-        node.consensus.shared.replica.raft().runtime_config().elect(false);
+        hold_elections(&node.consensus);
     }
     network.isolate(address(3));
     host.kill(killed.candidate.node);
@@ -102,7 +102,7 @@ async fn an_old_lock_forces_no_election_against_a_leader_that_has_moved() {
     let id = killed.candidate.node;
     let term = neighbour.consensus.status().term;
     let neighbour = &neighbour.consensus;
-    neighbour.shared.replica.raft().runtime_config().elect(false);
+    hold_elections(neighbour);
     // Without a quorum, the session of the killed process stays open.
     network.isolate(address(2));
     network.isolate(address(3));

@@ -143,7 +143,7 @@ async fn a_restarted_node_refuses_votes_for_one_election_timeout() {
     challenger.consensus.shared.replica.links.set_formation(formation);
     let restarted = node_with_store(&network, 3, config, locks, open(&disk).unwrap()).await;
     let request =
-        || VoteRequest::new(Vote::new(90, challenger.candidate.node), Some(id(90, 1_000)));
+        || VoteRequest::new(Vote::new(90, challenger.candidate.node), Some(id(90, 1_000))).into();
     let links = Arc::clone(&challenger.consensus.shared.replica.links);
     let peer = links.peer(NodeId::from_random(9), &restarted.candidate.placement);
     for call in [Call::Vote(request()), Call::PreVote(request())] {

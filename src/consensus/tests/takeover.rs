@@ -179,10 +179,11 @@ async fn takeover_is_abandoned_if_already_claimed_or_the_vote_may_be_lost() {
     world.network.cut(address_of(leader), address_of(other));
     world.network.cut(address_of(other), address_of(leader));
     // Start removing the leader from the voter set.
-    let change = openraft::ChangeMembers::ReplaceAllVoters([other.replica.node].into());
-    let raft = leader.replica.raft();
+    let voters = [other.replica.node].into();
+    let replica = Arc::clone(&leader.replica);
+    let planned_on = *replica.membership().log_id();
     let change_task =
-        tokio::spawn(async move { raft.change_membership(change, true).await.is_ok() });
+        tokio::spawn(async move { replica.set_voters(voters, planned_on).await.is_ok() });
     let has_change = || leader.replica.membership().membership().get_joint_config().len() == 2;
     until("the change in the log", has_change).await;
     assert_eq!(leader.take_over(other.replica.node, before.next(7)).await, Ok(false));

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::shared::Voters;
 use super::stay::{Departure, LEADER_TIMEOUT, Reason, ScaledTimeout};
 use crate::command::Action;
-use crate::consensus::replica::engine::Phase;
+use crate::consensus::replica::engine::{Phase, RoleChanges};
 use crate::consensus::replica::raft::StoredMembership;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
@@ -87,7 +87,7 @@ pub(crate) async fn resign(shared: &Voters) {
 }
 
 async fn wait_while_needed(shared: &Voters, started: Instant) {
-    let mut metrics = shared.replica.raft().server_metrics();
+    let mut metrics = RoleChanges::new(&shared.replica.raft());
     let mut next_warning = Instant::now() + SLOW_AFTER;
     while !shared.replica.state.is_light() && !has_failed(shared) {
         let Some(reason) = shared.reason_to_stay() else { return };
@@ -120,10 +120,10 @@ async fn wait_while_needed(shared: &Voters, started: Instant) {
         } else {
             timeouts::POLL_INTERVAL
         };
-        if let Ok(Err(_)) = timeout(pause, metrics.changed()).await {
+        if timeout(pause, metrics.changed()).await == Ok(false) {
             // The engine stopped and may be replaced, so subscribe again.
             sleep(timeouts::FAST_POLL_INTERVAL).await;
-            metrics = shared.replica.raft().server_metrics();
+            metrics = RoleChanges::new(&shared.replica.raft());
         }
     }
 }

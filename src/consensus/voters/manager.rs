@@ -149,7 +149,9 @@ impl Observation {
             Step::Finish => ChangeMembers::AddVoterIds(BTreeSet::new()),
             Step::UpdateAddress(node) => ChangeMembers::SetNodes(placements(&[*node].into())),
             Step::AddLearners(nodes) => ChangeMembers::AddNodes(placements(nodes)),
-            Step::SetVoters(voters) => ChangeMembers::ReplaceAllVoters(voters.clone()),
+            Step::SetVoters(voters) => {
+                return shared.replica.set_voters(voters.clone(), self.membership_log_id).await;
+            }
             Step::RemoveLearners(nodes) => ChangeMembers::RemoveNodes(nodes.clone()),
             Step::Idle | Step::Wait | Step::HandOver(_) => return Ok(()),
         };

@@ -71,7 +71,7 @@ fn build_view(
     let replica = &shared.replica;
     let now = Instant::now();
     let membership = metrics.membership_config.membership();
-    let learners: BTreeSet<_> = membership.learner_ids().collect();
+    let learners: BTreeSet<_> = membership.non_write_voter_ids().collect();
     let mut nodes = node_views(membership, sessions);
     let timers = inner.timers.as_mut()?;
     let leading_for = now.duration_since(timers.since);
