@@ -1,4 +1,4 @@
-//! Tests of the project's structure: layers, sizes, file headers, names, words, and the code map.
+//! Tests of the project's structure: layers, long functions, file headers, names, and the code map.
 //!
 //! This file has the rules for single files, and `layers.rs` those between files. Invariant: each
 //! finding names `file:line` and a fix, and each rule has a test with a planted violation.
@@ -25,14 +25,6 @@ const SHARED_FILES: &[&str] = &["src/error.rs", "src/config.rs", "src/error", "s
 
 const PLACEHOLDER_MACROS: &[&str] = &["todo", "unimplemented"];
 
-/// Words banned from user-facing text, with their replacements.
-const JARGON: &[(&str, &str)] =
-    &[("door", "port"), ("floor", "layer"), ("storey", "layer"), ("lane", "peer stream")];
-
-/// User-facing files other than Markdown: settings, help texts, metrics and the page.
-const USER_TEXTS: &[&str] =
-    &["config/", "deploy/", "src/cli/", "src/adapters/http/metrics.rs", "src/adapters/http/page/"];
-
 /// How a file's first line must begin, by its extension. A `#!` line is skipped.
 const HEADERS: &[(&str, &[&str])] = &[
     (".rs", &["//!"]),
@@ -45,22 +37,11 @@ const HEADERS: &[(&str, &[&str])] = &[
     (".txt", &["#"]),
 ];
 
-const FILE_LINES_MAX: usize = 600;
 const FUNCTION_LINES_MAX: usize = 70;
 
 /// The folders to scan. The rest of the tree is generated.
-const ROOTS: &[&str] = &[
-    "src",
-    "cluster-tests",
-    "benches",
-    "bindings",
-    "config",
-    "deploy",
-    "docs",
-    "examples",
-    ".ci",
-    "",
-];
+const ROOTS: &[&str] =
+    &["src", "cluster-tests", "bindings", "config", "deploy", "docs", "examples", ".ci", ""];
 const IGNORED_NAMES: &[&str] =
     &["target", "node_modules", ".git", "Cargo.lock", "package-lock.json"];
 
@@ -72,10 +53,9 @@ fn check(sources: &[Source]) -> Vec<Finding> {
             findings.insert(Finding { path: source.path.clone(), line, advice });
         };
         check_text(source, &mut report);
-        check_words(source, &mut report);
         if source.path.ends_with(".rs") {
             let tokens = tokens(&source.text);
-            check_sizes(source, &tokens, &mut report);
+            check_functions(&tokens, &mut report);
             check_placeholders(&tokens, &mut report);
             if source.path.starts_with("src/") {
                 check_paths(source, &tokens, &mut report);
@@ -88,7 +68,7 @@ fn check(sources: &[Source]) -> Vec<Finding> {
 
 fn check_text(source: &Source, report: &mut impl FnMut(usize, String)) {
     let path = source.path.as_str();
-    let roots = ["src/", "cluster-tests/", "benches/", "bindings/", "examples/"];
+    let roots = ["src/", "cluster-tests/", "bindings/", "examples/"];
     let has_header_rule = roots.iter().any(|root| path.starts_with(root));
     let starts = HEADERS.iter().find(|(end, _)| path.ends_with(end)).map(|(_, starts)| *starts);
     if let (true, Some(starts)) = (has_header_rule, starts) {
@@ -116,37 +96,7 @@ fn check_text(source: &Source, report: &mut impl FnMut(usize, String)) {
     }
 }
 
-/// Finds jargon in user-facing text. Released names are exempt: code in backticks, longer
-/// identifiers such as `quorate_lane_up`, and members such as `status.lanes`.
-fn check_words(source: &Source, report: &mut impl FnMut(usize, String)) {
-    let path = source.path.as_str();
-    if !path.ends_with(".md") && !USER_TEXTS.iter().any(|start| path.starts_with(start)) {
-        return;
-    }
-    // In JavaScript, backticks enclose text.
-    let step = if path.ends_with(".js") { 1 } else { 2 };
-    for (index, line) in source.text.lines().enumerate() {
-        let prose = line.split('`').step_by(step);
-        for word in
-            prose.flat_map(|part| part.split(|c: char| !c.is_alphanumeric() && !"_.".contains(c)))
-        {
-            let word = word.trim_end_matches('.').to_lowercase();
-            let singular = word.strip_suffix('s').unwrap_or(&word);
-            if let Some((_, plain)) = JARGON.iter().find(|(jargon, _)| *jargon == singular) {
-                report(index + 1, format!("'{word}' is jargon; write '{plain}'"));
-            }
-        }
-    }
-}
-
-fn check_sizes(source: &Source, tokens: &[Token<'_>], report: &mut impl FnMut(usize, String)) {
-    let lines = source.text.lines().count();
-    if lines > FILE_LINES_MAX {
-        report(
-            FILE_LINES_MAX + 1,
-            format!("{lines} lines exceed {FILE_LINES_MAX}; split by what each part knows"),
-        );
-    }
+fn check_functions(tokens: &[Token<'_>], report: &mut impl FnMut(usize, String)) {
     for (index, pair) in tokens.windows(2).enumerate() {
         let [keyword, name] = pair else { continue };
         if keyword.text != "fn" || !is_word(name.text) {

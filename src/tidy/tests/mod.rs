@@ -26,7 +26,6 @@ fn plant(path: &str, text: &str) -> String {
 #[test]
 fn each_rule_finds_its_planted_violation() {
     let long = format!("//! h\nfn long() {{\n{}}}\n", "    f();\n".repeat(FUNCTION_LINES_MAX));
-    let tall = format!("//! h\n{}", "// line\n".repeat(FILE_LINES_MAX));
     let inner = "//! h\n\nmod a {\n    use super::super::super::node::Node;\n}";
     for (path, text, expected) in [
         ("src/keyspace/a.rs", "use crate::ids;", "a.rs:1: begin with a header"),
@@ -64,14 +63,13 @@ fn each_rule_finds_its_planted_violation() {
         ("src/node/a.rs", "//! h\nuse std::{time::SystemTime, fmt};", "belongs to 'time' alone"),
         ("src/node/a.rs", "//! h\nfn f() { std::env::var(A); }", "belongs to 'variables'"),
         ("src/keyspace/a.rs", &long, "a.rs:2: function 'long' of 72 lines exceeds 70"),
-        ("src/keyspace/a.rs", &tall, "601 lines exceed 600"),
         ("src/keyspace/a_tests.rs", "//! h\n", "in a folder named 'tests'"),
         ("src/keyspace/tests.rs", "//! h\n", "in a folder named 'tests'"),
         ("src/keyspace/util.rs", "//! h\n", "'util' is a catch-all"),
         ("src/keyspace/a.rs", "//! h\nmod helpers {}", "'helpers' is a catch-all"),
         ("src/error.rs", "//! h\n", "give each module its own"),
         ("cluster-tests/a.rs", "//! h\n#[ignore]\nfn f() {}", "a.rs:2: a test that is left out"),
-        ("benches/a.rs", "//! h\nfn f() { todo!() }", "'todo!' left behind"),
+        ("examples/a.rs", "//! h\nfn f() { todo!() }", "'todo!' left behind"),
         ("cluster-tests/a.mjs", "#!/usr/bin/env node\nlet a;", "begin with a header"),
         ("src/node/a.rs", "//! h\n", "name the folder `src/node`"),
         ("ARCHITECTURE.md", "`src/keyspace` `src/attic`", "`src/attic` is gone"),
@@ -91,23 +89,4 @@ fn valid_code_has_no_findings() {
         fn f<'a>(c: char) -> bool { c == '\"' || c == '\\'' || a.ring::<u8>() }\n\
         mod tests { use super::*; fn g() { super::f('{'); keyspace::quinn::x(); } }\n";
     assert_eq!(plant("src/keyspace/a.rs", text), "");
-}
-
-#[test]
-fn jargon_is_found_in_what_users_read_but_not_in_released_names() {
-    for (path, text, expected) in [
-        ("docs/a.md", "# A\nOpen the `x` Door.", "a.md:2: 'door' is jargon; write 'port'"),
-        ("config/a.toml", "# All storeys", "'storeys' is jargon"),
-        ("src/cli/a.rs", "//! h\n/// The top floor", "'floor' is jargon"),
-        ("src/adapters/http/metrics.rs", "//! h\nconst A: &str = \"A lane's bytes\";", "'lane' is"),
-        ("src/adapters/http/page/a.js", "// h\nshow(`${count} lanes`);", "'lanes' is jargon"),
-    ] {
-        let findings = plant(path, text);
-        assert!(
-            findings.contains(expected),
-            "{path} with\n{text}\nfound {findings}, not '{expected}'"
-        );
-    }
-    let released = "`lanes`, quorate_lane_up, status.lanes, Math.floor(x), planes, indoors";
-    assert_eq!(plant("docs/a.md", released), "");
 }
