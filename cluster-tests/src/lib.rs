@@ -6,8 +6,6 @@
 
 pub mod bench;
 pub mod check;
-#[cfg(test)]
-mod checklist;
 pub mod cli;
 pub mod compat;
 pub mod embedded;
