@@ -24,9 +24,6 @@ soak HOURS *ARGS:
 failover *ARGS:
     cargo run --release --package cluster-tests -- scenario failover --kills 100 --kills-apart 100 --isolations 100 {{ARGS}}
 
-bench *ARGS:
-    cargo bench {{ARGS}}
-
 ci:
     .ci/run
 

@@ -21,7 +21,6 @@ NAMES = [
     "streams",
     "rdb",
     "jobs",
-    "voters",
     "distance",
     "eviction",
     "game",

@@ -11,7 +11,6 @@ from contextlib import ExitStack, contextmanager
 from clients import Client
 from figures import same, table
 from servers import Fleet, bound, free_ports, http, until
-from voters import delays
 
 SIZE = 120
 ROUND_TRIPS_MS = [1, 10, 40, 80, 200]
@@ -90,6 +89,16 @@ def distant(round_trip_ms):
             yield nodes
         finally:
             nodes.relay.is_open = False
+
+
+def delays(client, count):
+    """Seconds for each of `count` writes, one after the other."""
+    times = []
+    for number in range(count):
+        start = time.monotonic()
+        same("a reply", client("SET", f"key:{number}", b"v" * 100), b"OK")
+        times.append(time.monotonic() - start)
+    return times
 
 
 def median_ms(times):

@@ -1,6 +1,6 @@
 # Plays Colyseus games of 0.15 to 0.18 whose processes are the cluster themselves (ClusterPresence, ClusterDriver), with
-# two and four processes; compares the 33 methods with RedisPresence; kills, stalls and replaces processes, also by PM2. --bench
-# measures. The words from `moves` on are about rooms that move; --rounds and --rooms size those with many players.
+# two and four processes; compares the 33 methods with RedisPresence; kills, stalls and replaces processes, also by PM2.
+# The words from `moves` on are about rooms that move; --rounds and --rooms size those with many players.
 # `counts` checks that each kind of reader sees the counts of clients that joins have kept out of the log.
 # `edits` moves rooms between edited releases of a game; colyseus/edits.mjs lists its options.
 # `recreate` replaces all processes and folders of a fleet with a store.
@@ -8,19 +8,18 @@
 # `oldest` plays on the first version of each line; `tools` tries Vite, devMode, a test, a debugger and the deploy script of PM2.
 # `port` plays a game with RedisPresence at the Redis ports of three nodes, and again with bound keys and kills.
 # Invariant: what cannot be installed or started fails; the redis-server beside which things are measured is the test's own.
-options="[--redis] [--bench] [--line 0.18|0.17|0.16|0.15|CORE+TRANSPORT]... [--rounds N] [--rooms N]
-  [port|play|counts|oldest|tools|compare|death|reload|query|matchmaking|idle|overload|moves|shapes|deploys|stalls|browser|deploy|kill|kill-apart|freeze|cut|cost|saving|recreate|upgrade]...
+options="[--redis] [--line 0.18|0.17|0.16|0.15|CORE+TRANSPORT]... [--rounds N] [--rooms N]
+  [port|play|counts|oldest|tools|compare|death|reload|overload|moves|shapes|deploys|stalls|browser|deploy|kill|kill-apart|freeze|cut|cost|saving|recreate|upgrade]...
   [edits [-- OPTION...]]"
 
-words=() lines=() place=embedded is_bench= rounds=2 rooms= wrapper=()
+words=() lines=() place=embedded rounds=2 rooms= wrapper=()
 while (($#)); do
   case $1 in
     --redis) place=redis ;;
-    --bench) is_bench=1 ;;
     --line) lines+=("${2:?$options}") && shift ;;
     --rounds) rounds=${2:?$options} && shift ;;
     --rooms) rooms=${2:?$options} && shift ;;
-    port | play | counts | oldest | tools | compare | death | reload | query | matchmaking | idle | overload) words+=("$1") ;;
+    port | play | counts | oldest | tools | compare | death | reload | overload) words+=("$1") ;;
     moves | shapes | deploys | stalls | browser | deploy | kill | kill-apart | freeze | cut | cost | saving) words+=("$1") ;;
     edits | recreate | upgrade) words+=("$1") ;;
     --) shift && break ;;
@@ -28,9 +27,7 @@ while (($#)); do
   esac
   shift
 done
-if ((!${#words[@]})); then
-  if [[ $is_bench ]]; then words=(query matchmaking idle); else words=(play counts oldest tools compare death reload); fi
-fi
+((${#words[@]})) || words=(play counts oldest tools compare death reload)
 ((${#lines[@]})) || lines=(0.18 0.17 0.16 0.15)
 
 [[ ${words[*]} == port ]] || command -v redis-server >/dev/null || { echo "redis-server is not installed" >&2; exit 1; }
@@ -90,7 +87,6 @@ for word in "${words[@]}"; do
     compare) [[ $place == redis ]] || run "$newest" 200 compare.mjs ;;
     death) run "$newest" 500 death.mjs "$place" ;;
     reload) [[ $place == redis ]] || run "$newest" 300 reload.mjs ;;
-    *) run "$newest" 900 bench.mjs "$word" ;;
   esac
 done
 conclude

@@ -1,13 +1,13 @@
-# Tests the adapter for Socket.IO as it is packed, on the oldest and the newest Socket.IO, beside the Redis adapter. `bench` measures.
+# Tests the adapter for Socket.IO as it is packed, on the oldest and the newest Socket.IO, beside the Redis adapter.
 # Owns: the packages under target/socketio. Does not own: the checks (bindings/node/test/socket.io).
 # Invariant: what cannot be installed or started fails.
-options="[--light] [--line oldest|newest]... [types|features|faults|recovery|forwarding|workers|kill|balancers|delay|bench]... [-- OPTIONS OF THE LAST THREE]"
+options="[--light] [--line oldest|newest]... [types|features|faults|recovery|forwarding|workers|kill|balancers|delay]... [-- OPTIONS OF THE LAST TWO]"
 
 words=() lines=()
 while (($#)); do
   case $1 in
     --line) lines+=("${2:?$options}") && shift ;;
-    types | features | faults | recovery | forwarding | workers | kill | balancers | delay | bench) words+=("$1") ;;
+    types | features | faults | recovery | forwarding | workers | kill | balancers | delay) words+=("$1") ;;
     --light) export QUORATE_TEST_LIGHT=1 ;;
     --) shift && break ;;
     *) usage "$options" ;;
@@ -42,14 +42,13 @@ types() {
 for line in "${lines[@]}"; do
   install "$line"
   for word in "${words[@]}"; do
-    [[ $line == "${lines[0]}" || ! $word =~ kill|delay|bench ]] || continue
+    [[ $line == "${lines[0]}" || ! $word =~ kill|delay ]] || continue
     [[ $line == newest || $word != balancers ]] || continue
     echo "== Socket.IO $(node -p 'require("./node_modules/socket.io/package.json").version'): $word"
     case $word in
       types) types ;;
       kill) timeout 600 node socket.io/kill.mjs ;;
       balancers | delay) node "$word.mjs" "$@" ;;
-      bench) node socket.io/bench.mjs "$@" ;;
       *) timeout 600 node --test-reporter=spec "socket.io/$word.test.mjs" ;;
     esac
     if (($? == 0)); then passed=$((passed + 1)); else failed=$((failed + 1)) && echo "FAILED  $word on the $line"; fi

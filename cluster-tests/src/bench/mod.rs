@@ -4,12 +4,9 @@
 //! `cluster-tests/bench/`. A wrong result fails a run, and a slow one does not.
 
 pub mod crowd;
-pub mod driver;
 pub mod fanout;
 pub mod loads;
 pub mod million;
-pub mod observers;
-pub mod requests;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -25,22 +22,16 @@ const LOAD_MAX: f64 = 3.0;
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "In Python: throughput, cost, memory, packets, calls, durable, scripts, leaderboard, limits, \
-    streams, rdb, jobs, voters, distance, eviction, game, joins, fleet, outages, hiqlite, instructions. \
+    streams, rdb, jobs, distance, eviction, game, joins, fleet, outages, hiqlite, instructions. \
     `bench compare` runs several, and `bench compare --help` lists their options."
 )]
 pub enum Bench {
     /// Delivery to many listeners at three processes, beside redis-server and NATS
     Fanout(fanout::Line),
-    /// Requests across processes beside redis-server, and how soon a dead responder is reported
-    Requests(requests::Line),
-    /// Matchmaking queries on one process, three nodes and a redis-server
-    Driver(driver::Line),
     /// Latency of other clients while one client runs a heavy load, compared with redis-server
     Loads(loads::Line),
     /// Memory, snapshots and the start from disk with many keys
     Million(million::Line),
-    /// Cost of observers to the leader, and their replication lag
-    Observers(observers::Line),
     /// A thousand nodes that run a game: their start, costs, deaths of replicas, and limits
     Crowd(crowd::Line),
     /// A benchmark written in Python
@@ -60,11 +51,8 @@ impl Bench {
         match self {
             Self::Crowd(line) => crowd::run(line).await,
             Self::Fanout(line) => fanout::run(line).await,
-            Self::Requests(line) => requests::run(line).await,
-            Self::Driver(line) => driver::run(line).await,
             Self::Loads(line) => loads::run(line).await,
             Self::Million(line) => million::run(line).await,
-            Self::Observers(line) => observers::run(line).await,
             Self::Other(words) => exec_suite("bench", words),
         }
     }

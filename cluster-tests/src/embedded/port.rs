@@ -1,7 +1,7 @@
 //! The client port of the embedding program, which maps RESP3 requests to Rust API calls.
 //!
 //! Requests are handled one at a time and bypass the command handling of the real Redis port.
-//! `FANOUT` and `RESPOND` belong to benchmarks.
+//! `FANOUT` belongs to `bench fanout`, and `RESPOND` to `scenario responders`.
 #![expect(clippy::wildcard_enum_match_arm, reason = "few of many kinds are meant, here and later")]
 
 use bytes::{Bytes, BytesMut};
@@ -14,8 +14,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::bench::fanout::inside::Program;
-use crate::bench::requests::peer;
 use crate::harness::failure::{Failure, Outcome};
+use crate::scenario::responders::hold_requests;
 
 /// The reply to `HELLO`, by which clients recognize this port.
 pub(crate) const GREETING: &str = "embedded";
@@ -111,9 +111,7 @@ impl Connection {
                     &mut encoder,
                 );
             }
-            (b"RESPOND", words) => {
-                write_outcome(peer::start(&self.node, words).await, &mut encoder)
-            }
+            (b"RESPOND", [name]) => write_outcome(hold_requests(&self.node, name), &mut encoder),
             (b"CAS", [key, from, value]) => match self.compare_and_set(key, from, value).await {
                 Ok(reply) => write(&reply, &mut encoder),
                 Err(text) => encoder.error(&text),

@@ -5,6 +5,7 @@
 pub mod bound;
 pub mod durable;
 pub mod rendezvous;
+pub mod responders;
 pub mod rooms;
 pub mod rounds;
 pub mod schedule;
@@ -39,6 +40,8 @@ pub enum Scenario {
     Durable(durable::DurableArgs),
     /// Starts, kills and restarts processes that find each other on this machine
     Rendezvous(rendezvous::RendezvousArgs),
+    /// Kills processes that hold a request, which must fail at once
+    Responders(responders::RespondersArgs),
     /// Plays in rooms of a Rust game through a rolling deploy and a kill
     Rooms(rooms::RoomsArgs),
     /// Repeatedly subscribes on one node and immediately publishes on another
@@ -77,6 +80,7 @@ impl Scenario {
             Self::Bound(args) => bound::run(args).await,
             Self::Durable(args) => durable::run(args).await,
             Self::Rendezvous(args) => rendezvous::run(args).await,
+            Self::Responders(args) => responders::run(args).await,
             Self::Rooms(args) => rooms::run(args).await.map(passed),
             Self::Rounds(args) => rounds::run(args).await.map(passed),
             Self::Traffic(args) => traffic::run(args, network).await.map(passed),
