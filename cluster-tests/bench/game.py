@@ -152,7 +152,8 @@ def list_calls(game: Game) -> None:
 
 
 def install_game() -> Path:
-    return install("colyseus/0.18", COLYSEUS / "packages/0.18.json", COLYSEUS / "place.mjs", *HERE.glob("game-*.mjs"))
+    scripts = [COLYSEUS / "place.mjs", COLYSEUS.parent / "launch.mjs", *HERE.glob("game-*.mjs")]
+    return install("colyseus/0.18", COLYSEUS / "packages/0.18.json", *scripts)
 
 
 def start(folder: Path, variables: dict[str, str], store: Servers, fleet: Fleet, count: int) -> tuple[Game, Game]:

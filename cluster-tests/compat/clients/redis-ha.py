@@ -8,20 +8,11 @@ import os
 import socket
 import subprocess
 import sys
-import tempfile
-import time
+
+from servers import REDIS, Servers, free_ports, until
 
 MODE, COMMAND = sys.argv[1], sys.argv[2:]
-SERVER = os.environ.get("QUORATE_REDIS_SERVER", "redis-server")
 TIMEOUT = "2000"
-
-
-def free_ports(count):
-    probes = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [probe.getsockname()[1] for probe in probes]
-    for probe in probes:
-        probe.close()
-    return ports
 
 
 def ask(port, *words):
@@ -31,47 +22,33 @@ def ask(port, *words):
         return connection.recv(65_536).decode()
 
 
-def until(what, check):
-    end = time.monotonic() + 40
-    while time.monotonic() < end:
-        try:
-            if check():
-                return
-        except OSError:
-            pass
-        time.sleep(0.05)
-    raise SystemExit(f"redis-ha: {what}: not within 40 s")
+def start(servers, port, *more):
+    (place := servers.folder / str(port)).mkdir()
+    servers.start(REDIS, *more, "--port", port, "--bind", "127.0.0.1", "--dir", place)
 
 
-def start(folder, port, *more):
-    place = os.path.join(folder, str(port))
-    os.mkdir(place)
-    command = [SERVER, *more, "--port", str(port), "--bind", "127.0.0.1", "--dir", place]
-    return subprocess.Popen(command, cwd=place, stdout=subprocess.DEVNULL)
-
-
-def sentinels(folder, ports):
+def sentinels(servers, ports):
     master, *replicas = ports[:3]
     plain = ["--save", "", "--appendonly", "no"]
-    yield start(folder, master, *plain)
+    start(servers, master, *plain)
     for port in replicas:
-        yield start(folder, port, *plain, "--replicaof", f"127.0.0.1 {master}")
+        start(servers, port, *plain, "--replicaof", f"127.0.0.1 {master}")
     until("two replicas", lambda: ask(master, "INFO", "replication").count("state=online") == 2)
     for port in ports[3:]:
-        file = os.path.join(folder, f"{port}.conf")
+        file = servers.folder / f"{port}.conf"
         with open(file, "w", encoding="ascii") as settings:
             settings.write(f"sentinel monitor mymaster 127.0.0.1 {master} 2\n")
             settings.write(f"sentinel down-after-milliseconds mymaster {TIMEOUT}\n")
-        yield start(folder, port, file, "--sentinel")
+        start(servers, port, file, "--sentinel")
     for port in ports[3:]:
         until("three Sentinels", lambda port=port: "\r\n$1\r\n2\r\n$6\r\nquorum" in ask(port, "SENTINEL", "MASTER", "mymaster"))
         until("replicas at a Sentinel", lambda port=port: ask(port, "SENTINEL", "REPLICAS", "mymaster").startswith("*2"))
 
 
-def cluster(folder, ports):
+def cluster(servers, ports):
     more = ["--save", "", "--appendonly", "no", "--cluster-enabled", "yes", "--cluster-node-timeout", TIMEOUT]
     for port, bus in zip(ports, free_ports(len(ports))):
-        yield start(folder, port, *more, "--cluster-port", str(bus))
+        start(servers, port, *more, "--cluster-port", str(bus))
     until("six servers", lambda: all("PONG" in ask(port, "PING") for port in ports))
     nodes = [f"127.0.0.1:{port}" for port in ports]
     create = ["redis-cli", "--cluster", "create", *nodes, "--cluster-replicas", "1", "--cluster-yes"]
@@ -80,19 +57,10 @@ def cluster(folder, ports):
     until("the replicas", lambda: all("master_link_status:up" in ask(port, "INFO", "replication") for port in ports[3:]))
 
 
-def main():
-    ports, running = free_ports(6), []
-    with tempfile.TemporaryDirectory() as folder:
-        try:
-            for process in {"sentinel": sentinels, "cluster": cluster}[MODE](folder, ports):
-                running.append(process)
-            list_of = lambda some: ",".join(f"127.0.0.1:{port}" for port in some)
-            places = {"QUORATE_TEST_RESP": list_of(ports[:3]), "QUORATE_TEST_SENTINELS": list_of(ports[3:])}
-            return subprocess.run(COMMAND, env={**os.environ, "QUORATE_TEST_FLAVOUR": "redis", **places}, check=False).returncode
-        finally:
-            for process in running:
-                process.kill()
-                process.wait()
-
-
-sys.exit(main())
+with Servers() as servers:
+    ports = free_ports(6)
+    {"sentinel": sentinels, "cluster": cluster}[MODE](servers, ports)
+    addresses = [f"127.0.0.1:{port}" for port in ports]
+    places = {"QUORATE_TEST_RESP": ",".join(addresses[:3]), "QUORATE_TEST_SENTINELS": ",".join(addresses[3:])}
+    code = subprocess.run(COMMAND, env={**os.environ, "QUORATE_TEST_FLAVOUR": "redis", **places}, check=False).returncode
+sys.exit(code)

@@ -4,7 +4,8 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { RedisDriver } from "@colyseus/redis-driver";
 import { finish, fragile, heard, quiet, start, step, until } from "./harness.mjs";
-import { embedded, freePort, redisServer } from "./place.mjs";
+import { freePort } from "./launch.mjs";
+import { embedded, redisServer } from "./place.mjs";
 
 /** Each returns the listing of the only room, which has so many `clients`. */
 const readers = {

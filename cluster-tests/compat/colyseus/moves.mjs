@@ -13,7 +13,8 @@ import { Client } from "@colyseus/sdk";
 import { attach, movable } from "quorate/colyseus";
 import { finish, step, until, within } from "./harness.mjs";
 import { Fleet, Player, complaints } from "./moving-fleet.mjs";
-import { embedded, freePort } from "./place.mjs";
+import { freePort } from "./launch.mjs";
+import { embedded } from "./place.mjs";
 
 const PATIENCE_MS = 60_000;
 const IMPATIENT = { hangTimeoutMs: 2_000 };

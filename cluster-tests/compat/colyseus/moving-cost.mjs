@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { finish, step, until } from "./harness.mjs";
 import { Fleet, Player, median } from "./moving-fleet.mjs";
-import { freePort } from "./place.mjs";
+import { freePort } from "./launch.mjs";
 
 const rooms = Number(process.argv[2] ?? 1000);
 const [TURNS, MESSAGES, PLAYERS, MEASURED_MS] = [5, 600, 50, 10_000];

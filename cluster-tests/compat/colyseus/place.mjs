@@ -1,12 +1,11 @@
 // Where a game process keeps what it shares with the others: a Redis address, or the cluster that it is a part of itself.
 // Owns: making presence and driver of a place, and the places of a test: its own redis-server, and an embedded cluster. Does
 // not own: game processes. Invariant: a server that is started here ends with the test.
-import { spawn } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { createServer, connect } from "node:net";
 import { randomBytes } from "node:crypto";
+import { startRedis } from "./launch.mjs";
 
 /** Where the processes of embedded clusters meet; gone with the test. */
 let folder;
@@ -52,40 +51,15 @@ export function embedded() {
   return { name: "ClusterPresence", place: () => ({ cluster: { cluster: name } }), pids: [], close: async () => {} };
 }
 
-export const freePort = () =>
-  new Promise((resolve) => {
-    const probe = createServer().listen(0, "127.0.0.1", () => {
-      const { port } = probe.address();
-      probe.close(() => resolve(port));
-    });
-  });
-
-/** A redis-server of this test's own, without persistence. */
+/** A redis-server of this test's own. */
 export async function redisServer() {
-  const port = await freePort();
-  const words = ["--port", `${port}`, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"];
-  const child = spawn("redis-server", words, { stdio: "ignore" });
-  const failed = new Promise((_, reject) => {
-    child.once("error", reject);
-    child.once("exit", (code) => reject(new Error(`redis-server ended with ${code}`)));
-  });
-  failed.catch(() => {});
-  process.once("exit", () => child.kill("SIGKILL"));
-  const open = async () => {
-    for (;;) {
-      const socket = connect(port, "127.0.0.1");
-      const up = await new Promise((done) => socket.once("connect", () => done(true)).once("error", () => done(false)));
-      socket.destroy();
-      if (up) return;
-      await new Promise((resolve) => setTimeout(resolve, 20));
-    }
-  };
-  await Promise.race([open(), failed]);
+  const server = await startRedis();
+  const address = `127.0.0.1:${server.port}`;
   return {
     name: "RedisPresence",
-    place: () => ({ redis: `127.0.0.1:${port}` }),
-    address: `127.0.0.1:${port}`,
-    pids: [child.pid],
-    close: async () => void child.kill("SIGKILL"),
+    place: () => ({ redis: address }),
+    address,
+    pids: [server.pid],
+    close: () => server.stop("SIGKILL"),
   };
 }

@@ -10,7 +10,7 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { Client } from "@colyseus/sdk";
 import { finish, fragile, heard, step, until, within } from "./harness.mjs";
-import { freePort } from "./place.mjs";
+import { freePort } from "./launch.mjs";
 
 const rounds = Number(process.argv[2] ?? 1);
 const file = (name) => fileURLToPath(new URL(name, import.meta.url));

@@ -13,7 +13,7 @@ import lodash from "lodash";
 import { ClusterDriver, ClusterPresence } from "quorate";
 import { after, attach, every, movable, save, testMove } from "quorate/colyseus";
 import { finish, step, until } from "./harness.mjs";
-import { freePort } from "./place.mjs";
+import { freePort } from "./launch.mjs";
 
 const [warnings, complaints] = [[], []];
 process.removeAllListeners("warning").on("warning", ({ message }) => warnings.push(message));

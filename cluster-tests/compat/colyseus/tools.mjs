@@ -9,7 +9,7 @@ import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "@colyseus/sdk";
 import { finish, fragile, heard, step, until } from "./harness.mjs";
-import { freePort } from "./place.mjs";
+import { freePort } from "./launch.mjs";
 
 const [deployFolder, only = ""] = process.argv.slice(2);
 

@@ -8,8 +8,8 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { digests, fill } from "./data.mjs";
 import { finish, step, until } from "./harness.mjs";
-import { freePort } from "./place.mjs";
-import { connect, folder, killAll, node, redis } from "./servers.mjs";
+import { folder, freePort, killAll } from "./launch.mjs";
+import { connect, node, redis } from "./servers.mjs";
 
 const test = (name, check) => step(name, check, 90_000).then(killAll);
 const stat = async (server, name) => Number((await server.client.info()).match(new RegExp(`\n${name}:(\\d+)`))[1]);
@@ -107,7 +107,7 @@ await test("another node continues for a killed bridge, and applies nothing twic
 });
 
 await test("a promoted node that restarts does not follow again", async () => {
-  const [old, words] = [await redis(), ["--data-dir", join(folder, "data")]];
+  const [old, words] = [await redis(), ["--data-dir", join(folder(), "data")]];
   const first = await following(old, words);
   await first.follow("--promote");
   await first.stop("SIGKILL");
@@ -153,7 +153,7 @@ await test("a promotion needs force if the cluster lacks something, or Redis is 
 });
 
 await test("a cluster that is held at level 2 refuses the newer commands of Redis, and follows the others", async () => {
-  const [old, config] = [await redis(), join(folder, "level.toml")];
+  const [old, config] = [await redis(), join(folder(), "level.toml")];
   writeFileSync(config, "[cluster]\nfeature_level_max = 2\n");
   const bridge = await following(old, ["--config", config]);
   await old.client.multi().pfadd("visitors", "ann").geoadd("places", 1, 2, "home").exec();
@@ -193,10 +193,10 @@ await test("rough trims of a stream are followed, and a backup of the replica ta
   const bridge = await following(old);
   for (let count = 0; count < 350; count++) await old.client.xadd("limit", "MAXLEN", "~", 150, "LIMIT", 200, "*", "limit", count);
   await old.client.xtrim("limit", "MAXLEN", "~", 10, "LIMIT", 100);
-  execFileSync(process.env.QUORATE_BIN, ["backup", "--http", `http://${bridge.http}`, join(folder, "backup")]);
+  execFileSync(process.env.QUORATE_BIN, ["backup", "--http", `http://${bridge.http}`, join(folder(), "backup")]);
   await bridge.follow("--promote");
   assert.deepEqual(await bridge.client.xrange("limit", "-", "+"), await old.client.xrange("limit", "-", "+"));
-  assert.equal(await (await node(["serve", "--restore", join(folder, "backup")])).client.incr("k"), 1);
+  assert.equal(await (await node(["serve", "--restore", join(folder(), "backup")])).client.incr("k"), 1);
 });
 
 const says = (bridge, text) => until(async () => text.test(await bridge.follow()));
@@ -277,7 +277,7 @@ await test("one bridge writes back at a time, and a Redis that evicts or dies co
 });
 
 await test("TLS, user and password work from [bridge], and wrong ones are named", async () => {
-  const [port, file] = [await freePort(), (name) => join(folder, name)];
+  const [port, file] = [await freePort(), (name) => join(folder(), name)];
   const make = "req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE";
   execFileSync("openssl", [...make.split(" "), "-keyout", file("key"), "-out", file("pem")], { stdio: "ignore" });
   const old = await redis(["--tls-port", port, "--tls-cert-file", file("pem"), "--tls-key-file", file("key"), "--tls-ca-cert-file", file("pem")]);

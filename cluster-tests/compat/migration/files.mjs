@@ -5,7 +5,8 @@ import { execFile } from "node:child_process";
 import { basename, dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { until } from "./harness.mjs";
-import { folder, node, redis } from "./servers.mjs";
+import { folder } from "./launch.mjs";
+import { node, redis } from "./servers.mjs";
 
 const load = ({ client }, name, reply = name) =>
   client.call(
@@ -35,18 +36,18 @@ const source = await redis();
 await load(source, "a");
 await source.client.eval("for i = 1, ARGV[1] do redis.call('set', i, string.rep('x', 100)) end", 0, keys);
 await source.client.save();
-const first = await node(["serve", "--restore", await pathOf(source), "--data-dir", join(folder, "data")]);
+const first = await node(["serve", "--restore", await pathOf(source), "--data-dir", join(folder(), "data")]);
 const second = await node(["serve"], first);
 await gives(second, "a");
 passed("--restore loads the libraries of an RDB file, and a node that joins gets them");
 
 await first.client.save();
-assert.equal(await pathOf(first), join(folder, "data", "dump.rdb"));
+assert.equal(await pathOf(first), join(folder(), "data", "dump.rdb"));
 await loadsInRedis(await pathOf(first), keys);
-await cli(second, "--rdb", join(folder, "all.rdb"));
-await loadsInRedis(join(folder, "all.rdb"), keys);
-await cli(second, "--functions-rdb", join(folder, "functions.rdb"));
-await loadsInRedis(join(folder, "functions.rdb"), 0);
+await cli(second, "--rdb", join(folder(), "all.rdb"));
+await loadsInRedis(join(folder(), "all.rdb"), keys);
+await cli(second, "--functions-rdb", join(folder(), "functions.rdb"));
+await loadsInRedis(join(folder(), "functions.rdb"), 0);
 passed("Redis loads the files of SAVE, --rdb and --functions-rdb");
 
 for (const [from, to, name] of [

@@ -3,20 +3,12 @@ import assert from "node:assert/strict";
 import { execSync, fork, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 import { createInterface } from "node:readline";
 import { after, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-
-async function freePort() {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = server.address();
-  await once(server.close(), "close");
-  return port;
-}
+import { freePort } from "../launch.mjs";
 
 const [port, http, udp] = [await freePort(), await freePort(), await freePort()];
 const page = readFileSync(new URL("../../../docs/tutorial.md", import.meta.url), "utf8")

@@ -1,24 +1,22 @@
-// Answers a game developer's questions from the page alone, in Chromium, against Colyseus under PM2: `node developer.mjs PROGRAM [folder]`.
+// Answers a game developer's questions from the page alone, in Chromium, against Colyseus under PM2: `node developer.mjs [folder]`.
 // With a folder, screenshots go there. The game is `arena.mjs`.
 // Invariant: PM2 and its processes end with the test.
 import assert from "node:assert/strict";
-import { execFile, execFileSync, spawn } from "node:child_process";
+import { execFile, execFileSync } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { createInterface } from "node:readline";
 import { setTimeout as pause } from "node:timers/promises";
 import { promisify } from "node:util";
 import { Client } from "@colyseus/sdk";
 import { launch, picture, says } from "./browser.mjs";
-import { freePort } from "./place.mjs";
+import { freePort, startNode } from "./launch.mjs";
 
-const [program, shots] = process.argv.slice(2);
+const [shots] = process.argv.slice(2);
 const PM2 = "node_modules/pm2/bin/pm2";
 const scratch = mkdtempSync(`${tmpdir()}/quorate-page-`);
 const GAME_PORT = await freePort();
-const QUORATE_URL = execFileSync(program, ["keygen", "--url", `127.0.0.1:${await freePort()}/my-game`], {
-  encoding: "utf8",
-}).trim();
+const keygen = ["keygen", "--url", `127.0.0.1:${await freePort()}/my-game`];
+const QUORATE_URL = execFileSync(process.env.QUORATE_BIN, keygen, { encoding: "utf8" }).trim();
 const env = {
   ...process.env,
   GAME_PORT,
@@ -27,16 +25,13 @@ const env = {
   PM2_HOME: `${scratch}/pm2`,
   QUORATE_RENDEZVOUS: `${scratch}/meeting`,
 };
-const flags = ["--name", "monitor", "--host", "games-1", "--resp", "127.0.0.1:0", "--http", "127.0.0.1:0"];
-const monitor = spawn(program, ["serve", ...flags], { env, stdio: ["ignore", "pipe", "inherit"] });
 const pm2 = (...words) => promisify(execFile)(process.execPath, [PM2, ...words], { env });
 process.on("exit", () => {
-  monitor.kill("SIGKILL");
   execFileSync(process.execPath, [PM2, "kill"], { env, stdio: "ignore" });
   rmSync(scratch, { recursive: true, force: true, maxRetries: 3 });
 });
 process.on("SIGTERM", () => process.exit(1));
-const { value: ready } = await createInterface(monitor.stdout)[Symbol.asyncIterator]().next();
+const monitor = await startNode(["serve", "--name", "monitor", "--host", "games-1"], { env, showsErrors: true });
 
 const game = {
   name: "game",
@@ -87,7 +82,7 @@ async function everybodyPlays() {
 }
 
 try {
-  await page.goto(`http://${ready.match(/http=(\S+)/)[1]}/`);
+  await page.goto(`http://${monitor.http}/`);
   await answers("who plays where", "calm", async () => {
     await everybodyPlays();
     await says(page, "#advice", "All is well", "5 processes are running");

@@ -1,28 +1,21 @@
-// Takes pictures of the page in five scenes, and measures what it costs: `node scenes.mjs PROGRAM FOLDER [SECONDS]`.
-// SECONDS is the length of each measurement; 0 leaves them out. They need Linux. Owns: its nodes, their traffic and made-up rooms.
+// Takes pictures of the page in five scenes: `node scenes.mjs FOLDER`. Owns: its nodes, their traffic and made-up rooms.
 // Invariants: a picture is taken once the page says what the scene is about; no node outlives the script.
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
+import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, writeFileSync } from "node:fs";
 import net from "node:net";
-import { tmpdir } from "node:os";
-import { createInterface } from "node:readline";
 import { setTimeout as pause } from "node:timers/promises";
 import { launch, picture, says } from "./browser.mjs";
+import { folder, startNode } from "./launch.mjs";
 
-const [program, shots, seconds = 30] = process.argv.slice(2);
+const [shots] = process.argv.slice(2);
 const ZONES = ["east", "north", "west"];
-const scratch = mkdtempSync(`${tmpdir()}/quorate-scenes-`);
+const scratch = folder();
 mkdirSync(shots, { recursive: true });
-writeFileSync(`${scratch}/secret`, execFileSync(program, ["keygen"]), { mode: 0o600 });
+writeFileSync(`${scratch}/secret`, execFileSync(process.env.QUORATE_BIN, ["keygen"]), { mode: 0o600 });
 
-const children = [];
 const nodes = new Set();
-process.on("exit", () => {
-  for (const child of children) child.kill("SIGKILL");
-  rmSync(scratch, { recursive: true, maxRetries: 3 });
-});
 
 const status = async ({ http }) => (await fetch(`http://${http}/status`)).json();
 const send = (socket, ...words) => socket.write(`*${words.length}\r\n${words.map((word) => `$${Buffer.byteLength(word)}\r\n${word}\r\n`).join("")}`);
@@ -35,34 +28,29 @@ async function start(place) {
   writeFileSync(config, `[node]\nlock_dir = "${scratch}/${host}"\n[[bind]]\nkey = "roomcaches"\nto = "node"\n`);
   const seeds = [...nodes].slice(0, 2).flatMap(({ cluster }) => ["--seed", cluster]);
   const flags = ["--config", config, "--secret-file", `${scratch}/secret`, "--name", name, "--zone", zone, "--host", host, ...seeds];
-  const child = spawn(program, ["serve", ...flags, "--resp", "127.0.0.1:0", "--http", "127.0.0.1:0"], { stdio: ["ignore", "pipe", "inherit"], env: { ...process.env, QUORATE_LOG: "error" } });
-  children.push(child);
-  const { value: line } = await createInterface(child.stdout)[Symbol.asyncIterator]().next();
-  assert.ok(line, `${name} did not start`);
-  const { cluster, resp, http } = Object.fromEntries(line.split(" ").map((word) => word.split("=")));
+  const { address: cluster, port, http, stop } = await startNode(["serve", ...flags], { env: { QUORATE_LOG: "error" }, showsErrors: true });
   // Nodes are killed under their clients.
-  const connect = () => net.connect(Number(resp.split(":")[1]), "127.0.0.1").on("error", () => {}).resume();
+  const connect = () => net.connect(port, "127.0.0.1").on("error", () => {}).resume();
   const signal = AbortSignal.timeout(60_000);
   while (!(await fetch(`http://${http}/readyz`, { signal })).ok) await pause(50);
   send(connect(), "SUBSCRIBE", `chat:${zone}`);
-  nodes.add({ place, name, zone, child, cluster, http, client: connect() });
+  nodes.add({ place, name, zone, stop, cluster, http, client: connect() });
 }
 
 function kill(node) {
   nodes.delete(node);
-  node.child.kill("SIGKILL");
+  node.stop("SIGKILL");
 }
 
-/** Gives the charts something to draw, until the function that it gives is called. */
+/** Gives the charts something to draw. */
 function play() {
   const any = (count) => Math.floor(Math.random() * count);
-  const timer = setInterval(() => {
+  setInterval(() => {
     const { client, zone } = [...nodes][any(nodes.size)];
     const player = `${any(200)}`;
     send(client, ...[["INCR", `score:${player}`], ["HSET", `player:${player}`, "zone", zone], ["SADD", `online:${zone}`, player]][any(3)]);
     for (let left = any(4); left > 0; left -= 1) send(client, "PUBLISH", `chat:${zone}`, "hello");
   }, 100);
-  return () => clearInterval(timer);
 }
 
 /** Lists rooms as the Redis driver of Colyseus does, spread over all nodes. */
@@ -86,49 +74,16 @@ async function shoot(name) {
   console.log(`ok    ${shots}/${name}.png`);
 }
 
-/** The processor time of all threads of a process, in milliseconds. */
-const spent = (pid) => readdirSync(`/proc/${pid}/task`).reduce((sum, task) => sum + parseInt(readFileSync(`/proc/${pid}/task/${task}/schedstat`, "utf8"), 10) / 1e6, 0);
-
-/** Prints shares of one core with the page open, and then closed. The cluster has no other work meanwhile. */
-async function measure(scene, near) {
-  if (Number(seconds) === 0) return;
-  const session = await browser.target().createCDPSession();
-  const others = [...nodes].filter((node) => node !== near);
-  const read = async () => ({
-    at: performance.now(),
-    near: spent(near.child.pid),
-    other: others.reduce((sum, { child }) => sum + spent(child.pid), 0) / others.length,
-    browser: new Map((await session.send("SystemInfo.getProcessInfo")).processInfo.map((one) => [one.id, one])),
-  });
-  await says(page, "#live", "every 5 s");
-  for (const state of ["open", "closed"]) {
-    if (state === "closed") await page.goto("about:blank");
-    // Not measured: the browser tidies up after pictures and after leaving a page.
-    await pause(seconds * 250);
-    const before = await read();
-    await pause(seconds * 1000);
-    const after = await read();
-    const share = (time) => `${((100 * time) / (after.at - before.at)).toFixed(2)} %`;
-    const all = [...after.browser.values()];
-    const used = (some) => share(some.reduce((sum, { id, cpuTime }) => sum + 1000 * (cpuTime - (before.browser.get(id)?.cpuTime ?? 0)), 0));
-    console.log(`cost  ${scene}, ${state}: its node ${share(after.near - before.near)}, each other node ${share(after.other - before.other)}, tabs ${used(all.filter(({ type }) => type === "renderer"))}, all of Chromium ${used(all)}`);
-  }
-  await open(near);
-}
-
 try {
   for (let place = 0; place < 3; place += 1) await start(place);
   const near = [...nodes][1];
-  let rest = play();
+  play();
   await open(near);
   await chartsAreDrawn();
   await says(page, "#advice", "All is well", "3 processes");
   await shoot("calm");
   assert.doesNotMatch(await says(page, "#history"), /[0-9a-f]{13}/, "processes are called by their names");
-  rest();
-  await measure("3 nodes", near);
 
-  rest = play();
   const roles = await Promise.all([...nodes].map(async (node) => (await status(node)).raft.role));
   const leader = [...nodes][roles.indexOf("leader")];
   const witness = [...nodes].find((node) => node !== leader);
@@ -149,10 +104,7 @@ try {
   listRooms(5000);
   await says(page, "#total-rooms b", "5,000");
   await shoot("5000-rooms");
-  rest();
-  await measure("30 nodes and 5,000 rooms", witness);
 
-  play();
   await chartsAreDrawn();
   for (const node of nodes) if (node.zone === leader.zone) kill(node);
   await says(page, "#advice", `Zone ${leader.zone} is gone`);
