@@ -1,8 +1,7 @@
 //! Lease reads need no round trip and are never stale after another leader is elected.
 
 use super::*;
-use crate::consensus::replica::wire::Call;
-use crate::consensus::replica::wire::VoteRequest;
+use crate::consensus::replica::wire::{Call, VoteRequest};
 
 pub(super) async fn group(network: &MemoryNetwork) -> Vec<TestNode> {
     let mut nodes = Vec::new();
@@ -77,16 +76,20 @@ async fn a_leader_gets_no_new_lease_after_starting_a_transfer() {
     let leader = nodes.iter().find(leads).unwrap();
     acquire_lease(leader).await;
     let other = nodes.iter().find(|node| address_of(node) != address_of(leader)).unwrap();
+    // After a failed transfer, the leader may win the next election, and with it a new lease.
+    let vote = leader.consensus.shared.replica.log.vote();
+    let has_same_vote = || leader.consensus.shared.replica.log.vote() == vote;
     // The transfer request never reaches its target.
     network.cut(address_of(leader), address_of(other));
     assert!(leader.consensus.shared.replica.transfer_to(other.candidate.node).await);
     assert!(leader.consensus.shared.requests.confirm_by_lease().await.is_none());
     let started = Instant::now();
     let mut confirmed = false;
-    while leads(&leader) && started.elapsed() < Duration::from_secs(1) {
+    while has_same_vote() && started.elapsed() < Duration::from_secs(1) {
         // A read confirmed by the voters would normally grant a new lease.
         confirmed |= leader.consensus.shared.requests.index_by_majority().await.is_some();
-        assert!(leader.consensus.shared.requests.confirm_by_lease().await.is_none());
+        let by_lease = leader.consensus.shared.requests.confirm_by_lease().await;
+        assert!(by_lease.is_none() || !has_same_vote());
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert!(confirmed);
