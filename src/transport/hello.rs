@@ -19,9 +19,11 @@ use crate::codec;
 use crate::ids::NodeId;
 
 /// Oldest and newest supported protocol version. The feature level governs log contents.
-const VERSIONS: (u16, u16) = (2, 4);
+const VERSIONS: (u16, u16) = (2, 5);
 /// The first protocol version that exchanges [`Capabilities`].
 pub(crate) const CAPABILITIES_SINCE: u16 = 4;
+/// The first protocol version in which messages and byte streams resume after a broken stream.
+pub(crate) const RESUMPTION_SINCE: u16 = 5;
 /// Refusal reason for a node that dialled itself. This is normal if it is one of its own seeds.
 pub(super) const SELF_DIAL: &str = "both ends are the same node";
 /// Maximum size of a hello or its reply, in bytes.
@@ -267,7 +269,7 @@ mod tests {
     fn another_version_range_is_refused_before_the_rest_is_read() {
         let local = identity("game", 1, &[]);
         let reason = validate(&local, &[0, 7, 0, 9, 0xff, 0xff]).unwrap_err();
-        assert!(reason.contains("versions 7 to 9") && reason.contains("2 to 4"), "{reason}");
+        assert!(reason.contains("versions 7 to 9") && reason.contains("2 to 5"), "{reason}");
         assert!(validate(&local, &[0, 1]).is_err());
         assert!(validate(&local, &[0, 2, 0, 2, 9, 9]).is_err());
     }

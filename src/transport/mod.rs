@@ -77,7 +77,7 @@ pub use self::datagrams::{DATAGRAM_MAX, Datagram, DatagramReport, Datagrams};
 pub use self::endpoint::Socket;
 pub use self::error::Error;
 pub use self::frame::{FrameReceiver, FrameSender};
-pub(crate) use self::hello::CAPABILITIES_SINCE;
+pub(crate) use self::hello::{CAPABILITIES_SINCE, RESUMPTION_SINCE};
 pub use self::link_faults::Link;
 pub(crate) use self::links::{LinkInfo, RoundTrips};
 use self::load::Load;
