@@ -26,7 +26,7 @@ pub struct Config {
     pub subscriber: QueueLimits,
     /// Maximum bytes queued for one peer. Default 32 MiB. Further messages are dropped and counted
     /// in the peer stream's report. A higher value lets a slow or unreachable peer tie up more
-    /// memory.
+    /// memory. Sent messages that the peer has not confirmed may take as much again.
     pub outbox_max: ByteSize,
     /// Maximum number of this node's requests in flight. Default 65,536. Further requests are
     /// rejected. A higher value uses more memory when responders are slow.

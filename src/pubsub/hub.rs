@@ -15,6 +15,7 @@ use super::light::downlinks::Downlinks;
 use super::light::intake::Intake;
 use super::light::roster::Fleet;
 use super::light::uplink::Uplink;
+use super::peers::absent::AbsentPeers;
 use super::peers::arrivals::InboundStreams;
 use super::peers::peer_stream::{Links, PeerStream};
 use super::peers::wire::Answer;
@@ -58,6 +59,7 @@ pub(super) struct State {
     pub(super) table: Table<Listener>,
     pub(super) interest: Interest,
     pub(super) peer_streams: OrdMap<NodeId, PeerStream>,
+    pub(super) absent: AbsentPeers,
     pub(super) arrivals: InboundStreams,
     /// For each publisher, the direction of its stream that leads back to it, for counts and
     /// replies.
@@ -105,6 +107,7 @@ impl Hub {
             table: Table::new(Limits::of(&config)),
             interest: Interest::new(interest::Limits::of(&config)),
             peer_streams: OrdMap::new(),
+            absent: AbsentPeers::default(),
             arrivals: InboundStreams::default(),
             return_paths: OrdMap::new(),
             graft_waiters: OrdMap::new(),
@@ -153,6 +156,7 @@ impl Hub {
         state.is_stopped = true;
         state.table.all().for_each(|listener| listener.queue.close());
         state.peer_streams.values().for_each(PeerStream::finish);
+        state.absent = AbsentPeers::default();
         state.stop_requests();
         state.graft_waiters.clear();
         state.uplink.stop();

@@ -63,6 +63,9 @@ impl State {
         let caller = if kind == Kind::Sharded { None } else { replies.take(channel) };
         let caller = caller
             .filter(|peer| run.len() == 1 && (peer == node || peer_streams.contains_key(peer)));
+        if caller.is_none() && !self.absent.is_empty() {
+            self.absent.push_messages(&frames);
+        }
         // `pruners` is a sorted subset of `peer_streams`, so one pass merges the two.
         let mut pruners = interest.pruners(kind, channel);
         let mut pending = Vec::new();

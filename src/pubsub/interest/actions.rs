@@ -151,6 +151,9 @@ impl State {
             return;
         }
         self.return_paths.remove(&publisher);
+        if is_clean {
+            self.absent.remove(publisher);
+        }
         self.notify_change();
         self.update_interest(Event::Closed { publisher, is_clean });
         self.arrivals.close(publisher, stream, is_clean);

@@ -322,6 +322,7 @@ impl State {
         for stream in self.peer_streams.values() {
             stream.outbox.push_messages(&frame);
         }
+        self.absent.push_messages(&frame);
         self.has_forwarded = true;
         self.report_loss(Path::Mesh, &Loss::Link(publisher), count);
     }

@@ -13,6 +13,7 @@ use super::wire::{Attachment, Loss};
 use crate::ids::NodeId;
 use crate::ordered::OrdMap;
 use crate::pubsub::hub::{Hub, State};
+use crate::pubsub::peers::absent::AbsentPeers;
 use crate::pubsub::peers::outbox::Outbox;
 use crate::pubsub::peers::wire::Control;
 use crate::transport::Peer;
@@ -94,7 +95,7 @@ impl Hub {
             self.relink(state);
             for node in left {
                 if !state.fleet.roster.replicas.contains_key(&node) {
-                    state.unlink(node);
+                    self.unlink_absent(state, node);
                 }
                 state.on_light_node_gone(node);
             }
@@ -124,7 +125,7 @@ impl Hub {
                     stream.is_confirmed = false;
                     request_stream(&stream.outbox);
                 }
-                _ => state.unlink(*peer),
+                _ => self.unlink_absent(state, *peer),
             }
         }
         for (peer, address) in after.iter().filter(|(peer, at)| before.get(peer) != Some(at)) {
@@ -199,6 +200,7 @@ impl State {
         while let Some(peer) = self.peer_streams.keys().next().copied() {
             self.unlink_cleanly(peer);
         }
+        self.absent = AbsentPeers::default();
         self.has_forwarded = false;
         // Keep `gateways`. Peers repeat which light nodes they serve only on a new stream, and may
         // open none if this node is promoted again soon.
@@ -225,6 +227,7 @@ impl State {
         }
         gateways.insert(node, (attachment, gateway));
         detached.remove(&node);
+        self.absent.remove(node);
         // A reply that the node awaits must not go to its former gateway.
         self.replies.clear();
         self.on_light_node_moved(node, attachment);

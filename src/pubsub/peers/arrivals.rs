@@ -3,12 +3,21 @@
 //! Only a publisher's newest stream is accepted, and its sequence numbers only grow, so no message
 //! arrives twice or out of order.
 
-use super::wire::Hello;
+use std::collections::VecDeque;
+
+use super::wire::{Hello, Repeat};
 use crate::ids::NodeId;
 use crate::ordered::OrdMap;
 
+/// How many forgotten publishers can still resume their peer stream.
+const FORGOTTEN_MAX: usize = 64;
+
 #[derive(Debug, Default)]
-pub(crate) struct InboundStreams(OrdMap<NodeId, InboundStream>);
+pub(crate) struct InboundStreams {
+    streams: OrdMap<NodeId, InboundStream>,
+    /// The last streams of forgotten publishers, oldest first. Their process may only be stopped.
+    forgotten: VecDeque<(NodeId, InboundStream)>,
+}
 
 /// Identifies one stream of a publisher. Greater means newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,11 +37,13 @@ impl StreamId {
 pub(crate) struct InboundStream {
     stream: StreamId,
     peer_stream: u64,
+    /// See [`Repeat::origin`].
+    origin: u64,
     is_open: bool,
     /// Whether the last stream ended because the publisher stopped cleanly.
     pub(crate) is_clean: bool,
     /// The expected sequence number of the next message.
-    expected: u64,
+    pub(super) expected: u64,
     pub(crate) received: u64,
     /// Number of messages known to be lost.
     pub(crate) missed: u64,
@@ -58,6 +69,23 @@ pub(crate) enum SequenceError {
 }
 
 impl InboundStreams {
+    /// Returns the first message to deliver from a stream that repeats messages. Where it
+    /// is unknown which of them were delivered, all are skipped.
+    pub(crate) fn resumption(&self, publisher: NodeId, hello: Hello, repeat: Repeat) -> u64 {
+        let forgotten = || self.forgotten.iter().find(|it| it.0 == publisher).map(|it| &it.1);
+        let last = self.streams.get(&publisher).or_else(forgotten).filter(|last| {
+            (last.stream.generation, last.origin) == (hello.generation, repeat.origin)
+        });
+        last.map_or(hello.next, |last| last.expected.max(repeat.first))
+    }
+
+    /// Records which numbering the stream that has just opened continues.
+    pub(crate) fn set_origin(&mut self, publisher: NodeId, origin: u64) {
+        if let Some(inbound) = self.streams.get_mut(&publisher) {
+            inbound.origin = origin;
+        }
+    }
+
     /// Makes a stream the publisher's current one and returns any gap before it.
     ///
     /// The gap is exact if the same peer stream reconnects. For a new peer stream or generation it
@@ -76,6 +104,7 @@ impl InboundStreams {
         let fresh = InboundStream {
             stream,
             peer_stream,
+            origin: peer_stream,
             is_open,
             is_clean,
             expected: next,
@@ -83,8 +112,9 @@ impl InboundStreams {
             missed,
         };
         let missed_start = next > 0;
-        let Some(inbound) = self.0.get_mut(&publisher) else {
-            self.0.insert(publisher, fresh);
+        let Some(inbound) = self.streams.get_mut(&publisher) else {
+            self.forgotten.retain(|(other, _)| *other != publisher);
+            self.streams.insert(publisher, fresh);
             return Ok((stream, missed_start.then_some(Gap::UNKNOWN)));
         };
         if stream < inbound.stream {
@@ -140,7 +170,7 @@ impl InboundStreams {
         publisher: NodeId,
         stream: StreamId,
     ) -> Result<&mut InboundStream, SequenceError> {
-        let inbound = self.0.get_mut(&publisher).filter(|inbound| inbound.stream == stream);
+        let inbound = self.streams.get_mut(&publisher).filter(|inbound| inbound.stream == stream);
         inbound.ok_or(SequenceError::Superseded)
     }
 
@@ -154,13 +184,17 @@ impl InboundStreams {
 
     /// Removes a publisher whose stream has ended. Returns a gap unless the end was clean.
     pub(crate) fn forget(&mut self, publisher: NodeId) -> Option<Gap> {
-        self.0.get(&publisher).filter(|inbound| !inbound.is_open)?;
-        let inbound = self.0.remove(&publisher)?;
+        self.streams.get(&publisher).filter(|inbound| !inbound.is_open)?;
+        let inbound = self.streams.remove(&publisher)?;
+        self.forgotten.extend((!inbound.is_clean).then_some((publisher, inbound)));
+        if self.forgotten.len() > FORGOTTEN_MAX {
+            self.forgotten.pop_front();
+        }
         (!inbound.is_clean).then_some(Gap::UNKNOWN)
     }
 
     pub(crate) fn get(&self, publisher: NodeId) -> Option<&InboundStream> {
-        self.0.get(&publisher)
+        self.streams.get(&publisher)
     }
 }
 
@@ -240,6 +274,26 @@ mod tests {
         let (stream, _) = arrivals.open(publisher(), hello(1, 2, 1, 0)).unwrap();
         arrivals.close(publisher(), stream, true);
         assert_eq!(arrivals.forget(publisher()), None, "it has ended cleanly");
+    }
+
+    #[test]
+    fn repeated_messages_are_taken_only_where_the_last_delivered_one_is_known() {
+        let mut arrivals = InboundStreams::default();
+        let again = hello(1, 2, 1, 9);
+        let from = |first| Repeat { origin: 1, first };
+        assert_eq!(arrivals.resumption(publisher(), again, from(0)), 9, "a restarted receiver");
+        let (stream, _) = arrivals.open(publisher(), hello(1, 1, 1, 4)).unwrap();
+        assert_eq!(arrivals.resumption(publisher(), again, from(0)), 4);
+        assert_eq!(arrivals.resumption(publisher(), again, from(6)), 6, "two are no longer kept");
+        assert_eq!(arrivals.resumption(publisher(), hello(2, 1, 1, 9), from(0)), 9);
+        assert_eq!(arrivals.resumption(publisher(), hello(1, 3, 2, 9), from(0)), 4);
+        arrivals.close(publisher(), stream, false);
+        arrivals.forget(publisher());
+        assert_eq!(arrivals.resumption(publisher(), again, from(0)), 4);
+        let (stream, _) = arrivals.open(publisher(), hello(1, 2, 1, 4)).unwrap();
+        arrivals.close(publisher(), stream, true);
+        arrivals.forget(publisher());
+        assert_eq!(arrivals.resumption(publisher(), again, from(0)), 9);
     }
 
     #[test]

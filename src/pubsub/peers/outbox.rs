@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::budget::{Budget, Charge, LIMIT_MIN};
+use super::history::History;
 use super::wire::{self, Control};
 
 /// Maximum bytes per write, unless a single frame is larger.
@@ -59,6 +60,8 @@ struct QueuedFrames {
     /// Number of messages handed to the writer.
     sent: u64,
     sent_bytes: u64,
+    /// Present if the receiver confirms messages. It has a limit of its own, of the same size.
+    history: Option<History>,
 }
 
 impl QueuedFrames {
@@ -242,6 +245,45 @@ impl Outbox {
         queue.announced
     }
 
+    /// Call after [`Outbox::start_stream`]. If the receiver `can_resume`, the unconfirmed messages
+    /// are sent again, and this returns the number at which they start.
+    pub(super) fn rewind(&self, can_resume: bool) -> Option<u64> {
+        let queue = &mut *self.queue.lock();
+        queue.history = can_resume.then(|| queue.history.take().unwrap_or_default());
+        queue.announced = queue.history.as_mut()?.rewind().unwrap_or(queue.announced);
+        Some(queue.announced)
+    }
+
+    /// Records that the receiver needs no message before `next` again.
+    pub(super) fn confirm(&self, next: u64) {
+        if let Some(history) = &mut self.queue.lock().history {
+            history.confirm(next);
+        }
+    }
+
+    pub(super) fn has_history(&self) -> bool {
+        self.queue.lock().history.is_some()
+    }
+
+    /// Discards this outbox, and returns one that continues its numbers. The queued messages count
+    /// as unconfirmed there, so only a receiver that knows the earlier ones takes them.
+    pub(super) fn take_over(&self) -> Self {
+        let mut queue = self.queue.lock();
+        let mut history = queue.history.take().unwrap_or_default();
+        for Entry { number, frame, .. } in queue.entries.drain(..) {
+            if let Some(number) = number {
+                history.push(number, frame, self.limit);
+            }
+        }
+        let mut outbox = Self::starting_at(queue.next, self.limit);
+        // The writer must not announce the drained messages as lost.
+        queue.announced = queue.next;
+        drop(queue);
+        self.discard();
+        outbox.queue.get_mut().history = Some(history);
+        outbox
+    }
+
     /// Waits for the next batch of frames, with a `Run` frame before each sequence of consecutive
     /// messages. Returns `None` once the outbox is closed and empty.
     ///
@@ -263,10 +305,13 @@ impl Outbox {
     }
 
     pub(crate) fn try_take(&self) -> Vec<Bytes> {
-        let mut frames = Vec::new();
+        let mut queue = self.queue.lock();
+        let mut frames = queue.history.as_mut().map(|it| it.take(BATCH_MAX)).unwrap_or_default();
+        if !frames.is_empty() {
+            return frames;
+        }
         let mut size = 0;
         let mut expected = None;
-        let mut queue = self.queue.lock();
         while let Some(entry) = queue.entries.front() {
             if size > 0 && size + entry.frame.len() > BATCH_MAX {
                 break;
@@ -279,6 +324,9 @@ impl Outbox {
                 }
                 expected = Some(number + 1);
                 queue.announced = number + 1;
+                if let Some(history) = &mut queue.history {
+                    history.push(number, entry.frame.clone(), self.limit);
+                }
             }
             size += entry.frame.len();
             frames.push(entry.frame);
@@ -307,6 +355,7 @@ impl Outbox {
         queue.announced = queue.next;
         queue.bytes = 0;
         queue.charge = None;
+        queue.history = None;
         drop(queue);
         self.notify.notify_one();
     }
@@ -396,6 +445,22 @@ mod tests {
             assert_eq!(runs(outbox.take().await.unwrap()), [Some(number), None]);
         }
         assert_eq!(runs(outbox.take().await.unwrap()), [Some(2), None, None]);
+    }
+
+    #[test]
+    fn unconfirmed_messages_are_repeated_only_to_a_receiver_that_can_resume() {
+        let outbox = Outbox::new(1_000);
+        let restart = |can_resume| (outbox.start_stream(), outbox.rewind(can_resume));
+        assert_eq!(restart(true), (0, Some(0)));
+        for _ in 0..4 {
+            outbox.push_message(payload(250));
+            outbox.try_take();
+        }
+        assert_eq!(restart(true), (4, Some(1)), "the history is bounded");
+        outbox.confirm(2);
+        assert_eq!(runs(outbox.try_take()), [Some(2), None, None]);
+        assert_eq!(restart(false), (4, None));
+        assert!(outbox.try_take().is_empty());
     }
 
     #[test]

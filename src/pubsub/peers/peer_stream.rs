@@ -5,7 +5,8 @@
 //! ```
 //!
 //! One task writes the peer's outbox. Invariants: there is one QUIC stream and one writer at a
-//! time, so messages arrive in order; messages on a broken stream are never sent again.
+//! time, so messages arrive in order; a new stream repeats the unconfirmed messages only to a peer
+//! that skips those it has.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -18,14 +19,15 @@ use tokio::time::{Instant, timeout};
 
 use super::arrivals::Gap;
 use super::outbox::Outbox;
-use super::wire::{self, Control, Frame, Hello};
+use super::wire::{self, Control, Frame, Hello, Repeat};
 use crate::ids::{FormationId, GroupId, NodeId};
 use crate::pubsub::hub::{Hub, State};
 use crate::pubsub::interest::Event;
 use crate::pubsub::interest::actions::{self, ProtocolError};
 use crate::pubsub::{datagram, requests};
 use crate::transport::{
-    self, CAPABILITIES_SINCE, Class, FrameReceiver, FrameSender, Peer, Purpose, Transport,
+    self, CAPABILITIES_SINCE, Class, FrameReceiver, FrameSender, Peer, Purpose, RESUMPTION_SINCE,
+    Transport,
 };
 
 /// The purpose of all peer streams. Messages belong to no Raft group or formation.
@@ -65,6 +67,8 @@ pub(crate) struct PeerStream {
     /// The id of the current or most recent QUIC stream.
     pub(crate) attempt: u64,
     pub(crate) number: u64,
+    /// See [`Repeat::origin`].
+    pub(super) origin: u64,
     /// The log position in the last [`Control::Behind`], which the peer must deliver before later
     /// frames.
     log_fence: u64,
@@ -101,6 +105,11 @@ impl PeerStream {
     /// Returns `true` if the peer is dead, or its stream has ended and is not back.
     pub(crate) const fn is_broken(&self) -> bool {
         self.is_dead || (!self.is_up && self.streams > 0)
+    }
+
+    /// Returns `true` if the peer may be alive, and would take repeated messages.
+    pub(super) fn may_resume(&self) -> bool {
+        !self.is_dead && self.outbox.has_history()
     }
 
     pub(crate) const fn take_task(&mut self) -> Option<JoinHandle<()>> {
@@ -140,7 +149,10 @@ impl Hub {
         // Start at 1 if anything was published before, so that the peer sees a gap.
         let first = u64::from(state.has_earlier_messages());
         let limit = self.config.outbox_max.as_u64();
-        let outbox = Arc::new(Outbox::starting_at(first, limit));
+        let kept = state.absent.take(peer, address);
+        let number = state.next_number();
+        let (origin, outbox) = kept.unwrap_or_else(|| (number, Outbox::starting_at(first, limit)));
+        let outbox = Arc::new(outbox);
         let task =
             self.task("outgoing messages").spawn(run(Arc::clone(self), peer, Arc::clone(&outbox)));
         let peer_stream = PeerStream {
@@ -155,7 +167,8 @@ impl Hub {
             streams: 0,
             withheld: 0,
             attempt: 0,
-            number: state.next_number(),
+            number,
+            origin,
             datagrams: Arc::default(),
             tracker: datagram::SequenceTracker::default(),
             task: Some(task),
@@ -206,6 +219,7 @@ impl State {
         if let Some(peer_stream) = self.peer_streams.get_mut(&peer) {
             peer_stream.is_dead = true;
         }
+        self.absent.remove(peer);
         self.uplink.on_death(peer);
         self.on_light_node_gone(peer);
         self.abandon_queries(peer);
@@ -234,18 +248,19 @@ impl State {
             .filter(|peer_stream| Arc::ptr_eq(&peer_stream.outbox, outbox))
     }
 
-    /// Marks the peer stream as connected and returns the hello to send.
+    /// Marks the peer stream as connected and returns the first frames to send.
     fn on_connected(
         &mut self,
         target: &Peer,
         outbox: &Arc<Outbox>,
         links: &Links,
-    ) -> Option<Hello> {
+    ) -> Option<Vec<Bytes>> {
         let peer = target.id?;
         let generation = links.generation;
         let attempt = self.next_number();
         let peer_stream = self.peer_stream(peer, outbox)?;
-        peer_stream.supports_reply_to = links.transport.version(target) >= Some(CAPABILITIES_SINCE);
+        let version = links.transport.version(target);
+        peer_stream.supports_reply_to = version >= Some(CAPABILITIES_SINCE);
         peer_stream.attempt = attempt;
         peer_stream.is_up = true;
         peer_stream.is_silent = false;
@@ -257,10 +272,19 @@ impl State {
             peer_stream: peer_stream.number,
             next: outbox.start_stream(),
         };
+        let first = outbox.rewind(version >= Some(RESUMPTION_SINCE));
+        let repeat = first.map(|first| Repeat { origin: peer_stream.origin, first });
+        let opening =
+            repeat.map_or(Control::Hello(hello), |repeat| Control::Resume { hello, repeat });
+        let mut frames = vec![wire::control(&opening)];
+        // The `Behind` frames between the repeated messages were not kept.
+        if self.logged_position > 0 && first.is_some_and(|first| first < hello.next) {
+            frames.push(wire::control(&Control::Behind { position: self.logged_position }));
+        }
         self.update_interest(Event::PeerReset(peer));
         self.update_requests(requests::Event::Up { peer, attempt });
         self.repeat_served(outbox);
-        Some(hello)
+        Some(frames)
     }
 
     /// Marks the peer stream as disconnected since `since`. Returns `true` to redial.
@@ -337,10 +361,10 @@ async fn run_stream(hub: &Arc<Hub>, peer: NodeId, outbox: &Arc<Outbox>) -> Resul
     let target = Peer { id: Some(peer), address };
     let (mut sender, mut receiver, _) =
         links.transport.open(&target, PURPOSE).await.map_err(dial_error)?;
-    let Some(hello) = hub.state().on_connected(&target, outbox, links) else { return Ok(()) };
+    let Some(opening) = hub.state().on_connected(&target, outbox, links) else { return Ok(()) };
     let result = tokio::select! {
         biased;
-        result = write(&mut sender, hello, outbox) => result,
+        result = write(&mut sender, opening, outbox) => result,
         reason = read(&mut receiver, hub, peer, outbox) => Err(reason),
     };
     result.map_err(|reason| StreamError { was_up: true, reason })
@@ -348,10 +372,10 @@ async fn run_stream(hub: &Arc<Hub>, peer: NodeId, outbox: &Arc<Outbox>) -> Resul
 
 async fn write(
     sender: &mut FrameSender,
-    hello: Hello,
+    mut opening: Vec<Bytes>,
     outbox: &Outbox,
 ) -> Result<(), transport::Error> {
-    sender.send(wire::control(&Control::Hello(hello))).await?;
+    sender.send_all(&mut opening).await?;
     while let Some(mut frames) = outbox.take().await {
         sender.send_all(&mut frames).await?;
     }
@@ -427,7 +451,9 @@ impl Hub {
                 state.update_requests(requests::Event::SeekReply { peer, id, has_responder });
             }
             Control::Refused { id, refusal } => state.on_refusal(peer, id, refusal),
+            Control::Received { next } => outbox.confirm(next),
             Control::Hello(_)
+            | Control::Resume { .. }
             | Control::Run { .. }
             | Control::Attach { .. }
             | Control::Attached { .. }

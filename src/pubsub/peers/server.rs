@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::arrivals::{SequenceError, StreamId};
-use super::wire::{self, Control, Frame, Hello, Publication, Question};
+use super::wire::{self, Control, Frame, Hello, Publication, Question, Repeat};
 use crate::ids::NodeId;
 use crate::pubsub::hub::{Hub, State};
 use crate::pubsub::interest::actions::{ProtocolError, ReturnPath};
@@ -24,6 +24,9 @@ use crate::transport::{FrameReceiver, FrameSender, Inbound, Remote};
 /// Capacity of a return path (the queue of frames back to the publisher) in bytes, raised if needed
 /// to fit two maximum-size messages.
 const RETURN_PATH_CAPACITY: u64 = 32 * 1024 * 1024;
+/// Messages are confirmed once the frames add up to this many bytes. Each batch counts as at least
+/// `CONFIRM_BYTES / BATCH_MAX`.
+const CONFIRM_BYTES: usize = 32 * 1024;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 /// Above this round-trip time, a publisher that awaits a count is told to stop sending a channel (a
 /// prune) at the first message without a subscriber. That spares its later publishes the round
@@ -127,17 +130,42 @@ async fn serve_stream(
     let hello = timeout(HELLO_TIMEOUT, receive_hello(receiver))
         .await
         .map_err(|_| ServeError::NoHello)??;
-    let Some(hello) = hello else { return Ok(()) };
-    let stream = hub.state().open(remote.id, hello, return_path)?;
+    let Some((mut hello, repeat)) = hello else { return Ok(()) };
+    let stream = {
+        let mut state = hub.state();
+        if let Some(repeat) = repeat {
+            hello.next = state.arrivals.resumption(remote.id, hello, repeat);
+        }
+        let stream = state.open(remote.id, hello, return_path)?;
+        state.arrivals.set_origin(remote.id, repeat.map_or(hello.peer_stream, |it| it.origin));
+        stream
+    };
     tracing::debug!(peer = %remote.id, ?hello, "accepted its peer stream");
-    let is_clean = false;
-    Reader { hub, remote, stream, is_clean, return_path, stuck_at: None }.run(receiver).await
+    let mut reader = Reader {
+        hub,
+        remote,
+        stream,
+        is_clean: false,
+        return_path,
+        stuck_at: None,
+        start: repeat.map(|_| hello.next),
+        repeats: 0,
+        unconfirmed_bytes: 0,
+    };
+    if repeat.is_some_and(|repeat| repeat.first < hello.next) {
+        reader.confirm();
+    }
+    reader.run(receiver).await
 }
 
-async fn receive_hello(receiver: &mut FrameReceiver) -> Result<Option<Hello>, ServeError> {
+/// Returns the hello, and what is repeated if the publisher resumes.
+async fn receive_hello(
+    receiver: &mut FrameReceiver,
+) -> Result<Option<(Hello, Option<Repeat>)>, ServeError> {
     let Some(frame) = receiver.receive().await? else { return Ok(None) };
     match wire::decode(frame)? {
-        Frame::Control(Control::Hello(hello)) => Ok(Some(hello)),
+        Frame::Control(Control::Hello(hello)) => Ok(Some((hello, None))),
+        Frame::Control(Control::Resume { hello, repeat }) => Ok(Some((hello, Some(repeat)))),
         Frame::Control(_) | Frame::Message(_) | Frame::Request(_) | Frame::Reply(_) => {
             Err(ServeError::UnexpectedFrame)
         }
@@ -177,12 +205,18 @@ struct Reader<'a> {
     return_path: &'a ReturnPath,
     /// The applied position at which the last wait for the log timed out.
     stuck_at: Option<u64>,
+    /// If the publisher repeats messages, the number of the first one to deliver.
+    start: Option<u64>,
+    /// How many messages of the current run come before `start`.
+    repeats: u64,
+    unconfirmed_bytes: usize,
 }
 
 impl Reader<'_> {
     async fn run(&mut self, receiver: &mut FrameReceiver) -> Result<(), ServeError> {
         while let Some(first) = receiver.receive().await? {
             let more = receiver.receive_ready(BATCH_MAX)?;
+            let size = first.len() + more.iter().map(Bytes::len).sum::<usize>();
             let mut frames = std::iter::once(first).chain(more);
             loop {
                 let FrameBatch { questions, fence, .. } = self.process_batch(&mut frames)?;
@@ -192,9 +226,36 @@ impl Reader<'_> {
                 let Some(position) = fence else { break };
                 self.await_log(position).await;
             }
+            if self.start.is_some() {
+                self.unconfirmed_bytes += size.max(CONFIRM_BYTES / BATCH_MAX);
+                if self.unconfirmed_bytes >= CONFIRM_BYTES {
+                    self.confirm();
+                }
+            }
         }
         self.is_clean = true;
         Ok(())
+    }
+
+    /// Lets the publisher drop the messages that have arrived.
+    fn confirm(&mut self) {
+        self.unconfirmed_bytes = 0;
+        if let Some(next) = self.hub.state().arrivals.get(self.remote.id).map(|it| it.expected) {
+            // If it is dropped, the next one makes up for it.
+            let _full = self.return_path.outbox.push_control(&Control::Received { next });
+        }
+    }
+
+    /// Follows the numbers of repeated messages. Returns `true` if `frame` is to be skipped.
+    fn is_repeat(&mut self, frame: &Frame) -> bool {
+        if let Frame::Control(Control::Run { first }) = frame {
+            self.repeats = self.start.map_or(0, |start| start.saturating_sub(*first));
+            return self.repeats > 0;
+        }
+        let is_repeat = self.repeats > 0
+            && matches!(frame, Frame::Message(_) | Frame::Control(Control::Lost { .. }));
+        self.repeats -= u64::from(is_repeat);
+        is_repeat
     }
 
     /// Waits up to `causal_wait_max` for the log's messages up to `position` to be delivered. Skips
@@ -209,7 +270,10 @@ impl Reader<'_> {
 
     /// Processes frames under one lock, up to the next one that must wait for the log, and replies
     /// with their counts. Returns the work that must happen outside the lock.
-    fn process_batch(&self, frames: impl Iterator<Item = Bytes>) -> Result<FrameBatch, ServeError> {
+    fn process_batch(
+        &mut self,
+        frames: impl Iterator<Item = Bytes>,
+    ) -> Result<FrameBatch, ServeError> {
         let mut batch = FrameBatch::default();
         let mut state = self.hub.state();
         state.arrivals.check(self.remote.id, self.stream)?;
@@ -228,13 +292,16 @@ impl Reader<'_> {
     }
 
     fn process_frames(
-        &self,
+        &mut self,
         state: &mut State,
         frames: impl Iterator<Item = Bytes>,
         batch: &mut FrameBatch,
     ) -> Result<(), ServeError> {
         for frame in frames {
             let frame = wire::decode(frame)?;
+            if self.is_repeat(&frame) {
+                continue;
+            }
             if let Frame::Message(publication) = frame {
                 if !batch.continues_run(&publication) {
                     self.deliver(state, batch);
@@ -332,6 +399,8 @@ impl Reader<'_> {
                 state.execute(actions)?;
             }
             Control::Hello(_)
+            | Control::Resume { .. }
+            | Control::Received { .. }
             | Control::Query { .. }
             | Control::Behind { .. }
             | Control::Counts(_)

@@ -67,8 +67,8 @@ impl Publication {
     }
 }
 
-/// A control frame. `Counts`, `Answer`, `SeekReply`, `Refused`, `Prune` and `Graft` travel back to
-/// the publisher; the publisher sends all others.
+/// A control frame. `Counts`, `Answer`, `SeekReply`, `Refused`, `Prune`, `Graft` and `Received`
+/// travel back to the publisher; the publisher sends all others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Control {
     Hello(Hello),
@@ -150,6 +150,15 @@ pub(crate) enum Control {
         publisher: NodeId,
         count: Option<u64>,
     },
+    /// Replaces `Hello` from protocol version 5 on.
+    Resume {
+        hello: Hello,
+        repeat: Repeat,
+    },
+    /// The receiver needs no message before `next` again. Sent only after `Resume`.
+    Received {
+        next: u64,
+    },
 }
 
 /// The first frame of each QUIC stream of a peer stream.
@@ -163,6 +172,16 @@ pub(crate) struct Hello {
     pub(crate) peer_stream: u64,
     /// The sequence number at which this stream starts.
     pub(crate) next: u64,
+}
+
+/// The messages that a stream sends again. The receiver skips those that it may have delivered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Repeat {
+    /// The id of the peer stream that began the numbering. The one to a returning peer has a new id
+    /// but continues the numbers.
+    pub(crate) origin: u64,
+    /// The number of the first repeated message. They end before [`Hello::next`].
+    pub(crate) first: u64,
 }
 
 /// A query about a node's local subscribers.
@@ -346,6 +365,9 @@ mod tests {
         check(Frame::Message(publication), "00010000000000000102000000000000000300000000");
         let hello = Hello { generation: 300, attempt: 2, peer_stream: 1, next: 7 };
         check(Frame::Control(Control::Hello(hello)), "010100fb2c01020107");
+        let repeat = Repeat { origin: 1, first: 5 };
+        check(Frame::Control(Control::Resume { hello, repeat }), "010112fb2c010201070105");
+        check(Frame::Control(Control::Received { next: 7 }), "01011307");
         check(Frame::Control(Control::Run { first: 5 }), "01010105");
         check(Frame::Control(Control::Attach { id: 9 }), "01010209");
         check(Frame::Control(Control::Attached { id: 9 }), "01010309");

@@ -258,23 +258,25 @@ async fn partitioned_node_reports_loss_from_unknown_publishers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn broken_link_reports_the_number_of_lost_messages() {
+async fn messages_on_a_broken_link_are_sent_again() {
     let network = MemoryNetwork::new(38);
     let nodes = nodes(&network, 2).await;
     let subscriber = nodes[0].subscriber();
-    let idle = nodes[0].subscriber();
     listen(&subscriber, Kind::Channel, "news");
+    publish(&nodes[1], "news", "once");
+    assert_eq!(next_payload(&subscriber).await, "once");
     network.cut(address(2), address(1));
     for _ in 0..3 {
-        publish(&nodes[1], "news", "lost");
+        publish(&nodes[1], "news", "late");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     wait_until("the end", || !report(&nodes[1], 1).is_up).await;
     network.heal();
-    assert_eq!(next_loss(&subscriber).await, link_loss(2, Some(3)));
+    for _ in 0..3 {
+        assert_eq!(next_payload(&subscriber).await, "late");
+    }
     publish(&nodes[1], "news", "hi");
     assert_eq!(next_payload(&subscriber).await, "hi");
-    assert_eq!(idle.try_receive(), Ok(None), "who listens to nothing misses nothing");
 }
 
 #[tokio::test(start_paused = true)]
@@ -397,7 +399,7 @@ async fn listener_that_sends_invalid_control_frames_loses_the_stream() {
     let mut attempts = BTreeSet::new();
     for control in broken {
         let mut stream = timeout(TIMEOUT, incoming.accept()).await.unwrap().unwrap();
-        let Control::Hello(hello) = receive_control(&mut stream.receiver).await else {
+        let Control::Resume { hello, .. } = receive_control(&mut stream.receiver).await else {
             panic!("no hello")
         };
         assert!(attempts.insert(hello.attempt));
@@ -405,7 +407,7 @@ async fn listener_that_sends_invalid_control_frames_loses_the_stream() {
         assert!(timeout(TIMEOUT, stream.receiver.receive()).await.unwrap().is_err(), "{control:?}");
     }
     let mut stream = timeout(TIMEOUT, incoming.accept()).await.unwrap().unwrap();
-    let Control::Hello(hello) = receive_control(&mut stream.receiver).await else {
+    let Control::Resume { hello, .. } = receive_control(&mut stream.receiver).await else {
         panic!("no hello")
     };
     let names = vec![(Kind::Channel, Bytes::from_static(b"c"))];
