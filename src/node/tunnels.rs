@@ -1,7 +1,7 @@
 //! Byte streams between the nodes of the cluster.
 //!
 //! Invariant: a stream closes when the session of either end does, so a peer's death is visible as
-//! soon as the cluster detects it.
+//! soon as the cluster detects it. A resumable stream pauses instead, until its user gives up.
 
 use std::collections::BTreeSet;
 

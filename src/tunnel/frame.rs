@@ -10,7 +10,8 @@ pub(super) const WINDOW: usize = 64 * 1024;
 /// Maximum bytes that a stream sends per round-robin turn.
 pub(super) const DATA_MAX: usize = 16 * 1024;
 
-/// A stream ID, chosen by the dialling end, and a message about that stream.
+/// A stream ID, chosen by the dialling end, and a message about that stream. Messages about the
+/// whole link have the ID 0.
 pub(super) type Frame = (u64, Message);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +28,17 @@ pub(super) enum Message {
     End,
     /// The sender has finished both writing and reading.
     Close,
+    /// The stream has failed at the sender. This and the following need protocol version 5.
+    Reset,
+    /// The first frame of a link that can resume, with a number that the dialling end has chosen.
+    Begin(u64),
+    /// The first frame of a later transport stream of `link`. `received` is as in `Received`.
+    Resume {
+        link: u64,
+        received: u64,
+    },
+    /// The sender has received this many frames about streams. It is also the reply to `Resume`.
+    Received(u64),
 }
 
 #[cfg(test)]
@@ -49,5 +61,10 @@ mod tests {
             messages.into_iter().flat_map(|it| codec::encode(&(7_u64, it))).collect();
         let golden = b"\x01\x07\x00\x01s\x01\x07\x01\x01\x07\x02\x01r\x01\x07\x03\x01d\x01\x07\x04\x09\x01\x07\x05\x01\x07\x06";
         assert_eq!(bytes, golden);
+        let resume = Message::Resume { link: 1, received: 2 };
+        let messages = [Message::Reset, Message::Begin(1), resume, Message::Received(2)];
+        let bytes: Vec<u8> =
+            messages.into_iter().flat_map(|it| codec::encode(&(0_u64, it))).collect();
+        assert_eq!(bytes, b"\x01\x00\x07\x01\x00\x08\x01\x01\x00\x09\x01\x02\x01\x00\x0a\x02");
     }
 }

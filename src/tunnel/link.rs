@@ -5,21 +5,20 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::{fmt, io};
 
 use bytes::{Buf, Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::io::ReadBuf;
 use tokio::sync::{Notify, watch};
 
 use super::frame::{DATA_MAX, Frame, Message, WINDOW};
 use super::{ByteStream, Error, SERVICE_LEN_MAX, Services};
-use crate::codec;
 use crate::ids::NodeId;
 use crate::ordered::OrdMap;
-use crate::transport::{FrameReceiver, FrameSender};
 
 /// How many streams one node may have open to another.
 const STREAMS_MAX: usize = 16_384;
@@ -28,6 +27,16 @@ const BATCH_MAX: usize = 64 * 1024;
 /// If either end is a light node, a link ends after this many idle checks without a stream, or
 /// about 30 s. Until then, keeping its connection is cheaper than another handshake.
 const IDLE_CHECKS_MAX: u32 = 8;
+
+/// Makes a future that completes when a paused link is no longer worth waiting for.
+#[derive(Clone)]
+pub(super) struct GiveUp(pub(super) Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>);
+
+impl fmt::Debug for GiveUp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("GiveUp")
+    }
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum EndState {
@@ -54,6 +63,10 @@ struct StreamState {
     local_sent: EndState,
     remote: EndState,
     is_queued: bool,
+    /// Whether the stream waits while its link is paused.
+    is_resumable: bool,
+    /// Whether the stream has failed although its link goes on.
+    is_reset: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
@@ -61,6 +74,12 @@ struct StreamState {
 impl StreamState {
     fn wake(&mut self) {
         self.reader.take().into_iter().chain(self.writer.take()).for_each(Waker::wake);
+    }
+
+    fn reset(&mut self) {
+        self.is_reset = true;
+        self.outbox = BytesMut::new();
+        self.wake();
     }
 
     fn next_message(&mut self) -> Option<Message> {
@@ -85,6 +104,11 @@ impl StreamState {
     fn handle(&mut self, message: Message) -> Result<(), &'static str> {
         match message {
             Message::Open(_) => return Err("opened a stream against the rules"),
+            Message::Begin(_) | Message::Resume { .. } | Message::Received(_) => {
+                return Err("sent a frame about the link on a stream");
+            }
+            _ if self.is_reset => {}
+            Message::Reset => self.reset(),
             Message::Accept => self.open_result = Some(Ok(())),
             Message::Refuse(reason) => self.open_result = Some(Err(reason)),
             Message::Data(bytes) if self.inbox.len() + self.credit_owed + bytes.len() > WINDOW => {
@@ -108,12 +132,14 @@ impl StreamState {
 struct StreamTable {
     streams: OrdMap<u64, StreamState>,
     last_id: u64,
-    /// `Open`, `Accept` and `Refuse` frames, sent ahead of all others.
+    /// `Open`, `Accept`, `Refuse` and `Reset` frames, sent ahead of all others.
     handshakes: Vec<Frame>,
     /// Round-robin queue of the streams that may have something to send.
     send_queue: VecDeque<u64>,
     /// The idle checks since the last use.
     idle_checks: u32,
+    /// Comes from the stream that was last made resumable.
+    give_up: Option<GiveUp>,
 }
 
 /// One end of a link.
@@ -121,16 +147,21 @@ struct StreamTable {
 pub(super) struct Link {
     /// The node at the other end.
     pub(super) node: NodeId,
+    /// Whether both ends can continue the link on a new transport stream.
+    pub(super) can_resume: bool,
     table: Mutex<StreamTable>,
-    send_ready: Notify,
+    pub(super) send_ready: Notify,
     failure: watch::Sender<Option<String>>,
+    /// Why the link is paused, if it is.
+    pause: watch::Sender<Option<String>>,
 }
 
 impl Link {
-    pub(super) fn new(node: NodeId) -> Self {
+    pub(super) fn new(node: NodeId, can_resume: bool) -> Self {
         let table = Mutex::default();
         let failure = watch::Sender::new(None);
-        Self { node, table, send_ready: Notify::new(), failure }
+        let pause = watch::Sender::new(None);
+        Self { node, can_resume, table, send_ready: Notify::new(), failure, pause }
     }
 
     pub(super) fn is_up(&self) -> bool {
@@ -149,7 +180,7 @@ impl Link {
     }
 
     /// Counts an idle check. Returns `true` if the link is to end.
-    fn check_idle(&self) -> bool {
+    pub(super) fn check_idle(&self) -> bool {
         let mut table = self.table.lock();
         table.idle_checks = if table.streams.is_empty() { table.idle_checks + 1 } else { 0 };
         table.idle_checks >= IDLE_CHECKS_MAX
@@ -164,10 +195,55 @@ impl Link {
         self.table.lock().streams.values_mut().for_each(StreamState::wake);
     }
 
-    fn check_up(&self) -> io::Result<()> {
-        let broken =
-            |reason: &String| Err(io::Error::new(io::ErrorKind::ConnectionReset, reason.clone()));
-        self.failure.borrow().as_ref().map_or(Ok(()), broken)
+    /// Pauses the link, and fails the streams that are not resumable. If none is, the link fails.
+    pub(super) fn interrupt(&self, reason: &str) {
+        let mut table = self.table.lock();
+        if !table.streams.values().any(|state| state.is_resumable && !state.is_reset) {
+            drop(table);
+            return self.fail(reason);
+        }
+        let StreamTable { streams, handshakes, .. } = &mut *table;
+        for (id, state) in streams.iter_mut().filter(|(_, it)| !it.is_resumable && !it.is_reset) {
+            state.reset();
+            handshakes.push((*id, Message::Reset));
+        }
+        self.pause.send_replace(Some(reason.to_owned()));
+    }
+
+    pub(super) fn set_resumable(&self, id: u64, give_up: GiveUp) {
+        if self.can_resume {
+            self.table.lock().give_up = Some(give_up);
+            self.with_stream(id, |state| state.is_resumable = true);
+        }
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.pause.borrow().is_some() && self.is_up()
+    }
+
+    /// Waits until the link is paused, and returns the reason.
+    pub(super) async fn paused(&self) -> String {
+        let mut pause = self.pause.subscribe();
+        let reason = pause.wait_for(Option::is_some).await;
+        reason.ok().and_then(|reason| reason.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn end_pause(&self) {
+        self.pause.send_replace(None);
+    }
+
+    /// Waits until the users of the resumable streams give up on this pause.
+    pub(super) async fn given_up(&self) {
+        let give_up = self.table.lock().give_up.clone();
+        if let Some(GiveUp(give_up)) = give_up {
+            give_up().await;
+        }
+    }
+
+    fn check_up(&self, state: &StreamState) -> io::Result<()> {
+        let reset = || format!("the stream to node {} broke: its link was interrupted", self.node);
+        let reason = self.failure.borrow().clone().or_else(|| state.is_reset.then(reset));
+        reason.map_or(Ok(()), |reason| Err(io::Error::new(io::ErrorKind::ConnectionReset, reason)))
     }
 
     /// Runs `f` on a stream, then queues the stream if it has something to send.
@@ -208,7 +284,7 @@ impl Link {
                 if let Some(answer) = state.open_result.take() {
                     return Poll::Ready(answer.map_err(refused));
                 }
-                self.check_up().map_err(|error| Error::Unreachable(error.to_string()))?;
+                self.check_up(state).map_err(|error| Error::Unreachable(error.to_string()))?;
                 state.reader = Some(context.waker().clone());
                 Poll::Pending
             })
@@ -224,7 +300,7 @@ impl Link {
     ) -> Poll<io::Result<()>> {
         self.with_stream(id, |state| {
             if state.inbox.is_empty() && state.remote == EndState::Open {
-                self.check_up()?;
+                self.check_up(state)?;
                 state.reader = Some(context.waker().clone());
                 return Poll::Pending;
             }
@@ -247,7 +323,7 @@ impl Link {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.with_stream(id, |state| {
-            self.check_up()?;
+            self.check_up(state)?;
             if state.local != EndState::Open || state.remote == EndState::Closed {
                 let text = format!("the stream to node {} is closed", self.node);
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::BrokenPipe, text)));
@@ -281,7 +357,7 @@ impl Link {
         }
     }
 
-    fn next_batch(&self) -> Vec<Frame> {
+    pub(super) fn next_batch(&self) -> Vec<Frame> {
         let table = &mut *self.table.lock();
         let mut frames = std::mem::take(&mut table.handshakes);
         let mut size = 0;
@@ -305,7 +381,7 @@ impl Link {
     }
 
     /// Handles a received frame. Only the accepting end has `services`.
-    fn handle_frame(
+    pub(super) fn handle_frame(
         self: &Arc<Self>,
         (id, message): Frame,
         services: Option<&Services>,
@@ -336,57 +412,9 @@ impl Link {
         Ok(())
     }
 
-    async fn failed(&self) {
+    pub(super) async fn failed(&self) {
         // Cannot fail, because `self` owns the sender.
         let _failed = self.failure.subscribe().wait_for(Option::is_some).await.map(drop);
-    }
-
-    pub(super) async fn run(
-        self: Arc<Self>,
-        mut sender: FrameSender,
-        mut receiver: FrameReceiver,
-        services: Option<Arc<Services>>,
-    ) {
-        let timer = sender.idle_timer();
-        let unused = async {
-            while !self.check_idle() {
-                timer.tick().await;
-            }
-        };
-        let sending = async {
-            loop {
-                let mut frames = self.outgoing().await.iter().map(codec::encode).collect();
-                if let Err(error) = sender.send_all(&mut frames).await {
-                    return error.to_string();
-                }
-            }
-        };
-        let receiving = async {
-            loop {
-                let frame = match receiver.receive().await {
-                    Ok(Some(frame)) => codec::decode(&frame).map_err(|_| "sent a malformed frame"),
-                    Ok(None) => Err("ended the link"),
-                    Err(error) => return error.to_string(),
-                };
-                if let Err(violation) =
-                    frame.and_then(|frame| self.handle_frame(frame, services.as_deref()))
-                {
-                    return format!("the other node {violation}");
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            () = self.failed() => {}
-            reason = receiving => self.fail(&reason),
-            reason = sending => self.fail(&reason),
-            // Only the dialling end may close an idle link. It alone opens streams, so the other
-            // end cannot know whether a new one is on its way.
-            () = unused, if services.is_none() => {
-                self.fail("it was not used");
-                sender.finish();
-            }
-        }
     }
 }
 
@@ -416,7 +444,7 @@ mod tests {
 
     #[test]
     fn protocol_violations_are_detected() {
-        let link = Arc::new(Link::new(NodeId::from_random(1)));
+        let link = Arc::new(Link::new(NodeId::from_random(1), false));
         let services = Services::default();
         let (listener, _inbox) = tokio::sync::mpsc::channel(1);
         services.0.lock().insert("s".into(), listener);

@@ -2,16 +2,19 @@
 //! player.
 //!
 //! All streams from one node to another share one transport stream, the *link*, which has a lower
-//! priority than votes and the log. A stalled reader blocks only its own stream.
+//! priority than votes and the log. A stalled reader blocks only its own stream. A link with a
+//! [resumable](ByteStream::set_resumable) stream can continue on a new transport stream.
 //!
 //! ```text
 //! ByteStream ─► link (buffers, flow control) ─► frame ─► transport ─► link ─► ByteStream ◄─ Listener::accept
 //! ```
 
+mod carrier;
 mod frame;
 mod link;
 mod stream;
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -20,12 +23,17 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use self::carrier::{Carrier, End, Resumption};
+use self::frame::{Frame, Message};
 use self::link::Link;
 pub use self::stream::ByteStream;
+use crate::codec;
 use crate::ids::{FormationId, GroupId, NodeId};
 use crate::ordered::OrdMap;
-use crate::transport::{self, Class, Inbound, Peer, Purpose, Transport};
+use crate::transport::{self, Class, Inbound, Peer, Purpose, RESUMPTION_SINCE, Transport};
 
+const PURPOSE: Purpose =
+    Purpose { class: Class::Tunnel, group: GroupId(0), formation: FormationId::NONE };
 const SERVICE_LEN_MAX: usize = 255;
 /// How many streams may wait for [`Listener::accept`].
 const BACKLOG_MAX: usize = 4096;
@@ -97,10 +105,21 @@ impl Services {
 type OutboundLink = Arc<tokio::sync::Mutex<Weak<Link>>>;
 
 #[derive(Debug)]
+struct InboundLink {
+    number: u64,
+    link: Weak<Link>,
+    resumptions: mpsc::Sender<Resumption>,
+}
+
+#[derive(Debug)]
 pub(crate) struct Tunnels {
-    transport: Transport,
+    transport: Arc<Transport>,
     services: Arc<Services>,
     outbound: Mutex<OrdMap<NodeId, OutboundLink>>,
+    /// The number of the next outbound link.
+    next_number: AtomicU64,
+    /// The newest link of each node that can resume it.
+    inbound: Mutex<OrdMap<NodeId, InboundLink>>,
     /// Inbound and outbound links. Each lives as long as its task or one of its streams.
     links: Mutex<Vec<Weak<Link>>>,
 }
@@ -117,9 +136,14 @@ fn check_service(service: &[u8]) -> Result<Bytes, Error> {
 
 impl Tunnels {
     pub(crate) fn new(transport: Transport) -> Self {
-        let outbound = Mutex::default();
-        let links = Mutex::default();
-        Self { transport, services: Arc::default(), outbound, links }
+        Self {
+            transport: Arc::new(transport),
+            services: Arc::default(),
+            outbound: Mutex::default(),
+            next_number: AtomicU64::new(0),
+            inbound: Mutex::default(),
+            links: Mutex::default(),
+        }
     }
 
     pub(crate) fn listen(&self, service: &[u8]) -> Result<Listener, Error> {
@@ -154,8 +178,8 @@ impl Tunnels {
             return Ok(link);
         }
         let link = if node == self.transport.identity().node {
-            let near = self.new_link(node);
-            let far = self.new_link(node);
+            let near = self.new_link(node, false);
+            let far = self.new_link(node, false);
             self.transport.task("local tunnel").spawn(link::run_loopback(
                 Arc::clone(&near),
                 far,
@@ -163,10 +187,7 @@ impl Tunnels {
             ));
             near
         } else {
-            let group = GroupId::default();
-            let formation = FormationId::NONE;
-            let opened =
-                self.transport.open(peer, Purpose { class: Class::Tunnel, group, formation });
+            let opened = self.transport.open(peer, PURPOSE);
             let (sender, receiver, _) = opened.await.map_err(|error| {
                 let is_refused = matches!(error, transport::Error::Refused { .. });
                 if is_refused {
@@ -175,16 +196,20 @@ impl Tunnels {
                     Error::Unreachable(error.to_string())
                 }
             })?;
-            let link = self.new_link(node);
-            self.transport.task("tunnel link").spawn(Arc::clone(&link).run(sender, receiver, None));
+            let link = self.new_link(node, self.transport.version(peer) >= Some(RESUMPTION_SINCE));
+            let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+            let transport = Arc::downgrade(&self.transport);
+            let end = End::Dialling { transport, peer: *peer, number };
+            let run = carrier::run(Arc::clone(&link), Carrier { sender, receiver }, end);
+            self.transport.task("tunnel link").spawn(run);
             link
         };
         *outbound = Arc::downgrade(&link);
         Ok(link)
     }
 
-    fn new_link(&self, node: NodeId) -> Arc<Link> {
-        let link = Arc::new(Link::new(node));
+    fn new_link(&self, node: NodeId, can_resume: bool) -> Arc<Link> {
+        let link = Arc::new(Link::new(node, can_resume));
         let mut links = self.links.lock();
         links.retain(|link| link.strong_count() > 0);
         links.push(Arc::downgrade(&link));
@@ -193,21 +218,62 @@ impl Tunnels {
 
     /// Serves a link that another node has dialled, until it ends.
     pub(crate) async fn serve(&self, inbound: Inbound) {
-        let Inbound { remote, sender, receiver, .. } = inbound;
-        self.new_link(remote.id).run(sender, receiver, Some(Arc::clone(&self.services))).await;
+        let Inbound { remote, sender, mut receiver, .. } = inbound;
+        let Ok(Some(first)) = receiver.receive().await else { return };
+        let Ok(first) = codec::decode::<Frame>(&first) else { return };
+        let carrier = Carrier { sender, receiver };
+        if let (_, Message::Resume { link, received }) = first {
+            return self.resume(remote.id, link, (carrier, received));
+        }
+        let link = self.new_link(remote.id, matches!(first, (_, Message::Begin(_))));
+        let (sender, resumptions) = mpsc::channel(1);
+        if let (_, Message::Begin(number)) = first {
+            let entry = InboundLink { number, link: Arc::downgrade(&link), resumptions: sender };
+            let mut inbound = self.inbound.lock();
+            inbound.retain(|_, entry| !entry.resumptions.is_closed());
+            // This ends any pause of the node's previous link, which it has given up.
+            inbound.insert(remote.id, entry);
+        } else if link.handle_frame(first, Some(&self.services)).is_err() {
+            return;
+        }
+        let end = End::Accepting { services: Arc::clone(&self.services), resumptions };
+        Box::pin(carrier::run(link, carrier, end)).await;
     }
 
-    /// Fails all streams to and from the nodes for which `is_gone` returns `true`.
+    /// Passes a new transport stream to its link, or finishes it if that link is gone.
+    fn resume(&self, node: NodeId, number: u64, (mut carrier, received): Resumption) {
+        let inbound = self.inbound.lock();
+        let entry = inbound.get(&node).filter(|entry| entry.number == number);
+        let link = entry.and_then(|entry| entry.link.upgrade()).filter(|link| link.is_up());
+        let Some((entry, link)) = entry.zip(link) else { return carrier.sender.finish() };
+        // This end may not have noticed the break yet.
+        link.interrupt("the other node has lost the link");
+        // If that fails, the stream is dropped, and the other node tries again.
+        let _full = entry.resumptions.try_send((carrier, received));
+    }
+
+    /// Interrupts the links to and from the nodes for which `is_gone` returns `true`. Their streams
+    /// fail, unless they are resumable.
     pub(crate) fn disconnect(&self, is_gone: impl Fn(NodeId) -> bool, reason: &str) {
-        self.outbound.lock().retain(|node, _| !is_gone(*node));
-        let links: Vec<_> = self.links.lock().iter().filter_map(Weak::upgrade).collect();
-        for link in links.iter().filter(|link| is_gone(link.node)) {
-            link.fail(reason);
-        }
+        let links = self.all_links();
+        links.iter().filter(|link| is_gone(link.node)).for_each(|link| link.interrupt(reason));
+        // A paused link stays the only one to its node, so that it can resume.
+        let is_paused = |node| links.iter().any(|link| link.node == node && link.is_paused());
+        // Entries of nodes that were paused at their end are removed at a later call.
+        let is_unused = |link: &OutboundLink| {
+            Arc::strong_count(link) == 1 && link.try_lock().is_ok_and(|it| it.strong_count() == 0)
+        };
+        let mut outbound = self.outbound.lock();
+        outbound.retain(|node, link| is_paused(*node) || !is_gone(*node) && !is_unused(link));
     }
 
     pub(crate) fn stop(&self) {
         self.services.0.lock().clear();
-        self.disconnect(|_| true, "this node has stopped");
+        self.outbound.lock().clear();
+        self.all_links().iter().for_each(|link| link.fail("this node has stopped"));
+    }
+
+    fn all_links(&self) -> Vec<Arc<Link>> {
+        self.links.lock().iter().filter_map(Weak::upgrade).collect()
     }
 }

@@ -7,15 +7,17 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use futures_util::FutureExt;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::link::Link;
+use super::link::{GiveUp, Link};
 use crate::ids::NodeId;
 
 /// A byte stream to another node, similar to a TCP connection.
 ///
 /// Writes wait while 64 KiB are unread. Dropping the stream closes it after the buffered data is
-/// sent. The stream fails when the session of either node or the link between them ends.
+/// sent. The stream fails when the session of either node or the link between them ends, unless it
+/// is [resumable](ByteStream::set_resumable).
 #[derive(Debug)]
 pub struct ByteStream {
     link: Arc<Link>,
@@ -31,6 +33,26 @@ impl ByteStream {
     #[must_use]
     pub fn peer(&self) -> NodeId {
         self.link.node
+    }
+
+    /// Makes the stream pause instead of fail when a session or the link between the nodes ends. If
+    /// the nodes reach each other again, it resumes without losing or repeating a byte.
+    ///
+    /// Both ends must call this. At each pause, `give_up` is called, and the stream fails when its
+    /// future completes. The streams that one node has opened to another pause and fail together,
+    /// and use the `give_up` that was set last. This has no effect on a stream within one node, or
+    /// if the other node runs an older release.
+    pub fn set_resumable<F>(&self, give_up: impl Fn() -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.link.set_resumable(self.id, GiveUp(Arc::new(move || give_up().boxed())));
+    }
+
+    /// Returns `true` while the stream waits for the other node. See [`ByteStream::set_resumable`].
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.link.is_paused()
     }
 }
 

@@ -15,6 +15,7 @@ mod panics;
 mod random;
 mod removals;
 mod script_pubsub;
+mod stops;
 mod tunnels;
 mod users;
 
