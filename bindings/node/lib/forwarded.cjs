@@ -6,7 +6,7 @@
 
 const { IncomingMessage } = require("node:http");
 const { frame, read, readFrame } = require("./frames.cjs");
-const { join } = require("./stream.cjs");
+const { join, keep } = require("./stream.cjs");
 
 /** @typedef {import("node:stream").Duplex} Duplex */
 
@@ -88,9 +88,11 @@ function restoreRequest(description, request) {
  * @param {IncomingMessage} request
  * @param {Duplex} socket
  * @param {Buffer} head
- * @param {number} [openUntil] if the stream breaks, the socket stays open until this `performance.now()` time
+ * @param {object} [options]
+ * @param {import("./life-sign.cjs").Sign} [options.sign] that of the other process, to wait for it if it is stopped
+ * @param {number} [options.openUntil] if the stream breaks, the socket stays open until this `performance.now()` time
  */
-async function forwardUpgrade(stream, request, socket, head, openUntil = 0) {
+async function forwardUpgrade(stream, request, socket, head, { sign, openUntil = 0 } = {}) {
   stream.on("error", () => {}).write(Buffer.concat([frame(describeRequest(request)), head]));
   const close = () => stream.destroy();
   socket.once("close", close);
@@ -102,6 +104,7 @@ async function forwardUpgrade(stream, request, socket, head, openUntil = 0) {
   }
   /** @type {import("node:net").Socket} */ (socket).setNoDelay?.(true);
   socket.write(first);
+  keep(stream, sign);
   stream.on("close", () => {
     const leftMs = openUntil - performance.now();
     if (stream.readableEnded) /** @type {import("node:net").Socket} */ (socket).destroySoon();

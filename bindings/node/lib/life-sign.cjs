@@ -79,6 +79,10 @@ class Probe {
   }
 }
 
+/** Checks a sign that comes from the cluster's state. @param {Sign | undefined} sign @returns {sign is Sign} */
+const isSign = (sign) =>
+  typeof sign?.host === "string" && Number.isInteger(sign.port) && sign.port > 0 && sign.port < 2 ** 16;
+
 /** The latest probe of each sign, which all its readers share. @type {Map<string, Probe>} */
 const probes = new Map();
 
@@ -90,8 +94,7 @@ const probes = new Map();
  * @returns {Promise<State>}
  */
 async function readSign(sign) {
-  if (typeof sign?.host !== "string" || !(Number.isInteger(sign.port) && sign.port > 0 && sign.port < 2 ** 16))
-    return "unreachable";
+  if (!isSign(sign)) return "unreachable";
   const key = `${sign.node} ${sign.port}`;
   const forget = (/** @type {State} */ state) =>
     sleep(state === "unreachable" ? UNREACHABLE_MS : FRESH_MS, undefined, { ref: false }).then(() =>
@@ -125,4 +128,4 @@ async function openSign(shared) {
   return { sign: opened ? { host, port, node, limitMs } : undefined, close };
 }
 
-module.exports = { isStalled, openSign, readSign };
+module.exports = { isSign, isStalled, openSign, readSign };

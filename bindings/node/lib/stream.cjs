@@ -6,6 +6,7 @@ const { Socket } = require("node:net");
 const { Duplex } = require("node:stream");
 const { ask, data, follow } = require("./claim.cjs");
 const { QuorateError } = require("./error.cjs");
+const { isSign } = require("./life-sign.cjs");
 
 /** @typedef {(error?: Error | null) => void} Done */
 
@@ -113,6 +114,23 @@ class ByteStream extends Duplex {
   }
 
   /**
+   * Lets a stream outlast a stop of either process, if the other end calls this too. It still breaks as soon as the
+   * other process turns out to be dead or cut off. Must come before `join`.
+   *
+   * @param {Duplex} stream
+   * @param {import("./life-sign.cjs").Sign | undefined} sign that of the other process
+   */
+  static keep(stream, sign) {
+    if (!(#shared in stream) || !isSign(sign) || typeof sign.limitMs !== "number") return;
+    stream.#shared.native.keepStream(stream.#number, sign.host, sign.port, sign.limitMs);
+  }
+
+  /** Returns whether a stream waits for the end of a stop. @param {Duplex} stream */
+  static isWaiting(stream) {
+    return #shared in stream && stream.#shared.native.isStreamPaused(stream.#number);
+  }
+
+  /**
    * @param {Buffer} bytes
    * @param {string} _encoding
    * @param {Done} done
@@ -168,4 +186,4 @@ function listen(shared, service, listener) {
   );
 }
 
-module.exports = { connect, join: ByteStream.join, listen };
+module.exports = { connect, isWaiting: ByteStream.isWaiting, join: ByteStream.join, keep: ByteStream.keep, listen };

@@ -1,4 +1,5 @@
-//! A TCP port that shows other processes that this one is alive. `lib/life-sign.cjs` reads it.
+//! A TCP port that shows other processes that this one is alive. `lib/life-sign.cjs` reads it, and
+//! so do paused byte streams.
 //!
 //! The kernel accepts connections for a stopped process and refuses them for a dead one, which UDP
 //! cannot show. Invariant: the port reads nothing. It writes the node's id and one word, and closes
@@ -6,13 +7,15 @@
 
 use std::io::Write;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use napi::Result;
 use napi_derive::napi;
 use quorate::Node;
-use tokio::net::TcpListener;
+use tokio::io::AsyncReadExt;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{sleep, timeout};
 
 use crate::classes::NativeNode;
 use crate::port::Port;
@@ -20,6 +23,51 @@ use crate::value::Value;
 
 /// The pause after a failed `accept`, as when the process has no file descriptors left.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long a connection to a sign may take, as in `lib/life-sign.cjs`.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long to wait for a stopped process before checking that its machine is still there.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const ANSWER_LENGTH_MAX: u64 = 64;
+/// The pause between two readings of a sign that answers.
+const READ_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The sign of another process.
+pub(crate) struct Sign {
+    pub(crate) address: SocketAddr,
+    pub(crate) node: String,
+    /// The `hangTimeoutMs` of that process.
+    pub(crate) limit: Duration,
+}
+
+impl Sign {
+    /// Waits for as long as a stop of either process explains why they have no link.
+    pub(crate) async fn wait_out_stop(self: Arc<Self>, port: Weak<Port>) {
+        let _frozen = timeout(self.limit, async {
+            while self.shows_stop(&port).await {
+                sleep(READ_INTERVAL).await;
+            }
+        })
+        .await;
+    }
+
+    async fn shows_stop(&self, port: &Weak<Port>) -> bool {
+        let is_waking = || port.upgrade().is_some_and(|port| port.liveness.state() == "waking");
+        let socket = match timeout(CONNECT_TIMEOUT, TcpStream::connect(self.address)).await {
+            Ok(Ok(socket)) => socket,
+            Ok(Err(_)) => return false,
+            // This process may have been stopped during the attempt.
+            Err(_) => return is_waking(),
+        };
+        let mut line = String::new();
+        let mut socket = socket.take(ANSWER_LENGTH_MAX);
+        if timeout(ANSWER_TIMEOUT, socket.read_to_string(&mut line)).await.is_err() {
+            return true;
+        }
+        // Another program may have got the port of a dead process.
+        let answer = line.trim_end().split_once(' ').filter(|(node, _)| *node == self.node);
+        answer.is_some_and(|(_, word)| word == "waking" || is_waking())
+    }
+}
 
 async fn answer(listener: TcpListener, node: &Node, port: &Port) {
     loop {
@@ -29,7 +77,7 @@ async fn answer(listener: TcpListener, node: &Node, port: &Port) {
                 // A new connection has space for the line, so this only fails if the reader is gone.
                 let _closed = socket.write_all(line.as_bytes());
             }
-            Err(_) => tokio::time::sleep(RETRY_DELAY).await,
+            Err(_) => sleep(RETRY_DELAY).await,
         }
     }
 }

@@ -7,9 +7,11 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use napi::bindgen_prelude::{Buffer, Unknown};
@@ -23,6 +25,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use crate::classes::{NativeNode, Word, bytes, or_throw};
+use crate::life_sign::Sign;
 use crate::port::{Kind, Port};
 use crate::runtime::runtime;
 use crate::value::{Failure, Value};
@@ -185,6 +188,27 @@ impl NativeNode {
         let waker = Waker::from(Arc::new(Readable { port: Arc::downgrade(&self.port), listener }));
         let value = read(&mut stream.lock(), &waker);
         value.into_js(env)
+    }
+
+    /// Lets a stream outlast a stop of either process. The arguments are the other one's life sign.
+    #[napi]
+    pub fn keep_stream(&self, number: i64, host: String, port: u16, limit_ms: f64) {
+        let Some((stream, _)) = self.streams.get(number) else { return };
+        let (Ok(ip), Ok(limit)) = (host.parse(), Duration::try_from_secs_f64(limit_ms / 1e3))
+        else {
+            return;
+        };
+        let stream = stream.lock();
+        let node = stream.peer().to_string();
+        let sign = Arc::new(Sign { address: SocketAddr::new(ip, port), node, limit });
+        let own = Arc::downgrade(&self.port);
+        stream.set_resumable(move || Arc::clone(&sign).wait_out_stop(Weak::clone(&own)));
+    }
+
+    /// Returns whether a stream waits for the end of a stop.
+    #[napi]
+    pub fn is_stream_paused(&self, number: i64) -> bool {
+        self.streams.get(number).is_some_and(|(stream, _)| stream.lock().is_paused())
     }
 
     /// Joins a stream to a TCP socket, and resolves `call` when the stream has ended. Returns

@@ -1,8 +1,10 @@
 // Tracks the players whose connections another process forwards to rooms in this one. When the forwarding process
-// stops, they are made to reconnect by another route. They stay in their room meanwhile, even if the game does not
-// allow reconnections.
+// ends, they are made to reconnect by another route. They stay in their room meanwhile, even if the game does not allow
+// reconnections. If it is only stopped, their connections wait for it.
 "use strict";
 
+const { isWaiting, keep } = require("../stream.cjs");
+const { outside } = require("./ambient.cjs");
 const { StandIns } = require("./stand-ins.cjs");
 const { sleep, until } = require("./wait.cjs");
 
@@ -13,6 +15,8 @@ const PACE_MS = 80;
 /** The longest time over which one node's players are spread. With many players, the interval shrinks to fit. */
 const PACED_MAX_MS = 1_500;
 const WAIT_MAX_MS = 15_000;
+/** How often the missed pings of players behind a stopped process are excused. Colyseus pings every 3 s by default. */
+const EXCUSE_MS = 1_000;
 
 /** @typedef {import("./internals.cjs").Room} Room */
 /** @typedef {import("node:stream").Duplex & { peer?: string }} Stream */
@@ -29,6 +33,8 @@ class Detours {
   #reloads = new WeakMap();
   /** The wrappers that `#watchReloads` has installed, so that none is wrapped again. */
   #watchers = new WeakSet();
+  /** Runs while there are streams. @type {NodeJS.Timeout | undefined} */
+  #timer;
 
   /** @param {import("./fleet.cjs").Fleet} fleet */
   constructor(fleet) {
@@ -95,6 +101,8 @@ class Detours {
     if (stream.destroyed) return;
     this.#streams.set(stream, player);
     stream.once("close", () => this.#streams.delete(stream));
+    keep(stream, this.fleet.peers.signOf(stream.peer));
+    this.#timer ??= outside(() => setInterval(() => this.#excusePings(), EXCUSE_MS).unref());
     // A reset means that the forwarding process is gone, not the player, so keep the player in the room. A room with
     // `holdSeats` already keeps the seat.
     stream.prependOnceListener(
@@ -104,6 +112,20 @@ class Detours {
         !this.fleet.matches.get(player.roomId)?.plan.holdsSeats &&
         this.#reroute(stream, false),
     );
+  }
+
+  /** Keeps Colyseus from dropping the players whose pongs wait in a stopped forwarder. */
+  #excusePings() {
+    const { internals, matchMaker } = this.fleet;
+    /** The streams of one node wait together. @type {Map<string | undefined, boolean>} */
+    const waiting = new Map();
+    for (const [stream, { roomId, sessionId }] of this.#streams) {
+      if (!waiting.has(stream.peer)) waiting.set(stream.peer, isWaiting(stream));
+      if (waiting.get(stream.peer)) internals.excusePings(matchMaker.getLocalRoomById(roomId), sessionId, stream);
+    }
+    if (this.#streams.size > 0) return;
+    clearInterval(this.#timer);
+    this.#timer = undefined;
   }
 
   /** Returns false if the player cannot be rerouted now. @param {Stream} stream @param {boolean} isReachable */

@@ -466,6 +466,12 @@ class Internals {
     return client?.ref._socket === socket && client?.state === this.core.ClientState.JOINED ? client : undefined;
   }
 
+  /** Resets the count of a player's unanswered pings. @param {Room} room @param {string} sessionId @param {unknown} socket */
+  excusePings(room, sessionId, socket) {
+    const client = this.clientOn(room, sessionId, socket);
+    if (client) Reflect.set(client.ref, "pingCount", 0);
+  }
+
   /**
    * Moves the connection of `fresh` into the existing `client`, and sets up Colyseus to treat the join as a
    * reconnection. The game's references to `client` stay valid, and it keeps its token and its index in `room.clients`.

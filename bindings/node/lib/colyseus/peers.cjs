@@ -134,9 +134,15 @@ class Peers {
     return readSign(this.#signs.get(processId));
   }
 
+  /** @param {string | undefined} node */
+  signOf(node) {
+    for (const sign of this.#signs.values()) if (sign.node === node) return sign;
+    return undefined;
+  }
+
   /** Returns whether a node provably takes no part in any cluster now. @param {string} node */
   async isOutOfAction(node) {
-    const sign = [...this.#signs.values()].find((sign) => sign.node === node);
+    const sign = this.signOf(node);
     const state = await readSign(sign);
     // A firewall may refuse connections too.
     if (state === "gone") return sign !== undefined && this.#reachable.has(sign);

@@ -328,7 +328,8 @@ class Router {
    */
   async #forward(node, request, socket, head, from) {
     const stream = await this.fleet.node.connect(node, SERVICE).catch(() => undefined);
-    return stream !== undefined && forwardUpgrade(stream, request, socket, head, from);
+    const sign = this.fleet.peers.signOf(node);
+    return stream !== undefined && forwardUpgrade(stream, request, socket, head, { sign, openUntil: from });
   }
 
   /** Takes a connection that another process forwards. @param {Duplex} stream */

@@ -19,7 +19,7 @@ const {
   receiveUpgrade,
   restoreRequest,
 } = require("../forwarded.cjs");
-const { connect, listen } = require("../stream.cjs");
+const { connect, keep, listen } = require("../stream.cjs");
 
 /**
  * The header that carries the client's original request line, headers and address. It is read only from requests that
@@ -67,7 +67,7 @@ class Router {
         /** @type {{ host: string }} */ { host },
         /** @type {(error: Error | null, stream?: Duplex) => void} */ done,
       ) => {
-        this.#connect(host, "poll").then((stream) => done(null, disguise(stream)), done);
+        this.#connect(host, "poll").then((stream) => done(null, disguise(this.#keep(stream))), done);
       },
     });
     if (server.engine) this.#takeOver(server.engine);
@@ -117,7 +117,7 @@ class Router {
       socket.on("error", () => socket.destroy());
       this.#connect(owner, "upgrade")
         .then(
-          (stream) => forwardUpgrade(stream, request, socket, head),
+          (stream) => forwardUpgrade(stream, request, socket, head, { sign: this.#signOf(stream) }),
           () => false,
         )
         .then((isTaken) => isTaken || upgrade(request, socket, head));
@@ -148,6 +148,18 @@ class Router {
     return this.#isClosed ? stream.destroy() : stream;
   }
 
+  /** Returns the life sign of the process at the other end. @param {Duplex & { peer?: string }} stream */
+  #signOf({ peer }) {
+    for (const { sign } of this.fleet.peers.values()) if (sign && sign.node === peer) return sign;
+    return undefined;
+  }
+
+  /** Lets a stream outlast a stop of either process. @param {Duplex} stream */
+  #keep(stream) {
+    keep(stream, this.#signOf(stream));
+    return stream;
+  }
+
   /** @param {string} owner @param {"poll" | "upgrade"} service */
   async #connect(owner, service) {
     if (!(await this.fleet.whenStarted())) throw new QuorateError("TRYAGAIN", "the node has not joined its cluster");
@@ -175,13 +187,13 @@ class Router {
     });
     parser.keepAliveTimeout = 0;
     const upgrade = async (/** @type {Duplex} */ stream) => {
-      const request = await receiveUpgrade(this.#track(stream)).catch(() => undefined);
+      const request = await receiveUpgrade(this.#keep(this.#track(stream))).catch(() => undefined);
       if (request) this.#engineOf(request).upgrade(request, stream, Buffer.alloc(0));
       else stream.destroy();
     };
     this.#stops = await Promise.all([
       listen(handle.shared, `socket.io:poll:${uid}`, (stream) =>
-        parser.emit("connection", disguise(this.#track(stream))),
+        parser.emit("connection", disguise(this.#keep(this.#track(stream)))),
       ),
       listen(handle.shared, `socket.io:upgrade:${uid}`, upgrade),
     ]);
