@@ -111,11 +111,10 @@ impl Host {
         rng_seed: [u8; 32],
         witnesses: &Witnesses,
     ) -> Result<(), Failure> {
-        let witness = Some(witnesses.open(self.number, self.starts + 1));
         let folder = self.folder.as_ref().map(|folder| folder.path().join("meet"));
         let copy = self.copy;
-        self.start_with(network, locks, now, rng_seed, async |parts| {
-            local_rendezvous::start(folder, config, Parts { witness, ..parts }, copy).await
+        self.start_with(network, locks, now, rng_seed, witnesses, async |parts| {
+            local_rendezvous::start(folder, config, parts, copy).await
         })
     }
 
@@ -126,6 +125,7 @@ impl Host {
         locks: &MemoryHost,
         now: Duration,
         rng_seed: [u8; 32],
+        witnesses: &Witnesses,
         assemble: impl AsyncFnOnce(Parts) -> Result<(Node, Option<JoinResult>), Failure>,
     ) -> Result<(), Failure> {
         let has_threads = Arc::clone(&self.has_threads);
@@ -136,13 +136,14 @@ impl Host {
         let socket = Socket::Simulated(self.processor.meter(network.socket(self.address)));
         let disk = self.disk.clone().map(|disk| -> Arc<dyn Disk> { Arc::new(disk) });
         let locks = Place::Memory(locks.clone());
+        let witness = Some(witnesses.open(self.number, self.starts + 1));
         let (node, join_result) = runtime.block_on(async move {
             let true_clock = Clock::simulated(Timestamp::from_millis(EPOCH).saturating_add(now));
             let clock = Clock::new(move || {
                 let skew = skew.load(Ordering::Relaxed);
                 Timestamp::from_millis(true_clock.now().as_millis().saturating_add_signed(skew))
             });
-            assemble(Parts { socket, clock, rng_seed, locks, disk, witness: None }).await
+            assemble(Parts { socket, clock, rng_seed, locks, disk, witness }).await
         })?;
         let (stop, stopped) = watch::channel(None);
         let watched = node.clone();

@@ -27,6 +27,8 @@ use super::store::Store;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::rng::Rng;
 use crate::sim::host::{EPOCH, Host};
+use crate::sim::invariants::Invariants;
+use crate::sim::view::View;
 use crate::sim::world::INITIAL_UPTIME;
 
 /// The length of a step, which is also the round trip between two processes.
@@ -42,6 +44,7 @@ pub(super) struct Fleet {
     pub(super) network: MemoryNetwork,
     pub(super) hosts: BTreeMap<usize, Host>,
     pub(super) checker: SharedChecker,
+    pub(super) invariants: Invariants,
     pub(super) rng: Rng,
     /// The machines that have been started and not removed.
     pub(super) present: watch::Sender<BTreeSet<usize>>,
@@ -87,11 +90,15 @@ impl Fleet {
         checker.lock().takes.has_store = plan.has_store;
         seeded::set_clocks(Duration::from_millis(EPOCH), INITIAL_UPTIME);
         let boots: Vec<_> = (0..plan.machines).map(|_| rng.next()).collect();
+        let mut invariants = Invariants::new(Config::default().cluster.session_timeout);
+        // A machine that has lost its folder may found a cluster of its own.
+        invariants.allow_splits();
         Self {
             now: Duration::ZERO,
             network,
             hosts: plan.processes().map(host).collect(),
             checker,
+            invariants,
             present: watch::Sender::default(),
             cut_off: Vec::new(),
             left_cleanly: BTreeSet::new(),
@@ -172,7 +179,8 @@ impl Fleet {
         fs::create_dir_all(config.node.data_dir.as_ref().unwrap_or(&folder))?;
         let (locks, rng_seed) = (&self.locks[machine], self.rng.bytes());
         let bucket = Some(self.store.bucket(machine));
-        host.start_with(&self.network, locks, self.now, rng_seed, async |parts| {
+        let witnesses = self.invariants.witnesses();
+        host.start_with(&self.network, locks, self.now, rng_seed, &witnesses, async |parts| {
             match rendezvous::assemble_with_store(&folder.join("meet"), &url, config, parts, bucket)
                 .await
             {
@@ -260,6 +268,7 @@ impl Fleet {
                 ended.push((host.number, host.failure()));
             }
         }
+        self.check_invariants()?;
         for (process, failure) in ended {
             self.kill(process, Survival::Everything)?;
             if let Some(reason) = failure {
@@ -276,6 +285,13 @@ impl Fleet {
             self.collect_conflicts();
         }
         self.checker.lock().finding.take().map_or(Ok(()), |text| Err(Failure::new(text)))
+    }
+
+    /// Fails if the events of the last step violate an invariant.
+    fn check_invariants(&mut self) -> Outcome {
+        let view = View { now: self.now, hosts: self.hosts.values().map(Host::view).collect() };
+        let findings = self.invariants.observe(&view);
+        findings.first().map_or(Ok(()), |finding| Err(Failure::new(finding.to_string())))
     }
 
     fn restart_failed(&mut self, process: usize, reason: &str) -> Outcome {

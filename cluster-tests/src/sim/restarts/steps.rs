@@ -53,6 +53,7 @@ impl Fleet {
             nodes: self.hosts.len(),
             ok: checker.writes.len() as u64,
             counts: checker.excused.iter().map(|it| (format!("excused by {it:?}"), 1)).collect(),
+            judged: self.invariants.checked(),
             datagrams: self.network.trace().sent,
             trace: self.network.trace().digest,
             contents: self.network.trace().contents,
