@@ -3,6 +3,7 @@
 //! A run must not depend on other state in its process, so each process runs one seed.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
@@ -17,7 +18,7 @@ use super::setup::Setup;
 use super::world::World;
 use crate::check::history::{Head, Line, Outcome, Recorder};
 use crate::check::{Rules, check};
-use crate::harness::failure::Failure;
+use crate::harness::failure::{Failure, ensure};
 
 /// How many keys of each workload are in use at once.
 const KEYS: usize = 3;
@@ -94,13 +95,34 @@ pub fn run(
     on_seeded_thread(setup.seed, move || simulate(setup, steps, is_verbose))
 }
 
-/// Runs `work` on a new thread whose randomness follows from `seed`, and adds the real time to its
-/// report.
+/// Fails in a build that would skip the assertions of the nodes and of their engine.
+pub(super) fn require_assertions() -> Result<(), Failure> {
+    ensure(cfg!(debug_assertions), || {
+        "the simulator needs debug assertions; build it with `--profile sim`".to_owned()
+    })
+}
+
+/// The first panic in this process. A runtime catches the panics of its tasks, and a node that
+/// stops for one may have an excuse, so nothing else is sure to report it.
+static FIRST_PANIC: OnceLock<String> = OnceLock::new();
+
+fn record_panics() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        FIRST_PANIC.get_or_init(|| panic.to_string().replace('\n', " "));
+        print(panic);
+    }));
+}
+
+/// Runs `work` on a new thread whose randomness follows from `seed`, and adds the real time and any
+/// panic to its report.
 #[expect(clippy::disallowed_methods, reason = "real time is only reported")]
 pub(super) fn on_seeded_thread<T: Send + 'static>(
     seed: u64,
     work: impl FnOnce() -> (Report, T) + Send + 'static,
 ) -> Result<(Report, T), Failure> {
+    require_assertions()?;
+    record_panics();
     let start = Instant::now();
     let thread = std::thread::Builder::new().name("world".to_owned()).stack_size(16 << 20);
     let thread = thread.spawn(move || {
@@ -108,6 +130,9 @@ pub(super) fn on_seeded_thread<T: Send + 'static>(
         work()
     })?;
     let (mut report, lines) = thread.join().map_err(|_| Failure::new("the run has panicked"))?;
+    if let Some(panic) = FIRST_PANIC.get() {
+        report.findings.insert(0, panic.clone());
+    }
     report.took_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
     Ok((report, lines))
 }
