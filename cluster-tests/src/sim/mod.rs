@@ -15,6 +15,7 @@ pub mod clients;
 pub mod fault;
 pub mod host;
 pub mod invariants;
+mod job;
 pub mod levels;
 pub mod light;
 mod local_rendezvous;

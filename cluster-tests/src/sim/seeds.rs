@@ -3,9 +3,7 @@
 //! A hang, crash or panic counts as a finding of that seed and affects no other.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::fmt;
-use std::path::PathBuf;
+use std::ops::Range;
 use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
@@ -14,8 +12,9 @@ use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
+use super::job::{self, Job};
 use super::restarts;
-use super::run::Report;
+use super::run::{Report, require_assertions};
 use super::scenario::{self, Scenario};
 use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::figures::{exit_code, figure, note};
@@ -28,6 +27,9 @@ const CLOCK_SPEEDUP: u32 = 100_000;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// Number of slowest seeds to report.
 const SLOWEST_COUNT: usize = 5;
+/// The arguments that select seeds.
+const SELECTORS: [&str; 8] =
+    ["from", "count", "seeds", "scenarios", "fleet", "restarts", "light", "seconds"];
 
 /// Runs whole clusters in one thread each, from seeds.
 #[derive(Debug, Args)]
@@ -40,10 +42,16 @@ pub struct SimArgs {
     count: u64,
     /// Seeds as A..B, without B
     #[arg(long, value_parser = range, conflicts_with_all = ["from", "count"])]
-    seeds: Option<std::ops::Range<u64>>,
+    seeds: Option<Range<u64>>,
     /// Run all scenarios instead, each once
     #[arg(long, conflicts_with_all = ["from", "count", "seeds"])]
     scenarios: bool,
+    /// Run the seeds and plans that have ever failed, which sim/failed.txt lists
+    #[arg(long, conflicts_with_all = SELECTORS)]
+    failed: bool,
+    /// Run fresh seeds of every kind until the budget ends, and add those that fail to that list
+    #[arg(long, requires = "budget", conflicts_with = "failed", conflicts_with_all = SELECTORS)]
+    search: bool,
     /// Fleets under an autoscaler; with --scenarios, only their scenarios
     #[arg(long)]
     fleet: bool,
@@ -86,42 +94,50 @@ pub struct SimArgs {
     patience: u64,
 }
 
-fn range(text: &str) -> Result<std::ops::Range<u64>, String> {
+fn range(text: &str) -> Result<Range<u64>, String> {
     let (from, to) = text.split_once("..").ok_or("two numbers with .. between them")?;
     let number = |text: &str| text.parse().map_err(|error| format!("{text}: {error}"));
     Ok(number(from)?..number(to)?)
 }
 
-#[derive(Clone, Debug)]
-enum Job {
-    Seed { seed: u64, seconds: u64, is_fleet: bool, is_light: bool },
-    Scenario(PathBuf),
-    Plan { name: String, is_light: bool },
-}
-
-impl Job {
-    fn arguments(&self) -> Vec<OsString> {
-        match self {
-            Self::Seed { seed, seconds, is_fleet, is_light } => {
-                let (seed, seconds) = (seed.to_string(), seconds.to_string());
-                let words = ["--seed", &seed, "--seconds", &seconds].into_iter();
-                let words = words.chain(is_fleet.then_some("--fleet"));
-                words.chain(is_light.then_some("--light")).map(OsString::from).collect()
-            }
-            Self::Scenario(file) => vec!["--scenario".into(), file.into()],
-            Self::Plan { name, is_light } => {
-                let words = ["--plan", name].into_iter();
-                words.chain(is_light.then_some("--light")).map(OsString::from).collect()
-            }
-        }
+impl SimArgs {
+    fn select(&self) -> Outcome<Box<dyn Iterator<Item = Job>>> {
+        let count = self.from..self.from.saturating_add(self.count);
+        let seeds = self.seeds.clone().unwrap_or(count);
+        let (seconds, is_fleet, is_light) = (self.seconds, self.fleet, self.light);
+        Ok(if self.search {
+            Box::new(job::fresh())
+        } else if self.failed {
+            Box::new(job::read_failed()?.into_iter())
+        } else if self.restarts {
+            let names = self.plan_names(seeds).into_iter();
+            Box::new(names.map(move |name| Job::Plan { name, is_light }))
+        } else if self.scenarios {
+            ensure(!is_light, || "scenario files have no light nodes; add --restarts".to_owned())?;
+            let mut files = scenario::files()?;
+            files.retain(|file| {
+                !is_fleet || Scenario::read(file).is_ok_and(|it| it.fleet.is_some())
+            });
+            Box::new(files.into_iter().map(Job::Scenario))
+        } else {
+            Box::new(seeds.map(move |seed| Job::Seed { seed, seconds, is_fleet, is_light }))
+        })
     }
-}
 
-impl fmt::Display for Job {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let arguments = self.arguments();
-        let texts: Vec<_> = arguments.iter().map(|argument| argument.to_string_lossy()).collect();
-        f.write_str(&texts.join(" "))
+    fn plan_names(&self, seeds: Range<u64>) -> Vec<String> {
+        if !self.plans.is_empty() {
+            self.plans.clone()
+        } else if self.store {
+            restarts::store_plans((!self.scenarios).then_some(seeds))
+        } else if self.scenarios {
+            restarts::named_plans(self.light)
+        } else if self.overloads {
+            restarts::overload_plans(seeds)
+        } else if self.orders {
+            restarts::order_plans(self.seeds.clone().unwrap_or(0..u64::MAX))
+        } else {
+            restarts::random_plans(seeds)
+        }
     }
 }
 
@@ -152,37 +168,11 @@ struct Tally {
 /// # Errors
 /// Fails if a process cannot be started.
 pub async fn run(args: &SimArgs) -> Outcome<ExitCode> {
-    let count = args.from..args.from.saturating_add(args.count);
-    let seeds = args.seeds.clone().unwrap_or(count);
-    let mut total = seeds.end.saturating_sub(seeds.start);
-    let (seconds, is_fleet, is_light) = (args.seconds, args.fleet, args.light);
-    let mut jobs: Box<dyn Iterator<Item = Job>> =
-        Box::new(seeds.clone().map(move |seed| Job::Seed { seed, seconds, is_fleet, is_light }));
-    if args.restarts {
-        let names = if !args.plans.is_empty() {
-            args.plans.clone()
-        } else if args.store {
-            restarts::store_plans((!args.scenarios).then_some(seeds))
-        } else if args.scenarios {
-            restarts::named_plans(is_light)
-        } else if args.overloads {
-            restarts::overload_plans(seeds)
-        } else if args.orders {
-            restarts::order_plans(args.seeds.clone().unwrap_or(0..u64::MAX))
-        } else {
-            restarts::random_plans(seeds)
-        };
-        total = names.len() as u64;
-        jobs = Box::new(names.into_iter().map(move |name| Job::Plan { name, is_light }));
-    } else if args.scenarios {
-        ensure(!is_light, || "scenario files have no light nodes; add --restarts".to_owned())?;
-        let mut files = scenario::files()?;
-        files.retain(|file| !is_fleet || Scenario::read(file).is_ok_and(|it| it.fleet.is_some()));
-        total = files.len() as u64;
-        jobs = Box::new(files.into_iter().map(Job::Scenario));
-    }
+    require_assertions()?;
+    let mut jobs = args.select()?;
+    let total = jobs.size_hint().1.map(|total| format!(" of {total}")).unwrap_or_default();
     // Under a fast clock, the timed waits of the threads that write journals never end.
-    let has_threads = args.restarts || args.scenarios;
+    let has_threads = args.restarts || args.scenarios || args.failed || args.search;
     let clock = args.twice.then(|| if has_threads { Vec::new() } else { fast_clock_env() });
     let hogs: Vec<Child> = (0..args.hogs).map(|_| spawn_cpu_hog()).collect::<Outcome<_>>()?;
     let start = Instant::now();
@@ -197,10 +187,13 @@ pub async fn run(args: &SimArgs) -> Outcome<ExitCode> {
         let Some(ended) = tasks.join_next().await else { break };
         let (job, report, is_equal) = ended.map_err(|error| Failure::new(error.to_string()))?;
         tally.record(&job, &report, is_equal);
+        if args.search && !report.findings.is_empty() {
+            job::add_failed(&job)?;
+        }
         if last_progress.elapsed() >= PROGRESS_INTERVAL {
             last_progress = Instant::now();
             let (done, failed) = (tally.seeds, tally.failed_jobs.len());
-            note(format!("{done} of {total} seeds, {failed} with findings, {:?}", start.elapsed()));
+            note(format!("{done}{total} seeds, {failed} with findings, {:?}", start.elapsed()));
         }
     }
     drop(hogs);
@@ -313,11 +306,12 @@ impl Tally {
             texts.join(", ")
         };
         let nodes: Vec<_> = self.nodes.iter().map(|(nodes, n)| format!("{nodes}: {n}")).collect();
+        let lengths_vary = args.restarts || args.failed || args.search;
         let centihours = self.virtual_ms / 36_000;
         figure(format!(
             "seeds: {} of {} s, {} with findings",
             self.seeds,
-            if args.restarts { self.virtual_ms / self.seeds.max(1) / 1_000 } else { args.seconds },
+            if lengths_vary { self.virtual_ms / self.seeds.max(1) / 1_000 } else { args.seconds },
             self.failed_jobs.len()
         ));
         figure(format!(

@@ -2,8 +2,9 @@
 //!
 //! `named`, `orders` and `random` make a `plan`, and `steps` performs it on the `machines`.
 //! `light`, `pods` and `disks` add their own plans and steps. The `clients` report to the
-//! `checker`, which accepts only the `excuses`. Invariant: nothing here knows how nodes decide to
-//! bootstrap, wait or yield.
+//! `checker`, which accepts only the `excuses`. The simulator's invariants are checked after each
+//! step, and have no excuses. Invariant: nothing here knows how nodes decide to bootstrap, wait or
+//! yield.
 
 mod checker;
 mod clients;
@@ -41,8 +42,13 @@ pub(super) fn named_plans(is_light: bool) -> Vec<String> {
 
 /// Returns the names of the orders in `range`.
 pub(super) fn order_plans(range: Range<u64>) -> Vec<String> {
-    let end = range.end.min(orders::all().len() as u64);
+    let end = range.end.min(order_count());
     (range.start..end).map(|number| format!("order-{number}")).collect()
+}
+
+/// Returns the number of orders.
+pub(super) fn order_count() -> u64 {
+    orders::all().len() as u64
 }
 
 /// Returns the names of the random plans in `range`.
