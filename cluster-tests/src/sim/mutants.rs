@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use clap::Args;
 use serde::Deserialize;
 
-use crate::harness::failure::{Failure, Outcome};
+use crate::harness::failure::{Failure, Outcome, ensure};
 
 /// Relative to the repository root.
 const LIST_PATH: &str = "cluster-tests/sim/mutants/mutants.toml";
@@ -41,8 +41,8 @@ pub struct MutantsArgs {
     /// How many seeds run at a time
     #[arg(long, default_value_t = 4)]
     jobs: usize,
-    /// The profile with which the copy is built
-    #[arg(long, default_value = "sim", value_parser = ["sim", "release"])]
+    /// The profile with which the copy is built; `release` means `sim`, which has assertions
+    #[arg(long, default_value = "sim", value_parser = ["sim", "dev", "release"])]
     profile: String,
     /// The repository root
     #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/.."))]
@@ -108,7 +108,10 @@ pub fn run(args: &MutantsArgs) -> Outcome {
         return Ok(());
     }
     let chosen = choose(&list, &args.only)?;
-    let program = build(&copy, &args.profile)?;
+    let (profile, folder) = if args.profile == "dev" { ("dev", "debug") } else { ("sim", "sim") };
+    share_builds(&args.sources, &copy)?;
+    build(&copy, profile)?;
+    let program = copy.join("target").join(folder).join("cluster-tests");
     let mut escaped = Vec::new();
     let mut table = String::from("| mutant | seeds | caught by |\n|---|---:|---|\n");
     for mutant in chosen {
@@ -223,14 +226,31 @@ fn cargo_in(copy: &Path, active: Option<&str>) -> Command {
     cargo
 }
 
-/// Builds the copy and returns the path of its `cluster-tests` binary.
-fn build(copy: &Path, profile: &str) -> Outcome<PathBuf> {
+/// Gives the copy the original's builds, once, so that it compiles no dependency.
+fn share_builds(sources: &Path, copy: &Path) -> Outcome {
+    for folder in ["sim", "debug"] {
+        let (from, to) = (sources.join("target").join(folder), copy.join("target").join(folder));
+        if !from.exists() || to.exists() {
+            continue;
+        }
+        std::fs::create_dir_all(&to)?;
+        let mut cp = Command::new("cp");
+        cp.arg("-a").args([".fingerprint", "build", "deps"].map(|it| from.join(it))).arg(&to);
+        ensure(cp.status()?.success(), || format!("cannot copy {}", from.display()))?;
+        for root in ["src/lib.rs", "cluster-tests/src/lib.rs"] {
+            // Writing the file makes it newer than the build.
+            std::fs::write(copy.join(root), std::fs::read(copy.join(root))?)?;
+        }
+    }
+    Ok(())
+}
+
+/// Builds the `cluster-tests` program of the copy.
+fn build(copy: &Path, profile: &str) -> Outcome {
     let mut cargo = cargo_in(copy, None);
     cargo.args(["build", "--locked", "--workspace", "--bin", "cluster-tests"]);
-    if !cargo.args(["--profile", profile]).status()?.success() {
-        return Err(Failure::new("the copy with the mutants does not build"));
-    }
-    Ok(copy.join("target").join(profile).join("cluster-tests"))
+    let status = cargo.args(["--profile", profile]).status()?;
+    ensure(status.success(), || "the copy with the mutants does not build".to_owned())
 }
 
 /// Tries the mutant's scenario, then seeds. Returns the seed count and the finding. Fails if the
