@@ -7,13 +7,13 @@ test *ARGS:
     cargo test --workspace {{ARGS}}
 
 sim *ARGS:
-    cargo run --profile sim --package cluster-tests -- sim {{ARGS}}
+    cluster-tests/run --release sim {{ARGS}}
 
 replay SEED *ARGS:
-    cargo run --profile sim --package cluster-tests -- sim replay --seed {{SEED}} {{ARGS}}
+    cluster-tests/run --release sim replay --seed {{SEED}} {{ARGS}}
 
 mutants *ARGS:
-    cargo run --release --package cluster-tests -- sim mutants {{ARGS}}
+    cluster-tests/run --release sim mutants {{ARGS}}
 
 jepsen *ARGS:
     cargo run --release --package cluster-tests -- jepsen {{ARGS}}

@@ -1,4 +1,4 @@
-# Runs .ci/long each week. GitHub ends a job after six hours, so the steps are divided among several jobs.
+# Runs the proof and the search each week. GitHub ends a job after six hours.
 name: long
 
 on:
@@ -14,7 +14,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [0, 1, 2, 3, 4, 5, 6, 7]
+        include:
+          - { part: proof, arguments: "--keep-going proof" }
+          - { part: search, arguments: "search 300" }
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:
@@ -23,12 +25,19 @@ jobs:
           # The upgrade suite builds earlier releases from their commits.
           fetch-depth: 0
       - run: rustup toolchain install 1.95 --profile default && rustup default 1.95
-      - run: sudo apt-get update && sudo apt-get install --yes dnsmasq-base
+      # The earlier results tell the search whose turn it is.
+      - uses: actions/cache/restore@v4
+        with:
+          path: target/results
+          key: results-${{ matrix.part }}-${{ github.run_id }}
+          restore-keys: results-${{ matrix.part }}-
       # As root, to install programs and to make network namespaces.
-      # `advisories` covers the step `deny`, and `gate` tests on real Windows and macOS.
-      - name: Run this job's share of the steps
-        env: { PART: "${{ matrix.part }}", PARTS: "${{ strategy.job-total }}" }
-        run: |
-          mapfile -t names < <(awk -v part="$PART" -v parts="$PARTS" \
-            '/^(step|begin) / && $2 !~ /^(tools|release|deny|windows|wine|macos)$/ && n++ % parts == part { print $2 }' .ci/long)
-          sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/long "${names[@]}"
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/long ${{ matrix.arguments }}
+      - name: Show the seeds to add to the proof
+        if: failure()
+        run: git diff cluster-tests/sim/failed.txt
+      - uses: actions/cache/save@v4
+        if: always()
+        with:
+          path: target/results
+          key: results-${{ matrix.part }}-${{ github.run_id }}
