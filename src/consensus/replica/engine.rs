@@ -159,7 +159,8 @@ fn settings(config: &Config, timing: &Timing) -> Result<openraft::Config, Error>
         // See `elections.rs`.
         enable_elect: false,
         enable_pre_vote: Some(true),
-        quorum_loss_probe_interval: Some(millis(timing.election_max.saturating_mul(3))),
+        // See `observers/idle_timer.rs`.
+        quorum_loss_probe_interval: None,
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
         // Retry quickly at first: an unreachable peer may be back at once, or never.

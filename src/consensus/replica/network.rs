@@ -187,8 +187,7 @@ impl RaftNetworkV2<Types> for Client {
             return stream_append_sequential(self, input, option);
         }
         Box::pin(async move {
-            // Await the first request before dialing: it may need no stream, and a leader without a
-            // quorum holds it back.
+            // Await the first request before dialing, because it may need no stream.
             let Some(first) = input.next().await else {
                 return Ok(futures_util::stream::empty().boxed());
             };
