@@ -13,7 +13,7 @@ use openraft::base::BoxStream;
 use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use tokio::sync::watch;
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use super::links::Links;
 use super::log::LogStore;
@@ -21,6 +21,10 @@ use super::outbox::{BATCH_DELAY, Outbox};
 use super::raft::Types;
 use crate::codec;
 use crate::transport::{FrameReceiver, FrameSender};
+
+/// How long a stream that the engine has closed waits for each further reply. A follower whose disk
+/// hangs would otherwise keep the task of a replaced engine alive.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 type RpcError = RPCError<Types>;
 pub(super) type AppendResult = Result<openraft::raft::AppendResult<Types>, RpcError>;
@@ -113,7 +117,14 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
 
     async fn next(&mut self) -> Result<Option<StreamAppendResult<Types>>, RpcError> {
         loop {
-            match self.next_step().await {
+            let step = if self.input.is_some() {
+                self.next_step().await
+            } else {
+                timeout(DRAIN_TIMEOUT, self.next_step())
+                    .await
+                    .map_err(|error| unreachable(&error))?
+            };
+            match step {
                 None => return Ok(None),
                 Some(NextStep::Send(None)) => self.input = None,
                 Some(NextStep::Send(Some(request))) => {
