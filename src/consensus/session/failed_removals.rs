@@ -207,6 +207,11 @@ impl FailedRemovals {
         !self.is_empty() && self.last_removal(item, |_| true).is_some()
     }
 
+    /// Returns `true` if `item` is withdrawn by a removal that this node may carry out.
+    pub(super) fn is_to_remove(&self, item: &Taken) -> bool {
+        self.last_removal(item, |it| !it.is_partial).is_some()
+    }
+
     /// Marks all attempts so far. Returns `true` if one is new.
     pub(super) fn mark(&mut self) -> bool {
         let mut has_new = false;

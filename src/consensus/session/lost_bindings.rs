@@ -52,6 +52,8 @@ pub(crate) struct LostBindings {
     pub(super) failed_removals: FailedRemovals,
     /// Whether the node's own items are withheld, because the embedding program hangs.
     pub(crate) is_hidden: bool,
+    /// The number of the last submission that is ahead of the restore of hidden items in the log.
+    pub(super) last_before_show: u64,
 }
 
 impl LostBindings {

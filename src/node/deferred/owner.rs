@@ -94,12 +94,18 @@ impl Node {
         rooms: Vec<Bytes>,
         deadline: &mut Instant,
     ) -> Vec<Result<Reply, Error>> {
+        // Nothing has checked the permissions of a named user yet.
+        let record_failed = |requests: &[Request]| {
+            if caller.is_none_or(Caller::is_default) {
+                self.consensus().record_failed(requests);
+            }
+        };
         if let Err(error) = self.await_counts_for(&requests, *deadline).await {
-            self.consensus().record_failed(&requests);
+            record_failed(&requests);
             return vec![Err(error); requests.len()];
         }
         let Ok(write) = timeout_at(*deadline, self.0.deferred.begin_write(rooms)).await else {
-            self.consensus().record_failed(&requests);
+            record_failed(&requests);
             return vec![Err(Error::TryAgain); requests.len()];
         };
         let counts = write.counts();

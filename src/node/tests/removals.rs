@@ -138,3 +138,27 @@ async fn a_value_that_is_removed_while_it_is_hidden_does_not_come_back() {
     until(&other, "HEXISTS online cy", &Reply::Integer(1)).await;
     assert_eq!(exec(&other, "HLEN online").await, Reply::Integer(1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_watched_removal_of_a_hidden_value_counts_only_if_its_transaction_runs() {
+    let [owner, other, _voter] = three_nodes(&MemoryNetwork::new(1)).await;
+    bind(&owner, "HSET online ann 1 bob 1 cy 1").await.unwrap();
+    assert!(owner.consensus().hide_bound());
+    until(&owner, "EXISTS online", &Reply::Integer(0)).await;
+    let revision = owner.revision().await.unwrap();
+    exec(&owner, "SET changed 1").await;
+    let removal = |key: &'static str, words| Request::Transaction {
+        watched: vec![crate::command::Watched { database: 0, key: key.into(), revision }],
+        operations: vec![Operation::new(0, command(words))],
+    };
+    let removals = vec![removal("changed", "HDEL online ann"), removal("same", "HDEL online bob")];
+    let show = async {
+        while owner.consensus().pending_writes().len() == 0 {
+            tokio::task::yield_now().await;
+        }
+        assert!(owner.consensus().show_bound());
+    };
+    tokio::join!(owner.consensus().submit(removals), show).0.unwrap();
+    let expected = Reply::Array(vec![bulk("1"), Reply::Nil, bulk("1")]);
+    until(&other, "HMGET online ann bob cy", &expected).await;
+}

@@ -35,14 +35,16 @@ impl Inner {
     pub(super) fn record_applied(&mut self, batch: &PendingBatch, replies: &[Reply]) {
         // A removal misses a value that is hidden, although it succeeds.
         let has_hidden = self.lost_bindings.is_hidden;
+        let last_before_show = self.lost_bindings.last_before_show;
+        let may_miss = |number| has_hidden || (1..=last_before_show).contains(&number);
         let failed = &mut self.lost_bindings.failed_removals;
-        if failed.is_empty() && !has_hidden {
+        if failed.is_empty() && !batch.shares.iter().any(|share| may_miss(share.number)) {
             return;
         }
         for (share, range) in batch.parts() {
             let requests = &batch.requests[range.clone()];
             let replies = replies.get(range).unwrap_or_default();
-            if has_hidden {
+            if may_miss(share.number) {
                 failed.record(share.number, requests, replies);
             }
             failed.record_binds(share.number, requests, replies);
@@ -50,7 +52,13 @@ impl Inner {
     }
 
     /// Drops the hidden items whose removal is on its way, and would come before their restore.
+    ///
+    /// Only its reply shows whether a removal with a guard or a watch counts. Such an item is
+    /// restored, and `record_applied` then has it removed again.
     pub(super) fn drop_hidden_under_removal(&mut self) {
+        let shares = self.batches.iter().flat_map(|batch| &batch.shares);
+        let last = shares.map(|share| share.number).max().unwrap_or(0);
+        self.lost_bindings.last_before_show = self.lost_bindings.last_before_show.max(last);
         let mut pending = FailedRemovals::default();
         self.batches.iter().for_each(|batch| record(&mut pending, batch, None));
         self.lost_bindings.drop_withdrawn(Some(&pending));
@@ -151,7 +159,7 @@ impl PendingWrites {
         items.retain(|(_, item)| {
             let target = Target::of(item);
             let may_be_bound = binds.contains(&target) || binds.contains(&target.whole_key());
-            !may_be_bound && inner.lost_bindings.failed_removals.is_withdrawn(item)
+            !may_be_bound && inner.lost_bindings.failed_removals.is_to_remove(item)
         });
         if items.is_empty() || !inner.is_open(session) {
             return None;
