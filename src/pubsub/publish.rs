@@ -63,7 +63,8 @@ impl State {
         let caller = if kind == Kind::Sharded { None } else { replies.take(channel) };
         let caller = caller
             .filter(|peer| run.len() == 1 && (peer == node || peer_streams.contains_key(peer)));
-        if caller.is_none() && !self.absent.is_empty() {
+        // A call without a receiver fails at once, so it must not run later.
+        if caller.is_none() && reply.is_none() && !self.absent.is_empty() {
             self.absent.push_messages(&frames);
         }
         // `pruners` is a sorted subset of `peer_streams`, so one pass merges the two.

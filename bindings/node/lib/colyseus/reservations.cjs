@@ -1,5 +1,6 @@
 // Repeats the calls that reserve a seat in another process, after a link between nodes has broken. The link to a process
-// breaks when that is stopped for a moment, and loses the calls in flight. Redis would deliver them late.
+// breaks when that is stopped for a moment. Calls in flight are then lost if an end is a light node or runs release 0.5.0,
+// as are those that follow the end of its session. Redis would deliver them late.
 //
 // Invariant: a call that arrives twice runs once.
 "use strict";
