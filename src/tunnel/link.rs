@@ -5,7 +5,8 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::Arc;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::{fmt, io};
 
@@ -149,6 +150,8 @@ pub(super) struct Link {
     pub(super) node: NodeId,
     /// Whether both ends can continue the link on a new transport stream.
     pub(super) can_resume: bool,
+    /// The address at which the dialling end resumes the link.
+    pub(super) dialled: OnceLock<SocketAddr>,
     table: Mutex<StreamTable>,
     pub(super) send_ready: Notify,
     failure: watch::Sender<Option<String>>,
@@ -161,7 +164,8 @@ impl Link {
         let table = Mutex::default();
         let failure = watch::Sender::new(None);
         let pause = watch::Sender::new(None);
-        Self { node, can_resume, table, send_ready: Notify::new(), failure, pause }
+        let dialled = OnceLock::new();
+        Self { node, can_resume, dialled, table, send_ready: Notify::new(), failure, pause }
     }
 
     pub(super) fn is_up(&self) -> bool {

@@ -174,8 +174,12 @@ impl Tunnels {
     async fn link_to(&self, node: NodeId, peer: &Peer) -> Result<Arc<Link>, Error> {
         let outbound = Arc::clone(self.outbound.lock().entry(node).or_default());
         let mut outbound = outbound.lock().await;
-        if let Some(link) = outbound.upgrade().filter(|link| link.reserve()) {
-            return Ok(link);
+        if let Some(link) = outbound.upgrade() {
+            if link.is_paused() && link.dialled.get() != Some(&peer.address) {
+                link.fail("the node has another address now");
+            } else if link.reserve() {
+                return Ok(link);
+            }
         }
         let link = if node == self.transport.identity().node {
             let near = self.new_link(node, false);
@@ -197,6 +201,7 @@ impl Tunnels {
                 }
             })?;
             let link = self.new_link(node, self.transport.version(peer) >= Some(RESUMPTION_SINCE));
+            link.dialled.get_or_init(|| peer.address);
             let number = self.next_number.fetch_add(1, Ordering::Relaxed);
             let transport = Arc::downgrade(&self.transport);
             let end = End::Dialling { transport, peer: *peer, number };
