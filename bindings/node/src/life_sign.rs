@@ -14,7 +14,7 @@ use napi::Result;
 use napi_derive::napi;
 use quorate::Node;
 use tokio::io::AsyncReadExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use crate::classes::NativeNode;
@@ -30,6 +30,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWER_LENGTH_MAX: u64 = 64;
 /// The pause between two readings of a sign that answers.
 const READ_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A stopped process accepts nothing, so each reading stays in this queue. A full one looks like a
+/// lost machine. Each peer adds about one connection a second.
+const BACKLOG: u32 = 4096;
 
 /// The sign of another process.
 pub(crate) struct Sign {
@@ -82,10 +86,12 @@ async fn answer(listener: TcpListener, node: &Node, port: &Port) {
     }
 }
 
-async fn bind(node: &Node) -> std::io::Result<(TcpListener, SocketAddr)> {
+fn bind(node: &Node) -> std::io::Result<(TcpListener, SocketAddr)> {
     let mut address = node.address();
     address.set_port(0);
-    let listener = TcpListener::bind(address).await?;
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.bind(address)?;
+    let listener = socket.listen(BACKLOG)?;
     let address = listener.local_addr()?;
     Ok((listener, address))
 }
@@ -112,7 +118,7 @@ impl NativeNode {
                 () = answer(listener, &node, &port) => {}
             }
         })?;
-        self.with_node(call, async move |node| match bind(&node).await {
+        self.with_node(call, async move |node| match bind(&node) {
             Ok((listener, address)) => {
                 let id = Value::text(node.id().to_string());
                 begin((listener, node));
