@@ -137,8 +137,8 @@ class CatchUp {
     const isWanted = (/** @type {string} */ channel, /** @type {number} */ ageMs) =>
       now - ageMs >= (channels.held.get(channel)?.since ?? Infinity);
     const payloads = missed.filter(([channel, , ageMs]) => isWanted(channel, ageMs)).map(([, text]) => text);
-    // The answer repeats what was held back, as far as the sender still has it.
-    const answered = new Set(payloads);
+    // The answer repeats what was held back, as far as the sender still has it. Some of that is too old.
+    const answered = new Set(missed.map(([, text]) => text));
     const all = [...gap.held.filter((payload) => !answered.has(payload)), ...payloads];
     for (const payload of all.sort((one, other) => channels.seqOf(one) - channels.seqOf(other)))
       channels.handlePayload(payload);
