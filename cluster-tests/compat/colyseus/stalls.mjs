@@ -128,7 +128,7 @@ await play(
   },
 );
 
-await play("a player keeps its seat while its forwarder is stopped", 3, {}, async (fleet, enter, a, b) => {
+await play("a player keeps its connection while its forwarder is stopped", 3, {}, async (fleet, enter, a, b) => {
   const players = await enter(a, [a, b]);
   await mature(players);
   const resume = stop(b);
@@ -136,18 +136,18 @@ await play("a player keeps its seat while its forwarder is stopped", 3, {}, asyn
   await sleep(LONG_MS);
   resume();
   await playOn(fleet, a, players);
+  assert.deepEqual(players[1].pauses, []);
 });
 
-await play("a forwarded player returns to a plain room of a stopped process", 3, {}, async (fleet, enter, a, b) => {
+await play("a forwarded player stays in a plain room of a stopped process", 3, {}, async (fleet, enter, a, b) => {
   const [player] = await enter(a, [b], "plain");
   await player.mature();
   const resume = stop(a);
   await until(async () => !(await isListed(b, a)));
   await sleep(LONG_MS);
   resume();
-  await until(() => player.isReturning || player.left);
-  player.droppedAt = undefined;
   assert.equal((await player.ask()).pid, a.pid);
+  assert.ok(!player.isReturning && player.pauses.length === 0, "the player has reconnected");
 });
 
 await play("friends wait for the room of a stopped process, and others do not", 3, {}, async (fleet, _, a, b) => {
@@ -180,8 +180,7 @@ await play(
     await sleep(500);
     resume();
     assert.equal((await friend).roomId, player.room.roomId);
-    await until(() => player.isReturning || player.left);
-    assert.equal(player.left, undefined);
+    assert.ok(player.isBack);
     const echo = new Promise((resolve) => player.room.onMessage("echo", resolve));
     player.room.send("echo", "back");
     assert.equal(await echo, "back");

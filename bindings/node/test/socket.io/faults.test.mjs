@@ -148,6 +148,8 @@ test("broadcasts that a stop has interrupted arrive once and in order, but not i
   const servers = await start(t, 3, { isApart: true });
   const clients = await spread(servers, { rooms: ["a", "b"] });
   await servers[0].run(({ io }) => io.to("later").emit("early"));
+  // The count of a later message shows that the broadcast is no longer under way.
+  await servers[0].run(({ node }) => node.publish("barrier", ""));
   await clients[2].emitWithAck("join", "later");
   await servers[0].run(({ io, seen }) => {
     seen.timer = setInterval(() => io.to(seen.length % 3 ? "a" : ["a", "b"]).emit("n", seen.push(0) - 1), 10);
@@ -165,16 +167,20 @@ test("broadcasts that a stop has interrupted arrive once and in order, but not i
 });
 
 test("a loss that the sender cannot make up for is reported", async (t) => {
-  const servers = await start(t, 3, { isApart: true });
+  // The node keeps the first messages, and the adapter the last three.
+  const moreConfig = '[pubsub]\nmessage_max = "4 MiB"\noutbox_max = "4 MiB"';
+  const servers = await start(t, 3, { isApart: true, moreConfig });
   const client = await servers.connect(servers[2], { rooms: "a" });
   servers[2].child.kill("SIGSTOP");
   await until("its row is gone", () =>
     servers[0].run(async ({ node }) => (await node.hlen("socket.io:servers")) === 2),
   );
-  await servers[0].run(({ io }) => [0, 1, 2, 3, 4].forEach((n) => io.to("a").emit("n", n, "x".repeat(1 << 20))));
+  await servers[0].run(({ io }) => {
+    for (let n = 0; n < 8; n++) io.to("a").emit("n", n, "x".repeat(1 << 20));
+  });
   servers[2].child.kill("SIGCONT");
-  await until("the last one arrives", () => client.got("n").includes(4), 30_000);
-  assert.deepEqual(client.got("n"), [2, 3, 4]);
+  await until("the last one arrives", () => client.got("n").includes(7), 30_000);
+  assert.deepEqual(client.got("n"), [0, 1, 2, 5, 6, 7]);
   assert.match(String(await errorsOf(servers[2])), /LOST messages .* missing/);
 });
 

@@ -71,9 +71,10 @@ export class Servers extends Array {
   }
 
   async add(own = {}) {
-    const { isApart, ...options } = { ...this.options, ...own, redis: this.redis?.port };
+    const { isApart, moreConfig = "", ...options } = { ...this.options, ...own, redis: this.redis?.port };
     const host = `host-${this.length}`;
-    if (isApart) options.node = { host, config: `[node]\nlock_dir = ${JSON.stringify(join(this.folder, host))}` };
+    const config = `[node]\nlock_dir = ${JSON.stringify(join(this.folder, host))}\n${moreConfig}`;
+    if (isApart) options.node = { host, config };
     if (this.replica) options.node = { ...options.node, ...this.replica.options };
     else if (options.node)
       options.node = {
