@@ -2,7 +2,7 @@
 import { Client } from "@colyseus/sdk";
 import { Balancer } from "./balancer.mjs";
 import { Player } from "./player.mjs";
-import { expect } from "./waiting.mjs";
+import { expect, until } from "./waiting.mjs";
 
 const codeOf = (role) => `code-${role}`;
 
@@ -23,6 +23,7 @@ export class ColyseusPlayers {
   async enter() {
     const { serving } = this.#site;
     for (const [role, machine] of serving.entries()) {
+      machine.order("startNews");
       machine.order("openMatch", { code: codeOf(role) });
       await expect("a match opens", () => machine.roomId);
       this.#roomIds.push(machine.roomId);
@@ -63,6 +64,21 @@ export class ColyseusPlayers {
   /** Returns whether the match that a call denied was alive. One that is played at the end has been alive all along. */
   wasPresent({ to }) {
     return this.matches[to].every((player) => !player.endedBy);
+  }
+
+  /** Resolves to the number of presence messages that are lost between the processes that have lived throughout. */
+  async countLostMessages(limitMs) {
+    const survivors = () => this.#site.serving.filter((machine) => machine.ends === 0);
+    const lostAt = ({ news }) => survivors().map(({ pid, news: { sent } }) => sent - (news.received[pid] ?? 0));
+    const count = () =>
+      survivors()
+        .flatMap(lostAt)
+        .reduce((sum, lost) => sum + Math.max(0, lost), 0);
+    const ask = () => survivors().forEach((machine) => machine.order("endNews"));
+    ask();
+    await expect("the processes count their messages", () => survivors().every((machine) => machine.news));
+    await until(() => (ask(), count() === 0), limitMs);
+    return count();
   }
 
   /** Resolves when a new player has got an answer to an input, after entering at this machine. */

@@ -5,6 +5,11 @@ import { schema, t } from "@colyseus/schema";
 import { WebSocketTransport } from "@colyseus/ws-transport";
 
 const State = schema({ score: t.number() }, "State");
+const NEWS_INTERVAL_MS = 200;
+
+/** The numbered presence messages that this process has `sent`, and by process id how many it has `received` in order. */
+const news = { sent: 0, received: {} };
+let newsTimer;
 
 class Arena extends Room {
   onCreate() {
@@ -41,7 +46,24 @@ export async function serve(redisUrl) {
   const port = Number(process.env.PORT);
   const server = redisUrl ? await onRedis(redisUrl, port) : await onQuorate();
   await server.listen(port, "127.0.0.1");
+  const last = {};
+  await matchMaker.presence.subscribe("news", ({ pid, number }) => {
+    if (number > (last[pid] ?? 0)) news.received[pid] = (news.received[pid] ?? 0) + 1;
+    last[pid] = number;
+  });
   return port;
+}
+
+export function startNews() {
+  const publish = () => matchMaker.presence.publish("news", { pid: process.pid, number: ++news.sent });
+  // A failure shows as a lost message.
+  newsTimer = setInterval(() => Promise.resolve(publish()).catch(() => {}), NEWS_INTERVAL_MS).unref();
+}
+
+/** Stops publishing, and returns the counts so far. */
+export function endNews() {
+  clearInterval(newsTimer);
+  return news;
 }
 
 /** Creates a room in this process, and resolves to its id. */

@@ -16,6 +16,8 @@ function count(own, other) {
   return {
     ended: own.matches.filter((match) => match.endedBy).length,
     undone: sum(commonMatches.map((match) => match.undone)),
+    lostInputs: sum(commonMatches.map((match) => match.lostInputs)),
+    lostMessages: own.lostMessages,
     // Wrong answers are among the failures, so that an error in place of a wrong answer is not worse.
     failed: own.calls.filter((call) => call.failure).length,
     wrong: own.calls.filter((call) => call.isWrong).length,
@@ -28,6 +30,8 @@ function count(own, other) {
 const MEASURES = [
   { key: "ended", name: "matches ended" },
   { key: "undone", name: "play undone" },
+  { key: "lostInputs", name: "lost inputs" },
+  { key: "lostMessages", name: "lost messages" },
   { key: "failed", name: "failed joins or calls" },
   { key: "wrong", name: "wrong answers" },
   { key: "failedStarts", name: "failed starts" },
@@ -35,11 +39,18 @@ const MEASURES = [
   { key: "callWaitMs", name: "wait for a join or call", isWait: true },
 ];
 
+/** The measures in which a row may be worse, by the kind of its entry. */
+const ALLOWS = {
+  open: () => true,
+  "lost inputs": ({ key }) => key === "lostInputs",
+  "longer wait": ({ isWait }) => isWait,
+};
+
 export const COLUMNS = MEASURES.map(({ name, isWait }) => (isWait ? `${name}, s` : name));
 
 /**
  * Returns the `cells` of a row, its `verdict`, and its `outcome`: "passed", "failed" or "open".
- * `known` is the row's entry among those that may be worse, if it has one.
+ * `known` has the row's entries among those that may be worse.
  */
 export function compare(redis, quorate, known) {
   const onRedis = count(redis, quorate);
@@ -52,12 +63,15 @@ export function compare(redis, quorate, known) {
   const worse = exceeding(onQuorate, onRedis);
   if (worse.length === 0) {
     const verdict = exceeding(onRedis, onQuorate).length > 0 ? "better" : "same";
-    return { cells, outcome: "passed", verdict: known ? `${verdict}, though listed as ${known.kind}` : verdict };
+    const listed = known.length > 0 ? `, though listed as ${known.map(({ kind }) => kind).join(" and ")}` : "";
+    return { cells, outcome: "passed", verdict: verdict + listed };
   }
   const names = worse.map(({ name }) => name).join(", ");
-  if (known?.kind === "open") return { cells, outcome: "open", verdict: `open (${names}): ${known.reason}` };
-  if (known?.kind === "longer wait" && worse.every(({ isWait }) => isWait)) {
-    return { cells, outcome: "passed", verdict: `longer wait: ${known.reason}` };
+  const excuses = worse.map((measure) => known.find(({ kind }) => ALLOWS[kind](measure)));
+  if (excuses.includes(undefined)) return { cells, outcome: "failed", verdict: `**WORSE**: ${names}` };
+  const reasons = [...new Set(excuses)].map(({ reason }) => reason).join("; ");
+  if (excuses.every(({ kind }) => kind === "longer wait")) {
+    return { cells, outcome: "passed", verdict: `longer wait: ${reasons}` };
   }
-  return { cells, outcome: "failed", verdict: `**WORSE**: ${names}` };
+  return { cells, outcome: "open", verdict: `open (${names}): ${reasons}` };
 }

@@ -63,7 +63,7 @@ function judge({ game, name }, runs) {
   for (const [side, { error }] of sides) {
     if (error) return { cells: COLUMNS.map(() => ""), outcome: "failed", verdict: `**NOT RUN** on ${side}: ${error}` };
   }
-  const known = KNOWN.find(({ rows }) => rows.test(name));
+  const known = KNOWN.filter(({ rows }) => rows.test(name));
   const row = compare(runs.redis.results[game], runs.quorate.results[game], known);
   for (const [side, { results, slowdown }] of sides) {
     if (slowdown >= STARVED) row.verdict += `; starved on ${side} (${slowdown.toFixed(1)} times slower)`;

@@ -103,10 +103,12 @@ class Game {
     await until(isDone, RECOVERY_LIMIT_MS);
     await until(() => this.#calls.every((call) => !call.isUnderWay), ARRIVAL_LIMIT_MS);
     for (const player of this.#everyone) if (!player.hasPlayedSince(since)) player.end("no answer");
+    const lostMessages = (await this.#players.countLostMessages?.(ARRIVAL_LIMIT_MS)) ?? 0;
     return {
       matches: this.#players.matches.map((players) => ({
         endedBy: players.find((player) => player.endedBy)?.endedBy,
         undone: Math.max(...players.map((player) => player.undone)),
+        lostInputs: players.reduce((sum, player) => sum + player.lostInputs, 0),
         waitMs: Math.round(Math.max(...players.map((player) => player.waitMs))),
       })),
       calls: this.#calls.map((call) => ({
@@ -115,6 +117,7 @@ class Game {
         isWrong: Boolean(call.isDenial) && this.#players.wasPresent(call),
         waitMs: Math.round(call.endedAt - call.startedAt),
       })),
+      lostMessages,
       failedStarts: this.#starts.filter((start) => !start.hasPlayers).length,
       crashes: this.#site.machines.filter((machine) => machine.ends > machine.plannedEnds).length,
     };

@@ -13,13 +13,20 @@ export class Player {
   #sentAt = [];
   /** The number of the first input that is newer than all answered ones. */
   #firstOpen = 0;
+  #answered = new Set();
   #timer;
 
   constructor(send) {
     this.#timer = setInterval(() => send(this.#sentAt.push(performance.now()) - 1), INPUT_INTERVAL_MS);
   }
 
+  /** How many inputs have no answer, although a later one has. */
+  get lostInputs() {
+    return this.#firstOpen - this.#answered.size;
+  }
+
   hear({ input, score }) {
+    this.#answered.add(input);
     if (input >= this.#firstOpen) {
       this.waitMs = Math.max(this.waitMs, performance.now() - this.#sentAt[this.#firstOpen]);
       this.#firstOpen = input + 1;

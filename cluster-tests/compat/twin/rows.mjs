@@ -4,7 +4,8 @@
 
 /**
  * Rows that may be worse, each as `{ rows: /pattern of names/, kind, reason }`.
- * With the kind "open", a row may be worse in any way. With "longer wait", only its waits may be.
+ * With the kind "open", a row may be worse in any way. With "longer wait", only its waits may be, and with
+ * "lost inputs" only that count.
  */
 export const KNOWN = [
   {
@@ -31,6 +32,11 @@ export const KNOWN = [
     rows: /^Socket.IO: (exception|exit|SIGTERM|SIGINT|SIGKILL), .*[23] processes/,
     kind: "longer wait",
     reason: "a request waits until the cluster has noticed the death, whereas Redis sees a closed connection",
+  },
+  {
+    rows: /^Colyseus: (cut|exit|SIGKILL)\b.*[23] processes/,
+    kind: "lost inputs",
+    reason: "a forwarded player reconnects when its forwarder dies or is cut off, and the client repeats no input",
   },
 ];
 

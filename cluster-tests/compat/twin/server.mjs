@@ -31,6 +31,14 @@ const orders = {
     tell({ roomId: await openMatch(code) });
   },
 
+  async startNews() {
+    (await import("./colyseus-server.mjs")).startNews();
+  },
+
+  async endNews() {
+    tell({ news: (await import("./colyseus-server.mjs")).endNews() });
+  },
+
   block({ ms }) {
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
   },

@@ -18,6 +18,8 @@ class Machine {
   connection;
   /** The match that the process has opened. */
   roomId;
+  /** The counts of presence messages that the process has last reported. */
+  news;
   redisUrl;
   /** How many of its processes have ended, and how many of these ends the test has caused. */
   ends = 0;
@@ -96,6 +98,7 @@ export class Site {
       }
       if (message.port) machine.ports[message.game] = message.port;
       if (message.roomId) machine.roomId = message.roomId;
+      if (message.news) machine.news = message.news;
     });
     connection.on("close", () => {
       if (!machine) return;
