@@ -141,7 +141,9 @@ class Requests {
     if (isLogged && fleet.isLogged) fleet.route([fleet.everyone], line);
     else fleet.channels.send(fleet.everyone, Kind.PLAIN, line);
     for (const request of roll) this.expectAll(request);
-    if (fleet.isHalted) for (const uid of fleet.peers.keys()) fleet.absences.checkDeath(uid);
+    // The cluster needs seconds to notice a death on another machine, and a halted one never does.
+    const isSilent = (/** @type {string} */ uid) => [...roll].some((request) => !request.heard.has(uid));
+    for (const uid of fleet.peers.keys()) if (fleet.isHalted || isSilent(uid)) fleet.absences.checkDeath(uid);
   }
 
   /** @param {Request} request */
