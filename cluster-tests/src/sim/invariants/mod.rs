@@ -34,6 +34,7 @@ use quorate::consensus::witness::Mark;
 use quorate::ids::{FormationId, NodeId};
 
 use self::facts::{Facts, is_quorum};
+pub(super) use self::succession::EPOCHS_PER_TENURE;
 use self::witnesses::Observation;
 pub use self::witnesses::Witnesses;
 use super::view::View;

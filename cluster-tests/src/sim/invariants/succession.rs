@@ -2,16 +2,52 @@
 //!
 //! Source: the proofs in `docs/design/fleets.md`. Does not apply to branches, which may coexist
 //! with their parent.
+//!
+//! A take of the store's lease does not stop the old side's log, in which a leader may still end
+//! sessions and move votes (`docs/design/store.md`). There the rule is that no formation of an
+//! earlier tenure executes a request that was in none of its logs at the take.
 
-use quorate::consensus::witness::Seen;
-use quorate::ids::NodeId;
+use std::collections::BTreeMap;
+
+use quorate::command::Action;
+use quorate::consensus::witness::{Applied, Seen};
+use quorate::ids::{FormationId, NodeId, SessionId};
+use quorate::keyspace::Event;
 
 use super::Violations;
 use super::facts::Facts;
 use super::witnesses::Observation;
 
+/// A take skips this many epochs, and no run has as many recoveries.
+pub(in crate::sim) const EPOCHS_PER_TENURE: u64 = 1_000;
+
+/// The formations of ended tenures, each with the one that took the lease and its last index then.
 #[derive(Debug, Default)]
-pub(super) struct Rule;
+pub(super) struct Rule(BTreeMap<FormationId, (FormationId, u64)>);
+
+fn has_later_tenure(next: FormationId, before: FormationId) -> bool {
+    next.follows(before) && next.epoch / EPOCHS_PER_TENURE > before.epoch / EPOCHS_PER_TENURE
+}
+
+/// Returns `true` if the entry has executed requests. Session 0 is the leader's own.
+fn has_requests(applied: &Applied) -> bool {
+    applied.deed.as_ref().is_some_and(|deed| {
+        matches!(deed.event, Event::Replied { .. })
+            && matches!(&deed.entry.action,
+                Action::Batch { session, requests, .. } if *session != SessionId(0) && !requests.is_empty())
+    })
+}
+
+impl Rule {
+    fn end_earlier_tenures(&mut self, facts: &Facts, next: FormationId) {
+        let logs = facts.nodes.values().chain(facts.former.values());
+        for before in facts.formations.keys().filter(|it| has_later_tenure(next, **it)) {
+            let ends = logs.clone().filter(|it| it.formation == *before).filter_map(|it| it.last());
+            let end = ends.map(|last| last.index).max().unwrap_or(0);
+            self.0.entry(*before).or_insert((next, end));
+        }
+    }
+}
 
 impl super::Rule for Rule {
     fn name(&self) -> &'static str {
@@ -19,23 +55,72 @@ impl super::Rule for Rule {
     }
 
     fn before(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
-        let Seen::Committed(upto) = &obs.event else { return };
+        if let Seen::Formation(next) = &obs.event {
+            return self.end_earlier_tenures(facts, *next);
+        }
         let Some((state, ledger)) = facts.member(node) else { return };
-        let is_new = ledger.committed.is_none_or(|committed| committed.index < upto.index);
-        if let Some((next, end)) = ledger.successor.filter(|(_, end)| is_new && upto.index > *end) {
-            let current = state.formation;
-            errors
-                .push(format!("{current} commits {upto}, and {next} began behind its entry {end}"));
+        let current = state.formation;
+        match &obs.event {
+            Seen::Committed(upto) => {
+                let is_new = ledger.committed.is_none_or(|committed| committed.index < upto.index);
+                if let Some((next, end)) = ledger.successor
+                    && is_new
+                    && upto.index > end
+                    && !has_later_tenure(next, current)
+                {
+                    errors.push(format!(
+                        "{current} commits {upto}, and {next} began behind its entry {end}"
+                    ));
+                }
+            }
+            Seen::Applied(applied) if has_requests(applied) => {
+                let mark = applied.logged.mark;
+                if let Some((next, end)) = self.0.get(&current).filter(|it| mark.index > it.1) {
+                    errors.push(format!(
+                        "{current} executes {mark}, and ended at {end} when {next} took the lease"
+                    ));
+                }
+            }
+            _ => {}
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate::consensus::witness::Seen;
-    use quorate::ids::FormationId;
+    use std::sync::Arc;
 
-    use super::super::fake_cluster::{FakeCluster, entry, mark};
+    use quorate::command::{Entry, Request};
+
+    use super::super::fake_cluster::{FakeCluster, batch, entry, mark};
+    use super::*;
+
+    fn with_request(mut applied: Applied) -> Applied {
+        let deed = applied.deed.as_mut().expect("a batch");
+        let mut entry = Entry::clone(&deed.entry);
+        if let Action::Batch { requests, .. } = &mut entry.action {
+            *requests = Arc::new([Request::Transaction { watched: vec![], operations: vec![] }]);
+        }
+        deed.entry = Arc::new(entry);
+        applied
+    }
+
+    #[test]
+    fn after_a_take_the_old_side_may_commit_but_execute_no_new_request() {
+        let mut sim = FakeCluster::with_a_session();
+        let taker = FormationId { epoch: 1_002, ..FormationId::first(1) };
+        sim.emit(3, Seen::Formation(taker));
+        for host in 1..=2 {
+            sim.write(host, &[entry(6, 1, 1), entry(7, 1, 1)]);
+        }
+        assert_eq!(sim.commit(1, mark(7, 1, 1)), [""; 0]);
+        for index in 2..=5 {
+            assert_eq!(sim.apply(1, with_request(batch(index, 0, index, (2, 2)))), [""; 0]);
+        }
+        assert_eq!(sim.apply(1, batch(6, 0, 6, (2, 2))), [""; 0], "a keep-alive");
+        let late = with_request(batch(7, 1, 1, (2, 3)));
+        assert!(sim.apply(1, late).contains(&"succession"));
+    }
 
     #[test]
     fn detects_commit_after_successor_started() {

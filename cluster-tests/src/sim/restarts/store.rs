@@ -17,9 +17,8 @@ use super::machines::{Fleet, SLOTS};
 use super::steps::POLL_INTERVAL;
 use crate::harness::failure::{Outcome, ensure};
 use crate::sim::host::EPOCH;
+use crate::sim::invariants::EPOCHS_PER_TENURE;
 
-/// A take skips this many epochs, and no plan has as many recoveries.
-const EPOCHS_PER_TENURE: u64 = 1_000;
 const DAY_MILLIS: u64 = 86_400_000;
 
 /// A step of a plan with a store. Times are in seconds.
