@@ -207,6 +207,8 @@ test("a stopped process counts as dead after its limit, or when it is killed", a
 test("fetchSockets outlasts an outage that is longer than its timeout", async (t) => {
   const servers = await start(t, 2, { isApart: true, settings: { requestTimeoutMs: 3_000 } });
   await spread(servers);
+  // A node is ready before it votes, and the other goes on if it stops before that.
+  await until("two voters", () => servers[0].run(async ({ node }) => (await node.status()).voters.length === 2));
   servers[1].child.kill("SIGSTOP");
   await until("the other halts", () => servers[0].run(({ io }) => io.of("/").adapter.fleet.isHalted));
   const counted = servers[0].run(async ({ io }) => (await io.fetchSockets()).length);
