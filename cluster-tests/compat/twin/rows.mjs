@@ -31,7 +31,7 @@ export const KNOWN = [
   {
     rows: /^Socket.IO: (exception|exit|SIGTERM|SIGINT|SIGKILL), .*[23] processes/,
     kind: "longer wait",
-    reason: "a request waits until the cluster has noticed the death, whereas Redis sees a closed connection",
+    reason: "a request waits until the process has closed its life sign, whereas Redis sees a closed connection",
   },
   {
     rows: /^Colyseus: (cut|exit|SIGKILL)\b.*[23] processes/,
