@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::RaftError;
 use openraft::metrics::RaftServerMetrics;
 use openraft::type_config::alias::WatchReceiverOf;
 use tokio::sync::watch;
@@ -72,6 +73,8 @@ impl Engines {
     }
 
     /// Starts an engine on the existing log and state, with the current timing.
+    ///
+    /// Returns once the engine's metrics describe that log.
     pub(crate) async fn start(
         &self,
         node: NodeId,
@@ -88,7 +91,12 @@ impl Engines {
         let machine = StateMachine::new(Arc::clone(state), gate, snapshots.clone());
         let lease = Arc::clone(&self.lease);
         let network = Network { links: Arc::clone(links), state: Arc::clone(state), lease };
-        let raft = Raft::new(node, settings, network, log.clone(), machine).boxed().await;
+        let started = async {
+            let raft = Raft::new(node, settings, network, log.clone(), machine).await?;
+            // Until the engine's task has run, its metrics show no vote and no members.
+            raft.with_raft_state(|_| ()).await.map(|()| raft).map_err(RaftError::Fatal)
+        };
+        let raft = started.boxed().await;
         *self.started_at.lock() = Instant::now();
         let raft = raft.map_err(|error| {
             disk_error(log, snapshots).unwrap_or_else(|| Error::Fatal(error.to_string()))

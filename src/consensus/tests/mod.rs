@@ -531,6 +531,20 @@ async fn a_partial_partition_or_a_returning_follower_causes_no_election() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restarted_engine_knows_its_voters_at_once() {
+    let network = MemoryNetwork::new(1);
+    let nodes = [node(&network, 1).await, node(&network, 2).await, node(&network, 3).await];
+    form(&nodes).await;
+    let shared = &nodes[2].consensus.shared;
+    until("the follower votes", || shared.replica.voters().len() == 3).await;
+    shared.replica.state.round_trip.send_replace(Duration::from_millis(200));
+    let before = shared.replica.engines.phase.borrow().clone();
+    shared.restart_engine().await.unwrap();
+    assert_ne!(*shared.replica.engines.phase.borrow(), before);
+    assert_eq!(shared.replica.voters().len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_end_of_a_task_is_noticed() {
     let network = MemoryNetwork::new(1);
     let node = node(&network, 1).await;
