@@ -46,8 +46,9 @@ impl Node {
     /// # Cancel safety
     /// This method is cancel safe: the state is restored regardless.
     pub async fn resume_program(&self) {
-        if self.0.stalled_since.lock().take().is_some() {
-            self.0.history.mark_changed();
+        let since = self.0.stalled_since.lock().take();
+        if let Some(since) = since {
+            self.record_stall(since.elapsed());
         }
         let mut events = self.events();
         let was_hidden = self.consensus().show_bound();

@@ -4,6 +4,7 @@
 //! histories. A light node records only what the replicas cannot see.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::history::Kind;
 use super::moves::Move;
@@ -149,6 +150,13 @@ impl Node {
     /// Records a problem under `about`, a key that all nodes share.
     pub(in crate::node) fn record_trouble(&self, about: &str, text: String) {
         self.0.history.record(Kind::Trouble, about.to_owned(), text);
+    }
+
+    /// Records that the program runs again, after it was blocked for `time`.
+    pub(in crate::node) fn record_stall(&self, time: Duration) {
+        let name = self.name_of(self.0.id);
+        let text = format!("{name} stalled for {:.1} s, and runs again", time.as_secs_f64());
+        self.record_trouble(&format!("stalled {}", self.0.id), text);
     }
 
     /// Records that this node took over `count` claims with a saved state from node `former`.

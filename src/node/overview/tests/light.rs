@@ -106,6 +106,7 @@ async fn replicas_learn_of_the_stalls_moves_and_leaves_of_light_nodes() {
     wait_for(&profiles, |it| it[&id]["is_stalled"] == true).await;
     light.resume_program().await;
     wait_for(&profiles, |it| it[&id]["is_stalled"] == false).await;
+    until(&voters[0], |it| it.text.starts_with("node-4 stalled for ")).await;
 
     light.claim(b"room:1").await.unwrap().unwrap().release(Some("saved".into())).await.unwrap();
     let _claim = other.claim(b"room:1").await.unwrap().unwrap();
