@@ -130,8 +130,10 @@ async fn wait_while_needed(shared: &Voters, started: Instant) {
 
 /// Returns `true` if the engine has stopped for good. It then serves nobody by staying.
 fn has_failed(shared: &Voters) -> bool {
-    let is_restarting = matches!(*shared.replica.engines.phase.borrow(), Phase::Restarting);
-    !is_restarting && shared.replica.check_running().is_err()
+    let phase = || shared.replica.engines.phase.borrow().clone();
+    let before = phase();
+    // Another thread may begin a restart meanwhile, which stops the engine on purpose.
+    before != Phase::Restarting && shared.replica.check_running().is_err() && phase() == before
 }
 
 /// Returns `true` if the leader has removed this node's vote, or has found that none can take it.
