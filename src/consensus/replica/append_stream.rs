@@ -22,8 +22,8 @@ use super::raft::Types;
 use crate::codec;
 use crate::transport::{FrameReceiver, FrameSender};
 
-/// How long a stream that the engine has closed waits for each further reply. A follower whose disk
-/// hangs would otherwise keep the task of a replaced engine alive.
+/// How long a stream waits for a reply while it reads nothing from the engine. A follower whose
+/// disk hangs would otherwise keep the task of a replaced engine alive.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 type RpcError = RPCError<Types>;
@@ -117,7 +117,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
 
     async fn next(&mut self) -> Result<Option<StreamAppendResult<Types>>, RpcError> {
         loop {
-            let step = if self.input.is_some() {
+            let step = if self.input.is_some() && self.in_flight < self.in_flight_max {
                 self.next_step().await
             } else {
                 timeout(DRAIN_TIMEOUT, self.next_step())
