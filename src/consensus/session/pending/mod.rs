@@ -538,6 +538,9 @@ impl PendingWrites {
     pub(crate) fn show_bound(&self) -> bool {
         let inner = &mut *self.inner.lock();
         let was_hidden = std::mem::take(&mut inner.lost_bindings.is_hidden);
+        if was_hidden {
+            inner.mark_end_of_hiding();
+        }
         // Without a live session, the next one restores the state when it opens.
         if was_hidden && inner.session.is_some() && !inner.is_session_lost {
             inner.drop_hidden_under_removal();

@@ -56,12 +56,16 @@ impl Inner {
     /// Only its reply shows whether a removal with a guard or a watch counts. Such an item is
     /// restored, and `record_applied` then has it removed again.
     pub(super) fn drop_hidden_under_removal(&mut self) {
-        let shares = self.batches.iter().flat_map(|batch| &batch.shares);
-        let last = shares.map(|share| share.number).max().unwrap_or(0);
-        self.lost_bindings.last_before_show = self.lost_bindings.last_before_show.max(last);
         let mut pending = FailedRemovals::default();
         self.batches.iter().for_each(|batch| record(&mut pending, batch, None));
         self.lost_bindings.drop_withdrawn(Some(&pending));
+    }
+
+    /// Records that the pending submissions are ahead of the restore of hidden items.
+    pub(super) fn mark_end_of_hiding(&mut self) {
+        let shares = self.batches.iter().flat_map(|batch| &batch.shares);
+        let last = shares.map(|share| share.number).max().unwrap_or(0);
+        self.lost_bindings.last_before_show = self.lost_bindings.last_before_show.max(last);
     }
 
     /// Returns the targets that unapplied batches may bind.
