@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use quorate::command::Action;
-use quorate::consensus::witness::{Applied, Seen};
+use quorate::consensus::witness::{Applied, Mark, Seen};
 use quorate::ids::{FormationId, NodeId, SessionId};
 use quorate::keyspace::Event;
 
@@ -21,9 +21,15 @@ use super::witnesses::Observation;
 /// A take skips this many epochs, and no run has as many recoveries.
 pub(in crate::sim) const EPOCHS_PER_TENURE: u64 = 1_000;
 
-/// The formations of ended tenures, each with the one that took the lease and its last index then.
+/// The formations of ended tenures, each with the one that took the lease, and the last entries of
+/// its logs then.
 #[derive(Debug, Default)]
-pub(super) struct Rule(BTreeMap<FormationId, (FormationId, u64)>);
+pub(super) struct Rule(BTreeMap<FormationId, (FormationId, Vec<Mark>)>);
+
+/// Returns `true` if a log that ends with `last` may have the entry `mark`.
+fn may_have(last: Mark, mark: Mark) -> bool {
+    mark.index <= last.index && mark <= last
+}
 
 fn has_later_tenure(next: FormationId, before: FormationId) -> bool {
     next.follows(before) && next.epoch / EPOCHS_PER_TENURE > before.epoch / EPOCHS_PER_TENURE
@@ -43,8 +49,15 @@ impl Rule {
         let logs = facts.nodes.values().chain(facts.former.values());
         for before in facts.formations.keys().filter(|it| has_later_tenure(next, **it)) {
             let ends = logs.clone().filter(|it| it.formation == *before).filter_map(|it| it.last());
-            let end = ends.map(|last| last.index).max().unwrap_or(0);
-            self.0.entry(*before).or_insert((next, end));
+            self.0.entry(*before).or_insert_with(|| (next, ends.collect()));
+        }
+    }
+
+    /// Covers a formation that `node` begins in a tenure that has ended already.
+    fn end_if_late(&mut self, facts: &Facts, node: NodeId, late: FormationId) {
+        if let Some(next) = facts.formations.keys().find(|it| has_later_tenure(**it, late)) {
+            let last = facts.nodes.get(&node).and_then(|it| it.last());
+            self.0.entry(late).or_insert_with(|| (*next, Vec::from_iter(last)));
         }
     }
 }
@@ -56,6 +69,7 @@ impl super::Rule for Rule {
 
     fn before(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
         if let Seen::Formation(next) = &obs.event {
+            self.end_if_late(facts, node, *next);
             return self.end_earlier_tenures(facts, *next);
         }
         let Some((state, ledger)) = facts.member(node) else { return };
@@ -75,9 +89,11 @@ impl super::Rule for Rule {
             }
             Seen::Applied(applied) if has_requests(applied) => {
                 let mark = applied.logged.mark;
-                if let Some((next, end)) = self.0.get(&current).filter(|it| mark.index > it.1) {
+                if let Some((next, ends)) = self.0.get(&current)
+                    && !ends.iter().any(|last| may_have(*last, mark))
+                {
                     errors.push(format!(
-                        "{current} executes {mark}, and ended at {end} when {next} took the lease"
+                        "{current} executes {mark}, which it did not have when {next} took the lease"
                     ));
                 }
             }
@@ -120,6 +136,13 @@ mod tests {
         assert_eq!(sim.apply(1, batch(6, 0, 6, (2, 2))), [""; 0], "a keep-alive");
         let late = with_request(batch(7, 1, 1, (2, 3)));
         assert!(sim.apply(1, late).contains(&"succession"));
+    }
+
+    #[test]
+    fn the_long_log_of_a_former_leader_excuses_no_entry_of_a_later_one() {
+        assert!(may_have(mark(500, 1, 1), mark(450, 1, 1)));
+        assert!(!may_have(mark(500, 1, 1), mark(450, 2, 2)));
+        assert!(!may_have(mark(400, 2, 2), mark(450, 1, 1)));
     }
 
     #[test]
