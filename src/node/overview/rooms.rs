@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -26,12 +27,16 @@ pub(crate) const RUST_ROOMS_KEY: &[u8] = b"quorate:rooms";
 const PROCESSES_KEY: &[u8] = b"roomcount";
 /// The hash in which `quorate/colyseus` records why a room cannot migrate.
 const OBSTACLES_KEY: &[u8] = b"colyseus:unmovable";
+/// The hash in which `quorate/colyseus` names each process' release of the game, by node id.
+const RELEASES_KEY: &[u8] = b"colyseus:releases";
 
 /// Maximum number of rooms, and of groups, per response.
 const ROOMS_MAX: usize = 25;
 const GROUPS_MAX: usize = 5_000;
 /// Reasons are truncated to this many characters.
 const REASON_MAX: usize = 400;
+/// Node ids and the names of releases are truncated to this many characters.
+const RELEASE_MAX: usize = 64;
 
 /// The fields of a `roomcaches` row that the page uses.
 #[derive(Debug, Deserialize)]
@@ -101,6 +106,8 @@ pub(super) struct Rooms {
     from: usize,
     rooms: Vec<Room>,
     obstacles: Vec<Obstacle>,
+    /// The release of the game that each process runs, by node id.
+    releases: BTreeMap<String, String>,
 }
 
 #[derive(Default)]
@@ -149,7 +156,8 @@ pub(super) async fn search(node: &Node, from: usize, query: String) -> Result<Ro
         let command = HashCommand::GetAll { key: Bytes::from_static(key) };
         Request::One(Operation::new(0, command.into()))
     };
-    let requests = [ROOMS_KEY, RUST_ROOMS_KEY, PROCESSES_KEY, OBSTACLES_KEY].map(request);
+    let requests =
+        [ROOMS_KEY, RUST_ROOMS_KEY, PROCESSES_KEY, OBSTACLES_KEY, RELEASES_KEY].map(request);
     let replies = remote::read(node, &requests).await;
     let mut owners = Owners::read(node);
     // Only a search needs the names of light nodes. Otherwise the browser fills them in.
@@ -167,16 +175,29 @@ pub(super) async fn search(node: &Node, from: usize, query: String) -> Result<Ro
         let mut rooms = list_rooms(&rows, &owners, from, &query);
         rooms.is_game |= hashes.next().is_some_and(|processes| !processes.is_empty());
         rooms.obstacles.extend(obstacles(&hashes.next().unwrap_or_default()));
+        rooms.releases = releases(&hashes.next().unwrap_or_default());
         rooms
     };
     task::spawn_blocking(list).await.map_err(|_| Error::Stopped)
 }
 
+fn truncated(text: &[u8], max: usize) -> String {
+    String::from_utf8_lossy(text).chars().take(max).collect()
+}
+
+/// Returns the name of each node's release. `texts` alternates node ids and names.
+fn releases(texts: &[Bytes]) -> BTreeMap<String, String> {
+    let mut releases = BTreeMap::new();
+    for pair in texts.chunks_exact(2).take(GROUPS_MAX) {
+        let [node, release] = pair else { continue };
+        releases.insert(truncated(node, RELEASE_MAX), truncated(release, RELEASE_MAX));
+    }
+    releases
+}
+
 /// Returns the most frequent reasons. `texts` alternates room ids and reasons.
 fn obstacles(texts: &[Bytes]) -> Vec<Obstacle> {
-    let short = |text: &[u8]| -> String {
-        String::from_utf8_lossy(text).chars().take(REASON_MAX).collect()
-    };
+    let short = |text: &[u8]| truncated(text, REASON_MAX);
     let mut groups: OrdMap<&Bytes, (u64, &Bytes)> = OrdMap::new();
     for pair in texts.chunks_exact(2) {
         let [id, reason] = pair else { continue };
@@ -254,6 +275,7 @@ fn list_rooms(texts: &[Bytes], owners: &Owners, from: usize, query: &str) -> Roo
         from,
         rooms: matching.into_iter().skip(from).take(ROOMS_MAX).map(room).collect(),
         obstacles: obstacles(&stuck),
+        releases: BTreeMap::new(),
     }
 }
 
@@ -301,6 +323,14 @@ mod tests {
         let groups = obstacles(&texts.map(|text| Bytes::from(text.to_owned())));
         assert_eq!(groups[0], Obstacle { reason: "timer".into(), rooms: 2, example: "r2".into() });
         assert_eq!((groups.len(), groups[1].reason.len()), (2, REASON_MAX));
+    }
+
+    #[test]
+    fn the_names_of_releases_are_truncated() {
+        let long = "a".repeat(1_000);
+        let texts = ["n1", long.as_str(), "n2", "1.4.0"];
+        let found = releases(&texts.map(|text| Bytes::from(text.to_owned())));
+        assert_eq!((found["n1"].len(), found["n2"].as_str()), (RELEASE_MAX, "1.4.0"));
     }
 
     #[test]

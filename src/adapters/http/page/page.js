@@ -82,6 +82,7 @@ const COLUMNS = [
   { title: "Requests/s", help: "Reads and writes of the shared state", text: ({ rates }) => rough(rates?.requests) },
   { title: "Ping", help: "The slowest recent round trip from the process that serves this page", text: ({ id }, view) => (id === view.status.node.id ? "–" : time(figures.answersIn(id))) },
   { title: "Uptime", only: "plain", text: ({ report }) => span(report && report.at_ms - report.started_ms) },
+  { title: "Release", only: "releases", help: "The release of the game", text: ({ id }, view) => view.listing.releases[id] ?? "–" },
   { title: "Version", only: "plain", help: "The version of quorate", text: ({ version, report }) => version || report?.version || "–" },
   { title: "Light nodes", only: "gateway", help: "The light nodes that it serves", text: ({ report }) => number(report?.served) },
   { title: "Gateway", only: "light", help: "The replica that serves it", text: ({ report }, view) => (report?.gateway ? nameOf(view, report.gateway) : "–") },
@@ -115,7 +116,8 @@ function countUp(all) {
 
 /** Fills a table of processes. `extra` turns on the columns that only this table has. */
 function showTable(id, view, extra, groups) {
-  const wanted = { game: view.listing.is_game, raft: at("raft").checked, plain: !at("raft").checked, ...extra };
+  const releases = Object.keys(view.listing.releases ?? {}).length > 0;
+  const wanted = { game: view.listing.is_game, releases, raft: at("raft").checked, plain: !at("raft").checked, ...extra };
   const columns = COLUMNS.filter(({ only }) => !only || wanted[only]);
   const heads = columns.map(({ title, help }) => h("th", { scope: "col", class: "number" }, help ? h("abbr", { title: help }, title) : title));
   const bodies = groups.map(({ name, note, rows, showsHost }) => {
