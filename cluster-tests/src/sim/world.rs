@@ -279,7 +279,11 @@ impl World {
             let handover = self.setup.light.map_or(Duration::ZERO, |_| SUCCESSOR_TIMEOUT);
             let leave_max = LEAVE_TIMEOUT + handover + Duration::from_millis(40 * round_trip_ms);
             if self.states[number].leaving_since.is_some_and(|since| self.now > since + leave_max) {
-                self.report(format!("n{number} has not left within {leave_max:?}"));
+                if self.waits_for_majority(number) {
+                    self.count("leaves that waited for a lost majority");
+                } else {
+                    self.report(format!("n{number} has not left within {leave_max:?}"));
+                }
                 self.kill(number, Survival::Everything, self.now);
             }
             let state = &self.states[number];
@@ -341,6 +345,21 @@ impl World {
                 self.states[leaver].leaving_since = Some(self.now);
             }
         }
+    }
+
+    /// Returns `true` if a leaving voter has a successor in its formation, but most voters of that
+    /// formation are gone. It cannot tell them from voters that will return and need its vote, so
+    /// it stays until it is killed (`docs/design/membership.md`).
+    fn waits_for_majority(&self, leaver: usize) -> bool {
+        let statuses = self.statuses();
+        let Some((_, own)) = statuses.iter().find(|(n, _)| *n == leaver) else { return false };
+        let fellows =
+            statuses.iter().filter(|(_, it)| it.cluster.formation == own.cluster.formation);
+        let fellows: Vec<usize> = fellows.map(|(n, _)| *n).collect();
+        let votes = |n: usize| self.states[n].id.is_some_and(|id| own.voters.contains(&id));
+        votes(leaver)
+            && fellows.iter().filter(|n| votes(**n)).count() <= own.voters.len() / 2
+            && fellows.iter().any(|n| self.states[*n].leaving_since.is_none())
     }
 
     /// Empties the disk of a host that has no process.
