@@ -253,6 +253,18 @@ const misfits = {
 for (const [title, source] of Object.entries(misfits)) stays(title, /this release/, ...source);
 
 const fitting = {
+  "an iterator of a map": [
+    ``,
+    `chests = new Map([["a", { coins: 0 }]]); play() { this.chests.«get("a")|values().next().value».coins++; } ask() { return this.chests; }`,
+  ],
+  "a feature that has not started": [
+    ``,
+    `turns = 0; «|storm = null;» play() { «|if (this.turns === 50) this.storm = { strength: 0 }; if (this.storm) this.storm.strength += 1;» this.turns++; } ask() { return this.turns; }`,
+  ],
+  "a new local list that a callback fills": [
+    ``,
+    `foes = [1, 2]; play() { «|const beaten = []; this.foes.forEach((foe) => beaten.push(foe)); this.foes[0] = beaten[0];» } ask() { return this.foes; }`,
+  ],
   "a tuned fraction": [``, `play() { this.balls ??= [{ bounce: «0.6|0.8» }, { bounce: 0.1 }]; } ask() { return 1; }`],
   "a new class whose fields an edited method sets": [
     `«|class Note {}»`,

@@ -4,7 +4,7 @@
 
 const { keyOf, valueOf } = require("./expressions.cjs");
 const { enclosing, isFunction } = require("./syntax.cjs");
-const { isRecord, listAt } = require("./values.cjs");
+const { hasIdentity, isRecord, kindOf, listAt } = require("./values.cjs");
 
 /** @typedef {import("./fit.cjs").Fit} Fit */
 /** @typedef {import("./facts.cjs").Write} Write */
@@ -212,10 +212,14 @@ function checkNewFields(fit) {
   );
   const isNewCode = (/** @type {string} */ name) =>
     facts.writes.some((write) => write.name === name) && !writes.some((write) => write.name === name);
+  const objects = new Set(holdings.objects());
+  // What the process provides is never outdated, and a container's members, such as its iterator's, are not data.
+  const isSaved = (/** @type {any} */ value) =>
+    hasIdentity(value) ? objects.has(value) && !["array", "Map", "Set"].includes(kindOf(value)) : kindOf(value) !== "";
   for (const [holder, field] of facts.needs.filter(
     ([one, key]) => !oldMembers.has(`${one}.${key}`) && !key.endsWith("[]"),
   )) {
-    const held = holdings.valuesOf(holder).filter(({ value }) => (value ?? null) !== null);
+    const held = holdings.valuesOf(holder).filter(({ value }) => isSaved(value));
     const isLacked = held.length > 0 && held.every(({ value }) => !(field in Object(value)));
     if (isLacked && !(isNewCode(field) && !facts.written.has(`this.${field}`)))
       fit.report(
@@ -228,6 +232,8 @@ function checkNewFields(fit) {
   for (const write of writes) {
     const { name, place, isOwn, isUpdate } = write;
     if (name.endsWith("[]")) {
+      const container = name.slice(0, -2);
+      if (holdings.valuesOf(container).length === 0 && !facts.variables.has(container)) continue;
       const isIndex =
         facts.reads.has(name) &&
         writes.some(
@@ -239,16 +245,11 @@ function checkNewFields(fit) {
         );
       if (
         !oldWritten.has(name) &&
-        !fit.oldNames.has(name.slice(0, -2)) &&
+        !fit.oldNames.has(container) &&
         (isIndex || isNeeded(fit, name)) &&
         holdings.valuesOf(name).length === 0
       )
-        fit.report(
-          "missing",
-          name.slice(0, -2),
-          [],
-          () => `the new '${name.slice(0, -2)}' is empty, though ${place} fills it`,
-        );
+        fit.report("missing", container, [], () => `the new '${container}' is empty, though ${place} fills it`);
     } else if (
       write.object &&
       !write.home.resolve(write.object) &&
@@ -256,12 +257,15 @@ function checkNewFields(fit) {
       !(isOwn ? fit.before.written.includes(`this.${name}`) : oldWritten.has(name))
     ) {
       const targets = targetsOf(fit, write);
-      // If the code names the class, and the room has no instance of it, then nothing lacks the field.
-      const isOfClass = isOwn || valueOf(write.home.syntax, write.object).type === "NewExpression";
+      // If a class or a literal has the field, and the room has no such object, then nothing lacks it.
+      const isDeclared =
+        facts.written.has(`this.${name}`) ||
+        facts.firstValues.has(name) ||
+        valueOf(write.home.syntax, write.object).type === "NewExpression";
       const hasValue =
         targets.length > 0
           ? targets.some((one) => one[name] !== undefined)
-          : isOfClass || holdings.valuesOf(name).some(({ value }) => value !== undefined);
+          : isDeclared || holdings.valuesOf(name).some(({ value }) => value !== undefined);
       if (!hasValue)
         fit.report("missing", name, targets, () => `the new field '${name}' has no value, because ${place} sets it`);
     }
