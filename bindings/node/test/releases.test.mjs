@@ -340,6 +340,14 @@ const outside = {
     `class Manager { static get() { return (Manager.one ??= new Manager()); } turns = 0; }`,
     `constructor() { Manager.get(); } play() { Manager.get().turns++; } ask() { return Manager.get().turns; }`,
   ],
+  "a manager that changes the room": [
+    `class Dealer { static get() { return (Dealer.one ??= new Dealer()); } next = 0; deal(room) { room.card = ++this.next; } }`,
+    `constructor() { Dealer.get(); } play() { Dealer.get().deal(this); } ask() { return this.card; }`,
+  ],
+  "a function that changes the room": [
+    `let round = 0; function advance(room) { round += 1; room.isLast = round > 1; }`,
+    `play() { advance(this); } ask() { return this.isLast; }`,
+  ],
   "read-modify-write": [
     `let turn = 0`,
     `play() { turn = (turn + 1) % 4; this.who = "p" + turn; } ask() { return this.who; }`,
@@ -437,6 +445,18 @@ const harmless = {
   "a set of metrics": [
     `const metrics = { isOn: true, plays: 0, times: [] }`,
     `play() { if (metrics.isOn) metrics.plays++; metrics.times.push(1); } ask() { return 1; }`,
+  ],
+  "a collector of metrics that is made at its first use": [
+    `class Collector { static get() { return (Collector.one ??= new Collector()); } times = []; peak = 0; record(ms) { this.times.push(ms); if (this.times.length > 9) this.times.shift(); if (ms > this.peak) this.peak = ms; } report() { return this.times.reduce((a, b) => a + b, this.peak); } }`,
+    `constructor() { Collector.get(); } play() { const collector = Collector.get(); collector.record(1); } ask() { return 1; }`,
+  ],
+  "metrics that are only logged": [
+    `class Metrics { total = 0; add(ms) { this.total += ms; } summary() { return { total: this.total }; } } const metrics = new Metrics()`,
+    `play() { metrics.add(1); const summary = metrics.summary(); console.assert(true, summary.total); } ask() { return 1; }`,
+  ],
+  "metrics behind a function": [
+    `let peak = 0; const counts = new Map(); function record(name, ms) { const count = counts.get(name) ?? 0; counts.set(name, count + 1); if (ms > peak) peak = ms; }`,
+    `play() { record("play", 1); } ask() { return 1; }`,
   ],
   "a database client": [
     `class Client { rows = new Map(); async put(key, row) { this.rows.set(key, row); } async find(key) { return this.rows.get(key); } } const database = new Client()`,

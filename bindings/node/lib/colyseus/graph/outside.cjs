@@ -14,7 +14,7 @@ const { scopeWith, scopesOf } = require("./inspect.cjs");
 const { ID_FIELD } = require("./program.cjs");
 const { isLogger, isService } = require("./services.cjs");
 const { textOf } = require("./source.cjs");
-const { purposeOf, usesIn } = require("./uses.cjs");
+const { isWriteOnly, purposeOf, usesIn } = require("./uses.cjs");
 const { entriesOf, hasIdentity, isRecord, kindOf } = require("./values.cjs");
 
 const VALUES_MAX = 200_000;
@@ -100,6 +100,8 @@ class Outside {
   #carried = new WeakSet();
   /** @type {Map<string, ReturnType<typeof purposeOf>>} */
   #purposes = new Map();
+  /** @type {Map<unknown, boolean>} */
+  #areCollectors = new Map();
   /** @type {WeakMap<object, "ignored" | "library" | "game">} */
   #owners = new WeakMap();
   /** @type {Array<{ variable: string, path: string }>} */
@@ -194,6 +196,24 @@ class Outside {
       owner = "ignored";
     this.#owners.set(value, owner);
     return owner;
+  }
+
+  /**
+   * Returns whether an object is an instance of a class of the game that other code only writes to, such as a
+   * collector of metrics.
+   *
+   * @param {any} value
+   */
+  #isCollector(value) {
+    if (kindOf(value) !== "class instance" || ArrayBuffer.isView(value)) return false;
+    const { Class, chain } = this.classes.infoOf(value);
+    if (!this.#areCollectors.has(Class)) {
+      const home = chain.length === 1 ? this.program.gameHomes.find(({ code }) => code === Class) : undefined;
+      const members = [...Object.keys(value), ...Object.getOwnPropertyNames(Class?.prototype ?? {})];
+      const named = members.filter((name) => name !== "constructor");
+      this.#areCollectors.set(Class, home !== undefined && isWriteOnly(home, named, this.fields));
+    }
+    return this.#areCollectors.get(Class);
   }
 
   /**
@@ -292,7 +312,8 @@ class Outside {
   #changeUnder(root, value, seen, isBirth) {
     const isReplaced = !Object.is(value, root.first) && !this.#isInert(value);
     // A lazily created service, such as a database client, is not game state.
-    const isIgnored = typeof value === "object" && value && !types.isProxy(value) && this.#ownerOf(value) === "ignored";
+    const isObject = typeof value === "object" && value && !types.isProxy(value);
+    const isIgnored = isObject && (this.#ownerOf(value) === "ignored" || this.#isCollector(value));
     if (isReplaced && root.purpose === "match" && !isIgnored) return root.name;
     // A lazily created manager looks like a cache in the code. Treat later changes inside it as game state.
     const isMadeLate = isReplaced && root.purpose === "cache" && kindOf(value) === "class instance";
@@ -308,6 +329,7 @@ class Outside {
       seen.add(object);
       if (keyedByIds.has(object) || this.program.isRoomData(object) || this.#ownerOf(object) === "ignored") continue;
       visit.isInLibrary ||= this.#ownerOf(object) === "library";
+      if (object === value && this.#isCollector(object)) visit.purpose = "log";
       const now = ArrayBuffer.isView(object) ? bytesOf(object) : this.#contentsOf(object, visit);
       if (!this.#first.has(object)) this.#first.set(object, Buffer.isBuffer(now) ? Buffer.from(now) : now);
       const first = /** @type {any} */ (this.#first.get(object));

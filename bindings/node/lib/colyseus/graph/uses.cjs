@@ -49,6 +49,7 @@ const ALIASES_MAX = 3;
  * @property {Node} node the whole chain
  * @property {boolean} isRead whether the result is used. An awaited result is assumed to be external, and does not
  *   count.
+ * @property {boolean} isOwn whether it is a member of `this`
  * @property {boolean} isWrite
  * @property {boolean} isReplacement whether it assigns the variable or field itself
  * @property {boolean} isPassed whether other code gets it, and so may change it
@@ -116,11 +117,14 @@ function useOf(home, start, depth = 0) {
     : parent?.operator === "delete" ||
       (calls.length > 0 && (isDiscarded(node) || (methods.at(-1) === "push" && node === outer(calls.at(-1) ?? node))));
   const field = node === outer(start) && role !== "init" ? targetOf(syntax, node) : "";
+  // As in `const summary = metrics.summary(); log.info(summary.mean)`.
+  const isOnlyLogged = role === "init" && further.length > 0 && further.every((use) => !use.isRead && !use.field);
   const lookups = [node, ...calls.filter((call) => TAKES.has(calleeOf(call)))];
   return {
     home,
     node,
-    isRead: !isAwaited && !field && !isLogged(node) && (hasCallback || !isUnused),
+    isRead: !isAwaited && !field && !isLogged(node) && !isOnlyLogged && (hasCallback || !isUnused),
+    isOwn: start.object?.type === "ThisExpression",
     isWrite:
       isAssigned ||
       changes ||
@@ -234,6 +238,53 @@ function fillsOnMiss(uses, homes) {
 }
 
 /**
+ * Returns whether the code only looks at its parameters: it neither changes nor calls them. It then cannot change a
+ * room that is passed to it.
+ *
+ * @param {Home} home
+ */
+function sparesArguments(home) {
+  const { syntax } = home;
+  return syntax.nodes.every((node) => {
+    const [definition] = syntax.bindings.get(node)?.defs ?? [];
+    if (definition?.type !== "Parameter" || definition.name === node) return true;
+    // The parameters of a callback, as in `times.reduce((a, b) => a + b)`, do not come from the caller.
+    if (VISITS.has(calleeOf(definition.node.parent))) return true;
+    const use = useOf(home, node);
+    return use.isReplacement || !(use.isWrite || use.isMethodCall);
+  });
+}
+
+/**
+ * Returns whether a function only records something: it returns nothing, spares its arguments, and calls no other
+ * function of the game. What it reads then cannot reach its caller.
+ *
+ * @param {Home} home
+ * @param {Home[]} homes
+ */
+function onlyRecords(home, homes) {
+  const { root, nodes } = home.syntax;
+  const letsOut = (/** @type {Node} */ node) =>
+    (node.type === "ReturnStatement" && node.argument) ||
+    ["ThisExpression", "ThrowStatement", "YieldExpression"].includes(node.type) ||
+    (node.callee && homes.some(({ code }) => code === home.resolve(node.callee)?.value));
+  return isFunction(root) && !root.expression && !nodes.some(letsOut) && sparesArguments(home);
+}
+
+/**
+ * Returns whether other code only writes to the instances of a class: it uses no result of their methods, and reads
+ * none of their fields.
+ *
+ * @param {Home} home that of the class
+ * @param {string[]} members the names of its fields and methods
+ * @param {Map<string, Use[]>} fields the uses of each property name
+ */
+function isWriteOnly(home, members, fields) {
+  const isReadOutside = (/** @type {Use} */ use) => use.home !== home && !use.isOwn && (use.isRead || use.field);
+  return sparesArguments(home) && !members.some((name) => fields.get(name)?.some(isReadOutside));
+}
+
+/**
  * Classifies a variable or field from all its uses. A "log" is never read back, a "cache" is filled when a lookup
  * fails, and "scratch" is overwritten before each use. Anything else is game state, "match".
  *
@@ -249,7 +300,9 @@ function purposeOf(uses, homes) {
   // `counts[key] = (counts[key] ?? 0) + 1` only writes, as `+=` does.
   const isSum = (/** @type {Use} */ use, /** @type {Use[]} */ own) =>
     own.some(({ store }) => store?.value && isDiscarded(store.node) && contains(store.value, use.node));
-  const readers = [...byFunction.values()].filter((own) => own.some((use) => use.isRead && !isSum(use, own)));
+  const readers = [...byFunction.values()].filter(
+    (own) => own.some((use) => use.isRead && !isSum(use, own)) && !onlyRecords(own[0].home, homes),
+  );
   if (readers.length === 0) return "log";
   const others = readers.filter((own) => !fillsOnMiss(own, homes));
   if (others.length < readers.length && others.every((own) => own.some(({ isChecked }) => isChecked))) return "cache";
@@ -302,4 +355,4 @@ function usesIn(homes) {
   return { variables: [...variables.values()], fields };
 }
 
-module.exports = { purposeOf, usesIn };
+module.exports = { isWriteOnly, purposeOf, usesIn };
