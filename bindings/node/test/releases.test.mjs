@@ -208,6 +208,10 @@ const misfits = {
     ``,
     `phase = "idle"; setPhase(p) { this.phase = p; } is(p) { return this.phase === p; } play() { if (this.is("idle")) this.setPhase("«running|live»"); } ask() { return this.is("«running|live»"); }`,
   ],
+  "tag whose old word has another use": [
+    `const POINTS = { grass: 1, «sand|desert»: 5 }`,
+    `play(sound) { this.ground ??= Object.keys(POINTS)[1]; this.hisses = sound === "sand"; } ask() { return POINTS[this.ground]; }`,
+  ],
   "tag in includes": [
     ``,
     `fx = []; play() { if (!this.fx.length) this.fx.push("«poison|poisoned»"); } ask() { return this.fx.includes("«poison|poisoned»"); }`,

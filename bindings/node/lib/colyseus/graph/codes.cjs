@@ -261,4 +261,4 @@ function changedMeanings(before, after) {
   return [...codes, ...tables];
 }
 
-module.exports = { changedMeanings, codesOf };
+module.exports = { partnerOf, changedMeanings, codesOf };

@@ -6,7 +6,7 @@
 "use strict";
 
 const { deflateRawSync, inflateRawSync } = require("node:zlib");
-const { codesOf } = require("./codes.cjs");
+const { codesOf, partnerOf } = require("./codes.cjs");
 const {
   calleeOf,
   inner,
@@ -50,6 +50,8 @@ const FACTS_BYTES_MAX = 64 * 1024 * 1024;
  * @property {Array<[target: string, keys: string[]]>} records the keys of each object literal and constant
  * @property {string[]} tags the hashes of its strings that are single words, such as the names of phases and the ids
  *   of items
+ * @property {Array<[use: string, tags: string[]]>} [tagsByUse] those tags by the hash of the field or constant that
+ *   they are used with; missing up to quorate 0.5
  * @property {string[]} places the names of its functions and message handlers, as `placeOf` returns them
  * @property {string[]} forms the digests of its classes, functions and closures
  * @property {string[]} callbacks the digests or names of the callbacks that it passes to timers and listeners
@@ -136,6 +138,8 @@ class Facts {
    * @type {Map<string, string[]>}
    */
   #mentions = new Map();
+  /** @type {Map<string, string[]>} */
+  #tagsByUse = new Map();
   #inference;
 
   /** @param {import("./program.cjs").Program} program @param {import("./identity.cjs").Identities} identities */
@@ -179,10 +183,11 @@ class Facts {
       "callbacks",
     ]))
       saved[key] = [...new Set(saved[key])].sort();
-    const text = JSON.stringify(saved);
     this.written = new Set(saved.written);
-    this.digest = digestOf(text);
-    this.bytes = deflateRawSync(text);
+    // The digest covers only what quorate 0.5 had, so that an upgrade of quorate does not look like a new release.
+    this.digest = digestOf(JSON.stringify(saved));
+    saved.tagsByUse = Array.from(this.#tagsByUse, ([use, tags]) => [tagOf(use), [...new Set(tags)]]);
+    this.bytes = deflateRawSync(JSON.stringify(saved));
   }
 
   /** @param {Uint8Array} bytes @returns {SavedFacts} */
@@ -234,7 +239,8 @@ class Facts {
       if (node.role === "left" && node.computed) this.#noteKind(home, `key of ${nameOf(syntax, node)}`, node.property);
       if (isKeyOfMap(node)) this.#noteNames([node.value]);
       if (node.type === "ObjectExpression" && !isSent(node)) this.#readLiteral(home, node);
-      if (node.type === "Literal" && !isSent(node)) this.#noteTag(node.value);
+      if (node.type === "Literal" && !isSent(node))
+        this.#noteTag(node.value, partnerOf(home, node).name || targetOf(syntax, node));
       const read = this.#readOf(home, node);
       if (!read) continue;
       const place = placeOf(home, node);
@@ -305,10 +311,11 @@ class Facts {
     this.#noteNames(keys);
   }
 
-  /** @param {unknown} value */
-  #noteTag(value) {
-    if (typeof value === "string" && TAG.test(value) && this.saved.tags.length < TAGS_MAX)
-      this.saved.tags.push(tagOf(value));
+  /** @param {unknown} value @param {string} use the name of the field or constant that it belongs to, or "" */
+  #noteTag(value, use) {
+    if (typeof value !== "string" || !TAG.test(value) || this.saved.tags.length >= TAGS_MAX) return;
+    this.saved.tags.push(tagOf(value));
+    if (use) listAt(this.#tagsByUse, use).push(tagOf(value));
   }
 
   /** @param {string[]} keys */
@@ -322,7 +329,7 @@ class Facts {
    *
    * @param {import("./program.cjs").Program} program
    */
-  #readConstants({ routes, firstEntries }) {
+  #readConstants({ routes, firstEntries, names }) {
     const owned = new Set();
     const seen = new Set();
     for (const [value, all] of routes) {
@@ -330,7 +337,7 @@ class Facts {
       const entries = firstEntries.get(value) ?? [];
       const isData = entries.every(([, field]) => typeof field !== "function") && kindOf(value) !== "class instance";
       if (isData) owned.add(value);
-      if (isData) for (const part of entries.flat()) this.#noteTag(part);
+      if (isData) for (const part of entries.flat()) this.#noteTag(part, String(names.get(value)));
       // A list of strings may supply the keys of a plain object, as in `Object.fromEntries(RESOURCES.map(…))`.
       const isWords =
         Array.isArray(value) && entries.length > 1 && entries.every(([, word]) => typeof word === "string");

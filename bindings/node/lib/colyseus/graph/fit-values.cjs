@@ -145,12 +145,18 @@ function checkFirstValues(fit) {
 function checkCodes(fit) {
   const old = new Set(fit.before.tags);
   const now = new Set(fit.facts.saved.tags);
-  // A string constant that has disappeared may have been renamed, if the release also adds one.
-  const isGone = (/** @type {Held} */ { value }) =>
-    typeof value === "string" && old.has(tagOf(value)) && !now.has(tagOf(value));
-  for (const { value, holder, path } of [...now].some((tag) => !old.has(tag))
-    ? fit.holdings.primitives().filter(isGone)
-    : [])
+  const uses = new Map(fit.facts.saved.tagsByUse);
+  // A tag may have been renamed if a new one has appeared where it has gone: in the whole code, or in one of its uses.
+  const renamed = new Set(
+    [[[...old], [...now]], ...(fit.before.tagsByUse ?? []).map(([use, tags]) => [tags, uses.get(use) ?? []])].flatMap(
+      ([before, after]) => {
+        const kept = new Set(after);
+        return after.some((tag) => !old.has(tag)) ? before.filter((tag) => !kept.has(tag)) : [];
+      },
+    ),
+  );
+  const isRenamed = (/** @type {Held} */ { value }) => typeof value === "string" && renamed.has(tagOf(value));
+  for (const { value, holder, path } of renamed.size > 0 ? fit.holdings.primitives().filter(isRenamed) : [])
     fit.report("meaning", value, [holder], () => `${path} is "${value}", which this release may have renamed`);
   for (const { name, isChanged, isEnum, what } of changedMeanings(fit.before.codes, fit.facts.saved.codes)) {
     const named = fit.holdings.valuesOf(name);
