@@ -244,7 +244,7 @@ test("a save holds no source, and a release without the closure refuses it", () 
     },
     class Game {
       arm() {
-        this.later = () => "new words";
+        this.other = () => "new words";
       }
     },
   ];

@@ -144,6 +144,23 @@ moves(
   "",
   `constructor() { { let count = 0; this.play = () => count++; } { let count = 0; this.ask = () => count«| + 1»; } }`,
 );
+moves(
+  "an edited callback that was created in play",
+  "",
+  `turns = 0; play() { const step = 2; this.rules ??= { onTurn: () => { «|console.assert(step);» this.turns += step; } }; this.rules.onTurn(); } ask() { return [this.turns, String(this.rules.onTurn)]; }`,
+);
+stays(
+  "an edited callback that needs another variable",
+  /changed a callback in Game.play \('onTurn'\)/,
+  "",
+  `turns = 0; play() { const step = 2; this.rules ??= { onTurn: () => (this.turns += «2|step») }; } ask() {}`,
+);
+stays(
+  "two edited callbacks with the same role",
+  /has changed a callback/,
+  "",
+  `play() { this.steps ??= [() => "«a|c»", () => "«b|d»"]; } ask() {}`,
+);
 stays(
   "an edited function in a list that has grown",
   /has changed a callback/,

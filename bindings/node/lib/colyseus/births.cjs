@@ -131,13 +131,37 @@ function pairBy(old, own, marksOf) {
 }
 
 /**
- * Matches the tasks saved by another release to this release's. Returns `pairs` (from new to saved task), `gone` (the
- * keys of saved tasks that this release has removed) and `doubts` (a message for each ambiguous case).
+ * Returns whether a new timer ends by itself, and runs code or sets data that the older release had too. That release
+ * may have done the same work without a timer, such as starting the match.
  *
- * @param {{ births: Birth[], active: Set<string>, callbacks: string[] }} before
- * @param {{ births: Birth[], callbacks: string[], tasks: Task[] }} after
+ * @param {Task} task
+ * @param {import("./graph/facts.cjs").SavedFacts} before
+ * @param {import("./graph/classes.cjs").Classes} classes
+ */
+function mayRepeatWork({ callback, settings }, before, { program, facts }) {
+  const [target = callback] = (typeof callback === "function" && boundOf(callback)) || [];
+  const isClosure = typeof target === "function" && !program.names.has(target);
+  const text = isClosure ? textOf(target) : "";
+  const reached = facts.reachedFrom(isClosure ? [...wordsIn(text)] : [target.name ?? target]);
+  const writes = facts.writes.filter(
+    ({ place, home, node }) => reached.has(place) || (home.text.includes(text) && isClosure && text.includes(home.syntax.textOf(node))),
+  );
+  const oldWritten = new Set(before.written.map((name) => name.replace(/^this\./, "")));
+  const endsByItself = settings[0] === "setTimeout" || reached.has("clear") || reached.has("clearInterval");
+  return (
+    endsByItself && (before.places.some((place) => reached.has(place)) || writes.some(({ name }) => oldWritten.has(name)))
+  );
+}
+
+/**
+ * Matches the tasks saved by another release to this release's. Returns `pairs` (from new to saved task), `gone` (the
+ * keys of saved tasks that this release has removed) and `doubts` (a difference for each ambiguous case).
+ *
+ * @param {{ births: Birth[], active: Set<string>, facts: import("./graph/facts.cjs").SavedFacts }} before
+ * @param {{ births: Birth[], tasks: Task[], classes: import("./graph/classes.cjs").Classes }} after
  */
 function pairBirths(before, after) {
+  const [oldCallbacks, newCallbacks] = [before.facts.callbacks, after.classes.facts.saved.callbacks];
   const pairs = pairBy(before.births, after.births, ({ marks }) => marks);
   const rest = () => [
     before.births.filter((one) => ![...pairs.values()].includes(one)),
@@ -152,37 +176,43 @@ function pairBirths(before, after) {
   }
   const [unpaired, added] = rest();
   const isElsewhere = (/** @type {Birth} */ { callback, group }) =>
-    after.callbacks.includes(callback) &&
+    newCallbacks.includes(callback) &&
     (group.startsWith("subscription") || !after.births.some((one) => one.callback === callback));
   // If the callback still exists outside `onCreate`, the task is restored like one that the room started later.
   const gone = unpaired.filter((one) => !isElsewhere(one));
-  const hasNewCallbacks = after.callbacks.some(
+  const hasNewCallbacks = newCallbacks.some(
     (one) =>
       /^[0-9a-f]{10}$/.test(one) &&
-      !before.callbacks.includes(one) &&
+      !oldCallbacks.includes(one) &&
       !after.births.some(({ callback }) => callback === one),
   );
   const isHarmless = (/** @type {Birth} */ { group, ms }) =>
     ms === undefined || (group.includes("setInterval") && ms <= SHORT_PERIOD_MS);
+  const taskOf = (/** @type {Birth} */ birth) => after.tasks[after.births.indexOf(birth)];
   const titleOf = (/** @type {Birth} */ birth) => {
-    const { callback } = after.tasks[after.births.indexOf(birth)];
+    const { callback } = taskOf(birth);
     return typeof callback === "function" ? excerpt(callback) : `${callback}()`;
   };
-  /** @type {string[]} */
+  /** @type {import("../../colyseus.js").Difference[]} */
   const doubts = [];
+  const doubt = (/** @type {Birth[]} */ started, /** @type {string} */ message) =>
+    doubts.push({ kind: "timer", name: "", objects: started.flatMap((one) => taskOf(one).handle ?? []), message });
   for (const old of gone) {
     const isActive = before.active.has(old.key);
     const heirs = added.filter((one) => (old.ms === undefined ? one.group === old.group : one.ms !== undefined));
     if (heirs.length > 0 && !(isActive && isHarmless(old) && heirs.every(isHarmless)))
-      doubts.push(
+      doubt(
+        heirs,
         `onCreate no longer starts ${old.ms === undefined ? `a ${old.group.trim()}` : `a timer of ${old.ms} ms`}, and ${titleOf(heirs[0])} may or may not take its place`,
       );
     else if (isActive && heirs.length === 0 && old.ms !== undefined && hasNewCallbacks)
-      doubts.push(`onCreate no longer starts a timer of ${old.ms} ms, and this release may start it elsewhere`);
+      doubt([], `onCreate no longer starts a timer of ${old.ms} ms, and this release may start it elsewhere`);
   }
   for (const own of added.filter(({ ms }) => ms !== undefined)) {
-    if (before.callbacks.includes(own.callback) && !before.births.some(({ callback }) => callback === own.callback))
-      doubts.push(`onCreate now starts ${titleOf(own)}, which the room may have started already`);
+    if (oldCallbacks.includes(own.callback) && !before.births.some(({ callback }) => callback === own.callback))
+      doubt([own], `onCreate now starts ${titleOf(own)}, which the room may have started already`);
+    else if (own.group.includes("timer") && mayRepeatWork(taskOf(own), before.facts, after.classes))
+      doubt([own], `onCreate now starts a timer for ${titleOf(own)}, whose work the match may have done already`);
   }
   return { pairs, gone: new Set(gone.map(({ key }) => key)), doubts };
 }

@@ -8,16 +8,18 @@
 const { birthsOf, pairBirths } = require("./births.cjs");
 const { differences } = require("./graph/compare.cjs");
 const { Facts } = require("./graph/facts.cjs");
-const { misfits } = require("./graph/fit.cjs");
+const { lossesIn, misfits } = require("./graph/fit.cjs");
 const { Origin } = require("./graph/origin.cjs");
 const { Reader, isOtherRelease } = require("./graph/reader.cjs");
 const { Writer } = require("./graph/writer.cjs");
-const { migrate, refuseMisfit } = require("./migration.cjs");
+const { Misfit, migrate, refuseMisfit } = require("./migration.cjs");
 const { outlineOf } = require("./outline.cjs");
+const { SchemaChanges } = require("./schema-changes.cjs");
 const { Task, cancelTask, taskOf } = require("./tasks.cjs");
 
 /** @typedef {import("./graph/writer.cjs").Graph} Graph */
 /** @typedef {import("./births.cjs").Birth} Birth */
+/** @typedef {import("../../colyseus.js").Difference} Difference */
 /**
  * A saved graph. `births` describes the tasks that `onCreate` started, and `born` has their keys. quorate 0.4 knows
  * only `born`. `leftOut` is the `leaveOut` option of the release that wrote the save.
@@ -47,21 +49,21 @@ class Contents {
   gone = new Set();
   /** Whether the save was written by a different release of the game. */
   isOtherRelease = false;
+  /** Set during a restore. @type {SchemaChanges | undefined} */
+  schemaChanges;
   #origin = new Origin();
   /** @type {Birth[]} */
   #births = [];
   /**
-   * A warning message for each task that could not be matched unambiguously across releases.
+   * A difference for each task that could not be matched unambiguously across releases.
    *
-   * @type {string[]}
+   * @type {Difference[]}
    */
   #doubts = [];
   /** The callbacks of the tasks that were paired with saved ones. @type {Set<unknown>} */
   #paired = new Set();
   /** @type {Map<string, Task>} */
   #born = new Map();
-  /** @type {import("./evolution.cjs").Counterpart[]} */
-  #counterparts = [];
   /** @type {Array<{ work: () => void, isLast: boolean }>} */
   #whenAttached = [];
   /** The `outlineOf` digest right after `onCreate`, which `isOnlyState` compares against. */
@@ -117,10 +119,9 @@ class Contents {
     return this.match.shape.numbers.get(Class);
   }
 
-  /** @param {number} old */
-  classOfNumber(old) {
-    const { number, added } = this.#counterparts[old];
-    return { Class: this.match.shape.classes[number][0], added };
+  /** @param {number} old @param {import("./graph/losses.cjs").Losses} losses */
+  classOfNumber(old, losses) {
+    return this.schemaChanges?.classOf(old, losses);
   }
 
   /**
@@ -254,8 +255,8 @@ class Contents {
     }
     const active = new Set(graph.roots.map(([name]) => name));
     const { pairs, gone, doubts } = pairBirths(
-      { births, active, callbacks: Facts.unpack(graph.code.facts).callbacks },
-      { births: this.#births, tasks, callbacks: this.classes.facts.saved.callbacks },
+      { births, active, facts: Facts.unpack(graph.code.facts) },
+      { births: this.#births, tasks, classes: this.classes },
     );
     this.gone = gone;
     this.#doubts = doubts;
@@ -323,7 +324,8 @@ class Contents {
    */
   async restore({ graph, born }, { shape, nextId, gap }, replay) {
     const { self, match } = this;
-    [this.gap, this.#counterparts] = [gap, match.shape.match(shape)];
+    const schemaChanges = new SchemaChanges(match.shape, shape);
+    [this.gap, this.schemaChanges] = [gap, schemaChanges];
     const reader = new Reader(this.classes, this.#origin, this, {
       ...graph,
       roots: graph.roots.filter(([name]) => !this.gone.has(name)),
@@ -345,27 +347,46 @@ class Contents {
       for (const { work, isLast } of this.#whenAttached.splice(0)) if (isFinal || !isLast) work();
       for (const [name, value] of roots) {
         const [, key, registry] = ENTRY.exec(name) ?? [];
-        if (registry) register(reader.get(["program", registry]), key, value);
+        if (registry) register(reader.require(registry), key, value);
       }
       return roots;
     };
-    const roots = read(!replay);
+    let roots;
+    try {
+      roots = read(!replay);
+    } catch (cause) {
+      // A placeholder may have caused the error.
+      if (reader.losses.all.length === 0) throw cause;
+      throw new Misfit(reader.losses.all, "Keep that in the release, or let its match finish", { cause });
+    }
     // A room with hooks leaves out what they carry, but they have no part in this save.
     if (match.hasHooks && reader.skippedFields.length > 0)
       throw new Error(
         `it was saved without onCacheRoom, and the next release would lose its field '${reader.skippedFields[0].name}'. Add the hooks in one release, and 'leaveOut' in the next`,
       );
-    /** @type {import("../../colyseus.js").Difference[]} */
-    const found = [
-      ...misfits(reader, roots, this.seats.all.size > 0),
-      ...this.#doubts.map((message) => ({ kind: /** @type {const} */ ("timer"), name: "", objects: [], message })),
-    ];
+    const found = [...schemaChanges.differences, ...misfits(reader, roots, this.seats.all.size > 0), ...this.#doubts];
     refuseMisfit(found, match.plan);
     if (replay) await replay().then(() => read(true));
-    if (found.length > 0) await migrate(match, reader, found);
+    if (found.length > 0) await this.#migrate(reader, found);
+    this.schemaChanges = undefined;
     this.leaveOut = match.plan.leaveOut;
     this.#paired.clear();
     this.#origin.twins.clear();
+  }
+
+  /** Has the game's `migrate` fix the room. Throws if it leaves a placeholder. @param {Reader} reader @param {Difference[]} found */
+  async #migrate(reader, found) {
+    // A task whose callback is lost cannot go on, so `migrate` starts it again if the game needs it.
+    const isOfTasks = (/** @type {Difference} */ { objects }) =>
+      objects.length > 0 && objects.every((one) => one instanceof Task);
+    for (const task of this.#tasks()) if (reader.losses.has(task.callback)) task.cancel();
+    const differences = found.map((one) =>
+      isOfTasks(one) ? { ...one, kind: /** @type {const} */ ("timer"), objects: [] } : one,
+    );
+    await migrate(this.match, reader, differences);
+    this.schemaChanges?.finish((ref, key) => this.classes.infoOf(ref).written.has(key));
+    const left = lossesIn(reader, new Map(this.#roots()));
+    if (left.length > 0) throw new Misfit(left, "'migrate' has not replaced that");
   }
 
   /** Returns a function that puts the room's present entries back into the module-level maps. */

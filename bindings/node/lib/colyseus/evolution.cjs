@@ -1,9 +1,22 @@
-// Decides whether a new release of the game has only appended fields and types to a schema, and pairs its classes with
-// the older ones. Classes are paired by where they are used, because their ids shift and many have no name.
+// Pairs the schema classes and fields of another release of the game with this one's. Fields are paired by name.
+// Classes are paired by where they are used, because their ids shift and many have no name.
 "use strict";
 
+const NUMBER = /^(number|u?int(8|16|32|64)|float(32|64))$/;
+
 /** @typedef {{ name: string, parent?: number, fields: any[][] }} Described Each field is `[name, type, tag]`, and a class in a type is its number. */
-/** @typedef {{ number: number, indexes: number[], added: string[] }} Counterpart `indexes` has the new index of each old field. */
+/**
+ * What has become of an older schema class.
+ *
+ * @typedef {object} Counterpart
+ * @property {string} name the name of the old class, for messages
+ * @property {number} number that of the new class, or -1 if there is none
+ * @property {number[]} indexes the new index of each old field, or -1 if it is removed or has an incompatible type
+ * @property {any[][]} fields the old fields
+ * @property {string[]} added
+ * @property {Change[]} changes those of inherited fields are listed with the parent
+ */
+/** @typedef {{ kind: "removed" | "type", name: string, message: string }} Change A change that needs `migrate`. */
 
 /** @param {Described[]} classes @param {number} number */
 function ownFields(classes, number) {
@@ -11,70 +24,127 @@ function ownFields(classes, number) {
   return fields.slice(parent === undefined ? 0 : classes[parent].fields.length);
 }
 
+/** @param {any[][]} fields */
+const namesOf = (fields) => fields.map(([name]) => String(name));
+
+class Pairing {
+  /** The number of each old class's counterpart. @type {Map<number, number>} */
+  pairs = new Map();
+
+  /** @param {Described[]} old @param {Described[]} now */
+  constructor(old, now) {
+    this.old = old;
+    this.now = now;
+    if (JSON.stringify(old) === JSON.stringify(now)) for (const number of old.keys()) this.pairs.set(number, number);
+    else if (old.length > 0) this.#pair(0, 0);
+    this.#pairSubclasses();
+    // What is left belongs to a field that was removed or renamed.
+    for (const a of old.keys()) {
+      const named = this.#free().filter((b) => this.#hasSameName(a, b));
+      if (!this.pairs.has(a) && named.length === 1) this.#pair(a, named[0]);
+    }
+    this.#pairSubclasses();
+  }
+
+  /** Returns the new classes that have no pair yet. */
+  #free() {
+    const taken = new Set(this.pairs.values());
+    return [...this.now.keys()].filter((b) => !taken.has(b));
+  }
+
+  /** @param {number} a @param {number} b */
+  #hasSameName(a, b) {
+    const { name } = this.old[a];
+    const isUnique = this.old.every((other, at) => at === a || other.name !== name);
+    return name.length > 2 && isUnique && this.now[b].name === name;
+  }
+
+  /** Returns whether two types are equal, and pairs the classes in them. @param {any} a @param {any} b @returns {boolean} */
+  #isSameType(a, b) {
+    if (Array.isArray(a)) return Array.isArray(b) && a[0] === b[0] && this.#isSameType(a[1], b[1]);
+    if (typeof a !== "number" || typeof b !== "number") return JSON.stringify(a) === JSON.stringify(b);
+    if (!this.pairs.has(a) && this.#free().includes(b)) this.#pair(a, b);
+    return this.pairs.get(a) === b;
+  }
+
+  /** Returns the index of the field that takes the place of an old one in class `b`, or -1. @param {any[]} field @param {number} b */
+  indexIn([name, type, tag], b) {
+    return this.now[b].fields.findIndex(
+      ([otherName, otherType, otherTag]) =>
+        otherName === name &&
+        otherTag === tag &&
+        ([type, otherType].every((one) => typeof one === "string" && NUMBER.test(one)) ||
+          this.#isSameType(type, otherType)),
+    );
+  }
+
+  /** @param {number} a @param {number} b */
+  #pair(a, b) {
+    this.pairs.set(a, b);
+    for (const field of this.old[a].fields) this.indexIn(field, b);
+    this.#isSameType(this.old[a].parent, this.now[b].parent);
+  }
+
+  /** Pairs the subclasses that no field declares as its type. The loop also visits the pairs that it adds. */
+  #pairSubclasses() {
+    const { old, now, pairs } = this;
+    for (const [parent, newParent] of pairs) {
+      for (const a of old.keys()) {
+        if (pairs.has(a) || old[a].parent !== parent) continue;
+        const own = namesOf(ownFields(old, a));
+        const free = this.#free().filter((b) => now[b].parent === newParent);
+        const fitting = free.filter((b) => own.every((name) => namesOf(now[b].fields).includes(name)));
+        const named = free.filter((b) => this.#hasSameName(a, b));
+        const equal = fitting.filter((b) => ownFields(now, b).length === own.length);
+        // Without a name that tells them apart, two subclasses with the same fields could be mistaken for each other.
+        const isAlone = old.every(
+          (other, at) =>
+            at === a ||
+            pairs.has(at) ||
+            other.parent !== parent ||
+            String(ownFields(old, at)) !== String(ownFields(old, a)),
+        );
+        const b = [named, ...(isAlone ? [fitting, equal] : [])].find((found) => found.length === 1)?.[0];
+        if (b !== undefined) this.#pair(a, b);
+      }
+    }
+  }
+}
+
+/** @param {Pairing} pairing @param {number} a @returns {Counterpart} */
+function counterpartOf(pairing, a) {
+  const { old, now, pairs } = pairing;
+  const { fields, parent = -1 } = old[a];
+  const name = old[a].name || "the state";
+  const number = pairs.get(a) ?? -1;
+  if (number < 0) return { name, number, fields, indexes: [], added: [], changes: [] };
+  const [before, after] = [namesOf(fields), namesOf(now[number].fields)];
+  const added = after.filter((field) => !before.includes(field));
+  const indexes = fields.map((field) => pairing.indexIn(field, number));
+  const inherited = pairs.has(parent) ? namesOf(old[parent].fields) : [];
+  /** @type {Change[]} */
+  const changes = [];
+  for (const field of before.filter((one, at) => indexes[at] < 0 && !inherited.includes(one))) {
+    const title = `the schema field ${name}.${field}`;
+    if (after.includes(field)) changes.push({ kind: "type", name: field, message: `${title} has another type or view` });
+    // A removal alone loses nothing that this release uses. Together with an addition, it may be a rename.
+    else if (added.length > 0)
+      changes.push({ kind: "removed", name: field, message: `${title} is gone, and this release adds '${added[0]}'` });
+  }
+  return { name, number, fields, indexes, added, changes };
+}
+
 /**
- * Returns the counterpart of each old class. Throws at the first change other than an appended field or type.
+ * Returns the counterpart of each old class. Throws if only one of the releases has a schema.
  *
  * @param {Described[]} old
  * @param {Described[]} now
- * @returns {Counterpart[]}
  */
 function matchClasses(old, now) {
-  /** @type {Map<number, number>} */
-  const pairs = new Map();
-  const refuse = (/** @type {string} */ what) =>
-    new Error(`the schema has changed at ${what}. Only fields and types that are appended can move`);
-  const nameOf = (/** @type {number} */ number) => old[number]?.name || "the state";
-  /** @param {any} a @param {any} b @returns {boolean} */
-  const isSameType = (a, b) => {
-    if (Array.isArray(a)) return Array.isArray(b) && a[0] === b[0] && isSameType(a[1], b[1]);
-    if (typeof a !== "number" || typeof b !== "number") return JSON.stringify(a) === JSON.stringify(b);
-    if (!pairs.has(a) && ![...pairs.values()].includes(b)) pair(a, b);
-    return pairs.get(a) === b;
-  };
-  const pair = (/** @type {number} */ a, /** @type {number} */ b) => {
-    pairs.set(a, b);
-    if (!isSameType(old[a].parent, now[b].parent)) throw refuse(`the parent of ${nameOf(a)}`);
-    const fields = ownFields(now, b);
-    for (const [at, [name, type, tag]] of ownFields(old, a).entries()) {
-      if (fields[at]?.[0] !== name || fields[at][2] !== tag || !isSameType(type, fields[at][1]))
-        throw refuse(`${nameOf(a)}.${name}`);
-    }
-  };
-  if ((old.length === 0) !== (now.length === 0)) throw refuse("the state");
-  if (JSON.stringify(old) === JSON.stringify(now)) for (const number of old.keys()) pairs.set(number, number);
-  else if (old.length > 0) pair(0, 0);
-  // The classes still unmatched are subclasses that no field declares as its type. The loop also visits the pairs that
-  // it adds.
-  for (const [parent, newParent] of pairs) {
-    for (const a of old.keys()) {
-      if (pairs.has(a) || old[a].parent !== parent) continue;
-      const free = [...now.keys()].filter((b) => now[b].parent === newParent && ![...pairs.values()].includes(b));
-      const fitting = free.filter((b) => ownFields(old, a).every(([name], at) => ownFields(now, b)[at]?.[0] === name));
-      const named = fitting.filter((one) => old[a].name.length > 2 && now[one].name === old[a].name);
-      const equal = fitting.filter((one) => ownFields(now, one).length === ownFields(old, a).length);
-      // Without a name that tells them apart, two subclasses with the same fields could be mistaken for each other.
-      const isAlone = old.every(
-        (other, at) =>
-          at === a ||
-          pairs.has(at) ||
-          other.parent !== parent ||
-          String(ownFields(old, at)) !== String(ownFields(old, a)),
-      );
-      const b = [named, ...(isAlone ? [fitting, equal] : [])].find((found) => found.length === 1)?.[0];
-      if (b === undefined) throw refuse(nameOf(a));
-      pair(a, b);
-    }
-  }
-  return old.map(({ fields }, a) => {
-    const number = pairs.get(a);
-    if (number === undefined) throw refuse(nameOf(a));
-    const [before, after] = [fields, now[number].fields].map((all) => all.map(([name]) => name));
-    return {
-      number,
-      indexes: before.map((name) => after.indexOf(name)),
-      added: after.filter((name) => !before.includes(name)),
-    };
-  });
+  if ((old.length === 0) !== (now.length === 0))
+    throw new Error("only one of the releases gives it a state with a schema");
+  const pairing = new Pairing(old, now);
+  return old.map((_, a) => counterpartOf(pairing, a));
 }
 
 module.exports = { matchClasses };

@@ -3,25 +3,34 @@
 "use strict";
 
 const SHOWN_MAX = 3;
+/** How the message of a `Misfit` begins. The room's owner gets only the message. */
+const MISFIT = "its data does not fit the next release";
 
 /** @typedef {import("../../colyseus.js").Difference} Difference */
+/** @typedef {Omit<Difference, "objects">} Described */
+
+/** The error for a room whose data does not fit this release. */
+class Misfit extends Error {
+  /** @param {Described[]} differences @param {string} advice @param {ErrorOptions} [options] */
+  constructor(differences, advice, options) {
+    const shown = differences.slice(0, SHOWN_MAX).map(({ message }) => message);
+    const more = differences.length > SHOWN_MAX ? `; and ${differences.length - SHOWN_MAX} more` : "";
+    super(`${MISFIT}: ${shown.join("; ")}${more}. ${advice}`, options);
+    this.differences = differences.map(({ kind, name, message }) => ({ kind, name, message }));
+  }
+}
 
 /**
  * Throws if there are differences and the game has no `migrate` function to fix them.
  *
- * @param {Difference[]} differences
+ * @param {Described[]} differences
  * @param {import("./room-types.cjs").Plan} plan
+ * @param {boolean} [hasHooks] whether the save was made with `onCacheRoom`, so that `migrate` does not run
  */
-function refuseMisfit(differences, { migrate }) {
-  if (differences.length === 0 || migrate) return;
-  throw new Error(`${summaryOf(differences)}. Give movable() a 'migrate' that fixes the room, or let its match finish`);
-}
-
-/** @param {Difference[]} differences */
-function summaryOf(differences) {
-  const shown = differences.slice(0, SHOWN_MAX).map(({ message }) => message);
-  const more = differences.length > SHOWN_MAX ? `; and ${differences.length - SHOWN_MAX} more` : "";
-  return `its data does not fit the next release: ${shown.join("; ")}${more}`;
+function refuseMisfit(differences, { migrate }, hasHooks = false) {
+  if (differences.length === 0 || (migrate && !hasHooks)) return;
+  const advice = hasHooks ? "Keep those fields" : "Give movable() a 'migrate' that fixes the room";
+  throw new Misfit(differences, `${advice}, or let its match finish`);
 }
 
 /** Calls the game's `migrate`. @param {import("./match.cjs").Match} match @param {import("./graph/reader.cjs").Reader} reader @param {Difference[]} differences */
@@ -41,10 +50,7 @@ async function migrate({ room, plan, activity, internals }, reader, differences)
   try {
     await activity.run("migrate", () => plan.migrate?.(room, values, differences, Object.seal(variables)));
   } catch (cause) {
-    throw new Error(
-      `${summaryOf(differences)}. 'migrate' has thrown: ${/** @type {any} */ (cause)?.message ?? cause}`,
-      { cause },
-    );
+    throw new Misfit(differences, `'migrate' has thrown: ${/** @type {any} */ (cause)?.message ?? cause}`, { cause });
   }
   // Delete the room's removed fields, so that later saves do not carry them into the next release.
   for (const { kind, name, objects } of differences)
@@ -52,4 +58,4 @@ async function migrate({ room, plan, activity, internals }, reader, differences)
       Reflect.deleteProperty(room, name);
 }
 
-module.exports = { migrate, refuseMisfit };
+module.exports = { MISFIT, Misfit, migrate, refuseMisfit };

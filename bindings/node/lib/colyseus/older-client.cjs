@@ -1,8 +1,8 @@
-// Translates states and patches for a client that joined before a release of the game extended the schema.
+// Translates states and patches for a client that joined before a release of the game changed the schema.
 //
 // A client keeps its schema classes when it reconnects, and its decoder cannot skip unknown fields. So it is sent only
-// the fields that it knows, under their old indexes. An instance of a new subclass is sent as its nearest known
-// ancestor.
+// the fields that it knows, under their old indexes and in their old number formats. An instance of a new subclass is
+// sent as its nearest known ancestor.
 "use strict";
 
 const { INDEX_MASK, SWITCH_TO_STRUCTURE, TYPE_ID, sectionsOf } = require("./patches.cjs");
@@ -17,9 +17,10 @@ const TIMED_BYTES = 8;
 
 class OlderClient {
   /**
-   * For each current schema class, the client's type id and a map from current field indexes to the client's.
+   * For each current schema class, the client's type id and fields, and a map from current field indexes to the
+   * client's.
    *
-   * @type {Map<Function, { id: number, indexes: Map<number, number> }>}
+   * @type {Map<Function, { id: number, fields: any[][], indexes: Map<number, number> }>}
    */
   #known = new Map();
   /**
@@ -39,18 +40,14 @@ class OlderClient {
     this.internals = internals;
     this.room = room;
     this.shape = shape;
-    const own = new Map(
-      shape
-        .match(description)
-        .map(({ number, indexes }, id) => [
-          shape.classes[number][0],
-          { id, indexes: new Map(indexes.map((index, old) => [index, old])) },
-        ]),
-    );
+    const own = new Map();
+    for (const [id, { number, fields, indexes }] of shape.match(description).entries())
+      if (number >= 0)
+        own.set(shape.classes[number][0], { id, fields, indexes: new Map(indexes.map((index, old) => [index, old])) });
     for (const [Class] of shape.classes) {
       let Parent = Class;
       while (Parent && !own.has(Parent)) Parent = Object.getPrototypeOf(Parent);
-      if (Parent) this.#known.set(Class, /** @type {any} */ (own.get(Parent)));
+      if (Parent) this.#known.set(Class, own.get(Parent));
     }
     this.hidesObjects = shape.classes.some(([Class, fields]) =>
       fields.some(({ type, index }) => typeof type !== "string" && !this.#known.get(Class)?.indexes.has(index)),
@@ -119,20 +116,25 @@ class OlderClient {
   /** @param {Client} client @param {Uint8Array} bytes @param {boolean} isWhole */
   #rewrite(client, bytes, isWhole) {
     const { trees } = this.internals;
+    const { decode, encode } = trees.schema;
     const start = 1 + (bytes[0] & TIMED ? TIMED_BYTES : 0);
     const out = [...bytes.subarray(0, start)];
     const put = (/** @type {number} */ mark, /** @type {number} */ number) =>
-      trees.schema.encode.number(out, number, { offset: out.push(mark) });
+      encode.number(out, number, { offset: out.push(mark) });
     const sections = sectionsOf(trees, this.room.state, bytes.subarray(start));
     for (const { id, ref, operations } of this.hidesObjects && sections.length > 0
       ? this.#select(client, sections, isWhole)
       : sections) {
       put(SWITCH_TO_STRUCTURE, id);
       for (const { bytes: own, field, subclass } of operations) {
-        const index = field === undefined ? own[0] & INDEX_MASK : this.#known.get(ref.constructor)?.indexes.get(field);
+        const known = this.#known.get(ref.constructor);
+        const index = field === undefined ? own[0] & INDEX_MASK : known?.indexes.get(field);
         if (index === undefined) continue;
         out.push((own[0] & ~INDEX_MASK) | index);
-        for (let at = 1; at < own.length; at++) out.push(own[at]);
+        const type = field === undefined ? undefined : trees.fieldsOf(ref.constructor)[field].type;
+        const oldType = typeof type === "string" && own.length > 1 ? known?.fields[index][1] : type;
+        if (oldType === type) for (let at = 1; at < own.length; at++) out.push(own[at]);
+        else encode[oldType](out, decode[type](own, { offset: 1 }), { offset: out.length });
         if (subclass !== undefined) put(TYPE_ID, Number(this.#known.get(this.shape.classes[subclass][0])?.id));
       }
     }

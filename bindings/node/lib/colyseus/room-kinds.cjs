@@ -60,18 +60,29 @@ function schemaKind(trees) {
       ...namesOf(ref).map((name) => writer.put(ref[name], name)),
     ],
     make: blank(Base),
-    clear(ref, [id, names]) {
+    clear(ref, [id, names], reader) {
       firsts.set(
         ref,
         namesOf(ref)
-          .filter((name) => !names.includes(name))
+          .filter((name) => !names.includes(name) || contentsOf(reader).schemaChanges?.differenceOf(ref, name))
           .map((name) => [name, ref[name]]),
       );
       trees.reset(ref, Base);
       trees.setId(ref, id);
     },
     fill(ref, [, names, ...values], reader) {
-      names.forEach((/** @type {string} */ name, /** @type {number} */ at) => (ref[name] = reader.get(values[at])));
+      const { schemaChanges } = contentsOf(reader);
+      // A field that is no longer in the schema may have become an ordinary one. A lost class keeps all for `migrate`.
+      const isKept = (/** @type {string} */ name) =>
+        namesOf(ref).includes(name) ||
+        reader.classes.infoOf(ref).written.has(name) ||
+        reader.classes.facts.written.has(name) ||
+        reader.losses.has(ref.constructor);
+      for (const [at, name] of names.entries()) {
+        const difference = schemaChanges?.differenceOf(ref, name);
+        if (difference) schemaChanges?.lend(difference, ref, reader.get(values[at]));
+        else if (isKept(name)) Reflect.set(ref, name, reader.get(values[at]));
+      }
       for (const [name, value] of firsts.get(ref) ?? []) {
         if (typeof value === "object" && value)
           contentsOf(reader).whenAttached(() => (ref[name] = renew(trees, value, contentsOf(reader).self.state)));
@@ -196,8 +207,9 @@ const TASK = {
       [task.callback, ...task.args] = call.map((/** @type {unknown} */ part) => reader.get(part));
     else task.cancel();
     Object.assign(task, { seat, progress, isRestored: true });
-    if (typeof task.callback === "string" && typeof reader.host.self[task.callback] !== "function")
-      throw new Error(`a timer calls ${task.callback}(), which this release lacks`);
+    const { callback } = task;
+    if (typeof callback === "string" && typeof reader.host.self[callback] !== "function")
+      task.callback = reader.losses.add(callback, `a timer calls ${callback}(), which this release lacks`);
   },
   contents: (task) =>
     task.isActive ? [["", task.callback], [".progress", JSON.stringify(task.progress)], ...numbered(task.args)] : [],

@@ -8,6 +8,7 @@ const { callingFile, watchEmitter } = require("./ambient.cjs");
 const { Classes } = require("./graph/classes.cjs");
 const { Program } = require("./graph/program.cjs");
 const { methodsOf } = require("./graph/source.cjs");
+const { refuseMisfit } = require("./migration.cjs");
 const { watchReceivers } = require("./receivers.cjs");
 const { roomKinds } = require("./room-kinds.cjs");
 const { familyFor, kindFor } = require("./saves.cjs");
@@ -35,6 +36,9 @@ const PLAN = Symbol("quorate.plan");
  * @property {(server: unknown) => void} attach the `attach` from the same module instance as `movable`. ESM and
  *   CommonJS each have their own.
  */
+
+/** @param {any} Class */
+const usesHooks = ({ prototype }) => Boolean(prototype.onCacheRoom || prototype.onRestoreRoom);
 
 class RoomTypes {
   /**
@@ -106,7 +110,21 @@ class RoomTypes {
     const type = this.all().find((one) => one.name === name);
     if (!type || !this.#marksOf(type).includes(String(family ?? kind)))
       throw new Error("the next process has another 'version' or line of Colyseus");
-    if (type.plan.State) Shape.of(this.internals.trees, type.plan.State).match(shape);
+    if (type.plan.State) this.checkSchema(type.name, shape, Shape.of(this.internals.trees, type.plan.State));
+  }
+
+  /**
+   * Throws if a saved schema differs from `own` in a way that this release cannot migrate.
+   *
+   * @param {string} name the room type
+   * @param {string | undefined} description
+   * @param {Shape} own
+   */
+  checkSchema(name, description, own) {
+    const { Class, plan } = /** @type {ReturnType<RoomTypes["all"]>[number]} */ (
+      this.all().find((one) => one.name === name)
+    );
+    refuseMisfit(own.changesSince(description), plan, usesHooks(Class));
   }
 
   /** @param {import("./saves.cjs").Saved} saved */
@@ -132,8 +150,7 @@ class RoomTypes {
     const program = this.#search(type);
     for (const value of program.names.keys())
       if (value !== process && !types.isProxy(value) && value instanceof EventEmitter) watchEmitter(value);
-    const { onCacheRoom, onRestoreRoom } = type.Class.prototype;
-    const hasHooks = Boolean(onCacheRoom || onRestoreRoom);
+    const hasHooks = usesHooks(type.Class);
     if (!hasHooks) watchReceivers(program, this.internals.core.Room);
     const classes = new Classes(program, roomKinds(this.internals));
     for (const counter of hasHooks ? [] : classes.outside.counters) {

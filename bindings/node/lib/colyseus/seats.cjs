@@ -338,7 +338,7 @@ class Seats {
    * Restores the saved reservations, and adds a placeholder client to the room for each saved player.
    *
    * @param {SavedSeats} saved
-   * @param {string | undefined} olderShape the save's schema, if this release of the game has appended to it
+   * @param {string | undefined} olderShape the save's schema, if this release of the game has changed it
    */
   async restore({ players, reservations }, olderShape) {
     const { internals, room } = this;

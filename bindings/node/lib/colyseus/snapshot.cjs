@@ -8,6 +8,7 @@ const { deserialize, serialize } = require("node:v8");
 const { ADVICE } = require("../bundle.cjs");
 const { QuorateError } = require("../error.cjs");
 const { IS_BUNDLED } = require("./ambient.cjs");
+const { refuseMisfit } = require("./migration.cjs");
 const { within } = require("./wait.cjs");
 const { warnOnce } = require("./warn.cjs");
 
@@ -157,6 +158,7 @@ function restoreState(match, saved, gap) {
       `rooms '${saved.name}' come from quorate 0.3, which saved only their typed state. Their other fields and their timers start anew`,
     );
   if (saved.state) {
+    refuseMisfit(shape.changesSince(saved.shape), match.plan, true);
     room.state = shape.restore(saved.state, gap, shape.match(saved.shape));
     match.internals.trees.setNextId(room.state, saved.nextId + gap);
   }

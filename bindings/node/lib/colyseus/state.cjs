@@ -48,8 +48,8 @@ class Shape {
   }
 
   /**
-   * Maps each schema class in another release's `description` to a current one. Throws if the schema has changed other
-   * than by appending fields or types.
+   * Maps each schema class in another release's `description` to a current one. Throws if only one of them has a
+   * schema.
    *
    * @param {string} description
    */
@@ -58,6 +58,11 @@ class Shape {
     if (!found)
       this.#matches.set(description, (found = matchClasses(JSON.parse(description), JSON.parse(this.description))));
     return found;
+  }
+
+  /** Returns the changes since another release's `description` that need `migrate`. @param {string} [description] */
+  changesSince(description) {
+    return this.match(description).flatMap(({ changes }) => changes);
   }
 
   /** @param {string} name @param {any} type @returns {unknown} */
@@ -121,9 +126,13 @@ class Shape {
   restore(saved, gap, classes, made = new Map()) {
     if (!Array.isArray(saved)) return saved;
     const [id, kind, contents, next] = saved;
+    if (kind === undefined && !made.has(id))
+      throw new Error("its state shares an object with a field that the next release's schema lacks");
     if (kind === undefined) return made.get(id);
     const { trees } = this;
     const restore = (/** @type {unknown} */ child) => this.restore(child, gap, classes, made);
+    if (typeof kind === "number" && classes[kind].number < 0)
+      throw new Error(`its state holds a ${classes[kind].name}, which the next release's schema lacks`);
     const [Class, fields] =
       typeof kind === "number"
         ? this.classes[classes[kind].number]
@@ -132,9 +141,8 @@ class Shape {
     trees.setId(value, id);
     made.set(id, value);
     if (fields) {
-      classes[kind].indexes.forEach(
-        (index, old) => fields[index].deprecated || (value[fields[index].name] = restore(contents[old])),
-      );
+      for (const [old, index] of classes[kind].indexes.entries())
+        if (index >= 0 && !fields[index].deprecated) value[fields[index].name] = restore(contents[old]);
     } else if (kind === "map") {
       for (const [key, child] of contents) value.set(key, restore(child));
     } else if (kind === "array") {

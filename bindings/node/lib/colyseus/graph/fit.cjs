@@ -24,7 +24,7 @@ class Fit {
     this.facts = reader.classes.facts;
     this.oldNames = new Set(this.before.names);
     this.oldWritten = new Set(this.before.written.map((name) => name.replace(/^this\./, "")));
-    this.restored = reader.restored();
+    this.restored = reader.restored().filter(({ type }) => !reader.losses.has(type.Class));
     this.holdings = new Holdings(reader, roots, this.oldNames);
     /** The restored objects by their saved class. @type {Map<ReturnType<import("./reader.cjs").Reader["typeOf"]>, any[]>} */
     this.instances = new Map();
@@ -53,13 +53,20 @@ class Fit {
 }
 
 /**
- * Returns the incompatibilities between a restored room and this release. The list is empty if the same build wrote the
- * save.
+ * Returns the incompatibilities between a restored room and this release. Only losses can occur if the same build wrote
+ * the save.
  *
  * @param {import("./reader.cjs").Reader} reader one that has restored the room
  * @param {Map<string, unknown>} roots the result of `reader.read()`
  * @param {boolean} hasPlayers
  */
-const misfits = (reader, roots, hasPlayers) => (reader.before ? new Fit(reader, roots).check(hasPlayers) : []);
+const misfits = (reader, roots, hasPlayers) => [
+  ...lossesIn(reader, roots),
+  ...(reader.before ? new Fit(reader, roots).check(hasPlayers) : []),
+];
 
-module.exports = { Fit, misfits };
+/** Returns the losses that a restored room holds now. @param {import("./reader.cjs").Reader} reader @param {Map<string, unknown>} roots */
+const lossesIn = (reader, roots) =>
+  reader.losses.all.length > 0 ? reader.losses.heldIn(new Holdings(reader, roots)) : [];
+
+module.exports = { Fit, lossesIn, misfits };

@@ -4,11 +4,12 @@
 // room. The twin is reused if it has captured the same values. Any other function is recompiled from this process'
 // source, with the saved variables.
 //
-// Invariant: only a function from `onCreate` can pick up edited code, and only from a twin that `versionOf` accepts.
+// Invariant: a function picks up edited code only from a twin that `versionOf` accepts, or from the only new closure
+// with its role.
 "use strict";
 
 const { canInspect, partsOfBound } = require("./inspect.cjs");
-const { findClosure } = require("./site.cjs");
+const { findClosure, findEdited } = require("./site.cjs");
 const { isNative, textOf } = require("./source.cjs");
 
 /** @typedef {import("./closures.cjs").Closure} Closure */
@@ -22,6 +23,7 @@ const { isNative, textOf } = require("./source.cjs");
  * @property {number} length
  * @property {string} [form]
  * @property {string} [exact]
+ * @property {import("./site.cjs").Role} [role] for a function that was created after `onCreate`
  * @property {import("./variables.cjs").SavedVariable[]} variables
  * @property {any} [self]
  * @property {any[]} [candidates] the objects that `this` may be, if that is not known
@@ -124,8 +126,8 @@ function write(callback, writer) {
     length: site.text.length,
     variables: [],
   };
-  const { form, exact } = (home && site.placeIn(home)) ?? {};
-  if (!home?.library) Object.assign(saved, { form }, exact && { exact });
+  const { form, exact, role } = (home && site.placeIn(home)) ?? {};
+  if (!home?.library) Object.assign(saved, { form }, exact && { exact }, role && !isBorn && { role });
   for (const variable of closure.variables) {
     saved.variables.push([
       variable.name,
@@ -254,20 +256,21 @@ function remake(closure, original, saved, reader) {
 }
 
 /**
- * Finds a saved closure that has no twin in this process' source. Throws if this release has changed it.
+ * Finds a saved closure that has no twin in this process' source. Returns undefined if this release has removed it, or
+ * has changed it so that it cannot be identified or needs other variables.
  *
  * @param {Saved} saved
  * @param {Reader} reader
- * @returns {Closure}
+ * @returns {Closure | undefined}
  */
 function closureFor(saved, reader) {
   const { closures, program } = reader.classes;
   const home = saved.home === undefined ? undefined : program.homes.get(reader.get(["program", saved.home]));
-  const text = home && findClosure(home, saved, reader.isSameBuild);
-  const changed = new Error(
-    `this release has changed a callback in ${saved.home ?? "a library"} that the room still holds. ${REMEDY}`,
-  );
-  if (!home || !text) throw changed;
+  if (!home) return undefined;
+  const text =
+    findClosure(home, saved, reader.isSameBuild) ??
+    (saved.role && reader.before && findEdited(home, saved.role, reader.before.forms));
+  if (!text) return undefined;
   const site = closures.siteOf(text);
   // Skip the name of the enclosing class or function, which is not saved as a captured variable.
   const declared = [...(site.placeIn(home)?.variables ?? [])].filter(
@@ -281,17 +284,29 @@ function closureFor(saved, reader) {
   };
   const isHeld = (/** @type {import("./closures.cjs").Variable} */ variable) =>
     reader.variables.savedFor(variable, undefined, saved);
-  if (!reader.isSameBuild && !closure.variables.every(isHeld)) throw changed;
+  if (!reader.isSameBuild && !closure.variables.every(isHeld)) return undefined;
   closure.variables = closure.variables.filter(isHeld);
   return closure;
+}
+
+/** Records a saved closure that this release lacks, and returns its placeholder. @param {Saved} saved @param {Reader} reader */
+function lose({ home = "a library", role }, reader) {
+  const [place, holder] = role ?? [];
+  const where = place && place !== home ? `${home}.${place.replace(/>+$/, "")}` : home;
+  const name = holder || place?.replace(/>+$/, "") || home;
+  const message = `this release has changed a callback in ${where}${holder ? ` ('${holder}')` : ""} that the room still holds`;
+  return reader.losses.add(name, message);
 }
 
 /** @param {Saved} saved @param {unknown} _Class @param {Reader} reader @param {any} twin */
 function make(saved, _Class, reader, twin) {
   if (fits(saved, twin, reader)) return twin;
-  if (!saved.bound) return remake(versionOf(saved, twin, reader) ?? closureFor(saved, reader), twin, saved, reader);
+  if (!saved.bound) {
+    const closure = versionOf(saved, twin, reader) ?? closureFor(saved, reader);
+    return closure ? remake(closure, twin, saved, reader) : lose(saved, reader);
+  }
   const [target, ...rest] = saved.bound.map((part) => reader.get(part));
-  return target.bind(...rest);
+  return reader.losses.has(target) ? target : target.bind(...rest);
 }
 
 /**

@@ -19,11 +19,11 @@ class Holdings {
   #paths = new Map();
 
   /**
-   * @param {import("./reader.cjs").Reader} reader
+   * @param {Pick<import("./reader.cjs").Reader, "classes" | "host" | "origin">} reader
    * @param {Map<string, unknown>} roots
-   * @param {Set<string>} fields the field names in the code of the release that wrote the save
+   * @param {Set<string>} [fields] the field names in the code of the release that wrote the save
    */
-  constructor(reader, roots, fields) {
+  constructor(reader, roots, fields = new Set()) {
     const { classes, host, origin } = reader;
     const anchors = new Set(host.anchors.values());
     /** @type {Array<[any, string]>} */
@@ -81,8 +81,12 @@ class Holdings {
     return (name && this.#byName.get(name)) || [];
   }
 
+  all() {
+    return [...this.#byName.values()].flat();
+  }
+
   primitives() {
-    return [...this.#byName.values()].flat().filter(({ value }) => !hasIdentity(value));
+    return this.all().filter(({ value }) => !hasIdentity(value));
   }
 }
 

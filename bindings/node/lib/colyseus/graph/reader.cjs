@@ -3,13 +3,14 @@
 // A row is one saved object. Its twin is the object that `onCreate` created at the same path in this process (see
 // `origin.cjs`). A "release" here is a deployed version of the game.
 //
-// Invariants: anything missing or ambiguous in this process causes an error. Of the objects that belong to the process,
-// only id counters are changed.
+// Invariants: anything missing or ambiguous in this process causes an error, or is recorded in `losses`. Of the objects
+// that belong to the process, only id counters are changed.
 "use strict";
 
 const { Additions } = require("./additions.cjs");
 const { Facts } = require("./facts.cjs");
 const { FUNCTION, versionOf } = require("./functions.cjs");
+const { Losses } = require("./losses.cjs");
 const { Variables } = require("./variables.cjs");
 const { hasIdentity } = require("./values.cjs");
 const { identityOf, leftOutOf } = require("./writer.cjs");
@@ -37,6 +38,7 @@ class Reader {
    * @type {Array<{ object: object, name: string, reference: any }>}
    */
   skippedFields = [];
+  losses = new Losses();
   /** @type {any[]} */
   #made;
   /**
@@ -124,7 +126,7 @@ class Reader {
     const { kind: name, where, declared, fieldCount, tables = Infinity } = saved;
     const kind = this.classes.kinds.find((one) => one.name === name);
     if (!kind) throw new Error(`this process knows no ${name}`);
-    const { Class, added = [] } = (where?.[0] === "host" && this.host.classOfNumber?.(where[1])) || {
+    const { Class, added = [] } = (where?.[0] === "host" && this.host.classOfNumber?.(where[1], this.losses)) || {
       Class: this.get(where) ?? kind.Base,
     };
     const traits = this.classes.traitsOf(Class, kind);
@@ -211,21 +213,35 @@ class Reader {
 
   /** @param {string} name */
   #valueOfProgram(name) {
-    if (this.#found.has(name)) return this.#found.get(name);
+    if (!this.#found.has(name)) this.#found.set(name, this.#find(name));
+    return this.#found.get(name);
+  }
+
+  /** @param {string} name */
+  #find(name) {
     const found = this.#candidates(name);
     const [shown] = name.split("~");
+    if (found.length === 1) return found[0];
     if (found.length > 1)
-      throw new Error(
-        `the room holds ${shown}, and two values of this release fit it. Change such a value and its namesake in separate releases`,
+      return this.losses.add(
+        shown,
+        `the room holds ${shown}, and two values of this release fit it (change such a value and its namesake in separate releases)`,
       );
-    if (found.length === 0) {
-      const remedy = /^[\w$]{3}/.test(shown)
-        ? "Rename, move and edit it in separate releases, and remove it when no room holds it"
-        : "Build the game without minifying names";
-      throw new Error(`the room holds ${shown}, which this release lacks or cannot tell from another. ${remedy}`);
-    }
-    this.#found.set(name, found[0]);
-    return found[0];
+    const remedy = /^[\w$]{3}/.test(shown)
+      ? "rename, move and edit it in separate releases"
+      : "build the game without minifying names";
+    return this.losses.add(
+      shown,
+      `the room holds ${shown}, which this release lacks or cannot tell from another (${remedy})`,
+    );
+  }
+
+  /** Like `get` for a value of the program, but throws if this release lacks it. @param {string} name */
+  require(name) {
+    const value = this.#valueOfProgram(name);
+    if (this.losses.has(value))
+      throw new Error(`the room has data in ${name.split("~")[0]}, which this release lacks or cannot tell from another`);
+    return value;
   }
 
   /** @param {number} at */
@@ -259,7 +275,6 @@ class Reader {
 
   /**
    * Returns a class that is not reachable through module variables, but of which `onCreate` has created an instance.
-   * Throws if there is none.
    *
    * @param {string} name
    * @param {string} content
@@ -268,7 +283,7 @@ class Reader {
     const Class = this.origin.classes.get(name);
     if (Class && (this.isSameBuild || name.length > 2 || this.classes.identities.contentOf(Class) === content))
       return Class;
-    throw new Error(`the room holds a ${name}, which this release lacks. Add the class to 'classes'`);
+    return this.losses.add(name, `the room holds a ${name}, which this release lacks (add the class to 'classes')`);
   }
 
   /**
@@ -393,7 +408,7 @@ class Reader {
         this.later(() => Reflect.set(value, key, this.additions.substitute(field.value)));
     }
     for (const [name, field] of extras.hidden ?? [])
-      this.classes.setHidden(value, name[0] === "#" ? name : this.#valueOfProgram(name), this.get(field));
+      this.classes.setHidden(value, name[0] === "#" ? name : this.require(name), this.get(field));
     if (extras.lock) LOCKS[extras.lock](value);
   }
 

@@ -2,7 +2,7 @@
 // the same text share one `Site`. A `Home` is a function or class whose source contains the closure.
 "use strict";
 
-const { outer, targetOf } = require("./expressions.cjs");
+const { calleeOf, outer, targetOf } = require("./expressions.cjs");
 const { placeOf } = require("./facts.cjs");
 const { digestOf } = require("./source.cjs");
 const { Syntax, enclosing, isClass, isFunction, thisScopeOf } = require("./syntax.cjs");
@@ -26,6 +26,13 @@ const { listAt } = require("./values.cjs");
  * @property {string[]} holders the fields and variables that are given the closure or its timer, as in
  *   `this.turn = setTimeout(HERE)`
  * @property {Map<string, Declaration>} variables those that it captures
+ * @property {Role} [role] missing if the closure occurs twice, or uses minified names
+ */
+/**
+ * What a closure is for, which usually survives an edit of its code: the function that creates it, the field or
+ * variable that gets it, the call that it is passed to, and how many closures share these three.
+ *
+ * @typedef {[place: string, holder: string, call: string, count: number]} Role
  */
 
 /** The closures in each home, by their text. @type {WeakMap<Home, Map<string, Node[]>>} */
@@ -66,6 +73,26 @@ function holderOf({ syntax }, closure) {
   return targetOf(syntax, node);
 }
 
+/** @type {WeakMap<Home, Map<Node, Role>>} */
+const rolesByHome = new WeakMap();
+
+/** Returns the role of each closure in the game's own code. @param {Home} home */
+function rolesIn(home) {
+  if (!rolesByHome.has(home)) {
+    /** @type {Map<string, Node[]>} */
+    const peers = new Map();
+    for (const node of [...closuresIn(home).values()].flat()) {
+      const { parent } = outer(node);
+      const event = parent.arguments?.[0]?.value;
+      const call = calleeOf(parent) + (typeof event === "string" ? ` ${event}` : "");
+      listAt(peers, JSON.stringify([placeOf(home, node), holderOf(home, node), call])).push(node);
+    }
+    const roles = [...peers].flatMap(([key, nodes]) => nodes.map((node) => [node, [...JSON.parse(key), nodes.length]]));
+    rolesByHome.set(home, new Map(/** @type {Array<[Node, Role]>} */ (roles)));
+  }
+  return /** @type {Map<Node, Role>} */ (rolesByHome.get(home));
+}
+
 /** @param {Home} home @param {Node[]} nodes closures with the same text @returns {Place} */
 function placeOfClosures(home, nodes) {
   const { syntax } = home;
@@ -92,9 +119,11 @@ function placeOfClosures(home, nodes) {
         : { isMutable, id, position: declaration.index },
     );
   }
+  const isStable = free.every(({ name }) => home.isStable(name));
   return {
     form: home.formOf(nodes[0]),
-    exact: home.library || free.every(({ name }) => home.isStable(name)) ? undefined : exactPlaceOf(home, nodes[0]),
+    exact: home.library || isStable ? undefined : exactPlaceOf(home, nodes[0]),
+    role: !home.library && isStable && nodes.length === 1 ? rolesIn(home).get(nodes[0]) : undefined,
     holders: nodes.map((node) => holderOf(home, node)).filter(Boolean),
     variables,
   };
@@ -179,4 +208,20 @@ function findClosure(home, { digest, length, form, exact }, isSameBuild) {
   return [...closuresIn(home)].find(isIt)?.[0];
 }
 
-module.exports = { Site, findClosure };
+/**
+ * Returns the source text of a closure that this release has edited: the only new one with the saved role.
+ *
+ * @param {Home} home
+ * @param {Role} role
+ * @param {string[]} oldForms the digests of the closures of the release that wrote the save
+ */
+function findEdited(home, role, oldForms) {
+  const edited = [...rolesIn(home)].filter(
+    ([node, other]) => String(other) === String(role) && !oldForms.includes(home.formOf(node)),
+  );
+  const [node] = edited.length === 1 ? edited[0] : [];
+  const isStable = node && home.syntax.freeIn(node).every(({ name }) => home.isStable(name));
+  return isStable ? home.syntax.functionText(node) : undefined;
+}
+
+module.exports = { Site, findClosure, findEdited };

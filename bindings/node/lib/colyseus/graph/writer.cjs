@@ -38,7 +38,7 @@ const LEAVE_OUT =
  * @property {(callback: Function) => boolean} [isPaired] returns whether a function belongs to a timer, handler or
  *   listener that was matched to a saved one
  * @property {(Class: Function) => number | undefined} [numberOfClass]
- * @property {(number: number) => { Class: Function, added: string[] }} [classOfNumber]
+ * @property {(number: number, losses: import("./losses.cjs").Losses) => { Class: Function, added: string[] } | undefined} [classOfNumber]
  */
 /** @typedef {import("./fields.cjs").SavedFields & { kind: string, where?: any[], tables?: number }} SavedClass */
 /** @typedef {{ special?: any[][], hidden?: any[][], lock?: "freeze" | "seal" | "preventExtensions", isRecord?: boolean }} Extras */

@@ -1,0 +1,65 @@
+// Restores the schema fields of a room that another release of the game has saved, and reports those that need
+// `migrate`. `evolution.cjs` finds the changes.
+"use strict";
+
+/** @typedef {import("../../colyseus.js").Difference} Difference */
+
+class SchemaChanges {
+  /** @type {Array<{ Class: Function, difference: Difference }>} */
+  #changes;
+  /** The ordinary fields that hold old values for `migrate`. @type {Array<[object, string]>} */
+  #lent = [];
+
+  /** @param {import("./state.cjs").Shape} shape @param {string} description that of the saved schema */
+  constructor(shape, description) {
+    this.shape = shape;
+    this.counterparts = shape.match(description);
+    this.#changes = this.counterparts.flatMap(({ number, changes }) =>
+      changes.map((change) => ({ Class: shape.classes[number][0], difference: { ...change, objects: [] } })),
+    );
+  }
+
+  get differences() {
+    return this.#changes.map(({ difference }) => difference);
+  }
+
+  /**
+   * Returns the class of this release for a saved class' number, and the fields that were added to it.
+   *
+   * @param {number} old
+   * @param {import("./graph/losses.cjs").Losses} losses
+   */
+  classOf(old, losses) {
+    const { name, number, added } = this.counterparts[old];
+    if (number >= 0) return { Class: this.shape.classes[number][0], added };
+    const message = `the room holds a ${name}, which this release's schema lacks or cannot tell from another class`;
+    return { Class: losses.add(name, message, class extends this.shape.trees.schema.Schema {}), added };
+  }
+
+  /** Returns the difference that concerns a field of an object, if any. @param {object} ref @param {string} name */
+  differenceOf(ref, name) {
+    return this.#changes.find(({ Class, difference }) => difference.name === name && ref instanceof Class)?.difference;
+  }
+
+  /**
+   * Keeps the saved value of a changed field for `migrate`. A removed field keeps its name. One whose type has changed
+   * gets the suffix `Before`.
+   *
+   * @param {Difference} difference
+   * @param {object} ref
+   * @param {unknown} value
+   */
+  lend({ kind, name, objects }, ref, value) {
+    const key = kind === "type" ? `${name}Before` : name;
+    if (!objects.includes(ref)) objects.push(ref);
+    Object.defineProperty(ref, key, { value, writable: true, enumerable: true, configurable: true });
+    this.#lent.push([ref, key]);
+  }
+
+  /** Deletes the old values once `migrate` has run. @param {(ref: object, key: string) => boolean} isDeclared */
+  finish(isDeclared) {
+    for (const [ref, key] of this.#lent.splice(0)) if (!isDeclared(ref, key)) Reflect.deleteProperty(ref, key);
+  }
+}
+
+module.exports = { SchemaChanges };
