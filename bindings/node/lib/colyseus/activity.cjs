@@ -9,6 +9,7 @@
 
 const { types } = require("node:util");
 const { callerIn, scopes, tellMonitors } = require("./ambient.cjs");
+const { Clocks } = require("./clocks.cjs");
 const { ForeignTimers } = require("./foreign-timers.cjs");
 const { boundOf } = require("./graph/functions.cjs");
 const { textOf } = require("./graph/source.cjs");
@@ -35,6 +36,7 @@ class Activity {
   /** @type {Set<Work>} */
   #work = new Set();
   foreignTimers = new ForeignTimers();
+  clocks = new Clocks();
   /**
    * The unwrapped versions of the room and clock methods that `watch` replaces, by name.
    *

@@ -70,10 +70,10 @@ function withFrames(work) {
  * @param {Function} callee
  * @returns {Trace}
  */
-function traceBelow(callee) {
+function traceBelow(callee, frames = FRAMES) {
   const { stackTraceLimit } = Error;
   const trace = {};
-  Error.stackTraceLimit = FRAMES;
+  Error.stackTraceLimit = frames;
   Error.captureStackTrace(trace, callee);
   Error.stackTraceLimit = stackTraceLimit;
   return trace;
@@ -86,7 +86,8 @@ const framesIn = (trace) => withFrames(() => (Array.isArray(trace.stack) ? trace
 const READS_LATE = framesIn(traceBelow(traceBelow)).length > 0;
 
 /** @param {Function} callee */
-const traceOf = (callee) => (READS_LATE ? traceBelow(callee) : withFrames(() => traceBelow(callee)));
+const traceOf = (callee, frames = FRAMES) =>
+  READS_LATE ? traceBelow(callee, frames) : withFrames(() => traceBelow(callee, frames));
 
 /** Returns the stack frames of the callers of `callee`, which must be running. @param {Function} callee */
 const framesBelow = (callee) => framesIn(traceOf(callee));
@@ -106,7 +107,7 @@ function callerIn(trace) {
 }
 
 /** @param {Function} callee */
-const callerOf = (callee) => callerIn(traceOf(callee));
+const callerOf = (callee, frames = FRAMES) => callerIn(traceOf(callee, frames));
 
 /** Returns the file of the code that has called into this package. */
 const callingFile = () =>
@@ -262,6 +263,7 @@ function watchEmitter(emitter) {
 module.exports = {
   IS_BUNDLED,
   callerIn,
+  callerOf,
   callingFile,
   framesBelow,
   outside,

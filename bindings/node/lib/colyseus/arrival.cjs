@@ -6,6 +6,7 @@
 "use strict";
 
 const { catchUp } = require("./built-in.cjs");
+const { withClocks } = require("./clocks.cjs");
 const { PREFIX, unpack } = require("./saves.cjs");
 const { SPLIT, restore, workOf } = require("./snapshot.cjs");
 const { signal, until, within } = require("./wait.cjs");
@@ -50,11 +51,14 @@ class Arrival {
     if (fleet.isLeaving || fleet.arrivals.has(roomId)) throw new Error(BUSY);
     fleet.types.check(about);
     fleet.arrivals.set((this.roomId = roomId), this);
-    this.#creation = fleet.internals.createHere(String(about.name), { ...about.options, [fleet.mark]: roomId });
+    const name = String(about.name);
+    this.#creation = withClocks(about.clocks, fleet.types.classesOf(name).program, () =>
+      fleet.internals.createHere(name, { ...about.options, [fleet.mark]: roomId }),
+    );
     await within(Promise.race([this.#created.promise, this.#creation]), STEP_MAX_MS);
     if (!this.match) throw new Error("onCreate does not end");
     const { activity, shape, hasHooks } = this.match;
-    fleet.types.checkSchema(String(about.name), about.shape, shape);
+    fleet.types.checkSchema(name, about.shape, shape);
     if (hasHooks || !about.family) return;
     // Wait for async calls that `onCreate` started without awaiting. They could otherwise overwrite restored data.
     const isLoaded = () => !workOf(this.match) || activity.sleeps().some((ms) => ms > NAP_MS);

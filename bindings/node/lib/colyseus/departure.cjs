@@ -126,8 +126,8 @@ class Departure {
   }
 
   get #about() {
-    const { room, options, family, shape } = this.match;
-    return { name: room.roomName, options, family, shape: shape.description };
+    const { room, options, family, shape, activity } = this.match;
+    return { name: room.roomName, options, family, shape: shape.description, clocks: activity.clocks.read() };
   }
 
   /**

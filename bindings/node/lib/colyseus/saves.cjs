@@ -38,6 +38,7 @@ const SUMMARY_LENGTH = 36;
  * @property {string} [shape] the description of the schema
  * @property {Buffer} [contents] the room's serialized object graph, which only the next owner decodes
  * @property {Record<string, any>} [settings]
+ * @property {import("./clocks.cjs").Readings} [clocks] missing up to quorate 0.5
  * @property {Array<[any[], string, any[], unknown]>} [timers] the timers from `after` and `every`, in a save without
  *   `contents`
  * @property {string} [underWay] an async call that had not ended
@@ -75,7 +76,7 @@ function summaryOf(tail) {
   return family ? { family, kind, hasSeats: seats === "open" } : undefined;
 }
 
-/** Returns a digest of a save without `elapsed`, which must be its last field. @param {Buffer} bytes */
+/** Returns a digest of a save without `elapsed` and `clocks`, which must be its last fields. @param {Buffer} bytes */
 const digestWithoutClock = (bytes) => digestOf(bytes.subarray(0, bytes.lastIndexOf("elapsed")));
 
 /**

@@ -8,6 +8,7 @@ const { deserialize, serialize } = require("node:v8");
 const { ADVICE } = require("../bundle.cjs");
 const { QuorateError } = require("../error.cjs");
 const { IS_BUNDLED } = require("./ambient.cjs");
+const { READS_CLOCK } = require("./clocks.cjs");
 const { refuseMisfit } = require("./migration.cjs");
 const { within } = require("./wait.cjs");
 const { warnOnce } = require("./warn.cjs");
@@ -122,8 +123,9 @@ function capture(match, isOnlyState = match.hasHooks) {
     maxClients: room.maxClients,
     autoDispose: room.autoDispose,
     listing,
-    // This must be the last field, because `digestWithoutClock` hashes only the bytes before it.
+    // These must be the last fields, because `digestWithoutClock` hashes only the bytes before them.
     elapsed: room.clock.elapsedTime,
+    clocks: match.activity.clocks.read(),
   };
 }
 
@@ -192,6 +194,11 @@ async function restore(match, saved) {
   const gap = saved.isPlanned ? 0 : GAP;
   const contents = saved.contents && deserialize(saved.contents);
   room.clock.elapsedTime = saved.elapsed;
+  if (contents) match.activity.clocks.includeLibraries(contents.graph.classes);
+  if (!saved.clocks && match.contents.classes.program.gameHomes.some(({ text }) => READS_CLOCK.test(text)))
+    warnOnce(
+      `rooms '${saved.name}' come from quorate 0.5 or older. Times from performance.now(), hrtime() or uptime() that they have stored are wrong after this move`,
+    );
   await room.setMatchmaking({ locked: false, maxClients: Infinity });
   if (contents || !match.hasHooks) match.contents.noteOrigin(contents);
   await seats.restore(saved.seats, saved.shape === match.shape.description ? undefined : saved.shape);
