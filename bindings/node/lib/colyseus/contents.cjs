@@ -9,25 +9,30 @@ const { birthsOf, pairBirths } = require("./births.cjs");
 const { differences } = require("./graph/compare.cjs");
 const { Facts } = require("./graph/facts.cjs");
 const { lossesIn, misfits } = require("./graph/fit.cjs");
+const { boundOf } = require("./graph/functions.cjs");
 const { Origin } = require("./graph/origin.cjs");
 const { Reader, isOtherRelease } = require("./graph/reader.cjs");
 const { Writer } = require("./graph/writer.cjs");
 const { Misfit, migrate, refuseMisfit } = require("./migration.cjs");
 const { outlineOf } = require("./outline.cjs");
 const { SchemaChanges } = require("./schema-changes.cjs");
+const { findStale, hashesOf } = require("./stale-data.cjs");
 const { Task, cancelTask, taskOf } = require("./tasks.cjs");
+const { warnOnce } = require("./warn.cjs");
 
 /** @typedef {import("./graph/writer.cjs").Graph} Graph */
 /** @typedef {import("./births.cjs").Birth} Birth */
 /** @typedef {import("../../colyseus.js").Difference} Difference */
 /**
  * A saved graph. `births` describes the tasks that `onCreate` started, and `born` has their keys. quorate 0.4 knows
- * only `born`. `leftOut` is the `leaveOut` option of the release that wrote the save.
+ * only `born`. `leftOut` is the `leaveOut` option of the release that wrote the save. `firsts` has the hashes of the
+ * data that `onCreate` made, and is missing up to quorate 0.5.
  *
- * @typedef {{ graph: Graph, born: string[], births?: Birth[], leftOut?: string[] }} SavedContents
+ * @typedef {{ graph: Graph, born: string[], births?: Birth[], leftOut?: string[], firsts?: string[] }} SavedContents
  */
 
 const ENTRY = /^entry (\S+) of (.*)$/s;
+const STALE_SHOWN_MAX = 8;
 
 /** @param {any} registry @param {string} key @param {unknown} value */
 const register = (registry, key, value) =>
@@ -69,6 +74,10 @@ class Contents {
   /** The `outlineOf` digest right after `onCreate`, which `isOnlyState` compares against. */
   #firstOutline = "";
   #rewound = 0;
+  /** The hashes of the data that `onCreate` has made, by path, until the room is restored. @type {Map<string, string>} */
+  #hashes = new Map();
+  /** @type {string[]} */
+  #firsts = [];
 
   /** @param {import("./match.cjs").Match} match @param {import("./graph/classes.cjs").Classes} classes */
   constructor(match, classes) {
@@ -236,7 +245,34 @@ class Contents {
       this.#updateAnchors();
     }
     classes.outside.noteBirth();
-    if (!saved) this.#origin.twins.clear();
+    const hashes = this.#hashData();
+    this.#firsts = [...hashes.values()];
+    if (saved) this.#hashes = hashes;
+    else this.#origin.twins.clear();
+  }
+
+  /** Returns the hashes of the room's fields, and of the variables that its handlers and timers have captured. */
+  #hashData() {
+    const { self, classes } = this;
+    const variables = this.#tasks()
+      .filter(({ key, callback }) => key && typeof callback === "function" && !boundOf(callback))
+      .flatMap(({ callback }) => (classes.program.names.has(callback) ? [] : classes.closures.describe(callback).variables))
+      .filter(({ value }) => value !== self && value !== self.state)
+      .map(({ name, value }) => /** @type {[string, any]} */ ([name, value]));
+    const roots = [["this", self], ["this.state", self.state], ...new Map(variables)];
+    return hashesOf({ classes, host: this, origin: this.#origin }, /** @type {Array<[string, any]>} */ (roots));
+  }
+
+  /** Warns of saved data that hides what `onCreate` makes now. @param {string[] | undefined} firsts those of the save */
+  #reportStale(firsts = []) {
+    const { paths, unchanged } = findStale(firsts, this.#hashes, () => this.#hashData(), this.classes.facts);
+    this.#firsts = unchanged;
+    this.#hashes = new Map();
+    if (paths.length === 0) return;
+    const more = paths.length > STALE_SHOWN_MAX ? ` and ${paths.length - STALE_SHOWN_MAX} more` : "";
+    warnOnce(
+      `a room '${this.self.roomName}' keeps its saved ${paths.slice(0, STALE_SHOWN_MAX).join(", ")}${more}, although play has not changed that, and onCreate now makes it differently. That is right for random data. To get the new value of loaded data, name its field in 'leaveOut'`,
+    );
   }
 
   /**
@@ -274,7 +310,8 @@ class Contents {
   save() {
     const { graph, writer } = this.#write();
     writer.keepRows();
-    const contents = { graph, born: [...this.#born.keys()], births: this.#births, leftOut: [...this.leaveOut] };
+    const born = [...this.#born.keys()];
+    const contents = { graph, born, births: this.#births, leftOut: [...this.leaveOut], firsts: this.#firsts };
     return { contents, writer, obstacle: writer.obstacle ?? this.#obstacleBeside(writer.values) };
   }
 
@@ -322,7 +359,7 @@ class Contents {
    * @param {{ shape: string, nextId: number, gap: number }} state
    * @param {(() => Promise<void>) | undefined} replay runs hooks again, whose effects on the room are then undone
    */
-  async restore({ graph, born }, { shape, nextId, gap }, replay) {
+  async restore({ graph, born, firsts }, { shape, nextId, gap }, replay) {
     const { self, match } = this;
     const schemaChanges = new SchemaChanges(match.shape, shape);
     [this.gap, this.schemaChanges] = [gap, schemaChanges];
@@ -369,6 +406,7 @@ class Contents {
     if (replay) await replay().then(() => read(true));
     if (found.length > 0) await this.#migrate(reader, found);
     this.schemaChanges = undefined;
+    this.#reportStale(firsts);
     this.leaveOut = match.plan.leaveOut;
     this.#paired.clear();
     this.#origin.twins.clear();

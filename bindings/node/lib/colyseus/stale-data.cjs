@@ -1,0 +1,98 @@
+// Finds data that `onCreate` has made and play has never changed, but that `onCreate` makes differently in the process
+// that restores the room. That may be a correction, which the saved value hides. It may also be a shuffled deck or the
+// answer of a database, on which the match relies. Nothing proves which, so the saved value stays and is reported.
+//
+// Invariant: a save has only hashes of the data, at most `PATHS_MAX` of them.
+"use strict";
+
+const { partsOf } = require("./graph/compare.cjs");
+const { hash } = require("./graph/identity.cjs");
+const { digestOf } = require("./graph/source.cjs");
+const { hasIdentity } = require("./graph/values.cjs");
+
+const PATHS_MAX = 200;
+/** How many fields deep a path goes. What lies below counts as one value. */
+const PATH_DEPTH_MAX = 3;
+const DEPTH_MAX = 64;
+const FIELD = /^\.#?[\p{ID_Continue}$]+$/u;
+/** Matches the expressions that are meant to differ in each room. */
+const RANDOM = /random|shuffle|uuid|nanoid|\bnow\(|new Date\(\)|hrtime|uptime|\.(roomId|currentTime)\b/i;
+/** The kinds of object that are neither data nor the same in two copies of a room. */
+const NOT_DATA = ["function", "room", "client", "clients", "task", "timer", "view", "reconnection", "promise"];
+
+/** @typedef {Pick<import("./graph/reader.cjs").Reader, "classes" | "host" | "origin">} Side */
+
+/**
+ * Returns a hash of the path and value of each field near the roots.
+ *
+ * @param {Side} side
+ * @param {Array<[string, any]>} roots
+ * @returns {Map<string, string>}
+ */
+function hashesOf({ classes, host, origin }, roots) {
+  const anchors = new Set(host.anchors.values());
+  const isData = (/** @type {any} */ value) =>
+    typeof value === "object" &&
+    value !== null &&
+    !(classes.program.names.has(value) || anchors.has(value) || origin.services.has(value)) &&
+    !(classes.infoOf(value).isOpaque || NOT_DATA.includes(classes.infoOf(value).kind.name));
+  /** @type {Map<object, string>} */
+  const digests = new Map();
+  /** @param {any} value @param {number} depth @returns {string} */
+  const digest = (value, depth) => {
+    if (!hasIdentity(value)) return String(value);
+    if (!digests.has(value) && depth < DEPTH_MAX && isData(value)) {
+      // A cycle ends at this entry.
+      digests.set(value, "");
+      const parts = Array.isArray(value)
+        ? Array.from(value, (part) => digest(part, depth + 1))
+        : Array.from(partsOf(classes, { host }, value), ([step, part]) => step + digest(part, depth + 1));
+      const text = `[${parts}]`;
+      digests.set(value, text.length > 100 ? digestOf(text) : text);
+    }
+    return digests.get(value) ?? "";
+  };
+  const hashes = new Map();
+  const queue = roots.map(([path, value]) => ({ path, value, depth: 0 }));
+  for (const { path, value, depth } of queue) {
+    if (value !== host.self) hashes.set(path, hash(`${path} ${digest(value, 0)}`));
+    if (depth === PATH_DEPTH_MAX || Array.isArray(value) || !(isData(value) || (depth === 0 && value === host.self)))
+      continue;
+    for (const [step, part] of partsOf(classes, { host }, value))
+      if (queue.length < PATHS_MAX && FIELD.test(step) && (isData(part) || !hasIdentity(part)))
+        queue.push({ path: path + step, value: part, depth: depth + 1 });
+  }
+  return hashes;
+}
+
+/** Returns whether the code gives the last field of a path a random value or a time. @param {string} path @param {import("./graph/facts.cjs").Facts} facts */
+function isRandom(path, facts) {
+  const name = String(path.split(".").at(-1));
+  const assigned = facts.writes.flatMap(({ name: own, home, value }) =>
+    own === name && value ? [home.syntax.textOf(value)] : [],
+  );
+  return [...assigned, ...(facts.firstValues.get(name) ?? [])].some((text) => RANDOM.test(text));
+}
+
+/**
+ * Compares a restored room with what `onCreate` has made. Returns the paths of the stale data, and the hashes of all
+ * that play has not changed, for the room's next saves.
+ *
+ * @param {string[]} saved the hashes after the room's first `onCreate`
+ * @param {Map<string, string>} own those after `onCreate` in this process
+ * @param {() => Map<string, string>} restored computes those after the restore
+ * @param {import("./graph/facts.cjs").Facts} facts
+ */
+function findStale(saved, own, restored, facts) {
+  const firsts = new Set(saved);
+  if ([...own.values()].every((one) => firsts.has(one))) return { paths: [], unchanged: saved };
+  const unchanged = [...restored()].filter(([path, one]) => firsts.has(one) || own.get(path) === one);
+  const stale = unchanged.filter(([path, one]) => (own.get(path) ?? one) !== one).map(([path]) => path);
+  const isLeaf = (/** @type {string} */ path) => !stale.some((other) => other.startsWith(`${path}.`));
+  return {
+    paths: stale.filter((path) => isLeaf(path) && !isRandom(path, facts)),
+    unchanged: unchanged.map(([, one]) => one),
+  };
+}
+
+module.exports = { findStale, hashesOf };
