@@ -69,6 +69,8 @@ class Fleet {
   mark = randomUUID();
   /** The shutdown deadline, as a `performance.now()` time. Rooms that have not moved by then are closed. */
   deadline = Infinity;
+  /** The time beyond which the deadline is not put off, because the platform kills the process soon after. */
+  #deadlineMax = Infinity;
   /** The id of this process' node. */
   id = Promise.resolve(LOCAL);
   /**
@@ -93,7 +95,7 @@ class Fleet {
   /**
    * @param {import("./internals.cjs").Internals} internals
    * @param {any} server
-   * @param {{ playsWhenCutOff: boolean, drainMs: number, moveEveryMs: number }} settings
+   * @param {{ playsWhenCutOff: boolean, drainMs: number, drainMaxMs: number, moveEveryMs: number }} settings
    * @param {unknown[]} exported the functions of `quorate/colyseus`
    */
   constructor(internals, server, settings, exported) {
@@ -224,6 +226,7 @@ class Fleet {
     if (this.isLeaving) return;
     this.isLeaving = true;
     this.deadline = performance.now() + this.settings.drainMs;
+    this.#deadlineMax = performance.now() + this.settings.drainMaxMs;
     this.#pace = new Pace(this.router.movableCount, this.deadline);
     this.processes.announce();
     // Stop listening, so that the load balancer sends new connections to other processes. Open connections are not
@@ -263,7 +266,8 @@ class Fleet {
 
   /** Restarts the drain deadline if the server's own `onBeforeShutdown` has used up the time. */
   allowTimeToMove() {
-    if (this.deadline - performance.now() < RETRY_MS) this.deadline = performance.now() + this.settings.drainMs;
+    const now = performance.now();
+    if (this.deadline - now < RETRY_MS) this.deadline = Math.min(now + this.settings.drainMs, this.#deadlineMax);
   }
 
   /**

@@ -10,6 +10,7 @@ const { outside, scopes } = require("./ambient.cjs");
 const { leftOutOfBuiltIn } = require("./built-in.cjs");
 const { stepsAside } = require("./development.cjs");
 const { Fleet } = require("./fleet.cjs");
+const { drainTimes } = require("./grace.cjs");
 const { Internals } = require("./internals.cjs");
 const { matches, movableClass } = require("./movable-class.cjs");
 const rehearsal = require("./rehearsal.cjs");
@@ -91,12 +92,12 @@ function make(core, schema, coreVersion) {
   let fleet;
 
   /** @param {any} server @param {import("../../colyseus.js").AttachOptions} options */
-  function attach(server, { whenCutOff = "disconnect", drainSeconds = 12, moveEveryMs = 0, ...rest } = {}) {
+  function attach(server, { whenCutOff = "disconnect", drainSeconds, moveEveryMs = 0, ...rest } = {}) {
     internals.check();
     refuseUnknown("attach", rest);
     if (whenCutOff !== "disconnect" && whenCutOff !== "play")
       throw wrong(`whenCutOff is "disconnect" or "play", not ${whenCutOff}`);
-    if (!(typeof drainSeconds === "number" && drainSeconds >= 1))
+    if (drainSeconds !== undefined && !(typeof drainSeconds === "number" && drainSeconds >= 1))
       throw wrong(`drainSeconds is at least 1, not ${drainSeconds}`);
     checkPeriod("moveEveryMs", moveEveryMs, MOVE_EVERY_MIN_MS);
     if (stepsAside(core)) return;
@@ -116,7 +117,7 @@ function make(core, schema, coreVersion) {
       fleet = new Fleet(
         internals,
         server,
-        { playsWhenCutOff: whenCutOff === "play", drainMs: drainSeconds * 1000, moveEveryMs },
+        { playsWhenCutOff: whenCutOff === "play", moveEveryMs, ...drainTimes(drainSeconds, process.env) },
         Object.values(exported),
       );
   }
