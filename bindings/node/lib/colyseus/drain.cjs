@@ -11,6 +11,7 @@ const { BUSY, RETURN_MS } = require("./arrival.cjs");
 const { Departure } = require("./departure.cjs");
 const { Refusal, RemoteArrival, Timeout } = require("./dialogue.cjs");
 const { Ring } = require("./line.cjs");
+const { MISFIT } = require("./migration.cjs");
 const { Obstacle, capture } = require("./snapshot.cjs");
 const { sleep, until, within } = require("./wait.cjs");
 const { messageOf, warn } = require("./warn.cjs");
@@ -20,6 +21,8 @@ const RETRY_MS = 250;
 /** The initial backoff before asking a process that has refused the room. Each attempt can cost it an `onCreate`. */
 const REFUSED_MS = 1_000;
 const REFUSED_MAX_MS = 60_000;
+/** A release that the room's data does not fit is asked once more this long before the deadline. */
+const LAST_CHANCE_MS = 5_000;
 /**
  * How long a room may be unable to move before it is locked and its `onBeforeShutdown` runs. Many causes, such as a
  * pending timer, clear sooner.
@@ -39,6 +42,7 @@ const LAST_SAVE_MS = 3_000;
  * @typedef {object} Attempts
  * @property {number} startedAt
  * @property {Map<string, { count: number, until: number }>} refusals the backoff of each process that did not take it
+ * @property {Map<string, number>} misfits for each release that the room's data does not fit, when to ask it again
  * @property {boolean} isMisfit whether the release of another process could not restore it
  * @property {boolean} isLate whether the last attempt failed only because the successor took too long
  */
@@ -73,15 +77,28 @@ function recheckObstacle(match) {
  * @param {Map<string, import("./line.cjs").Row>} rows
  * @param {Attempts} attempts
  */
-async function chooseHeir(heirs, rows, { refusals }) {
+async function chooseHeir(heirs, rows, { refusals, misfits }) {
   let stalled = 0;
   for (const heir of heirs) {
-    if ((refusals.get(heir)?.until ?? 0) > performance.now()) continue;
+    const askAt = Math.max(refusals.get(heir)?.until ?? 0, misfits.get(rows.get(heir)?.release ?? heir) ?? 0);
+    if (askAt > performance.now()) continue;
     const state = await readSign(rows.get(heir)?.sign);
     if (state !== "blocked" && state !== "stopped") return { heir, areAllStalled: false };
     stalled++;
   }
   return { heir: undefined, areAllStalled: stalled > 0 && stalled === heirs.length };
+}
+
+/**
+ * Returns when to ask a release again that the room's data does not fit. All its processes would give the same answer,
+ * until play has replaced that data.
+ *
+ * @param {number} deadline
+ */
+function nextChance(deadline) {
+  const now = performance.now();
+  const last = deadline - LAST_CHANCE_MS;
+  return last > now + REFUSED_MS ? Math.min(last, now + REFUSED_MAX_MS) : Infinity;
 }
 
 /** Tries once to move a room, and returns whether any process may be able to take it. @param {Match} match @param {Attempts} attempts */
@@ -115,6 +132,8 @@ async function tryToMove(match, attempts) {
     if (!isPassing) match.report(messageOf(error));
     if (!isPassing) attempts.isLate = error instanceof Timeout;
     attempts.isMisfit ||= error instanceof Refusal || (!heir && hasOlder && error instanceof Obstacle);
+    if (heir && error instanceof Refusal && error.message.startsWith(MISFIT))
+      attempts.misfits.set(others.get(heir)?.release ?? heir, nextChance(fleet.deadline));
     const count = refusals.get(heir ?? "")?.count ?? 0;
     const ms =
       error instanceof Obstacle || isPassing ? 2 * RETRY_MS : Math.min(REFUSED_MS * 2 ** count, REFUSED_MAX_MS);
@@ -208,7 +227,7 @@ async function drain(match, onBeforeShutdown) {
     }
   }
   /** @type {Attempts} */
-  const attempts = { startedAt: performance.now(), refusals: new Map(), isMisfit: false, isLate: false };
+  const attempts = { startedAt: performance.now(), refusals: new Map(), misfits: new Map(), isMisfit: false, isLate: false };
   let blockedAt = Infinity;
   let hasStayed = false;
   // Stop trying once the game's `onBeforeShutdown` has run. It starts to end the match, which must not continue in

@@ -8,7 +8,10 @@ const { mayHostRooms } = require("./dialogue.cjs");
 const { within } = require("./wait.cjs");
 
 /** The key of the hash with one row per process. The cluster deletes a row when its process dies. */
-const KEY = "colyseus:processes";
+const PROCESSES = "colyseus:processes";
+/** The key of the hash from node id to the name of the game's release. The status page shows it. */
+const RELEASES = "colyseus:releases";
+const RELEASE_DIGITS = 7;
 /** The minimum time for which the table is cached. */
 const FRESH_MIN_MS = 100;
 /** The cache time per row, so that a larger table is read less often. */
@@ -64,7 +67,7 @@ class Processes {
    * @type {() => Promise<number>}
    */
   count = cached(
-    () => this.fleet.node.hlen(KEY),
+    () => this.fleet.node.hlen(PROCESSES),
     () => COUNT_FRESH_MS,
   );
   /**
@@ -85,6 +88,7 @@ class Processes {
   #announced = Promise.resolve();
   #announcedRooms = 0;
   #announcedTypes = 0;
+  #announcedRelease = "";
   #isServing = false;
 
   /** @param {import("./fleet.cjs").Fleet} fleet */
@@ -93,7 +97,7 @@ class Processes {
   }
 
   async #readTable() {
-    const rows = Object.entries(await this.fleet.node.hgetall(KEY));
+    const rows = Object.entries(await this.fleet.node.hgetall(PROCESSES));
     return new Map(rows.map(([id, row]) => [id, JSON.parse(row)]));
   }
 
@@ -112,7 +116,7 @@ class Processes {
 
   /** @param {string} processId @returns {Promise<Row | undefined>} */
   async row(processId) {
-    const text = await this.fleet.node.hget(KEY, processId);
+    const text = await this.fleet.node.hget(PROCESSES, processId);
     return text === null ? undefined : JSON.parse(text);
   }
 
@@ -133,6 +137,7 @@ class Processes {
   /** Adds this process to the table. */
   enter() {
     this.#isServing = true;
+    this.#announcedRelease = "";
     return this.announce();
   }
 
@@ -145,13 +150,19 @@ class Processes {
       const row = {
         node: await fleet.id,
         kinds: fleet.takesRooms ? fleet.types.marks() : [],
+        release: fleet.takesRooms ? fleet.types.release() : undefined,
         rooms: fleet.matches.size,
         isLeaving: fleet.isLeaving,
         isStandalone: !fleet.takesRooms,
         sign: fleet.peers.own,
       };
       [this.#announcedRooms, this.#announcedTypes] = [row.rooms, fleet.types.all().length];
-      await fleet.node.bound.hset(KEY, fleet.matchMaker.processId, JSON.stringify(row));
+      const name = process.env.QUORATE_RELEASE || (row.kinds.length > 0 && row.release?.slice(0, RELEASE_DIGITS));
+      await Promise.all([
+        fleet.node.bound.hset(PROCESSES, fleet.matchMaker.processId, JSON.stringify(row)),
+        name && name !== this.#announcedRelease && fleet.node.bound.hset(RELEASES, row.node, name),
+      ]);
+      this.#announcedRelease = name || "";
     } catch (/** @type {any} */ error) {
       if (error.code !== "STOPPED") this.#announceWithin(RETRY_MS);
     }
@@ -180,4 +191,4 @@ class Processes {
   }
 }
 
-module.exports = { Processes };
+module.exports = { PROCESSES, Processes };

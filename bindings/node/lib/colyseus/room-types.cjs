@@ -7,7 +7,7 @@ const { types } = require("node:util");
 const { callingFile, watchEmitter } = require("./ambient.cjs");
 const { Classes } = require("./graph/classes.cjs");
 const { Program } = require("./graph/program.cjs");
-const { methodsOf } = require("./graph/source.cjs");
+const { digestOf, methodsOf } = require("./graph/source.cjs");
 const { refuseMisfit } = require("./migration.cjs");
 const { watchReceivers } = require("./receivers.cjs");
 const { roomKinds } = require("./room-kinds.cjs");
@@ -90,6 +90,17 @@ class RoomTypes {
   /** Returns the digests of all movable room types. This process can restore saves that start with one of them. */
   marks() {
     return this.all().flatMap((type) => this.#marksOf(type));
+  }
+
+  /** Returns a digest of all that decides whether a saved room fits this process: its code, and the options for it. */
+  release() {
+    const parts = this.all().map(({ name, plan }) => [
+      this.classesOf(name).build,
+      plan.version,
+      String(plan.migrate),
+      [...plan.leaveOut],
+    ]);
+    return digestOf(JSON.stringify(parts));
   }
 
   /**
