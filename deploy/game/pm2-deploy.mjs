@@ -1,8 +1,10 @@
 // Deploys the release that is on disk to one app of PM2, and stops at the first sign that it is broken.
 //   node pm2-deploy.mjs game      (on one machine after the other; go on only if it exits with 0)
+//   node pm2-deploy.mjs game --force      (also if that ends matches)
 // `pm2 reload` alone stops each old process whether or not its replacement starts, and exits with 0.
 //
 // First the release runs once beside PM2, on free ports and as a cluster of its own, so that it gets no player and no room.
+// Next, `quorate rehearse` checks that the running matches can move to it.
 // Then the processes are replaced one at a time. Each must call `process.send("ready")`, and then stay up.
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -77,6 +79,31 @@ async function tryRelease(app) {
   if (trouble) throw new Error(`in its trial, the release ${trouble}. No process was replaced`);
 }
 
+/** Returns whether the app may have rooms that move. Only Node.js can rehearse them. */
+function hasRooms(app) {
+  try {
+    createRequire(app.pm_exec_path).resolve("@colyseus/core");
+  } catch {
+    return false;
+  }
+  if (app.exec_interpreter !== "node") console.log(`no rehearsal, because the app runs on ${app.exec_interpreter}`);
+  return app.exec_interpreter === "node";
+}
+
+/** Tries the release on the running matches. Throws unless all of them would move. */
+async function rehearse(app) {
+  const manifest = createRequire(app.pm_exec_path).resolve("quorate/package.json");
+  const command = [join(dirname(manifest), "bin/quorate.cjs"), "rehearse", app.pm_exec_path, "--", app.args ?? []];
+  const child = spawn(process.execPath, [app.node_args ?? [], command].flat(2), {
+    cwd: app.pm_cwd,
+    env: { ...app.env, NODE_APP_INSTANCE: 0 },
+    stdio: ["ignore", "inherit", "inherit"],
+  });
+  const [code] = await once(child, "exit");
+  const trouble = code === 1 ? "this release would end matches" : "the rehearsal of this release has failed";
+  if (code !== 0) throw new Error(`${trouble}. No process was replaced; --force deploys it anyway`);
+}
+
 /** Replaces one process. Throws unless the new one gets ready and stays up. */
 async function replace(pm2, bus, { pm_id: id, pm2_env: before }) {
   let isReady = false;
@@ -93,7 +120,7 @@ async function replace(pm2, bus, { pm_id: id, pm2_env: before }) {
   console.log(`process ${id} runs the new release`);
 }
 
-async function deploy(name) {
+async function deploy(name, isForced) {
   const api = loadPm2();
   const calls = ["connect", "launchBus", "list", "reload"];
   const pm2 = Object.fromEntries(calls.map((call) => [call, promisify(api[call].bind(api))]));
@@ -104,7 +131,10 @@ async function deploy(name) {
   processes.sort((a, b) => b.pm2_env.pm_uptime - a.pm2_env.pm_uptime);
   const bus = await pm2.launchBus();
   try {
-    await tryRelease(processes[0].pm2_env);
+    const app = processes[0].pm2_env;
+    await tryRelease(app);
+    const isRunning = processes.some((one) => one.pm2_env.status === "online");
+    if (isRunning && !isForced && hasRooms(app)) await rehearse(app);
     for (const one of processes) await replace(pm2, bus, one);
   } catch (error) {
     error.message += ". Put the last release back on disk now, because PM2 starts a process that crashes from there";
@@ -112,12 +142,14 @@ async function deploy(name) {
   }
 }
 
-if (process.argv.length !== 3 || !(WATCH_MS >= 0)) {
-  console.error("usage: [WATCH_SECONDS=5] node pm2-deploy.mjs APP");
+const words = process.argv.slice(2);
+const names = words.filter((word) => word !== "--force");
+if (names.length !== 1 || !(WATCH_MS >= 0)) {
+  console.error("usage: [WATCH_SECONDS=5] node pm2-deploy.mjs APP [--force]");
   process.exit(2);
 }
 try {
-  await deploy(process.argv[2]);
+  await deploy(names[0], words.includes("--force"));
   process.exit(0);
 } catch (error) {
   console.error(`the deploy has FAILED: ${error.message ?? JSON.stringify(error)}`);

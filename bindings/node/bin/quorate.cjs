@@ -1,6 +1,6 @@
 #!/usr/bin/env node
-// `npx quorate`: status, doctor, keygen, backup, restore, recover and chaos.
-// The addon shares these commands with the `quorate` program.
+// `npx quorate`: status, doctor, keygen, backup, restore, recover, chaos and rehearse.
+// The addon shares all but the last with the `quorate` program.
 "use strict";
 
 const { entriesOf, readEnvFile } = require("../lib/variables.cjs");
@@ -36,7 +36,7 @@ function environment([command, ...flags]) {
 }
 
 /** @returns {number} the exit code */
-function main() {
+function runInAddon() {
   /** @type {{ runCommandLine?: (words: string[], variables: string[][]) => number }} */
   const addon = require("../lib/native.cjs");
   if (!addon.runCommandLine)
@@ -50,12 +50,21 @@ function main() {
   // to this one.
   if (process.env.QUORATE_GAME_NODE_OPTIONS) process.env.NODE_OPTIONS = process.env.QUORATE_GAME_NODE_OPTIONS;
   const words = process.argv.slice(2);
-  return addon.runCommandLine(words, entriesOf(environment(words)));
+  const code = addon.runCommandLine(words, entriesOf(environment(words)));
+  if (words.length === 1 && ["help", "--help", "-h"].includes(words[0]))
+    console.log("\nFor a Colyseus game, `quorate rehearse` tries a new release on the running matches.");
+  return code;
 }
 
-try {
-  process.exitCode = main();
-} catch (error) {
-  console.error(`quorate: ${error instanceof Error ? error.message : error}`);
-  process.exitCode = 1;
+async function main() {
+  const [command, ...words] = process.argv.slice(2);
+  return command === "rehearse" ? require("../lib/colyseus/rehearse/command.cjs").rehearse(words) : runInAddon();
 }
+
+main().then(
+  (code) => (process.exitCode = code),
+  (error) => {
+    console.error(`quorate: ${error instanceof Error ? error.message : error}`);
+    process.exitCode = 1;
+  },
+);

@@ -382,4 +382,10 @@ function openAlone(options = {}) {
   return new Handle(new Shared(text(options), undefined), true);
 }
 
-module.exports = { open, openAlone };
+/** Returns the options of the node that this process shares, or undefined if it has none yet. @returns {any} */
+function optionsInUse() {
+  const [first] = nodes.values();
+  return first && JSON.parse(first.options);
+}
+
+module.exports = { open, openAlone, optionsInUse };

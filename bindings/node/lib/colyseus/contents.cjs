@@ -8,8 +8,9 @@
 const { birthsOf, pairBirths } = require("./births.cjs");
 const { differences } = require("./graph/compare.cjs");
 const { Facts } = require("./graph/facts.cjs");
-const { lossesIn, misfits } = require("./graph/fit.cjs");
+const { misfits } = require("./graph/fit.cjs");
 const { boundOf } = require("./graph/functions.cjs");
+const { Holdings } = require("./graph/holdings.cjs");
 const { Origin } = require("./graph/origin.cjs");
 const { Reader, isOtherRelease } = require("./graph/reader.cjs");
 const { Writer } = require("./graph/writer.cjs");
@@ -423,8 +424,13 @@ class Contents {
     );
     await migrate(this.match, reader, differences);
     this.schemaChanges?.finish((ref, key) => this.classes.infoOf(ref).written.has(key));
-    const left = lossesIn(reader, new Map(this.#roots()));
+    const left = reader.losses.heldIn(this.holdings);
     if (left.length > 0) throw new Misfit(left, "'migrate' has not replaced that");
+  }
+
+  /** An index of all values that the room holds now. */
+  get holdings() {
+    return new Holdings({ classes: this.classes, host: this, origin: this.#origin }, new Map(this.#roots()));
   }
 
   /** Returns a function that puts the room's present entries back into the module-level maps. */

@@ -20,6 +20,7 @@ const { Pace } = require("./pace.cjs");
 const { Peers } = require("./peers.cjs");
 const { Processes } = require("./processes.cjs");
 const { keepMoving } = require("./rehearsal.cjs");
+const { offerSamples } = require("./rehearse/samples.cjs");
 const { RoomTypes } = require("./room-types.cjs");
 const { Router } = require("./router.cjs");
 const { PREFIX } = require("./saves.cjs");
@@ -182,7 +183,8 @@ class Fleet {
       // stall.
       await sleep(0);
     }
-    if (this.hasCluster) this.#stops.push(...(await this.router.listen()), await acceptArrivals(this));
+    if (this.hasCluster)
+      this.#stops.push(...(await this.router.listen()), await acceptArrivals(this), await offerSamples(this));
     await this.#begin(() => this.listings.listen());
     await this.#begin(() => this.peers.listen());
     await this.processes.enter();

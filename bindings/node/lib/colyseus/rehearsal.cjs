@@ -18,7 +18,7 @@ const { messageOf } = require("./warn.cjs");
 /** The room classes for which `testMove` has already reported that it cannot use a second process. */
 const untried = new Set();
 
-/** @param {Match} match @returns {import("./trial.cjs").Request} */
+/** @param {Match} match @returns {import("./trial.cjs").Move} */
 function requestFor({ room, plan }) {
   const { version, holdsSeats, leaveOut } = plan;
   return {

@@ -94,13 +94,11 @@ class RoomTypes {
 
   /** Returns a digest of all that decides whether a saved room fits this process: its code, and the options for it. */
   release() {
-    const parts = this.all().map(({ name, plan }) => [
-      this.classesOf(name).build,
-      plan.version,
-      String(plan.migrate),
-      [...plan.leaveOut],
-    ]);
-    return digestOf(JSON.stringify(parts));
+    const parts = this.all().map(({ name, plan }) => {
+      const { build, program } = this.classesOf(name);
+      return [build, program.digest, String(plan.migrate), [...plan.leaveOut]];
+    });
+    return digestOf(JSON.stringify([parts, this.marks()]));
   }
 
   /**
@@ -119,7 +117,8 @@ class RoomTypes {
   /** Throws if this process cannot take a room, as far as that is known without creating one. @param {Partial<import("./saves.cjs").Saved>} saved */
   check({ name, kind, family, shape }) {
     const type = this.all().find((one) => one.name === name);
-    if (!type || !this.#marksOf(type).includes(String(family ?? kind)))
+    if (!type) throw new Error(`the next process has no movable room '${name}'`);
+    if (!this.#marksOf(type).includes(String(family ?? kind)))
       throw new Error("the next process has another 'version' or line of Colyseus");
     if (type.plan.State) this.checkSchema(type.name, shape, Shape.of(this.internals.trees, type.plan.State));
   }

@@ -1,5 +1,5 @@
-// The second process of `testMove`: `node trial-process.cjs MODULE`. It loads a module of the game, and restores the saves that
-// `trial.cjs` sends it, without ever opening their rooms.
+// The second process of `testMove` and `quorate rehearse`: `node trial-process.cjs MODULE`. It loads a module of the
+// game, and restores the saves that `trial.cjs` sends it. For `testMove`, it never opens their rooms.
 // Invariant: whatever the game configures, this process joins no cluster, and listens only on free ports of the loopback address.
 "use strict";
 
@@ -9,6 +9,7 @@ const { pathToFileURL } = require("node:url");
 
 /** How long a module that exports no room may take to call `attach`. */
 const ATTACH_MAX_MS = 10_000;
+const LISTEN_MAX_MS = 5_000;
 
 const { listen } = Server.prototype;
 Server.prototype.listen = function (/** @type {any[]} */ ...words) {
@@ -16,12 +17,18 @@ Server.prototype.listen = function (/** @type {any[]} */ ...words) {
   return Reflect.apply(listen, this, [0, "127.0.0.1", ...callbacks]);
 };
 
+const { optionsInUse } = require("../shared.cjs");
 const { Arrival } = require("./arrival.cjs");
+const { rehearse } = require("./rehearse/stage.cjs");
 const { PLAN, RoomTypes } = require("./room-types.cjs");
 const { unpack } = require("./saves.cjs");
 const { VARIABLE } = require("./trial.cjs");
 const { until } = require("./wait.cjs");
 const { messageOf } = require("./warn.cjs");
+
+/** @type {string[]} */
+const warnings = [];
+process.on("warning", ({ name, message }) => name === "QuorateWarning" && warnings.push(message));
 
 const target = process.argv[2];
 process.argv.splice(1, 2, target);
@@ -45,7 +52,7 @@ async function librariesFor(Game) {
  * Defines the requested room type with a class that the game's module exports. Returns false if no single class
  * matches.
  *
- * @param {import("./trial.cjs").Request} request
+ * @param {import("./trial.cjs").Move} request
  */
 async function defineExported({ name, className, options }) {
   const exported = await loaded;
@@ -69,21 +76,53 @@ async function defineExported({ name, className, options }) {
 /**
  * Waits until the game has defined the requested room type, and returns this process' `Fleet`.
  *
- * @param {import("./trial.cjs").Request} request
+ * @param {import("./trial.cjs").Move} request
  */
 async function fleetFor(request) {
   const isDefined = () => RoomTypes.latest?.all().some(({ name }) => name === request.name);
   await loaded;
   if (!isDefined() && !(await defineExported(request)) && !(await until(isDefined, ATTACH_MAX_MS)))
     throw new Error(`${target} neither defines the movable room '${request.name}' nor exports its class`);
+  return startedFleet();
+}
+
+/** Returns the `Fleet` of the server that the game has attached. */
+async function startedFleet() {
   const { fleet } = /** @type {InstanceType<typeof RoomTypes>} */ (RoomTypes.latest);
   // The module may export its server without calling `listen`, which is what sets up the matchmaker.
   if (!fleet.matchMaker.processId) await fleet.server.listen(0);
   return fleet;
 }
 
+/** @returns {Promise<import("./trial.cjs").Answer>} */
+async function locate() {
+  await loaded;
+  if (!(await until(optionsInUse, ATTACH_MAX_MS))) throw new Error(`${target} creates no node of quorate`);
+  const names = ["QUORATE_URL", "QUORATE_STORE", "QUORATE_RENDEZVOUS"].filter((name) => process.env[name]);
+  const variables = Object.fromEntries(names.map((name) => [name, String(process.env[name])]));
+  return { whereabouts: { options: optionsInUse(), variables } };
+}
+
+/** @param {import("./trial.cjs").Rehearsal} request @returns {Promise<import("./trial.cjs").Answer>} */
+async function play({ samples, playMs }) {
+  await loaded;
+  // The game may start its server a moment after its module has loaded. One that never does is started here.
+  const isDefined = () => samples.every(({ name }) => RoomTypes.latest?.isMovable(name));
+  await until(isDefined, ATTACH_MAX_MS);
+  await until(() => RoomTypes.latest?.fleet.router.http?.listening, LISTEN_MAX_MS);
+  if (!RoomTypes.latest) {
+    const refusal = `${target} does not call attach()`;
+    return { outcomes: samples.map(({ roomId, name }) => ({ roomId, name, refusal })) };
+  }
+  const fleet = await startedFleet();
+  await fleet.starting;
+  return { outcomes: await rehearse(fleet, samples, playMs), warnings };
+}
+
 /** @param {import("./trial.cjs").Request} request @returns {Promise<import("./trial.cjs").Answer>} */
 async function answer(request) {
+  if (request.step === "locate") return locate();
+  if (request.step === "rehearse") return play(request);
   const fleet = await fleetFor(request);
   const release = fleet.types.classesOf(request.name).program.digest;
   if (!request.save) return { release };

@@ -1,5 +1,5 @@
-// Restores a room's save in a child process, for `testMove`. The child runs `trial-process.cjs`, and loads either a
-// fresh copy of the game or another build.
+// Restores a room's save in a child process, for `testMove` and `quorate rehearse`. The child runs `trial-process.cjs`,
+// and loads either a fresh copy of the game or another build.
 //
 // Invariant: the child never keeps the test process alive, and exits with it.
 "use strict";
@@ -19,13 +19,28 @@ const ANSWER_MAX_MS = 60_000;
 const OUTPUT_MAX = 2_000;
 
 /**
- * @typedef {object} Request
+ * @typedef {object} Move
+ * @property {undefined} [step]
  * @property {string} name the name of the room type
  * @property {string} className
  * @property {object} options the options for `movable`, for a module that exports only the class
  * @property {{ roomId: string, bytes: Buffer }} [save] Without it, the process only loads the game.
  */
-/** @typedef {{ error?: string, release?: string }} Answer */
+/** @typedef {{ step: "rehearse", samples: Array<import("./rehearse/samples.cjs").Sample & { bytes: Buffer }>, playMs: number }} Rehearsal */
+/** @typedef {Move | Rehearsal | { step: "locate" }} Request */
+/**
+ * Where the game would look for its fleet: the options of its node, and the variables that it has loaded.
+ *
+ * @typedef {{ options: import("../../index.js").NodeOptions, variables: Record<string, string> }} Whereabouts
+ */
+/**
+ * @typedef {object} Answer
+ * @property {string} [error]
+ * @property {string} [release]
+ * @property {Whereabouts} [whereabouts]
+ * @property {import("./rehearse/stage.cjs").Outcome[]} [outcomes]
+ * @property {string[]} [warnings]
+ */
 
 /** @type {Map<string, SecondProcess>} */
 const processes = new Map();
@@ -59,13 +74,13 @@ class SecondProcess {
     return /** @type {SecondProcess} */ (processes.get(target));
   }
 
-  /** @param {string} target */
-  constructor(target) {
+  /** @param {string} target @param {string[]} [words] the game's own arguments @param {NodeJS.ProcessEnv} [variables] */
+  constructor(target, words = [], variables = process.env) {
     this.target = target;
-    const env = Object.entries(process.env).filter(
+    const env = Object.entries(variables).filter(
       ([name]) => !/^(QUORATE_(URL|DATA_DIR)|NODE_TEST_CONTEXT)$/.test(name),
     );
-    this.child = fork(programFor(target), [target], {
+    this.child = fork(programFor(target), [target, ...words], {
       env: { ...Object.fromEntries(env), [VARIABLE]: "1" },
       // Keep flags such as loaders, so that the child can load TypeScript if this process can.
       execArgv: process.execArgv.filter((word) => !/^--(test|inspect|watch)/.test(word)),
@@ -81,8 +96,9 @@ class SecondProcess {
     });
   }
 
-  /** @param {Request} request @returns {Promise<Answer>} */
-  ask(request) {
+  /** @param {Request} request @param {number} [extraMs] how much longer than usual it may take @returns {Promise<Answer>} */
+  ask(request, extraMs = 0) {
+    const ms = ANSWER_MAX_MS + extraMs;
     const exchange = async () => {
       /** @type {(message: any) => void} */
       let hear = () => {};
@@ -91,12 +107,12 @@ class SecondProcess {
       this.child.on("message", hear).send({ [VARIABLE]: request }, () => {});
       // Keep the event loop alive while waiting, because the child's handles are unref'd.
       const alive = setInterval(() => {}, ANSWER_MAX_MS);
-      const answer = await within(Promise.race([answered, this.ended]), ANSWER_MAX_MS);
+      const answer = await within(Promise.race([answered, this.ended]), ms);
       clearInterval(alive);
       this.child.off("message", hear);
       if (!answer) this.child.kill("SIGKILL");
       return (
-        answer ?? { error: `a second process with ${this.target} does not answer within ${ANSWER_MAX_MS / 1000} s` }
+        answer ?? { error: `a second process with ${this.target} does not answer within ${ms / 1000} s` }
       );
     };
     return (this.#last = this.#last.then(exchange));

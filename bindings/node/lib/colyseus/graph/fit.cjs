@@ -61,12 +61,8 @@ class Fit {
  * @param {boolean} hasPlayers
  */
 const misfits = (reader, roots, hasPlayers) => [
-  ...lossesIn(reader, roots),
+  ...(reader.losses.all.length > 0 ? reader.losses.heldIn(new Holdings(reader, roots)) : []),
   ...(reader.before ? new Fit(reader, roots).check(hasPlayers) : []),
 ];
 
-/** Returns the losses that a restored room holds now. @param {import("./reader.cjs").Reader} reader @param {Map<string, unknown>} roots */
-const lossesIn = (reader, roots) =>
-  reader.losses.all.length > 0 ? reader.losses.heldIn(new Holdings(reader, roots)) : [];
-
-module.exports = { Fit, lossesIn, misfits };
+module.exports = { Fit, misfits };

@@ -1,0 +1,96 @@
+// `quorate rehearse`: tries a new release of the game on the rooms of the running fleet, or of a backup.
+// `sources.cjs` fetches their saves, and `stage.cjs` plays them in a second process that is in no cluster.
+"use strict";
+
+const { existsSync } = require("node:fs");
+const { parseArgs } = require("node:util");
+const { SecondProcess, pathOf } = require("../trial.cjs");
+const { messageOf } = require("../warn.cjs");
+const { reportOf } = require("./report.cjs");
+const { samplesOfBackup, samplesOfFleet } = require("./sources.cjs");
+
+const USAGE = `Try a new release of a Colyseus game on the running matches
+
+Usage: quorate rehearse [OPTIONS] <MODULE> [-- ARGUMENTS]
+
+Arguments:
+  <MODULE>  The new release's main file, or another module that defines the rooms and calls attach
+
+Options:
+      --backup <FILE>      Take the rooms from a backup, and not from the running fleet
+      --seconds <SECONDS>  How long the rooms play, from 0 to 5 [default: 2]
+  -h, --help               Print help
+
+The exit code is 0 if every room would move, 1 if one would not, and 2 if the rehearsal itself has failed.`;
+/** After 8 s a room would give up its absent players. */
+const SECONDS_MAX = 5;
+/** How many rooms one second process takes. */
+const ROOMS_MAX = 200;
+
+/** @param {string[]} words */
+function readArguments(words) {
+  const { values, positionals } = parseArgs({
+    args: words,
+    allowPositionals: true,
+    options: {
+      backup: { type: "string" },
+      seconds: { type: "string", default: "2" },
+      help: { type: "boolean", short: "h" },
+    },
+  });
+  if (values.help) return undefined;
+  const [file, ...rest] = positionals;
+  const seconds = Number(values.seconds || NaN);
+  if (!file) throw new Error(`rehearse needs the main file of the new release\n\n${USAGE}`);
+  if (!existsSync(pathOf(file))) throw new Error(`there is no file ${pathOf(file)}`);
+  if (!(seconds >= 0 && seconds <= SECONDS_MAX))
+    throw new Error(`--seconds is from 0 to ${SECONDS_MAX}, not ${values.seconds}`);
+  return { target: pathOf(file), rest, backup: values.backup, playMs: seconds * 1000 };
+}
+
+/** @param {SecondProcess} second @param {import("../trial.cjs").Request} request @param {number} [ms] */
+async function ask(second, request, ms) {
+  const answer = await second.ask(request, ms);
+  if (answer.error) throw new Error(answer.error);
+  return answer;
+}
+
+/** @param {NonNullable<ReturnType<typeof readArguments>>} settings */
+async function run({ target, rest, backup, playMs }) {
+  // Reading the rooms changes the variables of this process.
+  const env = { ...process.env };
+  let second = new SecondProcess(target, rest, env);
+  const { whereabouts } = await ask(second, { step: "locate" });
+  if (!whereabouts) throw new Error(`the quorate that ${target} uses is too old for a rehearsal`);
+  const samples = await (backup === undefined ? samplesOfFleet(whereabouts) : samplesOfBackup(backup));
+  /** @type {import("./stage.cjs").Outcome[]} */
+  const outcomes = [];
+  const warnings = [];
+  for (const { roomId, name, obstacle } of samples)
+    if (obstacle) outcomes.push({ roomId, name, refusal: `the running release cannot save it: ${obstacle}` });
+  const saves = samples.flatMap(({ roomId, name, bytes }) => (bytes ? [{ roomId, name, bytes }] : []));
+  for (let at = 0; at < saves.length; at += ROOMS_MAX) {
+    if (at > 0) second = new SecondProcess(target, rest, env);
+    const some = saves.slice(at, at + ROOMS_MAX);
+    const answer = await ask(second, { step: "rehearse", samples: some, playMs }, some.length * 1000);
+    second.child.kill("SIGKILL");
+    outcomes.push(...(answer.outcomes ?? []));
+    warnings.push(...(answer.warnings ?? []));
+  }
+  return reportOf(outcomes, warnings);
+}
+
+/** Runs the command, and returns its exit code. @param {string[]} words */
+async function rehearse(words) {
+  try {
+    const settings = readArguments(words);
+    const { text, isGood } = settings ? await run(settings) : { text: USAGE, isGood: true };
+    console.log(text);
+    return isGood ? 0 : 1;
+  } catch (error) {
+    console.error(`quorate: ${messageOf(error)}`);
+    return 2;
+  }
+}
+
+module.exports = { rehearse };

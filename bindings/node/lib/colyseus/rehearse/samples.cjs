@@ -1,0 +1,81 @@
+// Lets `quorate rehearse` fetch fresh saves of a process' rooms. The saves in the cluster may be as old as the last join.
+//
+// The process answers a connection with one frame for each room, each a V8-serialized `Sample`, and then an empty
+// sample. Invariant: the rooms play on, and nothing is written to the cluster.
+"use strict";
+
+const { deserialize, serialize } = require("node:v8");
+const { frame, readFrame } = require("../../frames.cjs");
+const { pack } = require("../saves.cjs");
+const { capture } = require("../snapshot.cjs");
+const { timeSlice, within } = require("../wait.cjs");
+const { messageOf } = require("../warn.cjs");
+
+const SERVICE = "colyseus-samples";
+const FRAME_MAX = 64 * 1024 * 1024;
+const FRAME_MAX_MS = 30_000;
+
+/**
+ * One room of a fleet or backup: its save, or why it has none.
+ *
+ * @typedef {{ roomId: string, name: string, bytes?: Buffer, obstacle?: string }} Sample
+ */
+
+/** @param {import("../match.cjs").Match} match @returns {Sample} */
+function sampleOf(match) {
+  const { roomId, roomName: name } = match.room;
+  try {
+    return { roomId, name, bytes: pack(match.family, capture(match)) };
+  } catch (error) {
+    return { roomId, name, obstacle: messageOf(error) };
+  }
+}
+
+/** @param {import("../fleet.cjs").Fleet} fleet @param {import("node:stream").Duplex} stream */
+async function sendSamples(fleet, stream) {
+  const send = (/** @type {Sample | null} */ sample) =>
+    within(new Promise((done) => stream.write(frame(serialize(sample)), (error) => done(!error))), FRAME_MAX_MS);
+  for (const match of [...fleet.matches.values()]) {
+    await timeSlice();
+    if (match.isOpen && !match.isEnding && !(await send(sampleOf(match)))) return void stream.destroy();
+  }
+  await send(null);
+  stream.end().resume();
+}
+
+/** @param {import("../fleet.cjs").Fleet} fleet */
+const offerSamples = (fleet) =>
+  fleet.node.listen(SERVICE, (stream) =>
+    sendSamples(
+      fleet,
+      stream.on("error", () => {}),
+    ),
+  );
+
+/**
+ * Returns the rooms of one process, or undefined if it runs quorate 0.5 or older. Throws if it does not answer.
+ *
+ * @param {import("../../../index.js").Node} node
+ * @param {string} id the node of that process
+ * @returns {Promise<Sample[] | undefined>}
+ */
+async function fetchSamples(node, id) {
+  const stream = await node.connect(id, SERVICE).catch((error) => {
+    if (error.code !== "REFUSED") throw error;
+  });
+  if (!stream) return undefined;
+  stream.on("error", () => {});
+  try {
+    for (const samples = []; ; ) {
+      const bytes = await within(readFrame(stream, FRAME_MAX), FRAME_MAX_MS);
+      if (!bytes) throw new Error(`the process with the node ${id} has not sent all its rooms`);
+      const sample = deserialize(bytes);
+      if (!sample) return samples;
+      samples.push(sample);
+    }
+  } finally {
+    stream.destroy();
+  }
+}
+
+module.exports = { fetchSamples, offerSamples };
