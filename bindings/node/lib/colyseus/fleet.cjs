@@ -176,6 +176,9 @@ class Fleet {
     if (this.hasCluster)
       this.id = this.presence.handle.status({ withMembers: false }).then((/** @type {any} */ status) => status.node.id);
     this.id.catch(() => {});
+    // The platform may stop the old process as soon as this one listens. That process must see a successor, or it would
+    // release rooms that this release may be unable to restore.
+    if (this.hasCluster) this.#stops.push(await acceptArrivals(this));
     await this.#begin(() => this.peers.open());
     for (const { name } of this.takesRooms ? this.types.all() : []) {
       this.types.classesOf(name);
@@ -183,8 +186,7 @@ class Fleet {
       // stall.
       await sleep(0);
     }
-    if (this.hasCluster)
-      this.#stops.push(...(await this.router.listen()), await acceptArrivals(this), await offerSamples(this));
+    if (this.hasCluster) this.#stops.push(...(await this.router.listen()), await offerSamples(this));
     await this.#begin(() => this.listings.listen());
     await this.#begin(() => this.peers.listen());
     await this.processes.enter();
