@@ -64,7 +64,7 @@ async function end(side) {
 }
 
 await play(
-  "a match survives a release that appends fields and types, for old and new players",
+  "a match survives a release that inserts fields and types, for old and new players",
   1,
   {},
   async (fleet, first) => {

@@ -4,11 +4,12 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "@colyseus/sdk";
-import { finish, fragile, heard, step, until } from "./harness.mjs";
+import { finish, fragile, heard, step, until, within } from "./harness.mjs";
 import { freePort } from "./launch.mjs";
 
 const [deployFolder, only = ""] = process.argv.slice(2);
@@ -78,8 +79,8 @@ class Project {
     return child;
   }
 
-  async join(how = "create") {
-    const room = await new Client(`http://127.0.0.1:${this.port}`)[how]("game");
+  async join(how = "create", name = "game") {
+    const room = await new Client(`http://127.0.0.1:${this.port}`)[how](name);
     this.rooms.push(room);
     return room;
   }
@@ -94,7 +95,9 @@ class Project {
 async function inProject(name, check) {
   if (!name.includes(only)) return;
   const project = Object.assign(new Project(), { port: await freePort() });
-  await step(name, () => check(project), 180_000);
+  const outputs = () => project.children.map(({ output }) => output).join("\n");
+  const fail = (error) => Promise.reject(new Error(`${error.stack}\n${outputs()}`));
+  await step(name, () => within(180_000, check(project)).catch(fail), 190_000);
   await project.beforeClose?.();
   await project.close();
 }
@@ -273,6 +276,157 @@ await inProject("an unknown line of Colyseus is named at the start", async (proj
   await server.says(/QuorateWarning: quorate is made for Colyseus 0.15 to .* @colyseus\/core 0.99.0/);
 });
 
+/** A server with a movable room for each entry of `ROOMS` in `source`. `«old|new»` marks an edit between two releases. */
+const releaseOf = (source, release) => `
+  import { Room, Server } from "@colyseus/core";
+  import { schema, t } from "@colyseus/schema";
+  import { ClusterDriver, ClusterPresence } from "quorate";
+  import { after, attach, movable } from "quorate/colyseus";
+  ${source.replace(/«(.*?)\|(.*?)»/gs, (_, ...sides) => sides[release])}
+  const presence = new ClusterPresence({ cluster: "tools" });
+  const server = new Server({ greet: false, presence, driver: new ClusterDriver(presence) });
+  for (const [name, [Game, options]] of Object.entries(ROOMS)) server.define(name, movable(Game, options));
+  attach(server);
+  ${LISTEN}`;
+
+/** Writes both releases, starts the old one, and enters a room of each type. */
+async function startOld(project, source, names, env) {
+  for (const [release, file] of ["old.mjs", "new.mjs"].entries()) project.write(file, releaseOf(source, release));
+  const old = await project.run(["old.mjs"], env).says(/listens/);
+  const rooms = {};
+  for (const name of names) rooms[name] = await project.join("create", name);
+  return { old, rooms };
+}
+
+const ADDS = `this.onMessage("add", (client) => client.send("added", this.add()));`;
+
+await inProject("a release changes the schema, callbacks, timers and loaded data of running rooms", async (project) => {
+  const source = `
+    import os from "node:os";
+    const read = () => [Date.now(), performance.now(), Number(process.hrtime.bigint()) / 1e6, process.uptime() * 1000, os.uptime() * 1000];
+    class Clocks extends Room {
+      began = read();
+      onCreate() { ${ADDS} }
+      add() { return read().map((now, at) => now - this.began[at]); }
+    }
+    const Hero = schema({ «|armour: t.number(),» health: t.«uint8|float32»(), title: t.string() });
+    const Party = schema({ «mood: t.string(),|» heroes: t.map(Hero) });
+    class Grown extends Room {
+      onCreate() { this.state = new Party(); this.state.heroes.set("ann", new Hero({ health: 9, title: "" })); ${ADDS} }
+      add() { const hero = this.state.heroes.get("ann"); hero.title += "x"; return --hero.health; }
+    }
+    const Table = schema({ «coins|gold»: t.number(), round: t.«string|number»() });
+    class Migrated extends Room {
+      starts = 0;
+      onCreate() {
+        this.state = new Table({ «coins|gold»: 0, round: «String(3)|0» });
+        «this.start();|this.clock.setTimeout(() => this.start(), 10);»
+        ${ADDS}
+      }
+      onJoin() { after(this, 60_000, "«close|finish»"); }
+      «close|finish»() {}
+      start() { this.starts++; }
+      add() { return [++this.state.«coins|gold», this.state.round, this.starts, this.seen]; }
+    }
+    function migrate(room, saved, differences) {
+      room.seen = differences.map(({ kind, name }) => kind + " " + name).sort();
+      for (const { kind, name, objects } of differences)
+        for (const one of objects) {
+          if (name === "coins") one.gold = one.coins;
+          else if (name === "round") one.round = Number(one.roundBefore);
+          else if (kind === "timer") one.clear();
+        }
+    }
+    class Shop extends Room {
+      onCreate() { this.prices = JSON.parse('{ "sword": «1|100» }'); this.seed = Math.random(); this.sold = 0; ${ADDS} }
+      add() { return ++this.sold; }
+    }
+    const ROOMS = { clocks: [Clocks], grown: [Grown], migrated: [Migrated, { «|migrate» }], shop: [Shop] };`;
+  const { old, rooms } = await startOld(project, source, ["clocks", "grown", "migrated", "shop"]);
+  for (const room of Object.values(rooms)) await add(room);
+  const next = await project.run(["new.mjs"], { PORT: await freePort() }).says(/listens/);
+  old.kill("SIGTERM");
+  assert.equal(await old.ended, 0);
+  assert.deepEqual(warnings(old), []);
+  // There is no balancer, so the players return through a third process on the old port.
+  await project.run(["new.mjs"]).says(/listens/);
+  const [byDate, ...byOthers] = await add(rooms.clocks);
+  // The old process is older than the room, which is 5 s old. So a clock of the new process would be further off.
+  for (const ms of byOthers) assert.ok(Math.abs(ms - byDate) < 100, `${ms} ms by a clock, and ${byDate} ms by the date`);
+  assert.equal(await add(rooms.grown), 7);
+  await until(() => rooms.grown.state.heroes.get("ann").title === "xx");
+  assert.deepEqual(rooms.grown.state.heroes.get("ann").toJSON(), { health: 7, title: "xx" });
+  assert.deepEqual(await add(rooms.migrated), [2, 3, 1, ["removed coins", "timer ", "timer close", "type round"]]);
+  assert.equal(await add(rooms.shop), 2);
+  assert.match(warnings(next).join("\n"), /'shop' keeps its saved this.prices.sword, although/);
+});
+
+await inProject("a refused room plays through the grace period, and is offered to a release twice", async (project) => {
+  const source = `
+    class Game extends Room {
+      «coins|gold» = 0;
+      onCreate(options, { restored }) { if (restored) console.log("offered"); ${ADDS} }
+      add() { return ++this.«coins|gold»; }
+      onDispose() { console.log("disposed after", this.add()); }
+    }
+    const ROOMS = { game: [Game] };`;
+  const { old, rooms } = await startOld(project, source, ["game"], { QUORATE_GRACE_SECONDS: 24 });
+  const others = [];
+  for (let count = 0; count < 2; count++)
+    others.push(await project.run(["new.mjs"], { PORT: await freePort() }).says(/listens/));
+  old.kill("SIGTERM");
+  await old.says(/this.coins is no longer used/);
+  const offers = () => others.flatMap(({ output }) => output.match(/offered/g) ?? []).length;
+  // The last offer comes 5 s before the end, which would otherwise be 12 s after the signal.
+  await until(() => offers() === 2);
+  assert.equal(await add(rooms.game), 1);
+  assert.equal(await old.ended, 0);
+  assert.match(old.output, /disposed after 2/);
+  assert.equal(offers(), 2);
+});
+
+await inProject("a rehearsal tries a release on the rooms of the fleet, and of a backup", async (project) => {
+  let calls = 0;
+  const bank = createServer((_, reply) => reply.end(String(++calls))).listen(0, "127.0.0.1");
+  await once(bank, "listening");
+  project.beforeClose = () => bank.close();
+  const source = `
+    class Base extends Room {
+      onCreate() { this.setSimulationInterval(() => this.tick(), 20); ${ADDS} }
+      tick() {}
+      add() { return (this.count = (this.count ?? 0) + 1); }
+    }
+    class Good extends Base { tick() { «|fetch("http://127.0.0.1:${bank.address().port}").catch(() => {});» } }
+    class Renamed extends Base { add() { return (this.«coins|gold» = 1); } }
+    class Throws extends Base { tick() { «|this.missing.field;» } onUncaughtException() {} }
+    class Counts extends Base { total = 0; tick() { this.total += «1|Number("x")»; } }
+    const ROOMS = { good: [Good], renamed: [Renamed], throws: [Throws], counts: [Counts] };`;
+  const { old, rooms } = await startOld(project, source, ["good", "renamed", "throws", "counts"]);
+  // No save in the cluster has this.
+  await add(rooms.renamed);
+  const quorate = async (code, ...words) => {
+    const command = project.run([resolve("node_modules/quorate/bin/quorate.cjs"), ...words]);
+    assert.equal(await command.ended, code, command.output);
+    return command.output;
+  };
+  assert.match(await quorate(0, "rehearse", "old.mjs", "--seconds", "0.2"), /no match would end/);
+  const report = await quorate(1, "rehearse", "new.mjs");
+  assert.match(report, /1 room of 'good' would move/);
+  assert.match(report, /'renamed', such as \S+ cannot move: .*this.coins is no longer used/);
+  assert.match(report, /if \(kind === "removed" && name === "coins"\)/);
+  assert.match(report, /'throws', such as \S+ would move, and then throw TypeError/);
+  assert.match(report, /'counts', such as \S+ would move, and then have NaN in this.total/);
+  assert.deepEqual([calls, await add(rooms.good), warnings(old)], [0, 1, []]);
+  await quorate(0, "backup", "--cluster", "tools", "game.backup");
+  old.kill("SIGTERM");
+  await old.ended;
+  assert.match(await quorate(1, "rehearse", "new.mjs", "--backup", "game.backup"), /2 of 4 rooms would end or break/);
+  assert.match(await quorate(2, "rehearse", "new.mjs", "--backup", "old.mjs"), /the backup cannot be opened/);
+  assert.match(await quorate(2, "rehearse", "new.mjs"), /no running fleet has answered/);
+  await project.run(["old.mjs"]).says(/listens/);
+  assert.equal(await add(rooms.good), 2);
+});
+
 await inProject("PM2's processes share the port, and a broken release stops at the first", async (project) => {
   const last = `await (await import("@colyseus/tools")).listen(server);`;
   const options = `express: (app) => void app.get("/pid", (_, reply) => reply.set("connection", "close").json(process.pid))`;
@@ -282,8 +436,8 @@ await inProject("PM2's processes share the port, and a broken release stops at t
   const quiet = { PM2_DISCRETE_MODE: "true", PM2_DISABLE_VERSION_CHECK: "true", WATCH_SECONDS: 2 };
   const pm2 = (...words) => project.run([resolve("node_modules/pm2/bin/pm2"), ...words], quiet).ended;
   project.beforeClose = () => pm2("kill");
-  const deploy = async (code, pattern) => {
-    const script = project.run(["pm2-deploy.mjs", "game"], quiet);
+  const deploy = async (code, pattern, ...flags) => {
+    const script = project.run(["pm2-deploy.mjs", "game", ...flags], quiet);
     assert.equal(await script.ended, code, script.output);
     assert.match(script.output, pattern);
   };
@@ -296,6 +450,9 @@ await inProject("PM2's processes share the port, and a broken release stops at t
   release(2, `throw new Error("a setting is missing");`);
   await deploy(1, /a setting is missing[^]*FAILED: in its trial/);
   for (const pid of pids) process.kill(pid, 0);
+  project.write("game.mjs", game({ options, last }).replaceAll("count", "total"));
+  await deploy(1, /this.count is no longer used[^]*FAILED: this release would end matches/);
+  for (const pid of pids) process.kill(pid, 0);
   release(3);
   await deploy(0, /process 0 runs the new release/);
   assert.deepEqual(await add(room), { count: 2, release: 3 });
@@ -304,7 +461,7 @@ await inProject("PM2's processes share the port, and a broken release stops at t
   await deploy(1, /FAILED: the new process \d /);
   assert.deepEqual(await add(room), { count: 3, release: 3 });
   release(5);
-  await deploy(0, /runs the new release/);
+  await deploy(0, /^(?![^]*would move)[^]*runs the new release/, "--force");
   assert.deepEqual(await add(room), { count: 4, release: 5 });
 });
 
