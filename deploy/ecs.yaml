@@ -101,6 +101,7 @@ Resources:
           Memory: 1024
           # Time to move the rooms and to leave the cluster.
           StopTimeout: 30
+          Environment: [{ Name: QUORATE_GRACE_SECONDS, Value: "30" }]
           LogConfiguration:
             LogDriver: awslogs
             Options: { awslogs-group: !Ref Logs, awslogs-region: !Ref "AWS::Region", awslogs-stream-prefix: game }

@@ -10,7 +10,8 @@ export interface AttachOptions {
   whenCutOff?: "disconnect" | "play";
   /**
    * How long after SIGTERM a room that cannot move may keep running. Then it is closed, and its `onLeave` and
-   * `onDispose` run. Default 12; `Infinity` is allowed.
+   * `onDispose` run. `Infinity` is allowed. By default it ends 8 s before the platform's grace period, if PM2, Railway
+   * or `QUORATE_GRACE_SECONDS` tells that, and otherwise after 12 s.
    */
   drainSeconds?: number;
   /** For development: moves every room this often, within the process if there is no other. Default 0: never. */
@@ -24,12 +25,15 @@ export declare function attach(server: object, options?: AttachOptions): void;
 export interface Difference {
   /**
    * - `"removed"`: the release no longer uses a field or variable, and has a new one, so it may have renamed it
-   * - `"missing"`: the room lacks a field, key or entry that the release would have made
-   * - `"type"`: the release keeps another kind of value there, such as a `Set` for an array
+   * - `"missing"`: the room lacks a field, key or entry that the release would have made, or the release lacks a
+   *   class, constant or callback that the room holds
+   * - `"type"`: the release keeps another kind of value there, such as a `Set` for an array. The old value of a
+   *   schema field `round` is in `roundBefore`.
    * - `"meaning"`: a member of an enum, a tag or a position in a list stands for something else
    * - `"library"`: an object is from another version of a library
    * - `"timer"`: a timer or listener of `onCreate` cannot be matched to a saved one with certainty. The saved one is
-   *   dropped, and the new one runs.
+   *   dropped, and the new one runs unless `migrate` clears it; it is in `objects`. Also a new timer that may repeat work,
+   *   and a saved one whose callback the release lacks.
    */
   kind: "removed" | "missing" | "type" | "meaning" | "library" | "timer";
   /** The name of the field, key, variable or library. */

@@ -73,6 +73,8 @@ spec:
             - { name: MACHINE, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
             - { name: SECRET, valueFrom: { secretKeyRef: { name: game, key: cluster } } }
             - { name: QUORATE_URL, value: "quorate://$(SECRET)@game-nodes" }
+            # A match that cannot move plays on for most of this time.
+            - { name: QUORATE_GRACE_SECONDS, value: "30" }
           ports:
             - { name: game, containerPort: 2567 }
             - { name: cluster, containerPort: 7370, protocol: UDP }
