@@ -369,6 +369,22 @@ const outside = {
     `let round = 0; function advance(room) { round += 1; room.isLast = round > 1; }`,
     `play() { advance(this); } ask() { return this.isLast; }`,
   ],
+  "a function that hands the room on": [
+    `let level = 0; const rules = { give(room, gold) { room.gold = gold; } }; function pay(room) { level += 1; rules.give(room, level); }`,
+    `play() { pay(this); } ask() { return this.gold; }`,
+  ],
+  "a function that sets what the room reads": [
+    `let combo = 0, bonus = 0; function hit() { combo++; if (combo >= 2) bonus = 10; }`,
+    `play() { hit(); } ask() { return bonus; }`,
+  ],
+  "a manager whose answer the room changes": [
+    `class Turns { at = 0; next(all) { return all[this.at++ % all.length]; } } const turns = new Turns()`,
+    `heroes = [{ score: 0 }, { score: 0 }]; play() { const hero = turns.next(this.heroes); hero.score += 1; } ask() { return this.heroes; }`,
+  ],
+  "a manager that is destructured": [
+    `class Bank { static get() { return (Bank.one ??= new Bank()); } pot = 0; add() { this.pot++; } }`,
+    `constructor() { Bank.get(); } play() { Bank.get().add(); } ask() { const { pot } = Bank.get(); return pot; }`,
+  ],
   "read-modify-write": [
     `let turn = 0`,
     `play() { turn = (turn + 1) % 4; this.who = "p" + turn; } ask() { return this.who; }`,
@@ -471,9 +487,13 @@ const harmless = {
     `class Collector { static get() { return (Collector.one ??= new Collector()); } times = []; peak = 0; record(ms) { this.times.push(ms); if (this.times.length > 9) this.times.shift(); if (ms > this.peak) this.peak = ms; } report() { return this.times.reduce((a, b) => a + b, this.peak); } }`,
     `constructor() { Collector.get(); } play() { const collector = Collector.get(); collector.record(1); } ask() { return 1; }`,
   ],
-  "metrics that are only logged": [
-    `class Metrics { total = 0; add(ms) { this.total += ms; } summary() { return { total: this.total }; } } const metrics = new Metrics()`,
-    `play() { metrics.add(1); const summary = metrics.summary(); console.assert(true, summary.total); } ask() { return 1; }`,
+  "what is named metrics": [
+    `const serverMetrics = { ticks: 0 }`,
+    `play() { this.shown = ++serverMetrics.ticks; } ask() { return 1; }`,
+  ],
+  "times that are only logged": [
+    `class Times { total = 0; add(ms) { this.total += ms; } summary() { return { total: this.total }; } } const times = new Times()`,
+    `play() { times.add(1); const summary = times.summary(); console.assert(true, summary.total); } ask() { return 1; }`,
   ],
   "metrics behind a function": [
     `let peak = 0; const counts = new Map(); function record(name, ms) { const count = counts.get(name) ?? 0; counts.set(name, count + 1); if (ms > peak) peak = ms; }`,

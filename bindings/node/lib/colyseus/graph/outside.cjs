@@ -26,6 +26,8 @@ const REST_FACTOR = 100;
 const ID_NAME = /^_*((next|last|global|unique)\w*id|u?id|\w*id_?counter|\w*seq)$/i;
 /** Matches the names that mark data as a cache, which is safe to lose. */
 const CACHE_NAME = /cache|memo(?!r)/i;
+/** Matches the names that mark a variable as metrics, but not words such as "isometrics". */
+const METRICS_NAME = /(?<![a-z])metrics|Metrics|(?<![A-Z])METRICS|[tT]elemetry/;
 const LOG_METHODS = ["log", "debug", "info", "warn", "error"];
 
 /** @typedef {import("./uses.cjs").Use} Use */
@@ -145,7 +147,7 @@ class Outside {
         this.#roots.push({
           ...variable,
           uses,
-          purpose: CACHE_NAME.test(name) ? "log" : purposeOf(uses, this.program.gameHomes),
+          purpose: CACHE_NAME.test(name) || METRICS_NAME.test(name) ? "log" : purposeOf(uses, this.program.gameHomes),
         });
       this.#findRegistries(first, 0, mayChange);
     }
@@ -199,21 +201,26 @@ class Outside {
   }
 
   /**
-   * Returns whether an object is an instance of a class of the game that other code only writes to, such as a
-   * collector of metrics.
+   * Returns whether a variable holds a singleton that other code only writes to, and that holds no part of a room. A
+   * collector of statistics is an example.
    *
+   * @param {Root} root
    * @param {any} value
    */
-  #isCollector(value) {
-    if (kindOf(value) !== "class instance" || ArrayBuffer.isView(value)) return false;
+  #isCollector({ uses }, value) {
+    const isHandedOut = (/** @type {Use} */ { isRead, isChecked, isReplacement, node }) =>
+      !isRead || isChecked || isReplacement || node.parent.type === "ReturnStatement";
+    if (kindOf(value) !== "class instance" || Symbol.iterator in value || !uses.every(isHandedOut)) return false;
     const { Class, chain } = this.classes.infoOf(value);
     if (!this.#areCollectors.has(Class)) {
       const home = chain.length === 1 ? this.program.gameHomes.find(({ code }) => code === Class) : undefined;
       const members = [...Object.keys(value), ...Object.getOwnPropertyNames(Class?.prototype ?? {})];
       const named = members.filter((name) => name !== "constructor");
-      this.#areCollectors.set(Class, home !== undefined && isWriteOnly(home, named, this.fields));
+      this.#areCollectors.set(Class, home !== undefined && isWriteOnly(home, named, this.fields, this.program.gameHomes));
     }
-    return this.#areCollectors.get(Class);
+    const isOfRoom = (/** @type {[any, any]} */ [, part]) =>
+      this.#leadsToRoom(part) || (hasIdentity(part) && typeof part === "object" && this.program.isRoomData(part));
+    return this.#areCollectors.get(Class) && !entriesOf(value).some(isOfRoom);
   }
 
   /**
@@ -313,7 +320,8 @@ class Outside {
     const isReplaced = !Object.is(value, root.first) && !this.#isInert(value);
     // A lazily created service, such as a database client, is not game state.
     const isObject = typeof value === "object" && value && !types.isProxy(value);
-    const isIgnored = isObject && (this.#ownerOf(value) === "ignored" || this.#isCollector(value));
+    const isCollector = isObject && root.purpose !== "log" && this.#isCollector(root, value);
+    const isIgnored = isCollector || (isObject && this.#ownerOf(value) === "ignored");
     if (isReplaced && root.purpose === "match" && !isIgnored) return root.name;
     // A lazily created manager looks like a cache in the code. Treat later changes inside it as game state.
     const isMadeLate = isReplaced && root.purpose === "cache" && kindOf(value) === "class instance";
@@ -321,6 +329,7 @@ class Outside {
     let found;
     /** @type {Visit[]} */
     const queue = [{ value, path: root.name, purpose: isMadeLate ? "match" : root.purpose, isInLibrary: false }];
+    if (isCollector) queue[0].purpose = "log";
     for (const visit of queue) {
       const { value: object, path } = visit;
       if (isBirth && typeof object === "function") this.#born.add(object);
@@ -329,7 +338,6 @@ class Outside {
       seen.add(object);
       if (keyedByIds.has(object) || this.program.isRoomData(object) || this.#ownerOf(object) === "ignored") continue;
       visit.isInLibrary ||= this.#ownerOf(object) === "library";
-      if (object === value && this.#isCollector(object)) visit.purpose = "log";
       const now = ArrayBuffer.isView(object) ? bytesOf(object) : this.#contentsOf(object, visit);
       if (!this.#first.has(object)) this.#first.set(object, Buffer.isBuffer(now) ? Buffer.from(now) : now);
       const first = /** @type {any} */ (this.#first.get(object));

@@ -37,6 +37,7 @@ const READS = new Set([
 /** The calls that do not change their arguments. */
 const INSPECTS =
   /^(keys|values|entries|from|stringify|isArray|structuredClone|send|broadcast|log|min|max|String|Number)$/;
+const CONTAINER_METHODS = /^(get|has|set|add|push|String|Number)$/;
 const ALIASES_MAX = 3;
 
 /** @typedef {import("./home.cjs").Home} Home */
@@ -49,6 +50,7 @@ const ALIASES_MAX = 3;
  * @property {Node} node the whole chain
  * @property {boolean} isRead whether the result is used. An awaited result is assumed to be external, and does not
  *   count.
+ * @property {boolean} isLogged whether the result goes only to a log
  * @property {boolean} isOwn whether it is a member of `this`
  * @property {boolean} isWrite
  * @property {boolean} isReplacement whether it assigns the variable or field itself
@@ -118,12 +120,13 @@ function useOf(home, start, depth = 0) {
       (calls.length > 0 && (isDiscarded(node) || (methods.at(-1) === "push" && node === outer(calls.at(-1) ?? node))));
   const field = node === outer(start) && role !== "init" ? targetOf(syntax, node) : "";
   // As in `const summary = metrics.summary(); log.info(summary.mean)`.
-  const isOnlyLogged = role === "init" && further.length > 0 && further.every((use) => !use.isRead && !use.field);
+  const isOnlyLogged = isLogged(node) || (role === "init" && further.length > 0 && further.every((one) => one.isLogged));
   const lookups = [node, ...calls.filter((call) => TAKES.has(calleeOf(call)))];
   return {
     home,
     node,
-    isRead: !isAwaited && !field && !isLogged(node) && !isOnlyLogged && (hasCallback || !isUnused),
+    isRead: !isAwaited && !field && !isOnlyLogged && (hasCallback || !isUnused),
+    isLogged: isOnlyLogged,
     isOwn: start.object?.type === "ThisExpression",
     isWrite:
       isAssigned ||
@@ -238,8 +241,8 @@ function fillsOnMiss(uses, homes) {
 }
 
 /**
- * Returns whether the code only looks at its parameters: it neither changes nor calls them. It then cannot change a
- * room that is passed to it.
+ * Returns whether the code only looks at its parameters: it neither changes nor calls them, and passes them only to
+ * containers and `Math`. It then cannot change a room that is passed to it.
  *
  * @param {Home} home
  */
@@ -251,7 +254,10 @@ function sparesArguments(home) {
     // The parameters of a callback, as in `times.reduce((a, b) => a + b)`, do not come from the caller.
     if (VISITS.has(calleeOf(definition.node.parent))) return true;
     const use = useOf(home, node);
-    return use.isReplacement || !(use.isWrite || use.isMethodCall);
+    const { parent, role } = use.node;
+    const isBuiltIn = parent.callee?.object?.name === "Math" || CONTAINER_METHODS.test(calleeOf(parent));
+    const isHandedOn = role === "arguments" && !use.isLogged && !isBuiltIn;
+    return use.isReplacement || !(use.isWrite || use.isMethodCall || isHandedOn);
   });
 }
 
@@ -272,16 +278,40 @@ function onlyRecords(home, homes) {
 }
 
 /**
+ * Stops counting the reads of the functions that only record, unless other code reads what they write.
+ *
+ * @param {Use[][]} variables the uses of each variable
+ * @param {Home[]} homes
+ */
+function ignoreRecorders(variables, homes) {
+  const users = new Set(variables.flat().map(({ home }) => home));
+  const recorders = new Set([...users].filter((home) => onlyRecords(home, homes)));
+  for (let count = Infinity; recorders.size < count; ) {
+    count = recorders.size;
+    for (const uses of variables.filter((all) => all.some(({ isRead, home }) => isRead && !recorders.has(home))))
+      for (const { home, isWrite } of uses) if (isWrite) recorders.delete(home);
+  }
+  for (const use of variables.flat()) if (recorders.has(use.home)) use.isRead = false;
+}
+
+/**
  * Returns whether other code only writes to the instances of a class: it uses no result of their methods, and reads
  * none of their fields.
  *
  * @param {Home} home that of the class
  * @param {string[]} members the names of its fields and methods
  * @param {Map<string, Use[]>} fields the uses of each property name
+ * @param {Home[]} homes
  */
-function isWriteOnly(home, members, fields) {
+function isWriteOnly(home, members, fields, homes) {
   const isReadOutside = (/** @type {Use} */ use) => use.home !== home && !use.isOwn && (use.isRead || use.field);
-  return sparesArguments(home) && !members.some((name) => fields.get(name)?.some(isReadOutside));
+  const destructures = (/** @type {Home} */ { syntax }) =>
+    syntax.nodes.some((node) => node.parent?.type === "ObjectPattern" && members.includes(String(keyOf(node))));
+  return (
+    sparesArguments(home) &&
+    !members.some((name) => fields.get(name)?.some(isReadOutside)) &&
+    !homes.some((other) => other !== home && destructures(other))
+  );
 }
 
 /**
@@ -300,9 +330,7 @@ function purposeOf(uses, homes) {
   // `counts[key] = (counts[key] ?? 0) + 1` only writes, as `+=` does.
   const isSum = (/** @type {Use} */ use, /** @type {Use[]} */ own) =>
     own.some(({ store }) => store?.value && isDiscarded(store.node) && contains(store.value, use.node));
-  const readers = [...byFunction.values()].filter(
-    (own) => own.some((use) => use.isRead && !isSum(use, own)) && !onlyRecords(own[0].home, homes),
-  );
+  const readers = [...byFunction.values()].filter((own) => own.some((use) => use.isRead && !isSum(use, own)));
   if (readers.length === 0) return "log";
   const others = readers.filter((own) => !fillsOnMiss(own, homes));
   if (others.length < readers.length && others.every((own) => own.some(({ isChecked }) => isChecked))) return "cache";
@@ -352,6 +380,10 @@ function usesIn(homes) {
       variables.get(identity)?.uses.push(useOf(home, node));
     }
   }
+  ignoreRecorders(
+    Array.from(variables.values(), ({ uses }) => uses),
+    homes,
+  );
   return { variables: [...variables.values()], fields };
 }
 
