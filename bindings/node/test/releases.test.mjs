@@ -156,6 +156,18 @@ stays(
   `turns = 0; play() { const step = 2; this.rules ??= { onTurn: () => (this.turns += «2|step») }; } ask() {}`,
 );
 stays(
+  "a callback whose work has gone to another one",
+  /has changed a callback/,
+  "",
+  `wait(then) { this.later = then; } play() { «|this.revive();» this.wait(() => { this.«isDead|hasCorpse» = false; }); } «|revive() { this.wait(() => { this.isDead = false; this.health = 9; }); }» ask() {}`,
+);
+stays(
+  "a removed constant in a promise",
+  /holds BOW, which this release lacks/,
+  `const «BOW = { range: 9 }|AXE = { weight: 2 }»`,
+  `play() { this.loaded ??= Promise.resolve(«BOW|AXE»); } ask() {}`,
+);
+stays(
   "two edited callbacks with the same role",
   /has changed a callback/,
   "",

@@ -2,7 +2,7 @@
 // or added. A record is a plain object.
 "use strict";
 
-const { keyOf, valueOf } = require("./expressions.cjs");
+const { keyOf, nameOf, valueOf } = require("./expressions.cjs");
 const { enclosing, isFunction } = require("./syntax.cjs");
 const { hasIdentity, isRecord, kindOf, listAt } = require("./values.cjs");
 
@@ -213,11 +213,11 @@ function checkNewFields(fit) {
   const isNewCode = (/** @type {string} */ name) =>
     facts.writes.some((write) => write.name === name) && !writes.some((write) => write.name === name);
   const objects = new Set(holdings.objects());
-  // What the process provides is never outdated, and a container's members, such as its iterator's, are not data.
-  const isSaved = (/** @type {any} */ value) =>
-    hasIdentity(value) ? objects.has(value) && !["array", "Map", "Set"].includes(kindOf(value)) : kindOf(value) !== "";
+  // What the process provides, such as a field that is left out, is never outdated.
+  const isSaved = (/** @type {any} */ value) => (hasIdentity(value) ? objects.has(value) : kindOf(value) !== "");
   for (const [holder, field] of facts.needs.filter(
-    ([one, key]) => !oldMembers.has(`${one}.${key}`) && !key.endsWith("[]"),
+    // In `map.values().next()`, the member is the iterator's.
+    ([one, key]) => !oldMembers.has(`${one}.${key}`) && !key.endsWith("[]") && key !== "next",
   )) {
     const held = holdings.valuesOf(holder).filter(({ value }) => isSaved(value));
     const isLacked = held.length > 0 && held.every(({ value }) => !(field in Object(value)));
@@ -257,15 +257,16 @@ function checkNewFields(fit) {
       !(isOwn ? fit.before.written.includes(`this.${name}`) : oldWritten.has(name))
     ) {
       const targets = targetsOf(fit, write);
-      // If a class or a literal has the field, and the room has no such object, then nothing lacks it.
-      const isDeclared =
-        facts.written.has(`this.${name}`) ||
-        facts.firstValues.has(name) ||
-        valueOf(write.home.syntax, write.object).type === "NewExpression";
+      // If the code names the class or the holder, and the room has no such object, then nothing lacks the field.
+      const holder = nameOf(write.home.syntax, write.object);
+      const isAbsent =
+        isOwn ||
+        valueOf(write.home.syntax, write.object).type === "NewExpression" ||
+        (holder !== "" && !holdings.valuesOf(holder).some(({ value }) => objects.has(value)));
       const hasValue =
         targets.length > 0
           ? targets.some((one) => one[name] !== undefined)
-          : isDeclared || holdings.valuesOf(name).some(({ value }) => value !== undefined);
+          : isAbsent || holdings.valuesOf(name).some(({ value }) => value !== undefined);
       if (!hasValue)
         fit.report("missing", name, targets, () => `the new field '${name}' has no value, because ${place} sets it`);
     }

@@ -24,6 +24,7 @@ const { isNative, textOf } = require("./source.cjs");
  * @property {string} [form]
  * @property {string} [exact]
  * @property {import("./site.cjs").Role} [role] for a function that was created after `onCreate`
+ * @property {string[]} [effects] beside `role`: the fields that it sets, and the methods that it calls
  * @property {import("./variables.cjs").SavedVariable[]} variables
  * @property {any} [self]
  * @property {any[]} [candidates] the objects that `this` may be, if that is not known
@@ -126,8 +127,8 @@ function write(callback, writer) {
     length: site.text.length,
     variables: [],
   };
-  const { form, exact, role } = (home && site.placeIn(home)) ?? {};
-  if (!home?.library) Object.assign(saved, { form }, exact && { exact }, role && !isBorn && { role });
+  const { form, exact, role, effects } = (home && site.placeIn(home)) ?? {};
+  if (!home?.library) Object.assign(saved, { form }, exact && { exact }, role && !isBorn && { role, effects });
   for (const variable of closure.variables) {
     saved.variables.push([
       variable.name,
@@ -269,7 +270,7 @@ function closureFor(saved, reader) {
   if (!home) return undefined;
   const text =
     findClosure(home, saved, reader.isSameBuild) ??
-    (saved.role && reader.before && findEdited(home, saved.role, reader.before.forms));
+    (saved.role && reader.before && findEdited(home, saved, reader.before.forms, reader.classes.facts.saved.names));
   if (!text) return undefined;
   const site = closures.siteOf(text);
   // Skip the name of the enclosing class or function, which is not saved as a captured variable.

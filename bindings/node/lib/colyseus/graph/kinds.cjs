@@ -197,6 +197,7 @@ const KINDS = [
       return writer.put(hidden["[[PromiseResult]]"], "then()");
     },
     make: (result, _, reader) => Promise.resolve(reader.get(result)),
+    contents: (promise) => [[".then()", hiddenOf(promise, ["[[PromiseResult]]"])["[[PromiseResult]]"]]],
   },
 ];
 

@@ -383,7 +383,7 @@ class Reader {
         const [key, parts] = special[next];
         Object.defineProperty(
           value,
-          this.get(key),
+          Array.isArray(key) && key[0] === "program" ? this.require(key[1]) : this.get(key),
           Object.fromEntries(parts.map((/** @type {any[]} */ [part, held]) => [part, this.get(held)])),
         );
       }

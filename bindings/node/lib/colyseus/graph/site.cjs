@@ -2,7 +2,7 @@
 // the same text share one `Site`. A `Home` is a function or class whose source contains the closure.
 "use strict";
 
-const { calleeOf, outer, targetOf } = require("./expressions.cjs");
+const { calleeOf, keyOf, outer, storeOf, targetOf } = require("./expressions.cjs");
 const { placeOf } = require("./facts.cjs");
 const { digestOf } = require("./source.cjs");
 const { Syntax, enclosing, isClass, isFunction, thisScopeOf } = require("./syntax.cjs");
@@ -27,6 +27,7 @@ const { listAt } = require("./values.cjs");
  *   `this.turn = setTimeout(HERE)`
  * @property {Map<string, Declaration>} variables those that it captures
  * @property {Role} [role] missing if the closure occurs twice, or uses minified names
+ * @property {string[]} effects
  */
 /**
  * What a closure is for, which usually survives an edit of its code: the function that creates it, the field or
@@ -93,6 +94,14 @@ function rolesIn(home) {
   return /** @type {Map<Node, Role>} */ (rolesByHome.get(home));
 }
 
+/** Returns the fields that a closure sets, and the methods of `this` that it calls. @param {Home} home @param {Node} closure */
+function effectsOf({ syntax }, closure) {
+  const names = syntax
+    .within(closure)
+    .map((node) => (node.callee?.object?.type === "ThisExpression" ? keyOf(node.callee) : storeOf(syntax, node)?.name));
+  return [...new Set(names.flatMap((name) => name || []))];
+}
+
 /** @param {Home} home @param {Node[]} nodes closures with the same text @returns {Place} */
 function placeOfClosures(home, nodes) {
   const { syntax } = home;
@@ -124,6 +133,7 @@ function placeOfClosures(home, nodes) {
     form: home.formOf(nodes[0]),
     exact: home.library || isStable ? undefined : exactPlaceOf(home, nodes[0]),
     role: !home.library && isStable && nodes.length === 1 ? rolesIn(home).get(nodes[0]) : undefined,
+    effects: home.library ? [] : effectsOf(home, nodes[0]),
     holders: nodes.map((node) => holderOf(home, node)).filter(Boolean),
     variables,
   };
@@ -209,19 +219,22 @@ function findClosure(home, { digest, length, form, exact }, isSameBuild) {
 }
 
 /**
- * Returns the source text of a closure that this release has edited: the only new one with the saved role.
+ * Returns the source text of a closure that this release has edited: the only new one with the saved role. It must
+ * still have each saved effect that this release knows, or that work may have gone to another closure.
  *
  * @param {Home} home
- * @param {Role} role
+ * @param {{ role?: Role, effects?: string[] }} saved
  * @param {string[]} oldForms the digests of the closures of the release that wrote the save
+ * @param {string[]} names the fields that this release mentions
  */
-function findEdited(home, role, oldForms) {
+function findEdited(home, { role, effects = [] }, oldForms, names) {
   const edited = [...rolesIn(home)].filter(
     ([node, other]) => String(other) === String(role) && !oldForms.includes(home.formOf(node)),
   );
   const [node] = edited.length === 1 ? edited[0] : [];
-  const isStable = node && home.syntax.freeIn(node).every(({ name }) => home.isStable(name));
-  return isStable ? home.syntax.functionText(node) : undefined;
+  if (!node || !home.syntax.freeIn(node).every(({ name }) => home.isStable(name))) return undefined;
+  const kept = effectsOf(home, node);
+  return effects.every((one) => kept.includes(one) || !names.includes(one)) ? home.syntax.functionText(node) : undefined;
 }
 
 module.exports = { Site, findClosure, findEdited };
