@@ -39,6 +39,12 @@ const STALE_SHOWN_MAX = 8;
 const register = (registry, key, value) =>
   registry instanceof Map ? registry.set(key, value) : Reflect.set(registry, key, value);
 
+/** Turns the difference for a lost callback into one for its timers, if nothing else holds it. @param {Difference} difference @returns {Difference} */
+const asTimerIfOfTasks = (difference) =>
+  difference.objects.length > 0 && difference.objects.every((one) => one instanceof Task)
+    ? { ...difference, kind: "timer", objects: [] }
+    : difference;
+
 class Contents {
   /**
    * How many element indexes a restored schema set skips, because clients may have seen indexes assigned after the
@@ -362,7 +368,7 @@ class Contents {
    */
   async restore({ graph, born, firsts }, { shape, nextId, gap }, replay) {
     const { self, match } = this;
-    const schemaChanges = new SchemaChanges(match.shape, shape);
+    const schemaChanges = new SchemaChanges(match.shape, shape, (name) => this.#isUnused(name, graph));
     [this.gap, this.schemaChanges] = [gap, schemaChanges];
     const reader = new Reader(this.classes, this.#origin, this, {
       ...graph,
@@ -402,10 +408,11 @@ class Contents {
       throw new Error(
         `it was saved without onCacheRoom, and the next release would lose its field '${reader.skippedFields[0].name}'. Add the hooks in one release, and 'leaveOut' in the next`,
       );
-    const found = [...schemaChanges.differences, ...misfits(reader, roots, this.seats.all.size > 0), ...this.#doubts];
+    const ofData = misfits(reader, roots, this.seats.all.size > 0).map(asTimerIfOfTasks);
+    const found = [...schemaChanges.differences, ...ofData, ...this.#doubts];
     refuseMisfit(found, match.plan);
     if (replay) await replay().then(() => read(true));
-    if (found.length > 0) await this.#migrate(reader, found);
+    if (found.length > 0) await this.#migrate(reader, schemaChanges, found);
     this.schemaChanges = undefined;
     this.#reportStale(firsts);
     this.leaveOut = match.plan.leaveOut;
@@ -413,17 +420,32 @@ class Contents {
     this.#origin.twins.clear();
   }
 
-  /** Has the game's `migrate` fix the room. Throws if it leaves a placeholder. @param {Reader} reader @param {Difference[]} found */
-  async #migrate(reader, found) {
+  /** Returns whether this release neither mentions a field, nor sets any that the saved one did not. @param {string} name @param {Graph} graph */
+  #isUnused(name, { code }) {
+    const { names, written } = this.classes.facts.saved;
+    const old = new Set(code ? Facts.unpack(code.facts).written : []);
+    return !names.includes(name) && written.every((one) => old.has(one));
+  }
+
+  /**
+   * Has the game's `migrate` fix the room. Throws if it leaves a placeholder, or cannot have noticed what the restore
+   * drops.
+   *
+   * @param {Reader} reader
+   * @param {SchemaChanges} schemaChanges
+   * @param {Difference[]} found
+   */
+  async #migrate(reader, schemaChanges, found) {
     // A task whose callback is lost cannot go on, so `migrate` starts it again if the game needs it.
-    const isOfTasks = (/** @type {Difference} */ { objects }) =>
-      objects.length > 0 && objects.every((one) => one instanceof Task);
-    for (const task of this.#tasks()) if (reader.losses.has(task.callback)) task.cancel();
-    const differences = found.map((one) =>
-      isOfTasks(one) ? { ...one, kind: /** @type {const} */ ("timer"), objects: [] } : one,
-    );
-    await migrate(this.match, reader, differences);
-    this.schemaChanges?.finish((ref, key) => this.classes.infoOf(ref).written.has(key));
+    const lost = this.#tasks().filter(({ callback }) => reader.losses.has(callback));
+    for (const task of lost) task.cancel();
+    schemaChanges.watch();
+    await migrate(this.match, reader, found);
+    // It may have been written for an earlier release.
+    const isBlind = Number(this.match.plan.migrate?.length) < 3;
+    if (isBlind && (lost.length > 0 || (schemaChanges.differences.length > 0 && !schemaChanges.isRead)))
+      throw new Misfit(found, "'migrate' must take its third parameter, 'differences', and handle these");
+    schemaChanges.finish((ref, key) => this.classes.infoOf(ref).written.has(key));
     const left = reader.losses.heldIn(this.holdings);
     if (left.length > 0) throw new Misfit(left, "'migrate' has not replaced that");
   }

@@ -16,7 +16,7 @@ const NUMBER = /^(number|u?int(8|16|32|64)|float(32|64))$/;
  * @property {string[]} added
  * @property {Change[]} changes those of inherited fields are listed with the parent
  */
-/** @typedef {{ kind: "removed" | "type", name: string, message: string }} Change A change that needs `migrate`. */
+/** @typedef {{ kind: "removed" | "type", name: string, message: string }} Change A field that is gone, or has an incompatible type. */
 
 /** @param {Described[]} classes @param {number} number */
 function ownFields(classes, number) {
@@ -59,11 +59,19 @@ class Pairing {
     return name.length > 2 && isUnique && this.now[b].name === name;
   }
 
+  /** Returns false if the name of either class points to another. @param {number} a @param {number} b */
+  #mayPair(a, b) {
+    return (
+      [...this.now.keys()].every((other) => other === b || !this.#hasSameName(a, other) || this.#hasSameName(a, b)) &&
+      [...this.old.keys()].every((other) => other === a || !this.#hasSameName(other, b))
+    );
+  }
+
   /** Returns whether two types are equal, and pairs the classes in them. @param {any} a @param {any} b @returns {boolean} */
   #isSameType(a, b) {
     if (Array.isArray(a)) return Array.isArray(b) && a[0] === b[0] && this.#isSameType(a[1], b[1]);
     if (typeof a !== "number" || typeof b !== "number") return JSON.stringify(a) === JSON.stringify(b);
-    if (!this.pairs.has(a) && this.#free().includes(b)) this.#pair(a, b);
+    if (!this.pairs.has(a) && this.#free().includes(b) && this.#mayPair(a, b)) this.#pair(a, b);
     return this.pairs.get(a) === b;
   }
 
@@ -92,7 +100,7 @@ class Pairing {
       for (const a of old.keys()) {
         if (pairs.has(a) || old[a].parent !== parent) continue;
         const own = namesOf(ownFields(old, a));
-        const free = this.#free().filter((b) => now[b].parent === newParent);
+        const free = this.#free().filter((b) => now[b].parent === newParent && this.#mayPair(a, b));
         const fitting = free.filter((b) => own.every((name) => namesOf(now[b].fields).includes(name)));
         const named = free.filter((b) => this.#hasSameName(a, b));
         const equal = fitting.filter((b) => ownFields(now, b).length === own.length);
@@ -127,9 +135,7 @@ function counterpartOf(pairing, a) {
   for (const field of before.filter((one, at) => indexes[at] < 0 && !inherited.includes(one))) {
     const title = `the schema field ${name}.${field}`;
     if (after.includes(field)) changes.push({ kind: "type", name: field, message: `${title} has another type or view` });
-    // A removal alone loses nothing that this release uses. Together with an addition, it may be a rename.
-    else if (added.length > 0)
-      changes.push({ kind: "removed", name: field, message: `${title} is gone, and this release adds '${added[0]}'` });
+    else changes.push({ kind: "removed", name: field, message: `${title} is gone, and may live on elsewhere` });
   }
   return { name, number, fields, indexes, added, changes };
 }

@@ -72,16 +72,12 @@ function schemaKind(trees) {
     },
     fill(ref, [, names, ...values], reader) {
       const { schemaChanges } = contentsOf(reader);
-      // A field that is no longer in the schema may have become an ordinary one. A lost class keeps all for `migrate`.
-      const isKept = (/** @type {string} */ name) =>
-        namesOf(ref).includes(name) ||
-        reader.classes.infoOf(ref).written.has(name) ||
-        reader.classes.facts.written.has(name) ||
-        reader.losses.has(ref.constructor);
+      // An instance of a lost class keeps all its fields for `migrate`.
+      const isKept = (/** @type {string} */ name) => namesOf(ref).includes(name) || reader.losses.has(ref.constructor);
       for (const [at, name] of names.entries()) {
         const difference = schemaChanges?.differenceOf(ref, name);
         if (difference) schemaChanges?.lend(difference, ref, reader.get(values[at]));
-        else if (isKept(name)) Reflect.set(ref, name, reader.get(values[at]));
+        else if (isKept(name)) ref[name] = reader.get(values[at]);
       }
       for (const [name, value] of firsts.get(ref) ?? []) {
         if (typeof value === "object" && value)

@@ -134,7 +134,10 @@ class RoomTypes {
     const { Class, plan } = /** @type {ReturnType<RoomTypes["all"]>[number]} */ (
       this.all().find((one) => one.name === name)
     );
-    refuseMisfit(own.changesSince(description), plan, usesHooks(Class));
+    const hasHooks = usesHooks(Class);
+    // Without hooks, the restore decides whether the game still uses a removed field.
+    const changes = own.changesSince(description, () => !hasHooks);
+    refuseMisfit(changes, plan, hasHooks);
   }
 
   /** @param {import("./saves.cjs").Saved} saved */

@@ -9,14 +9,20 @@ class SchemaChanges {
   #changes;
   /** The ordinary fields that hold old values for `migrate`. @type {Array<[object, string]>} */
   #lent = [];
+  /** Whether `migrate` has read one of the old values. */
+  isRead = false;
 
-  /** @param {import("./state.cjs").Shape} shape @param {string} description that of the saved schema */
-  constructor(shape, description) {
+  /**
+   * @param {import("./state.cjs").Shape} shape
+   * @param {string} description that of the saved schema
+   * @param {(name: string) => boolean} isUnused whether the game's code has no new place for a removed field
+   */
+  constructor(shape, description, isUnused) {
     this.shape = shape;
     this.counterparts = shape.match(description);
-    this.#changes = this.counterparts.flatMap(({ number, changes }) =>
-      changes.map((change) => ({ Class: shape.classes[number][0], difference: { ...change, objects: [] } })),
-    );
+    this.#changes = shape
+      .changesSince(description, isUnused)
+      .map(({ Class, ...change }) => ({ Class, difference: { ...change, objects: [] } }));
   }
 
   get differences() {
@@ -56,9 +62,21 @@ class SchemaChanges {
     this.#lent.push([ref, key]);
   }
 
-  /** Deletes the old values once `migrate` has run. @param {(ref: object, key: string) => boolean} isDeclared */
+  /** Begins to note whether the old values are read. */
+  watch() {
+    for (const [ref, key] of this.#lent) {
+      let value = Reflect.get(ref, key);
+      const get = () => ((this.isRead = true), value);
+      Object.defineProperty(ref, key, { get, set: (other) => (value = other) });
+    }
+  }
+
+  /** Deletes the old values, except those that are ordinary fields now. @param {(ref: object, key: string) => boolean} isDeclared */
   finish(isDeclared) {
-    for (const [ref, key] of this.#lent.splice(0)) if (!isDeclared(ref, key)) Reflect.deleteProperty(ref, key);
+    for (const [ref, key] of this.#lent.splice(0)) {
+      if (isDeclared(ref, key)) Object.defineProperty(ref, key, { value: Reflect.get(ref, key), writable: true });
+      else Reflect.deleteProperty(ref, key);
+    }
   }
 }
 

@@ -160,7 +160,8 @@ function restoreState(match, saved, gap) {
       `rooms '${saved.name}' come from quorate 0.3, which saved only their typed state. Their other fields and their timers start anew`,
     );
   if (saved.state) {
-    refuseMisfit(shape.changesSince(saved.shape), match.plan, true);
+    const changes = shape.changesSince(saved.shape, () => false);
+    refuseMisfit(changes, match.plan, true);
     room.state = shape.restore(saved.state, gap, shape.match(saved.shape));
     match.internals.trees.setNextId(room.state, saved.nextId + gap);
   }

@@ -60,9 +60,20 @@ class Shape {
     return found;
   }
 
-  /** Returns the changes since another release's `description` that need `migrate`. @param {string} [description] */
-  changesSince(description) {
-    return this.match(description).flatMap(({ changes }) => changes);
+  /**
+   * Returns the changes since another release that need `migrate`, each with its class. A removed field needs none if
+   * the schema has gained no field that could be its new place, and `isUnused` accepts its name.
+   *
+   * @param {string | undefined} description
+   * @param {(name: string) => boolean} isUnused
+   */
+  changesSince(description, isUnused) {
+    const counterparts = this.match(description);
+    const paired = counterparts.filter(({ number }) => number >= 0);
+    const hasGrown = paired.length < this.classes.length || paired.some(({ added }) => added.length > 0);
+    return paired
+      .flatMap(({ number, changes }) => changes.map((change) => ({ ...change, Class: this.classes[number][0] })))
+      .filter(({ kind, name }) => kind !== "removed" || hasGrown || !isUnused(name));
   }
 
   /** @param {string} name @param {any} type @returns {unknown} */
@@ -126,8 +137,6 @@ class Shape {
   restore(saved, gap, classes, made = new Map()) {
     if (!Array.isArray(saved)) return saved;
     const [id, kind, contents, next] = saved;
-    if (kind === undefined && !made.has(id))
-      throw new Error("its state shares an object with a field that the next release's schema lacks");
     if (kind === undefined) return made.get(id);
     const { trees } = this;
     const restore = (/** @type {unknown} */ child) => this.restore(child, gap, classes, made);
@@ -142,7 +151,7 @@ class Shape {
     made.set(id, value);
     if (fields) {
       for (const [old, index] of classes[kind].indexes.entries())
-        if (index >= 0 && !fields[index].deprecated) value[fields[index].name] = restore(contents[old]);
+        if (!fields[index].deprecated) value[fields[index].name] = restore(contents[old]);
     } else if (kind === "map") {
       for (const [key, child] of contents) value.set(key, restore(child));
     } else if (kind === "array") {
