@@ -303,7 +303,7 @@ const ADDS = `this.onMessage("add", (client) => client.send("added", this.add())
 await inProject("a release changes the schema, callbacks, timers and loaded data of running rooms", async (project) => {
   const source = `
     import os from "node:os";
-    const read = () => [Date.now(), performance.now(), Number(process.hrtime.bigint()) / 1e6, process.uptime() * 1000, os.uptime() * 1000];
+    const read = () => [Date.now(), performance.now(), Number(process.hrtime.bigint()) / 1e6, process.uptime() * 1000, os.uptime() * 1000, performance.timeOrigin + performance.now()];
     class Clocks extends Room {
       began = read();
       onCreate() { ${ADDS} }

@@ -2,8 +2,8 @@
 // `process.hrtime`, `process.uptime` and `os.uptime`. A room may have stored their readings, so in a restored room they
 // go on from where they were.
 //
-// Invariant: only a room's own code gets shifted readings. Node.js, Colyseus and the libraries that belong to the
-// process compare readings between rooms.
+// Invariant: only a room's own code gets shifted readings. Node.js, Colyseus, and the libraries and objects that belong
+// to the process compare readings between rooms.
 "use strict";
 
 const { syncBuiltinESMExports } = require("node:module");
@@ -23,7 +23,9 @@ const NS_PER_S = 1_000_000_000n;
  * @typedef {{ at: number, process: number, machine: number }} Readings
  */
 
-const real = { now: performance.now, hrtime: process.hrtime.bigint, uptime: process.uptime, osUptime: os.uptime };
+// A polyfill or a test may replace the global.
+const { performance } = require("node:perf_hooks");
+const real = { now: performance.now.bind(performance), timeOrigin: performance.timeOrigin, hrtime: process.hrtime.bigint, uptime: process.uptime, osUptime: os.uptime };
 let isWrapped = false;
 /** The readings for the room that is being constructed. @type {Readings | undefined} */
 let expected;
@@ -49,7 +51,7 @@ class Clocks {
   read() {
     return {
       at: Date.now(),
-      process: real.now.call(performance) + this.process,
+      process: real.now() + this.process,
       machine: Number(real.hrtime()) / NS_PER_MS + this.machine,
     };
   }
@@ -62,10 +64,18 @@ class Clocks {
       .map((name) => `/node_modules/${name}/`);
   }
 
-  /** Returns whether the caller of `callee` gets shifted readings. @param {Function} callee */
-  appliesTo(callee) {
+  /**
+   * Returns whether the caller of `callee` gets shifted readings.
+   *
+   * @param {Function} callee
+   * @param {import("./graph/program.cjs").Program | undefined} program
+   */
+  appliesTo(callee, program) {
     const caller = (this.process !== 0 || this.machine !== 0) && callerOf(callee, 1);
-    if (!caller || !caller.isLibrary) return Boolean(caller);
+    if (!caller) return false;
+    const Class = program?.values.get(caller.frames[0].getTypeName() ?? "");
+    if (program?.homes.has(Class) && program.services.has(Class)) return false;
+    if (!caller.isLibrary) return true;
     const file = String(caller.frames[0].getFileName()).replaceAll(sep, "/");
     return this.#folders.some((folder) => file.includes(folder));
   }
@@ -73,8 +83,8 @@ class Clocks {
 
 /** Returns the shift of a clock for the caller of `callee`. @param {"process" | "machine"} clock @param {Function} callee */
 function shiftOf(clock, callee) {
-  const clocks = scopes.getStore()?.activity.clocks;
-  return clocks?.appliesTo(callee) ? clocks[clock] : 0;
+  const { clocks, classes } = scopes.getStore()?.activity ?? {};
+  return clocks?.appliesTo(callee, classes?.program) ? clocks[clock] : 0;
 }
 
 /** @param {Function} callee */
@@ -83,7 +93,7 @@ const nanoseconds = (callee) => real.hrtime() + BigInt(Math.round(shiftOf("machi
 function wrapClocks() {
   isWrapped = true;
   /** @type {() => number} */
-  const now = () => real.now.call(performance) + shiftOf("process", now);
+  const now = () => real.now() + shiftOf("process", now);
   /** @type {() => number} */
   const uptime = () => real.uptime() + shiftOf("process", uptime) / 1000;
   /** @type {() => number} */
@@ -96,6 +106,9 @@ function wrapClocks() {
     return [Number(time / NS_PER_S), Number(time % NS_PER_S)];
   };
   Object.defineProperty(performance, "now", { value: now, writable: true, configurable: true });
+  /** @type {() => number} */
+  const timeOrigin = () => real.timeOrigin - shiftOf("process", timeOrigin);
+  Object.defineProperty(performance, "timeOrigin", { get: timeOrigin, configurable: true });
   Object.assign(process, { uptime, hrtime: Object.assign(hrtime, { bigint }) });
   Object.assign(os, { uptime: osUptime });
   syncBuiltinESMExports();
