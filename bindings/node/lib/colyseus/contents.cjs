@@ -267,7 +267,12 @@ class Contents {
       .filter(({ value }) => value !== self && value !== self.state)
       .map(({ name, value }) => /** @type {[string, any]} */ ([name, value]));
     const roots = [["this", self], ["this.state", self.state], ...new Map(variables)];
-    return hashesOf({ classes, host: this, origin: this.#origin }, /** @type {Array<[string, any]>} */ (roots));
+    try {
+      return hashesOf({ classes, host: this, origin: this.#origin }, /** @type {Array<[string, any]>} */ (roots));
+    } catch {
+      // The room holds something that cannot be read, which its save reports.
+      return new Map();
+    }
   }
 
   /** Warns of saved data that hides what `onCreate` makes now. @param {string[] | undefined} firsts those of the save */

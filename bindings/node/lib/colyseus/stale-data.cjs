@@ -5,6 +5,7 @@
 // Invariant: a save has only hashes of the data, at most `PATHS_MAX` of them.
 "use strict";
 
+const { types } = require("node:util");
 const { partsOf } = require("./graph/compare.cjs");
 const { hash } = require("./graph/identity.cjs");
 const { digestOf } = require("./graph/source.cjs");
@@ -14,6 +15,8 @@ const PATHS_MAX = 200;
 /** How many fields deep a path goes. What lies below counts as one value. */
 const PATH_DEPTH_MAX = 3;
 const DEPTH_MAX = 64;
+/** Data beyond this many values is not compared. Each 64 bytes of a typed array count as one. */
+const VALUES_MAX = 200_000;
 const FIELD = /^\.#?[\p{ID_Continue}$]+$/u;
 /** Matches the expressions that are meant to differ in each room. */
 const RANDOM = /random|shuffle|uuid|nanoid|\bnow\(|new Date\(\)|hrtime|uptime|\.(roomId|currentTime)\b/i;
@@ -35,19 +38,28 @@ function hashesOf({ classes, host, origin }, roots) {
     typeof value === "object" &&
     value !== null &&
     !(classes.program.names.has(value) || anchors.has(value) || origin.services.has(value)) &&
+    !(origin.isCommon(value) || (types.isProxy(value) && !classes.infoOf(value).kind.Base)) &&
     !(classes.infoOf(value).isOpaque || NOT_DATA.includes(classes.infoOf(value).kind.name));
   /** @type {Map<object, string>} */
   const digests = new Map();
+  let budget = VALUES_MAX;
+  /** @param {any} value @param {number} depth @returns {string[]} */
+  const partDigests = (value, depth) => {
+    if (ArrayBuffer.isView(value)) {
+      budget -= value.byteLength / 64;
+      return budget > 0 ? [digestOf(Buffer.from(value.buffer, value.byteOffset, value.byteLength))] : [];
+    }
+    if (Array.isArray(value)) return Object.values(value).map((part) => digest(part, depth));
+    return Array.from(partsOf(classes, { host }, value), ([step, part]) => step + digest(part, depth));
+  };
   /** @param {any} value @param {number} depth @returns {string} */
   const digest = (value, depth) => {
+    budget--;
     if (!hasIdentity(value)) return String(value);
-    if (!digests.has(value) && depth < DEPTH_MAX && isData(value)) {
+    if (!digests.has(value) && depth < DEPTH_MAX && budget > 0 && isData(value)) {
       // A cycle ends at this entry.
       digests.set(value, "");
-      const parts = Array.isArray(value)
-        ? Array.from(value, (part) => digest(part, depth + 1))
-        : Array.from(partsOf(classes, { host }, value), ([step, part]) => step + digest(part, depth + 1));
-      const text = `[${parts}]`;
+      const text = `[${partDigests(value, depth + 1)}]`;
       digests.set(value, text.length > 100 ? digestOf(text) : text);
     }
     return digests.get(value) ?? "";
@@ -56,8 +68,8 @@ function hashesOf({ classes, host, origin }, roots) {
   const queue = roots.map(([path, value]) => ({ path, value, depth: 0 }));
   for (const { path, value, depth } of queue) {
     if (value !== host.self) hashes.set(path, hash(`${path} ${digest(value, 0)}`));
-    if (depth === PATH_DEPTH_MAX || Array.isArray(value) || !(isData(value) || (depth === 0 && value === host.self)))
-      continue;
+    const isList = Array.isArray(value) || ArrayBuffer.isView(value);
+    if (depth === PATH_DEPTH_MAX || isList || !(isData(value) || (depth === 0 && value === host.self))) continue;
     for (const [step, part] of partsOf(classes, { host }, value))
       if (queue.length < PATHS_MAX && FIELD.test(step) && (isData(part) || !hasIdentity(part)))
         queue.push({ path: path + step, value: part, depth: depth + 1 });
