@@ -23,6 +23,8 @@ const REFUSED_MS = 1_000;
 const REFUSED_MAX_MS = 60_000;
 /** A release that the room's data does not fit is asked once more this long before the deadline. */
 const LAST_CHANCE_MS = 5_000;
+/** Matches the misfits that end when a timer fires. They get the ordinary backoff. */
+const PENDING_CALLBACK = /has changed a callback|a timer calls|no longer starts a timer/;
 /**
  * How long a room may be unable to move before it is locked and its `onBeforeShutdown` runs. Many causes, such as a
  * pending timer, clear sooner.
@@ -132,12 +134,14 @@ async function tryToMove(match, attempts) {
     if (!isPassing) match.report(messageOf(error));
     if (!isPassing) attempts.isLate = error instanceof Timeout;
     attempts.isMisfit ||= error instanceof Refusal || (!heir && hasOlder && error instanceof Obstacle);
-    if (heir && error instanceof Refusal && error.message.startsWith(MISFIT))
-      attempts.misfits.set(others.get(heir)?.release ?? heir, nextChance(fleet.deadline));
     const count = refusals.get(heir ?? "")?.count ?? 0;
     const ms =
       error instanceof Obstacle || isPassing ? 2 * RETRY_MS : Math.min(REFUSED_MS * 2 ** count, REFUSED_MAX_MS);
     if (heir) refusals.set(heir, { count: count + Number(ms >= REFUSED_MS), until: performance.now() + ms });
+    if (heir && error instanceof Refusal && error.message.startsWith(MISFIT)) {
+      const askAt = PENDING_CALLBACK.test(error.message) ? performance.now() + ms : nextChance(fleet.deadline);
+      attempts.misfits.set(others.get(heir)?.release ?? heir, askAt);
+    }
   }
   return heirs.length > 0 || hasOlder || others.size === 0;
 }

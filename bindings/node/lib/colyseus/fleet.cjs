@@ -96,7 +96,7 @@ class Fleet {
   /**
    * @param {import("./internals.cjs").Internals} internals
    * @param {any} server
-   * @param {{ playsWhenCutOff: boolean, drainMs: number, drainMaxMs: number, moveEveryMs: number }} settings
+   * @param {{ playsWhenCutOff: boolean, drainMs: number, crashMs: number, drainMaxMs: number, moveEveryMs: number }} settings
    * @param {unknown[]} exported the functions of `quorate/colyseus`
    */
   constructor(internals, server, settings, exported) {
@@ -229,8 +229,9 @@ class Fleet {
     this.hasCrashed ||= error !== undefined;
     if (this.isLeaving) return;
     this.isLeaving = true;
-    this.deadline = performance.now() + this.settings.drainMs;
-    this.#deadlineMax = performance.now() + this.settings.drainMaxMs;
+    const { drainMs, crashMs, drainMaxMs } = this.settings;
+    this.deadline = performance.now() + (this.hasCrashed ? crashMs : drainMs);
+    this.#deadlineMax = performance.now() + (this.hasCrashed ? 2 * crashMs : drainMaxMs);
     this.#pace = new Pace(this.router.movableCount, this.deadline);
     this.processes.announce();
     // Stop listening, so that the load balancer sends new connections to other processes. Open connections are not

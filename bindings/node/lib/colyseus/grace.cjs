@@ -8,7 +8,7 @@ const { warnOnce } = require("./warn.cjs");
 const DEFAULT_DRAIN_MS = 12_000;
 /** The time for the last saves, the game's `onLeave` and `onDispose`, and leaving the cluster. */
 const RESERVE_MS = 8_000;
-/** The part of that which even `drainSeconds` may not use. */
+/** The part of that which a short grace period or `drainSeconds` must leave. */
 const RESERVE_MIN_MS = 3_000;
 
 /** Returns the grace period in milliseconds, or undefined if nothing tells it. @param {NodeJS.ProcessEnv} env */
@@ -22,22 +22,23 @@ function graceOf(env) {
 }
 
 /**
- * Returns the time after the signal at which rooms are closed, and the latest to which that may be put off.
+ * Returns the time after the signal at which rooms are closed, the same after an uncaught exception, and the latest to
+ * which that may be put off.
  *
  * @param {number | undefined} drainSeconds
  * @param {NodeJS.ProcessEnv} env
  */
 function drainTimes(drainSeconds, env) {
   const graceMs = graceOf(env) ?? Infinity;
-  const before = (/** @type {number} */ reserveMs) => graceMs - Math.min(reserveMs, graceMs / 2);
-  const drainMaxMs = before(RESERVE_MIN_MS);
-  if (drainSeconds === undefined)
-    return { drainMs: graceMs === Infinity ? DEFAULT_DRAIN_MS : before(RESERVE_MS), drainMaxMs };
-  if (drainSeconds * 1000 > drainMaxMs && drainSeconds !== Infinity)
+  const drainMaxMs = graceMs - Math.min(RESERVE_MIN_MS, graceMs / 2);
+  // No kill follows an exception, and the process is restarted only once it has ended.
+  const crashMs = drainSeconds === undefined ? DEFAULT_DRAIN_MS : drainSeconds * 1000;
+  const wantedMs = drainSeconds === undefined && graceMs < Infinity ? Math.max(crashMs, graceMs - RESERVE_MS) : crashMs;
+  if (drainSeconds !== undefined && drainSeconds < Infinity && wantedMs > drainMaxMs)
     warnOnce(
       `drainSeconds is ${drainSeconds}, but this process is killed ${graceMs / 1000} s after its signal. Rooms that cannot move end after ${drainMaxMs / 1000} s, so that their onLeave and onDispose run`,
     );
-  return { drainMs: Math.min(drainSeconds * 1000, drainMaxMs), drainMaxMs };
+  return { drainMs: Math.min(wantedMs, drainMaxMs), crashMs, drainMaxMs };
 }
 
 module.exports = { drainTimes };
