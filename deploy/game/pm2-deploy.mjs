@@ -79,10 +79,12 @@ async function tryRelease(app) {
   if (trouble) throw new Error(`in its trial, the release ${trouble}. No process was replaced`);
 }
 
+const manifestOf = (app) => createRequire(app.pm_exec_path).resolve("quorate/package.json");
+
 /** Returns whether the app may have rooms that move. Only Node.js can rehearse them. */
 function hasRooms(app) {
   try {
-    createRequire(app.pm_exec_path).resolve("@colyseus/core");
+    createRequire(manifestOf(app)).resolve("@colyseus/core");
   } catch {
     return false;
   }
@@ -92,8 +94,7 @@ function hasRooms(app) {
 
 /** Tries the release on the running matches. Throws unless all of them would move. */
 async function rehearse(app) {
-  const manifest = createRequire(app.pm_exec_path).resolve("quorate/package.json");
-  const command = [join(dirname(manifest), "bin/quorate.cjs"), "rehearse", app.pm_exec_path, "--", app.args ?? []];
+  const command = [join(dirname(manifestOf(app)), "bin/quorate.cjs"), "rehearse", app.pm_exec_path, "--", app.args ?? []];
   const child = spawn(process.execPath, [app.node_args ?? [], command].flat(2), {
     cwd: app.pm_cwd,
     env: { ...app.env, NODE_APP_INSTANCE: 0 },

@@ -409,7 +409,7 @@ await inProject("a rehearsal tries a release on the rooms of the fleet, and of a
     assert.equal(await command.ended, code, command.output);
     return command.output;
   };
-  assert.match(await quorate(0, "rehearse", "old.mjs", "--seconds", "0.2"), /no match would end/);
+  assert.match(await quorate(0, "rehearse", "old.mjs", "--seconds", "0.2"), /every movable room would move/);
   const report = await quorate(1, "rehearse", "new.mjs");
   assert.match(report, /1 room of 'good' would move/);
   assert.match(report, /'renamed', such as \S+ cannot move: .*this.coins is no longer used/);

@@ -11,14 +11,15 @@ const GRACE_MS = 8_000;
 
 /**
  * Returns a function that tells whether a client that has just lost its connection cannot come back now: this process
- * has no cluster, or the process that forwarded the client is stalled, and so has not closed the client's socket.
+ * has no cluster, or the process that forwarded the client is stalled, and so has not closed the client's socket. In a
+ * rehearsal, no client can.
  *
  * @param {import("./fleet.cjs").Fleet} fleet
  * @param {import("./internals.cjs").Client} client
  */
 function keepsOut(fleet, client) {
   const forwarder = fleet.internals.forwarderOf(client);
-  return () => fleet.outage.isHalted || fleet.peers.isStalled(forwarder);
+  return () => fleet.isRehearsing || fleet.outage.isHalted || fleet.peers.isStalled(forwarder);
 }
 
 /**

@@ -83,6 +83,8 @@ class Fleet {
   /** @type {Set<Promise<unknown>>} */
   #underWay = new Set();
   #pace = new Pace();
+  /** Whether this process plays copies of rooms for `quorate rehearse`. */
+  isRehearsing = false;
   isLeaving = false;
   hasEnded = false;
   /** Whether the process leaves because of an uncaught error. */

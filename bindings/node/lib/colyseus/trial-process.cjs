@@ -107,8 +107,7 @@ async function locate() {
 async function play({ samples, playMs }) {
   await loaded;
   // The game may start its server a moment after its module has loaded. One that never does is started here.
-  const isDefined = () => samples.every(({ name }) => RoomTypes.latest?.isMovable(name));
-  await until(isDefined, ATTACH_MAX_MS);
+  await until(() => RoomTypes.latest, ATTACH_MAX_MS);
   await until(() => RoomTypes.latest?.fleet.router.http?.listening, LISTEN_MAX_MS);
   if (!RoomTypes.latest) {
     const refusal = `${target} does not call attach()`;

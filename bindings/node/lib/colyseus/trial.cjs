@@ -15,6 +15,8 @@ const { within } = require("./wait.cjs");
  * key of the IPC messages.
  */
 const VARIABLE = "QUORATE_TRIAL";
+/** Takes the place of `QUORATE_URL` in a rehearsal, for a game that uses quorate only if that is set. */
+const NO_FLEET = `quorate://${"0".repeat(64)}@rehearsal.invalid`;
 const ANSWER_MAX_MS = 60_000;
 const OUTPUT_MAX = 2_000;
 
@@ -26,7 +28,7 @@ const OUTPUT_MAX = 2_000;
  * @property {object} options the options for `movable`, for a module that exports only the class
  * @property {{ roomId: string, bytes: Buffer }} [save] Without it, the process only loads the game.
  */
-/** @typedef {{ step: "rehearse", samples: Array<import("./rehearse/samples.cjs").Sample & { bytes: Buffer }>, playMs: number }} Rehearsal */
+/** @typedef {{ step: "rehearse", samples: import("./rehearse/samples.cjs").Sample[], playMs: number }} Rehearsal */
 /** @typedef {Move | Rehearsal | { step: "locate" }} Request */
 /**
  * Where the game would look for its fleet: the options of its node, and the variables that it has loaded.
@@ -78,7 +80,7 @@ class SecondProcess {
   constructor(target, words = [], variables = process.env) {
     this.target = target;
     const env = Object.entries(variables).filter(
-      ([name]) => !/^(QUORATE_(URL|DATA_DIR)|NODE_TEST_CONTEXT)$/.test(name),
+      ([name, value]) => value === NO_FLEET || !/^(QUORATE_(URL|DATA_DIR)|NODE_TEST_CONTEXT)$/.test(name),
     );
     this.child = fork(programFor(target), [target, ...words], {
       env: { ...Object.fromEntries(env), [VARIABLE]: "1" },
@@ -119,4 +121,4 @@ class SecondProcess {
   }
 }
 
-module.exports = { SecondProcess, VARIABLE, pathOf };
+module.exports = { NO_FLEET, SecondProcess, VARIABLE, pathOf };

@@ -4,7 +4,7 @@
 
 const { existsSync } = require("node:fs");
 const { parseArgs } = require("node:util");
-const { SecondProcess, pathOf } = require("../trial.cjs");
+const { NO_FLEET, SecondProcess, pathOf } = require("../trial.cjs");
 const { messageOf } = require("../warn.cjs");
 const { reportOf } = require("./report.cjs");
 const { samplesOfBackup, samplesOfFleet } = require("./sources.cjs");
@@ -22,7 +22,6 @@ Options:
   -h, --help               Print help
 
 The exit code is 0 if every room would move, 1 if one would not, and 2 if the rehearsal itself has failed.`;
-/** After 8 s a room would give up its absent players. */
 const SECONDS_MAX = 5;
 /** How many rooms one second process takes. */
 const ROOMS_MAX = 200;
@@ -58,7 +57,7 @@ async function ask(second, request, ms) {
 /** @param {NonNullable<ReturnType<typeof readArguments>>} settings */
 async function run({ target, rest, backup, playMs }) {
   // Reading the rooms changes the variables of this process.
-  const env = { ...process.env };
+  const env = { ...process.env, ...(process.env.QUORATE_URL && { QUORATE_URL: NO_FLEET }) };
   let second = new SecondProcess(target, rest, env);
   const { whereabouts } = await ask(second, { step: "locate" });
   if (!whereabouts) throw new Error(`the quorate that ${target} uses is too old for a rehearsal`);
@@ -66,12 +65,9 @@ async function run({ target, rest, backup, playMs }) {
   /** @type {import("./stage.cjs").Outcome[]} */
   const outcomes = [];
   const warnings = [];
-  for (const { roomId, name, obstacle } of samples)
-    if (obstacle) outcomes.push({ roomId, name, refusal: `the running release cannot save it: ${obstacle}` });
-  const saves = samples.flatMap(({ roomId, name, bytes }) => (bytes ? [{ roomId, name, bytes }] : []));
-  for (let at = 0; at < saves.length; at += ROOMS_MAX) {
+  for (let at = 0; at < samples.length; at += ROOMS_MAX) {
     if (at > 0) second = new SecondProcess(target, rest, env);
-    const some = saves.slice(at, at + ROOMS_MAX);
+    const some = samples.slice(at, at + ROOMS_MAX);
     const answer = await ask(second, { step: "rehearse", samples: some, playMs }, some.length * 1000);
     second.child.kill("SIGKILL");
     outcomes.push(...(answer.outcomes ?? []));

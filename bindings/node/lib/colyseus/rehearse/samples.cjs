@@ -8,26 +8,30 @@ const { deserialize, serialize } = require("node:v8");
 const { frame, readFrame } = require("../../frames.cjs");
 const { pack } = require("../saves.cjs");
 const { capture } = require("../snapshot.cjs");
-const { timeSlice, within } = require("../wait.cjs");
+const { sleep, timeSlice, within } = require("../wait.cjs");
 const { messageOf } = require("../warn.cjs");
 
 const SERVICE = "colyseus-samples";
 const FRAME_MAX = 64 * 1024 * 1024;
 const FRAME_MAX_MS = 30_000;
+/** A room that cannot be saved is tried again, as in a deploy. The cause may be a timer that is about to fire. */
+const ROUNDS = 4;
+const RETRY_MS = 1_000;
 
 /**
- * One room of a fleet or backup: its save, or why it has none.
+ * One room of a fleet or backup: its save, or why it has none. `types` has the movable room types of its process.
  *
- * @typedef {{ roomId: string, name: string, bytes?: Buffer, obstacle?: string }} Sample
+ * @typedef {{ roomId: string, name: string, bytes?: Buffer, obstacle?: string, types?: string[] }} Sample
  */
 
 /** @param {import("../match.cjs").Match} match @returns {Sample} */
 function sampleOf(match) {
   const { roomId, roomName: name } = match.room;
+  const types = match.fleet.types.all().map((type) => type.name);
   try {
-    return { roomId, name, bytes: pack(match.family, capture(match)) };
+    return { roomId, name, types, bytes: pack(match.family, capture(match)) };
   } catch (error) {
-    return { roomId, name, obstacle: messageOf(error) };
+    return { roomId, name, types, obstacle: messageOf(error) };
   }
 }
 
@@ -35,9 +39,16 @@ function sampleOf(match) {
 async function sendSamples(fleet, stream) {
   const send = (/** @type {Sample | null} */ sample) =>
     within(new Promise((done) => stream.write(frame(serialize(sample)), (error) => done(!error))), FRAME_MAX_MS);
-  for (const match of [...fleet.matches.values()]) {
-    await timeSlice();
-    if (match.isOpen && !match.isEnding && !(await send(sampleOf(match)))) return void stream.destroy();
+  const pending = new Set(fleet.matches.values());
+  for (let round = 1; pending.size > 0; round++) {
+    if (round > 1) await sleep(RETRY_MS);
+    for (const match of pending) {
+      await timeSlice();
+      const sample = match.isOpen && !match.isEnding ? sampleOf(match) : undefined;
+      if (sample?.obstacle && round < ROUNDS) continue;
+      pending.delete(match);
+      if (sample && !(await send(sample))) return void stream.destroy();
+    }
   }
   await send(null);
   stream.end().resume();

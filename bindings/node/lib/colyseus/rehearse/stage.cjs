@@ -1,7 +1,7 @@
 // Restores and plays rooms in the second process of `quorate rehearse` (see `trial-process.cjs`).
 //
 // Invariant: the rooms are restored as in a deploy. Before any of them plays, the process stops sending on its sockets
-// for good, and their `onDrop`, `onLeave` and `onDispose` never run. The real matches go on, and would pay twice.
+// for good. No seat expires, and no player leaves and no room is disposed of for the game. The real matches go on, and would pay twice.
 "use strict";
 
 const { Socket } = require("node:net");
@@ -82,12 +82,14 @@ class Rehearsal {
       const namesake = fleet.matches.get(outcome.roomId);
       await namesake?.stop().then(() => namesake.claim?.finish());
       await arrival.create(outcome.roomId, saved);
-      const { room } = arrival.match;
+      const { room, hasHooks } = arrival.match;
+      // The save of a room with hooks lacks the fields that `onCreate` sets.
+      const created = hasHooks ? notNumbersIn(arrival.match) : [];
       await arrival.restore(bytes, true);
       Object.assign(room, { onDrop() {}, onLeave() {}, onDispose() {} });
       const hadAny = hasNotNumber(saved);
       const old = notNumbersIn(arrival.match).filter(({ holder }) => hadAny || ArrayBuffer.isView(holder));
-      this.#oldNotNumbers = old.map(({ path }) => path);
+      this.#oldNotNumbers = [...created, ...old].map(({ path }) => path);
       const claim = await fleet.node.claim(PREFIX + outcome.roomId);
       await arrival.open(/** @type {import("../../../index.js").Claim} */ (claim));
       arrival.match.activity.onError = (error) => this.noteException(error);
@@ -111,12 +113,15 @@ class Rehearsal {
  * Restores the rooms, and lets them play for `playMs` without their players. The process is of no use afterwards.
  *
  * @param {import("../fleet.cjs").Fleet} fleet
- * @param {Array<import("./samples.cjs").Sample & { bytes: Buffer }>} samples
+ * @param {import("./samples.cjs").Sample[]} samples
  * @param {number} playMs
  * @returns {Promise<Outcome[]>}
  */
 async function rehearse(fleet, samples, playMs) {
-  const all = new Map(samples.map((sample) => [sample.roomId, new Rehearsal(fleet, sample)]));
+  fleet.isRehearsing = true;
+  // A process that has none of this release's room types belongs to another app in the same cluster.
+  const own = samples.filter(({ types }) => types?.some((name) => fleet.types.isDefined(name)) ?? true);
+  const all = new Map(own.map((sample) => [sample.roomId, new Rehearsal(fleet, sample)]));
   for (const { name, Class } of fleet.types.all()) {
     fleet.types.classesOf(name);
     // The game's own handler would hide the exception.
@@ -125,7 +130,11 @@ async function rehearse(fleet, samples, playMs) {
         all.get(this.roomId)?.noteException(error);
       };
   }
-  for (const { roomId, bytes } of samples) await all.get(roomId)?.restore(bytes);
+  for (const { roomId, bytes, obstacle } of own) {
+    const one = /** @type {Rehearsal} */ (all.get(roomId));
+    if (bytes) await one.restore(bytes);
+    else one.outcome.refusal = `the running release cannot save it: ${obstacle}`;
+  }
   const restored = [...all.values()].filter(({ arrival }) => arrival.isOpen);
   cutOffNetwork();
   for (const { arrival } of restored) arrival.match.activity.resume();
