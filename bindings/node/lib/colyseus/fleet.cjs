@@ -183,7 +183,7 @@ class Fleet {
     if (this.hasCluster) this.#stops.push(await acceptArrivals(this));
     await this.#begin(() => this.peers.open());
     for (const { name } of this.takesRooms ? this.types.all() : []) {
-      this.types.classesOf(name);
+      this.types.prepare(name);
       // Yield between room types. Analyzing them all at once could block the event loop long enough to be reported as a
       // stall.
       await sleep(0);

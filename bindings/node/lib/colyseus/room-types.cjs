@@ -177,6 +177,12 @@ class RoomTypes {
     return classes;
   }
 
+  /** Does all the analysis that a room type needs. A room that arrives would otherwise be paused for it. @param {string} name */
+  prepare(name) {
+    const classes = this.classesOf(name);
+    if (!this.all().some((type) => type.name === name && usesHooks(type.Class))) void classes.facts;
+  }
+
   /** @param {{ Class: any, plan: Plan, defaults: object }} type */
   #search({ Class, plan, defaults }) {
     const { core, schema, trees } = this.internals;
