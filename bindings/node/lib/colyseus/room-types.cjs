@@ -180,7 +180,11 @@ class RoomTypes {
   /** Does all the analysis that a room type needs. A room that arrives would otherwise be paused for it. @param {string} name */
   prepare(name) {
     const classes = this.classesOf(name);
-    if (!this.all().some((type) => type.name === name && usesHooks(type.Class))) void classes.facts;
+    const type = this.all().find((one) => one.name === name);
+    if (!type || usesHooks(type.Class)) return;
+    // Both are built at their first use.
+    void classes.facts;
+    classes.identities.describe(type.plan.Game);
   }
 
   /** @param {{ Class: any, plan: Plan, defaults: object }} type */

@@ -60,6 +60,8 @@ const votesOf = (index, keys) =>
 class Identities {
   /** @type {Map<any, string>} */
   #contents = new Map();
+  /** The names of each prototype's methods. @type {Map<object | null, string>} */
+  #methods = new Map();
   /** @type {Map<any, Known>} */
   #known = new Map();
   /** @type {Map<any, Map<string, any>>} */
@@ -109,7 +111,9 @@ class Identities {
     // The depth is a part of the key, so that the result does not depend on which value was asked for first.
     const key = `${depth} ${this.program.names.get(value)}`;
     if (!this.#contents.has(key)) {
-      const methods = methodsOf(Object.getPrototypeOf(value)).map(([name]) => name);
+      const prototype = Object.getPrototypeOf(value);
+      const methods = this.#methods.get(prototype) ?? String(methodsOf(prototype).map(([name]) => name));
+      this.#methods.set(prototype, methods);
       const parts = entries.flat().map((part) => this.contentOf(part, depth + 1));
       this.#contents.set(
         key,
