@@ -290,6 +290,14 @@ const fitting = {
     ``,
     `chests = new Map([["a", { coins: 0 }]]); play() { this.chests.«get("a")|values().next().value».coins++; } ask() { return this.chests; }`,
   ],
+  "a list that is derived from a map of the same name": [
+    ``,
+    `traps = new Map([["a", 1]]); play() { «|const seen = { traps: [...this.traps.values()] }; seen.traps.some(Boolean);» } ask() { return this.traps; }`,
+  ],
+  "a new map that is read with a default": [
+    ``,
+    `log = []; «|ages = new Map();» play() { this.log.push(1); «|if (this.log.length > 9) this.ages.set("a", (this.ages.get("a") ?? 0) + 1);» } ask() { return this.log; }`,
+  ],
   "a feature that has not started": [
     ``,
     `turns = 0; «|storm = null;» play() { «|if (this.turns === 50) this.storm = { strength: 0 }; if (this.storm) this.storm.strength += 1;» this.turns++; } ask() { return this.turns; }`,

@@ -163,6 +163,14 @@ function hasSameDefault(fit, key) {
   return fit.facts.reads.get(key)?.every(({ fallback }) => fallback !== undefined && firsts.includes(fallback));
 }
 
+/**
+ * Returns whether a name is that of a member of arrays or iterators. Code often derives those from a container, and
+ * gives them its name.
+ *
+ * @param {string} name
+ */
+const isOfContainers = (name) => name in Array.prototype || name === "next";
+
 /** Returns whether some code reads a field without a check. @param {Fit} fit @param {string} name @param {string} [writer] a function that sets it first */
 function isNeeded(fit, name, writer) {
   return fit.facts.reads.get(name)?.some(({ isChecked, place }) => !isChecked && place !== writer);
@@ -216,8 +224,7 @@ function checkNewFields(fit) {
   // What the process provides, such as a field that is left out, is never outdated.
   const isSaved = (/** @type {any} */ value) => (hasIdentity(value) ? objects.has(value) : kindOf(value) !== "");
   for (const [holder, field] of facts.needs.filter(
-    // In `map.values().next()`, the member is the iterator's.
-    ([one, key]) => !oldMembers.has(`${one}.${key}`) && !key.endsWith("[]") && key !== "next",
+    ([one, key]) => !oldMembers.has(`${one}.${key}`) && !key.endsWith("[]") && !isOfContainers(key),
   )) {
     const held = holdings.valuesOf(holder).filter(({ value }) => isSaved(value));
     const isLacked = held.length > 0 && held.every(({ value }) => !(field in Object(value)));
@@ -235,7 +242,7 @@ function checkNewFields(fit) {
       const container = name.slice(0, -2);
       if (holdings.valuesOf(container).length === 0 && !facts.variables.has(container)) continue;
       const isIndex =
-        facts.reads.has(name) &&
+        facts.reads.get(name)?.some(({ fallback }) => fallback === undefined) &&
         writes.some(
           (other) =>
             other.place === place &&
