@@ -94,7 +94,13 @@ function hasRooms(app) {
 
 /** Tries the release on the running matches. Throws unless all of them would move. */
 async function rehearse(app) {
-  const command = [join(dirname(manifestOf(app)), "bin/quorate.cjs"), "rehearse", app.pm_exec_path, "--", app.args ?? []];
+  const command = [
+    join(dirname(manifestOf(app)), "bin/quorate.cjs"),
+    "rehearse",
+    app.pm_exec_path,
+    "--",
+    app.args ?? [],
+  ];
   const child = spawn(process.execPath, [app.node_args ?? [], command].flat(2), {
     cwd: app.pm_cwd,
     env: { ...app.env, NODE_APP_INSTANCE: 0 },

@@ -20,13 +20,13 @@ function typed(fields, Class) {
 }
 const next = (fields) => (place.isNext ? fields : {});
 const Pet = typed({ name: "string" }, class Pet extends Schema {});
-const Item = typed({ ...next({ weight: "number" }), worth: "number", ...next({ pet: Pet }) }, class Item extends Schema {});
+const Item = typed(
+  { ...next({ weight: "number" }), worth: "number", ...next({ pet: Pet }) },
+  class Item extends Schema {},
+);
 const Wand = place.isNext && typed({ spell: "string" }, class Wand extends Item {});
 const Sword = typed({ edge: place.isBreaking ? "string" : "number" }, class Sword extends Item {});
-const State = typed(
-  { turn: "number", bag: { map: Item }, ...next({ shop: [Item] }) },
-  class State extends Schema {},
-);
+const State = typed({ turn: "number", bag: { map: Item }, ...next({ shop: [Item] }) }, class State extends Schema {});
 
 /** All that it has is in its typed state. */
 class Simple extends Room {

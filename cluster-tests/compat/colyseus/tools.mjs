@@ -352,7 +352,8 @@ await inProject("a release changes the schema, callbacks, timers and loaded data
   await project.run(["new.mjs"]).says(/listens/);
   const [byDate, ...byOthers] = await add(rooms.clocks);
   // The old process is older than the room, which is 5 s old. So a clock of the new process would be further off.
-  for (const ms of byOthers) assert.ok(Math.abs(ms - byDate) < 100, `${ms} ms by a clock, and ${byDate} ms by the date`);
+  for (const ms of byOthers)
+    assert.ok(Math.abs(ms - byDate) < 100, `${ms} ms by a clock, and ${byDate} ms by the date`);
   assert.equal(await add(rooms.grown), 7);
   await until(() => rooms.grown.state.heroes.get("ann").title === "xx");
   assert.deepEqual(rooms.grown.state.heroes.get("ann").toJSON(), { health: 7, title: "xx" });

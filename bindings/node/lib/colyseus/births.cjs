@@ -144,12 +144,14 @@ function mayRepeatWork({ callback, settings }, before, { program, facts }) {
   const text = isClosure ? textOf(target) : "";
   const reached = facts.reachedFrom(isClosure ? [...wordsIn(text)] : [target.name ?? target]);
   const writes = facts.writes.filter(
-    ({ place, home, node }) => reached.has(place) || (home.text.includes(text) && isClosure && text.includes(home.syntax.textOf(node))),
+    ({ place, home, node }) =>
+      reached.has(place) || (home.text.includes(text) && isClosure && text.includes(home.syntax.textOf(node))),
   );
   const oldWritten = new Set(before.written.map((name) => name.replace(/^this\./, "")));
   const endsByItself = settings[0] === "setTimeout" || reached.has("clear") || reached.has("clearInterval");
   return (
-    endsByItself && (before.places.some((place) => reached.has(place)) || writes.some(({ name }) => oldWritten.has(name)))
+    endsByItself &&
+    (before.places.some((place) => reached.has(place)) || writes.some(({ name }) => oldWritten.has(name)))
   );
 }
 

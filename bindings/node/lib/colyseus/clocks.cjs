@@ -25,7 +25,13 @@ const NS_PER_S = 1_000_000_000n;
 
 // A polyfill or a test may replace the global.
 const { performance } = require("node:perf_hooks");
-const real = { now: performance.now.bind(performance), timeOrigin: performance.timeOrigin, hrtime: process.hrtime.bigint, uptime: process.uptime, osUptime: os.uptime };
+const real = {
+  now: performance.now.bind(performance),
+  timeOrigin: performance.timeOrigin,
+  hrtime: process.hrtime.bigint,
+  uptime: process.uptime,
+  osUptime: os.uptime,
+};
 let isWrapped = false;
 /** The readings for the room that is being constructed. @type {Readings | undefined} */
 let expected;
@@ -59,9 +65,7 @@ class Clocks {
   /** @param {import("./graph/writer.cjs").SavedClass[]} classes those of the room's saved objects */
   includeLibraries(classes) {
     const names = new Set(classes.flatMap(({ libraries = [] }) => libraries.map(([name]) => name)));
-    this.#folders = [...names]
-      .filter((name) => !FRAMEWORK.test(name))
-      .map((name) => `/node_modules/${name}/`);
+    this.#folders = [...names].filter((name) => !FRAMEWORK.test(name)).map((name) => `/node_modules/${name}/`);
   }
 
   /**

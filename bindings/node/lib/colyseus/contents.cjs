@@ -263,7 +263,9 @@ class Contents {
     const { self, classes } = this;
     const variables = this.#tasks()
       .filter(({ key, callback }) => key && typeof callback === "function" && !boundOf(callback))
-      .flatMap(({ callback }) => (classes.program.names.has(callback) ? [] : classes.closures.describe(callback).variables))
+      .flatMap(({ callback }) =>
+        classes.program.names.has(callback) ? [] : classes.closures.describe(callback).variables,
+      )
       .filter(({ value }) => value !== self && value !== self.state)
       .map(({ name, value }) => /** @type {[string, any]} */ ([name, value]));
     const roots = [["this", self], ["this.state", self.state], ...new Map(variables)];

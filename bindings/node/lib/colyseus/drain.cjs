@@ -231,7 +231,13 @@ async function drain(match, onBeforeShutdown) {
     }
   }
   /** @type {Attempts} */
-  const attempts = { startedAt: performance.now(), refusals: new Map(), misfits: new Map(), isMisfit: false, isLate: false };
+  const attempts = {
+    startedAt: performance.now(),
+    refusals: new Map(),
+    misfits: new Map(),
+    isMisfit: false,
+    isLate: false,
+  };
   let blockedAt = Infinity;
   let hasStayed = false;
   // Stop trying once the game's `onBeforeShutdown` has run. It starts to end the match, which must not continue in

@@ -134,7 +134,8 @@ function counterpartOf(pairing, a) {
   const changes = [];
   for (const field of before.filter((one, at) => indexes[at] < 0 && !inherited.includes(one))) {
     const title = `the schema field ${name}.${field}`;
-    if (after.includes(field)) changes.push({ kind: "type", name: field, message: `${title} has another type or view` });
+    if (after.includes(field))
+      changes.push({ kind: "type", name: field, message: `${title} has another type or view` });
     else changes.push({ kind: "removed", name: field, message: `${title} is gone, and may live on elsewhere` });
   }
   return { name, number, fields, indexes, added, changes };

@@ -41,7 +41,11 @@ async function migrate({ room, plan, activity, internals }, reader, differences)
     .map(([name, value]) => [name, reader.get(value)]);
   reader.finish();
   const oldFields = reader.restored().find(({ value }) => value === room)?.names ?? [];
-  const values = Object.fromEntries([["state", room.state], ...oldVariables, ...oldFields.map((name) => [name, Reflect.get(room, name)])]);
+  const values = Object.fromEntries([
+    ["state", room.state],
+    ...oldVariables,
+    ...oldFields.map((name) => [name, Reflect.get(room, name)]),
+  ]);
   const variables = {};
   for (const [name, cells] of cellsByName) {
     const set = (/** @type {unknown} */ value) => cells.forEach((cell) => (cell.value = value));

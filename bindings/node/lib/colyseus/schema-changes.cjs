@@ -67,7 +67,12 @@ class SchemaChanges {
     for (const [ref, key] of this.#lent) {
       let value = Reflect.get(ref, key);
       const get = () => ((this.isRead = true), value);
-      Object.defineProperty(ref, key, { get, set: (other) => (value = other) });
+      Object.defineProperty(ref, key, {
+        get,
+        set(other) {
+          value = other;
+        },
+      });
     }
   }
 

@@ -113,9 +113,7 @@ class SecondProcess {
       clearInterval(alive);
       this.child.off("message", hear);
       if (!answer) this.child.kill("SIGKILL");
-      return (
-        answer ?? { error: `a second process with ${this.target} does not answer within ${ms / 1000} s` }
-      );
+      return answer ?? { error: `a second process with ${this.target} does not answer within ${ms / 1000} s` };
     };
     return (this.#last = this.#last.then(exchange));
   }

@@ -216,7 +216,10 @@ class Outside {
       const home = chain.length === 1 ? this.program.gameHomes.find(({ code }) => code === Class) : undefined;
       const members = [...Object.keys(value), ...Object.getOwnPropertyNames(Class?.prototype ?? {})];
       const named = members.filter((name) => name !== "constructor");
-      this.#areCollectors.set(Class, home !== undefined && isWriteOnly(home, named, this.fields, this.program.gameHomes));
+      this.#areCollectors.set(
+        Class,
+        home !== undefined && isWriteOnly(home, named, this.fields, this.program.gameHomes),
+      );
     }
     const isOfRoom = (/** @type {[any, any]} */ [, part]) =>
       this.#leadsToRoom(part) || (hasIdentity(part) && typeof part === "object" && this.program.isRoomData(part));

@@ -240,7 +240,9 @@ class Reader {
   require(name) {
     const value = this.#valueOfProgram(name);
     if (this.losses.has(value))
-      throw new Error(`the room has data in ${name.split("~")[0]}, which this release lacks or cannot tell from another`);
+      throw new Error(
+        `the room has data in ${name.split("~")[0]}, which this release lacks or cannot tell from another`,
+      );
     return value;
   }
 

@@ -234,7 +234,9 @@ function findEdited(home, { role, effects = [] }, oldForms, names) {
   const [node] = edited.length === 1 ? edited[0] : [];
   if (!node || !home.syntax.freeIn(node).every(({ name }) => home.isStable(name))) return undefined;
   const kept = effectsOf(home, node);
-  return effects.every((one) => kept.includes(one) || !names.includes(one)) ? home.syntax.functionText(node) : undefined;
+  return effects.every((one) => kept.includes(one) || !names.includes(one))
+    ? home.syntax.functionText(node)
+    : undefined;
 }
 
 module.exports = { Site, findClosure, findEdited };

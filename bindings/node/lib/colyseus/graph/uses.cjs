@@ -120,7 +120,8 @@ function useOf(home, start, depth = 0) {
       (calls.length > 0 && (isDiscarded(node) || (methods.at(-1) === "push" && node === outer(calls.at(-1) ?? node))));
   const field = node === outer(start) && role !== "init" ? targetOf(syntax, node) : "";
   // As in `const summary = metrics.summary(); log.info(summary.mean)`.
-  const isOnlyLogged = isLogged(node) || (role === "init" && further.length > 0 && further.every((one) => one.isLogged));
+  const isOnlyLogged =
+    isLogged(node) || (role === "init" && further.length > 0 && further.every((one) => one.isLogged));
   const lookups = [node, ...calls.filter((call) => TAKES.has(calleeOf(call)))];
   return {
     home,

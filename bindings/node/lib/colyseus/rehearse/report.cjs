@@ -73,7 +73,8 @@ function reportOf(outcomes, warnings) {
     lines.push(...migrateFor(all));
   }
   const failed = outcomes.filter(faultOf).length;
-  const verdict = failed > 0 ? `${failed} of ${rooms(outcomes.length)} would end or break` : "every movable room would move";
+  const verdict =
+    failed > 0 ? `${failed} of ${rooms(outcomes.length)} would end or break` : "every movable room would move";
   lines.push(...[...new Set(warnings)].map((text) => `note: ${text}`));
   lines.push(outcomes.length > 0 ? verdict : "the fleet has no movable room now, so nothing was tried");
   return { text: lines.join("\n"), isGood: failed === 0 };

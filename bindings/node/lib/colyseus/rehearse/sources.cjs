@@ -7,7 +7,7 @@ const { spawnSync } = require("node:child_process");
 const { mkdtempSync, rmSync } = require("node:fs");
 const { tmpdir } = require("node:os");
 const { join } = require("node:path");
-const { Node } = require("../../../index.cjs");
+const { Node: UntypedNode } = require("../../node.cjs");
 const { PROCESSES } = require("../processes.cjs");
 const { PREFIX, unpack } = require("../saves.cjs");
 const { within } = require("../wait.cjs");
@@ -19,6 +19,7 @@ const LISTINGS = "roomcaches";
 const BACKUP_CLUSTER = "rehearsal";
 
 /** @typedef {import("./samples.cjs").Sample} Sample */
+/** @typedef {import("../../../index.js").Node} Node */
 /** @typedef {import("../../../index.js").NodeOptions} NodeOptions */
 
 /** Runs a command of `quorate`. Returns its error, or undefined if it succeeds. @param {string[]} words */
@@ -63,7 +64,8 @@ async function samplesIn(node) {
 
 /** @param {NodeOptions} options @param {string} missing the error if the node does not get ready */
 async function readWith(options, missing) {
-  const node = new Node(options);
+  /** @type {Node} */
+  const node = /** @type {any} */ (new UntypedNode(options));
   try {
     const isReady = node.ready().then(() => true);
     if (!(await within(isReady, JOIN_MAX_MS))) throw new Error(missing);
@@ -85,7 +87,8 @@ function samplesOfFleet({ options, variables }) {
   // Without a copy of the state, the fleet need not transfer it.
   const settings = [...(query?.split("&") ?? []).filter((one) => !/^(copy|vote)=/.test(one)), "copy=never"];
   delete process.env.QUORATE_DATA_DIR;
-  const missing = "no running fleet has answered. Run this as the game's user and with its QUORATE_URL, or give --backup";
+  const missing =
+    "no running fleet has answered. Run this as the game's user and with its QUORATE_URL, or give --backup";
   // A node that meets others by the cluster's name alone cannot be told to only join, or to take no vote.
   const isLocal = !url && !seeds;
   if (isLocal && errorOf("status", "--cluster", cluster) !== undefined) throw new Error(missing);
@@ -102,8 +105,12 @@ async function samplesOfBackup(file) {
     process.env.QUORATE_RENDEZVOUS = folder;
     const error = errorOf("restore", "--cluster", BACKUP_CLUSTER, "--", file);
     if (error !== undefined) throw new Error(`the backup cannot be opened: ${error}`);
-    const samples = await readWith({ cluster: BACKUP_CLUSTER }, `the backup has not opened within ${JOIN_MAX_MS / 1000} s`);
-    if (samples.length === 0) throw new Error(`${file} has no room. Saved rooms expire an hour after a backup was taken`);
+    const samples = await readWith(
+      { cluster: BACKUP_CLUSTER },
+      `the backup has not opened within ${JOIN_MAX_MS / 1000} s`,
+    );
+    if (samples.length === 0)
+      throw new Error(`${file} has no room. Saved rooms expire an hour after a backup was taken`);
     return samples;
   } finally {
     rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
