@@ -310,10 +310,15 @@ await inProject("a release changes the schema, callbacks, timers and loaded data
       add() { return read().map((now, at) => now - this.began[at]); }
     }
     const Hero = schema({ «|armour: t.number(),» health: t.«uint8|float32»(), title: t.string() });
-    const Party = schema({ «mood: t.string(),|» heroes: t.map(Hero) });
+    const Party = schema({ heroes: t.map(Hero) });
     class Grown extends Room {
       onCreate() { this.state = new Party(); this.state.heroes.set("ann", new Hero({ health: 9, title: "" })); ${ADDS} }
       add() { const hero = this.state.heroes.get("ann"); hero.title += "x"; return --hero.health; }
+    }
+    const Mood = schema({ «weather: t.string(),|» cheer: t.number() });
+    class Shrunk extends Room {
+      onCreate() { this.state = new Mood({ «weather: "rain",|» cheer: 0 }); ${ADDS} }
+      add() { return ++this.state.cheer; }
     }
     const Table = schema({ «coins|gold»: t.number(), round: t.«string|number»() });
     class Migrated extends Room {
@@ -341,8 +346,8 @@ await inProject("a release changes the schema, callbacks, timers and loaded data
       onCreate() { this.prices = JSON.parse('{ "sword": «1|100» }'); this.seed = Math.random(); this.sold = 0; ${ADDS} }
       add() { return ++this.sold; }
     }
-    const ROOMS = { clocks: [Clocks], grown: [Grown], migrated: [Migrated, { «|migrate» }], shop: [Shop] };`;
-  const { old, rooms } = await startOld(project, source, ["clocks", "grown", "migrated", "shop"]);
+    const ROOMS = { clocks: [Clocks], grown: [Grown], shrunk: [Shrunk], migrated: [Migrated, { «|migrate» }], shop: [Shop] };`;
+  const { old, rooms } = await startOld(project, source, ["clocks", "grown", "shrunk", "migrated", "shop"]);
   for (const room of Object.values(rooms)) await add(room);
   const next = await project.run(["new.mjs"], { PORT: await freePort() }).says(/listens/);
   old.kill("SIGTERM");
@@ -358,6 +363,8 @@ await inProject("a release changes the schema, callbacks, timers and loaded data
   await until(() => rooms.grown.state.heroes.get("ann").title === "xx");
   assert.deepEqual(rooms.grown.state.heroes.get("ann").toJSON(), { health: 7, title: "xx" });
   assert.deepEqual(await add(rooms.migrated), [2, 3, 1, ["removed coins", "timer ", "timer close", "type round"]]);
+  assert.equal(await add(rooms.shrunk), 2);
+  await until(() => rooms.shrunk.state.cheer === 2);
   assert.equal(await add(rooms.shop), 2);
   assert.match(warnings(next).join("\n"), /'shop' keeps its saved this.prices.sword, although/);
 });

@@ -123,7 +123,9 @@ class Pairing {
 function counterpartOf(pairing, a) {
   const { old, now, pairs } = pairing;
   const { fields, parent = -1 } = old[a];
-  const name = old[a].name || "the state";
+  // `schema()` gives this name to a class without one.
+  const isNamed = !["", "klass"].includes(old[a].name);
+  const name = isNamed ? old[a].name : "schema object";
   const number = pairs.get(a) ?? -1;
   if (number < 0) return { name, number, fields, indexes: [], added: [], changes: [] };
   const [before, after] = [namesOf(fields), namesOf(now[number].fields)];
@@ -133,7 +135,7 @@ function counterpartOf(pairing, a) {
   /** @type {Change[]} */
   const changes = [];
   for (const field of before.filter((one, at) => indexes[at] < 0 && !inherited.includes(one))) {
-    const title = `the schema field ${name}.${field}`;
+    const title = `the schema field ${isNamed ? `${name}.` : ""}${field}`;
     if (after.includes(field))
       changes.push({ kind: "type", name: field, message: `${title} has another type or view` });
     else changes.push({ kind: "removed", name: field, message: `${title} is gone, and may live on elsewhere` });
