@@ -12,7 +12,7 @@ import { existsSync, mkdtempSync, realpathSync, rmSync } from "node:fs";
 import { createRequire } from "node:module";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
-import { delimiter, dirname, join } from "node:path";
+import { basename, delimiter, dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 
@@ -35,6 +35,8 @@ function loadPm2() {
   return require(require.resolve("pm2", { paths }));
 }
 
+const interpreterOf = (app) => (app.exec_interpreter === "node" ? process.execPath : app.exec_interpreter);
+
 async function freePort() {
   const probe = createServer().listen(0);
   await once(probe, "listening");
@@ -54,7 +56,7 @@ async function tryRelease(app) {
     QUORATE_STORE: "",
     QUORATE_RENDEZVOUS: folder,
   };
-  const interpreter = app.exec_interpreter === "node" ? process.execPath : app.exec_interpreter;
+  const interpreter = interpreterOf(app);
   const words = [
     interpreter === "none" ? [] : [interpreter, app.node_args ?? []],
     app.pm_exec_path,
@@ -88,8 +90,9 @@ function hasRooms(app) {
   } catch {
     return false;
   }
-  if (app.exec_interpreter !== "node") console.log(`no rehearsal, because the app runs on ${app.exec_interpreter}`);
-  return app.exec_interpreter === "node";
+  const isNode = /^node(js|\.exe)?$/.test(basename(app.exec_interpreter));
+  if (!isNode) console.log(`no rehearsal, because the app runs on ${app.exec_interpreter}`);
+  return isNode;
 }
 
 /** Tries the release on the running matches. Throws unless all of them would move. */
@@ -101,7 +104,7 @@ async function rehearse(app) {
     "--",
     app.args ?? [],
   ];
-  const child = spawn(process.execPath, [app.node_args ?? [], command].flat(2), {
+  const child = spawn(interpreterOf(app), [app.node_args ?? [], command].flat(2), {
     cwd: app.pm_cwd,
     env: { ...app.env, NODE_APP_INSTANCE: 0 },
     stdio: ["ignore", "inherit", "inherit"],

@@ -26,6 +26,7 @@ const Item = typed(
 );
 const Wand = place.isNext && typed({ spell: "string" }, class Wand extends Item {});
 const Sword = typed({ edge: place.isBreaking ? "string" : "number" }, class Sword extends Item {});
+const edge = (number) => (place.isBreaking ? String(number) : number);
 const State = typed({ turn: "number", bag: { map: Item }, ...next({ shop: [Item] }) }, class State extends Schema {});
 
 /** All that it has is in its typed state. */
@@ -36,7 +37,7 @@ class Simple extends Room {
     this.state = new State().assign({
       turn: 0,
       bag: new MapSchema(),
-      ...next({ shop: new ArraySchema(new Sword().assign({ worth: 255, edge: 1 })) }),
+      ...next({ shop: new ArraySchema(new Sword().assign({ worth: 255, edge: edge(1) })) }),
     });
     this.onMessage("turn", (client) => client.send("turned", { ...this.turn(), pid: process.pid }));
   }
@@ -48,7 +49,7 @@ class Simple extends Room {
       `sword ${turn}`,
       new Sword().assign({
         worth: turn,
-        edge: 2 * turn,
+        edge: edge(2 * turn),
         ...next({ weight: 255, pet: new Pet().assign({ name: "cat" }) }),
       }),
     );

@@ -29,7 +29,7 @@ const Player = fields(class extends Schema {}, {
 view()(Player.prototype, "hand");
 view(2)(Player.prototype, "plan");
 const State = fields(class extends Schema {}, {
-  ...(place.isNextSchema && { title: "string" }),
+  title: place.isNextSchema ? "boolean" : "string",
   tick: "number",
   players: { map: Player },
   shots: { map: Spot },
