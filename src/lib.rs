@@ -36,60 +36,41 @@
 //! In the repository, `docs/rust.md` is the guide, `config/node.toml` explains each key of
 //! [`Config`], and `examples/four-in-a-row` is a whole game.
 
-// The API docs show only what a game needs. Hidden modules stay public for compatibility, and
-// `cfg_attr` lets Clippy still check their docs.
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod adapters;
 #[cfg(feature = "admin")]
 #[doc(hidden)]
 pub mod admin;
 mod api;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod bridge;
-#[doc(hidden)]
-pub mod bucket;
-#[doc(hidden)]
-pub mod codec;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod command;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod consensus;
-#[cfg(test)]
-mod diagram;
-#[doc(hidden)]
-pub mod host;
-pub mod ids;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod keyspace;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod membership;
+mod base;
+mod cluster;
+mod data;
+mod disk;
+mod net;
 pub mod node;
-mod ordered;
-pub mod presence;
-pub mod pubsub;
-#[doc(hidden)]
-pub mod rdb;
-pub mod rendezvous;
-#[doc(hidden)]
-pub mod resp;
-mod rooms;
+mod raft;
+mod server;
+
+// The paths that were released. The API docs show only what a game needs: hidden modules stay
+// public for compatibility, and `cfg_attr` lets Clippy still check their docs.
+pub use self::api::presence;
+pub use self::base::{codec, ids, time, variables};
+pub use self::data::{command, keyspace, lua as scripts, rdb, resp};
+pub use self::disk::{locks as host, log as storage, object_store as bucket};
+pub use self::net::{gossip as membership, pubsub, transport, tunnel};
+#[doc(inline)]
+pub use self::node::rendezvous;
+pub use self::server::migration as bridge;
+
+/// The listeners through which other programs use a node.
 #[cfg_attr(not(clippy), doc(hidden))]
-pub mod scripts;
-#[doc(hidden)]
-pub mod storage;
-mod task;
-mod testbed;
-#[cfg(test)]
-mod tidy;
-#[cfg(test)]
-mod tier;
+pub mod adapters {
+    pub use crate::server::{PortError, Ports, PrivateRedis, Tls, http, resp};
+}
+
+/// Raft consensus: one order of writes, linearizable reads on every node, and the choice of voters.
 #[cfg_attr(not(clippy), doc(hidden))]
-pub mod time;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod transport;
-pub mod tunnel;
-#[doc(hidden)]
-pub mod variables;
+pub mod consensus {
+    pub use crate::cluster::*;
+}
 
 pub use self::api::room;
 #[doc(hidden)]

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
-use crate::ids::Label;
+use crate::base::ids::Label;
 
 const NODE_SELECTION_HELP: &str = "Without --http, --url or --cluster, this asks the fleet of QUORATE_URL. Without that variable it asks \
     http://127.0.0.1:7380, and if nothing listens there, the one cluster that runs on this machine.";

@@ -12,9 +12,9 @@ use super::arguments::{Backup, Format};
 use super::connection::Connection;
 use super::fleet::NodePreference;
 use super::target::Environment;
+use crate::data::rdb::{self, FileReader};
+use crate::disk::log::{BackupFile, open_foreign};
 use crate::node::operator::Request;
-use crate::rdb::{self, FileReader};
-use crate::storage::{BackupFile, open_foreign};
 
 const EXPIRING_FIELDS_NOTE: &str = "It has hash fields that expire, which need Redis 7.4 or later. For Valkey, use --format valkey.\n";
 

@@ -5,7 +5,7 @@
 use super::arguments::Doctor;
 use super::target::{self, Environment, Target};
 use super::{Failure, answer, runtime};
-use crate::rendezvous::{OWN_ADDRESS, Verdict, examine};
+use crate::node::rendezvous::{OWN_ADDRESS, Verdict, examine};
 
 pub(super) fn doctor(arguments: &Doctor) -> Result<(), Failure> {
     let url = arguments.url.as_deref().or(arguments.flag.as_deref());

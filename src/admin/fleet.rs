@@ -16,13 +16,13 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::target::Target;
 use super::{Failure, plain};
-use crate::membership::resolve_all;
+use crate::base::ordered::OrdSet;
+use crate::net::gossip::resolve_all;
+use crate::net::transport::{Incoming, Remote, Transport};
+use crate::net::tunnel::{ByteStream, Tunnels};
 use crate::node::config::Url;
 use crate::node::operator::{OPERATOR_NAME, Request, SERVICE, exchange};
-use crate::ordered::OrdSet;
-use crate::rendezvous::{self, guest_transport, lookup};
-use crate::transport::{Incoming, Remote, Transport};
-use crate::tunnel::{ByteStream, Tunnels};
+use crate::node::rendezvous::{self, guest_transport, lookup};
 
 /// Timeout for each read of a response body.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);

@@ -15,10 +15,10 @@ use ureq::{Agent, Body};
 use super::arguments::HttpAccess;
 use super::https::Https;
 use super::{Failure, plain, token};
-use crate::adapters::http::token::HEADER as TOKEN_HEADER;
+use crate::net::transport::tls_client::TlsClient;
 use crate::node::config::Password;
 use crate::node::operator::Request;
-use crate::transport::tls_client::TlsClient;
+use crate::server::http::token::HEADER as TOKEN_HEADER;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -11,8 +11,8 @@ use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport, TransportAdapter,
 };
 
-use crate::transport::tls_blocking::BlockingTls;
-use crate::transport::tls_client::TlsClient;
+use crate::net::transport::tls_blocking::BlockingTls;
+use crate::net::transport::tls_client::TlsClient;
 
 const BUFFER_BYTES: usize = 128 * 1024;
 

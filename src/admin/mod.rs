@@ -25,10 +25,10 @@ use clap::Parser;
 
 pub use self::arguments::{Backup, Command, Doctor, Keygen, Recover, Restore, Status};
 pub use self::chaos::Chaos;
+use crate::net::transport::Secret;
 use crate::node::StartError;
 use crate::node::config::Url;
-use crate::rendezvous;
-use crate::transport::Secret;
+use crate::node::rendezvous;
 
 /// The reason a command failed.
 #[derive(Debug)]

@@ -9,10 +9,10 @@ use std::path::Path;
 use super::arguments::Restore;
 use super::target::{self, Environment};
 use super::{Failure, answer, runtime};
-use crate::adapters::Ports;
-use crate::keyspace::Keyspace;
+use crate::data::keyspace::Keyspace;
 use crate::node::Config;
-use crate::rendezvous::{Options, lookup};
+use crate::node::rendezvous::{Options, lookup};
+use crate::server::Ports;
 
 impl Restore {
     /// Runs the command and prints its output. Blocks, so do not call it on a Tokio runtime.
@@ -78,7 +78,7 @@ impl Restore {
 fn read_config(path: &Path) -> Result<Config, Failure> {
     let invalid = |reason: &dyn Display| Failure::Usage(format!("{}: {reason}", path.display()));
     let bytes = std::fs::read(path).map_err(|error| invalid(&error))?;
-    let text = crate::codec::text::decode(&bytes).map_err(|error| invalid(&error))?;
+    let text = crate::base::codec::text::decode(&bytes).map_err(|error| invalid(&error))?;
     let (mut config, _) = Ports::read(&text).map_err(|error| invalid(&error))?;
     config.cluster.locate_users(path);
     Ok(config)

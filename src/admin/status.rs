@@ -13,8 +13,8 @@ use super::connection::Connection;
 use super::fleet::{NodePreference, is_light};
 use super::target::Environment;
 use super::{Failure, answer, plain};
+use crate::base::ordered::OrdMap;
 use crate::node::operator::Request;
-use crate::ordered::OrdMap;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Above this many light nodes, the table has a row for each host. It is also the most such rows.

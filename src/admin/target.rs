@@ -5,10 +5,10 @@
 use std::path::PathBuf;
 
 use super::Failure;
-use crate::ids::Label;
+use crate::base::ids::Label;
+use crate::base::variables;
 use crate::node::config::Url;
-use crate::rendezvous::lookup::{LocalCluster, SecretInfo, running_clusters};
-use crate::variables;
+use crate::node::rendezvous::lookup::{LocalCluster, SecretInfo, running_clusters};
 
 /// A command's inputs other than its flags.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ impl Environment {
         let url = url.filter(|text| !text.trim().is_empty());
         // Without the folder in which this machine's processes meet, there are no local clusters to
         // find.
-        let folder = crate::rendezvous::default_folder().unwrap_or_default();
+        let folder = crate::node::rendezvous::default_folder().unwrap_or_default();
         Self { url, folder, http: "http://127.0.0.1:7380".to_owned() }
     }
 }

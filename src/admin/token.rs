@@ -7,7 +7,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 
 use ureq::http::Uri;
 
-use crate::adapters::http::token::LABEL;
+use crate::server::http::token::LABEL;
 
 const FILE_BYTES_MAX: u64 = 256;
 

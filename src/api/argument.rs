@@ -9,8 +9,8 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::{Error, Json, Result};
-use crate::command::StreamId;
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::data::command::StreamId;
 
 /// A single command argument, such as a key, field or value. Implemented for strings, bytes,
 /// numbers, `bool` and [`Json`].

@@ -11,10 +11,10 @@ use futures_util::future::BoxFuture;
 
 use super::start::{Discovery, Preference, read_config_file};
 use super::{Error, ErrorKind, Result, TickHandle};
-use crate::adapters::{Ports, Tls};
 use crate::node::config::Url;
+use crate::node::rendezvous;
 use crate::node::{Config, Node};
-use crate::rendezvous;
+use crate::server::{Ports, Tls};
 
 /// Configures and starts a [`Node`]. Invalid options are reported by [`Builder::start`].
 ///

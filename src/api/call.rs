@@ -8,8 +8,8 @@ use futures_util::future::BoxFuture;
 
 use super::job::Job;
 use super::{Effect, Error, ErrorKind, FromValue, Result, Value};
-use crate::command::{Command, Operation, Reply, Request, ScriptCommand};
-use crate::consensus::Receipt;
+use crate::cluster::Receipt;
+use crate::data::command::{Command, Operation, Reply, Request, ScriptCommand};
 use crate::node::{Consistency, Node};
 
 pub(super) type ReplyDecoder<T> = Box<dyn FnOnce(Reply) -> Result<T> + Send>;

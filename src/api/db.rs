@@ -6,12 +6,12 @@ use bytes::Bytes;
 
 use super::argument::encode_args;
 use super::{Arg, Args, Call, Error, ErrorKind, FromValue, Result};
-use crate::command::entry::{Binding, DATABASES};
-use crate::command::reply::Message;
-use crate::command::settings::Setting;
-use crate::command::{self, Command, Operation, PublishCommand, table};
+use crate::data::command::entry::{Binding, DATABASES};
+use crate::data::command::reply::Message;
+use crate::data::command::settings::Setting;
+use crate::data::command::{self, Command, Operation, PublishCommand, table};
+use crate::net::pubsub::{Draft, Kind};
 use crate::node::{Consistency, Node};
-use crate::pubsub::{Draft, Kind};
 
 /// The shared state and messages of a cluster, with Redis' commands as typed calls. Cheap to clone.
 ///

@@ -4,9 +4,11 @@
 
 use std::fmt::Display;
 
+use crate::data::command;
+use crate::net::pubsub::{self, RequestError};
+use crate::net::tunnel;
+use crate::node::rendezvous;
 use crate::node::{self, ClaimError, StartError};
-use crate::pubsub::{self, RequestError};
-use crate::{command, rendezvous, tunnel};
 
 /// A result with quorate's [`Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;

@@ -13,8 +13,8 @@ use futures_util::{FutureExt, Stream};
 use tokio::sync::mpsc::error::TryRecvError;
 
 use super::{Arg, Db, Error, ErrorKind, FromValue, Result, Value, job};
-use crate::command::{self, Command};
-use crate::keyspace::follow::FieldChange;
+use crate::data::command::{self, Command};
+use crate::data::keyspace::follow::FieldChange;
 use crate::node::Node;
 use crate::node::follow::{Page, PageKind, PageReceiver};
 

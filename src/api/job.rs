@@ -9,11 +9,11 @@ use futures_util::FutureExt;
 use tokio::time::{sleep, timeout};
 
 use super::{Effect, Error, ErrorKind, Result};
-use crate::command::reply::Message;
-use crate::command::{Command, Operation, PublishCommand, Reply, Request};
-use crate::consensus::Receipt;
+use crate::cluster::Receipt;
+use crate::data::command::reply::Message;
+use crate::data::command::{Command, Operation, PublishCommand, Reply, Request};
+use crate::net::pubsub::Kind;
 use crate::node::{self, Consistency, Interrupt, Node};
-use crate::pubsub::Kind;
 
 /// One command or transaction that is ready to be sent.
 #[derive(Debug)]

@@ -15,10 +15,12 @@ mod db;
 mod error;
 mod follower;
 mod job;
+pub mod presence;
 pub mod room;
 mod singleton;
 pub mod start;
 mod subscription;
+pub(crate) mod testbed;
 pub mod testing;
 #[cfg(test)]
 mod tests;

@@ -5,10 +5,11 @@ use std::path::Path;
 
 use futures_util::future::BoxFuture;
 
-use crate::adapters::{Ports, http};
+use crate::base::codec;
 use crate::node::config::{self, File, Url};
+use crate::node::rendezvous;
 use crate::node::{Config, Node};
-use crate::{codec, rendezvous};
+use crate::server::{Ports, http};
 
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 

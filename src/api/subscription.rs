@@ -15,7 +15,7 @@ use futures_util::future::BoxFuture;
 
 use super::argument::encode_args;
 use super::{Args, Db, Error, ErrorKind, FromValue, Result, Value, job};
-use crate::pubsub::{self, Cause, Delivery, Kind, Lost, Policy, Subscriber};
+use crate::net::pubsub::{self, Cause, Delivery, Kind, Lost, Policy, Subscriber};
 
 type ReceiveResult = Result<Delivery, pubsub::Error>;
 

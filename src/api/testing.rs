@@ -30,14 +30,14 @@ use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{Instant, sleep};
 
 use super::{Error, ErrorKind, Result};
-use crate::host::{MemoryHost, Place};
+use crate::api::testbed::{Testbed, check_size, settled_leader};
+use crate::base::task;
+use crate::base::time::Clock;
+use crate::disk::locks::{MemoryHost, Place};
+use crate::net::transport::Socket;
 use crate::node::config::Url;
+use crate::node::rendezvous::assemble_in_fleet;
 use crate::node::{Config, Node, Parts};
-use crate::rendezvous::assemble_in_fleet;
-use crate::task;
-use crate::testbed::{Testbed, check_size, settled_leader};
-use crate::time::Clock;
-use crate::transport::Socket;
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -12,11 +12,11 @@ use tokio::time::timeout;
 
 use super::job::{self, Job};
 use super::{Call, Db, Effect, Error, ErrorKind, Result};
-use crate::codec;
-use crate::command::Reply;
-use crate::consensus::Receipt;
+use crate::base::codec;
+use crate::base::task;
+use crate::cluster::Receipt;
+use crate::data::command::Reply;
 use crate::node::Node;
-use crate::task;
 
 /// Limit on the total size of calls that await a reply.
 const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;

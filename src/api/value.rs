@@ -11,8 +11,8 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use super::{Error, ErrorKind, Result};
-use crate::command::{Reply, StreamId};
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::data::command::{Reply, StreamId};
 
 /// A reply of any shape.
 #[derive(Clone, Debug, PartialEq)]

@@ -34,19 +34,19 @@ use super::store::StoreSetup;
 use super::{
     Config, Inner, Node, StartError, events, features, gossip, lifecycle, messages, overview,
 };
-use crate::command::Level;
-use crate::consensus::witness::Witness;
-use crate::consensus::{self, Backup, CopyMode, Store, Timing, Voting};
-use crate::host::{self, Host, Place};
-use crate::ids::{NodeId, Placement};
-use crate::keyspace::Limits;
-use crate::membership::{Facts, Membership, Own};
-use crate::pubsub::PubSub;
-use crate::storage::{self, Disk, RealDisk};
-use crate::task;
-use crate::time::Clock;
-use crate::transport::{Class, Identity, Inbound, Incoming, Socket, Transport};
-use crate::variables;
+use crate::base::ids::{NodeId, Placement};
+use crate::base::task;
+use crate::base::time::Clock;
+use crate::base::variables;
+use crate::cluster::witness::Witness;
+use crate::cluster::{self, Backup, CopyMode, Store, Timing, Voting};
+use crate::data::command::Level;
+use crate::data::keyspace::Limits;
+use crate::disk::locks::{self, Host, Place};
+use crate::disk::log::{self, Disk, RealDisk};
+use crate::net::gossip::{Facts, Membership, Own};
+use crate::net::pubsub::PubSub;
+use crate::net::transport::{Class, Identity, Inbound, Incoming, Socket, Transport};
 
 /// A node's external dependencies, which a simulation can replace.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl Node {
     /// Starts a node that bootstraps a cluster, joins one through its seeds, or waits for
     /// `cluster.bootstrap_expect` nodes; see [`Node::ready`].
     ///
-    /// Unlike [`rendezvous::start`](crate::rendezvous::start), this ignores `QUORATE_URL` and
+    /// Unlike [`rendezvous::start`](crate::node::rendezvous::start), this ignores `QUORATE_URL` and
     /// `QUORATE_STORE`. Under `quorate chaos`, a node with seeds or credentials joins the test fleet.
     ///
     /// # Errors
@@ -94,7 +94,7 @@ impl Node {
     ) -> Result<Self, StartError> {
         config.check()?;
         let open = || config.node.data_dir.as_deref().map(RealDisk::open).transpose();
-        let disk = retry_while_held(storage::Error::is_in_use, open).await?;
+        let disk = retry_while_held(log::Error::is_in_use, open).await?;
         let disk = disk.map(|disk| -> Arc<dyn Disk> { Arc::new(disk) });
         let (socket, machine) = fleet_parts.unzip();
         let socket = socket.map_or_else(|| Socket::bind(config.node.listen), Ok)?;
@@ -151,13 +151,13 @@ impl Node {
         let offer =
             features::local_offer(&config, is_simulated, check_copy(&config, is_durable, copy)?);
         let (fleet, others) = init_fleet(&mut config, &locks, machine, (is_durable, is_simulated));
-        let parts = crate::transport::Parts { socket, rng_seed: next_seed() };
+        let parts = crate::net::transport::Parts { socket, rng_seed: next_seed() };
         let (transport, incoming) =
             Transport::start(config.transport.clone(), credentials, identity, parts).await?;
         transport.set_capabilities(offer.capabilities(Level::V0_2, &offer.configured, false));
         let (placement, facts) = describe_node(&config, &name, &transport, others);
         let membership = start_gossip(&config, &transport, generation, facts).await?;
-        let parts = consensus::Parts {
+        let parts = cluster::Parts {
             config: config.consensus.clone(),
             timing: Timing::from_settings(&offer.configured),
             voting: Voting::from_settings(&offer.configured),
@@ -180,7 +180,7 @@ impl Node {
             notify_bits: AtomicU16::new(config.node.notify_keyspace_events.bits()),
             notify_lock: Mutex::new(()),
             patterns: Patterns::new(&config.bind),
-            tunnels: crate::tunnel::Tunnels::new(transport.clone()),
+            tunnels: crate::net::tunnel::Tunnels::new(transport.clone()),
             local_claims: super::local_claims::LocalClaims::default(),
             dumps: Dumps::new(dump_path(&config, fleet.folder.as_deref(), id), wall.clone()),
             rooms: tokio::sync::Mutex::default(),
@@ -346,8 +346,8 @@ async fn retry_while_held<T, E>(
     }
 }
 
-const fn is_lock_held(error: &host::Error) -> bool {
-    matches!(error, host::Error::Held { .. })
+const fn is_lock_held(error: &locks::Error) -> bool {
+    matches!(error, locks::Error::Held { .. })
 }
 
 /// Acquires the node's lock. An unusable folder is an error only if `node.lock_dir` is set.
@@ -356,9 +356,9 @@ fn lock_node(
     locks: &Place,
     id: NodeId,
     is_durable: bool,
-) -> Result<Host, host::Error> {
+) -> Result<Host, locks::Error> {
     match locks.hold(id, is_durable) {
-        Err(error @ (host::Error::Folder { .. } | host::Error::Unsafe { .. }))
+        Err(error @ (locks::Error::Folder { .. } | locks::Error::Unsafe { .. }))
             if config.node.lock_dir.is_none() =>
         {
             tracing::warn!(%error, "cannot hold a lock file, so other processes cannot prove this one dead if it crashes");
@@ -377,7 +377,7 @@ async fn read_backup(config: &Config, setup: &StoreSetup) -> Result<Option<Backu
         return Ok(Some(backup));
     }
     let read = task::spawn_blocking(move || Backup::read(&path, limits)).await;
-    Ok(Some(read.map_err(|_| StartError::Consensus(consensus::Error::Stopped))??))
+    Ok(Some(read.map_err(|_| StartError::Consensus(cluster::Error::Stopped))??))
 }
 
 const fn limits(config: &Config) -> Limits {
@@ -392,7 +392,7 @@ async fn open_store(disk: Option<Arc<dyn Disk>>, new_id: NodeId) -> Result<Store
         return Ok(Store::open(disk, new_id)?);
     }
     let opened = task::spawn_blocking(move || Store::open(disk, new_id)).await;
-    Ok(opened.map_err(|_| storage::Error::Ended)??)
+    Ok(opened.map_err(|_| log::Error::Ended)??)
 }
 
 fn describe_node(

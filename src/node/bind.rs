@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Command, made};
+use crate::data::command::{Command, made};
 
 /// A `[[bind]]` rule: data written to matching keys is removed when its writer ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,9 +4,9 @@
 
 use super::bind::{BindTo, Patterns};
 use super::{Error, Node};
-use crate::command::entry::Binding;
-use crate::command::{Command, Operation, Reply, Request, ScriptCommand};
-use crate::consensus::Client;
+use crate::cluster::Client;
+use crate::data::command::entry::Binding;
+use crate::data::command::{Command, Operation, Reply, Request, ScriptCommand};
 
 /// A node handle whose writes are removed when this process's session ends.
 ///

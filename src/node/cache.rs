@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::Node;
-use crate::command::{ClusterCommand, Command, Operation, Request};
-use crate::consensus::Tracker;
-use crate::time::beat;
+use crate::base::time::beat;
+use crate::cluster::Tracker;
+use crate::data::command::{ClusterCommand, Command, Operation, Request};
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 const POLICY_POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -10,9 +10,9 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use super::{ClaimError, Node};
-use crate::codec;
-use crate::ids::{NodeId, Placement};
-use crate::time::beat;
+use crate::base::codec;
+use crate::base::ids::{NodeId, Placement};
+use crate::base::time::beat;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -15,11 +15,11 @@ use tokio::time::Instant;
 use super::local_claims::PendingClaim;
 use super::queries::Query;
 use super::{Error, Node};
-use crate::command::claim::Delta;
-use crate::command::settings::Setting;
-use crate::command::{self, ClaimCommand, Command, Level, Reply};
-use crate::ids::NodeId;
-use crate::keyspace::merge::MARKER_PREFIX;
+use crate::base::ids::NodeId;
+use crate::data::command::claim::Delta;
+use crate::data::command::settings::Setting;
+use crate::data::command::{self, ClaimCommand, Command, Level, Reply};
+use crate::data::keyspace::merge::MARKER_PREFIX;
 
 /// An error from a claim operation. The message starts with a Redis-style error code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -23,10 +23,10 @@ use tokio::time::timeout;
 
 use super::Node;
 use super::ports::NodesWithClients;
-use crate::codec;
-use crate::consensus::SessionPeers;
-use crate::ids::NodeId;
-use crate::tunnel::{self, ByteStream, Listener};
+use crate::base::codec;
+use crate::base::ids::NodeId;
+use crate::cluster::SessionPeers;
+use crate::net::tunnel::{self, ByteStream, Listener};
 
 const SERVICE: &[u8] = b"quorate.clients";
 const QUERY_BYTES_MAX: u64 = 256 * 1024;

@@ -10,9 +10,9 @@ use tokio::time::{Instant, sleep};
 
 use super::Node;
 use super::life::LifeEvent;
-use crate::ids::NodeId;
-use crate::membership::{Facts, State};
-use crate::time::timeouts;
+use crate::base::ids::NodeId;
+use crate::base::time::timeouts;
+use crate::net::gossip::{Facts, State};
 
 /// Gossip fact set by a draining node whose configuration allows it to vote.
 const DRAIN_FACT: &str = "drains";

@@ -15,12 +15,12 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::{Config, Error, Node};
-use crate::host;
-use crate::ids::NodeId;
-use crate::keyspace::Keyspace;
-use crate::rdb::FileWriter;
-use crate::task;
-use crate::time::{Clock, Timestamp};
+use crate::base::ids::NodeId;
+use crate::base::task;
+use crate::base::time::{Clock, Timestamp};
+use crate::data::keyspace::Keyspace;
+use crate::data::rdb::FileWriter;
+use crate::disk::locks;
 
 #[derive(Debug)]
 pub(crate) struct Dumps {
@@ -136,8 +136,8 @@ fn is_own_dump(start: &[u8]) -> bool {
 /// Writes an owner-only file, and renames it into place once it is complete and synced.
 fn write_atomically(path: &Path, mut chunks: mpsc::Receiver<Bytes>) -> io::Result<()> {
     let temp_path = path.with_extension("rdb.part");
-    host::check_replaceable(path, &is_own_dump)?;
-    host::check_replaceable(&temp_path, &is_own_dump)?;
+    locks::check_replaceable(path, &is_own_dump)?;
+    locks::check_replaceable(&temp_path, &is_own_dump)?;
     let mut options = OpenOptions::new();
     // Remove a crash's leftover instead of opening it: in a shared folder it could be a symlink.
     let _absent = fs::remove_file(&temp_path);

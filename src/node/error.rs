@@ -1,6 +1,11 @@
 //! Errors from starting a node and from executing requests.
 
-use crate::{consensus, host, membership, pubsub, storage, transport};
+use crate::cluster;
+use crate::disk::locks;
+use crate::disk::log;
+use crate::net::gossip;
+use crate::net::pubsub;
+use crate::net::transport;
 
 /// A request failed. The message is sent to clients and starts with a Redis-style error code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -45,22 +50,22 @@ pub enum StartError {
     Transport(#[from] transport::Error),
     /// Gossip failed.
     #[error("{0}")]
-    Membership(#[from] membership::Error),
+    Membership(#[from] gossip::Error),
     /// Consensus failed.
     #[error("{0}")]
-    Consensus(#[from] consensus::Error),
+    Consensus(#[from] cluster::Error),
     /// The node's lock cannot be acquired. Change its folder, or stop the process that holds it.
     #[error("{0}")]
-    Host(#[from] host::Error),
+    Host(#[from] locks::Error),
     /// The pub/sub settings are invalid.
     #[error("{0}")]
     PubSub(#[from] pubsub::Error),
     /// The data folder is in use, corrupt or inaccessible.
     #[error("{0}")]
-    Storage(#[from] storage::Error),
+    Storage(#[from] log::Error),
     /// The backup to restore is unusable.
     #[error("cannot restore: {0}")]
-    Restore(#[from] consensus::BackupError),
+    Restore(#[from] cluster::BackupError),
     /// The OS random number generator failed.
     #[error("the system gives no random bytes: {0}")]
     Random(String),

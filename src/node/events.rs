@@ -11,10 +11,10 @@ use tokio::sync::{broadcast, mpsc, watch};
 
 use super::Node;
 use super::life::Life;
-use crate::consensus::Notice;
-use crate::ids::{NodeId, SessionId};
-use crate::keyspace::Taken;
-use crate::time::beat;
+use crate::base::ids::{NodeId, SessionId};
+use crate::base::time::beat;
+use crate::cluster::Notice;
+use crate::data::keyspace::Taken;
 
 /// When the channel is full, the oldest events are dropped.
 const CHANNEL_CAPACITY: usize = 1024;

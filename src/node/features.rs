@@ -5,10 +5,10 @@
 
 use super::config::{FRAME_MARGIN, LostMajority};
 use super::{Config, Node, system};
-use crate::command::Level;
-use crate::command::cluster::Capacity;
-use crate::command::settings::{Setting, Settings};
-use crate::consensus::{CopyMode, FleetPolicy, LocalSettings};
+use crate::cluster::{CopyMode, FleetPolicy, LocalSettings};
+use crate::data::command::Level;
+use crate::data::command::cluster::Capacity;
+use crate::data::command::settings::{Setting, Settings};
 
 impl Node {
     /// Returns the cluster's shared settings, which may differ from [`Node::config`]. `QUORATE.SET`

@@ -7,9 +7,9 @@ use tokio::time::Instant;
 
 use super::queries::Query;
 use super::{Error, Node};
-use crate::command::Reply;
-use crate::command::function::FunctionCommand;
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::data::command::Reply;
+use crate::data::command::function::FunctionCommand;
 
 /// Returns the reply that a client of `node` gets for a library change.
 #[derive(Serialize, Deserialize)]

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::Node;
-use crate::ids::{FormationId, GroupId, NodeId};
-use crate::membership::Wire;
-use crate::time::beat;
-use crate::transport::{Class, Inbound, Purpose, Remote, Transport};
+use crate::base::ids::{FormationId, GroupId, NodeId};
+use crate::base::time::beat;
+use crate::net::gossip::Wire;
+use crate::net::transport::{Class, Inbound, Purpose, Remote, Transport};
 
 const PURPOSE: Purpose =
     Purpose { class: Class::Gossip, group: GroupId(0), formation: FormationId::NONE };

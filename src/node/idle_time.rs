@@ -17,11 +17,11 @@ use tokio::time::{Instant, timeout};
 use super::queries::Query;
 use super::reads::CopyReader;
 use super::{Error, Node};
-use crate::codec;
-use crate::command::entry::DATABASES;
-use crate::command::{Command, InspectCommand, Operation, Reply, Request};
-use crate::ids::NodeId;
-use crate::tunnel::ByteStream;
+use crate::base::codec;
+use crate::base::ids::NodeId;
+use crate::data::command::entry::DATABASES;
+use crate::data::command::{Command, InspectCommand, Operation, Reply, Request};
+use crate::net::tunnel::ByteStream;
 
 const SERVICE: &[u8] = b"quorate.idle";
 const QUERY_BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -147,8 +147,8 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
+    use crate::net::transport::MemoryNetwork;
     use crate::node::tests::three_nodes;
-    use crate::transport::MemoryNetwork;
 
     #[test]
     fn the_diagram_has_exactly_the_transitions_of_the_code() {
@@ -161,7 +161,7 @@ mod tests {
             LifeEvent::Stopped,
             LifeEvent::Failure("planted".to_owned()),
         ];
-        crate::diagram::check(include_str!("life.rs"), Life::FIRST, &events, Life::after);
+        crate::base::diagram::check(include_str!("life.rs"), Life::FIRST, &events, Life::after);
     }
 
     #[tokio::test(start_paused = true)]

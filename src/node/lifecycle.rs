@@ -9,9 +9,9 @@ use super::Event;
 use super::fleet::{self, BootstrapMode};
 use super::life::{Life, LifeEvent};
 use super::{Config, LeaveStep, Node, peer_links};
-use crate::consensus::{Backup, Recovered, Refusal};
-use crate::membership::State;
-use crate::task;
+use crate::base::task;
+use crate::cluster::{Backup, Recovered, Refusal};
+use crate::net::gossip::State;
 
 impl Node {
     pub(super) fn life(&self) -> Life {

@@ -13,8 +13,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout, timeout_at};
 
 use super::{ClaimError, Error, Event, Node};
-use crate::command::{ClaimCommand, Command, Operation, Request};
-use crate::ordered::{OrdMap, OrdSet};
+use crate::base::ordered::{OrdMap, OrdSet};
+use crate::data::command::{ClaimCommand, Command, Operation, Request};
 
 const RELEASE_BATCH_MAX: usize = 256;
 const RETRY_DELAY: Duration = Duration::from_millis(100);

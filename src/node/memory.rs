@@ -9,10 +9,10 @@ use bytesize::ByteSize;
 use tokio::time::Instant;
 
 use super::Node;
-use crate::command::settings::Setting;
-use crate::keyspace::{KeySize, Usage};
-use crate::task;
-use crate::time::beat;
+use crate::base::task;
+use crate::base::time::beat;
+use crate::data::command::settings::Setting;
+use crate::data::keyspace::{KeySize, Usage};
 
 /// The warning starts at this share of the limit, and ends below [`CLEAR_PERCENT`].
 const WARN_PERCENT: u64 = 80;

@@ -10,8 +10,10 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::Node;
-use crate::consensus::{Consensus, Notifications, Progress};
-use crate::pubsub::{Draft, Error, Kind, Positions, PubSub, RequestError, Responder, Subscriber};
+use crate::cluster::{Consensus, Notifications, Progress};
+use crate::net::pubsub::{
+    Draft, Error, Kind, Positions, PubSub, RequestError, Responder, Subscriber,
+};
 
 /// The progress of the log. A light node's reads are linearizable, so it never has to catch up.
 #[derive(Debug)]
@@ -104,10 +106,10 @@ impl Node {
     ///
     /// Use this for state that the next message replaces, such as positions. Messages may be lost
     /// silently, but are never reordered within a channel. Subscribe with
-    /// [`Policy::LatestOnly`](crate::pubsub::Policy::LatestOnly) to replace queued messages too.
+    /// [`Policy::LatestOnly`](crate::net::pubsub::Policy::LatestOnly) to replace queued messages too.
     ///
     /// # Errors
-    /// Fails if channel and payload exceed [`UNRELIABLE_MAX`](crate::pubsub::UNRELIABLE_MAX) bytes.
+    /// Fails if channel and payload exceed [`UNRELIABLE_MAX`](crate::net::pubsub::UNRELIABLE_MAX) bytes.
     pub fn publish_unreliable(
         &self,
         kind: Kind,

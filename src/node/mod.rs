@@ -43,6 +43,7 @@ pub(crate) mod queries;
 mod reads;
 mod redis_endpoints;
 mod removals;
+pub mod rendezvous;
 mod report;
 mod requests;
 mod rooms;
@@ -92,15 +93,15 @@ pub use self::redis_endpoints::{RedisEndpoint, RedisEndpoint as Door};
 pub use self::requests::{Consistency, Interrupt};
 pub use self::status::Status;
 pub use self::vacant::Vacant;
-use crate::command::users::UsersFile;
-use crate::consensus::Consensus;
-use crate::ids::NodeId;
-use crate::keyspace::Flags;
-use crate::membership::Membership;
-use crate::pubsub::PubSub;
-use crate::time::Timestamp;
-use crate::transport::Transport;
-use crate::tunnel::Tunnels;
+use crate::base::ids::NodeId;
+use crate::base::time::Timestamp;
+use crate::cluster::Consensus;
+use crate::data::command::users::UsersFile;
+use crate::data::keyspace::Flags;
+use crate::net::gossip::Membership;
+use crate::net::pubsub::PubSub;
+use crate::net::transport::Transport;
+use crate::net::tunnel::Tunnels;
 
 /// A running node. Cheap to clone; all clones are the same node. It runs until [`Node::leave`],
 /// even if all clones are dropped.
@@ -131,7 +132,7 @@ struct Inner {
     tunnels: Tunnels,
     local_claims: local_claims::LocalClaims,
     dumps: Arc<dumps::Dumps>,
-    rooms: tokio::sync::Mutex<crate::rooms::Cache>,
+    rooms: tokio::sync::Mutex<crate::data::listings::Cache>,
     deferred: deferred::Table,
     count_readers: deferred::Readers,
     patterns: Patterns,
@@ -223,7 +224,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails if the files are unusable. The previous certificate stays in use.
-    pub fn reload_certificates(&self) -> Result<(), crate::transport::Error> {
+    pub fn reload_certificates(&self) -> Result<(), crate::net::transport::Error> {
         self.0.transport.reload_certificates()
     }
 

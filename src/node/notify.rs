@@ -10,9 +10,9 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::{Event, Node};
-use crate::consensus::Announcement;
-use crate::keyspace::{Flags, Notification};
-use crate::pubsub::LogPlace;
+use crate::cluster::Announcement;
+use crate::data::keyspace::{Flags, Notification};
+use crate::net::pubsub::LogPlace;
 
 const CHANNEL_PREFIXES: [&[u8]; 2] = [b"__keyspace@", b"__keyevent@"];
 
@@ -114,7 +114,7 @@ fn messages(flags: Flags, notification: &Notification) -> impl Iterator<Item = (
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::What;
+    use crate::data::keyspace::What;
 
     fn render(flags: &str, what: What) -> Vec<String> {
         let notification = Notification { database: 3, key: "k".into(), what };

@@ -19,8 +19,8 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 use super::Node;
-use crate::consensus::{KeptState, Recovery, RecoveryMode};
-use crate::tunnel::{ByteStream, Listener};
+use crate::cluster::{KeptState, Recovery, RecoveryMode};
+use crate::net::tunnel::{ByteStream, Listener};
 
 /// The byte-stream service that every node listens on.
 pub(crate) const SERVICE: &[u8] = b"quorate.operator";

@@ -12,11 +12,11 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::life::LifeEvent;
 use super::{Node, fleet};
-use crate::command::Level;
-use crate::consensus::SessionPeer;
-use crate::ids::SessionId;
-use crate::membership::State;
-use crate::pubsub::Roster;
+use crate::base::ids::SessionId;
+use crate::cluster::SessionPeer;
+use crate::data::command::Level;
+use crate::net::gossip::State;
+use crate::net::pubsub::Roster;
 
 /// Reports this host's dead processes to pub/sub, so it need not wait for their sessions to end.
 pub(super) async fn report_deaths(node: &Node) {

@@ -1,7 +1,7 @@
 //! Records the Redis ports' authentication requirements, so that the HTTP port can match them.
 
 use super::Node;
-use crate::command::users::{DEFAULT, PasswordHash};
+use crate::data::command::users::{DEFAULT, PasswordHash};
 
 /// The credentials that the Redis ports are configured with.
 #[derive(Debug, Default)]

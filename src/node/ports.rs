@@ -16,9 +16,9 @@ use super::client_queries::QueryHandlers;
 use super::queries::Query;
 use super::redis_endpoints::{self, Directory, HOST_FACT, TLS_FACT};
 use super::{Error, Node, claimed_facts};
-use crate::command::Level;
-use crate::ids::{NodeId, Placement};
-use crate::membership::{Facts, Member, State, View};
+use crate::base::ids::{NodeId, Placement};
+use crate::data::command::Level;
+use crate::net::gossip::{Facts, Member, State, View};
 
 const HTTP_FACT: &str = "http";
 /// The start of a light node's claim. Its encoded id and [`OpenPorts`] follow.
@@ -65,7 +65,7 @@ pub(super) struct Addresses {
 }
 
 impl Node {
-    /// Returns the HTTP address, if [`Ports`](crate::adapters::Ports) has opened that port. Another
+    /// Returns the HTTP address, if [`Ports`](crate::server::Ports) has opened that port. Another
     /// process of this machine may be serving it.
     #[must_use]
     pub fn http_address(&self) -> Option<SocketAddr> {

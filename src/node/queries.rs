@@ -29,8 +29,8 @@ use super::script_pubsub::MayCallPubSub;
 use super::streams::{AwaitEntries, ReadStreams};
 use super::vacant::AwaitVacancies;
 use super::{Error, Node};
-use crate::codec;
-use crate::consensus::{self, CopyGuard};
+use crate::base::codec;
+use crate::cluster::{self, CopyGuard};
 
 /// How long to wait after a gateway could not answer.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -156,7 +156,7 @@ impl Node {
                 None => {}
             }
             if deadline.is_some_and(|at| at <= Instant::now()) {
-                return Err(self.read_error(consensus::Error::TryAgain));
+                return Err(self.read_error(cluster::Error::TryAgain));
             }
         }
     }

@@ -13,12 +13,12 @@ use tokio::time::{Instant, timeout_at};
 use super::queries::Query;
 use super::requests::Consistency;
 use super::{Error, Node};
-use crate::codec;
-use crate::command::{self, Reply, Request};
-use crate::consensus::{self, Consensus};
-use crate::keyspace::{Notification, Seen, What};
-use crate::rooms::{ROOMS_KEY, access};
-use crate::time::Timestamp;
+use crate::base::codec;
+use crate::base::time::Timestamp;
+use crate::cluster::{self, Consensus};
+use crate::data::command::{self, Reply, Request};
+use crate::data::keyspace::{Notification, Seen, What};
+use crate::data::listings::{ROOMS_KEY, access};
 
 /// How long a local read waits for the log to expire or extend an overdue key.
 const LOCAL_EXPIRY_TIMEOUT: Duration = Duration::from_millis(50);
@@ -173,7 +173,7 @@ impl Node {
     }
 
     /// Converts the error of a read, which has no side effects and is always safe to retry.
-    pub(super) fn read_error(&self, error: consensus::Error) -> Error {
+    pub(super) fn read_error(&self, error: cluster::Error) -> Error {
         let error = self.client_error(error);
         if matches!(error, Error::Unknown) { Error::TryAgain } else { error }
     }

@@ -13,10 +13,10 @@ use tokio::time::{Instant, timeout};
 use super::ports::OpenPorts;
 use super::queries::Query;
 use super::{Error, Node};
-use crate::consensus::SessionPeers;
-use crate::ids::NodeId;
-use crate::membership::{Member, State, View};
-use crate::time::beat;
+use crate::base::ids::NodeId;
+use crate::base::time::beat;
+use crate::cluster::SessionPeers;
+use crate::net::gossip::{Member, State, View};
 
 /// The gossip fact that holds the Redis port's address; empty if there is none.
 const ADDRESS_FACT: &str = "resp";
@@ -289,9 +289,9 @@ fn serving_endpoints(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::SessionPeer;
-    use crate::ids::{Placement, SessionId};
-    use crate::membership::Facts;
+    use crate::base::ids::{Placement, SessionId};
+    use crate::cluster::SessionPeer;
+    use crate::net::gossip::Facts;
 
     fn id(number: u64) -> NodeId {
         NodeId::from_random(number)

@@ -12,18 +12,18 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::queries::Query;
 use super::{Error, Node};
-use crate::command::bound::Exchange;
-use crate::command::conditional::{Comparison, ConditionalCommand};
-use crate::command::entry::Binding;
-use crate::command::{
+use crate::base::ids::SessionId;
+use crate::base::ordered::ColdSort;
+use crate::cluster::{BoundItem, Filter, Target};
+use crate::data::command::bound::Exchange;
+use crate::data::command::conditional::{Comparison, ConditionalCommand};
+use crate::data::command::entry::Binding;
+use crate::data::command::{
     BoundCommand, Command, CounterCommand, HashCommand, KeyCommand, Level, Operation, Reply,
     Request, SetCommand, SortedSetCommand, StringCommand, Watched,
 };
-use crate::consensus::{BoundItem, Filter, Target};
-use crate::ids::SessionId;
-use crate::keyspace::{Keyspace, Taken, TakenWhat};
-use crate::ordered::ColdSort;
-use crate::rooms::{ROOMS_KEY, Row};
+use crate::data::keyspace::{Keyspace, Taken, TakenWhat};
+use crate::data::listings::{ROOMS_KEY, Row};
 
 /// The pause between two rounds while there is work.
 const RETRY_DELAY: Duration = Duration::from_millis(20);

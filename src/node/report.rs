@@ -8,12 +8,13 @@ use super::status::{
     PeerStreamStatus, RaftStatus, State, Status, SubscribersStatus,
 };
 use super::{Error, Node, roster};
-use crate::command::settings::Setting;
-use crate::ids::NodeId;
-use crate::time::Timestamp;
-use crate::{consensus, pubsub};
+use crate::base::ids::NodeId;
+use crate::base::time::Timestamp;
+use crate::cluster;
+use crate::data::command::settings::Setting;
+use crate::net::pubsub;
 
-fn follow_status(raft: &consensus::Status) -> FollowStatus {
+fn follow_status(raft: &cluster::Status) -> FollowStatus {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     FollowStatus {
         source: raft.follows,
@@ -112,7 +113,7 @@ impl Node {
         self.node_status_from(&self.0.consensus.brief_status())
     }
 
-    fn node_status_from(&self, raft: &consensus::Status) -> NodeStatus {
+    fn node_status_from(&self, raft: &cluster::Status) -> NodeStatus {
         let (state, reason) = self.state(raft);
         let expires = self.0.transport.certificate_expires();
         NodeStatus {
@@ -126,7 +127,7 @@ impl Node {
         }
     }
 
-    fn status_without_members(&self, raft: &consensus::Status) -> Status {
+    fn status_without_members(&self, raft: &cluster::Status) -> Status {
         let usage = self.usage();
         Status {
             node: self.node_status_from(raft),
@@ -165,7 +166,7 @@ impl Node {
         }
     }
 
-    fn cluster_status(&self, raft: &consensus::Status) -> ClusterStatus {
+    fn cluster_status(&self, raft: &cluster::Status) -> ClusterStatus {
         let config = &self.0.config.cluster;
         let formation = self.0.consensus.formation();
         let settings = self.settings();
@@ -186,7 +187,7 @@ impl Node {
         }
     }
 
-    fn state(&self, raft: &consensus::Status) -> (State, Option<String>) {
+    fn state(&self, raft: &cluster::Status) -> (State, Option<String>) {
         let plain = |reason: &str| Some(reason.to_owned());
         let with_causes = |reason: &str| {
             let problems = self.problems().into_iter().take(3);
@@ -235,7 +236,7 @@ impl Node {
         if is_light && self.0.consensus.has_leader() {
             return None;
         }
-        let consensus::Status { voters, halted, .. } = self.0.consensus.brief_status();
+        let cluster::Status { voters, halted, .. } = self.0.consensus.brief_status();
         if is_light {
             // The number is an upper bound: this node cannot see the voters of other machines.
             let dead = self.0.consensus.dead().borrow().clone();

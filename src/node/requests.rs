@@ -13,14 +13,14 @@ use tokio::time::Instant;
 use super::reads::Freshness;
 use super::script_pubsub::PubSubExchange;
 use super::{Error, Node, operator};
-use crate::codec;
-use crate::command::users::{self, Caller};
-use crate::command::{Command, ListCommand, Operation, Reply, Request};
-use crate::consensus::{self, Consensus, Receipt};
-use crate::ids::WaitId;
-use crate::keyspace::Size;
-use crate::rooms::access;
-use crate::time::Timestamp;
+use crate::base::codec;
+use crate::base::ids::WaitId;
+use crate::base::time::Timestamp;
+use crate::cluster::{self, Consensus, Receipt};
+use crate::data::command::users::{self, Caller};
+use crate::data::command::{Command, ListCommand, Operation, Reply, Request};
+use crate::data::keyspace::Size;
+use crate::data::listings::access;
 
 /// Maximum bytes of one call's requests per log entry. A larger request is sent alone.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
@@ -49,7 +49,7 @@ pub enum Consistency {
 
 impl Node {
     /// Executes requests in order and returns one result for each. Writes are permanent unless
-    /// bound by their [`binding`](crate::command::entry::Binding) or by a `[[bind]]` pattern; see
+    /// bound by their [`binding`](crate::data::command::entry::Binding) or by a `[[bind]]` pattern; see
     /// [`Node::bound`].
     ///
     /// Reads are linearizable and see earlier writes. Use [`Node::wait`] for [blocking
@@ -262,7 +262,7 @@ impl Node {
     ///
     /// A node that cannot take a copy streams the backup from its gateway. If that gateway fails,
     /// or no chunk is consumed for 30 s, the channel closes early. Use
-    /// [`Backup::read`](consensus::Backup::read) to verify such a file.
+    /// [`Backup::read`](cluster::Backup::read) to verify such a file.
     ///
     /// # Errors
     /// Fails if no leader confirms the read in time, or the node has stopped. Returns
@@ -272,7 +272,7 @@ impl Node {
     /// This method is cancel safe.
     pub async fn backup(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         match self.consensus().backup().await {
-            Err(consensus::Error::Fatal(_)) if !self.has_copy() => {
+            Err(cluster::Error::Fatal(_)) if !self.has_copy() => {
                 self.relay_backup(operator::Request::Backup).await
             }
             result => result.map_err(|error| self.client_error(error)),
@@ -288,7 +288,7 @@ impl Node {
     /// This method is cancel safe.
     pub async fn backup_for_redis(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         match self.consensus().backup_for_redis().await {
-            Err(consensus::Error::Fatal(_)) if !self.has_copy() => {
+            Err(cluster::Error::Fatal(_)) if !self.has_copy() => {
                 self.relay_backup(operator::Request::Rdb).await
             }
             result => result.map_err(|error| self.client_error(error)),
@@ -369,12 +369,12 @@ impl Node {
         }
     }
 
-    pub(super) fn client_error(&self, error: consensus::Error) -> Error {
+    pub(super) fn client_error(&self, error: cluster::Error) -> Error {
         match error {
-            consensus::Error::TryAgain => self.quorum_error().unwrap_or(Error::TryAgain),
-            consensus::Error::TooLarge { size, limit } => Error::TooLarge { size, limit },
-            consensus::Error::Unknown | consensus::Error::SessionLost => Error::Unknown,
-            consensus::Error::Stopped | consensus::Error::Fatal(_) | consensus::Error::Disk(_) => {
+            cluster::Error::TryAgain => self.quorum_error().unwrap_or(Error::TryAgain),
+            cluster::Error::TooLarge { size, limit } => Error::TooLarge { size, limit },
+            cluster::Error::Unknown | cluster::Error::SessionLost => Error::Unknown,
+            cluster::Error::Stopped | cluster::Error::Fatal(_) | cluster::Error::Disk(_) => {
                 Error::Stopped
             }
         }
@@ -399,7 +399,7 @@ async fn wait(
     caller: Option<Caller>,
     operation: Operation,
     mut interrupt_rx: oneshot::Receiver<Interrupt>,
-) -> Result<(Reply, Option<Receipt>), consensus::Error> {
+) -> Result<(Reply, Option<Receipt>), cluster::Error> {
     let is_consumer = matches!(&operation.command,
         Command::List(ListCommand::Blocking(command)) if command.is_group_read());
     let is_pop = matches!(&operation.command,
@@ -432,17 +432,17 @@ async fn wait(
             }
             // Entries delivered meanwhile are pending for the consumer, and a retry would not
             // return them.
-            (Err(consensus::Error::SessionLost), None) if is_consumer => {
-                return Err(consensus::Error::Unknown);
+            (Err(cluster::Error::SessionLost), None) if is_consumer => {
+                return Err(cluster::Error::Unknown);
             }
             // This node has left. The end of its session puts back whatever was popped meanwhile.
-            (Err(consensus::Error::Unknown), _) if is_pop && consensus.is_retired() => {
-                return Err(consensus::Error::Stopped);
+            (Err(cluster::Error::Unknown), _) if is_pop && consensus.is_retired() => {
+                return Err(cluster::Error::Stopped);
             }
             // The wait ended with its session, so block again under the new one.
-            (Err(consensus::Error::SessionLost), None) => {}
+            (Err(cluster::Error::SessionLost), None) => {}
             // The wait was already being interrupted when its session ended.
-            (Err(consensus::Error::SessionLost), Some(_)) => return Ok((Reply::NilArray, None)),
+            (Err(cluster::Error::SessionLost), Some(_)) => return Ok((Reply::NilArray, None)),
             (Err(error), _) => return Err(error),
         }
     }
@@ -453,7 +453,7 @@ async fn end_wait(
     database: u8,
     wait: WaitId,
     cause: Interrupt,
-) -> Result<(), consensus::Error> {
+) -> Result<(), cluster::Error> {
     let unblocked = cause == Interrupt::Error;
     let command = Command::List(ListCommand::EndWait { wait, unblocked });
     consensus.submit(vec![Request::One(Operation::new(database, command))]).await.map(drop)

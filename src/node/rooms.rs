@@ -10,10 +10,10 @@ use tokio::time::Instant;
 use super::queries::Query;
 use super::reads::{CopyReader, Freshness};
 use super::{Error, Node};
-use crate::command::{self, HashCommand, Level, Operation, Reply, Request};
-use crate::ids::SessionId;
-use crate::keyspace::Hash;
-use crate::rooms::{Cache, ROOMS_KEY, Row, Search};
+use crate::base::ids::SessionId;
+use crate::data::command::{self, HashCommand, Level, Operation, Reply, Request};
+use crate::data::keyspace::Hash;
+use crate::data::listings::{Cache, ROOMS_KEY, Row, Search};
 
 /// The inner error is the reply to a key of the wrong type.
 type Outcome<T> = Result<Result<T, command::Error>, Error>;

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Node;
 use super::status::{Counts, MemberStatus, Role};
-use crate::consensus;
-use crate::ids::{NodeId, Placement, SessionId};
-use crate::membership::{Member, State};
-use crate::ordered::OrdMap;
+use crate::base::ids::{NodeId, Placement, SessionId};
+use crate::base::ordered::OrdMap;
+use crate::cluster;
+use crate::net::gossip::{Member, State};
 
 /// One member's data from gossip, the Raft group and the sessions.
 #[derive(Default)]
@@ -38,7 +38,7 @@ impl Record<'_> {
         self.session.is_some() && !self.is_light
     }
 
-    fn status(&self, id: NodeId, raft: &consensus::Status) -> Option<MemberStatus> {
+    fn status(&self, id: NodeId, raft: &cluster::Status) -> Option<MemberStatus> {
         let facts = self.gossip.map(|member| &member.facts);
         let gossiped = facts.map(|it| (&it.name, it.address, &it.host, &it.zone));
         let logged = self.placement.map(|it| (&it.name, it.address, &it.host, &it.zone));
@@ -65,7 +65,7 @@ impl Record<'_> {
     }
 }
 
-pub(super) fn members(roster: &Roster<'_>, raft: &consensus::Status) -> Vec<MemberStatus> {
+pub(super) fn members(roster: &Roster<'_>, raft: &cluster::Status) -> Vec<MemberStatus> {
     roster.iter().filter_map(|(id, record)| record.status(*id, raft)).collect()
 }
 

@@ -5,10 +5,10 @@
 //! publishes after the reply.
 
 use super::Node;
-use crate::command::reply::Message;
-use crate::command::{Level, Reply};
-use crate::consensus::ScriptSettings;
-use crate::pubsub::{Draft, Kind};
+use crate::cluster::ScriptSettings;
+use crate::data::command::reply::Message;
+use crate::data::command::{Level, Reply};
+use crate::net::pubsub::{Draft, Kind};
 
 pub(super) fn draft(message: Message) -> Draft {
     let kind = if message.is_sharded { Kind::Sharded } else { Kind::Channel };

@@ -12,12 +12,12 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::queries::Query;
 use super::{Error, Node};
-use crate::codec;
-use crate::command::script::{Run, ScriptName};
-use crate::command::subscribers::{BYTES_MAX, Question, SubscribersCommand, is_mentioned};
-use crate::command::{self, Command, Level, Operation, Reply, Request, ScriptCommand};
-use crate::ordered::OrdSet;
-use crate::pubsub::Kind;
+use crate::base::codec;
+use crate::base::ordered::OrdSet;
+use crate::data::command::script::{Run, ScriptName};
+use crate::data::command::subscribers::{BYTES_MAX, Question, SubscribersCommand, is_mentioned};
+use crate::data::command::{self, Command, Level, Operation, Reply, Request, ScriptCommand};
+use crate::net::pubsub::Kind;
 
 /// Maximum runs of one request. Each run can raise queries that depend on earlier answers.
 const RUNS_MAX: usize = 8;

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::{Event, Node};
-use crate::command::settings::Setting;
+use crate::data::command::settings::Setting;
 
 pub(super) type StalledSince = Mutex<Option<Instant>>;
 

@@ -11,9 +11,9 @@ use indexmap::IndexMap;
 use serde::{Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::consensus;
-use crate::consensus::StoreStatus;
-use crate::ids::{Label, NodeId};
+use crate::base::ids::{Label, NodeId};
+use crate::cluster;
+use crate::cluster::StoreStatus;
 
 /// A snapshot of a node's state and its view of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -340,12 +340,12 @@ pub enum Role {
     Observer,
 }
 
-impl From<consensus::Role> for Role {
-    fn from(role: consensus::Role) -> Self {
+impl From<cluster::Role> for Role {
+    fn from(role: cluster::Role) -> Self {
         match role {
-            consensus::Role::Leader => Self::Leader,
-            consensus::Role::Follower => Self::Follower,
-            consensus::Role::Observer => Self::Observer,
+            cluster::Role::Leader => Self::Leader,
+            cluster::Role::Follower => Self::Follower,
+            cluster::Role::Observer => Self::Observer,
         }
     }
 }

@@ -5,20 +5,20 @@
 use std::sync::Arc;
 
 use super::{Config, Machine, StartError, config};
-use crate::bucket;
-use crate::command::Level;
-use crate::consensus::{self, Backup, Consensus, LocalSettings, Remote, StoreAccess};
-use crate::keyspace::Limits;
-use crate::time::Clock;
-use crate::transport::Credentials;
-use crate::variables::Variables;
+use crate::base::time::Clock;
+use crate::base::variables::Variables;
+use crate::cluster::{self, Backup, Consensus, LocalSettings, Remote, StoreAccess};
+use crate::data::command::Level;
+use crate::data::keyspace::Limits;
+use crate::disk::object_store;
+use crate::net::transport::Credentials;
 
 pub(super) struct StoreSetup {
     access: StoreAccess,
     remote: Option<Arc<Remote>>,
 }
 
-fn unusable(error: &bucket::Error) -> StartError {
+fn unusable(error: &object_store::Error) -> StartError {
     config::Error::Room(format!("store: {error}")).into()
 }
 
@@ -61,7 +61,7 @@ impl StoreSetup {
 
     pub(super) async fn start_consensus(
         self,
-        parts: consensus::Parts,
+        parts: cluster::Parts,
         offer: LocalSettings,
     ) -> Result<Consensus, StartError> {
         if self.remote.is_some() && offer.allowed < Level::V0_5 {

@@ -9,8 +9,8 @@ use super::queries::{Query, Source};
 use super::reads::{CopyReader, Found};
 use super::requests::Interrupt;
 use super::{Error, Node};
-use crate::command::{self, Command, Operation, Reply, Request, StreamCommand};
-use crate::consensus::StreamWait;
+use crate::cluster::StreamWait;
+use crate::data::command::{self, Command, Operation, Reply, Request, StreamCommand};
 
 /// The first read of an `XREAD`. Also returns the command with each `$` replaced by an ID.
 ///

@@ -5,8 +5,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::consensus::Budget;
-use crate::variables;
+use crate::base::variables;
+use crate::cluster::Budget;
 
 /// `USER_HZ`, which is the same on every Linux architecture that Rust supports.
 const TICKS_PER_SECOND: u32 = 100;

@@ -11,9 +11,9 @@ use super::{
     Node, assembly, cache, drain, events, fleet, gossip, idle_time, lifecycle, local_claims,
     memory, notify, operator, overview, ports, tunnels, users,
 };
-use crate::consensus::Backup;
-use crate::task;
-use crate::transport::Incoming;
+use crate::base::task;
+use crate::cluster::Backup;
+use crate::net::transport::Incoming;
 
 /// Starts the tasks that every node has.
 pub(super) fn start(node: &Node, incoming: Incoming, backup: Option<Backup>) {
@@ -99,9 +99,9 @@ impl Node {
 
 #[cfg(test)]
 mod tests {
+    use crate::net::transport::MemoryNetwork;
     use crate::node::status::State;
     use crate::node::tests::three_nodes;
-    use crate::transport::MemoryNetwork;
 
     #[tokio::test(start_paused = true)]
     async fn a_failed_task_stops_its_node_and_is_named() {

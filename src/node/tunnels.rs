@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use super::Node;
-use crate::consensus::SessionPeers;
-use crate::ids::{NodeId, SessionId};
-use crate::transport::Peer;
-use crate::tunnel::{ByteStream, Error, Listener};
+use crate::base::ids::{NodeId, SessionId};
+use crate::cluster::SessionPeers;
+use crate::net::transport::Peer;
+use crate::net::tunnel::{ByteStream, Error, Listener};
 
 impl Node {
     /// Listens for byte streams that nodes open to `service` on this node.

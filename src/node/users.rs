@@ -14,14 +14,14 @@ use tokio::time::{Instant, timeout_at};
 
 use super::config::{self, ClusterConfig};
 use super::{Error, Node};
-use crate::codec;
-use crate::command::users::{self, Caller, DEFAULT, User, UsersChange, UsersFile};
-use crate::command::{Level, Reply};
-use crate::consensus::{self, KnownUsers};
-use crate::ids::FormationId;
-use crate::keyspace::Users;
-use crate::task;
-use crate::time::beat;
+use crate::base::codec;
+use crate::base::ids::FormationId;
+use crate::base::task;
+use crate::base::time::beat;
+use crate::cluster::{self, KnownUsers};
+use crate::data::command::users::{self, Caller, DEFAULT, User, UsersChange, UsersFile};
+use crate::data::command::{Level, Reply};
+use crate::data::keyspace::Users;
 
 /// How often the local copy is confirmed while users are defined.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
@@ -105,7 +105,7 @@ impl Node {
         let current = async { users.wait_for(|known| known.is_current).await.is_ok() };
         match timeout_at(deadline, current).await {
             Ok(true) => Ok(()),
-            Ok(false) | Err(_) => Err(self.client_error(consensus::Error::TryAgain)),
+            Ok(false) | Err(_) => Err(self.client_error(cluster::Error::TryAgain)),
         }
     }
 

@@ -16,10 +16,10 @@ use tokio::time::{Instant, sleep};
 use super::claims::is_marker;
 use super::queries::{Query, Source};
 use super::{Error, Node};
-use crate::consensus::Vacancies;
-use crate::ids::NodeId;
-use crate::ordered::OrdSet;
-use crate::time::{Timestamp, beat, until};
+use crate::base::ids::NodeId;
+use crate::base::ordered::OrdSet;
+use crate::base::time::{Timestamp, beat, until};
+use crate::cluster::Vacancies;
 
 const BATCH_LEN_MAX: usize = 1024;
 /// How long a gateway gathers vacancies. Most names that are handed over have their new owner by

@@ -1,5 +1,5 @@
 /*
- * Founding: src/node/fleet/bootstrap.rs and src/consensus/survival/formation.rs.
+ * Founding: src/node/fleet/bootstrap.rs and src/cluster/recovery/formation.rs.
  * Property: no node founds a cluster beside one that it can reach.
  * No machine has a record, and the seeds are addresses. `restart.pml` has the machines that remember a cluster.
  *

@@ -17,12 +17,13 @@ use super::Chaos;
 use super::process::{Process, write_line};
 use super::step::Step;
 use crate::admin::fleet::Client;
+use crate::api::testbed::{Testbed, check_size, settled_leader};
+use crate::base::task;
+use crate::base::variables;
+use crate::net::transport::relay::{self, RelayPort};
 use crate::node::Config;
 use crate::node::config::Url;
-use crate::rendezvous::FOLDER_VARIABLE;
-use crate::testbed::{Testbed, check_size, settled_leader};
-use crate::transport::relay::{self, RelayPort};
-use crate::{task, variables};
+use crate::node::rendezvous::FOLDER_VARIABLE;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Below the ports that systems assign by themselves, so none is taken while its process is down.

@@ -18,8 +18,8 @@ use rand::{RngExt as _, SeedableRng as _};
 use self::machines::Machines;
 use self::step::{Fault, Step};
 use super::Failure;
+use crate::base::time::duration_text;
 use crate::node::random;
-use crate::time::duration_text;
 
 const TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 

@@ -13,14 +13,14 @@ use super::connection::Connection;
 use super::fleet::NodePreference;
 use super::target::Environment;
 use super::{Command, Failure, backup, keygen, recover, runtime};
-use crate::adapters::Ports;
-use crate::command::{self, Reply};
+use crate::data::command::{self, Reply};
+use crate::net::transport::Secret;
 use crate::node::config::Url;
 use crate::node::operator::Request;
+use crate::node::rendezvous::Options;
 use crate::node::status::{Role, State};
 use crate::node::{Config, Node};
-use crate::rendezvous::Options;
-use crate::transport::Secret;
+use crate::server::Ports;
 
 /// One machine with its nodes.
 struct Machine {
@@ -283,13 +283,13 @@ fn backup_over_https_takes_the_token_or_the_password() {
     let node = machine.start("game", "one", Options::default());
     let file = |name: &str| Some(machine.folder.path().join(name));
     let mut ports = Ports::default().http(any_port());
-    ports.http_access.tls = Some(crate::transport::port_tls::issue(machine.folder.path()));
+    ports.http_access.tls = Some(crate::net::transport::port_tls::issue(machine.folder.path()));
     ports.http.as_mut().unwrap().password_file = file("right");
     for name in ["right", "wrong"] {
         std::fs::write(file(name).unwrap(), name).unwrap();
     }
     machine.runtime.block_on(ports.open(&node)).unwrap();
-    let foreign = crate::transport::port_tls::issue(other.path()).certificate_file;
+    let foreign = crate::net::transport::port_tls::issue(other.path()).certificate_file;
     let port = node.http_address().unwrap().port();
     for (trusted, password, error) in [
         (file("authorities.pem"), None, None),

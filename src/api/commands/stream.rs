@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::wait_millis;
 use crate::api::{Arg, Args, Call, Db, FromValue};
-use crate::command::StreamId;
+use crate::data::command::StreamId;
 
 /// # Streams
 ///

@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::placement::Kind;
 use super::runner::Mail;
 use crate::api::{Error, ErrorKind, Result};
+use crate::base::ordered::OrdMap;
 use crate::node::Node;
-use crate::ordered::OrdMap;
 
 /// How many rooms move at a time. More would lengthen the pause of each.
 const MOVES_MAX: usize = 16;

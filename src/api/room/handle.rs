@@ -15,7 +15,7 @@ use super::relay;
 use super::save::{Notice, Save};
 use super::seat::{Queues, Seat};
 use crate::api::{Arg, Error, ErrorKind, Json, Result};
-use crate::codec;
+use crate::base::codec;
 use crate::node::Node;
 
 const NAME_LEN_MAX: usize = 255;

@@ -21,8 +21,8 @@ use super::stage::RoomClock;
 use super::wire::{Answer, Request, Wire};
 use super::{departure, recovery};
 use crate::api::{Error, ErrorKind, Result};
+use crate::base::ordered::OrdMap;
 use crate::node::LeaveStep;
-use crate::ordered::OrdMap;
 
 const MAILBOX_LEN: usize = 64;
 /// How long a seat queues at a full mailbox before it must try again. Without this, the streams of

@@ -15,10 +15,10 @@ use super::game::from_json;
 use super::placement::Kind;
 use super::stage::Stage;
 use crate::api::{Arg, Call, Json, Result};
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::base::ordered::OrdMap;
 use crate::node::Node;
 use crate::node::overview::RUST_ROOMS_KEY as KEY;
-use crate::ordered::OrdMap;
 
 /// Gives a node that has lost its session the time to restore its bound rows.
 const STALE_DELAY: Duration = Duration::from_secs(5);

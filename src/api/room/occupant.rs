@@ -13,9 +13,9 @@ use tokio::task::JoinSet;
 use super::absence;
 use super::save::{Progress, SavedSeat};
 use super::wire::{BACKLOG_MAX, FromSeat, OutputId, ToSeat, Wire, cost};
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::base::ordered::OrdMap;
 use crate::node::Node;
-use crate::ordered::OrdMap;
 
 /// A seat's inputs wait while this much output is unconfirmed. Otherwise a burst of inputs could
 /// cause outputs faster than they can be sent.

@@ -14,10 +14,10 @@ use tokio::time::{Instant, timeout};
 use super::save::Notice;
 use super::wire::{Answer, Request, Wire};
 use crate::api::{Error, ErrorKind, Result};
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::base::ordered::{OrdMap, OrdSet};
 use crate::node::Node;
 use crate::node::overview::ROOM_PREFIX;
-use crate::ordered::{OrdMap, OrdSet};
 
 const KIND_LEN_MAX: usize = 64;
 /// How long the hosts' numbers of rooms are used before they are read again.

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::placement::Kind;
 use super::save::{Notice, Save};
 use crate::api::Result;
-use crate::ordered::OrdMap;
+use crate::base::ordered::OrdMap;
 
 const RESTORES_MAX: usize = 32;
 const RETRY_MIN: Duration = Duration::from_millis(100);

@@ -15,9 +15,9 @@ use super::placement::Kind;
 use super::seat::Queues;
 use super::wire::{BACKLOG_MAX, Ending, FromSeat, Request, SEATS_MAX, Ticket, ToSeat, Wire, cost};
 use crate::api::{Effect, Error, ErrorKind, Result};
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::net::tunnel::Listener;
 use crate::node::{self, LeaveDelay, LeaveStep};
-use crate::tunnel::Listener;
 
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a node that leaves waits for the rooms to save the last inputs of its seats.

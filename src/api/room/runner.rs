@@ -24,7 +24,7 @@ use super::save::{Notice, Save};
 use super::stage::{RoomClock, Stage, Step};
 use super::wire::{Ending, Ticket, Wire};
 use crate::api::{Error, ErrorKind, Result};
-use crate::codec;
+use crate::base::codec;
 use crate::node::Claim;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);

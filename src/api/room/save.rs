@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::wire::{Ending, OutputId};
 use crate::api::{Error, Result};
-use crate::codec;
-use crate::ids::NodeId;
-use crate::ordered::OrdMap;
+use crate::base::codec;
+use crate::base::ids::NodeId;
+use crate::base::ordered::OrdMap;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Save {

@@ -16,8 +16,8 @@ use super::wire::{
     BACKLOG_MAX, Ending, OutputId, SEATS_MAX, Ticket, ToSeat, Wire, check_message, cost,
 };
 use crate::api::Result;
+use crate::base::ordered::OrdMap;
 use crate::node::Node;
-use crate::ordered::OrdMap;
 
 const PERIOD_MIN: Duration = Duration::from_millis(1);
 

@@ -14,9 +14,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::save::Notice;
 use crate::api::{Error, ErrorKind, Result};
-use crate::codec;
-use crate::ids::NodeId;
-use crate::tunnel::ByteStream;
+use crate::base::codec;
+use crate::base::ids::NodeId;
+use crate::net::tunnel::ByteStream;
 
 pub(super) const MESSAGE_MAX: usize = 256 * 1024;
 /// The limit on the [`cost`] of each queue of a seat.

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::nodes;
 use crate::api::{Result, Ttl};
-use crate::command::StreamId;
+use crate::data::command::StreamId;
 
 const SECOND: Duration = Duration::from_secs(1);
 

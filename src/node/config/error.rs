@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use crate::command::settings::Mistake;
+use crate::data::command::settings::Mistake;
 
 /// An invalid configuration. Retrying does not help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

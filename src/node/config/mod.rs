@@ -26,15 +26,15 @@ pub use self::tables::{ClusterConfig, LostMajority, NodeConfig};
 pub use self::url::Url;
 pub(super) use self::validation::FRAME_MARGIN;
 use super::bind::Bind;
+use crate::cluster;
 #[doc(inline)]
-pub use crate::command::eviction::EvictionPolicy;
-use crate::consensus;
-use crate::membership;
-use crate::pubsub;
-use crate::scripts;
-use crate::transport::{self, Credentials, Secret};
+pub use crate::data::command::eviction::EvictionPolicy;
+use crate::data::lua;
+use crate::net::gossip;
+use crate::net::pubsub;
+use crate::net::transport::{self, Credentials, Secret};
 
-/// The settings of a node, without its ports. Use [`Ports::read`](crate::adapters::Ports::read) for
+/// The settings of a node, without its ports. Use [`Ports::read`](crate::server::Ports::read) for
 /// a file that also configures ports.
 pub type Config = File<Unread, Unread>;
 
@@ -56,11 +56,11 @@ pub struct File<R, H> {
     /// Connections between nodes.
     pub transport: transport::Config,
     /// Gossip and failure detection.
-    pub membership: membership::Config,
+    pub membership: gossip::Config,
     /// Raft replication.
-    pub consensus: consensus::Config,
+    pub consensus: cluster::Config,
     /// Lua scripts.
-    pub scripts: scripts::Config,
+    pub scripts: lua::Config,
     /// Publish/subscribe messaging.
     pub pubsub: pubsub::Config,
     /// The bridge to a Redis. Like the ports, it is started by the program and not by the node.

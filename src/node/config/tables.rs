@@ -9,15 +9,15 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use serde::{Deserialize, Deserializer, Serialize, de};
 
-use crate::command::Level;
-use crate::command::eviction::EvictionPolicy;
-use crate::command::settings::{Setting, Settings, nanoseconds};
-use crate::consensus::{LEVEL_WAIT, Voting, handshake_settings};
-use crate::ids::Label;
-use crate::keyspace::Flags;
-use crate::membership::Resolver;
-use crate::time::duration_text;
-use crate::transport::Secret;
+use crate::base::ids::Label;
+use crate::base::time::duration_text;
+use crate::cluster::{LEVEL_WAIT, Voting, handshake_settings};
+use crate::data::command::Level;
+use crate::data::command::eviction::EvictionPolicy;
+use crate::data::command::settings::{Setting, Settings, nanoseconds};
+use crate::data::keyspace::Flags;
+use crate::net::gossip::Resolver;
+use crate::net::transport::Secret;
 
 /// The `[cluster]` table. For the settings in [`ClusterConfig::shared`], a running cluster's values
 /// take precedence.

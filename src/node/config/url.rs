@@ -8,12 +8,12 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::{Error, File, LostMajority};
-use crate::bucket::Location;
-use crate::consensus::CopyMode;
-use crate::ids::Label;
-use crate::time::duration_text;
-use crate::transport::Secret;
-use crate::variables;
+use crate::base::ids::Label;
+use crate::base::time::duration_text;
+use crate::base::variables;
+use crate::cluster::CopyMode;
+use crate::disk::object_store::Location;
+use crate::net::transport::Secret;
 
 const SCHEME: &str = "quorate://";
 const SYNTAX_HINT: &str = "the form is quorate://SECRET@HOST[:7370][,HOST[:PORT]]...[/CLUSTER][?option=value], and `quorate keygen --url HOST` makes one";

@@ -5,7 +5,7 @@
 use bytesize::ByteSize;
 
 use super::{Error, File, LostMajority};
-use crate::command::Level;
+use crate::data::command::Level;
 
 /// Room in a frame for the key and metadata that accompany the largest value.
 pub(crate) const FRAME_MARGIN: ByteSize = ByteSize::mib(1);

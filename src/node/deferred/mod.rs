@@ -23,7 +23,7 @@ pub(super) use self::table::Table;
 /// The end of a session removes the marker together with the listings. A node that was only stalled
 /// restores Colyseus' keys in the order of their names, so this one must sort before `roomcaches`.
 /// Otherwise the old counts would be back before the marker.
-const MARKERS_KEY: &str = crate::keyspace::COUNT_MARKERS_KEY;
+const MARKERS_KEY: &str = crate::data::keyspace::COUNT_MARKERS_KEY;
 /// The value of a marker as its owner sets it.
 const DEFERRING: &str = "0";
 /// The value of a marker that a reader has recalled through the log.

@@ -10,14 +10,14 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::table::Mode;
 use super::{DEFER_MAX, DEFERRING, MARKERS_KEY, READERS_QUERY};
-use crate::command::bound::Exchange;
-use crate::command::entry::Binding;
-use crate::command::settings::Setting;
-use crate::command::users::Caller;
-use crate::command::{HashCommand, Operation, Reply, Request};
+use crate::base::time::beat;
+use crate::data::command::bound::Exchange;
+use crate::data::command::entry::Binding;
+use crate::data::command::settings::Setting;
+use crate::data::command::users::Caller;
+use crate::data::command::{HashCommand, Operation, Reply, Request};
+use crate::data::listings::{ROOMS_KEY, Row, access};
 use crate::node::{Error, Node};
-use crate::rooms::{ROOMS_KEY, Row, access};
-use crate::time::beat;
 
 /// How often a busy owner asks the replicas whether the readers have gone.
 const START_INTERVAL: Duration = Duration::from_secs(10);

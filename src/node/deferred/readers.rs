@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::{DEFERRING, MARKERS_KEY, RECALL_QUERY, RECALLED};
-use crate::command::bound::Exchange;
-use crate::command::{BoundCommand, Level, Operation, Request};
-use crate::ids::NodeId;
-use crate::keyspace::{Keyspace, Notification, What};
+use crate::base::ids::NodeId;
+use crate::data::command::bound::Exchange;
+use crate::data::command::{BoundCommand, Level, Operation, Request};
+use crate::data::keyspace::{Keyspace, Notification, What};
+use crate::data::listings::{ROOMS_KEY, access};
 use crate::node::queries::Query;
 use crate::node::{Error, Node};
-use crate::rooms::{ROOMS_KEY, access};
 
 /// How long owners write every count after the last read. It covers a reader that comes once a
 /// minute.

@@ -11,11 +11,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::command::bound::Exchange;
-use crate::command::entry::Binding;
-use crate::command::{BoundCommand, Operation, Request};
-use crate::ordered::OrdMap;
-use crate::rooms::ROOMS_KEY;
+use crate::base::ordered::OrdMap;
+use crate::data::command::bound::Exchange;
+use crate::data::command::entry::Binding;
+use crate::data::command::{BoundCommand, Operation, Request};
+use crate::data::listings::ROOMS_KEY;
 
 /// The total size of deferred listings, so that one log entry holds them all. Beyond it, counts are
 /// written at once.

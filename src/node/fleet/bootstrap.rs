@@ -13,13 +13,13 @@ use tokio::time::Instant;
 use super::facts::{self, START_INDEX, STORED_INDEX};
 use super::merge;
 use super::seeds::{DialOutcome, Origin, SeedTable};
-use crate::consensus::{self, Backup, Candidate, DiscoveryState, Expect};
-use crate::ids::{FormationId, Placement};
-use crate::membership::{Member, State, View};
+use crate::base::ids::{FormationId, Placement};
+use crate::base::ordered::OrdMap;
+use crate::base::time::{beat, timeouts};
+use crate::cluster::{self, Backup, Candidate, DiscoveryState, Expect};
+use crate::net::gossip::{Member, State, View};
 use crate::node::life::LifeEvent;
 use crate::node::{Config, Node};
-use crate::ordered::OrdMap;
-use crate::time::{beat, timeouts};
 
 /// Interval between steps without any event. Consensus forgets a member that no step repeats.
 const REFRESH_INTERVAL: Duration = timeouts::UPKEEP_INTERVAL;
@@ -150,7 +150,7 @@ struct JoinLoop<'a> {
 }
 
 impl JoinLoop<'_> {
-    async fn step(&mut self) -> Result<(), consensus::Error> {
+    async fn step(&mut self) -> Result<(), cluster::Error> {
         let node = self.node;
         let consensus = &self.node.0.consensus;
         let view = node.0.membership.view();
@@ -258,7 +258,7 @@ impl JoinLoop<'_> {
     fn evaluate_seeds(
         &mut self,
         others: &[Candidate],
-    ) -> (Option<consensus::Origin>, Option<String>) {
+    ) -> (Option<cluster::Origin>, Option<String>) {
         let node = self.node;
         let table = self.node.0.fleet.contacts.lock();
         if node.0.consensus.formation_of_copy().is_some() {
@@ -281,18 +281,15 @@ impl JoinLoop<'_> {
         }
         let needs_seed = self.mode == BootstrapMode::Any && !node.0.config.node.seeds.is_empty();
         let is_certain = table.silent().next().is_none() && table.unresolved.is_empty();
-        let origin = if is_certain {
-            consensus::Origin::Established
-        } else {
-            consensus::Origin::Provisional
-        };
+        let origin =
+            if is_certain { cluster::Origin::Established } else { cluster::Origin::Provisional };
         ((!needs_seed || has_seed(&table)).then_some(origin), None)
     }
 
     /// Establishes a provisional cluster once its seeds are members. Until then, returns a warning.
     fn try_establish(&mut self, table: &SeedTable, others: &[Candidate]) -> Option<String> {
         let history =
-            Some(self.node.0.consensus.history()).filter(consensus::History::is_provisional)?;
+            Some(self.node.0.consensus.history()).filter(cluster::History::is_provisional)?;
         let is_member = |it: &Candidate| it.formation == Some(history.formation);
         let members = table.seeds().filter(|(address, _, outcome)| {
             **outcome == DialOutcome::ThisNode
@@ -319,8 +316,8 @@ impl JoinLoop<'_> {
     fn check_eligibility(
         &mut self,
         others: &[Candidate],
-        origin: Option<consensus::Origin>,
-    ) -> Option<consensus::Origin> {
+        origin: Option<cluster::Origin>,
+    ) -> Option<cluster::Origin> {
         let consensus = &self.node.0.consensus;
         let now = Instant::now();
         // The last step may be long ago, and the node may have been a member until now.

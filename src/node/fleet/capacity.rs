@@ -10,10 +10,10 @@ use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::base::ordered::OrdMap;
+use crate::base::time::beat;
 use crate::node::operator::{self, Request};
 use crate::node::{Node, claimed_facts};
-use crate::ordered::OrdMap;
-use crate::time::beat;
 
 const CLAIM_PREFIX: &[u8] = b"\0quorate:capacity:";
 /// The time between the signal and the kill that most platforms give a process.

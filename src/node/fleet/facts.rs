@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::consensus::{NodeTraits, SessionTimeout, Turnover, with_hysteresis};
-use crate::membership::{Facts, Member, SEEDLESS, State, View};
+use crate::base::ordered::OrdMap;
+use crate::base::time::{beat, timeouts};
+use crate::cluster::{NodeTraits, SessionTimeout, Turnover, with_hysteresis};
+use crate::net::gossip::{Facts, Member, SEEDLESS, State, View};
 use crate::node::{Config, Node};
-use crate::ordered::OrdMap;
-use crate::time::{beat, timeouts};
 
 const DISK: &str = "disk";
 const VOTE: &str = "vote";

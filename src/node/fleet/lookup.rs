@@ -12,12 +12,12 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::seeds::{self, Contact, DialOutcome, Origin, SeedTable};
-use crate::command::Level;
-use crate::consensus::{Advice, Directions};
+use crate::base::ordered::{ColdSort, OrdSet};
+use crate::base::time::{beat, timeouts};
+use crate::cluster::{Advice, Directions};
+use crate::data::command::Level;
 use crate::node::Node;
 use crate::node::operator::OPERATOR_NAME;
-use crate::ordered::{ColdSort, OrdSet};
-use crate::time::{beat, timeouts};
 
 /// Time without a leader after which a light node begins to ask.
 const ORPHAN_DELAY: Duration = Duration::from_millis(1_500);

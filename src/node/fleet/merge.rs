@@ -16,16 +16,16 @@ use tokio::time::{Instant, sleep};
 use super::facts::MERGE_PROGRESS;
 use super::merge_files::Unmerged;
 use super::merge_marker::Marker;
-use crate::command::{Level, Reply, Request};
-use crate::consensus::{DivergedState, Error};
-use crate::ids::FormationId;
-use crate::keyspace::Keyspace;
-use crate::keyspace::merge::{Carry, Difference, Item, Scope};
-use crate::membership::Member;
+use crate::base::ids::FormationId;
+use crate::base::ordered::OrdSet;
+use crate::base::task;
+use crate::base::time::timeouts;
+use crate::cluster::{DivergedState, Error};
+use crate::data::command::{Level, Reply, Request};
+use crate::data::keyspace::Keyspace;
+use crate::data::keyspace::merge::{Carry, Difference, Item, Scope};
+use crate::net::gossip::Member;
 use crate::node::{Claim, ClaimError, Node};
-use crate::ordered::OrdSet;
-use crate::task;
-use crate::time::timeouts;
 
 /// How long to wait for the other nodes of the losing cluster to yield.
 const YIELD_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT;

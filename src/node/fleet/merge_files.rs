@@ -8,9 +8,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use crate::keyspace::Keyspace;
-use crate::keyspace::merge::Item;
-use crate::ordered::{OrdMap, OrdSet};
+use crate::base::ordered::{OrdMap, OrdSet};
+use crate::data::keyspace::Keyspace;
+use crate::data::keyspace::merge::Item;
 
 const LISTED_MAX: usize = 5;
 

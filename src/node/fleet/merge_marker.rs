@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::ids::FormationId;
-use crate::keyspace::Keyspace;
-use crate::keyspace::merge::MARKER_PREFIX;
+use crate::base::ids::FormationId;
+use crate::base::time::timeouts;
+use crate::data::keyspace::Keyspace;
+use crate::data::keyspace::merge::MARKER_PREFIX;
 use crate::node::{Claim, ClaimError, Node};
-use crate::time::timeouts;
 
 /// A marker must outlast every stored copy of its branch.
 const RETENTION: Duration = Duration::from_secs(365 * 24 * 60 * 60);

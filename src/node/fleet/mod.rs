@@ -31,11 +31,11 @@ pub(super) use self::facts::{fnv1a, initial_facts, is_in_memory};
 use self::problems::Problems;
 use self::seeds::Contacts;
 use super::{Node, StartError};
-use crate::bucket::{Bucket, Location};
-use crate::consensus::{Backup, Record};
-use crate::ids::FormationId;
-use crate::time::timeouts;
-use crate::transport::{self, Socket};
+use crate::base::ids::FormationId;
+use crate::base::time::timeouts;
+use crate::cluster::{Backup, Record};
+use crate::disk::object_store::{Bucket, Location};
+use crate::net::transport::{self, Socket};
 
 /// How long a node that returns to gossip stays there, whatever the seeds advise.
 ///

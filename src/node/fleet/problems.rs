@@ -12,10 +12,10 @@ use tokio::time::Instant;
 use super::bootstrap::has_seed;
 use super::capacity;
 use super::seeds::{Contact, DialOutcome, Origin, SeedTable};
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::base::ordered::OrdMap;
+use crate::base::time::{beat, timeouts};
 use crate::node::Node;
-use crate::ordered::OrdMap;
-use crate::time::{beat, timeouts};
 
 /// How long a failure must persist before it is reported.
 const GRACE_PERIOD: Duration = Duration::from_secs(7);
@@ -200,7 +200,7 @@ fn link_problems(node: &Node, down_since: &mut OrdMap<NodeId, Instant>) -> Vec<(
     let persistent = peers.into_iter().filter(|it| {
         down_since.entry(it.node).or_insert_with(Instant::now).elapsed() >= GRACE_PERIOD
     });
-    let describe = |peer: &crate::consensus::SessionPeer| {
+    let describe = |peer: &crate::cluster::SessionPeer| {
         let name = &peer.placement.name;
         let address = peer.placement.address;
         let text = format!(

@@ -12,14 +12,14 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use crate::command::Level;
-use crate::consensus::Directions;
-use crate::ids::NodeId;
-use crate::membership::{View, resolve};
+use crate::base::ids::NodeId;
+use crate::base::ordered::{OrdMap, OrdSet};
+use crate::base::time::{beat, timeouts};
+use crate::cluster::Directions;
+use crate::data::command::Level;
+use crate::net::gossip::{View, resolve};
+use crate::net::transport::{BUSY, Error, LinkInfo, Peer};
 use crate::node::{Node, operator};
-use crate::ordered::{OrdMap, OrdSet};
-use crate::time::{beat, timeouts};
-use crate::transport::{BUSY, Error, LinkInfo, Peer};
 
 /// Delay before redialling an address that refused the connection or belongs to this node.
 const REDIAL_DELAY: Duration = Duration::from_secs(5);

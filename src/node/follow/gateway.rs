@@ -14,9 +14,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::pages::Pages;
-use crate::codec;
+use crate::base::codec;
+use crate::net::tunnel::ByteStream;
 use crate::node::Node;
-use crate::tunnel::ByteStream;
 
 /// The name of the service. A change to the messages needs a new name.
 pub(super) const SERVICE: &[u8] = b"\0quorate:follow:1";

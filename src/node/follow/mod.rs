@@ -18,10 +18,13 @@ use tokio::time::{Instant, sleep, timeout};
 use self::pages::Pages;
 pub(crate) use self::pages::{Page, PageKind};
 use super::{Consistency, Error, Node};
-use crate::command::{Command, HashCommand, Operation, Reply, Request, SetCommand};
-use crate::ids::NodeId;
-use crate::keyspace::follow::{FieldChange, FollowedKey};
-use crate::{codec, command, consensus, tunnel};
+use crate::base::codec;
+use crate::base::ids::NodeId;
+use crate::cluster;
+use crate::data::command;
+use crate::data::command::{Command, HashCommand, Operation, Reply, Request, SetCommand};
+use crate::data::keyspace::follow::{FieldChange, FollowedKey};
+use crate::net::tunnel;
 
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How often the whole key is read while the gateway does not serve followers.
@@ -68,7 +71,7 @@ impl Node {
         match timeout(self.config().consensus.request_timeout, start).await {
             Ok(Ok(kind)) => Ok((kind, pages)),
             Ok(Err(_ended)) => Err(Error::Stopped),
-            Err(_elapsed) => Err(self.read_error(consensus::Error::TryAgain)),
+            Err(_elapsed) => Err(self.read_error(cluster::Error::TryAgain)),
         }
     }
 }

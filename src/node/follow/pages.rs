@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use crate::consensus::{ChangeQueue, CopyGuard, EntryChanges};
-use crate::keyspace::follow::{Contents, FieldChange, FollowedKey};
+use crate::cluster::{ChangeQueue, CopyGuard, EntryChanges};
+use crate::data::keyspace::follow::{Contents, FieldChange, FollowedKey};
+use crate::data::listings::ROOMS_KEY;
 use crate::node::{Error, Node};
-use crate::rooms::ROOMS_KEY;
 
 /// A page ends once its fields have reached this size in memory.
 const PAGE_BYTES: usize = 128 * 1024;

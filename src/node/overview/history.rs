@@ -12,9 +12,9 @@ use tokio::sync::Notify;
 
 use super::moves::Move;
 use super::news::Profile;
-use crate::ids::NodeId;
-use crate::ordered::{ColdSort, OrdMap};
-use crate::time::{Clock, Timestamp};
+use crate::base::ids::NodeId;
+use crate::base::ordered::{ColdSort, OrdMap};
+use crate::base::time::{Clock, Timestamp};
 
 const LOCAL_EVENTS_MAX: usize = 100;
 const MERGED_EVENTS_MAX: usize = 200;

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::{remote, rooms};
-use crate::command::entry::DATABASES;
-use crate::command::{Command, Operation, Reply, Request};
+use crate::data::command::entry::DATABASES;
+use crate::data::command::{Command, Operation, Reply, Request};
 use crate::node::Node;
 
 const LENGTH_COMMANDS: [(&str, &str); 6] = [

@@ -43,7 +43,7 @@ pub(crate) use self::remote::{Call, PageQuery};
 pub(crate) use self::rooms::RUST_ROOMS_KEY;
 use super::Node;
 use super::deferred::{READERS_QUERY, RECALL_QUERY};
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 const REPLY_BYTES_MAX: usize = 2 * 1024 * 1024;

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::history::{Entry, Kind};
-use crate::ordered::{ColdSort, OrdSet};
+use crate::base::ordered::{ColdSort, OrdSet};
 
 /// The claim prefix for rooms. Must match `PREFIX` in `bindings/node/lib/colyseus/match.cjs`.
 pub(crate) const ROOM_PREFIX: &str = "room:";

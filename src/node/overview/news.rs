@@ -16,10 +16,10 @@ use super::moves::Move;
 use super::recording::event_text;
 use super::remote::Call;
 use super::{PROFILE_PREFIX, PROFILES_QUERY, process};
-use crate::ids::NodeId;
-use crate::membership::State;
+use crate::base::ids::NodeId;
+use crate::base::ordered::{ColdSort, OrdMap, OrdSet};
+use crate::net::gossip::State;
 use crate::node::Node;
-use crate::ordered::{ColdSort, OrdMap, OrdSet};
 
 /// The pause after each delivery, which batches a burst of events.
 const SEND_INTERVAL: Duration = Duration::from_millis(250);

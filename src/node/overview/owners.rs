@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::consensus::SessionPeers;
-use crate::ids::NodeId;
-use crate::keyspace::Owner;
+use crate::base::ids::NodeId;
+use crate::base::ordered::OrdMap;
+use crate::cluster::SessionPeers;
+use crate::data::keyspace::Owner;
 use crate::node::Node;
-use crate::ordered::OrdMap;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ElementOwner {

@@ -10,12 +10,12 @@ use tokio::time::timeout;
 
 use super::REPLY_TIMEOUT;
 use super::remote::Call;
-use crate::ids::NodeId;
-use crate::membership::{Member, State};
+use crate::base::ids::NodeId;
+use crate::base::ordered::OrdMap;
+use crate::base::variables;
+use crate::net::gossip::{Member, State};
 use crate::node::Node;
 use crate::node::roster::Record;
-use crate::ordered::OrdMap;
-use crate::variables;
 
 const PID_FACT: &str = "pid";
 /// The process's name in PM2 or Kubernetes.
@@ -124,7 +124,7 @@ impl Node {
 mod tests {
 
     use super::*;
-    use crate::membership::Facts;
+    use crate::net::gossip::Facts;
 
     #[test]
     fn a_process_is_named_by_its_setting_else_by_pm2_its_pod_or_its_host() {

@@ -9,10 +9,10 @@ use std::time::Duration;
 use super::history::Kind;
 use super::moves::Move;
 use super::process;
-use crate::consensus::{SessionPeer, SessionPeers};
-use crate::ids::{FormationId, NodeId, SessionId};
-use crate::keyspace::FAILURES_MAX;
-use crate::membership::{State, View};
+use crate::base::ids::{FormationId, NodeId, SessionId};
+use crate::cluster::{SessionPeer, SessionPeers};
+use crate::data::keyspace::FAILURES_MAX;
+use crate::net::gossip::{State, View};
 use crate::node::fleet::is_in_memory;
 use crate::node::{Event, Node};
 

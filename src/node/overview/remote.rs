@@ -11,9 +11,9 @@ use tokio::time::{Instant, timeout};
 
 use super::news::News;
 use super::{key, rooms};
-use crate::command::{Reply, Request};
-use crate::consensus::Consensus;
-use crate::keyspace::Seen;
+use crate::cluster::Consensus;
+use crate::data::command::{Reply, Request};
+use crate::data::keyspace::Seen;
 use crate::node::queries::Query;
 use crate::node::{Error, Node};
 
@@ -72,7 +72,7 @@ impl Node {
 /// Reads the local state; call it only inside a query. Keys past their deadline count as missing,
 /// even if the log has not expired them yet.
 pub(super) async fn read(node: &Node, requests: &[Request]) -> Vec<Reply> {
-    if crate::rooms::access::reads_counts(requests) {
+    if crate::data::listings::access::reads_counts(requests) {
         // The page must work without a leader, so it shows the counts that it can get.
         let _is_late = node.await_counts(Instant::now() + super::REPLY_TIMEOUT / 4).await.is_err();
     }

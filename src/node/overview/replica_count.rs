@@ -12,8 +12,8 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::{Node, POSITION_QUERY, REPORT_QUERY};
-use crate::ids::{FormationId, NodeId};
-use crate::ordered::OrdSet;
+use crate::base::ids::{FormationId, NodeId};
+use crate::base::ordered::OrdSet;
 
 /// Backoff between polls of a node. The member list is also rechecked every [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(1);

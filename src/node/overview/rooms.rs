@@ -14,11 +14,11 @@ use serde::{Deserialize, Serialize};
 use super::owners::ElementOwner;
 use super::process::{Process, ProcessState};
 use super::remote;
-use crate::command::{HashCommand, Operation, Reply, Request};
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::base::ordered::{ColdSort, OrdMap};
+use crate::base::task;
+use crate::data::command::{HashCommand, Operation, Reply, Request};
 use crate::node::{Error, Node};
-use crate::ordered::{ColdSort, OrdMap};
-use crate::task;
 
 const ROOMS_KEY: &[u8] = b"roomcaches";
 /// The hash in which Rust games list their rooms, with rows of the same form.

@@ -6,11 +6,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{TEST_TIMEOUT, address, command, config, exec, node, run, start, three_nodes};
-use crate::command::{Operation, Reply, Request};
+use crate::data::command::{Operation, Reply, Request};
+use crate::net::pubsub::{Cause, Delivery, Kind, Lost, Subscriber};
+use crate::net::transport::MemoryNetwork;
 use crate::node::bind::{Bind, BindTo};
 use crate::node::*;
-use crate::pubsub::{Cause, Delivery, Kind, Lost, Subscriber};
-use crate::transport::MemoryNetwork;
 
 async fn write_bound(node: &Node, words: &str) {
     let bound = node.bound();
@@ -18,7 +18,7 @@ async fn write_bound(node: &Node, words: &str) {
     assert!(matches!(result, Ok(Reply::Ok | Reply::Integer(_))), "{words}: {result:?}");
 }
 
-async fn write_as(node: &Node, client: &crate::consensus::Client, words: &str) {
+async fn write_as(node: &Node, client: &crate::cluster::Client, words: &str) {
     let binding = client.bind().unwrap();
     let operation = Operation { database: 0, binding, command: command(words) };
     let result = node.execute_as_bound(vec![Request::One(operation)]).await.remove(0);

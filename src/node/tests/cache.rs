@@ -6,12 +6,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::bound::three_leader_last;
 use super::{TEST_TIMEOUT, address, command, config, exec, start};
-use crate::command::entry::Binding;
-use crate::command::{Operation, Reply, Request};
-use crate::consensus::{Invalidations, Tracker};
+use crate::cluster::{Invalidations, Tracker};
+use crate::data::command::entry::Binding;
+use crate::data::command::{Operation, Reply, Request};
+use crate::net::transport::MemoryNetwork;
 use crate::node::Node;
 use crate::node::config::EvictionPolicy;
-use crate::transport::MemoryNetwork;
 
 async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let deadline = Instant::now() + TEST_TIMEOUT;

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::{TEST_TIMEOUT, hget, hset, run, three_nodes};
-use crate::command::{Operation, Reply, Request};
+use crate::data::command::{Operation, Reply, Request};
+use crate::net::pubsub::{Kind, Subscriber};
+use crate::net::transport::{Link, MemoryNetwork};
 use crate::node::*;
-use crate::pubsub::{Kind, Subscriber};
-use crate::transport::{Link, MemoryNetwork};
 
 const ROUNDS: u32 = 1_000;
 

@@ -6,8 +6,8 @@ use tokio::time::{sleep, timeout};
 
 use super::bound::three_leader_last;
 use super::{TEST_TIMEOUT, address, three_nodes};
+use crate::net::transport::MemoryNetwork;
 use crate::node::*;
-use crate::transport::MemoryNetwork;
 
 /// Retries until `node` owns `name`.
 async fn acquire(node: &Node, name: &[u8]) -> Claim {
@@ -108,7 +108,7 @@ async fn saved_state_is_discarded_only_after_repeated_crashes() {
         let network = MemoryNetwork::new(1);
         let first = super::node(&network, 1, &[], 1).await;
         acquire(&first, b"auction").await.release(Some("120".into())).await.unwrap();
-        for number in 0..crate::keyspace::FAILURES_MAX {
+        for number in 0..crate::data::keyspace::FAILURES_MAX {
             let owner = super::node(&network, number + 2, &[1], 1).await;
             let claim = acquire(&owner, b"auction").await;
             if crashes {
@@ -124,7 +124,7 @@ async fn saved_state_is_discarded_only_after_repeated_crashes() {
 
 #[tokio::test(start_paused = true)]
 async fn the_last_save_wins_whatever_happened_to_the_base_of_its_delta() {
-    use crate::command::{ClaimCommand, Command};
+    use crate::data::command::{ClaimCommand, Command};
     let network = MemoryNetwork::new(1);
     let (nodes, _) = three_leader_last(&network).await;
     let claim = acquire(&nodes[0], b"n").await;
@@ -139,7 +139,7 @@ async fn the_last_save_wins_whatever_happened_to_the_base_of_its_delta() {
 
     let unseen = ClaimCommand::Save { name: "n".into(), epoch: claim.epoch(), state: state(5) };
     nodes[0].command(Command::Claim(unseen)).await.unwrap();
-    let revision = || nodes[0].consensus().with_state(crate::keyspace::Keyspace::revision);
+    let revision = || nodes[0].consensus().with_state(crate::data::keyspace::Keyspace::revision);
     let before = revision();
     claim.save(state(6)).await.unwrap();
     assert_eq!(revision() - before, 2, "a refused delta, then a full save");

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 
 use super::{TEST_TIMEOUT, address, config, exec, hget, hset, run};
-use crate::command::Reply;
+use crate::base::time::{Clock, Timestamp};
+use crate::data::command::Reply;
+use crate::disk::log::{Disk, SimDisk, Survival};
+use crate::net::pubsub::Kind;
+use crate::net::transport::{MemoryNetwork, Socket};
 use crate::node::*;
-use crate::pubsub::Kind;
-use crate::storage::{Disk, SimDisk, Survival};
-use crate::time::{Clock, Timestamp};
-use crate::transport::{MemoryNetwork, Socket};
 
 /// One run of a cluster. Node `n` of round `r` uses address `10 * r + n`.
 struct Round(u8);
@@ -36,7 +36,7 @@ impl Round {
         let socket = Socket::Simulated(network.socket(address(host)));
         let clock = Clock::simulated(Timestamp::from_millis(1_000_000 * u64::from(self.0 + 1)));
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-        let locks = crate::host::Place::Nowhere;
+        let locks = crate::disk::locks::Place::Nowhere;
         let parts =
             Parts { socket, clock, rng_seed: [host; 32], locks, disk: Some(disk), witness: None };
         Node::assemble(config, parts).await
@@ -155,7 +155,8 @@ async fn one_of_three_comes_back_under_another_address() {
     let round = Round(0);
     let socket = Socket::Simulated(network.socket(address(33)));
     let clock = Clock::simulated(Timestamp::from_millis(2_000_000));
-    let (old_disk, locks): (Arc<dyn Disk>, _) = (Arc::new(disk), crate::host::Place::Nowhere);
+    let (old_disk, locks): (Arc<dyn Disk>, _) =
+        (Arc::new(disk), crate::disk::locks::Place::Nowhere);
     let parts =
         Parts { socket, clock, rng_seed: [33; 32], locks, disk: Some(old_disk), witness: None };
     let restarted = Node::assemble(config(33, &[1, 2, 33], 3), parts).await.unwrap();

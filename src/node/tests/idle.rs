@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::{TEST_TIMEOUT, address, node};
+use crate::net::transport::MemoryNetwork;
 use crate::node::Node;
-use crate::transport::MemoryNetwork;
 
 const NODE_COUNT: u8 = 12;
 

@@ -7,10 +7,10 @@ use tokio::time::timeout;
 
 use super::bound::{bulk, three_leader_last, until};
 use super::{TEST_TIMEOUT, address, command, exec};
-use crate::command::Reply;
-use crate::command::entry::Operation;
+use crate::data::command::Reply;
+use crate::data::command::entry::Operation;
+use crate::net::transport::MemoryNetwork;
 use crate::node::Node;
-use crate::transport::MemoryNetwork;
 
 fn pop() -> Operation {
     Operation::new(0, command("BRPOP jobs 0"))

@@ -11,13 +11,13 @@ use tokio::time::{sleep, timeout};
 
 use super::bound::{bulk, until};
 use super::{TEST_TIMEOUT, address, command, config, exec, parts};
-use crate::command::entry::Watched;
-use crate::command::{Command, Operation, Reply, Request, ScriptCommand};
-use crate::consensus::CopyMode;
+use crate::cluster::CopyMode;
+use crate::data::command::entry::Watched;
+use crate::data::command::{Command, Operation, Reply, Request, ScriptCommand};
+use crate::data::listings::{Conditions, Order, Row, Search, Sort};
+use crate::net::pubsub::Kind;
+use crate::net::transport::{Link, MemoryNetwork};
 use crate::node::*;
-use crate::pubsub::Kind;
-use crate::rooms::{Conditions, Order, Row, Search, Sort};
-use crate::transport::{Link, MemoryNetwork};
 
 const AUTO: CopyMode = CopyMode::Count(3);
 
@@ -179,7 +179,7 @@ async fn rooms_are_searched_at_the_gateway() {
     exec(&other, "EXPIRE roomcaches 100").await;
     assert_eq!(find(Search::all(&open, &fullest)).await.unwrap(), "ca");
     exec(&other, "SET roomcaches text").await;
-    assert_eq!(find(Search::of_process("p")).await, Err(crate::command::Error::WrongType));
+    assert_eq!(find(Search::of_process("p")).await, Err(crate::data::command::Error::WrongType));
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::{TEST_TIMEOUT, exec, run, three_nodes};
-use crate::command::{Command, Reply};
+use crate::data::command::{Command, Reply};
+use crate::net::pubsub::{Kind, Subscriber};
+use crate::net::transport::{Link, MemoryNetwork};
 use crate::node::Node;
-use crate::pubsub::{Kind, Subscriber};
-use crate::transport::{Link, MemoryNetwork};
 
 fn set_and_publish(value: &str) -> Command {
     let script = "redis.call('set', 'k', ARGV[1]) return redis.call('publish', 'c', ARGV[1])";

@@ -26,12 +26,12 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 
 use super::*;
-use crate::command::entry::{Operation, Request};
-use crate::command::{Command, HashCommand, Reply};
-use crate::consensus::witness::{Deed, Look, Seen, Witness};
-use crate::pubsub::Kind;
-use crate::time::{Clock, Timestamp};
-use crate::transport::{MemoryNetwork, Secret, Socket};
+use crate::base::time::{Clock, Timestamp};
+use crate::cluster::witness::{Deed, Look, Seen, Witness};
+use crate::data::command::entry::{Operation, Request};
+use crate::data::command::{Command, HashCommand, Reply};
+use crate::net::pubsub::Kind;
+use crate::net::transport::{MemoryNetwork, Secret, Socket};
 
 pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -69,7 +69,7 @@ async fn start_with_witness(
 pub(super) fn parts(network: &MemoryNetwork, number: u8) -> Parts {
     let socket = Socket::Simulated(network.socket(address(number)));
     let clock = Clock::simulated(Timestamp::from_millis(1_000_000));
-    let locks = crate::host::Place::Nowhere;
+    let locks = crate::disk::locks::Place::Nowhere;
     Parts { socket, clock, rng_seed: [number; 32], locks, disk: None, witness: None }
 }
 
@@ -247,7 +247,8 @@ async fn a_witness_observes_the_election_and_each_stage_of_an_entry_in_order() {
     let events = event_log.0.lock();
     let is_election = |event: &Seen| matches!(event, Seen::Voted(vote) if vote.is_elected);
     let elected = events.iter().position(is_election).expect("it was elected");
-    let is_reply = |effect: &Deed| matches!(effect.event, crate::keyspace::Event::Replied { .. });
+    let is_reply =
+        |effect: &Deed| matches!(effect.event, crate::data::keyspace::Event::Replied { .. });
     let is_applied_write = |event: &Seen| matches!(event, Seen::Applied(applied) if applied.deed.as_ref().is_some_and(is_reply));
     let applied = events.iter().position(is_applied_write).expect("the write was applied");
     let Seen::Applied(write) = &events[applied] else { unreachable!("it is one") };

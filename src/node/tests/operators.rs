@@ -5,8 +5,8 @@ use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 
 use super::*;
-use crate::command::{ClusterCommand, Level};
-use crate::keyspace::KeyStats;
+use crate::data::command::{ClusterCommand, Level};
+use crate::data::keyspace::KeyStats;
 
 #[tokio::test(start_paused = true)]
 async fn wait_counts_only_nodes_that_applied_the_write() {

@@ -6,10 +6,10 @@ use tokio::runtime::Builder;
 use tokio::time::{sleep, timeout};
 
 use super::{TEST_TIMEOUT, config, exec, parts};
-use crate::consensus::CopyMode;
+use crate::cluster::CopyMode;
+use crate::net::transport::MemoryNetwork;
 use crate::node::Node;
 use crate::node::status::State;
-use crate::transport::MemoryNetwork;
 
 async fn join(network: &MemoryNetwork, number: u8, seeds: &[u8], mode: CopyMode) -> Node {
     let start = Node::assemble_with_copy(config(number, seeds, 1), parts(network, number), mode);

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::{command, exec, three_nodes};
-use crate::command::{Operation, Reply, Request};
+use crate::data::command::{Operation, Reply, Request};
+use crate::net::transport::MemoryNetwork;
 use crate::node::Consistency;
-use crate::transport::MemoryNetwork;
 
 #[tokio::test(start_paused = true)]
 async fn random_reads_differ_in_a_pipeline_in_a_transaction_and_between_nodes() {

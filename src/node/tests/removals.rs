@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use super::bound::{bulk, three_leader_last, until};
 use super::light::join;
 use super::*;
-use crate::consensus::CopyMode;
+use crate::cluster::CopyMode;
 
 async fn bind(node: &Node, words: &str) -> Result<Reply, Error> {
     node.bound().command(command(words)).await
@@ -100,7 +100,7 @@ async fn the_failed_removals_of_a_light_node_take_effect() {
 async fn a_failed_removal_takes_effect_in_a_key_that_changes_all_the_time() {
     let network = MemoryNetwork::new(1);
     let delay = Duration::from_millis(5);
-    network.set_default(crate::transport::Link { delay, ..Default::default() });
+    network.set_default(crate::net::transport::Link { delay, ..Default::default() });
     let ([owner, _voter, other], _) = three_leader_last(&network).await;
     bind(&owner, "HSET online ann 1 bob 1").await.unwrap();
     let busy = (0..8).map(async |at| {
@@ -148,7 +148,7 @@ async fn a_watched_removal_of_a_hidden_value_counts_only_if_its_transaction_runs
     let revision = owner.revision().await.unwrap();
     exec(&owner, "SET changed 1").await;
     let removal = |key: &'static str, words| Request::Transaction {
-        watched: vec![crate::command::Watched { database: 0, key: key.into(), revision }],
+        watched: vec![crate::data::command::Watched { database: 0, key: key.into(), revision }],
         operations: vec![Operation::new(0, command(words))],
     };
     let removals = vec![removal("changed", "HDEL online ann"), removal("same", "HDEL online bob")];

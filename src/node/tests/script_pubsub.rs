@@ -8,8 +8,8 @@ use tokio::time::timeout;
 
 use super::logged_messages::{by_role, listen};
 use super::{command, exec, run, three_nodes};
-use crate::command::{Command, Operation, Reply, Request};
-use crate::transport::MemoryNetwork;
+use crate::data::command::{Command, Operation, Reply, Request};
+use crate::net::transport::MemoryNetwork;
 
 fn eval(script: &'static str) -> Command {
     Command::parse(&["eval", script, "0"].map(Bytes::from)).unwrap()

@@ -11,10 +11,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{TEST_TIMEOUT, address, config, start, three_nodes};
+use crate::net::pubsub::{Delivery, Kind, Subscriber};
+use crate::net::transport::MemoryNetwork;
+use crate::net::tunnel::ByteStream;
 use crate::node::*;
-use crate::pubsub::{Delivery, Kind, Subscriber};
-use crate::transport::MemoryNetwork;
-use crate::tunnel::ByteStream;
 
 const LENGTHS: [Duration; 3] =
     [Duration::from_millis(1_800), Duration::from_secs(8), Duration::from_secs(40)];

@@ -1,8 +1,8 @@
 //! A lagging or isolated node must not serve requests under outdated permissions.
 
 use super::*;
-use crate::command::users::{self, Caller, Rules, UsersChange};
-use crate::keyspace::{Keyspace, Limits, Restore};
+use crate::data::command::users::{self, Caller, Rules, UsersChange};
+use crate::data::keyspace::{Keyspace, Limits, Restore};
 
 async fn set_user(node: &Node, name: &'static str, rules: &str) {
     let words: Vec<Bytes> = rules.split(' ').map(|word| word.to_owned().into()).collect();
@@ -21,7 +21,7 @@ fn requests(lines: &[&str]) -> Vec<Request> {
     lines.iter().map(|line| Request::One(Operation::new(0, command(line)))).collect()
 }
 
-async fn until(node: &Node, condition: impl FnMut(&crate::consensus::KnownUsers) -> bool) {
+async fn until(node: &Node, condition: impl FnMut(&crate::cluster::KnownUsers) -> bool) {
     timeout(TEST_TIMEOUT, node.users().wait_for(condition)).await.unwrap().unwrap();
 }
 

@@ -1,5 +1,5 @@
 // The rooms that a driver lists, for platforms without an addon.
-// Owns: what the driver asks, which rows are wanted, and their order; `src/presence/driver` of the crate decides the same. Does not own:
+// Owns: what the driver asks, which rows are wanted, and their order; `src/api/presence/driver` of the crate decides the same. Does not own:
 // where rows are kept. Invariant: a row is the text that was written.
 "use strict";
 

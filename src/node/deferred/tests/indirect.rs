@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::command::{ClusterCommand, Command};
-use crate::keyspace::Flags;
+use crate::data::command::{ClusterCommand, Command};
+use crate::data::keyspace::Flags;
 use crate::node::Consistency;
 use crate::node::follow::PageReceiver;
 

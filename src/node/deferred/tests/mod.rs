@@ -11,14 +11,14 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::table::Mode;
 use super::{DEFER_MAX, MARKERS_KEY};
-use crate::command::entry::Watched;
-use crate::command::{Level, Operation, Reply, Request};
-use crate::consensus::CopyMode;
-use crate::keyspace::reserve_group;
+use crate::cluster::CopyMode;
+use crate::data::command::entry::Watched;
+use crate::data::command::{Level, Operation, Reply, Request};
+use crate::data::keyspace::reserve_group;
+use crate::data::listings::{Conditions, Order, ROOMS_KEY, Row, Search, Sort};
+use crate::net::transport::MemoryNetwork;
 use crate::node::Node;
 use crate::node::tests::{TEST_TIMEOUT, address, command, config, exec, parts};
-use crate::rooms::{Conditions, Order, ROOMS_KEY, Row, Search, Sort};
-use crate::transport::MemoryNetwork;
 
 const PAUSE: Duration = Duration::from_millis(20);
 

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::*;
-use crate::consensus::{KeptState, RecoveryMode};
+use crate::cluster::{KeptState, RecoveryMode};
 
 const KEYS: i64 = 30;
 const LONG: Duration = Duration::from_secs(600);

@@ -4,16 +4,16 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 
 use super::*;
-use crate::command::function::{FunctionCommand, Policy};
-use crate::command::settings::Setting;
-use crate::command::users::{Rules, UsersChange};
-use crate::command::{Operation, Request};
-use crate::consensus::DivergedState;
-use crate::keyspace::merge::{Item, Scope};
-use crate::keyspace::{Keyspace, Limits, Restore};
+use crate::base::ordered::OrdMap;
+use crate::cluster::DivergedState;
+use crate::data::command::function::{FunctionCommand, Policy};
+use crate::data::command::settings::Setting;
+use crate::data::command::users::{Rules, UsersChange};
+use crate::data::command::{Operation, Request};
+use crate::data::keyspace::merge::{Item, Scope};
+use crate::data::keyspace::{Keyspace, Limits, Restore};
+use crate::data::rdb::FileReader;
 use crate::node::fleet::merge::merge;
-use crate::ordered::OrdMap;
-use crate::rdb::FileReader;
 
 async fn change_users(node: &Node, change: UsersChange) {
     let replies = node.execute(vec![change.into()]).await;

@@ -11,17 +11,17 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::command::{ClaimCommand, Command, Reply};
-use crate::consensus::CopyMode;
-use crate::host::{MemoryHost, Place};
+use crate::base::time::{Clock, Timestamp};
+use crate::cluster::CopyMode;
+use crate::data::command::{ClaimCommand, Command, Reply};
+use crate::disk::locks::{MemoryHost, Place};
+use crate::disk::log::SimDisk;
+use crate::net::transport::{Link, MemoryNetwork, Socket};
 use crate::node::config::LostMajority;
 use crate::node::status::{Role, State};
 use crate::node::tests::bound::{bulk, until};
 use crate::node::tests::{TEST_TIMEOUT, command, config, exec};
 use crate::node::{Config, Node, Parts};
-use crate::storage::SimDisk;
-use crate::time::{Clock, Timestamp};
-use crate::transport::{Link, MemoryNetwork, Socket};
 
 /// A machine number and a port offset.
 type MachinePort = (u8, u16);

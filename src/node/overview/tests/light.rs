@@ -6,7 +6,7 @@ use futures_util::TryStreamExt;
 use serde_json::json;
 
 use super::*;
-use crate::consensus::CopyMode;
+use crate::cluster::CopyMode;
 use crate::node::operator::{self, Request};
 use crate::node::overview::Call;
 use crate::node::overview::process::ProcessState;
@@ -152,7 +152,7 @@ async fn a_node_that_cannot_take_a_copy_makes_complete_backups() {
         assert_eq!(bytes.starts_with(b"REDIS"), is_rdb);
         assert!(bytes.windows(6).any(|it| it == b"needle"));
         std::fs::write(&path, bytes).unwrap();
-        crate::consensus::Backup::read(&path, Default::default()).unwrap();
+        crate::cluster::Backup::read(&path, Default::default()).unwrap();
     }
     assert!(!light.has_copy());
     network.isolate(light.address());

@@ -8,9 +8,9 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Entry, HISTORY_QUERY, Happening, Kind, parse_known_items};
+use crate::net::transport::MemoryNetwork;
 use crate::node::Node;
 use crate::node::tests::{TEST_TIMEOUT, address, command, config, start, three_nodes};
-use crate::transport::MemoryNetwork;
 
 async fn reports(node: &Node) -> Vec<(String, Option<Value>)> {
     let answers = timeout(TEST_TIMEOUT, node.reports()).await.unwrap().into_iter();

@@ -1,0 +1,285 @@
+//! A presence over a node: writes are replicated, and reads come from this process's memory.
+//!
+//! Handles calls while there is no leader, and decides which writes are bound to the process.
+//! Invariant: a call with an unknown outcome is retried only if it is idempotent.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+
+use super::async_impl::async_impl;
+use super::budget::RetryBudget;
+use super::colyseus::Calls;
+use super::listeners::{Listeners, Upstream};
+use super::request::{ParsedRequest, parse};
+use super::{Asked, Config, Error, Presence, Subscription, typed_reply};
+use crate::data::command::entry::Binding;
+use crate::data::command::{Command, Operation, Reply, Request};
+use crate::net::pubsub::{Kind, Subscription as Local};
+use crate::node::bind::Patterns;
+use crate::node::{self, Interrupt, Node};
+
+/// A presence backed by a cluster node. Clones are cheap and share state; several presences may use
+/// one node.
+///
+/// Calls wait until the node is ready, and are retried while there is no leader; see
+/// [`Config::patience`].
+///
+/// A stall or a leader failure can leave a write's outcome unknown. Idempotent writes (`SET`,
+/// `SETEX`, `DEL`, `EXPIRE`, `HSET`, `HDEL`, `SADD`, `SREM`) are then retried and return the last
+/// attempt's reply, so `hset` may return `false` for a field it created. Other writes fail with
+/// [`Error::Unknown`].
+#[derive(Clone, Debug)]
+pub struct ClusterPresence {
+    inner: Arc<Inner>,
+    is_bound: bool,
+}
+
+#[derive(Debug)]
+struct Inner {
+    node: Node,
+    retry_timeout: Duration,
+    patterns: Patterns,
+    listeners: Arc<Listeners>,
+    calls: Calls,
+}
+
+/// Waits for subscriptions to take effect on all nodes.
+#[derive(Debug)]
+struct ClusterUpstream {
+    node: Node,
+    retry_timeout: Duration,
+}
+
+impl Upstream for ClusterUpstream {
+    fn subscribe(&self, _topic: &Bytes, local: Local) -> BoxFuture<'static, Result<(), Error>> {
+        let node = self.node.clone();
+        let limit = self.retry_timeout;
+        async move {
+            ready(&node, &mut RetryBudget::new(limit)).await?;
+            local.in_effect().await;
+            Ok(())
+        }
+        .boxed()
+    }
+
+    fn unsubscribe(&self, _topic: &Bytes) {}
+}
+
+async fn ready(node: &Node, budget: &mut RetryBudget) -> Result<(), Error> {
+    let ready = node.ready();
+    let mut ready = std::pin::pin!(ready);
+    if (&mut ready).now_or_never().is_some() || budget.timeout(ready).await.is_some() {
+        return Ok(());
+    }
+    let text = "TRYAGAIN this node is not ready; the command surely had no effect".to_owned();
+    Err(Error::Unavailable { text, waited: budget.spent() })
+}
+
+impl ClusterPresence {
+    /// Opens a presence over a node, with the default settings.
+    #[must_use]
+    pub fn new(node: Node) -> Self {
+        Self::open(node, &Config { bind: Vec::new(), ..Config::default() })
+    }
+
+    /// Opens a presence over a node.
+    ///
+    /// # Errors
+    /// Returns [`Error::Setting`] if a `bind` pattern is invalid.
+    pub fn with(node: Node, config: &Config) -> Result<Self, Error> {
+        let key_max = node.config().cluster.key_max;
+        for bind in &config.bind {
+            if let Some(wanted) = bind.pattern_error(key_max.as_u64()) {
+                let text = format!("bind: '{}' is not {wanted}", bind.key);
+                return Err(Error::Setting { text });
+            }
+        }
+        Ok(Self::open(node, config))
+    }
+
+    fn open(node: Node, config: &Config) -> Self {
+        let retry_timeout = config.patience;
+        let upstream = ClusterUpstream { node: node.clone(), retry_timeout };
+        let listeners =
+            Listeners::new(node.pubsub().clone(), config.subscription, Box::new(upstream));
+        let patterns = Patterns::new(&config.bind);
+        let calls = Calls::new(node.pubsub().clone());
+        let inner = Inner { node, retry_timeout, patterns, listeners, calls };
+        Self { inner: Arc::new(inner), is_bound: false }
+    }
+
+    /// Returns a handle whose writes are bound to this process. Its keys, fields, members and
+    /// counter shares are removed atomically when the process dies, leaves or is silent for
+    /// `cluster.session_timeout`, and are restored if it was only stalled. See [`Node::bound`].
+    /// Subscriptions are shared with `self`.
+    #[must_use]
+    pub fn bound(&self) -> Self {
+        Self { inner: Arc::clone(&self.inner), is_bound: true }
+    }
+
+    /// Returns the underlying node.
+    #[must_use]
+    pub fn node(&self) -> &Node {
+        &self.inner.node
+    }
+
+    fn ensure_open(&self) -> Result<(), Error> {
+        if self.inner.listeners.is_closed() { Err(Error::ShutDown) } else { Ok(()) }
+    }
+
+    pub(super) fn binds(&self, command: &Command) -> bool {
+        self.is_bound || self.inner.patterns.to(command).is_some()
+    }
+
+    /// Executes `calls`, retrying each until it is answered or must not be retried.
+    async fn execute_with_retry(
+        &self,
+        calls: &[ParsedRequest],
+        budget: &mut RetryBudget,
+    ) -> Vec<Result<Reply, Error>> {
+        let mut answers: Vec<Option<Result<Reply, Error>>> = calls.iter().map(|_| None).collect();
+        loop {
+            let pending: Vec<usize> = (0..).zip(&answers).filter_map(pending_index).collect();
+            let parsed = || pending.iter().filter_map(|index| calls.get(*index));
+            let requests: Vec<Request> = parsed().map(|parsed| parsed.request.clone()).collect();
+            let node = &self.inner.node;
+            let deadline = budget.deadline(node.config().consensus.request_timeout);
+            let replies = budget.charge(node.execute_by(requests, deadline)).await;
+            let is_last = replies.iter().all(Result::is_ok) || !budget.back_off().await;
+            // A read that follows a failed write in the same batch may have run too early.
+            let mut earlier_error = None;
+            for ((index, parsed), reply) in pending.iter().zip(parsed()).zip(replies) {
+                let may_repeat = match &reply {
+                    Ok(_) => earlier_error.is_some() && !parsed.request.is_write(),
+                    Err(_) => parsed.is_idempotent || had_no_effect(&reply),
+                };
+                let reply = reply.map_err(|error| Error::from_node(&error, budget.spent()));
+                let reply = match (&earlier_error, reply) {
+                    (Some(earlier_error), Ok(_)) if may_repeat => Err(Error::clone(earlier_error)),
+                    (_, reply) => reply.map(|reply| parsed.complete(reply)),
+                };
+                if let Err(error) = &reply {
+                    earlier_error = Some(error.clone());
+                }
+                if let Some(slot) = answers.get_mut(*index).filter(|_| is_last || !may_repeat) {
+                    *slot = Some(reply);
+                }
+            }
+            if answers.iter().all(Option::is_some) {
+                return answers.into_iter().flatten().collect();
+            }
+        }
+    }
+
+    async fn wait_for(&self, operation: Operation) -> Result<Reply, Error> {
+        let time = operation.command.timeout();
+        let node = &self.inner.node;
+        let mut budget = RetryBudget::new(self.inner.retry_timeout);
+        ready(node, &mut budget).await?;
+        let interrupt = crate::base::time::after(time).map(|()| Interrupt::Timeout).shared();
+        loop {
+            let before = budget.spent();
+            let reply = budget.charge(node.wait(operation.clone(), interrupt.clone())).await;
+            let waited = budget.spent().saturating_sub(before);
+            if waited > node.config().consensus.request_timeout.saturating_mul(2) {
+                // The wait had been registered and only re-registering failed, so start a new
+                // budget.
+                budget = RetryBudget::new(self.inner.retry_timeout);
+            }
+            match reply {
+                Ok(reply) => return Ok(reply),
+                reply if had_no_effect(&reply) && budget.back_off().await => {}
+                Err(error) => return Err(Error::from_node(&error, budget.spent())),
+            }
+        }
+    }
+}
+
+fn pending_index<T>((index, answer): (usize, &Option<T>)) -> Option<usize> {
+    answer.is_none().then_some(index)
+}
+
+const fn had_no_effect(reply: &Result<Reply, node::Error>) -> bool {
+    matches!(reply, Err(node::Error::TryAgain | node::Error::ClusterDown { .. }))
+}
+
+async_impl!(
+impl Presence for ClusterPresence {
+    async fn execute(&self, calls: Vec<Asked>) -> Vec<Result<Reply, Error>> {
+        self.execute_after(Duration::ZERO, calls).await
+    }
+
+    async fn execute_after(
+        &self,
+        waited: Duration,
+        calls: Vec<Asked>,
+    ) -> Vec<Result<Reply, Error>> {
+        if let Err(error) = self.ensure_open() {
+            return calls.iter().map(|_| Err(error.clone())).collect();
+        }
+        let mut budget = RetryBudget::with_spent(waited, self.inner.retry_timeout);
+        if let Err(error) = ready(&self.inner.node, &mut budget).await {
+            return calls.iter().map(|_| Err(error.clone())).collect();
+        }
+        let parse = |call| {
+            ParsedRequest::new(call, self.inner.node.key_max(), |command| self.binds(command))
+        };
+        let all: Vec<_> = calls.iter().map(parse).collect();
+        let parsed: Vec<ParsedRequest> =
+            all.iter().filter_map(|one| one.as_ref().ok()).cloned().collect();
+        let mut answers = self.execute_with_retry(&parsed, &mut budget).await.into_iter();
+        let answer = |one: Result<ParsedRequest, crate::data::command::Error>| match one {
+            Ok(_parsed) => answers.next().unwrap_or(Err(Error::ShutDown)),
+            Err(error) => Ok(error.into()),
+        };
+        all.into_iter().map(answer).collect()
+    }
+
+    async fn wait(&self, words: Vec<Bytes>) -> Result<Reply, Error> {
+        self.ensure_open()?;
+        match parse(&words, self.inner.node.key_max()) {
+            Ok(command) => {
+                let binding = if self.binds(&command) { Binding::Node } else { Binding::None };
+                self.wait_for(Operation { database: 0, binding, command }).await
+            }
+            Err(error) => Ok(error.into()),
+        }
+    }
+
+    fn listen(&self) -> Subscription {
+        self.inner.listeners.listen()
+    }
+
+    async fn unsubscribe(&self, topic: &str) -> Result<(), Error> {
+        self.ensure_open()?;
+        self.inner.listeners.unsubscribe(topic);
+        Ok(())
+    }
+
+    async fn publish(&self, topic: &str, payload: Bytes) -> Result<(), Error> {
+        self.ensure_open()?;
+        ready(&self.inner.node, &mut RetryBudget::new(self.inner.retry_timeout)).await?;
+        self.inner.calls.publish(topic.as_bytes(), payload).map_err(Error::from)
+    }
+
+    async fn channels(&self, pattern: &str) -> Result<Vec<String>, Error> {
+        self.ensure_open()?;
+        ready(&self.inner.node, &mut RetryBudget::new(self.inner.retry_timeout)).await?;
+        let pattern = Bytes::copy_from_slice(pattern.as_bytes());
+        let channels = self.inner.node.channels(Kind::Channel, Some(pattern)).await;
+        Ok(channels.iter().map(typed_reply::text).collect())
+    }
+
+    fn set_max_listeners(&self, limit: usize) {
+        self.inner.listeners.set_max_listeners(limit);
+    }
+
+    async fn shutdown(&self) {
+        self.inner.listeners.close();
+    }
+}
+);

@@ -1,0 +1,254 @@
+//! The node's calls about the fleet: peers' traits and distances, bootstrap, and splits.
+//!
+//! Delegates the work to `survival`. Invariant: only bootstrap and probes wait.
+
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::recovery::decision::Verdict;
+use super::recovery::probe::{self as probes, Report};
+use super::recovery::{census, formation, resume};
+use super::{
+    Backup, Candidate, Consensus, DiscoveryState, DivergedState, Error, History, NodeTraits,
+    Origin, Record, newest,
+};
+use crate::base::codec;
+use crate::base::ids::{FormationId, GroupId, NodeId};
+use crate::base::ordered::{ColdSort, OrdMap};
+use crate::disk::locks::Evidence;
+use crate::net::transport::{Class, Peer, Purpose, Transport};
+use crate::raft::replica::elections::{self, Hold};
+use crate::raft::replica::wire::Call;
+
+impl Consensus {
+    /// Records the traits that each node advertises, including this one.
+    pub(crate) fn set_traits(&self, traits: OrdMap<NodeId, NodeTraits>) {
+        let mut members = self.shared.requests.members();
+        members.extend(self.shared.members_of_move());
+        self.shared.replica.links.peers.update_traits(traits, |node| members.contains_key(&node));
+    }
+
+    /// Records the machines of the nodes that gossip does not reach.
+    pub(crate) fn set_claimed_machines(&self, mut machines: OrdMap<NodeId, u64>) {
+        let replica = &self.shared.replica;
+        // A full state refuses claims. If a demoted node's machine were forgotten then, the node
+        // would count as a machine of its own, and be promoted again.
+        let nodes: Vec<_> = replica.state.roster.all.borrow().values().map(|it| it.node).collect();
+        for node in nodes {
+            if let Some(known) = replica.links.peers.machine(node) {
+                machines.entry(node).or_insert(known);
+            }
+        }
+        replica.links.peers.set_claimed_machines(machines);
+    }
+
+    /// Describes a machine or zone with a majority of the votes, if they could be spread.
+    pub(crate) fn vote_concentration(&self) -> Option<String> {
+        (!self.is_light() && self.has_leader()).then(|| self.shared.voters.vote_concentration())?
+    }
+
+    #[cfg(test)]
+    pub(crate) fn pause_voter_changes(&self, is_paused: bool) {
+        let tracker = &self.shared.voters.tracker;
+        if is_paused { tracker.pause() } else { tracker.resume() }
+    }
+
+    /// Returns the median round-trip time to the nodes with a session.
+    pub(crate) fn distance(&self) -> Duration {
+        let sessions = self.replicas();
+        let peers = &self.shared.replica.links.peers;
+        let mut all: Vec<_> =
+            sessions.borrow().values().map(|it| peers.distance(it.node)).collect();
+        all.cold_sort();
+        all.get(all.len().saturating_sub(1) / 2).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn set_fleet_size(&self, size: usize) {
+        self.shared.replica.links.peers.set_fleet_size(size);
+    }
+
+    pub(crate) fn pace(&self) -> u32 {
+        self.shared.replica.pace()
+    }
+
+    pub(crate) fn set_surroundings(&self, discovery: DiscoveryState) {
+        self.shared.census.discovery.send_replace(discovery);
+    }
+
+    /// Waits until this node has a reason to look for a cluster: it has none, has lost its leader,
+    /// has seen another cluster, has changed its formation, or has a state to merge.
+    pub(crate) async fn disturbed(&self, formation: FormationId) {
+        while self.shared.is_at_rest() {
+            tokio::select! {
+                biased;
+                () = self.shared.replica.links.wait_left(formation) => return,
+                () = self.shared.census.disturbed.notified() => {}
+            }
+        }
+    }
+
+    /// Returns the highest log index recorded on this machine, or zero if no state is known.
+    pub(crate) fn remembered_index(&self) -> u64 {
+        let mut records = self.shared.machine_records();
+        records.extend(self.shared.replica.light_trace());
+        let index = records.iter().map(|it| it.position.index.max(1)).max();
+        index.unwrap_or(self.is_between_clusters().into())
+    }
+
+    /// Returns `true` if no reachable node knows of an existing state.
+    pub(crate) fn may_bootstrap(&self) -> bool {
+        self.shared.census.verdict() == Some(Verdict::Bootstrap)
+    }
+
+    /// Bootstraps an empty cluster if all `others` promise to join it.
+    pub(crate) async fn bootstrap(
+        &self,
+        others: &[Candidate],
+        origin: Origin,
+    ) -> Result<(), Error> {
+        formation::bootstrap(&self.shared, others, origin).await
+    }
+
+    /// Starts a cluster from a backup, superseding every copy in the fleet.
+    pub(crate) async fn restore(&self, backup: Backup, others: &[Candidate]) -> Result<(), Error> {
+        let view = census::gather(&self.shared, others).await;
+        if let Some((_, leader)) = view.others.iter().find_map(|it| it.report.leader.as_ref()) {
+            let address = leader.address;
+            return Err(Error::Fatal(format!(
+                "the fleet is running, with its leader at {address}; stop it before you restore a backup"
+            )));
+        }
+        // A restored cluster replaces only older ones, so it must be dated after all of them.
+        let latest = view.records().map(|it| it.formation().founded_at()).max();
+        formation::restore(&self.shared, backup.into_parts(), latest.unwrap_or(0)).await
+    }
+
+    /// Returns the addresses of the machines that may have a newer copy than this one.
+    pub(crate) fn holders(&self) -> Vec<SocketAddr> {
+        let records = self.shared.machine_records();
+        let holders = newest(&records).into_iter().flat_map(|it| &it.position.holders);
+        let remote = holders.filter(|(node, _)| records.iter().all(|it| it.node != *node));
+        remote.map(|(_, placement)| placement.address).collect()
+    }
+
+    pub(crate) fn is_durable(&self) -> bool {
+        self.shared.replica.log.is_durable()
+    }
+
+    pub(crate) fn has_in_memory_voter(&self) -> bool {
+        let replica = &self.shared.replica;
+        replica
+            .voters()
+            .into_iter()
+            .filter_map(|it| replica.links.peers.traits(it))
+            .any(|it| !it.is_durable)
+    }
+
+    pub(crate) fn history(&self) -> History {
+        self.shared.replica.links.history()
+    }
+
+    /// Marks this node's cluster as confirmed by the seeds, so that it is no longer provisional.
+    pub(crate) fn establish(&self) {
+        self.shared.learn_history(&History { origin: Origin::Established, ..self.history() });
+    }
+
+    /// Blocks or allows a sole voter's election. Returns `true` if this node is the sole voter.
+    pub(crate) fn hold_election(&self, is_held: bool) -> bool {
+        let replica = &self.shared.replica;
+        let is_alone = replica.voters() == [replica.node].into();
+        if is_alone || !is_held {
+            self.shared.census.holds_election.store(is_held, Ordering::SeqCst);
+            elections::hold(&replica.raft(), Hold::Fleet, is_held);
+        }
+        is_alone
+    }
+
+    /// Takes the pending warning that this node resumed from a possibly stale state.
+    pub(crate) fn take_warning(&self) -> Option<String> {
+        self.shared.census.warning.lock().take()
+    }
+
+    pub(crate) fn wait_reason(&self) -> Option<String> {
+        let wait = self.shared.census.wait().filter(|_| !self.shared.replica.is_member());
+        wait.map(|wait| wait.to_string()).or_else(|| self.shared.census.outranked_reason())
+    }
+
+    /// Reads a stored copy, and queues it for a merge into this node's cluster.
+    pub(crate) async fn queue_merge(&self, copy: &Record) -> Result<(), Error> {
+        let keyspace = resume::load(&self.shared, copy).await?;
+        self.shared.splits.queue_merge(copy, keyspace, &self.history());
+        Ok(())
+    }
+
+    /// Keeps the users of a stored copy in effect on this node, if they are not open to all.
+    pub(crate) async fn withhold_open_users(&self, copy: &Record) {
+        // The merge reports a copy that cannot be read.
+        if let Ok(keyspace) = resume::load(&self.shared, copy).await {
+            self.users().send_modify(|known| known.keep_closed(keyspace.users()));
+            self.shared.replica.state.drop_in_background(keyspace);
+        }
+    }
+
+    /// Returns `true` if most voters of `record` confirm that their disks have the state.
+    pub(crate) async fn do_voters_keep_state(&self, record: &Record) -> bool {
+        self.shared.do_voters_keep_state(record).await
+    }
+
+    /// Returns `true` if this node holds a diverged state that is not merged yet.
+    pub(crate) fn is_merging(&self) -> bool {
+        self.shared.splits.is_merging()
+    }
+
+    /// Returns `true` if this node has left a formation and awaits a snapshot of the next.
+    pub(crate) fn is_between_clusters(&self) -> bool {
+        self.shared.replica.state.awaited_snapshot().is_some() && !self.is_light()
+    }
+
+    /// Returns `true` if some node with a session has no lock file on this machine.
+    pub(crate) fn has_other_machines(&self) -> bool {
+        let is_elsewhere =
+            |node| self.shared.replica.links.host.evidence(node) == Evidence::Unknown;
+        self.sessions().borrow().values().any(|peer| is_elsewhere(peer.node))
+    }
+
+    /// Returns `true` if this node has a leader with a quorum.
+    pub(crate) fn has_leader(&self) -> bool {
+        self.shared.has_leader() || self.shared.replica.light_leader().is_some()
+    }
+
+    /// Returns the formation of which this node has a copy.
+    pub(crate) fn formation_of_copy(&self) -> Option<FormationId> {
+        self.shared.replica.is_member().then(|| self.shared.replica.links.formation())
+    }
+
+    pub(crate) fn applied_index(&self) -> u64 {
+        self.shared.replica.state.applied_index()
+    }
+
+    /// Takes the state that this node kept when its previous cluster yielded.
+    pub(crate) fn take_diverged(&self) -> Option<DivergedState> {
+        self.shared.splits.take_diverged()
+    }
+
+    /// Describes each other cluster that has coexisted with this one for a long time.
+    pub(crate) fn lasting_splits(&self) -> Vec<(FormationId, String)> {
+        self.shared.lasting_splits()
+    }
+}
+
+/// Asks `peer` for a report without joining its cluster, and asks it to dial `call_back`.
+pub(crate) async fn probe(
+    transport: &Transport,
+    peer: &Peer,
+    call_back: SocketAddr,
+    deadline: Duration,
+) -> Option<Report> {
+    let purpose =
+        Purpose { class: Class::Control, group: GroupId(0), formation: FormationId::NONE };
+    let call = codec::encode(&Call::Probe { about: Vec::new(), call_back: Some(call_back) });
+    probes::parse_report(
+        codec::decode(&transport.call(peer, purpose, call, deadline).await.ok()?).ok()?,
+    )
+}

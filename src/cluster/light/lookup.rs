@@ -1,0 +1,245 @@
+//! The lookup: a node outside gossip asks another whether to join it, attach to a gateway, or wait.
+//!
+//! Has both sides of the call; `node/fleet/lookup.rs` chooses whom to ask. Invariant: a node that
+//! may be needed to find the newest state is never kept out of gossip.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::roles;
+use super::shared::Light;
+use crate::base::ids::{FormationId, NodeId, Placement};
+use crate::base::time::timeouts;
+use crate::cluster::recovery::decision::Wait;
+use crate::cluster::recovery::probe::is_same_machine;
+use crate::data::command::Level;
+use crate::disk::locks::Evidence;
+use crate::raft::replica::copy::CopyMode;
+use crate::raft::replica::history::History;
+use crate::raft::replica::record::{Kind, Record, newest};
+use crate::raft::replica::wire::{Advice, Directions, Lookup};
+
+/// How long an admitted node counts before gossip shows it.
+const ADMISSION_TTL: Duration = timeouts::MEETING_TIME.saturating_mul(2);
+const ADMISSIONS_MAX: usize = 256;
+const REFERRALS_MAX: usize = 16;
+/// The same for a cluster of lower rank. It applies only to nodes that cannot join gossip.
+/// With `lost_majority=continue`, `lost_majority_after` may shorten it.
+const YIELD_DELAY_LONG: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(4);
+
+impl Light {
+    /// Returns `true` if this node may be light, and has neither joined nor promised anything.
+    pub(crate) fn is_new(&self) -> bool {
+        let replica = &self.replica;
+        !replica.copy.is_needed()
+            && !replica.links.formation().is_some()
+            && replica.state.awaited_snapshot().is_none()
+            && replica.log.vote().is_none_or(|vote| vote.leader_id.term == 0)
+            && self.survival.promises.all().is_empty()
+            && self.survival.census.wait() != Some(Wait::Take)
+    }
+
+    /// Returns the records of earlier states on this node and its machine.
+    fn records(&self) -> Vec<Record> {
+        let mut records = self.survival.machine_records();
+        records.extend(self.replica.light_trace().into_iter().chain(self.survival.log_record()));
+        records
+    }
+
+    /// Describes this node to the one that it asks.
+    pub(crate) fn lookup(&self) -> Lookup {
+        let replica = &self.replica;
+        let records = self.records();
+        let top = newest(&records);
+        let is_here = |(node, placement): &(NodeId, Placement)| {
+            is_same_machine(placement, &replica.placement)
+                || replica.links.host.evidence(*node) != Evidence::Unknown
+        };
+        Lookup {
+            node: replica.node,
+            placement: replica.placement.clone(),
+            index: top.map_or(0, |it| it.position.index.max(1)),
+            is_witness: records.iter().any(|it| it.kind != Kind::Trace)
+                || top.is_some_and(|it| it.position.holders.iter().any(is_here)),
+            can_follow: self.copy_obstacle().is_none(),
+        }
+    }
+
+    /// Tells the asking node whether to join gossip, attach to a gateway, or wait.
+    pub(crate) fn answer_lookup(&self, lookup: Lookup) -> Directions {
+        let replica = &self.replica;
+        let survival = &self.survival;
+        let has_leader =
+            replica.light_leader().is_some() || survival.has_leader() && survival.is_current();
+        let is_following = replica.state.is_following();
+        let level = replica.state.level();
+        let gateways = replica
+            .state
+            .roster
+            .replicas
+            .borrow()
+            .values()
+            .take(REFERRALS_MAX)
+            .map(|it| (it.node, it.placement.clone()))
+            .collect();
+        let needs_copy = has_leader && level < Level::V0_4;
+        let advice =
+            if needs_copy || is_following && lookup.can_follow && self.admit(lookup, has_leader) {
+                Advice::Follow
+            } else if has_leader {
+                Advice::Attach
+            } else if is_following {
+                Advice::Wait
+            } else {
+                Advice::None
+            };
+        let demand = replica.with_mirror(|it| it.figures.as_ref().map(|figures| figures.demand));
+        Directions {
+            advice,
+            is_following,
+            knows_state: has_leader || !self.records().is_empty(),
+            cluster: has_leader.then(|| (replica.links.history(), level)),
+            left: survival.splits.last_left(),
+            gateways,
+            demand: demand.unwrap_or_else(|| Some(self.requests.demand())).unwrap_or_default(),
+        }
+    }
+
+    /// Returns `true` if the node should join gossip, and counts it in.
+    ///
+    /// With a leader, nodes are admitted only while the fleet is small. Without one, so is a node
+    /// that the recovery may need, because only gossiping nodes are probed for copies. Recent
+    /// admissions count too, or nodes that start together would all get in before gossip shows any
+    /// of them.
+    fn admit(&self, lookup: Lookup, has_leader: bool) -> bool {
+        let replica = &self.replica;
+        let survival = &self.survival;
+        let living = survival.living.lock().clone();
+        let is_living =
+            |node: NodeId| node == replica.node || living.iter().any(|it| it.node == node);
+        let mut admitted = self.admitted.lock();
+        admitted.retain(|node, (_, at)| {
+            !is_living(*node) && at.elapsed() < replica.stretched(ADMISSION_TTL)
+        });
+        if is_living(lookup.node) || admitted.contains_key(&lookup.node) {
+            return true;
+        }
+        let count = (living.len() + 1).max(if has_leader { replica.state.roster.len() } else { 0 });
+        let has_room = count + admitted.len() < replica.local.policy.copy.small_fleet();
+        let is_needed = || {
+            let records = self.records();
+            let members = self.requests.members();
+            let holders = newest(&records).into_iter().flat_map(|it| &it.position.holders);
+            // A recovery may wait for the machine of any replica, not only those of the voters.
+            let mut awaited = holders.map(|(_, it)| it).chain(members.values());
+            let is_there = |it: &Placement| is_same_machine(it, &lookup.placement);
+            let present = living.iter().map(|it| &it.placement).chain([&replica.placement]);
+            let is_covered =
+                present.chain(admitted.values().map(|(it, _)| &it.placement)).any(is_there);
+            let gossiped = survival.census.discovery.borrow().stored.values().copied().max();
+            let indexes = records.iter().map(|it| it.position.index).chain(gossiped);
+            let known = indexes.chain(admitted.values().map(|(it, _)| it.index)).max();
+            // The node is needed if it is the first from a machine that may have a copy, knows of a
+            // later entry, is a member, or if no node in gossip may vote.
+            !is_covered && (lookup.is_witness || awaited.any(is_there))
+                || lookup.index > known.unwrap_or(0)
+                || members.contains_key(&lookup.node)
+                || !living
+                    .iter()
+                    .map(|it| it.node)
+                    .chain([replica.node])
+                    .any(|it| replica.links.peers.may_vote(it))
+                    && admitted.is_empty()
+        };
+        // If most voters live, they are only electing, and more gossip would slow them down.
+        let voters = replica.voters();
+        let is_electing = voters.iter().filter(|it| is_living(**it)).count() > voters.len() / 2
+            && replica.state.roster.len() > living.len() + 1;
+        let is_admitted =
+            if has_leader { has_room } else { !is_electing && (has_room || is_needed()) };
+        if is_admitted && admitted.len() < ADMISSIONS_MAX {
+            admitted.insert(lookup.node, (lookup, Instant::now()));
+        }
+        is_admitted
+    }
+
+    /// Acts on the answer to this node's lookup. Returns the advice that it has taken.
+    pub(crate) fn take_directions(&self, directions: &Directions) -> Advice {
+        let replica = &self.replica;
+        let ours = replica.light_trace().map(|it| it.history);
+        let Some((theirs, _)) =
+            directions.cluster.as_ref().filter(|(_, level)| *level >= Level::V0_4)
+        else {
+            return self.follow_if_told(directions.advice);
+        };
+        if ours.is_none() {
+            roles::check_memory(self, directions.demand);
+            let can_follow = self.copy_obstacle().is_none();
+            // A machine that knows another history lets the rule of the newest state decide.
+            if can_follow
+                && (directions.advice == Advice::Follow
+                    || !self.is_covered_by(theirs) && self.lookup().is_witness)
+            {
+                return self.follow_if_told(Advice::Follow);
+            }
+            if theirs.is_provisional() && !self.is_covered_by(theirs) {
+                return Advice::None;
+            }
+        } else if ours.as_ref().is_some_and(|ours| !self.may_move(ours, theirs, &directions.left)) {
+            return Advice::None;
+        }
+        replica.with_mirror(|_| {
+            if !replica.state.is_following() && !replica.links.is_formation(theirs.formation) {
+                replica.links.set_formation(theirs.formation);
+            }
+            if replica.links.is_formation(theirs.formation) {
+                replica.uplink.referrals.send_replace(
+                    directions.gateways.iter().take(REFERRALS_MAX).cloned().collect(),
+                );
+            }
+        });
+        Advice::Attach
+    }
+
+    fn follow_if_told(&self, advice: Advice) -> Advice {
+        if advice != Advice::Follow {
+            return advice;
+        }
+        if self.replica.local.policy.copy == CopyMode::Never || self.is_leaving() {
+            return Advice::Wait;
+        }
+        roles::follow(self);
+        Advice::Follow
+    }
+
+    /// Returns `true` if all that this machine has recorded leads to `history`.
+    pub(crate) fn is_covered_by(&self, history: &History) -> bool {
+        let is_covered =
+            |it: &Record| it.formation() == history.formation || history.replaces(&it.history);
+        self.survival.machine_records().iter().all(is_covered)
+    }
+
+    /// Returns `true` if a light node without a leader may attach to a cluster that has one.
+    ///
+    /// It moves at once to its own formation, to one that replaces it, or to one that a node of its
+    /// formation has entered. Any other move waits, because its own cluster may recover. `left`
+    /// lists the formations that the answering node has left.
+    fn may_move(&self, ours: &History, theirs: &History, left: &[FormationId]) -> bool {
+        if ours.replaces(theirs) {
+            return false;
+        }
+        let waited = self.replica.leader_overdue();
+        let long_delay = self.replica.local.policy.continue_after.unwrap_or(YIELD_DELAY_LONG);
+        let is_related = ours.formation.lineage == theirs.formation.lineage;
+        let has_moved = left.iter().any(|it| it.lineage == ours.formation.lineage);
+        ours.formation == theirs.formation
+            || theirs.replaces(ours)
+            || left.contains(&ours.formation)
+            || waited >= timeouts::SILENCE_TIMEOUT
+                && (is_related || has_moved || theirs.outranks(ours))
+            || waited >= long_delay.clamp(timeouts::SILENCE_TIMEOUT, YIELD_DELAY_LONG)
+                && !theirs.is_provisional()
+                && self.copy_obstacle().is_some()
+    }
+}

@@ -1,0 +1,88 @@
+//! State shared by the tasks that run on a light node and those that serve light nodes.
+//!
+//! This is the top layer of consensus, so it may use all the other layers.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use crate::base::ids::{FormationId, NodeId};
+use crate::base::ordered::OrdMap;
+use crate::cluster::recovery::shared::Survival;
+use crate::raft::replica::copy::CopyMode;
+use crate::raft::replica::feed_wire::{Figures, GatewayStatus};
+use crate::raft::replica::role::LocalRole;
+use crate::raft::replica::shared::Replica;
+use crate::raft::replica::wire::{ForwardedBatch, Lookup};
+use crate::raft::requests::reads::PendingRead;
+use crate::raft::requests::shared::Requests;
+
+/// Above this many sessions, news of light nodes travel more slowly and timeouts are longer.
+pub(super) const CROWD: usize = 64;
+
+/// Answers the queries of light nodes.
+pub(crate) type QueryHandler = Arc<dyn Fn(Bytes) -> BoxFuture<'static, Bytes> + Send + Sync>;
+
+pub(crate) struct Light {
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) requests: Arc<Requests>,
+    pub(crate) survival: Arc<Survival>,
+    pub(crate) reads: mpsc::Sender<PendingRead>,
+    pub(crate) handler: OnceLock<QueryHandler>,
+    /// The stream on which this gateway passes writes to the leader.
+    pub(crate) route: watch::Sender<Option<(FormationId, mpsc::Sender<ForwardedBatch>)>>,
+    /// The last status and figures that this gateway has sent to all its light nodes.
+    pub(super) status: Mutex<GatewayStatus>,
+    pub(super) figures: Mutex<Option<Arc<Figures>>>,
+    /// The nodes that this one has lately told to join gossip.
+    pub(super) admitted: Mutex<OrdMap<NodeId, (Lookup, Instant)>>,
+    /// When this leader last promoted a node for a far region.
+    pub(super) last_regional: Mutex<Option<Instant>>,
+}
+
+impl Light {
+    pub(crate) fn new(survival: Arc<Survival>, reads: mpsc::Sender<PendingRead>) -> Self {
+        let replica = Arc::clone(&survival.replica);
+        let requests = Arc::clone(&survival.requests);
+        Self {
+            replica,
+            requests,
+            survival,
+            reads,
+            handler: Default::default(),
+            route: Default::default(),
+            status: Default::default(),
+            figures: Default::default(),
+            admitted: Default::default(),
+            last_regional: Default::default(),
+        }
+    }
+
+    /// Returns the reason why this node cannot take a copy, if any.
+    pub(crate) fn copy_obstacle(&self) -> Option<String> {
+        match self.replica.local.policy.copy {
+            CopyMode::Never => Some("this node has copy=never".to_owned()),
+            CopyMode::Always | CopyMode::Auto | CopyMode::Count(_) => {
+                self.replica.copy.too_small.lock().clone()
+            }
+        }
+    }
+
+    pub(super) fn is_leaving(&self) -> bool {
+        self.survival.voters.tracker.lock().leavers.contains_key(&self.replica.node)
+    }
+
+    /// Returns `true` if this replica's light nodes should move, and have somewhere to go.
+    pub(super) fn is_closing(&self) -> bool {
+        let copy = &self.replica.copy;
+        self.replica.state.role.get() == LocalRole::Closing
+            || self.is_leaving() && self.survival.voters.has_other_gateway(true)
+            || copy.is_draining.load(Ordering::SeqCst)
+                && self.survival.voters.has_other_gateway(false)
+    }
+}

@@ -1,0 +1,558 @@
+//! Raft consensus: one order of writes, linearizable reads on every node, and the choice of voters.
+//!
+//! Runs the `openraft` engine, this node's session and the leader's duties. A reply comes only from
+//! an entry that this node has applied. No other module uses `openraft`.
+//!
+//! ```text
+//!   submit ─► writer ─► propose ─► openraft ─► machine ─► state ─► pending ─► caller
+//!    (this node)        (leader)   (all)       (every node applies; this one replies)
+//!   confirm ─► reads ─► read index at the leader ─► applied here ─► caller reads state
+//! ```
+
+mod backup;
+mod cache;
+mod calls;
+mod claims;
+mod features;
+mod fleet;
+mod hide_bound;
+mod light;
+mod local_reads;
+mod recovery;
+mod removals;
+mod roles;
+mod serve;
+mod status;
+mod store;
+mod store_status;
+mod tasks;
+#[cfg(test)]
+mod tests;
+mod users;
+mod voters;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Mutex, RwLock};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+pub use self::backup::{Backup, BackupError};
+pub(crate) use self::fleet::probe;
+use self::light::shared::Light;
+pub(crate) use self::recovery::census::DiscoveryState;
+pub(crate) use self::recovery::decision::decide_alone;
+pub use self::recovery::formation::{Candidate, Expect};
+pub(crate) use self::recovery::manual_recovery::{KeptState, Recovery, RecoveryMode};
+pub use self::recovery::manual_recovery::{Recovered, Refusal};
+use self::recovery::shared::Survival;
+pub(crate) use self::recovery::split::DivergedState;
+use self::recovery::{formation, manual_recovery, split};
+pub use self::status::{Role, Status};
+pub(crate) use self::store::remote::{Remote, StoreAccess};
+pub(crate) use self::store_status::StoreStatus;
+use self::tasks::Inboxes;
+use self::voters::leave;
+use self::voters::shared::Voters;
+pub use self::voters::tracker::LastDecision;
+pub(crate) use self::voters::tracker::Turnover;
+use crate::base::ids::{FormationId, NodeId, Placement, SessionId};
+use crate::base::time::{Clock, Timestamp};
+use crate::data::command::Level;
+use crate::data::command::cluster::Capacity;
+use crate::data::keyspace::Limits;
+use crate::disk::locks::Host;
+use crate::net::transport::{Inbound, Transport};
+pub use crate::raft::config::{Config, Timing, Voting};
+pub use crate::raft::error::Error;
+pub use crate::raft::observers::lag::Lag;
+use crate::raft::observers::shared::Observers;
+pub(crate) use crate::raft::replica::budget::Budget;
+use crate::raft::replica::cluster_time::ClusterTime;
+pub(crate) use crate::raft::replica::copy::CopyGuard;
+pub use crate::raft::replica::copy::CopyMode;
+use crate::raft::replica::copy::CopyState;
+use crate::raft::replica::engine::Engines;
+pub(crate) use crate::raft::replica::history::{History, Origin};
+pub(crate) use crate::raft::replica::known_users::KnownUsers;
+use crate::raft::replica::lease::Lease;
+use crate::raft::replica::links::Links;
+pub(crate) use crate::raft::replica::peers::{NodeTraits, with_hysteresis};
+pub(crate) use crate::raft::replica::record::{
+    ALL_LOST, Completeness, Kind, Position, Record, newest,
+};
+pub(crate) use crate::raft::replica::recorder::Recorder;
+use crate::raft::replica::restart::{PROMISE_MAX, VoteGate};
+use crate::raft::replica::role::RoleEvent;
+pub use crate::raft::replica::roster::{SessionPeer, SessionPeers};
+use crate::raft::replica::settings::AdoptedSettings;
+pub(crate) use crate::raft::replica::settings::{FleetPolicy, LocalSettings, handshake_settings};
+use crate::raft::replica::shared::Replica;
+use crate::raft::replica::state::State;
+pub(crate) use crate::raft::replica::state::Vacancies;
+pub use crate::raft::replica::store::Store;
+use crate::raft::replica::unreadable::DecodeFailure;
+use crate::raft::replica::uplink::Uplink;
+pub(crate) use crate::raft::replica::wire::{Advice, Directions};
+pub use crate::raft::replica::witness;
+use crate::raft::replica::yield_promise::YieldPromise;
+use crate::raft::requests::departed::Departed;
+pub(crate) use crate::raft::requests::departed::SessionTimeout;
+use crate::raft::requests::features::Features;
+use crate::raft::requests::index_queue::ReadIndexQueue;
+use crate::raft::requests::session_clocks::SessionClocks;
+use crate::raft::requests::shared::Requests;
+use crate::raft::requests::speculative::Sequencer;
+pub use crate::raft::requests::speculative::Settings as ScriptSettings;
+use crate::raft::session::batch::Submission;
+pub use crate::raft::session::clients::{BOUND_MAX, Client, Clients};
+pub(crate) use crate::raft::session::followers::{ChangeQueue, EntryChanges};
+pub(crate) use crate::raft::session::lost_bindings::BoundItem;
+use crate::raft::session::notices;
+pub use crate::raft::session::notices::Notice;
+/// The earlier name of [`Announcement`].
+pub use crate::raft::session::notifications::Announcement as Told;
+pub use crate::raft::session::notifications::{Announcement, Notifications};
+use crate::raft::session::pending::PendingWrites;
+pub use crate::raft::session::progress::Progress;
+pub use crate::raft::session::readers::StreamWait;
+pub use crate::raft::session::receipts::Receipt;
+#[cfg(test)]
+pub(crate) use crate::raft::session::receipts::Receipts;
+pub(crate) use crate::raft::session::removals::{Filter, Target};
+pub(crate) use crate::raft::session::tracking::{Inbox, Invalidations, Tracker, Trackers};
+
+/// Delay before the cluster automatically moves to a feature level that all members support.
+pub(crate) const LEVEL_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The inputs of [`Consensus::start`].
+#[derive(Debug)]
+pub struct Parts {
+    /// This node's settings.
+    pub config: Config,
+    /// The cluster's heartbeat interval and timeouts.
+    pub timing: Timing,
+    /// The settings for choosing voters.
+    pub voting: Voting,
+    /// The cluster's limits on values.
+    pub limits: Limits,
+    /// The node's log, snapshots and id.
+    pub store: Store,
+    /// This node's address and location.
+    pub placement: Placement,
+    /// The transport to other nodes.
+    pub transport: Transport,
+    /// Maximum size of one submission in bytes. Must fit into a transport frame.
+    pub submission_max: usize,
+    /// The wall clock.
+    pub clock: Clock,
+    /// Seed for the random number generator.
+    pub rng_seed: [u8; 32],
+    /// The lock files that show which processes on this host are alive.
+    pub host: Host,
+    /// A test hook that receives consensus events. `None` in production.
+    pub witness: Option<Arc<dyn witness::Witness>>,
+}
+
+/// Consensus on this node. Cheap to clone.
+#[derive(Clone)]
+pub struct Consensus {
+    shared: Arc<Survival>,
+    submissions: mpsc::Sender<Submission>,
+    light: Arc<Light>,
+    /// Background tasks, aborted on `stop` or when the last clone is dropped.
+    tasks: Arc<Mutex<JoinSet<()>>>,
+    /// Name of the first task that ended. No task should end while the node runs.
+    ended: watch::Sender<Option<&'static str>>,
+    notices: Arc<Mutex<Option<mpsc::Receiver<Notice>>>>,
+}
+
+impl std::fmt::Debug for Consensus {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Consensus").field("node", &self.shared.replica.node).finish_non_exhaustive()
+    }
+}
+
+impl LocalSettings {
+    fn from_parts(timing: &Timing, voting: &Voting, limits: Limits, submission_max: usize) -> Self {
+        Self {
+            configured: crate::raft::config::settings(timing, voting, limits.value_max),
+            capacity: Capacity { value_max: submission_max as u64, state_max: u64::MAX },
+            budget: Budget::default(),
+            supported: Level::NEWEST,
+            allowed: Level::NEWEST,
+            level_wait: LEVEL_WAIT,
+            policy: FleetPolicy::default(),
+        }
+    }
+}
+
+/// Returns the initial settings, and a gate that honours the previous process's lease promises.
+fn restore_settings(
+    log: &crate::raft::replica::log::LogStore,
+    local: &LocalSettings,
+) -> (AdoptedSettings, VoteGate) {
+    let configured = AdoptedSettings::new(local.configured);
+    match (log.is_used(), log.settings().filter(AdoptedSettings::is_valid)) {
+        (false, _) => (configured, VoteGate::new(Duration::ZERO)),
+        (true, Some(stored)) => (stored, VoteGate::new(PROMISE_MAX)),
+        // Written by release 0.2.0, whose promises last for the configured `election_max`.
+        (true, None) => (
+            configured,
+            VoteGate::new(Timing::from_settings(&local.configured).election_max.max(PROMISE_MAX)),
+        ),
+    }
+}
+
+impl Consensus {
+    /// Starts consensus without joining a cluster. Continue with [`Consensus::form_alone`] or
+    /// [`Consensus::step_towards_cluster`].
+    ///
+    /// # Errors
+    /// [`Error::Fatal`] when the engine refuses the configuration.
+    pub async fn start(parts: Parts) -> Result<Self, Error> {
+        let local = LocalSettings::from_parts(
+            &parts.timing,
+            &parts.voting,
+            parts.limits,
+            parts.submission_max,
+        );
+        Self::start_with(parts, local).await
+    }
+
+    /// Like [`Self::start`], but `local` overrides the timing, voting and limits in `parts`.
+    pub(crate) async fn start_with(parts: Parts, local: LocalSettings) -> Result<Self, Error> {
+        let Parts { config, store, placement, transport, clock, .. } = parts;
+        let Store { node, log, snapshots } = store;
+        if let Some(witness) = parts.witness {
+            let stored = snapshots.newest().and_then(|(meta, _)| meta.last_log_id);
+            log.attach_witness(witness, node, stored);
+        }
+        let clients = Clients::default();
+        let (outbox, notices) = notices::channel();
+        let pending = PendingWrites::new(node, clients.clone(), parts.submission_max, outbox);
+        let time = ClusterTime::new(clock.clone(), log.last_index());
+        let (followed, gate) = restore_settings(&log, &local);
+        let state = Arc::new(State::new(followed, pending, log.witness(), time));
+        let links = Arc::new(Links::new(transport, config.clone(), parts.host, log.clone()));
+        let lease = Arc::new(Lease::default());
+        let engines = Engines::new(Timing::from_settings(&followed.in_effect), Arc::clone(&lease));
+        let raft = engines.start(node, &links, &log, &snapshots, &state).await?;
+        let copy = CopyState::new(local.policy.copy == CopyMode::Always || log.is_durable());
+        let replica = Replica {
+            config,
+            local,
+            node,
+            placement,
+            clock,
+            links,
+            log,
+            snapshots,
+            engine: RwLock::new(raft),
+            engines,
+            state,
+            copy,
+            uplink: Uplink::default(),
+            yield_promise: YieldPromise::default(),
+            lease,
+            gate,
+            decode_failure: DecodeFailure::default(),
+            formation_lock: tokio::sync::RwLock::default(),
+            rng: Mutex::new(StdRng::from_seed(parts.rng_seed)),
+        };
+        replica.publish_settings();
+        // A sole voter has promised no lease to another node, so it may elect itself at once.
+        if replica.voters().iter().any(|voter| *voter != node) {
+            replica.gate.delay_elections(replica.raft(), replica.links.transport.task_owner());
+        }
+        Ok(Self::spawn(Arc::new(replica), clients, notices, parts.submission_max))
+    }
+
+    /// Builds the higher layers on `replica`, and starts their tasks.
+    fn spawn(
+        replica: Arc<Replica>,
+        clients: Clients,
+        notices: mpsc::Receiver<Notice>,
+        submission_max: usize,
+    ) -> Self {
+        let (submissions, queue) = mpsc::channel(replica.config.queue_max.max(1));
+        let (reads, inbox) = mpsc::channel(replica.config.queue_max.max(1));
+        let (read_indexes, waiters) = ReadIndexQueue::new();
+        let requests = Requests {
+            observers: Arc::new(Observers::new(Arc::clone(&replica))),
+            features: Features::new(&replica),
+            replica,
+            session_clocks: SessionClocks::default(),
+            departed: Departed::default(),
+            clients,
+            read_indexes,
+            order: Sequencer::default(),
+            evictions: Mutex::default(),
+            unreadable_batch: Mutex::default(),
+            last_renewal: Mutex::new(Instant::now()),
+            submission_max,
+        };
+        let shared = Arc::new(Survival::new(Arc::new(Voters::new(Arc::new(requests)))));
+        let light = Arc::new(Light::new(Arc::clone(&shared), reads));
+        // A node that may be light asks for its role before it joins gossip.
+        light::roles::stand_by(&light);
+        let ended = watch::Sender::new(None);
+        let inboxes = Inboxes { submissions: queue, reads: inbox, read_indexes: waiters };
+        let tasks = tasks::start(&light, &submissions, inboxes, &ended);
+        let tasks = Arc::new(Mutex::new(tasks));
+        let notices = Arc::new(Mutex::new(Some(notices)));
+        Self { shared, submissions, light, tasks, ended, notices }
+    }
+
+    /// Serves a stream that a peer has opened for consensus, until it ends.
+    pub async fn serve(&self, inbound: Inbound) {
+        serve::serve(Arc::clone(&self.light), inbound).await;
+    }
+
+    /// Sets the addresses that nodes advertise. They override those in the Raft membership.
+    pub fn set_addresses(&self, addresses: BTreeMap<NodeId, SocketAddr>) {
+        self.shared.replica.links.set_addresses(addresses);
+    }
+
+    /// Forms a single-node cluster, unless this node has resumed an existing cluster.
+    ///
+    /// # Errors
+    /// [`Error::Fatal`] when the engine refuses.
+    pub async fn form_alone(&self) -> Result<(), Error> {
+        formation::form_alone(&self.shared).await
+    }
+
+    /// Tries to join the cluster of `others`, or to bootstrap one once `expect` is met.
+    ///
+    /// Call this every few hundred milliseconds. A node that is already in a cluster only checks
+    /// whether it must yield to another.
+    pub async fn step_towards_cluster(&self, others: &[Candidate], expect: Option<Expect>) {
+        let current = self.shared.replica.links.formation();
+        let arriving = others.iter().filter(|other| other.formation.is_none_or(|id| id == current));
+        let can_upgrade = self.level() < self.shared.replica.local.supported;
+        let arriving = arriving.filter(|_| can_upgrade).map(|it| (it.node, it.placement.clone()));
+        self.shared.requests.features.set_arriving(arriving.collect());
+        others.clone_into(&mut self.shared.living.lock());
+        split::track_rivals(&self.shared, others).await;
+        formation::step(&self.shared, others, expect).await;
+    }
+
+    /// Returns this node's estimate of the cluster time, for unconfirmed reads.
+    #[must_use]
+    pub fn now(&self) -> Timestamp {
+        self.shared.replica.state.time.now()
+    }
+
+    /// Returns the revision of this node's state; see [`crate::data::command::Watched`].
+    #[must_use]
+    pub fn revision(&self) -> u64 {
+        self.shared.replica.state.with(crate::data::keyspace::Keyspace::revision)
+    }
+
+    /// Sets the limits for scripts that run while this node leads.
+    pub fn set_script_settings(&self, settings: ScriptSettings) {
+        self.shared.requests.order.set_script_settings(settings);
+    }
+
+    /// Kills the Lua script running on the leader. Returns `true` if there was one.
+    pub async fn kill_script(&self) -> bool {
+        self.shared.requests.kill_script().await
+    }
+
+    /// Returns a handle that tracks how much of the log this node has applied.
+    #[must_use]
+    pub fn progress(&self) -> Progress {
+        let State { pending, .. } = &*self.shared.replica.state;
+        Progress::new(self.shared.replica.state.applied(), pending.written.clone())
+    }
+
+    /// The live sessions, as this node has applied them.
+    #[must_use]
+    pub fn sessions(&self) -> watch::Receiver<SessionPeers> {
+        self.shared.replica.state.sessions()
+    }
+
+    /// Watches the dead processes of this host whose sessions are still open.
+    #[must_use]
+    pub fn dead(&self) -> watch::Receiver<BTreeSet<NodeId>> {
+        self.shared.dead.subscribe()
+    }
+
+    /// This node's session, once it is open.
+    #[must_use]
+    pub fn session(&self) -> Option<SessionId> {
+        self.shared.replica.state.pending.session()
+    }
+
+    /// Returns `true` once this node ends its session in order to leave. It opens no other.
+    pub(crate) fn is_retired(&self) -> bool {
+        self.shared.replica.state.pending.is_retired()
+    }
+
+    /// Stops opening sessions, as the first step of a leave does.
+    #[cfg(test)]
+    pub(crate) fn retire(&self) {
+        self.shared.replica.state.pending.retire();
+    }
+
+    /// The clients of this node.
+    #[must_use]
+    pub fn clients(&self) -> &Clients {
+        &self.shared.requests.clients
+    }
+
+    /// Takes the receiver of [`Notice`]s. Later calls return a closed channel.
+    #[must_use]
+    pub fn notices(&self) -> mpsc::Receiver<Notice> {
+        self.notices.lock().take().unwrap_or_else(|| mpsc::channel(1).1)
+    }
+
+    /// The keyspace notifications of the entries that this node applies.
+    #[must_use]
+    pub fn notifications(&self) -> &Arc<Notifications> {
+        &self.shared.replica.state.notifications
+    }
+
+    /// Returns this node's formation, or `None` if it is in no cluster.
+    #[must_use]
+    pub fn formation(&self) -> Option<FormationId> {
+        let mirrored = self.shared.replica.with_mirror(|it| it.history.formation);
+        mirrored.filter(|it| it.is_some()).or_else(|| self.formation_of_copy())
+    }
+
+    /// Transfers this node's leadership and vote to other nodes, while it keeps serving.
+    ///
+    /// Waits without a limit while a node that stays can take over. Without a leader or such a
+    /// node, it returns after 1.5 s plus 25 round trips to the farthest node.
+    ///
+    /// # Cancel safety
+    /// Cancel safe. A transfer that has started continues.
+    pub async fn hand_over(&self) {
+        leave::hand_over(&self.shared.voters).await;
+    }
+
+    /// The first part of [`Self::hand_over`]: waits until this node's vote and copy are not needed.
+    pub(crate) async fn resign(&self) {
+        leave::resign(&self.shared.voters).await;
+    }
+
+    /// Sets the draining nodes, which are chosen as voters only as a last resort.
+    pub(crate) fn set_draining(&self, nodes: &[NodeId]) {
+        self.shared.voters.tracker.set_draining(nodes);
+    }
+
+    /// Sets the nodes that a leaving node waits for, and those that it need not wait for.
+    pub(crate) fn set_turnover(&self, turnover: Turnover) {
+        self.shared.voters.tracker.lock().gossip = turnover;
+    }
+
+    /// Returns the sessions that this node has ended for their silence, for other nodes' [`Turnover`].
+    pub(crate) fn timed_out_sessions(&self) -> Vec<SessionTimeout> {
+        if self.shared.voters.has_containers() {
+            self.shared.requests.departed.timeouts()
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Waits until the other nodes on this host have exited, or until `timeout` elapses.
+    ///
+    /// Also waits until they have lost their votes and sessions, and this node has a leader. This
+    /// node then has every write that they acknowledged, and can safely stop last.
+    pub async fn outlast(&self, timeout: Duration) {
+        leave::wait_until_last(&self.shared.voters, timeout).await;
+    }
+
+    /// Calls [`Self::hand_over`], then ends the session.
+    pub async fn leave(&self) {
+        leave::leave(&self.shared.voters).await;
+        Box::pin(self.shared.vault.leave()).await;
+    }
+
+    /// Restarts the cluster from this node's state, as the only voter of the next epoch.
+    ///
+    /// Use this only if the majority is gone for good. Acknowledged writes that have not reached
+    /// this node are lost.
+    ///
+    /// # Errors
+    /// [`Refusal::Led`] if this node or a reachable peer has a leader with a quorum.
+    pub async fn recover(&self) -> Result<Recovered, Refusal> {
+        self.recover_with(RecoveryMode::Execute).await.map(Recovered::from)
+    }
+
+    /// Like [`Self::recover`], and describes the state that the cluster continues from.
+    pub(crate) async fn recover_with(&self, mode: RecoveryMode) -> Result<Recovery, Refusal> {
+        if let Some(leader) = self.shared.replica.light_leader() {
+            return Err(Refusal::Led { leader: format!("node {leader}") });
+        }
+        if self.is_light() {
+            light::roles::prepare_recovery(&self.light).await.map_err(Error::Fatal)?;
+        }
+        // Spawned, so that a caller that gives up cannot cancel the recovery halfway.
+        let shared = Arc::clone(&self.shared);
+        let task = shared
+            .replica
+            .task("manual recovery")
+            .spawn(async move { manual_recovery::recover(&shared, mode, true).await });
+        task.await.map_err(|error| Error::Fatal(error.to_string()))?
+    }
+
+    /// Waits until consensus fails and returns the cause. The node must then stop.
+    pub async fn failed(&self) -> Error {
+        tasks::failed(&self.shared, &self.ended).await
+    }
+
+    /// Stops as a crash would, although the process may keep running. Pending calls fail.
+    ///
+    /// The released lock proves to the other processes that this node is dead and its journal is
+    /// final. So it is released last, when nothing can apply an entry or start an engine.
+    pub(crate) async fn abort(&self) {
+        let replica = &self.shared.replica;
+        self.stop_tasks().await;
+        replica.state.pending.fail_all();
+        recovery::reform::fail(&self.shared, "this node has failed".to_owned()).await;
+        replica.engines.gate.lock().close();
+        self.release_host(false);
+    }
+
+    /// Releases this process's lock, once its engine has stopped.
+    ///
+    /// The other nodes of this machine then elect a leader without waiting for a lease. Reads under
+    /// a lease need no engine, so they would be stale if the lease did not end first.
+    fn release_host(&self, is_leave_confirmed: bool) {
+        let replica = &self.shared.replica;
+        replica.lease.renounce(replica.log.vote());
+        replica.links.host.release(is_leave_confirmed);
+    }
+
+    /// Ends the tasks, and the streams to the gateway, to light nodes and to the listeners of
+    /// notifications.
+    async fn stop_tasks(&self) {
+        let mut tasks = std::mem::take(&mut *self.tasks.lock());
+        tasks.shutdown().await;
+        self.shared.replica.uplink.stop();
+        self.shared.replica.state.role.apply(RoleEvent::CopyNotNeeded);
+        self.shared.replica.state.feeds.close_all();
+        self.shared.replica.state.notifications.close();
+    }
+
+    /// Stops the engine. Pending calls fail.
+    pub async fn stop(&self) {
+        self.stop_tasks().await;
+        if let Err(error) = self.shared.replica.raft().shutdown().await {
+            tracing::warn!(%error, "consensus did not stop cleanly");
+        }
+        self.shared.replica.state.pending.fail_all();
+        // This node may be a voter without knowing it yet. Unless the leader has released it, leave
+        // proof of its death, or the other voters could wait for it forever.
+        let is_alone = !self.is_light()
+            && self.shared.replica.voters().iter().all(|voter| *voter == self.shared.replica.node);
+        self.release_host(is_alone || self.shared.voters.is_leave_confirmed());
+    }
+}

@@ -1,0 +1,480 @@
+//! Decides whether a node serves, waits, joins a cluster, or continues from a copy. Pure.
+//!
+//! `census` gathers the view and acts on the verdict. docs/design/fleets.md explains the rule.
+//! Invariant: a history continues on its branch only from its newest copy, and only when every
+//! machine that may have a newer one has answered.
+//!
+//! A *record* names a log position, and is a *copy* if the state at that position is available. Its
+//! *holders* are the voters and learners at that position: if the log went on, one of them took
+//! part. A *lineage* is everything that descends from one empty start or restored backup. It gets a
+//! new *branch* when it continues without proof that the old one has ended.
+//!
+//! A cluster *yields* when its nodes drop their logs and join another. A *pinned* cluster refuses
+//! to yield by rank, usually because a member has a data folder. A *provisional* one began empty
+//! while a seed was silent.
+
+pub(super) mod store;
+#[cfg(test)]
+mod tests;
+mod wait;
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+pub(crate) use self::wait::Wait;
+use super::destination::Destination;
+use super::probe::{Report, is_same_machine};
+use crate::base::ids::{FormationId, NodeId, Placement};
+use crate::base::ordered::OrdMap;
+use crate::raft::replica::history::{History, Origin};
+use crate::raft::replica::record::{Completeness, Kind, Record, newest};
+
+/// A node and its reply to a probe.
+#[derive(Clone, Debug)]
+pub(crate) struct Peer {
+    pub(crate) node: NodeId,
+    pub(crate) placement: Placement,
+    pub(crate) report: Report,
+}
+
+/// Everything that the decision depends on.
+#[derive(Clone, Debug)]
+pub(crate) struct View {
+    pub(crate) local: Peer,
+    pub(crate) others: Vec<Peer>,
+    /// The nodes that gossip shows alive.
+    pub(crate) living: BTreeSet<NodeId>,
+    /// The nodes that kept their state in memory, and are proven dead.
+    pub(crate) dead: BTreeSet<NodeId>,
+    /// The replicas with a session, if this node is a member, or light and without a copy in reach.
+    pub(crate) sessions: Vec<(NodeId, Placement)>,
+    /// Live nodes that have records of a cluster but did not reply in time.
+    pub(crate) late: Vec<Placement>,
+    pub(crate) silent_seeds: Vec<SocketAddr>,
+    /// Whether this node has waited longer than the `keep_state` setting.
+    pub(crate) is_expired: bool,
+    /// Whether the operator allows continuing without proof.
+    pub(crate) is_forced: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// Stay with the current leader.
+    Serve,
+    Wait(Wait),
+    /// Join this cluster, which has a leader.
+    Join(History),
+    /// Start the next formation on this node.
+    Resume(Box<Plan>),
+    /// No copy exists. An empty cluster may begin.
+    Bootstrap,
+}
+
+/// The copy and epoch from which a history continues.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Plan {
+    pub(crate) copy: Record,
+    /// The highest epoch that may have begun.
+    pub(crate) epoch: u64,
+    /// Whether to start a branch, because the history may have continued elsewhere.
+    pub(crate) is_branch: bool,
+}
+
+/// Returns what this node should do next.
+///
+/// A node without a leader considers the known copies before it joins a running cluster. That
+/// cluster may have begun empty while the machines with the state were down, and must then yield to
+/// their copy.
+pub(crate) fn decide(view: &View) -> Verdict {
+    if view.local.report.leader.is_some() {
+        return decide_with_leader(view);
+    }
+    let serving = view.serving();
+    if serving.is_none() && !view.late.is_empty() && !view.is_expired && !view.is_forced {
+        return Verdict::Wait(Wait::Machines { missing: view.late.clone(), is_running: false });
+    }
+    let mut records: Vec<_> = view.records().filter(|it| view.may_enter(&it.history)).collect();
+    // Try the lineages in rank order, skipping those without a surviving copy.
+    while let Some(top) = newest(records.iter().copied().filter(|it| it.has_position())) {
+        let lineage = top.formation().lineage;
+        let related: Vec<_> =
+            records.extract_if(.., |it| it.formation().lineage == lineage).collect();
+        let is_wanted = |copy: &Record| serving.is_none_or(|cluster| view.beats(copy, cluster));
+        if !is_wanted(top) {
+            continue;
+        }
+        let copies = view.peers().filter(|it| it.report.leader.is_none()).flat_map(Peer::copies);
+        let copy = newest(copies.filter(|it| it.formation().lineage == lineage && is_wanted(it)));
+        if copy.is_none() && serving.is_some_and(|cluster| view.has_moved_to(cluster, top)) {
+            continue;
+        }
+        if let Some(verdict) = decide_for_lineage(view, &related, top, copy) {
+            return verdict;
+        }
+    }
+    serving.map_or(Verdict::Bootstrap, |cluster| Verdict::Join(cluster.history()))
+}
+
+/// Applies [`decide`] to the first process of a cluster that exists only on this machine. Returns
+/// the copy to continue from, `None` for an empty start, or the reason not to start.
+///
+/// `records` are all that the earlier processes have left. The caller must hold the machine's
+/// startup lock and have seen no live member, which proves that there is nobody to wait for.
+pub(crate) fn decide_alone(mut records: Vec<Record>) -> Result<Option<Record>, String> {
+    // A record without a state must not favour a lineage, since no newer copy of it can turn up.
+    records.retain(Record::is_stored);
+    let report = Report {
+        history: Some(History::default()),
+        records,
+        may_vote: true,
+        may_bootstrap: true,
+        ..Report::default()
+    };
+    // The node does not exist yet. Its id and address only matter among several nodes.
+    let placement = Placement::new("", SocketAddr::from(([0, 0, 0, 0], 0)));
+    let view = View {
+        local: Peer { node: NodeId::from_random(0), placement, report },
+        others: Vec::new(),
+        living: BTreeSet::new(),
+        dead: BTreeSet::new(),
+        sessions: Vec::new(),
+        late: Vec::new(),
+        silent_seeds: Vec::new(),
+        is_expired: true,
+        is_forced: false,
+    };
+    match decide(&view) {
+        Verdict::Resume(plan) => Ok(Some(plan.copy)),
+        Verdict::Bootstrap => Ok(None),
+        Verdict::Wait(wait) => Err(wait.to_string()),
+        Verdict::Serve | Verdict::Join(_) => Err("the cluster is running".to_owned()),
+    }
+}
+
+/// Decides for a node that has a leader. It keeps serving, unless another running cluster prevails,
+/// or its own is provisional and a better copy has turned up.
+fn decide_with_leader(view: &View) -> Verdict {
+    let ours = &view.local.report;
+    let history = view.local.report.history();
+    if let Some(other) = view.serving().filter(|other| prevails(other, ours)) {
+        return Verdict::Join(other.history());
+    }
+    let has_better = |peer: &&Peer| {
+        peer.report.formation != ours.formation && peer.copies().any(|it| view.beats(it, ours))
+    };
+    match view.others.iter().find(has_better) {
+        Some(peer) if history.is_provisional() => {
+            Verdict::Wait(Wait::Outranked(peer.placement.clone()))
+        }
+        Some(_) | None => Verdict::Serve,
+    }
+}
+
+/// Returns whether `other` yields to `one`, when both have a leader.
+fn prevails(one: &Report, other: &Report) -> bool {
+    let first = one.history();
+    let second = other.history();
+    let is_replaced = first.replaces(&second) || second.replaces(&first);
+    if one.formation == other.formation {
+        false
+    } else if !is_replaced && (one.resists_cluster(other) || other.resists_cluster(one)) {
+        !other.resists_cluster(one)
+    } else {
+        first.outranks(&second)
+    }
+}
+
+/// Decides how a lineage continues. `top` is its newest record, and `copy` its newest state.
+/// Returns `None` if no state of it is left.
+///
+/// The node waits for each holder that may have later entries, because continuing without them
+/// could lose acknowledged writes. If the wait is cut short or records were lost, the plan starts a
+/// branch. A state that turns up later then counts as diverged instead of obsolete.
+fn decide_for_lineage(
+    view: &View,
+    records: &[&Record],
+    top: &Record,
+    copy: Option<&Record>,
+) -> Option<Verdict> {
+    let base = copy.unwrap_or(top);
+    if view.can_elect(base) {
+        return Some(Verdict::Wait(Wait::Election));
+    }
+    // If the history continued past `base`, a holder of one of these records took part.
+    let frontier: Vec<_> =
+        records.iter().copied().filter(|it| view.may_be_ahead(it, base)).collect();
+    let mut missing = OrdMap::new();
+    for record in &frontier {
+        let holders = record.position.holders.iter();
+        let kind = if view.is_live(record) { Kind::Log } else { record.kind };
+        missing.extend(holders.filter(|it| !view.accounts_for(it, kind)).cloned());
+    }
+    let destinations = view.destinations_beside(base);
+    let unseen: Vec<_> = destinations.iter().filter(|it| !it.is_described_by(&frontier)).collect();
+    let members = unseen.iter().flat_map(|it| &it.members);
+    missing.extend(members.filter(|it| !view.accounts_for(it, Kind::Log)).cloned());
+    // Where copies or records were destroyed, any other node may have the newest state.
+    let is_in_doubt =
+        top.compare(base).is_gt() || !unseen.is_empty() || has_lost_records(&frontier, records);
+    if !is_in_doubt && copy.is_some() {
+        missing.retain(|node, placement| !view.is_displaced(*node, placement));
+    }
+    if is_in_doubt && missing.is_empty() {
+        missing
+            .extend(view.sessions.iter().filter(|it| !view.accounts_for(it, Kind::Log)).cloned());
+    }
+    let is_running = !destinations.is_empty() || records.iter().any(|it| view.is_live(it));
+    let wait = if !missing.is_empty() {
+        Some(Wait::Machines { missing: missing.into_values().collect(), is_running })
+    } else if is_in_doubt && !view.is_expired && !view.silent_seeds.is_empty() {
+        Some(Wait::Seeds(view.silent_seeds.clone()))
+    } else {
+        None
+    };
+    let is_branch = is_in_doubt || wait.is_some();
+    if is_branch && view.local.report.is_pinned {
+        return Some(Verdict::Wait(wait.unwrap_or(Wait::Operator)));
+    }
+    // `keep_state` ends the wait only after a full stop. A running member may just be cut off.
+    if let Some(wait) = wait.filter(|_| !view.is_forced && (is_running || !view.is_expired)) {
+        return Some(Verdict::Wait(wait));
+    }
+    let (owner, copy) = view.owner_of(copy?)?;
+    let may_lead =
+        |it: &Peer| if is_running { it.report.may_vote } else { it.report.may_bootstrap };
+    Some(if !view.peers().any(may_lead) {
+        Verdict::Wait(Wait::Voter)
+    } else if owner.node != view.local.node {
+        let node = owner.node;
+        let placement = owner.placement.clone();
+        Verdict::Wait(Wait::Owner { node, placement, is_stored: copy.is_stored() })
+    } else {
+        let lost = unseen.iter().map(|it| it.formation).filter(|it| it.follows(base.formation()));
+        let begun = frontier.iter().map(|it| it.formation()).chain(lost);
+        let epoch = begun.map(|it| it.epoch).max().unwrap_or_default();
+        debug_assert!(
+            is_branch || top.compare(base).is_le(),
+            "only the newest copy may continue its branch"
+        );
+        Verdict::Resume(Box::new(Plan { copy: copy.clone(), epoch, is_branch }))
+    })
+}
+
+/// Returns `true` if at least half the voters of a `frontier` record have left no record, or could
+/// not write their last ones. The votes may then have moved without a trace.
+fn has_lost_records(frontier: &[&Record], records: &[&Record]) -> bool {
+    let is_lost = |record: &Record, voters: &BTreeSet<NodeId>| {
+        let counts = |it: &Record| {
+            record.kind == Kind::Promise
+                || it.has_position() && it.formation().branch() == record.formation().branch()
+        };
+        let is_last = |it: &Record| counts(it) && it.completeness != Completeness::Behind;
+        let is_known = |node: &&NodeId| records.iter().any(|it| it.node == **node && is_last(it));
+        voters.iter().filter(is_known).count() <= voters.len() / 2
+    };
+    // Release 0.3.0 lists no voters in journals or in the last node's saved state.
+    frontier.iter().all(|it| it.position.voters.is_empty() && it.formation().is_some())
+        || frontier.iter().any(|record| record.position.voters.iter().any(|it| is_lost(record, it)))
+}
+
+impl Report {
+    /// Returns `true` if this node's cluster does not yield to `other`, whatever their ranks.
+    ///
+    /// A new cluster may have begun empty only because the machines with the state were down. So
+    /// it yields to an earlier lineage even if it is pinned, or that state would become conflicts.
+    fn resists(&self, other: &History) -> bool {
+        let ours = self.history();
+        let is_earlier = other.formation.lineage != ours.formation.lineage && other.outranks(&ours);
+        self.is_pinned && !(self.is_new && is_earlier)
+    }
+
+    /// As [`Self::resists`], for a running cluster.
+    ///
+    /// Nodes of release 0.4.0 join any pinned cluster. If that one joined theirs at the same time,
+    /// both could lose their majority.
+    fn resists_cluster(&self, other: &Self) -> bool {
+        self.is_pinned && (!other.knows_new_clusters || self.resists(&other.history()))
+    }
+}
+
+impl Peer {
+    fn records(&self) -> impl Iterator<Item = &Record> {
+        self.report.records.iter()
+    }
+
+    fn copies(&self) -> impl Iterator<Item = &Record> {
+        self.records().filter(|it| it.has_state())
+    }
+}
+
+impl View {
+    pub(crate) fn peers(&self) -> impl Iterator<Item = &Peer> {
+        self.others.iter().chain([&self.local])
+    }
+
+    pub(crate) fn records(&self) -> impl Iterator<Item = &Record> {
+        self.peers().flat_map(Peer::records)
+    }
+
+    fn has_replied(&self, node: NodeId) -> bool {
+        self.peers().any(|it| it.node == node)
+    }
+
+    /// Returns `true` if `record` is the memory of a running node. Its cluster may then be serving
+    /// behind a cut, whereas a file may be all that is left after a full stop.
+    fn is_live(&self, record: &Record) -> bool {
+        matches!(record.kind, Kind::Log | Kind::Memory)
+            || record.kind == Kind::Trace
+                && self.peers().any(|peer| peer.node == record.node && peer.report.is_light)
+    }
+
+    /// Returns the formations that nodes are moving to, and that may be serving in place of `base`.
+    ///
+    /// An unrelated cluster does not count if it would have to yield to `base`, unless the node has
+    /// left the lineage of `base` for it.
+    fn destinations_beside(&self, base: &Record) -> Vec<&Destination> {
+        let is_related = |it: &FormationId| it.lineage == base.formation().lineage;
+        let reports = self.peers().map(|it| &it.report);
+        let destinations = reports.filter_map(|report| {
+            report.destination.as_ref().filter(|it| {
+                is_related(&it.formation)
+                    || report.left.iter().any(is_related)
+                    || !base.history.outranks(&report.history())
+            })
+        });
+        destinations.collect()
+    }
+
+    /// Returns every formation that may have begun, according to the peers.
+    pub(crate) fn formations(&self) -> impl Iterator<Item = FormationId> {
+        let destinations = self.peers().filter_map(|it| it.report.destination.as_ref());
+        self.records().map(Record::formation).chain(destinations.map(|it| it.formation))
+    }
+
+    /// Returns `true` if this node may join `history`. A pinned node leaves its branch only for a
+    /// history that replaces it.
+    fn may_enter(&self, history: &History) -> bool {
+        let ours = self.local.report.history();
+        !self.local.report.is_pinned
+            || history.formation.branch() == ours.formation.branch()
+            || history.replaces(&ours)
+    }
+
+    /// Returns a member's report of the highest-ranked cluster that has a leader.
+    fn serving(&self) -> Option<&Report> {
+        let reports = self.others.iter().map(|it| &it.report);
+        let ours = &self.local.report;
+        let may_join = |it: &Report| self.may_enter(&it.history()) || !ours.resists_cluster(it);
+        let serving = reports.filter(|it| it.leader.is_some() && may_join(it));
+        serving.reduce(|best, it| if prevails(it, best) { it } else { best })
+    }
+
+    /// Returns whether a cluster with a leader has to yield to a copy without one.
+    fn beats(&self, copy: &Record, cluster: &Report) -> bool {
+        let history = cluster.history();
+        let may_yield = match history.origin {
+            Origin::Provisional => true,
+            Origin::Established => !cluster.resists(&copy.history) && !self.is_expired,
+            Origin::Unknown => false,
+        };
+        let is_related = copy.formation().lineage == history.formation.lineage;
+        copy.history.replaces(&history)
+            || may_yield && !is_related && copy.history.outranks(&history)
+    }
+
+    /// Returns `true` if a member of `cluster` has come from the lineage of `record`.
+    ///
+    /// That happens when an operator recovers without any copy. The other nodes must then stop
+    /// waiting for the dead replicas too. If one of those returns, `cluster` yields to it.
+    fn has_moved_to(&self, cluster: &Report, record: &Record) -> bool {
+        let lineage = record.formation().lineage;
+        let members = self.others.iter().filter(|it| it.report.formation == cluster.formation);
+        cluster.history().formation.lineage != lineage
+            && members.flat_map(|it| &it.report.left).any(|left| left.lineage == lineage)
+    }
+
+    /// Returns `true` if enough voters of the formation of `copy` are running to elect a leader.
+    fn can_elect(&self, copy: &Record) -> bool {
+        let is_log = |it: &&Record| {
+            let ours = it.formation();
+            let other = copy.formation();
+            it.kind == Kind::Log && ours.branch() == other.branch() && ours.epoch == other.epoch
+        };
+        let logs: Vec<_> = self.records().filter(is_log).collect();
+        let last = newest(logs.iter().copied().filter(|it| !it.position.voters.is_empty()));
+        let Some(last) = last else { return false };
+        let runs = |node: &&NodeId| {
+            logs.iter().any(|it| it.node == **node && it.formation() == last.formation())
+                || self
+                    .peers()
+                    .any(|it| it.node == **node && it.report.entering == Some(last.formation()))
+        };
+        last.position.voters.iter().all(|set| set.iter().filter(runs).count() > set.len() / 2)
+    }
+
+    /// Returns `true` if the holders of `record` may have newer state than `base`.
+    fn may_be_ahead(&self, record: &Record, base: &Record) -> bool {
+        let is_later = record.formation().epoch > base.formation().epoch;
+        if record.kind == Kind::Promise {
+            // A promise lists only the node that wanted to start the formation. If that node has
+            // replied, its own records show whether it did.
+            return is_later
+                && !record.position.holders.iter().all(|(it, _)| self.has_replied(*it));
+        }
+        // A copy of an earlier release lists no holders, so use those of older records.
+        is_later || record.compare(base).is_ge() || base.position.voters.is_empty()
+    }
+
+    /// Returns `true` if a holder has replied, or is dead and its machine has reported any copy
+    /// that it left. `kind` is the kind of the record that lists the holder.
+    fn accounts_for(&self, (node, placement): &(NodeId, Placement), kind: Kind) -> bool {
+        if self.has_replied(*node) {
+            return true;
+        }
+        // A data folder can only be reported by its own node.
+        if self.records().any(|it| it.node == *node && it.kind == Kind::Durable) {
+            return false;
+        }
+        if let Some(is_dead) =
+            self.records().filter(|it| it.node == *node).map(|it| it.is_dead).min()
+        {
+            return is_dead;
+        }
+        let is_back = self.peers().any(|it| is_same_machine(&it.placement, placement));
+        if self.dead.contains(node) {
+            // The holder may have left a journal, which only its machine can report.
+            return is_back || !self.peers().any(|it| it.report.keeps_journals);
+        }
+        // After a full stop, or on joining a halted fleet, the holder's boot id is unknown, so a
+        // reboot cannot prove its death.
+        let are_all_new = self.local.report.keeps_journals
+            && self.local.report.destination.is_none()
+            && self.peers().all(|it| !it.report.is_current && !it.report.is_light);
+        is_back && (kind != Kind::Log || are_all_new) && !self.living.contains(node)
+    }
+
+    /// Returns `true` if a holder has left no record and another process has its port, while no
+    /// replica is left that could prove its death. The caller then stops waiting for it.
+    fn is_displaced(&self, node: NodeId, placement: &Placement) -> bool {
+        let has_its_port = |it: &Peer| {
+            is_same_machine(&it.placement, placement) && it.placement.address == placement.address
+        };
+        self.local.report.keeps_journals
+            && self.peers().all(|it| !it.report.is_current)
+            && !self.living.contains(&node)
+            && self.records().all(|it| it.node != node)
+            && self.peers().any(has_its_port)
+    }
+
+    /// Chooses the node that continues, among those with `copy` or an equal one.
+    ///
+    /// The lowest id breaks a tie, so nodes with the same reports choose the same owner.
+    fn owner_of(&self, copy: &Record) -> Option<(&Peer, &Record)> {
+        let peers = self.peers().filter(|it| it.report.leader.is_none());
+        let copies = peers.flat_map(|peer| peer.copies().map(move |it| (peer, it)));
+        copies.filter(|(_, it)| it.compare(copy).is_eq()).max_by_key(|(peer, it)| {
+            (peer.report.may_vote, it.kind == Kind::Log, peer.report.is_current, Reverse(peer.node))
+        })
+    }
+}

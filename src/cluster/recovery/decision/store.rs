@@ -1,0 +1,270 @@
+//! Adds the store's copy and lease to [`decide`]. Pure.
+//!
+//! Joins, elections and recoveries that provably lose nothing keep their usual verdict. Every other
+//! new formation must take the store's head first. Invariant: the store's copy is used only if no
+//! reachable copy is as new, and no empty cluster begins beside a head or an unreadable store.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use super::{Peer, Plan, Verdict, View, Wait, decide};
+use crate::base::ids::{FormationId, NodeId, Placement};
+use crate::base::time::timeouts;
+use crate::cluster::recovery::destination::Destination;
+use crate::cluster::recovery::take::SKIPPED_EPOCHS;
+use crate::cluster::store::LAPSE_TIME;
+use crate::cluster::store::head::{Head, Hold};
+use crate::raft::replica::record::{Kind, Record, newest};
+
+/// The store as seen by a node without a leader.
+#[derive(Clone, Debug)]
+pub(crate) struct StoreView<'a> {
+    pub(crate) address: &'a str,
+    /// The head if there is one, or why it cannot be read.
+    pub(crate) head: Result<Option<&'a Head>, String>,
+    /// The store's copy, unless it is known to be unusable.
+    pub(crate) copy: Option<Record>,
+    pub(crate) unchanged_for: Duration,
+    /// Whether this node's state has an attachment.
+    pub(crate) is_attached: bool,
+    pub(crate) is_pledged: bool,
+    /// Whether every seed resolves, and every address answers without a leader.
+    pub(crate) do_seeds_answer: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Ruling {
+    Usual(Verdict),
+    /// Take the head, and continue from this copy.
+    Take(Box<Plan>),
+    /// Take the head only to give tickets to the nodes in view. One of them has a newer copy.
+    Share,
+}
+
+impl StoreView<'_> {
+    /// Returns `true` if the lease ends this node's waits, instead of `keep_state` or `lost_majority`.
+    pub(crate) fn governs(&self, view: &View) -> bool {
+        let formation = view.local.report.formation;
+        match &self.head {
+            Ok(Some(head)) if head.hold == Hold::Retired => false,
+            Ok(Some(head)) => {
+                self.is_attached || formation.is_none_or(|it| it.branch() == head.tenure.branch())
+            }
+            Ok(None) => self.is_attached,
+            Err(_) => self.is_attached || formation.is_none(),
+        }
+    }
+
+    fn wait(&self, why: &str) -> Ruling {
+        let text = format!("waiting for the store {}: {why}", self.address);
+        Ruling::Usual(Verdict::Wait(Wait::Store(text)))
+    }
+}
+
+/// Returns what a node with a store should do next. `view.is_forced` stands for `quorate recover`.
+pub(crate) fn decide_with_store(view: &View, store: &StoreView<'_>) -> Ruling {
+    let usual = decide(view);
+    if !store.governs(view) {
+        if usual == Verdict::Bootstrap && !matches!(store.head, Ok(None)) {
+            return store.wait("the fleet has gone on without it, so its copy is old. Use that copy with `quorate restore`, or empty the store");
+        }
+        return Ruling::Usual(usual);
+    }
+    let needs_no_take = match &usual {
+        Verdict::Serve | Verdict::Join(_) | Verdict::Wait(Wait::Election | Wait::Outranked(_)) => {
+            true
+        }
+        Verdict::Resume(plan) => {
+            !view.is_forced && (loses_nothing(view, store, plan) || is_awaited(view, store, plan))
+        }
+        Verdict::Wait(_) | Verdict::Bootstrap => false,
+    };
+    let hint =
+        "If no other side of the fleet runs, `quorate recover` continues from a machine's copy";
+    match &store.head {
+        _ if needs_no_take => Ruling::Usual(usual),
+        Ok(Some(head)) => decide_take(view, store, head),
+        Ok(None) => store.wait(&format!("its object `head` is missing. {hint}")),
+        Err(why) if view.records().any(Record::has_state) => store.wait(&format!("{why}. {hint}")),
+        Err(why) => store.wait(why),
+    }
+}
+
+/// Returns `true` if `plan` keeps every write, and so may stay in its tenure.
+fn loses_nothing(view: &View, store: &StoreView<'_>, plan: &Plan) -> bool {
+    let formation = plan.copy.formation();
+    let is_current = match &store.head {
+        Ok(Some(head)) => {
+            head.covers(formation)
+                && head.history.formation.epoch <= formation.epoch
+                && plan.copy.compare(&head.chain.record()).is_ge()
+        }
+        // The new formation will still need a permit.
+        Ok(None) | Err(_) => store.is_attached,
+    };
+    let records: Vec<_> = view.records().collect();
+    is_current
+        && !plan.is_branch
+        && !is_epoch_of_take(plan.epoch, formation)
+        && plan.copy.possible_loss(&records).is_none()
+}
+
+/// Returns `true` if the head belongs to a running cluster that began empty and will yield to `plan`.
+///
+/// That cluster has stopped serving, but renews the lease while it waits. If this node waited for
+/// the lease, neither would ever go on.
+fn is_awaited(view: &View, store: &StoreView<'_>, plan: &Plan) -> bool {
+    let Ok(Some(head)) = &store.head else { return false };
+    let runs_it = |it: &Peer| {
+        it.report.leader.is_some() && it.report.formation == Some(head.history.formation)
+    };
+    head.history.is_provisional()
+        && plan.copy.formation().lineage != head.tenure.lineage
+        && plan.copy.history.outranks(&head.history)
+        && view.others.iter().any(runs_it)
+}
+
+fn decide_take(view: &View, store: &StoreView<'_>, head: &Head) -> Ruling {
+    let is_related = |it: &&Record| it.formation().branch() == head.tenure.branch();
+    let is_rival = |it: &&Record| !is_related(it) && it.history.outranks(&head.history);
+    if let Some(rival) = view.peers().flat_map(Peer::copies).find(is_rival)
+        && rival.formation().lineage != head.tenure.lineage
+        && !view.is_forced
+    {
+        return store.wait(&format!(
+            "it has the state of cluster {}, and a machine has that of {}. Empty the store, or choose its state with `quorate recover`",
+            head.tenure,
+            rival.formation()
+        ));
+    }
+    let is_held = head.hold == Hold::Held;
+    if store.is_pledged || is_held && store.unchanged_for < LAPSE_TIME {
+        return store.wait("its lease has not lapsed. If this lasts, another side of the fleet is serving: mend the network");
+    }
+    let has_ticket = |peer: &Peer| peer.report.ticket.is_some_and(|it| head.roll.contains(&it));
+    let have_replied = view.living.iter().all(|it| view.has_replied(*it));
+    // A taker neither renews nor answers while it installs a large state.
+    let patience =
+        if head.leader.is_none() { timeouts::TRANSFER_TIMEOUT } else { timeouts::CALL_TIMEOUT };
+    let is_patient = store.unchanged_for < LAPSE_TIME + patience;
+    if !view.is_forced && (!view.late.is_empty() || is_held && !have_replied && is_patient) {
+        return store.wait("a node that may have a newer copy has not answered");
+    }
+    let is_cut_off = view.peers().any(|it| may_be_cut_off(view, head, it));
+    let needs_no_ticket = !is_held
+        || view.is_forced
+        || store.do_seeds_answer
+            && !is_cut_off
+            && have_replied
+            && view.peers().all(|it| it.report.leader.is_none());
+    let Some((owner, copy)) = choose_owner(view, store, head) else {
+        return store.wait("no node that may vote can read a copy");
+    };
+    if !needs_no_ticket && !has_ticket(owner) {
+        if has_ticket(&view.local) && owner.report.ticket.is_some() {
+            return Ruling::Share;
+        }
+        if is_cut_off {
+            return store.wait("its lease has lapsed, but most voters are silent and may be serving without it. Mend the network; if they are gone for good, run `quorate recover`");
+        }
+        let silent: String = view.silent_seeds.iter().take(5).map(|it| format!(" {it}")).collect();
+        return store.wait(&format!("its lease has lapsed, but the fleet may be serving without it at a seed that does not answer{silent}. Start a node there, or remove the address; if it is gone for good, run `quorate recover`"));
+    }
+    if owner.node != view.local.node {
+        let placement = owner.placement.clone();
+        return Ruling::Usual(Verdict::Wait(Wait::Owner {
+            node: owner.node,
+            placement,
+            is_stored: true,
+        }));
+    }
+    let begun = view.records().filter(is_related).filter(|it| it.has_position());
+    let epoch = begun.map(|it| it.formation().epoch).fold(head.history.formation.epoch, u64::max);
+    Ruling::Take(Box::new(Plan { copy: copy.clone(), epoch, is_branch: false }))
+}
+
+/// Returns `true` if most voters in the log of `peer` may be serving on pledges, out of reach.
+///
+/// The seeds need not list those voters, so answers from all seeds do not rule that out. An observer
+/// counts only if it saw the tickets waived. It never has one, and could otherwise never take over.
+/// The same holds for a node that awaits a snapshot, which does not know who votes.
+fn may_be_cut_off(view: &View, head: &Head, peer: &Peer) -> bool {
+    let is_silent = |node: NodeId, holders: &[(NodeId, Placement)]| {
+        let holder = holders.iter().find(|it| it.0 == node);
+        let is_replaced = holder.is_some_and(|(_, placement)| {
+            view.peers().any(|it| it.placement.address == placement.address)
+        });
+        let is_dead =
+            view.dead.contains(&node) || view.records().any(|it| it.node == node && it.is_dead);
+        !(view.has_replied(node) || is_replaced || is_dead)
+    };
+    if let Some(Destination { formation, members }) = &peer.report.destination {
+        return peer.report.has_empty_roll
+            && head.covers(*formation)
+            && members.iter().any(|(node, _)| is_silent(*node, members));
+    }
+    let log = peer.records().find(|it| it.kind == Kind::Log && head.covers(it.formation()));
+    let Some(log) = log else { return false };
+    let is_silent = |node: NodeId| is_silent(node, &log.position.holders);
+    let voters = &log.position.voters;
+    (peer.report.has_empty_roll || voters.iter().any(|set| set.contains(&peer.node)))
+        && voters.iter().any(|set| set.iter().filter(|it| is_silent(**it)).count() > set.len() / 2)
+}
+
+/// Returns `true` if `epoch` is so far ahead of `copy` that only a take can have proposed it.
+///
+/// A formation that begins without a take must not build on such an epoch. It would pass for the
+/// taker's successor, and overwrite the taker's writes in the store.
+pub(crate) const fn is_epoch_of_take(epoch: u64, copy: FormationId) -> bool {
+    // Half, because the copy may have gone through recoveries that the taker has not seen.
+    epoch.saturating_sub(copy.epoch) > SKIPPED_EPOCHS / 2
+}
+
+/// Returns the highest epoch that may have begun in the tenure of `copy`.
+pub(crate) fn last_epoch_in_tenure(view: &View, copy: FormationId) -> u64 {
+    let later = view.formations().filter(|it| it.follows(copy));
+    later.map(|it| it.epoch).filter(|it| !is_epoch_of_take(*it, copy)).fold(copy.epoch, u64::max)
+}
+
+/// Chooses the newest copy and the node that continues from it, alike on all nodes.
+fn choose_owner<'a>(
+    view: &'a View,
+    store: &'a StoreView<'_>,
+    head: &Head,
+) -> Option<(&'a Peer, &'a Record)> {
+    let may_lead =
+        |it: &Peer| it.report.may_bootstrap || it.report.may_vote && it.report.is_current;
+    view.peers().find(|it| may_lead(it))?;
+    let mut copies = Vec::new();
+    for peer in view.peers().filter(|it| it.report.leader.is_none()) {
+        let own = peer.copies().filter(|it| it.formation().branch() == head.tenure.branch());
+        let stored = store.copy.iter().filter(|_| peer.report.ticket.is_some());
+        copies.extend(own.chain(stored).map(|copy| (peer, copy)));
+    }
+    let top = newest(copies.iter().map(|it| it.1).chain(&store.copy))?;
+    copies.into_iter().filter(|it| it.1.compare(top).is_eq()).max_by_key(|(peer, copy)| {
+        (
+            peer.report.ticket.map(|it| head.roll.contains(&it)),
+            peer.report.may_vote,
+            Some(*copy) != store.copy.as_ref(),
+            copy.kind == Kind::Log,
+            Reverse(peer.node),
+        )
+    })
+}
+
+/// Returns `true` if `copy` provably has every acknowledged write of the head's tenure.
+pub(crate) fn is_complete(view: &View, head: &Head, copy: &Record) -> bool {
+    if head.hold == Hold::Released {
+        return copy.compare(&head.chain.record()).is_ge();
+    }
+    // Each majority has a member in any half of the voters.
+    let logs =
+        || view.records().filter(|it| it.kind == Kind::Log && it.formation() == copy.formation());
+    let voters = &copy.position.voters;
+    copy.formation() == head.history.formation
+        && !voters.is_empty()
+        && voters
+            .iter()
+            .all(|set| logs().filter(|it| set.contains(&it.node)).count() * 2 >= set.len())
+}

@@ -1,0 +1,75 @@
+//! Tests of the decision of a fleet with a store.
+
+use std::time::Duration;
+
+use super::{fleet, moving, node_at, peer, survivor, view};
+use crate::base::ids::FormationId;
+use crate::base::time::Timestamp;
+use crate::cluster::recovery::decision::View;
+use crate::cluster::recovery::decision::store::{
+    Ruling, StoreView, decide_with_store, last_epoch_in_tenure,
+};
+use crate::cluster::recovery::resume::promise_record;
+use crate::cluster::store::head::{Chain, Head, Run};
+use crate::raft::replica::record::{Kind, Position, Record};
+
+/// Returns `true` if the node takes a lapsed head without a ticket, when all its seeds answer.
+fn takes(view: &View) -> bool {
+    let head = Head::first(Chain {
+        key: Vec::new(),
+        history: fleet(),
+        position: Position::default(),
+        complete_at: Timestamp::ZERO,
+        snapshot: Run::new(1, 1),
+        snapshot_index: 0,
+        entries: Vec::new(),
+    });
+    let store = StoreView {
+        address: "s3://bucket",
+        head: Ok(Some(&head)),
+        copy: Some(head.chain.record()),
+        unchanged_for: Duration::from_secs(600),
+        is_attached: true,
+        is_pledged: false,
+        do_seeds_answer: true,
+    };
+    matches!(decide_with_store(view, &store), Ruling::Take(_))
+}
+
+#[test]
+fn a_voter_without_a_ticket_waits_for_a_silent_majority() {
+    let voter = || survivor(1, 10, &[1, 2, 3]);
+    assert!(!takes(&view(&[voter()])));
+    assert!(takes(&View { is_forced: true, ..view(&[voter()]) }));
+    assert!(takes(&View { dead: [node_at(2).0].into(), ..view(&[voter()]) }));
+    assert!(takes(&view(&[voter(), peer(12, &[])])));
+}
+
+#[test]
+fn an_observer_waits_for_a_silent_majority_only_after_an_outage() {
+    let mut alone = view(&[survivor(4, 10, &[1, 2, 3])]);
+    assert!(takes(&alone));
+    alone.local.report.has_empty_roll = true;
+    assert!(!takes(&alone));
+}
+
+#[test]
+fn a_node_between_formations_waits_for_its_destination_after_an_outage() {
+    let mut alone = view(&[moving(1, &[1], fleet().formation.next(1), 4)]);
+    assert!(takes(&alone));
+    alone.local.report.has_empty_roll = true;
+    assert!(!takes(&alone));
+    alone.dead.insert(node_at(4).0);
+    assert!(takes(&alone));
+}
+
+#[test]
+fn a_recovery_ignores_the_epochs_of_a_take() {
+    let at = |epoch: u64| FormationId { epoch, ..fleet().formation };
+    let promise = |epoch: u64| promise_record(node_at(1).0, node_at(2), at(epoch));
+    let trace = Record { kind: Kind::Trace, ..promise(1_003) };
+    let seen = view(&[peer(1, &[promise(3), promise(1_002), trace])]);
+    assert_eq!(last_epoch_in_tenure(&seen, at(1)), 3);
+    assert_eq!(last_epoch_in_tenure(&seen, at(14)), 14);
+    assert_eq!(last_epoch_in_tenure(&seen, at(1_002)), 1_003);
+}

@@ -1,0 +1,68 @@
+//! The formation for which a node has dropped its log, until that formation's snapshot arrives.
+//!
+//! Meanwhile no record of the node names the new formation, and gossip forgets its members during a
+//! cut. Invariant: the node keeps reporting those members, so that `decision` waits for them before
+//! it continues from an older state.
+
+use serde::{Deserialize, Serialize};
+
+use super::formation::Candidate;
+use super::shared::Survival;
+use crate::base::ids::{FormationId, NodeId, Placement};
+use crate::raft::replica::record::Record;
+
+/// Maximum number of members that a node remembers.
+const MEMBERS_MAX: usize = 64;
+
+/// A formation that has begun, and the nodes that were seen in it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Destination {
+    pub(crate) formation: FormationId,
+    pub(crate) members: Vec<(NodeId, Placement)>,
+}
+
+impl Destination {
+    /// Returns `formation` with those of `others` that are in it.
+    pub(crate) fn new(formation: FormationId, others: &[Candidate]) -> Self {
+        let mut destination = Self { formation, members: Vec::new() };
+        destination.add_members(others);
+        destination
+    }
+
+    /// Returns `true` if one of `records` names the holders of this formation or of a successor.
+    /// They are then awaited instead of `members`, some of which may have left since.
+    pub(super) fn is_described_by(&self, records: &[&Record]) -> bool {
+        let known = records.iter().filter(|it| it.has_position() && !it.position.voters.is_empty());
+        known.map(|it| it.formation()).any(|it| it == self.formation || it.succeeds(self.formation))
+    }
+
+    /// Adds those of `others` that are in this formation.
+    pub(super) fn add_members(&mut self, others: &[Candidate]) {
+        for other in others.iter().filter(|it| it.formation == Some(self.formation)) {
+            let is_known = self.members.iter().any(|(node, _)| *node == other.node);
+            if !is_known && self.members.len() < MEMBERS_MAX {
+                self.members.push((other.node, other.placement.clone()));
+            }
+        }
+    }
+}
+
+impl Survival {
+    /// Returns where this node is going, if it has left a state and awaits the next one.
+    pub(super) fn destination(&self) -> Option<Destination> {
+        self.is_moving().then(|| self.census.destination.lock().clone())
+    }
+
+    /// Returns the known members of both formations while this node is moving, or else nothing.
+    pub(crate) fn members_of_move(&self) -> Vec<(NodeId, Placement)> {
+        let Some(Destination { mut members, .. }) = self.destination() else { return Vec::new() };
+        let former = self.census.former_state.lock().clone();
+        members.extend(former.into_iter().flat_map(|it| it.position.holders));
+        members
+    }
+
+    /// Returns `true` if this node has dropped its log, and still has that state in memory.
+    pub(super) fn is_moving(&self) -> bool {
+        self.replica.state.awaited_snapshot().is_some() && self.census.former_state.lock().is_some()
+    }
+}

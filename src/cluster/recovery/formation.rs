@@ -1,0 +1,385 @@
+//! Bootstraps a cluster, or joins an existing one.
+//!
+//! Has the steps of a node that is in no cluster. `node/fleet/bootstrap.rs` decides when it may
+//! bootstrap. Invariants: a founder has the promise of every node that it can reach; a member of a
+//! cluster gives no promise.
+//!
+//! The founder is the node that initiates the bootstrap and writes the first log entry.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::destination::Destination;
+use super::rebase::Basis;
+use super::shared::Survival;
+use super::{reform, take};
+use crate::base::ids::{FormationId, NodeId, Placement};
+use crate::base::ordered::OrdMap;
+use crate::base::time::timeouts;
+use crate::cluster::store::remote::{Found, Remote};
+use crate::data::keyspace::Keyspace;
+use crate::raft::error::Error;
+use crate::raft::replica::history::{History, Origin};
+use crate::raft::replica::record::{Kind, Position, Record};
+use crate::raft::replica::wire::{Answer, Call};
+
+/// How many members are asked for the settings of their cluster at once.
+const SETTINGS_FANOUT: usize = 16;
+
+/// The number of nodes and voters that a bootstrap waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Expect {
+    /// Number of nodes that must be present.
+    pub nodes: usize,
+    /// Number of initial voters. The other nodes become observers.
+    pub voters: usize,
+}
+
+/// Starts an empty cluster with this node as sole voter, without asking any other node. Does
+/// nothing if this node already has entries.
+pub(crate) async fn form_alone(shared: &Survival) -> Result<(), Error> {
+    if shared.replica.has_entries() {
+        return Ok(());
+    }
+    let formation = shared.new_formation();
+    let members = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
+    initialize(shared, formation, Origin::Established, members).await
+}
+
+/// Enters `formation` and writes its first log entry, which makes `members` the voters.
+async fn initialize(
+    shared: &Survival,
+    formation: FormationId,
+    origin: Origin,
+    members: BTreeMap<NodeId, Placement>,
+) -> Result<(), Error> {
+    let settings = *shared.replica.state.settings.borrow();
+    shared.replica.enter(formation, settings);
+    shared.learn_history(&History::new(formation, origin));
+    if shared.replica.state.is_light() {
+        shared.replica.state.await_no_snapshot();
+    }
+    shared.requests.features.skip_wait(&shared.replica);
+    let count = members.len();
+    if shared.replica.log.vote().is_some_and(|vote| vote.leader_id.term > 0) {
+        shared.initialize_after_vote(members.into()).await?;
+    } else {
+        let initialized = shared.replica.raft().initialize(members).await;
+        initialized.map_err(|error| Error::Fatal(error.to_string()))?;
+    }
+    tracing::info!(%formation, voters = count, "formed a cluster");
+    shared.check_empty_start();
+    Ok(())
+}
+
+/// Forms a single-node cluster from a backup.
+///
+/// A restored cluster replaces only clusters that began before it. So it is dated after `latest`,
+/// the start of the newest known cluster in Unix milliseconds, even if the local clock is behind.
+pub(crate) async fn restore(
+    shared: &Survival,
+    (index, mut keyspace): (u64, Keyspace),
+    mut latest: u64,
+) -> Result<(), Error> {
+    let replica = &shared.replica;
+    if replica.has_entries() {
+        let what =
+            "a backup is restored into a new cluster only, and this node's data folder holds one";
+        return Err(Error::Fatal(what.to_owned()));
+    }
+    // No session opens before index 2, so this is a Redis RDB file and the cluster is new.
+    if index <= 1 {
+        shared.requests.features.skip_wait(&shared.replica);
+    }
+    let failed = |error: crate::disk::object_store::Error| {
+        Error::Fatal(format!("cannot restore into the store: {error}"))
+    };
+    let mut store = None;
+    if let Some(remote) = shared.vault.setting() {
+        let found = take::await_lapse(remote).await.map_err(failed)?;
+        latest = latest.max(found.head().map_or(0, |it| it.tenure.founded_at()));
+        store = Some((remote, found));
+    }
+    let now = replica.clock.now().as_millis().max(latest.saturating_add(1_000));
+    let formation = FormationId::restored(now, replica.random_u64());
+    let history = History::new(formation, Origin::Established);
+    let position = Position { index, ..Position::default() };
+    let copy = Record::new(replica.node, Kind::Memory, history, position);
+    if let Some((remote, found)) = &store {
+        Box::pin(take::store_first_state(shared, remote, found, &copy, &mut keyspace))
+            .await
+            .map_err(failed)?;
+    }
+    if !shared
+        .rebase(replica.links.formation(), Basis::Loaded(Box::new((copy, keyspace))), formation)
+        .await?
+    {
+        return Err(Error::Fatal("a cluster began while the backup was restored".to_owned()));
+    }
+    tracing::info!(%formation, index, "formed a cluster with the state of a backup");
+    Ok(())
+}
+
+/// Bootstraps an empty cluster with this node as sole voter, unless one of `others` refuses.
+pub(crate) async fn bootstrap(
+    shared: &Survival,
+    others: &[Candidate],
+    origin: Origin,
+) -> Result<(), Error> {
+    let is_free =
+        shared.bootstrap_promise.holder().is_none_or(|holder| holder == shared.replica.node);
+    if !is_free
+        || shared.replica.has_entries()
+        || shared.replica.state.awaited_snapshot().is_some()
+            && (!shared.replica.state.is_light() || shared.has_left_state())
+    {
+        return Ok(());
+    }
+    if let Some(remote) = shared.vault.setting() {
+        return Box::pin(bootstrap_with_store(shared, remote, origin)).await;
+    }
+    let voters = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
+    let Some(formation) = gather_promises(shared, others, &voters).await else { return Ok(()) };
+    // This node's own promise may have expired during a stall.
+    let Some(_guard) = shared.replica.hold_formation(formation).await else { return Ok(()) };
+    initialize(shared, formation, origin, voters).await
+}
+
+/// Begins an empty cluster by creating the store's head, which only one founder can do.
+async fn bootstrap_with_store(
+    shared: &Survival,
+    remote: &Remote,
+    origin: Origin,
+) -> Result<(), Error> {
+    let replica = &shared.replica;
+    let _guard = shared.promises.founder_lock.lock().await;
+    let before = replica.links.formation();
+    let formation = shared.new_formation();
+    let history = History::new(formation, origin);
+    let copy = Record::new(
+        replica.node,
+        Kind::Memory,
+        history,
+        Position { index: 1, ..Position::default() },
+    );
+    let mut keyspace = Keyspace::at_start_of_log(replica.state.limits());
+    if let Err(error) =
+        take::store_first_state(shared, remote, &Found::Absent, &copy, &mut keyspace).await
+    {
+        shared.vault.notes.lock().bootstrap_failure = Some(error.to_string());
+        tokio::time::sleep(timeouts::UPKEEP_INTERVAL).await;
+        return Ok(());
+    }
+    shared.requests.features.skip_wait(&shared.replica);
+    if shared.rebase(before, Basis::Loaded(Box::new((copy, keyspace))), formation).await? {
+        tracing::info!(%formation, store = remote.address, "formed a cluster");
+        shared.check_empty_start();
+    }
+    Ok(())
+}
+
+/// Another node that gossip reports as alive.
+#[derive(Clone, Debug)]
+pub struct Candidate {
+    /// The node's id.
+    pub node: NodeId,
+    /// The node's address and location.
+    pub placement: Placement,
+    /// The node's formation, if any.
+    pub formation: Option<FormationId>,
+    /// Whether the node is waiting to bootstrap a cluster. Other nodes join later.
+    pub is_forming: bool,
+}
+
+/// Tries to join or bootstrap a cluster. Call this every few hundred milliseconds.
+pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option<Expect>) {
+    discover_members(shared, others).await;
+    if shared.replica.is_member() || shared.replica.light_leader().is_some() {
+        return;
+    }
+    // Nodes of an older epoch may not know yet that the cluster has moved on.
+    let current = shared.replica.links.formation();
+    let formed: OrdMap<_, _> = others.iter().filter_map(|it| Some((it.formation?, it))).collect();
+    let is_allowed = |(it, member): &(FormationId, &Candidate)| {
+        *it == current || may_enter(shared, *it) && shared.may_join(member, *it)
+    };
+    let formed = formed.into_iter().filter(is_allowed).map(|(formation, _)| formation);
+    let formed = formed.max_by_key(|formation| (*formation == current, formation.rank()));
+    if let Some(formation) = formed {
+        join(shared, others, formation).await;
+        discover_members(shared, others).await;
+        return;
+    }
+    let Some(expect) = expect.filter(|_| current.epoch <= 1) else {
+        return;
+    };
+    if shared.replica.has_entries() {
+        renew_promises(shared, others, expect).await;
+        return;
+    }
+    let waiting: OrdMap<_, _> = others
+        .iter()
+        .filter(|other| other.is_forming)
+        .map(|other| (other.node, other.placement.clone()))
+        .chain([(shared.replica.node, shared.replica.placement.clone())])
+        .collect();
+    // Only the lowest id initiates, so that waiting nodes do not compete for promises.
+    let is_first = waiting.keys().next() == Some(&shared.replica.node);
+    let is_free =
+        shared.bootstrap_promise.holder().is_none_or(|holder| holder == shared.replica.node);
+    if waiting.len() >= expect.nodes && is_first && is_free {
+        let members: BTreeMap<_, _> = waiting.into_iter().take(expect.nodes.max(1)).collect();
+        let Some(formation) = gather_promises(shared, others, &members).await else { return };
+        let Some(_guard) = shared.replica.hold_formation(formation).await else { return };
+        let voters = members.into_iter().take(expect.voters.max(1)).collect();
+        if let Err(error) = initialize(shared, formation, Origin::Established, voters).await {
+            tracing::error!(%error, "could not form a cluster");
+        }
+    }
+}
+
+/// Asks the voters of a bootstrap that has stalled for their promises again.
+///
+/// Promises expire and are not persisted. A voter that has lost its promise refuses to vote, and
+/// gossip does not list a formation until it has applied an entry. With a bare majority, the other
+/// nodes might have formed a second cluster. So this requires all voters and the expected node
+/// count, and a probe (which reserves nothing) must find no node in another formation.
+async fn renew_promises(shared: &Survival, others: &[Candidate], expect: Expect) {
+    let replica = &shared.replica;
+    if shared.bootstrap_promise.holder().is_some() || others.len() + 1 < expect.nodes {
+        return;
+    }
+    let initiator = replica.node;
+    let formation = replica.links.formation();
+    let voters: Vec<_> =
+        others.iter().filter(|other| replica.is_voter(other.node)).cloned().collect();
+    if voters.len() + 1 != replica.voters().len() || !replica.votes() {
+        return;
+    }
+    let is_free = async |other: &Candidate| {
+        let report = shared.probe((other.node, &other.placement), &[]).await;
+        report.is_some_and(|it| it.formation.or(it.entering).is_none_or(|it| it == formation))
+    };
+    if join_all(others.iter().map(is_free)).await.contains(&false) {
+        return;
+    }
+    let settings = Box::new(*replica.state.settings.borrow());
+    let call = Call::Bootstrap { initiator, formation, settings };
+    let ask = async |other: &Candidate| {
+        let peer = replica.links.peer(other.node, &other.placement);
+        replica.links.call_unformed(&peer, &call, timeouts::CALL_TIMEOUT).await.is_ok()
+    };
+    join_all(voters.iter().map(ask)).await;
+}
+
+/// Returns `true` unless `formation` is an older epoch or one that this node has left.
+pub(crate) fn may_enter(shared: &Survival, formation: FormationId) -> bool {
+    let current = shared.replica.links.formation();
+    formation == current || !current.succeeds(formation) && !shared.splits.has_left(formation)
+}
+
+/// Requests promises from `others`. Returns the new formation if none refuses and all `needed`
+/// nodes reply.
+///
+/// A node promises one formation at a time, so two founders that reach it cannot both succeed.
+/// After a failure the promises are withdrawn, or they would block the next attempt until they
+/// expire.
+async fn gather_promises(
+    shared: &Survival,
+    others: &[Candidate],
+    needed: &BTreeMap<NodeId, Placement>,
+) -> Option<FormationId> {
+    let initiator = shared.replica.node;
+    let formation = shared.new_formation();
+    if !matches!(
+        shared.bootstrap_promise.promise(&shared.replica, initiator, formation),
+        Answer::Done
+    ) {
+        return None;
+    }
+    let ask = async |other: &Candidate| {
+        let peer = shared.replica.links.peer(other.node, &other.placement);
+        let settings = Box::new(*shared.replica.state.settings.borrow());
+        let call = Call::Bootstrap { initiator, formation, settings };
+        let mut answer =
+            shared.replica.links.call_unformed(&peer, &call, timeouts::CALL_TIMEOUT).await;
+        // The peer's version may be known only after the first call. Fall back for release 0.2.0.
+        if !shared.replica.links.supports_levels(&peer) {
+            let call = Call::Promise { initiator, formation };
+            answer = shared.replica.links.call_unformed(&peer, &call, timeouts::CALL_TIMEOUT).await;
+        }
+        // An unreachable node must not block the bootstrap, unless it is needed.
+        answer.map_or(!needed.contains_key(&other.node), |it| matches!(it, Answer::Done))
+    };
+    if join_all(others.iter().map(ask)).await.into_iter().all(|is_promised| is_promised) {
+        return Some(formation);
+    }
+    tracing::info!(%formation, "not everybody promised; trying again");
+    let withdraw = async |other: &Candidate| {
+        let peer = shared.replica.links.peer(other.node, &other.placement);
+        let call = Call::Withdraw { formation };
+        shared.replica.links.call_unformed(&peer, &call, timeouts::CALL_TIMEOUT).await.is_ok()
+    };
+    join_all(others.iter().map(withdraw)).await;
+    shared.bootstrap_promise.withdraw(&shared.replica, formation);
+    // Random backoff, so that competing founders do not collide again.
+    tokio::time::sleep(Duration::from_millis(shared.replica.random_u64() % 300)).await;
+    None
+}
+
+/// Enters an existing cluster's formation. `observers::follow` then fetches its state.
+async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
+    // `split` handles a node that already has a log.
+    if shared.replica.has_entries() || shared.replica.links.is_formation(formation) {
+        return;
+    }
+    let members = others.iter().filter(|other| other.formation == Some(formation));
+    let host = &shared.replica.placement.host;
+    let neighbours = members.clone().filter(|other| other.placement.host == *host).count();
+    let members = members.take(SETTINGS_FANOUT).map(|other| (other.node, &other.placement));
+    let before = shared.replica.links.formation();
+    // The cluster's settings determine the effect of its first entries, so fetch them first.
+    let Some((settings, demand)) = shared.requests.ask_settings(members).await else { return };
+    if let Err(reason) = shared.replica.local.budget.check(neighbours + 1, demand) {
+        return reform::fail(shared, reason).await;
+    }
+    // Check again: during the call, this node may have entered a cluster or become light.
+    if let Some(_empty) = shared.replica.lock_if_empty()
+        && shared.replica.links.formation() == before
+        && shared.replica.state.is_following()
+    {
+        *shared.census.destination.lock() = Destination::new(formation, others);
+        shared.replica.enter(formation, settings);
+    }
+}
+
+/// Registers this formation's members as sources, and learns its ancestry from one of them.
+async fn discover_members(shared: &Survival, others: &[Candidate]) {
+    let current = shared.replica.links.formation();
+    if shared.is_moving() {
+        shared.census.destination.lock().add_members(others);
+    }
+    let peers = &shared.replica.links.peers;
+    let same =
+        || others.iter().filter(|other| current.is_some() && other.formation == Some(current));
+    // Release 0.2.0 has no traits, and answers no probe.
+    let probed = same().filter(|it| peers.traits(it.node).is_some());
+    if !shared.splits.knows_history_of(current)
+        && let Some(member) = probed.max_by_key(|_| shared.replica.random_u64())
+        && let Some(report) = shared.probe((member.node, &member.placement), &[]).await
+    {
+        // Prefer the leader's report: a new member may not know the ancestry yet.
+        let from_leader = match report
+            .leader
+            .as_ref()
+            .filter(|(id, _)| *id != member.node && peers.traits(*id).is_some())
+        {
+            Some((leader, placement)) => shared.probe((*leader, placement), &[]).await,
+            None => None,
+        };
+        shared.learn_history(&from_leader.filter(|it| !it.is_legacy()).unwrap_or(report).history());
+    }
+    shared.observers.upstream.add_known(same().map(|other| (other.node, other.placement.clone())));
+}

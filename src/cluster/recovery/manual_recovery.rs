@@ -1,0 +1,436 @@
+//! `quorate recover`: continues without the missing machines, at an operator's command.
+//!
+//! The new formation stays on the same branch, so it replaces any state that the missing machines
+//! bring back. Only if no copy is left, it begins a new lineage, which yields to one that returns.
+//!
+//! A lineage is everything that descends from one empty start or restored backup. Within one branch
+//! of it, a later formation makes the earlier ones obsolete, and their state is not merged.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::arbiter::SurveyAnswer;
+use super::decision::store::{Ruling, last_epoch_in_tenure};
+use super::decision::{Plan, Verdict, View, Wait, decide};
+use super::rebase::Basis;
+use super::reform::finish_reform;
+use super::shared::Survival;
+use super::survey::ask_all;
+use super::take::Attempt;
+use super::{census, formation, recovery, resume};
+use crate::base::ids::{FormationId, NodeId, Placement};
+use crate::cluster::store::shared::NEWER_CHAIN;
+use crate::data::keyspace::Keyspace;
+use crate::disk::locks::Evidence;
+use crate::raft::error::Error;
+use crate::raft::replica::wire::{Answer, Call};
+
+/// Epochs that a recovery skips if machines store copies. This outranks a missing machine that has
+/// restarted alone, advancing its epoch each time. It also shows the recovery to a data folder.
+const SKIPPED_EPOCHS: u64 = 1_000;
+/// Long, because the other node may have to read a large journal. Its death ends the call at once.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(540);
+const ORIGIN: &str = "an operator had it formed anew from this node";
+
+/// The result of a manual recovery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Recovered {
+    /// The previous formation.
+    pub before: FormationId,
+    /// The new formation.
+    pub formation: FormationId,
+    /// The last log entry that this node had, committed or not; everything up to it is kept.
+    pub last: u64,
+    /// Number of voters before the recovery.
+    pub voters: usize,
+}
+
+/// An error from a manual recovery.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// This node is in no cluster. Try another node.
+    #[error("this node is in no cluster, and has no state to go on from")]
+    NotFormed,
+    /// The cluster has a leader and needs no recovery.
+    #[error("there is a leader with a quorum ({leader}); nothing is to be recovered")]
+    Led {
+        /// A description of the leader.
+        leader: String,
+    },
+    /// The recovery failed. See the node's log.
+    #[error("{0}")]
+    Failed(#[from] Error),
+}
+
+/// Whether a recovery takes effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RecoveryMode {
+    Execute,
+    /// Only finds out which state the cluster would continue from.
+    DryRun,
+}
+
+/// A [`Recovered`] with what an operator must know about the state. Sent as JSON.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Recovery {
+    pub(crate) before: FormationId,
+    /// `None` after a dry run.
+    pub(crate) formation: Option<FormationId>,
+    pub(crate) last: u64,
+    pub(crate) voters: usize,
+    /// The node that continues.
+    pub(crate) address: SocketAddr,
+    pub(crate) state: KeptState,
+}
+
+/// The state from which a recovery continues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum KeptState {
+    Copy {
+        keys: usize,
+        /// The time since its last entry was written.
+        age: Duration,
+        /// How many later entries other nodes have seen. The true number may be higher.
+        missing: u64,
+    },
+    /// No copy is in reach, so the cluster begins empty.
+    Nothing,
+    /// A node of an earlier release has recovered, and does not say.
+    Unknown,
+}
+
+impl KeptState {
+    fn of(shared: &Survival, basis: &Basis, missing: u64) -> Self {
+        let describe = |keyspace: &Keyspace| {
+            let written = keyspace.offset().unwrap_or_default().to_unix(keyspace.now());
+            let keys = keyspace.sizes().iter().map(|size| size.keys).sum();
+            Self::Copy { keys, age: shared.replica.clock.now().since(written), missing }
+        };
+        match basis {
+            Basis::Local => shared.replica.state.with(describe),
+            Basis::Loaded(loaded) => describe(&loaded.1),
+        }
+    }
+}
+
+impl From<Recovery> for Recovered {
+    fn from(Recovery { before, formation, last, voters, .. }: Recovery) -> Self {
+        Self { before, formation: formation.unwrap_or(before), last, voters }
+    }
+}
+
+/// Returns how many entries after `last` the records in `view` show in the history of `formation`.
+fn missing_entries(view: &View, formation: FormationId, last: u64) -> u64 {
+    let related = view.records().filter(|it| it.formation().branch() == formation.branch());
+    // An unreadable copy claims the highest index.
+    let indexes = related.map(|it| it.position.index).filter(|index| *index < u64::MAX);
+    indexes.max().unwrap_or(0).saturating_sub(last)
+}
+
+/// Recovers from this node's state, or forwards to a node with a newer stored copy.
+///
+/// `may_forward` is `false` for a request that was itself forwarded, so that it cannot circle.
+pub(crate) async fn recover(
+    shared: &Arc<Survival>,
+    mode: RecoveryMode,
+    may_forward: bool,
+) -> Result<Recovery, Refusal> {
+    let living = if shared.has_leader() { Vec::new() } else { shared.living.lock().clone() };
+    let view = View { is_forced: true, ..census::gather(shared, &living).await };
+    match Attempt::new(shared) {
+        None => recover_on_machines(shared, mode, may_forward, view).await,
+        Some(attempt) => {
+            Box::pin(recover_with_store(shared, mode, may_forward, view, attempt)).await
+        }
+    }
+}
+
+fn refusal(reason: impl ToString) -> Refusal {
+    Error::Fatal(reason.to_string()).into()
+}
+
+/// Takes the store's head if that can be read. Otherwise the operator's word replaces the lease.
+async fn recover_with_store(
+    shared: &Arc<Survival>,
+    mode: RecoveryMode,
+    may_forward: bool,
+    view: View,
+    mut attempt: Attempt<'_>,
+) -> Result<Recovery, Refusal> {
+    let vault = &shared.vault;
+    let is_governed = !shared.has_leader() && attempt.governs(&view);
+    if shared.has_leader() && vault.halt_reason().is_some() {
+        return force_permit(shared, mode).await;
+    }
+    if !is_governed || attempt.head().is_none() && view.records().any(|it| it.has_state()) {
+        let recovery = recover_on_machines(shared, mode, may_forward, view).await?;
+        if recovery.formation.is_some() && recovery.address == shared.replica.placement.address {
+            vault.notes.lock().is_forced = true;
+        }
+        return Ok(recovery);
+    }
+    attempt.salvage().await.map_err(refusal)?;
+    let plan = match attempt.decide(&view) {
+        Ruling::Take(plan) => plan,
+        Ruling::Usual(Verdict::Wait(Wait::Owner { node, placement, .. })) if may_forward => {
+            return forward(shared, mode, node, &placement).await;
+        }
+        Ruling::Usual(Verdict::Wait(wait)) => return Err(refusal(wait)),
+        Ruling::Usual(_) | Ruling::Share => return Err(fleet_changed()),
+    };
+    let before = plan.copy.formation();
+    let last = plan.copy.position.index;
+    let stored = attempt.head().map_or(0, |it| it.chain.position.index);
+    let missing = missing_entries(&view, before, last).max(stored.saturating_sub(last));
+    let mut state = KeptState::Unknown;
+    let mut describe = |basis: &Basis| state = KeptState::of(shared, basis, missing);
+    if mode == RecoveryMode::DryRun {
+        describe(&attempt.load(&view, &plan).await.map_err(refusal)?);
+    } else if !attempt.take(view, &plan, &mut describe).await.map_err(refusal)? {
+        return Err(fleet_changed());
+    }
+    let formation = (mode == RecoveryMode::Execute).then(|| shared.replica.links.formation());
+    let voters = plan.copy.position.voters.last().map_or(0, |voters| voters.len());
+    Ok(Recovery {
+        before,
+        formation,
+        last,
+        voters,
+        address: shared.replica.placement.address,
+        state,
+    })
+}
+
+/// Lets a cluster that has a leader but no permit serve, unless the store shows another side.
+async fn force_permit(shared: &Survival, mode: RecoveryMode) -> Result<Recovery, Refusal> {
+    let replica = &shared.replica;
+    let before = replica.links.formation();
+    // This cluster can never renew that head, so it would serve and store nothing.
+    if shared.vault.has_newer_chain() {
+        return Err(refusal(format!("the store cannot be used: {NEWER_CHAIN}")));
+    }
+    let sight = shared.vault.look(&shared.vault.address().unwrap_or_default()).await;
+    if sight.is_ok_and(|it| it.found.head().is_some_and(|head| !head.covers(before))) {
+        return Err(refusal(
+            "another cluster has taken the store; stop that one and empty the store, or stop this one",
+        ));
+    }
+    let formation = (mode == RecoveryMode::Execute).then_some(before);
+    if formation.is_some() {
+        tracing::warn!("serving without the store's lease, as told");
+        shared.vault.ask_leader(true).await.ok_or_else(fleet_changed)?;
+    }
+    Ok(Recovery {
+        before,
+        formation,
+        last: replica.state.applied_index(),
+        voters: replica.voters().len(),
+        address: replica.placement.address,
+        state: KeptState::of(shared, &Basis::Local, 0),
+    })
+}
+
+async fn recover_on_machines(
+    shared: &Arc<Survival>,
+    mode: RecoveryMode,
+    may_forward: bool,
+    view: View,
+) -> Result<Recovery, Refusal> {
+    let is_formed = shared.replica.has_entries();
+    match decide(&view) {
+        Verdict::Wait(Wait::Owner { node, placement, is_stored })
+            if may_forward && (is_stored || !is_formed) =>
+        {
+            forward(shared, mode, node, &placement).await
+        }
+        Verdict::Resume(plan) if plan.copy.is_stored() || !is_formed => {
+            recover_copy(shared, mode, view, &plan).await
+        }
+        _ if is_formed => recover_member(shared, mode, &view).await,
+        // The reachable machines have records of a cluster, but none has a copy of its state.
+        Verdict::Bootstrap if view.records().next().is_some() => begin_empty(shared, mode).await,
+        Verdict::Serve
+        | Verdict::Wait(_)
+        | Verdict::Join(_)
+        | Verdict::Resume(_)
+        | Verdict::Bootstrap => Err(Refusal::NotFormed),
+    }
+}
+
+/// Starts an empty cluster. The other light nodes follow, because this one has left theirs for it.
+async fn begin_empty(shared: &Survival, mode: RecoveryMode) -> Result<Recovery, Refusal> {
+    let mut formation = None;
+    if mode == RecoveryMode::Execute {
+        tracing::warn!("no copy of the state is left; beginning an empty cluster, as told");
+        formation::form_alone(shared).await?;
+        formation = Some(shared.replica.links.formation());
+        let text = "`quorate recover` found no copy of the state, and began an empty cluster: every earlier key is lost";
+        *shared.census.warning.lock() = Some(text.to_owned());
+    }
+    let address = shared.replica.placement.address;
+    let state = KeptState::Nothing;
+    Ok(Recovery { before: FormationId::NONE, formation, last: 0, voters: 0, address, state })
+}
+
+pub(super) fn skipped_epochs(shared: &Survival) -> u64 {
+    // Far fewer than a take skips, or this side could pass for a later tenure of the store.
+    if shared.vault.address().is_some() {
+        return SKIPPED_EPOCHS / 100;
+    }
+    let keeps_copies = !shared.census.discovery.borrow().keep_state.is_zero();
+    if keeps_copies { SKIPPED_EPOCHS } else { 0 }
+}
+
+/// Returns the epoch after which a recovery from `copy` begins, if it does not take a store's head.
+/// `highest` is the highest epoch that may have begun.
+fn recovery_epoch(shared: &Survival, view: &View, copy: FormationId, highest: u64) -> u64 {
+    let has_store = shared.vault.address().is_some();
+    let last = if has_store { last_epoch_in_tenure(view, copy) } else { highest };
+    last.saturating_add(skipped_epochs(shared))
+}
+
+fn fleet_changed() -> Refusal {
+    Error::Fatal("the fleet changed during the recovery; check its status".to_owned()).into()
+}
+
+/// Recovers from the copy that `plan` names, with the promises of the nodes in `view`.
+async fn recover_copy(
+    shared: &Arc<Survival>,
+    mode: RecoveryMode,
+    view: View,
+    plan: &Plan,
+) -> Result<Recovery, Refusal> {
+    let before = plan.copy.formation();
+    let last = plan.copy.position.index;
+    let voters = plan.copy.position.voters.last().map_or(0, |voters| voters.len());
+    let missing = missing_entries(&view, before, last);
+    let mut state = KeptState::Unknown;
+    let mut describe = |basis: &Basis| state = KeptState::of(shared, basis, missing);
+    let formation = if mode == RecoveryMode::DryRun {
+        describe(&resume::load_basis(shared, &view, &plan.copy).await?);
+        None
+    } else {
+        let epoch = recovery_epoch(shared, &view, before, plan.epoch);
+        let next = FormationId { epoch, ..before }.recovered(shared.replica.random_u64());
+        if !resume::resume(shared, view, plan, next, ORIGIN, describe).await? {
+            return Err(fleet_changed());
+        }
+        Some(shared.replica.links.formation())
+    };
+    let address = shared.replica.placement.address;
+    Ok(Recovery { before, formation, last, voters, address, state })
+}
+
+/// Recovers from this member's log, or from a newer journal on its machine.
+///
+/// Refuses if this node or a reachable member has a leader, or if a live process has taken over.
+/// The new formation would otherwise replace a cluster that still acknowledges writes.
+async fn recover_member(
+    shared: &Arc<Survival>,
+    mode: RecoveryMode,
+    census: &View,
+) -> Result<Recovery, Refusal> {
+    let view = shared.view();
+    if view.has_quorum() && view.is_led {
+        let leader =
+            shared.observers.leader().map_or("unknown".to_owned(), |(id, _)| format!("node {id}"));
+        return Err(Refusal::Led { leader });
+    }
+    let others: Vec<_> = view.others.keys().copied().collect();
+    for (node, reply) in ask_all(shared, &others, &Call::Survey).await {
+        if reply == SurveyAnswer::HasLeader {
+            return Err(Refusal::Led { leader: format!("as node {node} says") });
+        }
+    }
+    let before = shared.replica.links.formation();
+    let claim = shared.replica.links.host.claim_over(before).unwrap_or(None);
+    if let Some(claim) = claim
+        && shared.replica.links.host.evidence(claim.by) == Evidence::Alive
+    {
+        return Err(Refusal::Led { leader: format!("node {}, which went on alone", claim.by) });
+    }
+    let (basis, epoch) = recovery::newest_local_copy(shared).await?;
+    let last = match &basis {
+        Basis::Local => shared.replica.log.last_index().max(shared.replica.state.applied_index()),
+        Basis::Loaded(loaded) => loaded.0.position.index,
+    };
+    let recovery = Recovery {
+        before,
+        formation: None,
+        last,
+        voters: view.voters().len(),
+        address: shared.replica.placement.address,
+        state: KeptState::of(shared, &basis, missing_entries(census, before, last)),
+    };
+    if mode == RecoveryMode::DryRun {
+        return Ok(recovery);
+    }
+    let known = census.formations().filter(|it| it.follows(before));
+    let highest = known.map(|it| it.epoch).fold(epoch, u64::max);
+    let epoch = recovery_epoch(shared, census, FormationId { epoch, ..before }, highest);
+    let latest = claim.map_or(before, |claim| claim.next);
+    let formation = FormationId { epoch: epoch.max(latest.epoch), ..latest }
+        .recovered(shared.replica.random_u64());
+    tracing::warn!(%before, %formation, "forming the cluster anew from this node, as told");
+    if !shared.rebase(before, basis, formation).await? {
+        return Err(fleet_changed());
+    }
+    let last = shared.replica.state.applied_index();
+    finish_reform(shared, formation, ORIGIN.to_owned());
+    Ok(Recovery { formation: Some(formation), last, ..recovery })
+}
+
+async fn forward(
+    shared: &Survival,
+    mode: RecoveryMode,
+    node: NodeId,
+    placement: &Placement,
+) -> Result<Recovery, Refusal> {
+    let links = &shared.replica.links;
+    let peer = links.peer(node, placement);
+    let address = placement.address;
+    let call = Call::RecoverWithReport { is_dry_run: mode == RecoveryMode::DryRun };
+    let mut answer = links.call_unformed(&peer, &call, FORWARD_TIMEOUT).await;
+    // An earlier release declines that call.
+    if matches!(answer, Err(crate::net::transport::Error::NoAnswer))
+        && mode == RecoveryMode::Execute
+    {
+        answer = links.call_unformed(&peer, &Call::Recover, FORWARD_TIMEOUT).await;
+    }
+    let cause = match answer {
+        Ok(Answer::RecoveryReport { json }) => match serde_json::from_str(&json) {
+            Ok(recovery) => return Ok(recovery),
+            Err(error) => error.to_string(),
+        },
+        Ok(Answer::Recovered { before, formation, last, voters }) => {
+            let formation = Some(formation);
+            let state = KeptState::Unknown;
+            return Ok(Recovery { before, formation, last, voters, address, state });
+        }
+        Ok(Answer::Refused { reason }) => reason,
+        Ok(_) | Err(_) => "no answer".to_owned(),
+    };
+    let flag = if mode == RecoveryMode::DryRun { " --dry-run" } else { "" };
+    let advice = format!("run `quorate recover{flag} --node {node}`");
+    Err(Error::Fatal(format!("the node at {address} has the newest state ({cause}); {advice}"))
+        .into())
+}
+
+/// Answers a forwarded recovery. `mode` is `None` for a caller that cannot read a report.
+pub(crate) async fn answer(shared: Arc<Survival>, mode: Option<RecoveryMode>) -> Answer {
+    let recovery = match recover(&shared, mode.unwrap_or(RecoveryMode::Execute), false).await {
+        Ok(recovery) => recovery,
+        Err(refusal) => return Answer::Refused { reason: refusal.to_string() },
+    };
+    if mode.is_none() {
+        let Recovered { before, formation, last, voters } = recovery.into();
+        return Answer::Recovered { before, formation, last, voters };
+    }
+    match serde_json::to_string(&recovery) {
+        Ok(json) => Answer::RecoveryReport { json },
+        Err(error) => Answer::Refused { reason: error.to_string() },
+    }
+}

@@ -1,0 +1,48 @@
+//! Finds nodes that have moved to another host with their data and left a lock file on this one.
+//!
+//! A lock is voided only if its node replied after the lock was found free.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+
+use super::shared::Survival;
+use crate::base::ids::NodeId;
+use crate::base::time::{beat, timeouts};
+use crate::disk::locks::Evidence;
+use crate::raft::replica::wire::{Answer, Call};
+
+/// Voids the locks of moved nodes, so that they do not look dead. Runs until the node is dropped.
+pub(crate) async fn run(shared: Arc<Survival>) {
+    let shared = &*shared;
+    let mut has_warned = false;
+    loop {
+        beat::next(timeouts::IDLE_INTERVAL).await;
+        let mut nodes: BTreeSet<NodeId> = shared.replica.voters().into_iter().collect();
+        nodes.extend(shared.replica.state.replicas().borrow().values().map(|peer| peer.node));
+        nodes.extend(shared.observers.upstream.known_nodes());
+        let host = &shared.replica.links.host;
+        nodes.retain(|node| host.evidence(*node) == Evidence::Dead { is_durable: true });
+        let ask = async |node: NodeId| is_reachable(shared, node).await.then_some(node);
+        for node in join_all(nodes.into_iter().map(ask)).await.into_iter().flatten() {
+            match host.invalidate(node) {
+                Ok(()) => tracing::info!(%node, "a node that ended on this host runs again"),
+                Err(error) if !std::mem::replace(&mut has_warned, true) => {
+                    tracing::warn!(%error, %node, "the node runs on another host: remove its lock file here");
+                }
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+pub(super) async fn is_reachable(shared: &Survival, node: NodeId) -> bool {
+    let Some(placement) = shared.observers.placement_of(node) else {
+        return false;
+    };
+    let peer = shared.replica.links.peer(node, &placement);
+    let answer =
+        shared.replica.links.call(&peer, &Call::Survey, timeouts::LOCAL_CALL_TIMEOUT).await;
+    matches!(answer, Ok(Answer::Surveyed { .. }))
+}

@@ -1,0 +1,90 @@
+//! Restarts the engine when its timeouts change, because it reads them only at startup.
+//!
+//! Chooses the round-trip time that scales the timeouts, and when this node restarts.
+//! `replica/restart.rs` honours the old engine's promises. Invariant: the leader restarts last and
+//! hands over first, so writes wait for at most one planned leader change.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::shared::Survival;
+use crate::base::time::beat;
+use crate::cluster::voters::manager::hand_over;
+use crate::raft::config::{Timing, min_heartbeat};
+use crate::raft::replica::peers::SAMPLE_INTERVAL;
+use crate::raft::replica::restart::PROMISE_MAX;
+
+/// Time that the leader allows for the followers' engine restarts.
+const RESTART_GRACE: Duration = Duration::from_millis(100);
+
+/// How long round trips must stay low before the timeouts are shortened.
+const SHORTEN_DELAY: Duration = Duration::from_secs(20);
+
+/// Samples round trips and restarts the engine on timing changes, until the node is dropped.
+pub(crate) async fn run(shared: Arc<Survival>) {
+    let mut changes = shared.replica.state.settings.subscribe();
+    let mut samples = beat::every(SAMPLE_INTERVAL);
+    let mut last_needed = Instant::now();
+    loop {
+        if !shared.replica.engines.timing().same_for_engine(&shared.replica.timing()) {
+            retime(&shared).await;
+        }
+        tokio::select! {
+            changed = changes.changed() => if changed.is_err() { return },
+            _ = samples.tick() => measure(&shared, &mut last_needed),
+        }
+    }
+}
+
+/// Adapts the timeouts to the farthest Raft member. They grow at once, but shrink only
+/// `SHORTEN_DELAY` after `last_needed`.
+fn measure(shared: &Survival, last_needed: &mut Instant) {
+    let peers = &shared.replica.links.peers;
+    peers.sample(shared.replica.links.transport.round_trips());
+    let membership = shared.replica.membership();
+    // Include future voters: restarting before they vote avoids a leader change.
+    let is_small = membership.voter_ids().count() < shared.replica.voting().target.min(3);
+    let current = shared.replica.is_member().then(|| shared.replica.links.formation());
+    let living = shared.living.lock();
+    let arriving =
+        living.iter().filter(|it| is_small && (it.formation.is_none() || it.formation == current));
+    let arriving = arriving.map(|it| it.node).filter(|node| peers.may_vote(*node));
+    let all = membership.nodes().map(|(node, _)| *node).chain(arriving);
+    let furthest = all.map(|node| peers.round_trip(node)).max();
+    drop(living);
+    let furthest = furthest.unwrap_or_default();
+    let now = min_heartbeat(furthest);
+    let before = min_heartbeat(*shared.replica.state.round_trip.borrow());
+    if now >= before {
+        *last_needed = Instant::now();
+    }
+    if now > before || now < before && last_needed.elapsed() > SHORTEN_DELAY {
+        *last_needed = Instant::now();
+        shared.replica.state.round_trip.send_replace(furthest);
+        let Timing { heartbeat, election_min, election_max, .. } = shared.replica.timing();
+        tracing::info!(round_trip = ?furthest, ?heartbeat, ?election_min, ?election_max, "the times follow the distance to the voters");
+    }
+}
+
+async fn retime(shared: &Survival) {
+    if shared.replica.is_leader() && shared.replica.voters() != [shared.replica.node].into() {
+        // Wait until the restarted followers' promises have expired and they can vote again.
+        sleep(RESTART_GRACE + PROMISE_MAX).await;
+        let others = shared.replica.successors().into_iter();
+        let successor =
+            others.min_by_key(|id| shared.replica.last_ack_age(*id).unwrap_or(Duration::MAX));
+        if let Some(successor) = successor.filter(|_| shared.replica.is_leader()) {
+            hand_over(&shared.voters, successor).await;
+        }
+    }
+    // A new engine would elect itself.
+    while shared.census.holds_election.load(Ordering::SeqCst) {
+        sleep(PROMISE_MAX).await;
+    }
+    if let Err(error) = shared.restart_engine().await {
+        tracing::error!(%error, "could not take over the new heartbeat and election times");
+    }
+}

@@ -1,0 +1,318 @@
+//! Answers other members' requests: votes, heartbeats, entries, snapshots, read indexes, sessions,
+//! joins and forwarded writes.
+//!
+//! Raft messages are accepted only from the same formation. Bad input from a peer ends only that
+//! peer's stream.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::StreamExt;
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use tokio::sync::mpsc;
+
+use crate::base::codec;
+use crate::base::ids::FormationId;
+use crate::cluster::light::shared::Light;
+use crate::cluster::light::{gateway, leader, route};
+use crate::cluster::recovery::formation::may_enter;
+use crate::cluster::recovery::manual_recovery::RecoveryMode::{self, DryRun, Execute};
+use crate::cluster::recovery::shared::Survival;
+use crate::cluster::recovery::{manual_recovery, reform, resume, split, survey};
+use crate::cluster::users;
+use crate::net::transport::{Class, Inbound, serve_calls};
+use crate::raft::observers::intake::Intake;
+use crate::raft::observers::relay;
+use crate::raft::replica::feed_wire::LIGHT_GROUP;
+use crate::raft::replica::raft::Types;
+use crate::raft::replica::wire::{Answer, COMMIT_NEXT, Call, SnapshotDone, SnapshotHeader};
+use crate::raft::requests::{clearance, propose, read_index};
+
+/// Maximum number of concurrent calls from one peer.
+const CALLS_MAX: usize = 256;
+/// Maximum number of AppendEntries per stream that await the engine's reply.
+const APPENDS_MAX: usize = 64;
+
+pub(super) async fn serve(light: Arc<Light>, inbound: Inbound) {
+    let shared = Arc::clone(&light.survival);
+    let formation = inbound.purpose.formation;
+    if inbound.is_calls {
+        let serving = serve_calls(inbound, CALLS_MAX, move |_, request| {
+            let light = Arc::clone(&light);
+            let task = light.replica.task("incoming call");
+            task.watch(async move { answer_bytes(&light, formation, &request).await })
+        });
+        if let Err(error) = serving.await {
+            tracing::debug!(%error, "a peer's calls ended");
+        }
+        return;
+    }
+    if !shared.replica.links.is_formation(formation) {
+        tracing::debug!(peer = %inbound.remote.address, %formation, "stream of another formation");
+        return;
+    }
+    let class = inbound.purpose.class;
+    let is_light = inbound.purpose.group == LIGHT_GROUP;
+    let serving = async {
+        // An empty node must not switch formations while this stream writes to its engine.
+        let _guard = if matches!(class, Class::Append | Class::Snapshot) {
+            let Some(guard) = shared.replica.hold_formation(formation).await else { return Ok(()) };
+            Some(guard)
+        } else {
+            None
+        };
+        match class {
+            Class::Append | Class::Snapshot if !accepts_raft(&shared) => Ok(()),
+            Class::Append => serve_append(&shared, inbound).await,
+            Class::Snapshot => serve_snapshot(&shared, inbound).await,
+            Class::Forward if is_light => route::serve(&light, inbound).await,
+            Class::Follow if is_light => gateway::serve(&light, inbound).await,
+            Class::Forward => propose::serve(&shared.requests, inbound).await,
+            Class::Follow => relay::serve(&shared.observers, inbound).await,
+            Class::Gossip | Class::Control | Class::Publish | Class::Tunnel => Ok(()),
+        }
+    };
+    // A stream's data is valid only in the formation in which it was opened.
+    let mut following = shared.replica.state.role.watch_following();
+    let result = tokio::select! {
+        biased;
+        () = shared.replica.links.wait_left(formation) => Ok(()),
+        _ = following.wait_for(|is_following| !is_following) => Ok(()),
+        result = serving => result,
+    };
+    if let Err(error) = result {
+        if class == Class::Snapshot {
+            shared.replica.record_error(&error);
+        }
+        tracing::debug!(%class, %error, "a peer's stream ended");
+    }
+}
+
+/// Returns `true` if this node accepts Raft messages. A node that must not vote refuses them, so it
+/// never catches up as a learner and is never promoted.
+///
+/// A node that awaits a snapshot refuses them too. It may have erased its log and its vote, and
+/// could otherwise vote twice in a term, or for a candidate that lacks committed entries.
+fn accepts_raft(shared: &Survival) -> bool {
+    shared.replica.state.awaited_snapshot().is_none()
+        && !shared.replica.state.is_light()
+        && (shared.replica.local.policy.may_vote || shared.replica.votes())
+}
+
+fn refusal(reason: &str) -> Answer {
+    Answer::Refused { reason: reason.to_owned() }
+}
+
+async fn answer_bytes(light: &Light, formation: FormationId, request: &[u8]) -> Option<Bytes> {
+    let call = codec::decode::<Call>(request).ok()?;
+    Some(codec::encode(&answer(light, formation, call).boxed().await))
+}
+
+async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
+    let shared = &light.survival;
+    let is_for_all =
+        matches!(call, Call::Describe { .. } | Call::Probe { .. } | Call::Applied { .. });
+    match call {
+        Call::Lookup(lookup) => Answer::Directed(Box::new(light.answer_lookup(lookup))),
+        Call::Pledge { tenure, waived } => Answer::Pledged(shared.vault.pledge(tenure, waived)),
+        _ if !is_for_all && !shared.replica.state.is_following() => refusal("is a light node"),
+        Call::Promise { .. } | Call::Bootstrap { .. } if shared.has_left_state() => {
+            refusal("has a state")
+        }
+        Call::Promise { initiator, formation } => {
+            shared.bootstrap_promise.promise(&shared.replica, initiator, formation)
+        }
+        Call::Bootstrap { formation, .. } if !may_enter(shared, formation) => {
+            refusal("has left that formation")
+        }
+        Call::Bootstrap { initiator, .. } if !shared.census.allows_bootstrap(initiator) => {
+            refusal("knows of a state")
+        }
+        Call::Bootstrap { initiator, formation, settings } => {
+            shared.bootstrap_promise.promise_with(&shared.replica, initiator, formation, *settings)
+        }
+        Call::Describe { support } => shared.requests.describe(support),
+        Call::Probe { about, call_back } => shared.answer_probe(&about, call_back).await,
+        Call::Resume { founder, from, next } => resume::answer(shared, founder, from, next).await,
+        Call::Recover => recover(shared, None).await,
+        Call::RecoverWithReport { is_dry_run: true } => recover(shared, Some(DryRun)).await,
+        Call::RecoverWithReport { is_dry_run: false } => recover(shared, Some(Execute)).await,
+        Call::Withdraw { formation } => {
+            shared.bootstrap_promise.withdraw(&shared.replica, formation)
+        }
+        Call::Reformed { formation, node, placement } => {
+            reform::handle_announcement(shared, formation, node, placement)
+        }
+        // The calls above work across formations. Those below require the same formation.
+        _ if !shared.replica.links.is_formation(formation) => {
+            let local = shared.replica.links.formation();
+            Answer::Refused { reason: format!("another formation: {formation}, here {local}") }
+        }
+        Call::Vote(_) | Call::PreVote(_) | Call::Append(_) | Call::TransferLeader(_) => {
+            answer_raft(shared, call).await
+        }
+        Call::Return { node } => split::answer_return(shared, node).await,
+        Call::ResumeLegacy { next, .. } => resume::answer_legacy(shared, next),
+        Call::Quorum { vote, is_lost } => {
+            shared.observers.contact.set_quorum_lost(vote, is_lost);
+            Answer::Done
+        }
+        Call::Permit(request) => shared.vault.answer_permit(*request),
+        Call::Survey => survey::survey(shared, None),
+        Call::Yield { to, next } => survey::survey(shared, Some((to, next))),
+        Call::ReadIndex { node, vote } | Call::Lease { node, vote } => {
+            read_index::answer(&shared.requests, node, vote).await
+        }
+        Call::Endings(query) => Answer::Endings(shared.replica.state.endings.answer(query)),
+        Call::GivenVote => shared.requests.report_vote().await,
+        Call::Clock => Answer::Clock { unix: shared.replica.clock.now() },
+        Call::Ready { index, .. } => clearance::answer(&shared.requests, index).await,
+        Call::Applied { index } => users::answer(&shared.replica, index).await,
+        Call::AdvanceTerm { node, vote } => shared.observers.advance_term(node, vote).await,
+        Call::Light(_)
+        | Call::Open { .. }
+        | Call::Renew { .. }
+        | Call::Leave { .. }
+        | Call::Dead { .. }
+        | Call::Raise { .. }
+        | Call::KillScript => leader::answer(light, call).await,
+    }
+}
+
+async fn recover(shared: &Arc<Survival>, mode: Option<RecoveryMode>) -> Answer {
+    // Spawned, so that a closed stream cannot cancel the recovery halfway.
+    let recovery = manual_recovery::answer(Arc::clone(shared), mode);
+    let done = shared.replica.task("manual recovery").spawn(recovery).await;
+    done.unwrap_or_else(|error| Answer::Refused { reason: error.to_string() })
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "`answer` passes only the calls of Raft")]
+async fn answer_raft(shared: &Survival, call: Call) -> Answer {
+    if shared.replica.yield_promise.is_active() {
+        return refusal("promised to follow another formation");
+    }
+    if !accepts_raft(shared) {
+        return refusal("takes no part in Raft now");
+    }
+    let refused = |error: &dyn std::error::Error| Answer::Refused { reason: error.to_string() };
+    match call {
+        Call::Vote(_) | Call::PreVote(_) if !shared.replica.gate.is_open() => {
+            refusal("back for too short a time to vote")
+        }
+        Call::Vote(request) => {
+            let request = request.for_engine(shared.replica.log.vote());
+            match shared.replica.raft().vote(request).await {
+                Ok(response) => Answer::Vote(response),
+                Err(error) => refused(&error),
+            }
+        }
+        Call::PreVote(request) => {
+            match shared.replica.raft().pre_vote(request.for_engine(None)).await {
+                Ok(response) => Answer::Vote(response),
+                Err(error) => refused(&error),
+            }
+        }
+        Call::Append(request) => match shared.replica.raft().append_entries(request).await {
+            Ok(response) => {
+                if response.is_ok() {
+                    shared.observers.contact.record_direct(|| shared.replica.log.vote());
+                }
+                Answer::Append(response.into())
+            }
+            Err(error) => refused(&error),
+        },
+        Call::TransferLeader(request) => {
+            match shared.replica.raft().handle_transfer_leader(request).await {
+                Ok(response) => Answer::TransferLeader(response),
+                Err(error) => refused(&error),
+            }
+        }
+        _ => refusal("not a message of Raft"),
+    }
+}
+
+/// Passes a leader's entries to the engine, and sends its replies back in order.
+///
+/// A [`COMMIT_NEXT`] frame says that this node and the leader are a majority for the next request.
+/// This node then commits those entries itself, which saves its clients a round trip.
+async fn serve_append(
+    shared: &Arc<Survival>,
+    inbound: Inbound,
+) -> Result<(), crate::net::transport::Error> {
+    let Inbound { mut sender, receiver, .. } = inbound;
+    // Holds one item per request in flight: `Some(vote)` if this node may commit it on its own.
+    let (commit, mut commits) = mpsc::channel(APPENDS_MAX);
+    let reading = (Arc::clone(shared), receiver, commit);
+    let requests = futures_util::stream::unfold(reading, |(shared, mut receiver, commit)| async {
+        let mut next =
+            async || receiver.receive().await.map_err(|e| shared.replica.record_error(&e)).ok()?;
+        let mut frame = next().await?;
+        let is_delegated = frame == COMMIT_NEXT;
+        if is_delegated {
+            frame = next().await?;
+        }
+        let request = codec::decode::<AppendEntriesRequest<Types>>(&frame);
+        let request =
+            request.map_err(|error| shared.replica.cannot_read("log entries", &error)).ok()?;
+        shared.replica.check_entries(&request).ok()?;
+        commit.send(is_delegated.then_some(request.vote)).await.ok()?;
+        Some((request, (shared, receiver, commit)))
+    });
+    let raft = shared.replica.raft();
+    let mut results = Box::pin(raft.stream_append(Box::pin(requests)));
+    while let Some(Ok(result)) = results.next().await {
+        if result.is_ok() {
+            shared.observers.contact.record_direct(|| shared.replica.log.vote());
+        }
+        // The wire has no room for the engine's hint about a conflict.
+        let result: StreamAppendResult<Types> = result.map_err(Into::into);
+        sender.send(codec::encode(&result)).await?;
+        // Commit only after the append has succeeded: the engine trusts `leader_commit` even in a
+        // request that it rejects.
+        if let (Ok(Some(vote)), Ok(last)) = (commits.try_recv(), &result) {
+            let prev_log_id = *last;
+            let leader_commit = *last;
+            let entries = Vec::new();
+            let committed = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
+            // If the engine has stopped, `results` ends too.
+            let _stopped = raft.append_entries(committed).await;
+        }
+    }
+    sender.finish();
+    Ok(())
+}
+
+async fn serve_snapshot(
+    shared: &Arc<Survival>,
+    inbound: Inbound,
+) -> Result<(), crate::net::transport::Error> {
+    let Inbound { mut sender, mut receiver, .. } = inbound;
+    let Some(first) = receiver.receive().await? else {
+        return Ok(());
+    };
+    let header =
+        codec::decode(&first).map_err(|error| shared.replica.cannot_read("a snapshot", &error));
+    let Ok(SnapshotHeader { vote, meta }) = header else {
+        return Ok(());
+    };
+    let mut partial = None;
+    let mut intake = Intake::new(&shared.replica, &mut partial);
+    let mut result = intake.begin_snapshot(vote, meta, 0);
+    while result.is_ok()
+        && let Some(chunk) = receiver.receive().await?
+    {
+        result = intake.add_chunk(&chunk);
+    }
+    if result.is_ok() {
+        result = intake.install().await;
+    }
+    match result {
+        Ok(()) => {
+            sender.send(codec::encode(&SnapshotDone { vote })).await?;
+            sender.finish();
+        }
+        Err(reason) => tracing::warn!(reason, "could not install a snapshot"),
+    }
+    Ok(())
+}

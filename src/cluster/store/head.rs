@@ -1,0 +1,254 @@
+//! The head: the one object that names the stored copy and the cluster that may serve. Pure.
+//!
+//! The order of the fields is the stored format; see `remote.rs` for its number.
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::ids::{FormationId, NodeId};
+use crate::base::time::Timestamp;
+use crate::data::command::entry::{Attachment, Ticket};
+use crate::raft::replica::history::History;
+use crate::raft::replica::record::{Kind, Position, Record};
+
+pub(super) const DATA_PREFIX: &str = "data/";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Hold {
+    /// A cluster may be serving, and may have writes that the chain lacks.
+    Held,
+    /// The cluster has stopped, and the chain has all of its writes.
+    Released,
+    /// The cluster has gone on without this store.
+    Retired,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Head {
+    /// Grows with each write. A first head begins at the Unix time in milliseconds.
+    pub(crate) sequence: u64,
+    /// A random number, by which a taker that got no reply recognizes its write.
+    pub(crate) nonce: u64,
+    /// The formation that began with the last take.
+    pub(crate) tenure: FormationId,
+    /// The writer's formation.
+    pub(crate) history: History,
+    /// The writer's term and id. `None` after a take.
+    pub(crate) leader: Option<(u64, NodeId)>,
+    pub(crate) hold: Hold,
+    /// The number of takes of a held head.
+    pub(crate) takes: u64,
+    pub(crate) roll: Vec<Ticket>,
+    pub(crate) chain: Chain,
+    /// Kept in case an object of `chain` is damaged.
+    pub(crate) previous: Option<Chain>,
+}
+
+/// A snapshot and the committed entries after it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Chain {
+    /// The key of the objects, encrypted with the fleet's secrets.
+    pub(crate) key: Vec<u8>,
+    pub(crate) history: History,
+    /// The last entry.
+    pub(crate) position: Position,
+    /// Every write that was acknowledged before this time is included.
+    pub(crate) complete_at: Timestamp,
+    pub(crate) snapshot: Run,
+    pub(crate) snapshot_index: u64,
+    pub(crate) entries: Vec<Run>,
+}
+
+/// Consecutive objects of one writer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Run {
+    /// The sequence number of the newest head that the writer knew when it began.
+    pub(crate) sequence: u64,
+    pub(crate) id: u64,
+    pub(crate) objects: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Run {
+    pub(crate) const fn new(sequence: u64, id: u64) -> Self {
+        Self { sequence, id, objects: 0, bytes: 0 }
+    }
+
+    fn folder(&self) -> String {
+        format!("{DATA_PREFIX}{}-{:016x}/", self.sequence, self.id)
+    }
+
+    pub(super) fn name(&self, number: u64) -> String {
+        format!("{}{number}", self.folder())
+    }
+
+    /// Returns the shortest run that has the object `name`, if [`Self::name`] gives exactly that.
+    fn ending_with(name: &str) -> Option<Self> {
+        let (sequence, rest) = name.strip_prefix(DATA_PREFIX)?.split_once('-')?;
+        let (id, number) = rest.split_once('/')?;
+        let number: u64 = number.parse().ok()?;
+        let run = Self::new(sequence.parse().ok()?, u64::from_str_radix(id, 16).ok()?);
+        (run.name(number) == name).then_some(Self { objects: number.checked_add(1)?, ..run })
+    }
+}
+
+impl Chain {
+    /// Returns `true` if this chain has entries that the leader of `formation` lacks. `in_log` is
+    /// that leader's entry at the chain's last index, if its log has one.
+    pub(super) fn is_ahead_of(
+        &self,
+        formation: FormationId,
+        committed: u64,
+        in_log: Option<&Position>,
+    ) -> bool {
+        let leaders = self.position.leader.zip(in_log.and_then(|it| it.leader));
+        self.history.formation == formation
+            && (self.position.index > committed || leaders.is_some_and(|(one, two)| one != two))
+    }
+
+    /// Describes the chain as a copy that belongs to no node.
+    pub(crate) fn record(&self) -> Record {
+        let kind = Kind::Stored { generation: 0 };
+        Record::new(NodeId::default(), kind, self.history.clone(), self.position.clone())
+    }
+}
+
+impl Head {
+    /// Returns the head with which the formation of `chain` begins a tenure.
+    pub(crate) fn first(chain: Chain) -> Self {
+        Self {
+            sequence: chain.snapshot.sequence,
+            nonce: chain.snapshot.id,
+            tenure: chain.history.formation,
+            history: chain.history.clone(),
+            leader: None,
+            hold: Hold::Held,
+            takes: 0,
+            roll: Vec::new(),
+            chain,
+            previous: None,
+        }
+    }
+
+    /// Returns `true` if `formation` belongs to this head's tenure. A take skips more epochs than
+    /// the earlier tenure can use without the store, so the epoch tells.
+    pub(crate) fn covers(&self, formation: FormationId) -> bool {
+        formation == self.tenure || formation.succeeds(self.tenure)
+    }
+
+    /// Returns `true` if the running cluster with the history `ours` must end because of this head.
+    ///
+    /// A backup that was restored into the store replaces only a cluster that uses the store.
+    pub(crate) fn deposes(&self, ours: &History, is_attached: bool) -> bool {
+        self.hold != Hold::Retired
+            && (is_attached || self.tenure.lineage == ours.formation.lineage)
+            && self.history.replaces(ours)
+    }
+
+    /// Returns the attachment with which this head's tenure begins.
+    pub(crate) fn attachment(&self, address: &str, permit_id: u64) -> Attachment {
+        let address = address.to_owned();
+        Attachment { address, tenure: self.tenure, permit_id, takes: self.takes, roll: Vec::new() }
+    }
+
+    /// Returns the run of this head that has the same folder as `other`.
+    fn run_like(&self, other: Run) -> Option<&Run> {
+        let chains = self.previous.iter().chain([&self.chain]);
+        let mut runs = chains.flat_map(|it| it.entries.iter().chain([&it.snapshot]));
+        runs.find(|it| (it.sequence, it.id) == (other.sequence, other.id))
+    }
+
+    /// Returns `true` if this head names the object, which proves that a fleet has written it.
+    pub(super) fn names(&self, name: &str) -> bool {
+        Run::ending_with(name)
+            .is_some_and(|run| self.run_like(run).is_some_and(|it| it.objects >= run.objects))
+    }
+
+    /// Returns `true` if `name` has the format of a run's object, and neither this confirmed head
+    /// nor any later one names it. That does not prove who has written it.
+    ///
+    /// A later head adds only runs that began after this head's snapshot did. So a writer may
+    /// delete by this rule however long it has stalled.
+    pub(super) fn is_garbage(&self, name: &str) -> bool {
+        Run::ending_with(name).is_some_and(|run| {
+            run.sequence < self.chain.snapshot.sequence && self.run_like(run).is_none()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::replica::history::Origin;
+
+    fn chain(sequence: u64) -> Chain {
+        Chain {
+            key: vec![7],
+            history: History::default(),
+            position: Position::default(),
+            complete_at: Timestamp::ZERO,
+            snapshot: Run::new(sequence, 1),
+            snapshot_index: 0,
+            entries: vec![Run::new(sequence + 1, 2)],
+        }
+    }
+
+    #[test]
+    fn the_stored_format_is_stable() {
+        let roll = vec![Ticket { node: NodeId::default(), process: 8, serial: 9 }];
+        let head = Head { hold: Hold::Released, takes: 3, roll, ..Head::first(chain(20)) };
+        let bytes = crate::base::codec::encode(&head);
+        let fields: [&[u8]; 6] = [
+            &[20, 1, 0, 0, 0],
+            &[0, 0, 0, 2, 0],
+            &[0, 1, 3, 1, 0, 8, 9],
+            &[1, 7, 0, 0, 0, 2, 0],
+            &[0, 0, 0, 0, 0, 20, 1, 0, 0, 0],
+            &[1, 21, 2, 0, 0, 0],
+        ];
+        assert_eq!(bytes[1..], fields.concat());
+    }
+
+    #[test]
+    fn a_restored_head_deposes_only_an_attached_cluster() {
+        let ours = History::new(FormationId::founded(5_000, 1), Origin::Established);
+        let head_of = |formation: FormationId| {
+            Head::first(Chain { history: ours.for_formation(formation), ..chain(1) })
+        };
+        let restored = head_of(FormationId::restored(9_000, 1));
+        assert!(restored.deposes(&ours, true));
+        assert!(!restored.deposes(&ours, false));
+        assert!(head_of(ours.formation.recovered(1)).deposes(&ours, false));
+    }
+
+    #[test]
+    fn a_chain_is_ahead_of_a_log_that_has_gone_back() {
+        let at = |term: u64| Position {
+            leader: Some((term, NodeId::default())),
+            index: 1_000,
+            ..Position::default()
+        };
+        let stored = Chain { position: at(1), ..chain(1) };
+        let formation = stored.history.formation;
+        assert!(stored.is_ahead_of(formation, 500, None));
+        assert!(stored.is_ahead_of(formation, 1_200, Some(&at(2))));
+        assert!(!stored.is_ahead_of(formation, 1_000, Some(&at(1))));
+        assert!(!stored.is_ahead_of(formation, 1_200, None));
+        assert!(!stored.is_ahead_of(formation.recovered(1), 500, None));
+    }
+
+    #[test]
+    fn only_unnamed_runs_from_before_the_snapshot_are_garbage() {
+        let head = Head { previous: Some(chain(10)), ..Head::first(chain(20)) };
+        for (sequence, id, is_garbage) in [
+            (9, 1, true),
+            (10, 1, false),
+            (11, 2, false),
+            (11, 3, true),
+            (20, 9, false),
+            (100, 9, false),
+        ] {
+            assert_eq!(head.is_garbage(&Run::new(sequence, id).name(0)), is_garbage, "{sequence}");
+        }
+        assert!(!head.is_garbage("head") && !head.is_garbage("data/my-notes"));
+    }
+}

@@ -1,0 +1,233 @@
+//! Shares the leader's permit with each replica, and stores the last writes when a fleet stops.
+//!
+//! A shared permit lets a new leader serve at once. The same call tells the leader each replica's
+//! setting and ticket. Invariant: it is sent only at feature level 5, which every member understands.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::head::Chain;
+use super::shared::Vault;
+use crate::base::time::{beat, timeouts};
+use crate::cluster::voters::leave;
+use crate::data::command::Level;
+use crate::raft::replica::wire::{Answer, Call, PermitReply, PermitRequest};
+
+pub(super) const NEEDS_LEVEL: &str =
+    "it needs feature level 5: upgrade all nodes, and run QUORATE.UPGRADE";
+/// How long the leader remembers a replica's request.
+const REQUEST_TTL: Duration = timeouts::SILENCE_TIMEOUT;
+
+impl Vault {
+    /// Returns `true` if all replicas have lately reported a setting for which `holds` is true.
+    pub(super) fn do_all_replicas(&self, holds: &dyn Fn(Option<&String>) -> bool) -> bool {
+        let replicas = self.replica.state.replicas().borrow().clone();
+        let notes = self.notes.lock();
+        let mut nodes = replicas.values().map(|it| it.node).chain([self.replica.node]);
+        nodes.all(|node| {
+            let request = notes.members.get(&node).filter(|it| it.1.elapsed() < REQUEST_TTL);
+            request.is_some_and(|it| holds(it.0.setting.as_ref()))
+        })
+    }
+
+    /// Returns `true` if a replica has brought all writes of `chain` along from another cluster.
+    pub(super) fn has_absorbed(&self, chain: &Chain) -> bool {
+        let notes = self.notes.lock();
+        let mut states = notes.members.values().filter_map(|it| it.0.yielded);
+        states.any(|(formation, index)| {
+            formation == chain.history.formation && index >= chain.position.index
+        })
+    }
+
+    pub(crate) fn answer_permit(&self, request: PermitRequest) -> Answer {
+        if !self.replica.is_leader() {
+            return Answer::NotLeader { leader: self.requests.observers.leader() };
+        }
+        let permit = self.permit();
+        // A node can come to lead before it has asked for a permit. It may then ask for pledges.
+        if let Some(id) = request.permit_id.filter(|_| request.was_granted && !permit.was_granted())
+            && !permit.is_revoked()
+        {
+            permit.extend(id, Duration::ZERO);
+        }
+        let attachment = permit.attachment();
+        let unset = || "the leader does not have this setting yet".to_owned();
+        let complete_at = self.notes.lock().complete_at;
+        let reply = PermitReply {
+            permit_id: attachment.as_ref().map(|it| it.permit_id),
+            left: self.replica.permit_left(),
+            is_listed: self.roll().iter().any(|it| it.process == request.ticket.process),
+            complete_at,
+            failure: if self.address().is_some() { self.failure() } else { Some(unset()) },
+            is_attaching: permit.is_attaching(),
+        };
+        let mut notes = self.notes.lock();
+        notes.is_forced |= request.is_forced;
+        notes.members.retain(|_, it| it.1.elapsed() < REQUEST_TTL);
+        notes.members.insert(request.ticket.node, (request, Instant::now()));
+        Answer::Permit(Box::new(reply))
+    }
+
+    /// Asks the leader for the rest of its permit. `is_forced` passes on an operator's `recover`.
+    pub(crate) async fn ask_leader(&self, is_forced: bool) -> Option<PermitReply> {
+        let yielded = self.notes.lock().yielded;
+        let request = PermitRequest {
+            ticket: self.ticket(),
+            setting: self.setting().map(|it| it.address.clone()),
+            permit_id: self.permit().attachment().map(|it| it.permit_id),
+            was_granted: self.permit().was_granted(),
+            is_leaving: self.voters.is_departing() || self.permit().is_revoked(),
+            is_forced,
+            yielded,
+        };
+        let start = self.replica.clock.elapsed();
+        let is_leader = self.replica.is_leader();
+        let answer = if is_leader {
+            self.answer_permit(request)
+        } else {
+            let call = Call::Permit(Box::new(request));
+            self.requests.call_leader(&call, timeouts::RESPONSE_TIMEOUT).await?
+        };
+        let Answer::Permit(reply) = answer else { return None };
+        if !is_leader {
+            // A fifth less, so that clocks of different rates cannot lengthen a permit.
+            let left = reply.left.min(super::PERMIT_TIME) / 5 * 4;
+            if let Some(id) = reply.permit_id.filter(|_| !left.is_zero()) {
+                self.permit().extend(id, start + left);
+            }
+            self.permit().set_attaching(reply.is_attaching);
+            self.set_failure(reply.failure.clone());
+            self.notes.lock().complete_at = reply.complete_at;
+        }
+        let mut notes = self.notes.lock();
+        let since = notes.halted_since.unwrap_or_else(Instant::now);
+        notes.halted_since = (reply.permit_id.is_some() && reply.left.is_zero()).then_some(since);
+        Some(*reply)
+    }
+
+    /// Ends this node's part in the store, after its session has ended. Does nothing without one.
+    pub(crate) async fn leave(&self) {
+        if self.replica.is_leader() && self.permit().is_attaching() {
+            self.await_first_snapshot().await;
+        }
+        let Some(attachment) = self.permit().attachment() else {
+            if let Some(store) = self.address().filter(|_| self.replica.is_leader()) {
+                let why = self.failure();
+                tracing::error!(store, why, "stopping before the store has a copy of the state");
+            }
+            return;
+        };
+        if self.replica.is_leader() {
+            self.flush(&attachment.address).await;
+            if self.replica.is_leader() {
+                return;
+            }
+            // A node has joined meanwhile, and may need this one's vote.
+            leave::resign(&self.voters).await;
+        }
+        // If the store fails now, the leader would wait for this process's pledge for ever.
+        if self.pledge(attachment.tenure, Some(self.ticket())).is_some() {
+            let removed = async {
+                while self.ask_leader(false).await.is_none_or(|it| it.is_listed)
+                    && self.requests.observers.has_live_leader()
+                {
+                    sleep(timeouts::STEP_INTERVAL).await;
+                }
+            };
+            let _is_late = timeout(timeouts::RESPONSE_TIMEOUT, removed).await.is_err();
+        }
+    }
+
+    /// Lets the last leader finish attaching a store. New nodes would otherwise begin empty.
+    ///
+    /// Like [`Self::flush`], it gives up only without a majority, or if it has a data folder.
+    async fn await_first_snapshot(&self) {
+        tracing::warn!(store = self.address(), "waiting until the store has its first snapshot");
+        let started = Instant::now();
+        let mut last_led = started;
+        while self.replica.is_leader() {
+            if self.requests.observers.has_live_leader() {
+                last_led = Instant::now();
+            }
+            let gives_up = last_led.elapsed() > timeouts::CALL_TIMEOUT
+                || self.replica.log.is_durable() && started.elapsed() > timeouts::CATCH_UP_TIMEOUT;
+            if gives_up || !self.permit().is_attaching() || self.address().is_none() {
+                return;
+            }
+            sleep(timeouts::FAST_POLL_INTERVAL).await;
+            if !self.replica.is_leader() {
+                // A node has joined meanwhile. It may need this one's vote, or hand the lead back.
+                Box::pin(leave::resign(&self.voters)).await;
+            }
+        }
+    }
+
+    /// Serves the other leaving nodes to their end, and waits until the store has every write.
+    ///
+    /// Only a node with a data folder gives up on a failing store. Any other may have the last copy.
+    async fn flush(&self, address: &str) {
+        let mut last_led = Instant::now();
+        let mut deadline = last_led + timeouts::CATCH_UP_TIMEOUT;
+        while self.replica.is_leader() {
+            if self.notes.lock().is_flushed {
+                return tracing::info!(store = address, "the store has every write");
+            }
+            let now = Instant::now();
+            if self.requests.observers.has_live_leader() && !self.permit().is_revoked() {
+                last_led = now;
+            }
+            if now - last_led > timeouts::CALL_TIMEOUT || !self.permit().is_attached() {
+                return tracing::warn!(
+                    store = address,
+                    "leaving without a majority or the lease; the store may lack the last writes"
+                );
+            }
+            if !self.permit().is_shut() && (now >= deadline || !self.voters.has_other_leavers()) {
+                self.permit().shut();
+                deadline = now + timeouts::CATCH_UP_TIMEOUT;
+            } else if now >= deadline {
+                let why = self.failure();
+                tracing::warn!(
+                    store = address,
+                    why,
+                    "the store lacks the last writes of this node, which is the last one"
+                );
+                if self.replica.log.is_durable() {
+                    return;
+                }
+                deadline = now + timeouts::CATCH_UP_TIMEOUT;
+            }
+            sleep(timeouts::FAST_POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Asks the leader once a second, and sooner after a change or without a permit.
+pub(crate) async fn run(vault: &Vault) {
+    let replica = &vault.replica;
+    let mut last = None;
+    let mut due = Instant::now();
+    loop {
+        beat::next(timeouts::POLL_INTERVAL).await;
+        if !replica.is_member()
+            || replica.state.is_light()
+            || !vault.requests.observers.has_live_leader()
+            || vault.address().is_none()
+        {
+            continue;
+        }
+        vault.notes.lock().journal_address = None;
+        if replica.state.level() < Level::V0_5 {
+            vault.set_failure(Some(NEEDS_LEVEL.to_owned()));
+            continue;
+        }
+        let id = vault.permit().attachment().map(|it| it.permit_id);
+        let now = Some((vault.requests.leader(), id, vault.ticket(), replica.may_serve()));
+        let is_halted = vault.notes.lock().halted_since.is_some();
+        if now != last || is_halted || Instant::now() >= due {
+            due = Instant::now() + timeouts::REVIEW_INTERVAL;
+            last = vault.ask_leader(false).await.and(now);
+        }
+    }
+}

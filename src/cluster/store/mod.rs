@@ -1,0 +1,27 @@
+//! The fleet's copy in an object store, and the lease that says which side may serve.
+//!
+//! The manual calls this the store; here `Store` is the data folder. docs/design/store.md has the
+//! rules and terms, and `survival/take.rs` continues from the copy. Invariant: a node without the
+//! setting, in a cluster without an attachment, runs no timer and sends no message for any of this.
+
+pub(super) mod chain;
+pub(super) mod head;
+pub(super) mod member;
+pub(super) mod remote;
+mod renewal;
+pub(super) mod roll;
+pub(super) mod shared;
+pub(super) mod term;
+mod upload;
+
+use std::time::Duration;
+
+use crate::base::time::timeouts::RESPONSE_TIMEOUT;
+
+/// How long a permit lasts, from before the request that has earned it.
+const PERMIT_TIME: Duration = RESPONSE_TIMEOUT.saturating_mul(7);
+/// With less than this left of its permit, the leader asks for pledges.
+const PERMIT_LOW: Duration = RESPONSE_TIMEOUT.saturating_mul(4);
+/// How long a head must be unchanged before a take, and how long a pledge holds. It outlasts a
+/// permit even if one clock is a tenth fast and the other a tenth slow.
+pub(super) const LAPSE_TIME: Duration = RESPONSE_TIMEOUT.saturating_mul(9);

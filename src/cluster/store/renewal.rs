@@ -1,0 +1,312 @@
+//! The leader's writes of the head: it attaches the cluster, renews the lease, and releases or
+//! retires the store.
+//!
+//! Invariant: a leader writes only over a head of its own tenure that no later leader has written.
+//! After any failure it reads the head again, and a read gives no permit.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::time::sleep;
+
+use super::head::{Head, Hold};
+use super::remote::{Found, Remote};
+use super::shared::{NEWER_CHAIN, Vault};
+use super::term::{Term, no_majority};
+use super::{LAPSE_TIME, PERMIT_LOW, PERMIT_TIME, upload};
+use crate::base::time::{beat, timeouts};
+use crate::data::command::Level;
+use crate::disk::object_store::Error;
+use crate::raft::replica::record::Position;
+
+const RENEWAL_INTERVAL: Duration = timeouts::UPKEEP_INTERVAL;
+
+struct Renewal<'a> {
+    term: &'a Term,
+    /// The head as this leader has last written it, unless a request has failed since.
+    known: Option<Found>,
+    last_start: Duration,
+    /// On the last node, the index after which the log has no write.
+    closed_at: Option<u64>,
+}
+
+fn refusal<T>(why: &str) -> Result<T, Error> {
+    Err(Error::Invalid(why.to_owned()))
+}
+
+/// Records why a step has failed. Only a refusal changes what is known about the head; a failed
+/// request neither ends an attempt to attach nor disproves a newer chain.
+fn report(vault: &Vault, error: &Error) {
+    let is_refusal = matches!(error, Error::Invalid(_));
+    if is_refusal {
+        vault.permit().set_attaching(false);
+    }
+    if is_refusal || !vault.has_newer_chain() {
+        vault.set_failure(Some(error.to_string()));
+    }
+}
+
+/// Returns when the work of `term` must begin again, because its chain is no longer the head's.
+pub(super) async fn run(term: &Term) {
+    let vault = &term.vault;
+    let mut renewal = Renewal { term, known: None, last_start: Duration::ZERO, closed_at: None };
+    loop {
+        if vault.requests.observers.has_live_leader() && renewal.is_due() {
+            match renewal.step().boxed().await {
+                Ok(ControlFlow::Break(())) => return,
+                Ok(ControlFlow::Continue(())) => {
+                    vault.permit().set_attaching(false);
+                    let failure = term.upload_failure.lock().clone();
+                    vault.set_failure(failure.or_else(|| term.prune_failure.lock().clone()));
+                }
+                Err(error) => {
+                    report(vault, &error);
+                    sleep(timeouts::IDLE_INTERVAL).await;
+                }
+            }
+        }
+        tokio::select! {
+            biased;
+            () = term.wake_renewal.notified() => {}
+            () = beat::next(timeouts::POLL_INTERVAL) => {}
+        }
+    }
+}
+
+impl Renewal<'_> {
+    fn is_due(&self) -> bool {
+        let vault = &self.term.vault;
+        if vault.notes.lock().is_flushed {
+            return false;
+        }
+        let Some(head) = self.known.as_ref().and_then(Found::head) else { return true };
+        let has_upload = self.term.uploaded.lock().as_ref().is_some_and(|it| {
+            it.position != head.chain.position || it.snapshot != head.chain.snapshot
+        });
+        has_upload
+            || vault.replica.clock.elapsed() >= self.last_start + RENEWAL_INTERVAL
+            || vault.permit().is_shut() && self.closed_at.is_none()
+            || vault.kept_tickets() != head.roll
+            || !vault.new_tickets().is_empty()
+    }
+
+    async fn step(&mut self) -> Result<ControlFlow<()>, Error> {
+        let term = self.term;
+        let vault = &term.vault;
+        let remote = vault.remote(&term.address)?;
+        let found = match self.known.take() {
+            Some(found) => found,
+            None => vault.look(&term.address).await?.found,
+        };
+        remote.check(vault.replica.random_u64()).await?;
+        let is_attached = vault.permit().is_attached();
+        match &found {
+            Found::Head(head, _) if head.hold != Hold::Retired && head.covers(term.formation) => {
+                return self.renew(&remote, head, &found).await.map(ControlFlow::Continue);
+            }
+            Found::Head(head, _) if is_attached && head.covers(term.formation) => {
+                term.edit(&|it| *it = None).await?;
+                tracing::warn!(
+                    store = term.address,
+                    "no replica has this store in its settings, so the cluster goes on without it"
+                );
+                return Ok(ControlFlow::Break(()));
+            }
+            Found::Head(head, _) if head.tenure.lineage != term.formation.lineage => {
+                self.await_abandoned(&remote, head, &found).await?;
+            }
+            Found::Head(head, _) if is_attached || head.hold != Hold::Retired => {
+                return refusal("other nodes have taken its lease");
+            }
+            Found::Unreadable(_) if vault.replica.permit_left().is_zero() => {
+                return refusal(Found::UNREADABLE);
+            }
+            Found::Lost if vault.replica.permit_left().is_zero() => return refusal(Found::LOST),
+            Found::Absent if !vault.replica.may_serve() => {
+                return refusal("its object `head` is missing");
+            }
+            Found::Absent | Found::Lost | Found::Unreadable(_) if is_attached => {
+                tracing::error!(
+                    store = term.address,
+                    "the store's head is missing or damaged; storing the state anew"
+                );
+            }
+            Found::Absent | Found::Lost | Found::Unreadable(_) | Found::Head(..) => {
+                self.check_attach()?
+            }
+        }
+        vault.permit().set_attaching(!is_attached);
+        vault.set_failure(Some("its first snapshot is not stored yet".to_owned()));
+        if let Err(error) = self.create(&remote, &found).await {
+            report(vault, &error);
+            sleep(RENEWAL_INTERVAL).await;
+        }
+        Ok(ControlFlow::Break(()))
+    }
+
+    /// Succeeds if the head of another lineage may be replaced: its cluster has yielded to this one
+    /// with all stored writes, and its lease has lapsed. A node that began empty behind a cut would
+    /// otherwise keep its fleet out of the store.
+    async fn await_abandoned(
+        &self,
+        remote: &Remote,
+        head: &Head,
+        found: &Found,
+    ) -> Result<(), Error> {
+        let vault = &self.term.vault;
+        if !vault.permit().is_attached() && vault.has_absorbed(&head.chain) {
+            self.check_attach()?;
+            sleep(LAPSE_TIME).await;
+            if remote.read().await?.version() == found.version() {
+                return Ok(());
+            }
+        }
+        refusal("it has the state of another cluster; use another prefix, or empty this one")
+    }
+
+    /// Fails if the chain has entries that this leader lacks, as after a start from an old image of
+    /// a disk. `base` must have been read before a majority confirmed `committed`.
+    fn check_chain(&self, base: &Head, committed: u64) -> Result<(), Error> {
+        let term = self.term;
+        if term.written.borrow().is_some() {
+            return Ok(());
+        }
+        let replica = &term.vault.replica;
+        let committed = committed.max(replica.state.applied_index());
+        let in_log = replica.log.id_at(base.chain.position.index).map(Position::at);
+        let id = Some((base.tenure, base.chain.snapshot));
+        let mut notes = term.vault.notes.lock();
+        // The log grows even without a permit, which could hide the difference later.
+        if notes.newer_chain == id
+            || base.chain.is_ahead_of(term.formation, committed, in_log.as_ref())
+        {
+            notes.newer_chain = id;
+            return refusal(NEWER_CHAIN);
+        }
+        Ok(())
+    }
+
+    fn check_attach(&self) -> Result<(), Error> {
+        let vault = &self.term.vault;
+        if vault.replica.state.level() < Level::V0_5 {
+            refusal(super::member::NEEDS_LEVEL)
+        } else if !vault.do_all_replicas(&|setting| setting == Some(&self.term.address)) {
+            // No refusal: a new leader may just not have heard from them.
+            Err(Error::Failed("not all replicas have this setting yet".to_owned()))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Stores a snapshot, and a head that names only that. The next renewal attaches the cluster.
+    async fn create(&self, remote: &Remote, found: &Found) -> Result<(), Error> {
+        let chain = upload::snapshot(self.term, remote, remote.next_sequence(found)).await?;
+        let mut head = Head::first(chain);
+        if let Some(attachment) = self.term.vault.permit().attachment() {
+            head.tenure = attachment.tenure;
+            head.takes = attachment.takes;
+        }
+        self.term.confirm().await?;
+        remote.write(&head, found).await.map(drop)
+    }
+
+    /// Voids all permits through the log, so that whoever continues this state needs the store.
+    async fn close(&mut self) -> Result<(), Error> {
+        let replica = &self.term.vault.replica;
+        let id = replica.random_u64();
+        self.term.edit(&|it| it.iter_mut().for_each(|it| it.permit_id = id)).await?;
+        self.closed_at = Some(replica.state.applied_index());
+        self.term.wake_upload.notify_one();
+        Ok(())
+    }
+
+    fn is_flushed(&self, head: &Head) -> bool {
+        head.chain.history.formation == self.term.formation
+            && self.closed_at.is_some_and(|index| head.chain.position.index >= index)
+    }
+
+    fn next_head(&self, base: &Head) -> Head {
+        let term = self.term;
+        let vault = &term.vault;
+        let mut head = Head {
+            sequence: base.sequence.saturating_add(1),
+            history: vault.replica.links.history(),
+            leader: Some((term.vote.leader_id.term, vault.replica.node)),
+            hold: Hold::Held,
+            roll: vault.kept_tickets(),
+            ..base.clone()
+        };
+        if let Some(chain) = term.uploaded.lock().clone() {
+            if chain.snapshot != base.chain.snapshot {
+                head.previous = Some(base.chain.clone());
+            }
+            head.chain = chain;
+        }
+        if head.chain.history.is_provisional() {
+            // The seeds may have confirmed the cluster since the snapshot.
+            head.chain.history.origin = head.history.origin;
+        }
+        if vault.permit().attachment().is_none_or(|it| it.tenure != base.tenure) {
+            head.roll.clear();
+        } else if self.is_flushed(&head) && vault.replica.voters() == [vault.replica.node].into() {
+            // Another voter could lead, and use its permit before it has applied the closing entry.
+            head.hold = Hold::Released;
+        } else if vault.do_all_replicas(&|setting| setting != Some(&term.address)) {
+            head.hold = Hold::Retired;
+        }
+        head
+    }
+
+    async fn renew(&mut self, remote: &Remote, base: &Head, found: &Found) -> Result<(), Error> {
+        let term = self.term;
+        let vault = &term.vault;
+        let replica = &vault.replica;
+        if vault.permit().is_shut() && self.closed_at.is_none() {
+            self.close().await?;
+        }
+        self.last_start = replica.clock.elapsed();
+        let committed = term.confirm().await?;
+        self.check_chain(base, committed)?;
+        let head = Arc::new(self.next_head(base));
+        if head.history.formation != term.formation {
+            return Err(no_majority());
+        }
+        if (base.history.formation.epoch, base.leader) > (term.formation.epoch, head.leader) {
+            return refusal("a later leader has written to it");
+        }
+        let attachment = vault.permit().attachment().filter(|it| it.tenure == head.tenure);
+        let version = remote.write(&head, found).await?;
+        tracing::trace!(index = head.chain.position.index, hold = ?head.hold, "renewed the store's head");
+        term.written.send_replace(Some(Arc::clone(&head)));
+        vault.notes.lock().complete_at = Some(head.chain.complete_at);
+        vault.notes.lock().is_flushed = self.is_flushed(&head);
+        let id = attachment.as_ref().map_or_else(|| replica.random_u64(), |it| it.permit_id);
+        let end = self.last_start + PERMIT_TIME;
+        let left = end.saturating_sub(replica.clock.elapsed());
+        if head.hold != Hold::Held || self.closed_at.is_some() {
+            self.known = (head.hold == Hold::Held).then_some(Found::Head(head, version));
+            return Ok(());
+        }
+        // A late reply must not undo a revocation.
+        if attachment.is_none() || !left.is_zero() || !vault.permit().is_revoked() {
+            vault.permit().grant(id, end);
+        }
+        if attachment.is_none() {
+            term.edit(&|it| *it = Some(head.attachment(&term.address, id))).await?;
+            tracing::info!(store = term.address, "the cluster holds the store's lease");
+        }
+        // No head is on its way now, so a ticket that this one lacks cannot take the store.
+        let added = if left > PERMIT_LOW { vault.new_tickets() } else { Vec::new() };
+        term.edit(&|attachment| {
+            if let Some(attachment) = attachment {
+                attachment.roll.retain(|it| head.roll.contains(it));
+                attachment.roll.extend(&added);
+            }
+        })
+        .await?;
+        self.known = Some(Found::Head(head, version));
+        Ok(())
+    }
+}

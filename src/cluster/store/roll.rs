@@ -1,0 +1,205 @@
+//! The roll of tickets, and the pledges that let a fleet serve while its store fails.
+//!
+//! A voter with a ticket may take the head while the others are silent. So a leader that cannot
+//! renew needs each holder's pledge not to. Most holders also waive their tickets then, after which
+//! their silence no longer matters. Invariant: a process never pledges while its take may succeed.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use super::shared::Vault;
+use super::term::Term;
+use super::{LAPSE_TIME, PERMIT_LOW, PERMIT_TIME};
+use crate::base::ids::{FormationId, NodeId};
+use crate::base::time::{beat, timeouts};
+use crate::data::command::entry::Ticket;
+use crate::disk::object_store::Error;
+use crate::raft::replica::wire::{Answer, Call};
+
+/// This process's ticket and promises.
+#[derive(Debug, Default)]
+pub(super) struct Pledges {
+    /// Drawn at the first use.
+    ticket: Option<Ticket>,
+    last_pledge: Option<Instant>,
+    is_taking: bool,
+}
+
+impl Vault {
+    pub(crate) fn ticket(&self) -> Ticket {
+        let node = self.replica.node;
+        let draw = || Ticket { node, process: self.replica.random_u64(), serial: 0 };
+        *self.pledges.lock().ticket.get_or_insert_with(draw)
+    }
+
+    /// Promises `tenure` not to take the head for [`LAPSE_TIME`], and never to take it with the
+    /// ticket `waived`. Returns this process's ticket from now on, or `None` if it refuses.
+    pub(crate) fn pledge(&self, tenure: FormationId, waived: Option<Ticket>) -> Option<Ticket> {
+        self.ticket();
+        let mut pledges = self.pledges.lock();
+        let is_member = self.permit().attachment().is_some_and(|it| it.tenure == tenure);
+        if pledges.is_taking || !is_member || self.permit().is_revoked() {
+            return None;
+        }
+        pledges.last_pledge = Some(Instant::now());
+        let ticket = pledges.ticket.as_mut()?;
+        ticket.serial += u64::from(waived == Some(*ticket));
+        Some(*ticket)
+    }
+
+    pub(crate) fn is_pledged(&self) -> bool {
+        self.pledges.lock().last_pledge.is_some_and(|at| at.elapsed() < LAPSE_TIME)
+    }
+
+    /// Stops pledging until [`Self::end_take`]. Returns `false` if a pledge still holds, or if
+    /// `ticket`, with which the take was decided, has been waived.
+    pub(crate) fn begin_take(&self, ticket: Ticket) -> bool {
+        let mut pledges = self.pledges.lock();
+        let is_free = pledges.ticket == Some(ticket)
+            && pledges.last_pledge.is_none_or(|at| at.elapsed() >= LAPSE_TIME);
+        pledges.is_taking |= is_free;
+        is_free
+    }
+
+    /// Call this once the take cannot land any more, and the permit is revoked if it has.
+    pub(crate) fn end_take(&self) {
+        self.pledges.lock().is_taking = false;
+    }
+
+    pub(super) fn roll(&self) -> Vec<Ticket> {
+        self.permit().attachment().map(|it| it.roll.clone()).unwrap_or_default()
+    }
+
+    /// Remembers which holders of tickets are among `dead`.
+    pub(crate) fn record_dead(&self, dead: &BTreeSet<NodeId>) {
+        let holders = self.roll().into_iter().map(|it| it.node);
+        let mut notes = self.notes.lock();
+        notes.dead = holders.filter(|it| dead.contains(it) || notes.dead.contains(it)).collect();
+    }
+
+    fn deserves_ticket(&self, node: NodeId) -> bool {
+        self.replica.is_voter(node)
+            && self.replica.state.roster.replicas.borrow().values().any(|it| it.node == node)
+    }
+
+    /// Returns the ticket that `node` has last shown to this leader.
+    fn shown_ticket(&self, node: NodeId) -> Option<Ticket> {
+        self.notes.lock().members.get(&node).map(|(request, _)| request.ticket)
+    }
+
+    /// Returns the tickets of the state's roll that the head should list.
+    pub(super) fn kept_tickets(&self) -> Vec<Ticket> {
+        let mut roll = self.roll();
+        roll.retain(|it| {
+            self.deserves_ticket(it.node) && self.shown_ticket(it.node).is_none_or(|now| now == *it)
+        });
+        roll
+    }
+
+    /// Returns the tickets that the state's roll should gain.
+    pub(super) fn new_tickets(&self) -> Vec<Ticket> {
+        let attachment = self.permit().attachment().filter(|_| !self.permit().is_shut());
+        let Some(attachment) = attachment else { return Vec::new() };
+        let members = self.notes.lock().members.clone();
+        let staying = members.values().filter(|(request, at)| {
+            request.permit_id == Some(attachment.permit_id)
+                && !request.is_leaving
+                && at.elapsed() < timeouts::CALL_TIMEOUT
+        });
+        let tickets = staying.map(|(request, _)| request.ticket);
+        tickets
+            .filter(|it| !attachment.roll.contains(it) && self.deserves_ticket(it.node))
+            .filter(|it| !self.voters.is_gone(it.node))
+            .collect()
+    }
+
+    async fn ask_pledge(&self, tenure: FormationId, ticket: Ticket) -> Option<Ticket> {
+        // Where two machines have half of the votes each, the silence of one halts the fleet in any
+        // case. Their voters keep their tickets, so that either machine can still take over.
+        let voters = self.replica.voters();
+        let is_kept = voters.len().is_multiple_of(2) && voters.contains(&ticket.node);
+        let waived = (!is_kept).then_some(ticket);
+        if ticket.node == self.replica.node {
+            return self.pledge(tenure, waived);
+        }
+        let links = &self.replica.links;
+        let peer = links.peer(ticket.node, &self.requests.observers.placement_of(ticket.node)?);
+        let call = Call::Pledge { tenure, waived };
+        let answer = links.call_unformed(&peer, &call, timeouts::RESPONSE_TIMEOUT).await;
+        if let Ok(Answer::Pledged(ticket)) = answer { ticket } else { None }
+    }
+}
+
+/// Keeps the leader's permit alive while renewals do not.
+pub(super) async fn run(term: &Term) {
+    let vault = &term.vault;
+    let mut lapsed_since = None;
+    loop {
+        let left = vault.replica.permit_left();
+        let is_failing = vault.failure().is_some();
+        lapsed_since = left.is_zero().then(|| lapsed_since.unwrap_or_else(Instant::now));
+        // After a stall, a node without a ticket may have taken the head. Only the store can tell.
+        let awaits_store =
+            !is_failing && lapsed_since.is_some_and(|at| at.elapsed() < timeouts::CALL_TIMEOUT);
+        // A new leader inherits a short permit. Pledges would cost the voters their tickets, which
+        // they need if this leader dies too, so its first renewal gets a chance.
+        let awaits_renewal =
+            !is_failing && term.written.borrow().is_none() && left > timeouts::CALL_TIMEOUT;
+        let needs_round = left < PERMIT_LOW
+            && !awaits_renewal
+            && !awaits_store
+            && vault.permit().was_granted()
+            && !vault.permit().is_shut();
+        if let Err(error) = step(term, needs_round).await {
+            tracing::debug!(%error, "no pledges");
+        }
+        beat::next(timeouts::POLL_INTERVAL).await;
+    }
+}
+
+async fn step(term: &Term, needs_round: bool) -> Result<(), Error> {
+    let vault = &term.vault;
+    let is_forced = std::mem::take(&mut vault.notes.lock().is_forced);
+    if is_forced && let Some(attachment) = vault.permit().attachment() {
+        term.edit(&|it| it.iter_mut().for_each(|it| it.roll.clear())).await?;
+        vault.permit().grant(attachment.permit_id, Duration::ZERO);
+    }
+    let answers = if needs_round { round(term).await? } else { Vec::new() };
+    let mut void = vault.roll();
+    void.retain(|ticket| {
+        let answer = answers.iter().find(|it| it.0 == *ticket).and_then(|it| it.1);
+        let shown = answer.or_else(|| vault.shown_ticket(ticket.node));
+        let has_ended = answer.is_some_and(|it| it.process != ticket.process)
+            || vault.notes.lock().dead.contains(&ticket.node)
+            || needs_round && vault.voters.is_gone(ticket.node);
+        // Only a permit that outlasts a process shows that it took nothing before it ended.
+        shown.is_some_and(|it| it.supersedes(ticket)) || has_ended && vault.replica.may_serve()
+    });
+    if void.is_empty() {
+        return Ok(());
+    }
+    term.edit(&|it| it.iter_mut().for_each(|it| it.roll.retain(|it| !void.contains(it)))).await
+}
+
+/// Asks all holders for a pledge, and extends the permit if all give one. Returns their answers.
+async fn round(term: &Term) -> Result<Vec<(Ticket, Option<Ticket>)>, Error> {
+    let vault = &term.vault;
+    let start = vault.replica.clock.elapsed();
+    term.confirm().await?;
+    let attachment = vault.permit().attachment().filter(|_| vault.permit().was_granted());
+    let Some(attachment) = attachment else { return Ok(Vec::new()) };
+    let mut calls = Vec::new();
+    for ticket in &attachment.roll {
+        calls.push(vault.ask_pledge(attachment.tenure, *ticket));
+    }
+    let answers = join_all(calls).await;
+    let answers: Vec<_> = attachment.roll.iter().copied().zip(answers).collect();
+    if answers.iter().all(|(asked, answer)| answer.is_some_and(|it| it.process == asked.process)) {
+        vault.permit().extend(attachment.permit_id, start + PERMIT_TIME);
+    }
+    tracing::trace!(?answers, "asked for pledges");
+    Ok(answers)
+}

@@ -1,0 +1,220 @@
+//! The shared state of the store's tasks, and what operators are told about it.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::head::Run;
+use super::remote::{Found, Remote, StoreAccess};
+use super::roll::Pledges;
+use crate::base::ids::{FormationId, NodeId};
+use crate::base::ordered::OrdMap;
+use crate::base::time::{Timestamp, timeouts};
+use crate::cluster::voters::shared::Voters;
+use crate::disk::object_store::{Counters, Error};
+use crate::raft::replica::permit::Permit;
+use crate::raft::replica::shared::Replica;
+use crate::raft::replica::wire::PermitRequest;
+use crate::raft::requests::shared::Requests;
+
+/// From this age on, the stored copy is reported as a problem.
+const AGE_MAX: Duration = timeouts::CATCH_UP_TIMEOUT;
+/// Why a leader whose disk has gone back does not use the store.
+pub(crate) const NEWER_CHAIN: &str = "it has later writes than the data folders; to continue from it, stop all nodes and move their data folders away";
+
+/// The last read of the head.
+#[derive(Clone, Debug)]
+pub(crate) struct Sight {
+    pub(crate) found: Found,
+    /// When a reply first showed this version, with no failed read since.
+    since: Instant,
+    /// The time from then to the last reply.
+    pub(crate) unchanged_for: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Notes {
+    /// `None` if the last read failed, or if this node has no reason to read.
+    pub(crate) sight: Option<Sight>,
+    /// Why this node's or its leader's use of the store fails, and since when.
+    pub(crate) failure: Option<(String, Instant)>,
+    /// Why this node could not create the head.
+    pub(crate) bootstrap_failure: Option<String>,
+    pub(super) complete_at: Option<Timestamp>,
+    /// Since when the copy has been older than [`AGE_MAX`].
+    old_since: Option<Instant>,
+    /// Since when the leader has had no permit.
+    pub(super) halted_since: Option<Instant>,
+    /// On the leader, each replica's last request.
+    pub(super) members: OrdMap<NodeId, (PermitRequest, Instant)>,
+    /// The nodes on the roll that other machines have proven dead.
+    pub(super) dead: BTreeSet<NodeId>,
+    /// The address in a journal that this node was about to continue from.
+    pub(super) journal_address: Option<String>,
+    /// The tenure and snapshot of a chain that was found to be ahead of this node's log.
+    pub(super) newer_chain: Option<(FormationId, Run)>,
+    /// The formation and index of the state that this node has brought along from another cluster.
+    pub(crate) yielded: Option<(FormationId, u64)>,
+    /// The same until that state is merged. Its stored copy must not be replaced before.
+    pub(crate) merging: Option<(FormationId, u64)>,
+    /// Whether an operator has declared that no other side serves.
+    pub(crate) is_forced: bool,
+    /// Whether the last node has stored its last write.
+    pub(super) is_flushed: bool,
+}
+
+pub(crate) struct Vault {
+    pub(crate) replica: Arc<Replica>,
+    pub(super) requests: Arc<Requests>,
+    pub(super) voters: Arc<Voters>,
+    /// The means to open a store, and the store of this node's setting.
+    access: OnceLock<(StoreAccess, Option<Arc<Remote>>)>,
+    /// The store that the state names, if it is not that of the setting.
+    inherited: Mutex<Option<Arc<Remote>>>,
+    pub(super) pledges: Mutex<Pledges>,
+    pub(crate) notes: Mutex<Notes>,
+}
+
+impl Vault {
+    pub(crate) fn new(voters: Arc<Voters>) -> Self {
+        Self {
+            replica: Arc::clone(&voters.replica),
+            requests: Arc::clone(&voters.requests),
+            voters,
+            access: OnceLock::new(),
+            inherited: Mutex::default(),
+            pledges: Mutex::default(),
+            notes: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn configure(&self, access: StoreAccess, remote: Option<Arc<Remote>>) {
+        if self.access.get_or_init(|| (access, remote)).1.is_some() {
+            self.permit().is_store_known.send_replace(true);
+        }
+    }
+
+    /// Begins to watch the store that a journal names, in place of that of the setting.
+    pub(crate) fn use_journal_address(&self, address: &str) {
+        let mut notes = self.notes.lock();
+        notes.journal_address = Some(address.to_owned());
+        notes.sight = None;
+        self.permit().is_store_known.send_replace(true);
+    }
+
+    pub(crate) fn is_configured(&self) -> bool {
+        self.access.get().is_some()
+    }
+
+    pub(crate) fn permit(&self) -> &Permit {
+        &self.replica.state.permit
+    }
+
+    /// Returns the store of this node's own setting.
+    pub(crate) fn setting(&self) -> Option<&Arc<Remote>> {
+        self.access.get()?.1.as_ref()
+    }
+
+    /// Returns the address of the store that this node uses, if any. The state's comes first.
+    pub(crate) fn address(&self) -> Option<String> {
+        let attached = self.permit().attachment().map(|it| it.address.clone());
+        attached
+            .or_else(|| self.notes.lock().journal_address.clone())
+            .or_else(|| self.setting().map(|it| it.address.clone()))
+    }
+
+    pub(crate) fn remote(&self, address: &str) -> Result<Arc<Remote>, Error> {
+        let mut inherited = self.inherited.lock();
+        if let Some(remote) =
+            inherited.iter().chain(self.setting()).find(|it| it.address == address)
+        {
+            return Ok(Arc::clone(remote));
+        }
+        let unset = || Error::Failed("this node has no secret for it".to_owned());
+        let remote = self.access.get().ok_or_else(unset)?.0.open(address)?;
+        Ok(Arc::clone(inherited.insert(remote)))
+    }
+
+    /// Reads the head and records the result. Revokes the permit if another tenure has begun.
+    pub(crate) async fn look(&self, address: &str) -> Result<Sight, Error> {
+        let formation = self.replica.links.formation();
+        let found = async { self.remote(address)?.read().await }.await;
+        let found = found.inspect_err(|_| self.notes.lock().sight = None)?;
+        if self.address().as_deref() != Some(address) {
+            // This node has changed its store during the read, so the head says nothing about it.
+            return Ok(Sight { found, since: Instant::now(), unchanged_for: Duration::ZERO });
+        }
+        if found.head().is_some_and(|it| !it.covers(formation))
+            && self.replica.links.is_formation(formation)
+        {
+            self.permit().revoke();
+        }
+        let mut notes = self.notes.lock();
+        let same = notes.sight.take().filter(|it| it.found.version() == found.version());
+        let since = same.map_or_else(Instant::now, |it| it.since);
+        Ok(notes.sight.insert(Sight { found, since, unchanged_for: since.elapsed() }).clone())
+    }
+
+    pub(crate) fn set_failure(&self, failure: Option<String>) {
+        let mut notes = self.notes.lock();
+        if notes.failure.as_ref().map(|it| &it.0) != failure.as_ref() {
+            tracing::debug!(?failure, "the store's health has changed");
+        }
+        let since = notes.failure.take().map_or_else(Instant::now, |it| it.1);
+        notes.failure = failure.map(|text| (text, since));
+    }
+
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.notes.lock().failure.clone().map(|it| it.0)
+    }
+
+    /// Returns `true` if the leader has found the stored copy to be ahead of its log.
+    pub(crate) fn has_newer_chain(&self) -> bool {
+        self.failure().is_some_and(|it| it.contains(NEWER_CHAIN))
+    }
+
+    /// Returns the age of the stored copy, if this node is a replica that has heard of one.
+    pub(crate) fn copy_age(&self) -> Option<Duration> {
+        let complete_at = self.notes.lock().complete_at.filter(|_| self.permit().is_attached());
+        complete_at.map(|at| self.replica.clock.now().since(at))
+    }
+
+    pub(crate) fn counters(&self) -> Counters {
+        let remote = self.inherited.lock().clone().or_else(|| self.setting().cloned());
+        remote.map(|it| it.bucket.counters()).unwrap_or_default()
+    }
+
+    /// Describes a lasting failure, an old copy, or a setting that is not in effect.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let address = self.address().filter(|_| self.replica.state.is_following())?;
+        let failure = self.notes.lock().failure.clone();
+        let failure = failure.filter(|it| it.1.elapsed() >= timeouts::CALL_TIMEOUT).map(|it| it.0);
+        let Some(age) = self.copy_age() else {
+            return failure.map(|why| format!("the store {address} is not in use: {why}"));
+        };
+        let is_old = age >= AGE_MAX && self.requests.observers.has_live_leader();
+        // After a start, the copy is as old as the stop was long, until the first upload.
+        let old_since = &mut self.notes.lock().old_since;
+        *old_since = is_old.then(|| old_since.unwrap_or_else(Instant::now));
+        let has_lasted = old_since.is_some_and(|it| it.elapsed() >= timeouts::CALL_TIMEOUT);
+        let why = failure.or_else(|| has_lasted.then(|| "uploads are slow or fail".to_owned()))?;
+        Some(format!(
+            "the store {address} is behind: {why}. If all machines fail now, the last {} s are lost",
+            age.as_secs()
+        ))
+    }
+
+    /// Returns why a cluster with a leader does not serve. Always `None` without a store.
+    pub(crate) fn halt_reason(&self) -> Option<String> {
+        let attachment = self.permit().attachment()?;
+        self.notes.lock().halted_since.filter(|it| it.elapsed() >= timeouts::RESPONSE_TIMEOUT)?;
+        Some(format!(
+            "the lease in the store {} cannot be renewed ({}), and other nodes may have taken it. Mend the store; if no other side of the fleet runs, run `quorate recover`",
+            attachment.address,
+            self.failure().as_deref().unwrap_or("no answer yet")
+        ))
+    }
+}

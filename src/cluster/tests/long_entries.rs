@@ -1,0 +1,95 @@
+//! Tests of when the effects of a long entry become visible in a cluster.
+//!
+//! Once any node has shown an entry, every later read must see it.
+
+use std::sync::atomic::Ordering;
+
+use super::*;
+use crate::cluster::recovery::shared::Survival;
+use crate::raft::replica::long_entry::LONG_EFFORT;
+use crate::raft::requests::clearance::answer;
+
+/// Builds an `HSET` of `f` and enough other fields to make a long entry.
+fn long_write(value: &str) -> Request {
+    let value = Bytes::from(value.to_owned());
+    let others = (0..LONG_EFFORT).map(|number| Bytes::from(number.to_string()));
+    let fields = others.chain([Bytes::from_static(b"f")]);
+    let pairs = fields.map(|field| (field, value.clone())).collect();
+    let key = Bytes::from_static(b"h");
+    let command = Command::Hash(HashCommand::Set { key, pairs, reply_ok: true });
+    Request::One(Operation::new(0, command))
+}
+
+async fn group(network: &MemoryNetwork) -> Vec<TestNode> {
+    let nodes = vec![node(network, 1).await, node(network, 2).await, node(network, 3).await];
+    form(&nodes).await;
+    until("voters", || nodes.iter().all(|node| shared(node).replica.voters().len() == 3)).await;
+    nodes
+}
+
+fn shared(node: &TestNode) -> &Survival {
+    &node.consensus.shared
+}
+
+/// Returns the leader, then the two followers.
+fn by_role(nodes: &[TestNode]) -> [&TestNode; 3] {
+    let mut sorted = [&nodes[0], &nodes[1], &nodes[2]];
+    sorted.sort_by_key(|node| !shared(node).replica.is_leader());
+    sorted
+}
+
+/// Writes a long entry, and returns its index once `far` knows that it is committed. The links of
+/// `far` are slow, so it has no clearance yet.
+async fn commit_without_clearance(
+    network: &MemoryNetwork,
+    leader: &TestNode,
+    far: &TestNode,
+) -> u64 {
+    let slow = Link { delay: Duration::from_millis(20), ..Link::default() };
+    network.set_link(leader.candidate.placement.address, far.candidate.placement.address, slow);
+    leader.consensus.submit(vec![long_write("new")]).await.unwrap();
+    let index = *shared(leader).replica.state.clearance.cleared.borrow();
+    let raft = shared(far).replica.raft();
+    let committed = async {
+        while raft.with_raft_state(|it| it.cluster_committed().map(|id| id.index())).await.unwrap()
+            < Some(index)
+            || shared(far).replica.log.last_index() < index
+        {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(TEST_TIMEOUT, committed).await.unwrap();
+    assert!(shared(far).replica.state.applied_index() < index);
+    index
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_read_sees_a_long_entry_even_after_the_loss_of_its_leader() {
+    let network = MemoryNetwork::new(1);
+    let nodes = group(&network).await;
+    let [leader, near, far] = by_role(&nodes);
+    commit_without_clearance(&network, leader, far).await;
+    network.isolate(leader.candidate.placement.address);
+    assert_eq!(read(far, "f").await, bulk("new"));
+    assert_eq!(read(near, "f").await, bulk("new"));
+    network.heal();
+    assert_eq!(read(leader, "f").await, bulk("new"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_clearance_continues_but_clears_no_other() {
+    let network = MemoryNetwork::new(1);
+    let nodes = group(&network).await;
+    let [leader, near, far] = by_role(&nodes);
+    let index = commit_without_clearance(&network, leader, far).await;
+    network.isolate(far.candidate.placement.address);
+    let state = &shared(far).replica.state;
+    until("the entry", || state.applied_index() >= index).await;
+    assert_eq!(state.clearance.read_floor.load(Ordering::SeqCst), index);
+    assert!(matches!(answer(&shared(far).requests, index).await, Answer::Refused { .. }));
+    for node in [leader, near] {
+        assert!(matches!(answer(&shared(node).requests, index).await, Answer::Done));
+    }
+    network.heal();
+    assert_eq!(read(far, "f").await, bulk("new"));
+}

@@ -1,0 +1,125 @@
+//! Tests of when a leader batches entries and when a follower may commit them early.
+
+use openraft::EntryPayload;
+use openraft::raft::AppendEntriesRequest;
+
+use super::lease::{group, leads};
+use super::*;
+use crate::data::command::Entry;
+use crate::raft::replica::outbox::Outbox;
+use crate::raft::replica::raft::{LogEntry, LogId, Proposal, Types, Vote};
+use crate::raft::replica::wire::COMMIT_NEXT;
+
+/// The two outboxes of a three-voter leader, fed from a synthetic log that starts at 1000.
+struct Fixture {
+    vote: Vote,
+    /// Indexed by `LEADER`, `NEEDED` and `SPARE`.
+    sessions: [SessionId; 3],
+    needed: Outbox,
+    spare: Outbox,
+    _nodes: Vec<TestNode>,
+}
+
+const LEADER: usize = 0;
+const NEEDED: usize = 1;
+const SPARE: usize = 2;
+
+impl Fixture {
+    async fn new(can_commit: bool) -> Self {
+        let mut nodes = group(&MemoryNetwork::new(1)).await;
+        nodes.sort_by_key(|node| !leads(&node));
+        let shared = &nodes[LEADER].consensus.shared;
+        let [needed, spare] = [NEEDED, SPARE].map(|index| {
+            let links = Arc::clone(&shared.replica.links);
+            let state = Arc::clone(&shared.replica.state);
+            Outbox::new(links, state, nodes[index].candidate.node, can_commit)
+        });
+        let sessions = [LEADER, NEEDED, SPARE].map(|i| nodes[i].consensus.session().unwrap());
+        let vote = shared.replica.log.vote().unwrap();
+        let mut fixture = Self { vote, sessions, needed, spare, _nodes: nodes };
+        let first = fixture.request(1000, LEADER, 1);
+        for outbox in [&mut fixture.needed, &mut fixture.spare] {
+            assert!(outbox.put(first.clone()).is_some());
+            outbox.record_ack(first.entries[0].log_id);
+        }
+        fixture
+    }
+
+    /// Builds a request with one entry of about `size` bytes, with all earlier entries committed.
+    fn request(&self, index: u64, origin: usize, size: usize) -> AppendEntriesRequest<Types> {
+        let id = |index| LogId::new(self.vote.leader_id, index);
+        let session = self.sessions[origin];
+        let requests = [hset("f", &"v".repeat(size))].into();
+        let action = Action::Batch { session, serial: index, acknowledged: 0, requests };
+        let payload =
+            EntryPayload::Normal(Proposal(Arc::new(Entry { at: Timestamp::ZERO, action })));
+        let before = Some(id(index - 1));
+        let entries = vec![LogEntry { log_id: id(index), payload }];
+        AppendEntriesRequest {
+            vote: self.vote,
+            prev_log_id: before,
+            entries,
+            leader_commit: before,
+        }
+    }
+
+    /// Queues an entry for the spare follower and returns the indexes sent immediately.
+    fn put(&mut self, index: u64, origin: usize, size: usize) -> Vec<u64> {
+        let request = self.request(index, origin, size);
+        indexes(self.spare.put(request))
+    }
+}
+
+fn indexes(request: Option<AppendEntriesRequest<Types>>) -> Vec<u64> {
+    let Some(request) = request else { return Vec::new() };
+    let indexes: Vec<_> = request.entries.iter().map(|entry| entry.log_id.index).collect();
+    assert_eq!(request.prev_log_id.unwrap().index + 1, indexes[0]);
+    assert_eq!(request.leader_commit.unwrap().index + 1, *indexes.last().unwrap());
+    indexes
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_entries_is_batched_only_for_the_spare_follower() {
+    let mut fixture = Fixture::new(true).await;
+    for index in 1001..=1003 {
+        assert!(fixture.put(index, LEADER, 1).is_empty());
+        let request = fixture.request(index, LEADER, 1);
+        assert_eq!(indexes(fixture.needed.put(request)), [index]);
+    }
+    assert_eq!(indexes(fixture.spare.take_delayed()), [1001, 1002, 1003]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_after_a_pause_is_sent_immediately() {
+    let mut fixture = Fixture::new(true).await;
+    tokio::time::advance(Duration::from_millis(2)).await;
+    assert_eq!(fixture.put(1001, LEADER, 1), [1001]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_from_the_spare_follower_flushes_its_batch() {
+    let mut fixture = Fixture::new(true).await;
+    assert!(fixture.put(1001, NEEDED, 1).is_empty());
+    assert_eq!(fixture.put(1002, SPARE, 1), [1001, 1002]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_is_bounded_and_a_large_entry_is_sent_alone() {
+    let mut fixture = Fixture::new(true).await;
+    assert!(fixture.put(1001, LEADER, 40_000).is_empty());
+    assert_eq!(fixture.put(1002, LEADER, 40_000), [1001, 1002]);
+    assert!(fixture.put(1003, LEADER, 1).is_empty());
+    assert_eq!(fixture.put(1004, LEADER, 100_000), [1003]);
+    assert_eq!(indexes(fixture.spare.take_delayed()), [1004]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_commits_early_only_forwarded_entries_and_only_if_supported() {
+    for (can_commit, origin, commits) in
+        [(true, NEEDED, true), (true, LEADER, false), (true, SPARE, true), (false, NEEDED, false)]
+    {
+        let mut fixture = Fixture::new(can_commit).await;
+        let request = fixture.request(1001, origin, 1);
+        assert_eq!(fixture.needed.frames(&request)[0] == COMMIT_NEXT, commits);
+    }
+}

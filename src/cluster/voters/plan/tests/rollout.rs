@@ -1,0 +1,33 @@
+//! Planner tests for rolling updates, with draining nodes and unproven new ones.
+
+use super::{healthy, id, ids, leave};
+use crate::cluster::voters::plan::*;
+
+fn step(mut view: View, draining: &[u64], unproven: &[u64]) -> Step {
+    for (id, node) in &mut view.nodes {
+        node.draining = ids(draining).contains(id).then_some(Duration::from_secs(1));
+        node.is_unproven = ids(unproven).contains(id);
+    }
+    view.count_drains_as_leaves();
+    plan(&view).step
+}
+
+#[test]
+fn an_unproven_node_waits_only_as_second_voter_of_a_staying_leader() {
+    let mut pair = healthy(&[1], &[1, 2]);
+    assert_eq!(step(pair.clone(), &[], &[2]), Step::Idle);
+    assert_eq!(step(pair.clone(), &[1], &[2]), Step::SetVoters(ids(&[1, 2])));
+    leave(&mut pair, 1);
+    assert_eq!(step(pair, &[], &[2]), Step::SetVoters(ids(&[1, 2])));
+    assert_eq!(step(healthy(&[1], &[1, 2, 3]), &[], &[2, 3]), Step::SetVoters(ids(&[1, 2, 3])));
+}
+
+#[test]
+fn drains_count_only_while_another_node_can_take_over() {
+    assert_eq!(step(healthy(&[1, 2, 3], &[1, 2, 3]), &[1, 2], &[]), Step::HandOver(id(3)));
+    assert_eq!(step(healthy(&[1, 2, 3], &[1, 2, 3]), &[1, 2, 3], &[]), Step::Idle);
+    let mut view = healthy(&[1, 2], &[1, 2, 3]);
+    view.nodes.get_mut(&id(3)).unwrap().is_caught_up = false;
+    leave(&mut view, 1);
+    assert_eq!(step(view, &[2], &[]), Step::HandOver(id(2)));
+}

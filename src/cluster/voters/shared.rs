@@ -1,0 +1,76 @@
+//! State shared by the voter tasks.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+
+use super::stay::Departure;
+use super::tracker::VoterTracker;
+use crate::base::ids::NodeId;
+use crate::disk::locks::Evidence;
+use crate::raft::observers::shared::Observers;
+use crate::raft::replica::shared::Replica;
+use crate::raft::requests::shared::Requests;
+
+/// Completes the hand-over of messages, while this node still applies entries.
+pub(crate) type HandOverHook = Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
+
+pub(crate) struct Voters {
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) observers: Arc<Observers>,
+    pub(crate) requests: Arc<Requests>,
+    pub(crate) tracker: VoterTracker,
+    /// `None` until this node begins to leave.
+    pub(super) departure: Mutex<Option<Departure>>,
+    pub(crate) hand_over_hook: OnceLock<HandOverHook>,
+}
+
+impl Voters {
+    pub(crate) fn new(requests: Arc<Requests>) -> Self {
+        Self {
+            replica: Arc::clone(&requests.replica),
+            observers: Arc::clone(&requests.observers),
+            requests,
+            tracker: VoterTracker::default(),
+            departure: Mutex::new(None),
+            hand_over_hook: OnceLock::new(),
+        }
+    }
+
+    /// Returns the leaving nodes, except those that have rejoined with a newer session.
+    pub(crate) fn leavers(&self) -> BTreeSet<NodeId> {
+        // Only a node with a data folder can rejoin, and that is a replica.
+        let sessions = self.replica.state.replicas().borrow().clone();
+        self.tracker.leavers(&sessions)
+    }
+
+    /// Returns `true` if another replica is not leaving, and is not draining unless `may_drain`.
+    pub(crate) fn has_other_gateway(&self, may_drain: bool) -> bool {
+        let replicas = self.replica.state.replicas().borrow().clone();
+        let inner = self.tracker.lock();
+        let mut others = replicas.values().map(|it| it.node).filter(|it| *it != self.replica.node);
+        others.any(|it| {
+            !inner.leavers.contains_key(&it) && (may_drain || !inner.draining.contains_key(&it))
+        })
+    }
+
+    pub(crate) async fn run_hand_over_hook(&self) {
+        if let Some(hook) = self.hand_over_hook.get() {
+            hook().await;
+        }
+    }
+
+    /// Returns `true` if `node` is proven dead and cannot return, so it can be replaced
+    /// immediately.
+    pub(crate) fn is_gone(&self, node: NodeId) -> bool {
+        let evidence = self.replica.links.host.evidence(node);
+        evidence == Evidence::Dead { is_durable: false } || self.tracker.is_reported_dead(node)
+    }
+
+    /// Returns `true` if the leader has confirmed this node's leave and the node no longer votes.
+    pub(crate) fn is_leave_confirmed(&self) -> bool {
+        self.has_confirmation() && !self.replica.votes()
+    }
+}

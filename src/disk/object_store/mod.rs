@@ -1,0 +1,271 @@
+//! Named objects with conditional writes, in S3, in a folder or in simulated memory.
+//!
+//! [`Bucket`] adds limits, deadlines and counters to a [`Backend`]. It never repeats a request,
+//! because a repeated conditional write could fail against its own first attempt. An object is
+//! absent only if the store says so: a missing bucket or missing access is an error.
+
+mod check;
+mod credentials;
+mod folder;
+mod http;
+mod location;
+mod memory;
+mod s3;
+mod seal;
+#[cfg(test)]
+mod tests;
+
+use std::fmt::{Debug, Display};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use ring::digest::{SHA256, digest};
+use ring::rand::{SecureRandom, SystemRandom};
+
+pub use self::location::Location;
+pub use self::memory::{Fault, Memory};
+pub use self::seal::DataKey;
+use crate::base::time::Clock;
+use crate::base::time::timeouts::TRANSFER_TIMEOUT;
+
+/// The size limit of an object, and of any reply.
+pub const OBJECT_BYTES_MAX: usize = 16 << 20;
+const NAME_BYTES_MAX: usize = 200;
+const PAGE_NAMES_MAX: usize = 1_000;
+
+/// Looks up an environment variable.
+pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+/// A request in progress. A write that is dropped may still take effect.
+pub type Pending<'a, T> = BoxFuture<'a, Result<T, Error>>;
+
+/// Why a request failed. The text never contains a credential.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The write's condition was false, so it had no effect.
+    #[error("the object is not in the expected version")]
+    ConditionFailed,
+    /// The write may have taken effect, or may do so at any later time.
+    #[error("{0}; the write may have taken effect")]
+    OutcomeUnknown(String),
+    /// The request had no effect, for a reason such as an outage or missing access.
+    #[error("{0}")]
+    Failed(String),
+    /// A setting, an argument or an object is unusable. Repeating the request does not help.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl Error {
+    /// Returns `true` if the object exceeds [`OBJECT_BYTES_MAX`], so that no bucket has written it.
+    pub(crate) fn is_too_large(&self) -> bool {
+        self.to_string().contains(&too_large(&""))
+    }
+
+    /// Returns the error for a request that cannot have changed an object.
+    fn without_effect(self) -> Self {
+        if let Self::OutcomeUnknown(cause) = self { Self::Failed(cause) } else { self }
+    }
+}
+
+/// Identifies the contents of an object.
+///
+/// Equal contents may have equal versions, as in S3. An object that serves as a fence must
+/// therefore never repeat its bytes, which sealing ensures.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Version(String);
+
+impl Version {
+    fn of(bytes: &[u8]) -> Self {
+        Self(hex(digest(&SHA256, bytes).as_ref()))
+    }
+}
+
+/// When a write takes effect.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Condition {
+    /// In any case.
+    Always,
+    /// If the object does not exist.
+    Absent,
+    /// If the object exists in this version.
+    Matches(Version),
+}
+
+impl Condition {
+    fn check(&self, current: Option<&[u8]>) -> Result<(), Error> {
+        let holds = match self {
+            Self::Always => true,
+            Self::Absent => current.is_none(),
+            Self::Matches(version) => current.is_some_and(|bytes| Version::of(bytes) == *version),
+        };
+        if holds { Ok(()) } else { Err(Error::ConditionFailed) }
+    }
+}
+
+/// A part of a listing.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Page {
+    /// Up to 1,000 names. There may be none even if a page follows.
+    pub names: Vec<String>,
+    /// The cursor of the next page, if there is one.
+    pub next: Option<String>,
+}
+
+impl Page {
+    fn first_of(sorted: impl Iterator<Item = String>) -> Self {
+        let names: Vec<String> = sorted.take(PAGE_NAMES_MAX).collect();
+        Self { next: names.get(PAGE_NAMES_MAX - 1).cloned(), names }
+    }
+}
+
+/// The requests that were begun, and the bytes of their objects.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the names say what is counted")]
+pub struct Counters {
+    pub gets: u64,
+    pub puts: u64,
+    pub lists: u64,
+    pub deletes: u64,
+    pub bytes_sent: u64,
+    pub bytes_received: u64,
+}
+
+/// A kind of object store. Use it through [`Bucket`].
+pub trait Backend: Debug + Send + Sync {
+    /// Returns an object, or `None` if it is absent.
+    fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Option<(Bytes, Version)>>;
+    /// Writes an object atomically and durably, and returns its new version.
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes, when: Condition) -> Pending<'a, Version>;
+    /// Lists the names that begin with `prefix`. `cursor` is the previous [`Page::next`].
+    fn list<'a>(&'a self, prefix: &'a str, cursor: Option<&'a str>) -> Pending<'a, Page>;
+    /// Removes an object if it exists.
+    fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()>;
+}
+
+/// A handle to an object store. Its clones share connections and counters.
+#[derive(Clone, Debug)]
+pub struct Bucket {
+    backend: Arc<dyn Backend>,
+    counters: Arc<Mutex<Counters>>,
+    timeout: Duration,
+}
+
+impl Bucket {
+    /// Uses `backend`, with a deadline of one minute for each request.
+    pub fn new(backend: Arc<dyn Backend>) -> Self {
+        Self { backend, counters: Arc::default(), timeout: TRANSFER_TIMEOUT }
+    }
+
+    /// Reads the settings and root certificates for `location`. It sends no request.
+    ///
+    /// # Errors
+    /// Fails if a variable is missing or invalid.
+    pub fn open(location: &Location, lookup: Environment<'_>, clock: Clock) -> Result<Self, Error> {
+        let lookup = |name: &str| Some(lookup(name)?.trim().to_owned()).filter(|v| !v.is_empty());
+        Ok(Self::new(match location {
+            Location::S3 { bucket, prefix } => {
+                Arc::new(s3::S3::new(bucket, prefix, &lookup, clock)?)
+            }
+            Location::Folder(path) => Arc::new(folder::Folder::new(path)),
+        }))
+    }
+
+    /// Returns a clone with another deadline for each request.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout, ..self.clone() }
+    }
+
+    /// Returns the totals of this handle and its clones.
+    pub fn counters(&self) -> Counters {
+        *self.counters.lock()
+    }
+
+    /// See [`Backend::get`].
+    pub fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Option<(Bytes, Version)>> {
+        Box::pin(async move {
+            check_name(name)?;
+            self.counters.lock().gets += 1;
+            let found =
+                self.in_time(self.backend.get(name)).await.map_err(Error::without_effect)?;
+            Ok(found
+                .inspect(|(bytes, _)| self.counters.lock().bytes_received += bytes.len() as u64))
+        })
+    }
+
+    /// See [`Backend::put`].
+    pub fn put<'a>(&'a self, name: &'a str, bytes: Bytes, when: Condition) -> Pending<'a, Version> {
+        Box::pin(async move {
+            check_name(name)?;
+            if bytes.len() > OBJECT_BYTES_MAX {
+                return Err(Error::Invalid(too_large(&name)));
+            }
+            self.counters.lock().puts += 1;
+            self.counters.lock().bytes_sent += bytes.len() as u64;
+            self.in_time(self.backend.put(name, bytes, when)).await
+        })
+    }
+
+    /// See [`Backend::list`].
+    pub fn list<'a>(&'a self, prefix: &'a str, cursor: Option<&'a str>) -> Pending<'a, Page> {
+        Box::pin(async move {
+            self.counters.lock().lists += 1;
+            let page = self.in_time(self.backend.list(prefix, cursor)).await;
+            let mut page = page.map_err(Error::without_effect)?;
+            page.names.retain(|name| check_name(name).is_ok());
+            Ok(page)
+        })
+    }
+
+    /// See [`Backend::delete`].
+    pub fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
+        Box::pin(async move {
+            check_name(name)?;
+            self.counters.lock().deletes += 1;
+            self.in_time(self.backend.delete(name)).await
+        })
+    }
+
+    async fn in_time<T>(&self, request: Pending<'_, T>) -> Result<T, Error> {
+        tokio::time::timeout(self.timeout, request).await.map_err(|_| {
+            Error::OutcomeUnknown(format!("the store did not answer within {:?}", self.timeout))
+        })?
+    }
+}
+
+/// Accepts only names that mean the same in a URL and in a file system that ignores case.
+fn check_name(name: &str) -> Result<(), Error> {
+    if is_plain_path(name) && !name.contains(char::is_uppercase) {
+        return Ok(());
+    }
+    Err(Error::Invalid(format!(
+        "object name {name:?} is not a path of up to {NAME_BYTES_MAX} of a-z, 0-9, '-', '_' and '.'"
+    )))
+}
+
+fn is_plain_path(path: &str) -> bool {
+    path.len() <= NAME_BYTES_MAX
+        && path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte))
+        && path.split('/').all(|part| !part.is_empty() && part.trim_matches('.') == part)
+}
+
+fn too_large(what: &dyn Display) -> String {
+    format!("{what} is larger than the limit of {OBJECT_BYTES_MAX} bytes")
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn random() -> Result<[u8; 32], Error> {
+    let mut bytes = [0; 32];
+    let filled = SystemRandom::new().fill(&mut bytes);
+    filled.map(|()| bytes).map_err(|_| Error::Failed("the system gave no random bytes".into()))
+}

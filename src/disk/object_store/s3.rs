@@ -1,0 +1,185 @@
+//! Objects in S3 or a compatible service: addresses, signatures, and the meaning of replies.
+
+use std::fmt;
+
+use bytes::Bytes;
+use rusty_s3::Method;
+
+use super::credentials::Provider;
+use super::http::{Endpoint, Reply, element, header, xml};
+use super::{Backend, Condition, Environment, Error, Page, Pending, Version};
+use crate::base::time::Clock;
+
+/// How long a signature is valid. It equals the clock skew that S3 tolerates.
+const SIGNATURE_SECONDS: u64 = 900;
+
+pub(super) struct S3 {
+    /// Its URL is that of the bucket.
+    endpoint: Endpoint,
+    prefix: String,
+    region: String,
+    credentials: Provider,
+    clock: Clock,
+}
+
+impl S3 {
+    pub(super) fn new(
+        bucket: &str,
+        prefix: &str,
+        lookup: Environment<'_>,
+        clock: Clock,
+    ) -> Result<Self, Error> {
+        let region = lookup("AWS_REGION").or_else(|| lookup("AWS_DEFAULT_REGION"));
+        let region = region.unwrap_or_else(|| "us-east-1".into());
+        if !region.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) {
+            return Err(Error::Invalid("AWS_REGION must be a name such as eu-west-1".into()));
+        }
+        let country = if region.starts_with("cn-") { ".cn" } else { "" };
+        let domain = format!("{region}.amazonaws.com{country}");
+        let url = match lookup("AWS_ENDPOINT_URL_S3").or_else(|| lookup("AWS_ENDPOINT_URL")) {
+            Some(url) => format!("{}/{bucket}", url.trim_end_matches('/')),
+            // The certificate of S3 covers only names that are one label of a host name.
+            None if bucket.contains(|c: char| c.is_uppercase() || "._".contains(c)) => {
+                format!("https://s3.{domain}/{bucket}")
+            }
+            None => format!("https://{bucket}.s3.{domain}"),
+        };
+        if url.contains(['?', '#']) {
+            return Err(Error::Invalid("the S3 endpoint must have no '?' or '#'".into()));
+        }
+        let endpoint = Endpoint::new("the S3 endpoint", &url, false, lookup)?;
+        let credentials = Provider::new(&domain, lookup)?;
+        Ok(Self { endpoint, prefix: prefix.to_owned(), region, credentials, clock })
+    }
+
+    /// Sends a request for an object, or else for the bucket. `query` must be sorted.
+    async fn send(
+        &self,
+        method: Method,
+        name: Option<&str>,
+        query: &[(&str, &str)],
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> Result<Reply, Error> {
+        let keys = self.credentials.current(&self.clock).await?;
+        let now = jiff::Timestamp::from_millisecond(self.clock.now().as_millis().cast_signed())
+            .map_err(|error| Error::Failed(format!("the clock is wrong: {error}")))?;
+        let mut url = self.endpoint.url.clone();
+        if let Some(name) = name {
+            url.set_path(&format!("{}/{}{name}", url.path().trim_end_matches('/'), self.prefix));
+        }
+        let url = rusty_s3::signing::sign(
+            &now,
+            method,
+            url,
+            &keys.id,
+            &keys.secret,
+            keys.token.as_deref(),
+            &self.region,
+            SIGNATURE_SECONDS,
+            query.iter().copied(),
+            headers.iter().copied(),
+        );
+        self.endpoint.send(method.to_str(), &url, headers, body).await
+    }
+
+    fn error(&self, action: &str, name: &str, reply: &Reply) -> Error {
+        let cause =
+            format!("cannot {action} '{}{name}': {}", self.prefix, self.endpoint.describe(reply));
+        match reply.status().as_u16() {
+            501 => Error::Invalid(cause),
+            // A proxy may answer 408 or 499 after it has passed the request on.
+            300..=407 | 409..=498 => Error::Failed(cause),
+            _ => Error::OutcomeUnknown(cause),
+        }
+    }
+
+    fn page(&self, reply: &Reply) -> Option<Page> {
+        let document = xml(reply)?;
+        let texts = |name: &'static str| {
+            document
+                .descendants()
+                .filter(move |node| node.has_tag_name(name))
+                .filter_map(|node| node.text())
+        };
+        let next = match texts("IsTruncated").next()? {
+            "false" => None,
+            _ => Some(texts("NextContinuationToken").next()?.to_owned()),
+        };
+        let names = texts("Key").map(|key| key.strip_prefix(&self.prefix).map(str::to_owned));
+        Some(Page { names: names.collect::<Option<_>>()?, next })
+    }
+}
+
+impl Backend for S3 {
+    fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Option<(Bytes, Version)>> {
+        Box::pin(async move {
+            let reply = self.send(Method::Get, Some(name), &[], &[], &[]).await?;
+            match reply.status().as_u16() {
+                200 => version(&reply).map(|version| Some((reply.into_body().into(), version))),
+                404 if is_absent(&reply) => Ok(None),
+                _ => Err(self.error("read", name, &reply)),
+            }
+        })
+    }
+
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes, when: Condition) -> Pending<'a, Version> {
+        Box::pin(async move {
+            let condition = match &when {
+                Condition::Always => None,
+                Condition::Absent => Some(("if-none-match", "*")),
+                Condition::Matches(version) => Some(("if-match", version.0.as_str())),
+            };
+            let reply =
+                self.send(Method::Put, Some(name), &[], condition.as_slice(), &bytes).await?;
+            match (reply.status().as_u16(), when) {
+                (200, _) => version(&reply),
+                (412, _) => Err(Error::ConditionFailed),
+                (404, Condition::Matches(_)) if is_absent(&reply) => Err(Error::ConditionFailed),
+                _ => Err(self.error("write", name, &reply)),
+            }
+        })
+    }
+
+    fn list<'a>(&'a self, prefix: &'a str, cursor: Option<&'a str>) -> Pending<'a, Page> {
+        Box::pin(async move {
+            let full = format!("{}{prefix}", self.prefix);
+            let mut query = Vec::from_iter(cursor.map(|cursor| ("continuation-token", cursor)));
+            query.extend([("list-type", "2"), ("max-keys", "1000"), ("prefix", &full)]);
+            let reply = self.send(Method::Get, None, &query, &[], &[]).await?;
+            if reply.status() != 200 {
+                return Err(self.error("list", prefix, &reply));
+            }
+            let page =
+                self.page(&reply).filter(|page| cursor.is_none() || page.next.as_deref() != cursor);
+            page.ok_or_else(|| Error::Failed("the store's reply is not a valid listing".into()))
+        })
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
+        Box::pin(async move {
+            let reply = self.send(Method::Delete, Some(name), &[], &[], &[]).await?;
+            match reply.status().as_u16() {
+                200 | 204 => Ok(()),
+                404 if is_absent(&reply) => Ok(()),
+                _ => Err(self.error("delete", name, &reply)),
+            }
+        })
+    }
+}
+
+impl fmt::Debug for S3 {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "S3({})", self.endpoint.url)
+    }
+}
+
+/// Distinguishes a missing object from a missing bucket or a proxy's 404.
+fn is_absent(reply: &Reply) -> bool {
+    element(reply, "Code").is_some_and(|code| code == "NoSuchKey")
+}
+
+fn version(reply: &Reply) -> Result<Version, Error> {
+    let tag = header(reply, "etag").filter(|tag| !tag.is_empty()).map(|tag| Version(tag.into()));
+    tag.ok_or_else(|| Error::OutcomeUnknown("the store's reply has no ETag".into()))
+}

@@ -1,0 +1,124 @@
+//! Removes the copies on this machine that are superseded, after merging those that have diverged.
+
+use std::time::Duration;
+
+use super::{HAND_OVER_GRACE, Journal};
+use crate::cluster::{History, Record, Recorder, newest};
+use crate::node::Node;
+use crate::node::rendezvous::journal_files::JournalName;
+
+/// Returns `true` if `copy` is stored, and may have changes that `history` lacks.
+fn is_diverged(copy: &Record, history: &History) -> bool {
+    copy.is_stored() && copy.formation() != history.formation && !history.replaces(&copy.history)
+}
+
+impl Journal {
+    /// Returns this node's journals that it no longer writes.
+    pub(super) fn closed_journals(&self) -> Vec<JournalName> {
+        let journals = self.dir.journals();
+        let inner = self.inner.lock();
+        let is_open =
+            |name| inner.writers.iter().chain(&inner.adopted).any(|it| it.name().is_same(name));
+        journals.into_iter().filter(|name| name.node == self.node && !is_open(*name)).collect()
+    }
+
+    /// Removes the closed journals of the current branch. Those of another one may await a merge.
+    pub(super) async fn remove_older(&self) {
+        let mut closed = self.closed_journals();
+        let branch = self.history.borrow().formation.branch();
+        let formation_of = |name| self.copies.record_of(name).formation();
+        closed.retain(|name| formation_of(*name).branch() == branch);
+        self.dir.remove_journals(|name| closed.contains(&name)).await;
+    }
+
+    /// Removes superseded copies: those of dead processes, and this node's unneeded ones.
+    pub(super) async fn clean_up(&self, node: &Node) {
+        if !node.has_copy() {
+            // A light node cannot replace what it removes. So it waits until the present holders have
+            // had time to write their journals, and meanwhile keeps the old ones from expiring.
+            let is_stable =
+                self.inner.lock().changed_at.is_some_and(|at| at.elapsed() >= HAND_OVER_GRACE);
+            if !node.consensus().has_leader() {
+                self.copies.refresh();
+            }
+            if !is_stable {
+                return;
+            }
+        }
+        let consensus = node.consensus();
+        let mut dead = self.copies.nodes();
+        dead.retain(|it| self.copies.is_dead(*it));
+        let has_saved = matches!(self.dir.saved_state(Duration::MAX), Ok(Some(_)));
+        let has_journal = !self.inner.lock().writers.is_empty();
+        let is_unneeded = has_journal && !self.is_needed(node);
+        if dead.is_empty() && !has_saved && !is_unneeded && self.closed_journals().is_empty() {
+            return;
+        }
+        let formation = consensus.formation();
+        // After a confirmed read, this node has every write that dead processes had on its branch.
+        if !consensus.has_leader()
+            || consensus.confirm_read().await.is_err()
+            || !self.merge_foreign_copies(node).await
+        {
+            return;
+        }
+        self.update(node).await;
+        let record = self.inner.lock().record.clone();
+        let is_kept_elsewhere = match &record.filter(|_| !self.is_needed(node)) {
+            Some(record) => consensus.do_voters_keep_state(record).await,
+            None => false,
+        };
+        let _guard = self.io_lock.lock().await;
+        let is_needed = self.is_needed(node);
+        let is_kept = if is_needed { self.inner.lock().is_complete() } else { is_kept_elsewhere };
+        if !is_kept || consensus.is_merging() || consensus.formation() != formation {
+            return;
+        }
+        if !is_needed {
+            self.inner.lock().writers.clear();
+        }
+        if has_saved && let Err(error) = self.dir.remove_saved_state() {
+            tracing::warn!(%error, "cannot remove the saved state");
+        }
+        let closed = self.closed_journals();
+        self.dir.remove_journals(|name| dead.contains(&name.node) || closed.contains(&name)).await;
+    }
+
+    /// Keeps the Redis port closed if the cluster is open to all, and this machine has a diverged
+    /// copy that is not. Call it before the node serves, because that copy is merged only later.
+    pub(in crate::node::rendezvous) async fn withhold_open_users(&self, node: &Node) {
+        let consensus = node.consensus();
+        let history = consensus.history();
+        let is_foreign = |it: &Record| is_diverged(it, &history);
+        if !consensus.users().borrow().users.is_open() || !self.records().iter().any(is_foreign) {
+            return;
+        }
+        let mut copies = self.scan().await;
+        copies.retain(is_foreign);
+        if let Some(copy) = newest(&copies) {
+            consensus.withhold_open_users(copy).await;
+        }
+    }
+
+    /// Starts merging the newest copy of each diverged branch. Returns `false` if one is
+    /// unreadable.
+    async fn merge_foreign_copies(&self, node: &Node) -> bool {
+        let history = node.consensus().history();
+        let mut offered = self.offered.lock().await;
+        let is_foreign = |it: &Record| is_diverged(it, &history);
+        let mut copies =
+            if self.records().iter().any(is_foreign) { self.scan().await } else { Vec::new() };
+        copies.retain(is_foreign);
+        offered.retain(|it| copies.contains(it));
+        while let Some(copy) = newest(&copies).cloned() {
+            copies.retain(|it| it.formation().branch() != copy.formation().branch());
+            if !offered.contains(&copy) {
+                if !node.merge_copy(&copy).await {
+                    return false;
+                }
+                offered.push(copy);
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,498 @@
+//! A node's journal: a base snapshot plus later entries, kept in the machine's folder.
+//!
+//! Entries are not synced, so they survive a crash but not a power cut. Invariants: a copy is
+//! removed only when a newer journal is complete, here or on most voters; before a caller hears of
+//! an entry, a journal has it, or the node's mark says that none has.
+
+mod cleanup;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+
+use bytesize::ByteSize;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
+
+use super::cluster_dir::ClusterDir;
+use super::copies::StoredCopies;
+use super::fence::ignore_kind;
+use super::journal_files::{JournalName, JournalWriter, RECORDS_SUFFIX};
+use super::journal_mark::{Mark, MarkFile};
+use super::state_file::SIZE_MAX;
+use crate::base::ids::NodeId;
+use crate::base::task;
+use crate::base::time::timeouts;
+use crate::cluster::{Backup, History, Kind, Position, Record, Recorder};
+use crate::data::command::settings::Setting;
+use crate::data::command::{Entry, Level};
+use crate::data::keyspace::{Keyspace, Limits};
+use crate::node::Node;
+
+/// A journal is rotated once its entries exceed both this size and that of its base.
+const ROTATE_SIZE: ByteSize = ByteSize::mib(16);
+/// How often a process touches its journal and removes those of dead processes.
+const CLEANUP_INTERVAL: Duration = timeouts::UPKEEP_INTERVAL.saturating_mul(5);
+/// After a failed rotation, the pause is this many times as long as the attempt was. Otherwise a
+/// state that does not fit would keep the disk busy and full.
+const PAUSE_FACTOR: u32 = 100;
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+/// The least time for which a journal is kept after the set of holders changes. After that, it
+/// stays until the voters confirm that they have theirs.
+const HAND_OVER_GRACE: Duration = timeouts::TRANSFER_TIMEOUT;
+
+#[derive(Debug)]
+pub(super) struct Journal {
+    dir: ClusterDir,
+    copies: StoredCopies,
+    node: NodeId,
+    /// Whether the node has a data folder. It then writes no journal, but reads those of others.
+    is_durable: bool,
+    history: watch::Receiver<History>,
+    inner: Mutex<Inner>,
+    /// Held by the task that writes a base or removes journals.
+    io_lock: tokio::sync::Mutex<()>,
+    /// Wakes the task that rotates the journal.
+    changed: Notify,
+    /// The copies already passed to the node for merging.
+    offered: tokio::sync::Mutex<Vec<Record>>,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    /// Oldest first. There are two during a rotation.
+    writers: Vec<JournalWriter>,
+    /// The journal of an adopted copy, until that copy is installed.
+    adopted: Option<JournalWriter>,
+    /// The journal of the copy that this node gave up when it became light. Until a cleanup removes
+    /// it, it may be all that is left if the replicas vanish.
+    given_up: Option<JournalName>,
+    /// The number of journals started so far.
+    generation: u64,
+    /// Describes the applied state.
+    record: Option<Record>,
+    /// When `record` last changed, apart from its index.
+    changed_at: Option<Instant>,
+    promises: Vec<Record>,
+    applied: u64,
+    /// The size of the entries at which the journal is rotated.
+    bytes_max: u64,
+    /// Whether `record` or `promises` have changed since they were written.
+    is_position_due: bool,
+    mark: MarkFile,
+    /// Whether the journal was closed, which makes the mark final.
+    is_closed: bool,
+    /// Why the last flush failed, if it did.
+    failure: Option<io::Error>,
+    pause: Option<Pause>,
+}
+
+/// The pause after a failed rotation. It ends early when room for the state appears.
+#[derive(Debug)]
+struct Pause {
+    error: io::Error,
+    until: Instant,
+    had_room: bool,
+}
+
+impl Inner {
+    fn is_full(&self) -> bool {
+        self.writers.last().is_some_and(|writer| writer.bytes() > self.bytes_max)
+    }
+
+    fn is_complete(&self) -> bool {
+        !self.is_position_due && self.writers.iter().any(JournalWriter::is_complete)
+    }
+
+    fn error(&self) -> Option<&io::Error> {
+        self.failure.as_ref().or(self.pause.as_ref().map(|pause| &pause.error))
+    }
+}
+
+impl Recorder for Journal {
+    fn record_entry(&self, index: u64, entry: &Entry) {
+        let mut inner = self.inner.lock();
+        inner.applied = index;
+        let level = entry.raises_to().filter(|_| !self.is_durable);
+        if let Some(Err(error)) = level.map(|level| self.raise_level(&mut inner, level)) {
+            tracing::warn!(%error, "cannot rename the journal for a new feature level; beginning another");
+            inner.writers.clear();
+            self.changed.notify_one();
+        }
+        inner.writers.iter_mut().for_each(|writer| writer.push_entry(index, entry));
+        self.flush(&mut inner);
+        if inner.is_full() && inner.pause.is_none() {
+            self.changed.notify_one();
+        }
+    }
+
+    fn record_snapshot(&self, index: u64) {
+        let mut inner = self.inner.lock();
+        (inner.applied, inner.record) = (index, None);
+        let last = inner.writers.iter().rfind(|it| it.has_base).map(JournalWriter::name);
+        inner.given_up = last.or(inner.given_up).filter(|_| index == 0);
+        inner.writers = inner.adopted.take().into_iter().collect();
+    }
+
+    fn record_position(&self, position: Position) {
+        let kind = if self.is_durable { Kind::Durable } else { Kind::Trace };
+        let record = Record::new(self.node, kind, self.history.borrow().clone(), position);
+        let mut inner = self.inner.lock();
+        if let Some(last) = &mut inner.record {
+            last.position.index = record.position.index;
+        }
+        if inner.record.as_ref() != Some(&record) {
+            inner.writers.iter_mut().for_each(|writer| writer.push_record(&record));
+            (inner.record, inner.changed_at) = (Some(record), Some(Instant::now()));
+            inner.is_position_due = true;
+            self.flush(&mut inner);
+        }
+        self.changed.notify_one();
+    }
+
+    fn record_promises(&self, promises: &[Record]) {
+        let mut inner = self.inner.lock();
+        promises.clone_into(&mut inner.promises);
+        inner.is_position_due = true;
+        self.flush(&mut inner);
+    }
+
+    fn is_behind(&self) -> bool {
+        !self.is_durable && !self.inner.lock().is_complete()
+    }
+
+    fn records(&self) -> Vec<Record> {
+        let mut records = self.copies.records();
+        records.retain(|it| it.node != self.node);
+        let given_up = self.inner.lock().given_up;
+        let branch = self.history.borrow().formation.branch();
+        let own = given_up.and_then(|name| self.copies.closed_copy(name));
+        records.extend(own.filter(|it| it.formation().branch() == branch));
+        records
+    }
+
+    fn scan(&self) -> BoxFuture<'_, Vec<Record>> {
+        Box::pin(async move { self.copies.with_exact_indexes(self.records()).await })
+    }
+
+    fn load<'a>(
+        &'a self,
+        copy: &'a Record,
+        limits: Limits,
+    ) -> BoxFuture<'a, Result<Keyspace, String>> {
+        Box::pin(async move {
+            let loaded = self.copies.load(copy, limits).await;
+            loaded.map(|state| state.into_parts().1).map_err(|error| error.to_string())
+        })
+    }
+
+    fn adopt<'a>(&'a self, copy: &'a Record, keyspace: Keyspace) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let _guard = self.io_lock.lock().await;
+            let state = Backup::new(copy.position.index, keyspace);
+            let write = async {
+                let mut writer = self.create_writer(&mut self.inner.lock(), copy, state.level())?;
+                let size = self.dir.write_state(writer.name().base(), state.to_chunks()).await?;
+                writer.has_base = true;
+                let mut inner = self.inner.lock();
+                (inner.bytes_max, inner.adopted) = (size.max(ROTATE_SIZE).as_u64(), Some(writer));
+                io::Result::Ok(())
+            };
+            if !self.is_durable
+                && let Err(error) = write.await
+            {
+                // The write is retried once the state is installed.
+                tracing::warn!(%error, "cannot write the journal of the state that this node continues with");
+            }
+        })
+    }
+}
+
+impl Journal {
+    /// Creates the journal of `node`. Only its position is written until [`Journal::update`] runs.
+    pub(super) fn new(copies: StoredCopies, node: &Node) -> Arc<Self> {
+        let journal = Arc::new(Self {
+            dir: copies.dir.clone(),
+            copies,
+            node: node.id(),
+            is_durable: node.consensus().is_durable(),
+            history: node.consensus().watch_history(),
+            inner: Mutex::default(),
+            io_lock: tokio::sync::Mutex::default(),
+            changed: Notify::new(),
+            offered: tokio::sync::Mutex::default(),
+        });
+        node.consensus().set_recorder(&(Arc::clone(&journal) as Arc<dyn Recorder>));
+        journal
+    }
+
+    /// Maintains the journal until the node leaves. Entries are still written after that.
+    pub(super) fn spawn(self: Arc<Self>, node: Node) {
+        node.clone().spawn("journal", async move {
+            tokio::select! {
+                biased;
+                () = node.ends() => {}
+                never = self.update_loop(&node) => match never {},
+                never = self.cleanup_loop(&node) => match never {},
+            }
+        });
+    }
+
+    async fn update_loop(&self, node: &Node) -> Infallible {
+        loop {
+            self.update(node).await;
+            if self.inner.lock().error().is_some() {
+                let _is_due =
+                    timeout(timeouts::IDLE_INTERVAL, self.changed.notified()).await.is_err();
+            } else {
+                self.changed.notified().await;
+            }
+        }
+    }
+
+    async fn cleanup_loop(&self, node: &Node) -> Infallible {
+        let mut ticks = interval_at(Instant::now() + CLEANUP_INTERVAL, CLEANUP_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            self.clean_up(node).await;
+            ticks.tick().await;
+            self.refresh(node).await;
+        }
+    }
+
+    /// Repeats failed writes, begins a journal if one is due, and reports what still fails.
+    pub(super) async fn update(&self, node: &Node) {
+        let _guard = self.io_lock.lock().await;
+        self.flush(&mut self.inner.lock());
+        if self.is_rotation_due(node) {
+            let started = Instant::now();
+            let result = self.rotate(node).await;
+            let length =
+                (started.elapsed() * PAUSE_FACTOR).clamp(timeouts::IDLE_INTERVAL, PAUSE_MAX);
+            if result.is_err() {
+                self.abandon_rotation().await;
+            }
+            let pause = result.err().map(|error| Pause {
+                error,
+                until: Instant::now() + length,
+                had_room: self.has_room(node),
+            });
+            self.inner.lock().pause = pause;
+        }
+        let folder = self.dir.path().display();
+        let problem = self.inner.lock().error().map(|error| {
+            format!("cannot write the journal in {folder}: {error}. If all processes end, the state may be lost")
+        });
+        if problem != node.unsaved() {
+            match &problem {
+                Some(text) => tracing::warn!("{text}"),
+                None => tracing::info!("the journal can be written again"),
+            }
+            node.set_unsaved(problem);
+        }
+    }
+
+    fn is_rotation_due(&self, node: &Node) -> bool {
+        let is_needed = self.is_needed(node);
+        let mut inner = self.inner.lock();
+        let is_wanted = inner.is_full() || inner.writers.is_empty() && is_needed;
+        if !is_wanted || inner.adopted.is_some() {
+            inner.pause = None;
+            return false;
+        }
+        let pause = inner.pause.as_ref().map(|pause| (pause.until, pause.had_room));
+        // The state's lock comes before this one.
+        drop(inner);
+        pause.is_none_or(|(until, had_room)| {
+            Instant::now() >= until || !had_room && self.has_room(node)
+        })
+    }
+
+    /// Returns `true` if a base will probably fit on the disk, and below the limit for its size.
+    fn has_room(&self, node: &Node) -> bool {
+        let size = node.consensus().with_state(|state| state.usage().used);
+        size <= SIZE_MAX.as_u64() && self.dir.free_bytes().is_none_or(|free| size <= free)
+    }
+
+    /// Removes what a failed rotation has left. The old journal keeps running.
+    async fn abandon_rotation(&self) {
+        self.inner.lock().writers.retain(|writer| writer.has_base);
+        let complete = self.dir.usable_journals(Duration::MAX);
+        let closed = self.closed_journals();
+        let is_broken =
+            |name| closed.contains(&name) && !complete.iter().any(|it| it.is_same(name));
+        self.dir.remove_journals(is_broken).await;
+    }
+
+    /// Completes and syncs the journal of a node that has stopped, so that its machine keeps a
+    /// copy.
+    pub(super) async fn close(&self, node: &Node) -> io::Result<()> {
+        self.refresh(node).await;
+        let _guard = self.io_lock.lock().await;
+        if self.inner.lock().writers.is_empty() {
+            self.rotate(node).await?;
+        }
+        node.consensus().record_unapplied();
+        let closed = Inner { is_closed: true, ..Inner::default() };
+        let Inner { mut writers, mut mark, failure, .. } =
+            std::mem::replace(&mut *self.inner.lock(), closed);
+        failure.map_or(Ok(()), Err)?;
+        writers.retain(JournalWriter::is_complete);
+        let dir = self.dir.clone();
+        let node = self.node;
+        let sync = move || {
+            writers.iter().try_for_each(|writer| writer.sync(&dir))?;
+            if writers.is_empty() { Ok(()) } else { mark.set(&dir, node, Mark::Synced) }
+        };
+        task::spawn_blocking(sync).await?
+    }
+
+    /// Touches the journal's files, and schedules a rewrite if any was removed.
+    pub(super) async fn refresh(&self, node: &Node) {
+        let _guard = self.io_lock.lock().await;
+        let level = node.consensus().with_state(Keyspace::level);
+        let mut inner = self.inner.lock();
+        inner.writers.retain(|writer| writer.touch(&self.dir).is_ok());
+        if inner.record.is_some()
+            && self.dir.touch(&JournalName::records_only(self.node).file(RECORDS_SUFFIX)).is_err()
+        {
+            inner.is_position_due = true;
+        }
+        inner.mark.touch(&self.dir, self.node);
+        self.flush(&mut inner);
+        let has_journal = !inner.writers.is_empty();
+        drop(inner);
+        if has_journal && let Err(error) = self.dir.fence(level) {
+            tracing::warn!(%error, folder = %self.dir.path().display(),
+                "cannot keep quorate 0.2.0 from starting here without the state");
+        }
+        self.changed.notify_one();
+    }
+
+    /// Writes all that is pending, and sets the mark to whether that has succeeded.
+    fn flush(&self, inner: &mut Inner) {
+        let mut failure = None;
+        inner.writers.retain_mut(|writer| {
+            let Err(error) = writer.flush(&self.dir) else { return true };
+            failure = Some(error);
+            !writer.is_overrun()
+        });
+        if inner.is_position_due {
+            let records: Vec<_> = inner.record.iter().chain(&inner.promises).collect();
+            let result = self.dir.write_records(JournalName::records_only(self.node), &records);
+            inner.is_position_due = result.is_err();
+            failure = failure.or(result.err());
+        }
+        let mark = if inner.is_complete() {
+            Mark::Current
+        } else if inner.applied > 0 || inner.is_position_due {
+            Mark::Behind
+        } else {
+            inner.mark.get()
+        };
+        if !self.is_durable && !inner.is_closed && (inner.record.is_some() || inner.applied > 0) {
+            failure = failure.or(inner.mark.set(&self.dir, self.node, mark).err());
+        }
+        if failure.is_some() != inner.failure.is_some() {
+            self.changed.notify_one();
+        }
+        inner.failure = failure;
+    }
+
+    /// Hides the journal from release 0.2.0. Call this before appending an entry that raises the
+    /// feature level.
+    fn raise_level(&self, inner: &mut Inner, level: Level) -> io::Result<()> {
+        let linked = inner.writers.iter_mut().map(|writer| writer.link(&self.dir, level));
+        let old_names: Vec<_> = linked.collect::<io::Result<_>>()?;
+        self.dir.fence(level)?;
+        let mut files = old_names.into_iter().flatten().flat_map(|it| [it.entries(), it.base()]);
+        files.try_for_each(|file| {
+            ignore_kind(fs::remove_file(self.dir.path().join(file)), io::ErrorKind::NotFound)
+        })
+    }
+
+    /// Creates the next journal's entries file, which continues from `record`.
+    fn create_writer(
+        &self,
+        inner: &mut Inner,
+        record: &Record,
+        level: Level,
+    ) -> io::Result<JournalWriter> {
+        inner.generation = inner.generation.saturating_add(1);
+        self.dir.fence(level)?;
+        JournalWriter::create(
+            &self.dir,
+            JournalName::new(self.node, inner.generation, level),
+            record,
+        )
+    }
+
+    async fn rotate(&self, node: &Node) -> io::Result<()> {
+        let mut new_journal = None;
+        let chunks = node.consensus().encode_state(|applied, level| {
+            let mut inner = self.inner.lock();
+            if applied == 0 && !node.has_copy() {
+                // The keyspace of a light node is empty.
+                return;
+            }
+            // There is no record while a snapshot is installed.
+            let Some(mut record) = inner.record.clone() else { return };
+            record.position.index = record.position.index.max(applied).max(inner.applied);
+            new_journal = Some(self.create_writer(&mut inner, &record, level).map(|writer| {
+                let name = writer.name();
+                inner.writers.push(writer);
+                name
+            }));
+        });
+        let Some(name) = new_journal.transpose()? else { return Ok(()) };
+        let size = self.dir.write_state(name.base(), chunks).await?;
+        let keeps_old = {
+            let mut inner = self.inner.lock();
+            // If the level rose during the write, the base needs its fenced name.
+            let mut names = inner.writers.iter().map(JournalWriter::name);
+            if let Some(current) = names.find(|current| current.is_same(name) && *current != name) {
+                let path = |name: JournalName| self.dir.path().join(name.base());
+                ignore_kind(fs::rename(path(name), path(current)), io::ErrorKind::NotFound)?;
+            }
+            inner.bytes_max = size.max(ROTATE_SIZE).as_u64();
+            let is_new = |writer: &JournalWriter| writer.name().is_same(name);
+            let Some(writer) = inner.writers.iter_mut().find(|it| is_new(it)) else {
+                return Ok(());
+            };
+            writer.has_base = true;
+            // If the disk has filled meanwhile, the old journal may have more entries.
+            let keeps_old = writer.flush(&self.dir).err().filter(|_| inner.writers.len() > 1);
+            inner.writers.retain(|writer| is_new(writer) == keeps_old.is_none());
+            self.flush(&mut inner);
+            keeps_old
+        };
+        if let Some(error) = keeps_old {
+            self.dir.remove_journals(|it| it.is_same(name)).await;
+            return Err(error);
+        }
+        self.remove_older().await;
+        Ok(())
+    }
+
+    /// Returns `true` if this node must keep a journal, now or soon. Observers need none, because a
+    /// voter applies each entry before they do.
+    fn is_needed(&self, node: &Node) -> bool {
+        if !node.has_copy() && node.consensus().formation_of_copy().is_none() {
+            return false;
+        }
+        let sessions = node.consensus().sessions().borrow().len();
+        let is_small_cluster = sessions <= node.settings().count(Setting::VotersTarget);
+        let is_holder = |it: &Record| it.position.holders.iter().any(|(id, _)| *id == self.node);
+        let inner = self.inner.lock();
+        let is_handing_over = !inner.writers.is_empty()
+            && inner.changed_at.is_some_and(|at| at.elapsed() < HAND_OVER_GRACE);
+        !self.is_durable
+            && inner
+                .record
+                .as_ref()
+                .is_some_and(|it| is_small_cluster || is_handing_over || is_holder(it))
+    }
+}

@@ -1,0 +1,179 @@
+//! Configures and starts the `openraft` engine.
+//!
+//! A new formation may replace the engine. The engine never takes snapshots or purges the log by
+//! itself; see `observers/compaction.rs`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::RaftError;
+use openraft::metrics::RaftServerMetrics;
+use openraft::type_config::alias::WatchReceiverOf;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::elections::{self, Hold};
+use super::lease::Lease;
+use super::links::Links;
+use super::log::LogStore;
+use super::machine::{ApplyGate, StateMachine};
+use super::network::Network;
+use super::raft::Types;
+use super::snapshots::Snapshots;
+use super::state::State;
+use crate::base::ids::NodeId;
+use crate::raft::config::{Config, Timing};
+use crate::raft::error::Error;
+
+pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// Running, with a number that identifies this engine instance.
+    Running(u64),
+    Restarting,
+    /// The engine could not be restarted.
+    Failed(String),
+}
+
+/// State that outlives engine restarts.
+#[derive(Debug)]
+pub(crate) struct Engines {
+    /// The timing that the current engine was started with.
+    timing: parking_lot::Mutex<Timing>,
+    started_at: parking_lot::Mutex<Instant>,
+    lease: Arc<Lease>,
+    pub(crate) phase: watch::Sender<Phase>,
+    /// Guards the current engine's access to the state.
+    pub(crate) gate: parking_lot::Mutex<ApplyGate>,
+    /// Serializes restarts, and holds the current engine's number.
+    pub(crate) restart_lock: tokio::sync::Mutex<u64>,
+}
+
+impl Engines {
+    pub(crate) fn new(timing: Timing, lease: Arc<Lease>) -> Self {
+        Self {
+            timing: parking_lot::Mutex::new(timing),
+            started_at: parking_lot::Mutex::new(Instant::now()),
+            lease,
+            phase: watch::Sender::new(Phase::Running(0)),
+            gate: parking_lot::Mutex::default(),
+            restart_lock: tokio::sync::Mutex::new(0),
+        }
+    }
+
+    pub(crate) fn timing(&self) -> Timing {
+        *self.timing.lock()
+    }
+
+    pub(crate) fn age(&self) -> Duration {
+        self.started_at.lock().elapsed()
+    }
+
+    /// Starts an engine on the existing log and state, with the current timing.
+    ///
+    /// Returns once the engine's metrics describe that log.
+    pub(crate) async fn start(
+        &self,
+        node: NodeId,
+        links: &Arc<Links>,
+        log: &LogStore,
+        snapshots: &Snapshots,
+        state: &Arc<State>,
+    ) -> Result<Raft, Error> {
+        let timing = state.timing();
+        let settings = Arc::new(settings(&links.config, &timing)?);
+        *self.timing.lock() = timing;
+        let gate = ApplyGate::default();
+        *self.gate.lock() = gate.clone();
+        let machine = StateMachine::new(Arc::clone(state), gate, snapshots.clone());
+        let lease = Arc::clone(&self.lease);
+        let network = Network { links: Arc::clone(links), state: Arc::clone(state), lease };
+        let started = async {
+            let raft = Raft::new(node, settings, network, log.clone(), machine).await?;
+            // Until the engine's task has run, its metrics show no vote and no members.
+            raft.with_raft_state(|_| ()).await.map(|()| raft).map_err(RaftError::Fatal)
+        };
+        let raft = started.boxed().await;
+        *self.started_at.lock() = Instant::now();
+        let raft = raft.map_err(|error| {
+            disk_error(log, snapshots).unwrap_or_else(|| Error::Fatal(error.to_string()))
+        })?;
+        // A sole voter would elect itself before the caller could prevent it.
+        elections::hold(&raft, Hold::Start, true);
+        let started = raft.clone();
+        links.transport.task("first election").spawn(async move {
+            tokio::time::sleep(timing.heartbeat * 2 / 5).await;
+            elections::hold(&started, Hold::Start, false);
+        });
+        Ok(raft)
+    }
+}
+
+/// Watches an engine's vote, role, leader and membership.
+///
+/// The engine's own channel also reports each message from the leader.
+pub(crate) struct RoleChanges {
+    metrics: WatchReceiverOf<Types, RaftServerMetrics<Types>>,
+    seen: RaftServerMetrics<Types>,
+}
+
+impl RoleChanges {
+    pub(crate) fn new(raft: &Raft) -> Self {
+        let metrics = raft.server_metrics();
+        let seen = metrics.borrow_watched().clone();
+        Self { metrics, seen }
+    }
+
+    /// Waits for a change. Returns `false` if the engine has stopped.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub(crate) async fn changed(&mut self) -> bool {
+        while self.metrics.changed().await.is_ok() {
+            let now = self.metrics.borrow_watched();
+            self.seen.last_leader_contact = now.last_leader_contact;
+            if *now != self.seen {
+                self.seen = now.clone();
+                return true;
+            }
+        }
+        false
+    }
+}
+
+pub(crate) fn disk_error(log: &LogStore, snapshots: &Snapshots) -> Option<Error> {
+    log.failure().or_else(|| snapshots.failure()).map(|error| Error::Disk(error.to_string()))
+}
+
+fn settings(config: &Config, timing: &Timing) -> Result<openraft::Config, Error> {
+    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    let engine = openraft::Config {
+        cluster_name: "quorate".to_owned(),
+        heartbeat_interval: millis(timing.heartbeat),
+        heartbeat_min_interval: Some(millis(timing.heartbeat / 2)),
+        election_timeout_min: millis(timing.election_min),
+        election_timeout_max: millis(timing.election_max),
+        install_snapshot_timeout: millis(config.snapshot_idle_timeout.saturating_mul(6)),
+        max_payload_entries: 1024,
+        max_append_entries: Some(4096),
+        snapshot_policy: openraft::SnapshotPolicy::Never,
+        replication_lag_threshold: u64::MAX,
+        // Purged by size, see `compaction`.
+        max_in_snapshot_log_to_keep: u64::MAX,
+        purge_batch_size: 1024,
+        // See `elections.rs`.
+        enable_elect: false,
+        enable_pre_vote: Some(true),
+        // See `observers/idle_timer.rs`.
+        quorum_loss_probe_interval: None,
+        enable_leader_restore: Some(false),
+        allow_log_reversion: Some(false),
+        // Retry quickly at first: an unreachable peer may be back at once, or never.
+        backoff: Some("10ms 20ms 40ms..200ms".to_owned()),
+        ..openraft::Config::default()
+    };
+    engine.validate().map_err(|error| Error::Fatal(error.to_string()))
+}

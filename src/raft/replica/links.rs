@@ -1,0 +1,227 @@
+//! Calls and streams to the other members.
+//!
+//! Holds the current formation and the nodes' addresses. The formation is written to the log before
+//! any message is sent in it.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::acks::Acks;
+use super::history::{History, Origin};
+use super::log;
+use super::peers::Peers;
+use super::raft::Types;
+use super::wire::{Answer, Call, DELEGATION_SINCE};
+use crate::base::codec;
+use crate::base::ids::{FormationId, GroupId, NodeId, Placement};
+use crate::disk::locks::Host;
+use crate::net::transport::{self, CAPABILITIES_SINCE, Class, Peer, Purpose, Transport};
+use crate::raft::config::Config;
+
+/// The only Raft group.
+const GROUP: GroupId = GroupId(0);
+
+/// Connections to the other members of the current formation.
+#[derive(Debug)]
+pub(crate) struct Links {
+    pub(crate) transport: Transport,
+    pub(crate) config: Config,
+    pub(crate) host: Host,
+    pub(crate) acks: Acks,
+    pub(crate) peers: Peers,
+    formation: watch::Sender<FormationId>,
+    history: watch::Sender<History>,
+    /// Persists the formation.
+    log: log::LogStore,
+    /// Advertised addresses. They override the membership, which is not updated when a node
+    /// restarts with another address.
+    addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
+    /// The highest commit index that this node has sent as the leader.
+    committed: AtomicU64,
+    /// Notified when another node is about to wait for the commit index.
+    commits_wanted: watch::Sender<()>,
+    /// The index up to which the engine was last asked to purge the log.
+    purges: watch::Sender<u64>,
+}
+
+impl Links {
+    pub(crate) fn new(
+        transport: Transport,
+        config: Config,
+        host: Host,
+        log: log::LogStore,
+    ) -> Self {
+        let formation = if log.is_used() { log.formation() } else { FormationId::NONE };
+        let is_provisional = log.provisional() == Some(formation.lineage);
+        let origin = if is_provisional { Origin::Provisional } else { Origin::Unknown };
+        let history = watch::Sender::new(History::new(formation, origin));
+        let formation = watch::Sender::new(formation);
+        let addresses = Mutex::default();
+        let committed = AtomicU64::new(0);
+        let commits_wanted = watch::Sender::default();
+        let acks = Acks::new(log.clone());
+        let peers = Peers::default();
+        Self {
+            transport,
+            config,
+            host,
+            acks,
+            peers,
+            formation,
+            history,
+            log,
+            addresses,
+            committed,
+            commits_wanted,
+            purges: watch::Sender::default(),
+        }
+    }
+
+    pub(super) const fn log(&self) -> &log::LogStore {
+        &self.log
+    }
+
+    pub(crate) fn formation(&self) -> FormationId {
+        *self.formation.borrow()
+    }
+
+    pub(crate) fn history(&self) -> History {
+        self.history.borrow().clone()
+    }
+
+    pub(crate) fn watch_history(&self) -> watch::Receiver<History> {
+        self.history.subscribe()
+    }
+
+    /// Adopts the ancestry of `known` if it is on this node's branch.
+    pub(crate) fn set_history(&self, known: &History) {
+        self.history.send_modify(|current| {
+            if current.formation.branch() == known.formation.branch() {
+                *current = known.for_formation(current.formation);
+                self.log
+                    .set_provisional(current.is_provisional().then_some(current.formation.lineage));
+            }
+        });
+    }
+
+    pub(crate) fn set_formation(&self, formation: FormationId) {
+        self.log.set_formation(formation);
+        self.history.send_modify(|history| *history = history.for_formation(formation));
+        self.formation.send_replace(formation);
+        self.committed.store(0, Ordering::SeqCst);
+        self.acks.clear();
+    }
+
+    /// Records the commit index of an outgoing request. Reads must wait for it, because the
+    /// follower may reply to its clients before this node has applied that far.
+    pub(super) fn record_sent_commit(&self, request: &AppendEntriesRequest<Types>) {
+        if let Some(committed) = &request.leader_commit {
+            self.committed.fetch_max(committed.index(), Ordering::SeqCst);
+        }
+    }
+
+    /// Returns the highest index that other nodes may have applied.
+    pub(crate) fn committed(&self) -> u64 {
+        let delegated = self.log.vote().map_or(0, |vote| self.acks.delegated(vote));
+        self.committed.load(Ordering::SeqCst).max(delegated)
+    }
+
+    /// Asks the append streams to send the commit index without delay.
+    pub(crate) fn flush_commits(&self) {
+        self.commits_wanted.send_replace(());
+    }
+
+    pub(super) fn commits_wanted(&self) -> watch::Receiver<()> {
+        self.commits_wanted.subscribe()
+    }
+
+    /// Ends each stream to a follower that lacks entries up to `index`. Such a stream would keep
+    /// the engine from purging them.
+    pub(crate) fn announce_purge(&self, index: u64) {
+        self.purges.send_replace(index);
+    }
+
+    pub(super) fn purges(&self) -> watch::Receiver<u64> {
+        self.purges.subscribe()
+    }
+
+    pub(crate) fn set_addresses(&self, addresses: BTreeMap<NodeId, SocketAddr>) {
+        *self.addresses.lock() = addresses;
+    }
+
+    pub(crate) fn peer(&self, node: NodeId, placement: &Placement) -> Peer {
+        let address = self.addresses.lock().get(&node).copied();
+        Peer { id: Some(node), address: address.unwrap_or(placement.address) }
+    }
+
+    pub(crate) fn supports_delegation(&self, peer: &Peer) -> bool {
+        self.transport.version(peer).is_some_and(|version| version >= DELEGATION_SINCE)
+    }
+
+    /// Returns `true` unless the peer's protocol version is known to predate feature levels.
+    pub(crate) fn supports_levels(&self, peer: &Peer) -> bool {
+        self.transport.version(peer).is_none_or(|version| version >= CAPABILITIES_SINCE)
+    }
+
+    pub(crate) fn is_formation(&self, formation: FormationId) -> bool {
+        formation.is_some() && formation == self.formation()
+    }
+
+    pub(crate) async fn wait_left(&self, formation: FormationId) {
+        let mut formations = self.formation.subscribe();
+        // Cannot fail: `self` owns the sender.
+        let _left = formations.wait_for(|now| *now != formation).await.is_ok();
+    }
+
+    pub(crate) fn purpose(&self, class: Class) -> Purpose {
+        Purpose { class, group: GROUP, formation: self.formation() }
+    }
+
+    pub(crate) async fn call(
+        &self,
+        peer: &Peer,
+        call: &Call,
+        deadline: Duration,
+    ) -> Result<Answer, transport::Error> {
+        self.call_for(self.purpose(Class::Control), peer, call, deadline).await
+    }
+
+    /// Calls a peer outside any formation. These calls share one stream, so failed bootstrap
+    /// attempts do not leak streams.
+    pub(crate) async fn call_unformed(
+        &self,
+        peer: &Peer,
+        call: &Call,
+        deadline: Duration,
+    ) -> Result<Answer, transport::Error> {
+        self.call_in(FormationId::NONE, peer, call, deadline).await
+    }
+
+    pub(crate) async fn call_in(
+        &self,
+        formation: FormationId,
+        peer: &Peer,
+        call: &Call,
+        deadline: Duration,
+    ) -> Result<Answer, transport::Error> {
+        let purpose = Purpose { formation, ..self.purpose(Class::Control) };
+        self.call_for(purpose, peer, call, deadline).await
+    }
+
+    async fn call_for(
+        &self,
+        purpose: Purpose,
+        peer: &Peer,
+        call: &Call,
+        deadline: Duration,
+    ) -> Result<Answer, transport::Error> {
+        let answer = self.transport.call(peer, purpose, codec::encode(call), deadline).await?;
+        codec::decode(&answer).map_err(|_| transport::Error::Malformed { what: "answer" })
+    }
+}

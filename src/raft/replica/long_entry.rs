@@ -1,0 +1,49 @@
+//! Long entries, such as one that adds a million members to a set.
+//!
+//! Another thread applies such an entry to a fork, so that heartbeats and sessions continue.
+//! Linearizable reads wait for it, as for any committed entry.
+
+use std::io;
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicU64;
+
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::base::task;
+
+/// An entry with this many elements is long: it takes a few milliseconds to apply.
+pub(crate) const LONG_EFFORT: usize = 8192;
+
+/// Tracks which long entries are cleared to become visible; see `requests/clearance.rs`.
+#[derive(Debug, Default)]
+pub(crate) struct Clearance {
+    /// Unset while the engine replays the log at startup.
+    pub(crate) requests: OnceLock<mpsc::Sender<(u64, oneshot::Sender<()>)>>,
+    /// The index of the last long entry that was cleared.
+    pub(crate) cleared: watch::Sender<u64>,
+    /// The lowest valid read index: that of the last snapshot or uncleared long entry.
+    pub(crate) read_floor: AtomicU64,
+}
+
+impl Clearance {
+    /// Starts clearing the entry at `index`. Dropping the receiver cancels the request.
+    pub(super) async fn request(&self, index: u64) -> oneshot::Receiver<()> {
+        let (done, cleared) = oneshot::channel();
+        if let Some(requests) = self.requests.get() {
+            // A failure drops `done`, which the receiver reports.
+            let _stopped = requests.send((index, done)).await;
+        }
+        cleared
+    }
+}
+
+/// Runs `work` on a blocking thread, or inline on a single-threaded runtime.
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return Ok(work());
+    }
+    task::spawn_blocking(work).await.map_err(io::Error::other)
+}

@@ -1,0 +1,230 @@
+//! Decides what a leader sends to a follower at once, and what it delays to send in a batch.
+//!
+//! Each message wakes a process, which costs more than the entries in it. Data that a client of the
+//! follower may be waiting for is never delayed. `append_stream.rs` has the timer.
+//!
+//! ```text
+//! commit index only                    delayed: the next entries carry it too
+//! burst, follower not in the majority  delayed, and merged into one request
+//! awaited by the follower's clients    sent at once, with the commit delegated if possible
+//! ```
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::EntryPayload;
+use openraft::entry::RaftEntry;
+use openraft::raft::AppendEntriesRequest;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::links::Links;
+use super::raft::{LogEntry, LogId, Types};
+use super::state::State;
+use super::wire::COMMIT_NEXT;
+use crate::base::codec;
+use crate::base::ids::NodeId;
+use crate::data::command::Action;
+
+type Request = AppendEntriesRequest<Types>;
+
+/// Maximum time for which a request is delayed to batch it with later ones.
+pub(super) const BATCH_DELAY: Duration = Duration::from_millis(1);
+const BATCH_BYTES_MAX: usize = 64 * 1024;
+
+struct UnsentRequest {
+    request: Request,
+    bytes: usize,
+    /// Whether to send the request as soon as the stream has capacity.
+    is_due: bool,
+}
+
+/// Batches the AppendEntries requests for one follower.
+pub(crate) struct Outbox {
+    links: Arc<Links>,
+    state: Arc<State>,
+    follower: NodeId,
+    /// Whether the follower supports [`COMMIT_NEXT`].
+    can_commit: bool,
+    delayed: Option<UnsentRequest>,
+    /// Notified when a follower is about to wait for the commit index.
+    flushes: watch::Receiver<()>,
+    /// The last index that a client of the follower, or of its observers, may be waiting for.
+    awaited_index: u64,
+    /// The commit index that the follower knows.
+    sent_commit: u64,
+    /// The last entry whose commit was delegated to the follower.
+    delegated: Option<LogId>,
+    /// Whether the follower's last acknowledgement came after a majority already had the entry.
+    is_spare: bool,
+    /// When the engine last supplied entries.
+    last_entries: Option<Instant>,
+}
+
+/// Returns the follower's last log id after it accepts `request`.
+fn end_of(request: &Request) -> Option<LogId> {
+    request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id)
+}
+
+impl Outbox {
+    pub(crate) fn new(
+        links: Arc<Links>,
+        state: Arc<State>,
+        follower: NodeId,
+        can_commit: bool,
+    ) -> Self {
+        Self {
+            flushes: links.commits_wanted(),
+            links,
+            state,
+            follower,
+            can_commit,
+            delayed: None,
+            awaited_index: 0,
+            sent_commit: 0,
+            delegated: None,
+            is_spare: false,
+            last_entries: None,
+        }
+    }
+
+    pub(super) const fn is_holding(&self) -> bool {
+        self.delayed.is_some()
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        self.delayed.as_ref().is_some_and(|unsent| unsent.is_due)
+    }
+
+    /// Waits until a node needs the commit index.
+    pub(super) async fn flush_requested(&mut self) {
+        // Cannot fail: `self.links` owns the sender.
+        let _changed = self.flushes.changed().await;
+    }
+
+    /// Queues the engine's next request, and returns the request to send now, if any.
+    pub(crate) fn put(&mut self, mut request: Request) -> Option<Request> {
+        let is_empty = request.entries.is_empty();
+        let is_known = request.leader_commit <= self.delegated && self.delegated.is_some();
+        if is_empty && is_known && request.prev_log_id == self.delegated {
+            // The follower commits this entry itself, so the request carries nothing new.
+            return None;
+        }
+        let can_delay = is_empty || self.can_delay(&request);
+        let may_wait = can_delay && self.has_no_waiters();
+        // Any later request supersedes a delayed one without entries.
+        let earlier = self.delayed.take().filter(|unsent| !unsent.request.entries.is_empty());
+        if earlier.is_none() && !may_wait {
+            return Some(request);
+        }
+        let mut bytes = codec::size_of(&request.entries);
+        if let Some(mut earlier) = earlier {
+            let follows = earlier.request.vote == request.vote
+                && end_of(&earlier.request) == request.prev_log_id;
+            if !follows || bytes > BATCH_BYTES_MAX {
+                // The two cannot be merged. Keep their order: send the earlier one first.
+                self.delayed = Some(UnsentRequest { request, bytes, is_due: true });
+                return Some(earlier.request);
+            }
+            earlier.request.entries.append(&mut request.entries);
+            request = Request { leader_commit: request.leader_commit, ..earlier.request };
+            bytes = bytes.saturating_add(earlier.bytes);
+        }
+        if !may_wait || bytes > BATCH_BYTES_MAX {
+            return Some(request);
+        }
+        self.delayed = Some(UnsentRequest { request, bytes, is_due: false });
+        None
+    }
+
+    pub(crate) fn take_delayed(&mut self) -> Option<Request> {
+        self.delayed.take().map(|unsent| unsent.request)
+    }
+
+    /// Marks `request` as sent and returns its encoded frames.
+    pub(crate) fn frames(&mut self, request: &Request) -> Vec<Bytes> {
+        self.flushes.mark_unchanged();
+        self.links.record_sent_commit(request);
+        self.sent_commit = self.sent_commit.max(request.leader_commit.map_or(0, |id| id.index()));
+        let frame = codec::encode(request);
+        let Some(last) = request.entries.last().map(RaftEntry::log_id) else {
+            return vec![frame];
+        };
+        if let Some(entry) = request.entries.iter().rfind(|entry| self.is_awaited(entry)) {
+            self.awaited_index = entry.index();
+        }
+        if self.should_delegate(request) && last.index() > self.sent_commit && self.delegate(last) {
+            (self.sent_commit, self.delegated) = (last.index(), Some(last));
+            return vec![COMMIT_NEXT, frame];
+        }
+        vec![frame]
+    }
+
+    pub(crate) fn record_ack(&mut self, id: LogId) {
+        let votes = |node| self.state.votes(node);
+        if let Some(earlier) = self.links.acks.record(self.follower, id, votes) {
+            // `earlier` excludes the leader, which completes the majority.
+            self.is_spare = self.voters().is_some_and(|voters| earlier >= voters / 2);
+        }
+    }
+
+    /// Returns the number of voters, if the follower is one and the membership is stable.
+    fn voters(&self) -> Option<usize> {
+        self.state.stable_voter_count(self.follower, || self.links.log().membership_index())
+    }
+
+    /// Returns `true` if the follower should commit `request` on receipt, where that is safe.
+    ///
+    /// That saves a commit notice with its reply, and a round trip for writers behind the follower.
+    /// But all reads wait for a delegated entry. So the leader's own writes, which would get no
+    /// faster, are not delegated, and a follower in another region commits only its own.
+    fn should_delegate(&self, request: &Request) -> bool {
+        let leader = request.vote.leader_id.node_id;
+        let is_near = !self.links.peers.is_far(self.follower);
+        let mut origins = request.entries.iter().filter_map(|entry| self.origin(entry));
+        origins.any(|node| node == self.follower || is_near && node != leader)
+    }
+
+    /// Lets the follower commit `id` on receipt, if it and the leader are a majority. A durable
+    /// leader never delegates, because it may not have flushed the entry yet.
+    fn delegate(&self, id: LogId) -> bool {
+        let two_are_quorum = self.voters().is_some_and(|voters| voters <= 3);
+        let leader_counts =
+            !self.links.log().is_durable() && self.state.votes(id.leader_id.node_id);
+        self.can_commit && two_are_quorum && leader_counts && self.links.acks.delegate(id)
+    }
+
+    /// Returns `true` if more entries are likely soon and these can commit without this follower.
+    fn can_delay(&mut self, request: &Request) -> bool {
+        let now = Instant::now();
+        let is_burst = self.last_entries.replace(now).is_some_and(|last| now - last <= BATCH_DELAY);
+        // With three voters, the leader and the follower that submitted an entry are a majority.
+        let leader = request.vote.leader_id.node_id;
+        let is_forwarded = |entry| self.origin(entry).is_some_and(|node| node != leader);
+        let is_spare = || {
+            self.is_spare || self.voters() == Some(3) && request.entries.iter().all(is_forwarded)
+        };
+        is_burst && is_spare() && !request.entries.iter().any(|entry| self.is_awaited(entry))
+    }
+
+    /// Returns the node that submitted `entry`.
+    fn origin(&self, entry: &LogEntry) -> Option<NodeId> {
+        let EntryPayload::Normal(proposal) = &entry.payload else { return None };
+        let Action::Batch { session, .. } = &proposal.0.action else { return None };
+        self.state.node_of(*session)
+    }
+
+    /// Returns `true` if a client of the follower or of its observers may be waiting for `entry`.
+    /// That is ruled out only for writes from other voters, which have their own streams.
+    fn is_awaited(&self, entry: &LogEntry) -> bool {
+        self.origin(entry).is_none_or(|node| node == self.follower || !self.state.votes(node))
+    }
+
+    /// Returns `true` if no client of the follower is waiting for entries already sent.
+    fn has_no_waiters(&self) -> bool {
+        self.awaited_index <= self.sent_commit
+            && !self.flushes.has_changed().unwrap_or(true)
+            && self.state.with(|keyspace| keyspace.waiting() == 0)
+    }
+}

@@ -1,0 +1,132 @@
+//! The permit: the time until which no other side of a fleet with a store can serve.
+//!
+//! `vault` obtains permits, and the leader checks one for each batch and read. Times are those of
+//! `Clock::elapsed`, which counts a suspend. Without a store, the check is one atomic load.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::shared::Replica;
+use crate::data::command::entry::Attachment;
+
+#[derive(Debug, Default)]
+struct Inner {
+    attachment: Option<Arc<Attachment>>,
+    /// The permit id of the last grant, and its end.
+    granted: Option<(u64, Duration)>,
+    /// The permit id under which this node has seen another tenure begin.
+    revoked: Option<u64>,
+    is_shut: bool,
+}
+
+impl Inner {
+    fn id(&self) -> Option<u64> {
+        self.attachment.as_ref().map(|it| it.permit_id)
+    }
+
+    fn end(&self) -> Option<Duration> {
+        let (id, end) = self.granted?;
+        (self.id() == Some(id) && self.revoked != Some(id)).then_some(end)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Permit {
+    is_attached: AtomicBool,
+    /// Whether the leader is uploading the snapshot with which the cluster begins to use a store.
+    is_attaching: AtomicBool,
+    inner: Mutex<Inner>,
+    /// Becomes `true` when this node first hears of a store. The store's tasks sleep until then.
+    pub(crate) is_store_known: watch::Sender<bool>,
+    /// On the leader, the index after which the store still needs the log.
+    pub(crate) stored_index: Mutex<Option<u64>>,
+}
+
+impl Permit {
+    /// Records the attachment of the applied state, so that checks need not lock the keyspace.
+    pub(super) fn follow(&self, attachment: Option<&Arc<Attachment>>) {
+        if attachment.is_some() || self.is_attached() {
+            self.inner.lock().attachment = attachment.cloned();
+            self.is_attached.store(attachment.is_some(), Ordering::SeqCst);
+            self.is_store_known.send_replace(true);
+        }
+    }
+
+    pub(crate) fn is_attached(&self) -> bool {
+        self.is_attached.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_attaching(&self, is_attaching: bool) {
+        self.is_attaching.store(is_attaching, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_attaching(&self) -> bool {
+        self.is_attaching.load(Ordering::SeqCst) && !self.is_attached()
+    }
+
+    /// Returns `true` if a stop of the whole cluster should leave its state in a store.
+    pub(crate) fn is_attached_or_attaching(&self) -> bool {
+        self.is_attaching() || self.is_attached()
+    }
+
+    pub(crate) fn attachment(&self) -> Option<Arc<Attachment>> {
+        self.inner.lock().attachment.clone()
+    }
+
+    /// Grants a permit on the word of the store or the operator. `id` may not be applied yet.
+    pub(crate) fn grant(&self, id: u64, end: Duration) {
+        let mut inner = self.inner.lock();
+        inner.granted = inner.granted.filter(|it| it.0 == id).max(Some((id, end)));
+        inner.revoked.take_if(|it| *it == id);
+    }
+
+    /// Grants a permit on the word of other nodes, if `id` is the current one.
+    pub(crate) fn extend(&self, id: u64, end: Duration) {
+        let mut inner = self.inner.lock();
+        if inner.id() == Some(id) {
+            inner.granted = inner.granted.filter(|it| it.0 == id).max(Some((id, end)));
+        }
+    }
+
+    /// Returns `true` if this node has had a permit for its state, even one that has run out.
+    pub(crate) fn was_granted(&self) -> bool {
+        self.inner.lock().end().is_some()
+    }
+
+    /// Voids the permit, because another tenure has begun.
+    pub(crate) fn revoke(&self) {
+        let mut inner = self.inner.lock();
+        inner.revoked = inner.id();
+    }
+
+    pub(crate) fn is_revoked(&self) -> bool {
+        let inner = self.inner.lock();
+        inner.revoked.is_some() && inner.revoked == inner.id()
+    }
+
+    /// Ends service for good, because this is the last node and it stops.
+    pub(crate) fn shut(&self) {
+        self.inner.lock().is_shut = true;
+    }
+
+    pub(crate) fn is_shut(&self) -> bool {
+        self.inner.lock().is_shut
+    }
+}
+
+impl Replica {
+    /// Returns `true` if the cluster has no store, or this node has a permit.
+    pub(crate) fn may_serve(&self) -> bool {
+        !self.state.permit.is_attached() || !self.permit_left().is_zero()
+    }
+
+    pub(crate) fn permit_left(&self) -> Duration {
+        let inner = self.state.permit.inner.lock();
+        let end = inner.end().filter(|_| !inner.is_shut);
+        end.unwrap_or_default().saturating_sub(self.clock.elapsed())
+    }
+}

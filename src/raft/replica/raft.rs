@@ -1,0 +1,73 @@
+//! openraft's type configuration: ids, the payload of a log entry, and a member's data.
+//!
+//! Invariant: a payload is cheap to clone, because each follower's stream and the apply task read
+//! it.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::ids::{NodeId, Placement};
+use crate::data::command::{Action, Entry};
+
+/// Written by hand, because openraft's macro does not accept a custom `Responder`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Types;
+
+impl openraft::RaftTypeConfig for Types {
+    type D = Proposal;
+    type R = ();
+    type NodeId = NodeId;
+    type Node = Placement;
+    type Term = u64;
+    type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>;
+    type Vote = openraft::impls::Vote<Self::LeaderId>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<NodeId, Placement>;
+    type Payload = openraft::EntryPayload<Proposal, Membership>;
+    type Entry =
+        openraft::Entry<<Self::LeaderId as openraft::vote::RaftLeaderId>::Committed, Self::Payload>;
+    type Responder<T>
+        = openraft::impls::OneshotResponder<Self, T>
+    where
+        T: Send + 'static;
+    type Batch<T>
+        = openraft::impls::InlineBatch<T>
+    where
+        T: Send + 'static;
+    type AsyncRuntime = openraft_rt_tokio::TokioRuntime;
+    type ErrorSource = openraft::impls::BoxedErrorSource;
+}
+
+pub(crate) type LogId = openraft::type_config::alias::LogIdOf<Types>;
+pub(crate) type Vote = openraft::type_config::alias::VoteOf<Types>;
+pub(crate) type LogEntry = openraft::type_config::alias::EntryOf<Types>;
+pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<Types>;
+pub(crate) type Membership = openraft::Membership<NodeId, Placement>;
+pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Proposal(pub(crate) Arc<Entry>);
+
+impl fmt::Display for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0.action {
+            Action::Open { node, .. } => write!(f, "open session of {node}"),
+            Action::Batch { session, serial, requests, .. } => {
+                write!(f, "batch {session}/{serial} of {}", requests.len())
+            }
+            Action::Expire { session } => write!(f, "expire {session}"),
+            Action::Tick => f.write_str("tick"),
+            Action::SetUnixTime { offset } => write!(f, "unix time {:+} ms", offset.as_millis()),
+            Action::Agree(agreement) => write!(f, "agreement at level {}", agreement.level),
+            Action::Evict(victims) => write!(f, "eviction of {} keys", victims.len()),
+        }
+    }
+}
+
+/// Returns a log id with term 0, for an entry that no leader of this cluster wrote.
+pub(crate) fn foreign_id(node: NodeId, index: u64) -> LogId {
+    use openraft::vote::RaftLeaderId;
+    LogId::new(<Types as openraft::RaftTypeConfig>::LeaderId::new(0, node).to_committed(), index)
+}

@@ -1,0 +1,511 @@
+//! The consensus messages between nodes: calls, answers, and the frames of forwarded batches and
+//! snapshots.
+//!
+//! Invariant: variants are never reordered, because the wire format encodes their index.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::raft::{
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, TransferLeaderResponse,
+    VoteResponse,
+};
+use serde::{Deserialize, Serialize};
+
+use super::budget::Demand;
+use super::endings::{Ending, EndingQuery};
+use super::history::History;
+use super::raft::{LogId, SnapshotMeta, Types, Vote};
+use super::settings::AdoptedSettings;
+use crate::base::ids::{FormationId, NodeId, Placement, SessionId};
+use crate::base::time::Timestamp;
+use crate::data::command::entry::{SessionRole, Ticket};
+use crate::data::command::{Level, Request};
+
+/// The first version of the protocol that has [`COMMIT_NEXT`].
+pub(crate) const DELEGATION_SINCE: u16 = 3;
+
+/// Marker frame: the follower may commit the next request's entries as soon as it has them.
+pub(crate) const COMMIT_NEXT: Bytes = Bytes::new();
+
+/// An RPC request between nodes.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Call {
+    Vote(VoteRequest),
+    PreVote(VoteRequest),
+    /// A heartbeat. Entries use a separate stream.
+    Append(AppendEntriesRequest<Types>),
+    /// Asks a voter to take over as leader.
+    TransferLeader(TransferLeaderRequest<Types>),
+    /// Requests a read index. A voter's `vote` counts as confirming the leader.
+    ReadIndex {
+        node: NodeId,
+        vote: Option<Vote>,
+    },
+    Renew {
+        session: SessionId,
+    },
+    Open {
+        nonce: u64,
+        node: NodeId,
+        placement: Placement,
+    },
+    /// Asks the leader to replace a stopping node as a voter. `is_end` also ends its session.
+    Leave {
+        node: NodeId,
+        session: Option<SessionId>,
+        is_end: bool,
+    },
+    /// Requests a promise to take part in this bootstrap and in no other.
+    Promise {
+        initiator: NodeId,
+        formation: FormationId,
+    },
+    /// Cancels a bootstrap and releases its promise.
+    Withdraw {
+        formation: FormationId,
+    },
+    /// Asks the leader to advance its term, because the caller was removed with a later vote.
+    AdvanceTerm {
+        node: NodeId,
+        vote: Vote,
+    },
+    /// Reports that a session's process is proven dead. A durable node may restart with its data.
+    Dead {
+        session: SessionId,
+        is_durable: bool,
+    },
+    /// Asks where the peer's log ends, after the loss of the leader or the majority.
+    Survey,
+    /// Requests a promise to stop voting in this formation and to follow `next`.
+    Yield {
+        to: NodeId,
+        next: FormationId,
+    },
+    /// Announces that the cluster continues as `formation` on `node`.
+    Reformed {
+        formation: FormationId,
+        node: NodeId,
+        placement: Placement,
+    },
+    /// Requests the peer's last vote.
+    GivenVote,
+    Clock,
+    /// Asks whether `node` may make a long entry visible; see `requests/clearance.rs`.
+    Ready {
+        node: NodeId,
+        index: u64,
+    },
+    KillScript,
+    /// Handled like `ReadIndex`. Release 0.2.0 requests a lease this way, but is not granted one.
+    Lease {
+        node: NodeId,
+        vote: Option<Vote>,
+    },
+    /// Requests the peer's feature levels and configuration. Only a leader sets `support`.
+    Describe {
+        support: Option<Support>,
+    },
+    /// Asks the leader to raise the feature level now.
+    Raise {
+        level: Level,
+    },
+    /// Like `Promise`, but the peer also adopts the initiator's settings.
+    Bootstrap {
+        initiator: NodeId,
+        formation: FormationId,
+        settings: Box<AdoptedSettings>,
+    },
+    /// Requests a report, with proofs of death for `about`. The peer first dials `call_back`.
+    Probe {
+        about: Vec<(NodeId, Placement)>,
+        call_back: Option<SocketAddr>,
+    },
+    /// Asks for an index at which the caller is not a member, so that it can join with an empty
+    /// log.
+    Return {
+        node: NodeId,
+    },
+    /// Asks the peer to continue from a journal on its machine. Only release 0.3.0 sends this.
+    ResumeLegacy {
+        next: FormationId,
+        beyond: (u64, u64),
+    },
+    /// Reports that the leader of `vote` has lost or regained its quorum.
+    Quorum {
+        vote: Vote,
+        is_lost: bool,
+    },
+    /// Waits until the peer has applied `index`. Requires feature level 3.
+    Applied {
+        index: u64,
+    },
+    /// Requests a promise to let the caller, `founder`, continue `from` as `next`. Answered like
+    /// `Probe`.
+    Resume {
+        founder: (NodeId, Placement),
+        from: FormationId,
+        next: FormationId,
+    },
+    /// Forwards the operator's `recover` to the node with the newest copy.
+    Recover,
+    /// Asks which role the caller should take. Works across formations.
+    Lookup(Lookup),
+    /// Requires feature level 4.
+    Light(LightCall),
+    /// Like `Recover`, but answered with a `RecoveryReport`.
+    RecoverWithReport {
+        is_dry_run: bool,
+    },
+    /// Asks what ended sessions owned; see `endings.rs`.
+    Endings(EndingQuery),
+    /// Asks the leader for the rest of its permit. Only with a store; see `vault/member.rs`.
+    Permit(Box<PermitRequest>),
+    /// Asks for a promise not to take the store's head. Only with a store; see `vault/roll.rs`.
+    Pledge {
+        tenure: FormationId,
+        waived: Option<Ticket>,
+    },
+}
+
+/// A candidate's request for a vote. The engine's own type has other bytes than released nodes read.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct VoteRequest {
+    pub(crate) vote: Vote,
+    pub(crate) last_log_id: Option<LogId>,
+    /// Whether a leader has asked for this election.
+    pub(crate) leadership_transfer: bool,
+}
+
+impl VoteRequest {
+    /// Returns the request for the engine of a node whose last vote is `own_vote`.
+    ///
+    /// A leadership transfer bypasses the lease promise, if it names the vote that it ends. Only a
+    /// request with a newer term does that, so that a stale transfer cannot break the current lease.
+    pub(crate) fn for_engine(self, own_vote: Option<Vote>) -> openraft::raft::VoteRequest<Types> {
+        let Self { vote, last_log_id, leadership_transfer } = self;
+        let leadership_transfer_from =
+            own_vote.filter(|own| leadership_transfer && vote.leader_id.term > own.leader_id.term);
+        openraft::raft::VoteRequest { vote, last_log_id, leadership_transfer_from }
+    }
+}
+
+impl From<openraft::raft::VoteRequest<Types>> for VoteRequest {
+    fn from(request: openraft::raft::VoteRequest<Types>) -> Self {
+        let leadership_transfer = request.leadership_transfer_from.is_some();
+        Self { vote: request.vote, last_log_id: request.last_log_id, leadership_transfer }
+    }
+}
+
+/// The reply to [`Call::Append`]. The engine's own type cannot be serialized.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum AppendResponse {
+    Success,
+    /// No release sends this.
+    PartialSuccess(Option<LogId>),
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl AppendResponse {
+    /// Returns the engine's result for a request from `prev` to `last`, or `None` if this reply
+    /// cannot belong to that request.
+    pub(crate) fn for_engine(
+        self,
+        prev: Option<LogId>,
+        last: Option<LogId>,
+    ) -> Option<AppendResult<Types>> {
+        match self {
+            Self::Success => Some(Ok(last)),
+            Self::PartialSuccess(id) => (prev..=last).contains(&id).then_some(Ok(id)),
+            Self::Conflict => Some(Err(AppendError::Conflict { log_id: prev?, hint: None })),
+            Self::HigherVote(vote) => Some(Err(AppendError::HigherVote(vote))),
+        }
+    }
+}
+
+impl From<AppendResult<Types>> for AppendResponse {
+    fn from(result: AppendResult<Types>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
+
+/// A replica's request for its leader's permit, with its own setting and ticket.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct PermitRequest {
+    pub(crate) ticket: Ticket,
+    /// The store in the replica's own settings.
+    pub(crate) setting: Option<String>,
+    /// The permit id of its applied state, and whether it has had a permit for that.
+    pub(crate) permit_id: Option<u64>,
+    pub(crate) was_granted: bool,
+    /// Whether it should get no new ticket.
+    pub(crate) is_leaving: bool,
+    /// Whether an operator has run `recover` there.
+    pub(crate) is_forced: bool,
+    /// The formation and index of the state that the node has brought along from another cluster.
+    pub(crate) yielded: Option<(FormationId, u64)>,
+}
+
+/// The leader's permit, and what it knows of the store.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct PermitReply {
+    pub(crate) permit_id: Option<u64>,
+    pub(crate) left: Duration,
+    /// Whether the state's roll has a ticket of the caller.
+    pub(crate) is_listed: bool,
+    pub(crate) complete_at: Option<Timestamp>,
+    pub(crate) failure: Option<String>,
+    /// Whether the leader is storing the cluster's first snapshot.
+    pub(crate) is_attaching: bool,
+}
+
+/// A call to the leader about light nodes.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum LightCall {
+    Open {
+        nonce: u64,
+        node: NodeId,
+        placement: Placement,
+        role: SessionRole,
+    },
+    /// Renews sessions. The flag of each says whether its next renewal may be late.
+    Renew {
+        gateway: NodeId,
+        sessions: Vec<(SessionId, bool)>,
+    },
+    SetRole {
+        session: SessionId,
+        from: SessionRole,
+        to: SessionRole,
+    },
+    /// Asks for a copy, because no replica is in the caller's region.
+    Volunteer {
+        session: SessionId,
+        from: SessionRole,
+    },
+    /// Asks for an index at which the caller may drop its log.
+    Release {
+        node: NodeId,
+    },
+}
+
+/// A node's description of itself when it asks for its role.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Lookup {
+    pub(crate) node: NodeId,
+    pub(crate) placement: Placement,
+    /// The last entry that the node or its machine knows of, or 0.
+    pub(crate) index: u64,
+    /// Whether the node's machine stores a copy of the state, or may have held the newest one.
+    pub(crate) is_witness: bool,
+    /// Whether the node can hold a copy of the state.
+    pub(crate) can_follow: bool,
+}
+
+/// The next step for a node outside gossip, in ascending order of precedence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Advice {
+    /// The other node is searching too.
+    None,
+    /// Enough nodes gossip, and they have no leader yet.
+    Wait,
+    /// Become a light node.
+    Attach,
+    /// Join gossip.
+    Follow,
+}
+
+/// The answer to a [`Lookup`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Directions {
+    pub(crate) advice: Advice,
+    /// Whether the answering node takes part in gossip.
+    pub(crate) is_following: bool,
+    /// Whether the node or its machine has ever seen a state of this fleet.
+    pub(crate) knows_state: bool,
+    /// The node's cluster, if that has a leader.
+    pub(crate) cluster: Option<(History, Level)>,
+    /// The formations that the node has left most recently.
+    pub(crate) left: Vec<FormationId>,
+    pub(crate) gateways: Vec<(NodeId, Placement)>,
+    pub(crate) demand: Demand,
+}
+
+/// Whether all members support a higher feature level.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Support {
+    Lacking,
+    /// Supported since this cluster time. Zero in a new cluster, which does not wait.
+    Since(Timestamp),
+}
+
+/// The reply to a [`Call`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Answer {
+    Vote(VoteResponse<Types>),
+    Append(AppendResponse),
+    TransferLeader(TransferLeaderResponse<Types>),
+    ReadIndex {
+        index: u64,
+        at: Timestamp,
+    },
+    /// The session is open, although the caller may not have applied its entry yet.
+    Opened {
+        session: SessionId,
+    },
+    Done,
+    /// This node does not lead. Names the leader if known.
+    NotLeader {
+        leader: Option<(NodeId, Placement)>,
+    },
+    NoSession,
+    Refused {
+        reason: String,
+    },
+    /// A survivor's last log id, whether it has a leader, and whether it has promised to yield.
+    Surveyed {
+        last: Option<LogId>,
+        is_led: bool,
+        is_promised: bool,
+    },
+    GivenVote {
+        /// `None` once the node has promised to follow another formation.
+        vote: Option<Vote>,
+        /// How long the node will refuse other candidates, except in a leadership transfer.
+        holds_for: Duration,
+    },
+    Clock {
+        unix: Timestamp,
+    },
+    /// A read index with a lease. Only release 0.2.0 sends this, in reply to `Lease`.
+    Leased {
+        index: u64,
+        at: Timestamp,
+        holds_for: Duration,
+    },
+    /// See `requests/features/members.rs`.
+    Described {
+        json: String,
+    },
+    /// See `survival/probe.rs`.
+    Probed {
+        json: String,
+    },
+    /// No journal on this machine is ahead of the caller.
+    NothingMore,
+    Recovered {
+        before: FormationId,
+        formation: FormationId,
+        last: u64,
+        voters: usize,
+    },
+    Directed(Box<Directions>),
+    /// See `survival/manual_recovery.rs`.
+    RecoveryReport {
+        json: String,
+    },
+    Endings(Vec<Ending>),
+    Permit(Box<PermitReply>),
+    /// The process's present ticket, or `None` if it gives no pledge.
+    Pledged(Option<Ticket>),
+}
+
+/// A batch of writes sent to the leader.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ForwardedBatch {
+    pub(crate) session: SessionId,
+    pub(crate) serial: u64,
+    pub(crate) acknowledged: u64,
+    pub(crate) requests: Arc<[Request]>,
+}
+
+/// The leader's last frame on a write stream. It accepted no batch from `refused_from` on.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct BatchRejection {
+    pub(crate) refused_from: Option<u64>,
+}
+
+/// The first frame of a snapshot's stream; its chunks follow, then the stream ends.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SnapshotHeader {
+    pub(crate) vote: Vote,
+    pub(crate) meta: SnapshotMeta,
+}
+
+/// The receiver's vote once a snapshot is installed or refused.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SnapshotDone {
+    pub(crate) vote: Vote,
+}
+
+/// How much load a follower asks a source to accept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Urgency {
+    /// Accept only within the source's fair share of followers.
+    Ordinary,
+    /// Accept beyond the fair share.
+    Crowded,
+    /// Last resort: all other sources have refused.
+    Last,
+}
+
+/// The only frame that a follower sends to its source.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct FollowRequest {
+    pub(crate) node: NodeId,
+    pub(crate) applied: Option<LogId>,
+    /// A partly received snapshot. Without `applied`, a snapshot at least this new is required.
+    pub(crate) resume: Option<ResumePoint>,
+    pub(crate) urgency: Urgency,
+}
+
+/// Progress of a snapshot transfer. Encoding is deterministic, so any source with the same snapshot
+/// can resume it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ResumePoint {
+    /// The snapshot's last entry.
+    pub(crate) last: LogId,
+    /// Number of chunks received.
+    pub(crate) chunks: u64,
+}
+
+/// A frame from a source to a follower.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum RelayFrame {
+    /// Committed entries.
+    Entries(AppendEntriesRequest<Types>),
+    /// The source's periodic status. Renews no lease.
+    Status(SourceStatus),
+    /// Starts a snapshot at chunk `from`.
+    Snapshot {
+        vote: Vote,
+        meta: SnapshotMeta,
+        from: u64,
+    },
+    Chunk(Bytes),
+    SnapshotEnd,
+    /// The source refuses the follower, and suggests `others`.
+    Refused {
+        reason: String,
+        others: Vec<(NodeId, Placement)>,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SourceStatus {
+    /// The source's applied index.
+    pub(crate) committed: u64,
+    /// The newest vote that the source knows of.
+    pub(crate) vote: Vote,
+    /// Time since the voter at the start of the relay chain heard from a leader.
+    pub(crate) age_ms: u64,
+    /// Number of hops to a voter. Zero for a voter.
+    pub(crate) depth: u8,
+}

@@ -1,0 +1,65 @@
+//! This node's promise to follow another formation, after the majority of its own has died.
+//!
+//! While the promise holds, the node neither votes nor confirms reads in its own formation, and
+//! makes no promise to another node.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::base::ids::{FormationId, NodeId};
+use crate::disk::locks::{Evidence, Host};
+
+/// A promise expires after this time if the new formation has not started.
+const PROMISE_TTL: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, Debug)]
+struct Promise {
+    to: NodeId,
+    next: FormationId,
+    at: Instant,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct YieldPromise(Mutex<Option<Promise>>);
+
+impl YieldPromise {
+    /// Returns `true` if a promise is stored. An expired one counts until [`Self::holder`] runs.
+    pub(crate) fn is_active(&self) -> bool {
+        self.0.lock().is_some()
+    }
+
+    /// Returns the formation that this node promised to follow, if it made the promise to `to`.
+    pub(crate) fn promised_to(&self, to: NodeId) -> Option<FormationId> {
+        self.0.lock().filter(|promise| promise.to == to).map(|promise| promise.next)
+    }
+
+    pub(crate) fn is_for(&self, next: FormationId) -> bool {
+        self.0.lock().is_some_and(|promise| promise.next == next)
+    }
+
+    /// Returns the node to which the promise was made. Clears the promise if it has expired or that
+    /// node has died.
+    pub(crate) fn holder(&self, host: &Host) -> Option<NodeId> {
+        let mut promise = self.0.lock();
+        *promise = promise.filter(|promise| {
+            let is_dead = matches!(host.evidence(promise.to), Evidence::Dead { .. });
+            promise.at.elapsed() < PROMISE_TTL && !is_dead
+        });
+        promise.map(|promise| promise.to)
+    }
+
+    /// Promises node `to` to follow `next`, or fails with the other node that has the promise.
+    pub(crate) fn promise(&self, host: &Host, to: NodeId, next: FormationId) -> Result<(), NodeId> {
+        if let Some(holder) = self.holder(host).filter(|holder| *holder != to) {
+            return Err(holder);
+        }
+        *self.0.lock() = Some(Promise { to, next, at: Instant::now() });
+        Ok(())
+    }
+
+    pub(crate) fn clear(&self) {
+        *self.0.lock() = None;
+    }
+}

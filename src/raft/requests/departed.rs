@@ -1,0 +1,148 @@
+//! Remembers the nodes whose sessions have ended, and which of them may only be silent.
+//!
+//! The log does not say why a session has ended. So a leader gossips the sessions that it has ended
+//! for their silence, and every replica keeps the latest session of each address. Replicas that
+//! leave can then wait for a node that is stalled or cut off; see `voters/stay.rs`.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::base::ids::{NodeId, SessionId};
+use crate::base::ordered::{ColdSort, OrdMap};
+use crate::data::command::entry::SessionRole;
+use crate::raft::replica::shared::Replica;
+
+/// The least time for which an ended session is remembered.
+const RETENTION: Duration = Duration::from_secs(600);
+/// How many timeouts a node gossips. One is enough to make the replicas wait.
+const TIMEOUTS_MAX: usize = 8;
+
+/// A session that a leader has ended for its silence. The next leader may have become a replica
+/// only afterwards, so this also says whose session it was.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) struct SessionTimeout {
+    session: SessionId,
+    node: NodeId,
+    address: SocketAddr,
+}
+
+#[derive(Debug)]
+struct LatestSession {
+    session: SessionId,
+    node: NodeId,
+    /// Whether the node may take a copy and a vote.
+    is_eligible: bool,
+    has_announced_leave: bool,
+    /// Whether this node has ended the session for its silence.
+    has_timed_out: bool,
+    ended: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    by_address: OrdMap<SocketAddr, LatestSession>,
+    has_containers: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Departed(Mutex<Inner>);
+
+impl Departed {
+    /// Takes note of the open sessions. Call it after each change of them.
+    pub(super) fn observe(&self, replica: &Replica) {
+        let open = replica.state.roster.all.borrow().clone();
+        let peers = &replica.links.peers;
+        let mut machines = OrdMap::new();
+        let mut inner = self.0.lock();
+        for (&session, peer) in &open {
+            let address = peer.placement.address;
+            let is_eligible = replica.state.roster.role(session) != Some(SessionRole::Never)
+                && peers.may_vote(peer.node);
+            let known = inner.by_address.get(&address).filter(|it| it.session == session);
+            let latest = LatestSession {
+                session,
+                node: peer.node,
+                is_eligible,
+                has_announced_leave: known.is_some_and(|it| it.has_announced_leave),
+                has_timed_out: known.is_some_and(|it| it.has_timed_out),
+                ended: None,
+            };
+            inner.by_address.insert(address, latest);
+            // A node reports its kernel's boot id unless its host is configured.
+            let machine = peers.machine(peer.node).ok_or(peer.placement.host.as_str());
+            inner.has_containers |= machine != Err("")
+                && *machines.entry(machine).or_insert(address.ip()) != address.ip();
+        }
+        inner.by_address.retain(|_, latest| {
+            open.get(&latest.session).is_some_and(|peer| peer.node == latest.node)
+                || latest.ended.get_or_insert_with(Instant::now).elapsed() < RETENTION
+        });
+    }
+
+    /// Returns `true` if two nodes have had different IP addresses on one machine.
+    pub(crate) fn has_containers(&self) -> bool {
+        self.0.lock().has_containers
+    }
+
+    pub(super) fn record_timeout(&self, session: SessionId) {
+        for latest in self.0.lock().by_address.values_mut().filter(|it| it.session == session) {
+            latest.has_timed_out = true;
+        }
+    }
+
+    pub(crate) fn record_leave(&self, node: NodeId) {
+        for latest in self.0.lock().by_address.values_mut() {
+            latest.has_announced_leave |= latest.node == node;
+        }
+    }
+
+    /// Returns the possible successors whose sessions this node has ended for their silence.
+    pub(crate) fn timeouts(&self) -> Vec<SessionTimeout> {
+        let inner = self.0.lock();
+        let mut silent: Vec<_> = inner
+            .by_address
+            .iter()
+            .filter(|(_, it)| it.has_timed_out && it.may_succeed())
+            .collect();
+        // The latest ones are the most likely to return.
+        silent.cold_sort_by_key(|(_, it)| (it.ended.is_none(), it.ended));
+        let latest = silent.into_iter().rev().take(TIMEOUTS_MAX);
+        latest
+            .map(|(&address, it)| SessionTimeout { session: it.session, node: it.node, address })
+            .collect()
+    }
+
+    /// Returns the possible successors that this node has timed out, that are silent in gossip, or
+    /// that other leaders have timed out and that have not been back since.
+    pub(crate) fn silent(
+        &self,
+        in_gossip: &BTreeSet<NodeId>,
+        timeouts: &[SessionTimeout],
+    ) -> Vec<(NodeId, SocketAddr)> {
+        let inner = self.0.lock();
+        let mut silent = Vec::new();
+        for (address, latest) in &inner.by_address {
+            if latest.may_succeed() && (latest.has_timed_out || in_gossip.contains(&latest.node)) {
+                silent.push((latest.node, *address));
+            }
+        }
+        for timeout in timeouts {
+            let latest =
+                inner.by_address.get(&timeout.address).filter(|it| it.session >= timeout.session);
+            if latest.is_none_or(|it| it.session == timeout.session && it.may_succeed()) {
+                silent.push((timeout.node, timeout.address));
+            }
+        }
+        silent
+    }
+}
+
+impl LatestSession {
+    const fn may_succeed(&self) -> bool {
+        self.is_eligible && !self.has_announced_leave
+    }
+}

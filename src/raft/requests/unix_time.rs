@@ -1,0 +1,179 @@
+//! The leader's task that corrects the replicated Unix time, which absolute deadlines follow.
+//!
+//! The leader trusts its wall clock while it is close to the time in the log. Otherwise it asks the
+//! voters for theirs, so that a clock that is hours off expires no key early. Invariant: a change
+//! of the wall clock is logged before any entry stamped after that change.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+use super::shared::Requests;
+use crate::base::ids::NodeId;
+use crate::base::time::{DRIFT_TOLERANCE, UnixOffset, beat};
+use crate::data::command::Action;
+use crate::raft::replica::cluster_time::{CLOCK_TOLERANCE, Drift};
+use crate::raft::replica::wire::{Answer, Call};
+
+/// Interval at which an idle leader checks its wall clock.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Ask the voters periodically even if the clock matches the log, since both may be wrong.
+const POLLS_PER_SURVEY: u32 = 100;
+/// Timeout for a voter's reply, on top of the round-trip time.
+const CALL_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long a caller waits for the time update to be applied.
+const PROPOSE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Checks the wall clock while this node leads, until the node is dropped.
+pub(crate) async fn run(shared: Arc<Requests>) {
+    let mut ticks = beat::every(POLL_INTERVAL);
+    let mut count = 0u32;
+    loop {
+        ticks.tick().await;
+        if !shared.replica.is_leader() {
+            count = 0;
+            continue;
+        }
+        count = count.wrapping_add(1);
+        if count.is_multiple_of(POLLS_PER_SURVEY) {
+            shared.compare_clocks().await;
+        } else {
+            shared.sync_unix_time().await;
+        }
+    }
+}
+
+/// Returns the offset that most clocks agree on. `logged` has half a vote; `local` wins ties.
+fn majority_offset(
+    local: UnixOffset,
+    logged: Option<UnixOffset>,
+    others: &[UnixOffset],
+) -> UnixOffset {
+    let agree = |one: UnixOffset, other: UnixOffset| one.distance(other) <= CLOCK_TOLERANCE;
+    let weight = |one: UnixOffset| {
+        let clocks = std::iter::once(&local).chain(others).filter(|other| agree(one, **other));
+        clocks
+            .count()
+            .saturating_mul(2)
+            .saturating_add(usize::from(logged.is_some_and(|logged| agree(one, logged))))
+    };
+    let mut best = (local, weight(local));
+    for one in logged.into_iter().chain(others.iter().copied()) {
+        if weight(one) > best.1 {
+            best = (one, weight(one));
+        }
+    }
+    best.0
+}
+
+impl Requests {
+    /// On the leader, logs a new Unix time offset if the wall clock has changed. Cheap otherwise.
+    pub(crate) async fn sync_unix_time(&self) {
+        if self.replica.state.time.drift() == Drift::None || !self.replica.is_leader() {
+            return;
+        }
+        // Concurrent callers wait here, so they share one update and are stamped after it.
+        let _guard = self.replica.state.time.update_lock.lock().await;
+        match self.replica.state.time.drift() {
+            Drift::None => {}
+            Drift::Small(offset) => self.propose_unix_time(offset).boxed().await,
+            Drift::Large(local) => self.agree_on_unix_time(local).boxed().await,
+        }
+    }
+
+    async fn compare_clocks(&self) {
+        let _guard = self.replica.state.time.update_lock.lock().await;
+        if let Some(local) = self.replica.state.time.wall_offset() {
+            self.agree_on_unix_time(local).await;
+        }
+    }
+
+    async fn agree_on_unix_time(&self, local: UnixOffset) {
+        let others = self.clocks_of_voters().await;
+        let logged = self.replica.state.with(crate::data::keyspace::Keyspace::offset);
+        let agreed = majority_offset(local, logged, &others);
+        if self.replica.state.time.record_skew(local, agreed) {
+            let off = local.distance(agreed);
+            tracing::warn!(
+                ?off,
+                "how far the wall clock of this leader is from that of most voters"
+            );
+        }
+        if logged.is_none_or(|logged| logged.distance(agreed) > DRIFT_TOLERANCE) {
+            self.propose_unix_time(agreed).await;
+        }
+    }
+
+    async fn propose_unix_time(&self, offset: UnixOffset) {
+        tracing::debug!(offset = offset.as_millis(), "telling the log of Unix time");
+        // Times out without a majority. The next check retries.
+        let _late = timeout(PROPOSE_TIMEOUT, self.propose(Action::SetUnixTime { offset })).await;
+    }
+
+    /// Returns the wall clock offsets of the other voters that reply.
+    async fn clocks_of_voters(&self) -> Vec<UnixOffset> {
+        let others = self.replica.voters().into_iter().filter(|id| *id != self.replica.node);
+        join_all(others.map(|id| self.clock_of(id))).await.into_iter().flatten().collect()
+    }
+
+    async fn clock_of(&self, voter: NodeId) -> Option<UnixOffset> {
+        let peer = self.replica.links.peer(voter, &self.observers.placement_of(voter)?);
+        let sent_at = self.replica.state.time.now();
+        let reply = self
+            .replica
+            .links
+            .call(&peer, &Call::Clock, CALL_TIMEOUT + self.replica.links.peers.round_trip(voter))
+            .await
+            .ok()?;
+        let Answer::Clock { unix } = reply else { return None };
+        let round_trip = self.replica.state.time.now().since(sent_at);
+        // Assume that the voter read its clock halfway through the round trip.
+        Some(UnixOffset::between(unix, sent_at.saturating_add(round_trip / 2)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: i64 = 3_600_000;
+
+    #[track_caller]
+    fn check(local: i64, logged: Option<i64>, others: &[i64], expected: i64) {
+        let others: Vec<_> = others.iter().copied().map(UnixOffset::from_millis).collect();
+        let logged = logged.map(UnixOffset::from_millis);
+        let actual = majority_offset(UnixOffset::from_millis(local), logged, &others);
+        assert_eq!(actual, UnixOffset::from_millis(expected));
+    }
+
+    #[test]
+    fn a_sole_voter_trusts_its_clock() {
+        check(HOUR, None, &[], HOUR);
+        check(HOUR, Some(0), &[], HOUR);
+    }
+
+    #[test]
+    fn a_leader_that_is_hours_off_yields_to_the_others() {
+        check(8 * HOUR, Some(0), &[3, -4], 0);
+        check(8 * HOUR, Some(0), &[3], 0);
+        check(8 * HOUR, Some(8 * HOUR), &[3, -4], 3);
+        check(8 * HOUR, None, &[3, -4], 3);
+    }
+
+    #[test]
+    fn a_correction_that_all_machines_make_counts_at_once() {
+        check(-HOUR, Some(0), &[4 - HOUR, 2 - HOUR], -HOUR);
+        check(-HOUR, Some(0), &[4 - HOUR, 0], -HOUR);
+        check(-HOUR, Some(0), &[4 - HOUR], -HOUR);
+    }
+
+    #[test]
+    fn the_log_breaks_a_tie_between_two_clocks() {
+        check(HOUR, Some(HOUR), &[0], HOUR);
+        check(HOUR, Some(0), &[0], 0);
+        check(HOUR, Some(5 * HOUR), &[0], HOUR);
+    }
+}

@@ -1,0 +1,101 @@
+//! Tests of the pending writes.
+
+use std::time::Duration;
+
+use super::*;
+use crate::data::command::{Command, HashCommand, Operation};
+
+fn hset(field: &str) -> Request {
+    let key = "h".into();
+    let field = field.to_owned().into();
+    let value = "v".into();
+    let command = HashCommand::SetIfAbsent { key, field, value };
+    Request::One(Operation::new(0, Command::Hash(command)))
+}
+
+/// Returns a submission of one write, and the receiver of its reply.
+fn submission(field: &str, deadline: Instant) -> (Submission, ReplyReceiver) {
+    let (done, reply) = oneshot::channel();
+    (Submission { number: 1, requests: vec![hset(field)], bytes: 1, deadline, done }, reply)
+}
+
+fn outcome(event: Event) -> Outcome {
+    let served = Vec::new();
+    let taken = Vec::new();
+    let notifications = Vec::new();
+    Outcome { event, served, taken, notifications }
+}
+
+fn with_open_session() -> PendingWrites {
+    let (outbox, _notices) = crate::raft::session::notices::channel();
+    let node = NodeId::from_random(1);
+    let pending = PendingWrites::new(node, Clients::default(), 1 << 20, outbox);
+    pending.begin_session(7);
+    let session = SessionId(3);
+    let replaced = None;
+    pending.settle(1, outcome(Event::Opened { session, node, nonce: 7, replaced }));
+    pending
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_resend_leaves_the_outcome_unknown() {
+    let pending = with_open_session();
+    let now = Instant::now();
+    let (write, mut answer) = submission("twice", now);
+    let sent = pending.add(vec![write]).unwrap();
+    assert_eq!(pending.resend_all().len(), 1);
+    pending.stream_closed(Some(sent.serial));
+    pending.expire(now);
+    assert_eq!(answer.try_recv().unwrap(), Err(Error::Unknown));
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_requests_are_removed_only_from_unlogged_batches() {
+    let pending = with_open_session();
+    let session = SessionId(3);
+    let (now, later) = (Instant::now(), Instant::now() + Duration::from_secs(1));
+    let (first, mut late) = submission("late", now);
+    let (second, mut early) = submission("early", later);
+    let sent = pending.add(vec![first, second]).unwrap();
+    assert_eq!(sent.requests.len(), 2);
+    // Refused as a whole: it is in no log.
+    pending.stream_closed(Some(sent.serial));
+    pending.expire(now);
+    assert_eq!(late.try_recv().unwrap(), Err(Error::TryAgain));
+    let [again] = &pending.resend_all()[..] else { panic!("one batch") };
+    assert_eq!((again.serial, &again.requests[..]), (sent.serial, &[hset("early")][..]));
+    // Now the batch may be in a log, so it stays unchanged.
+    pending.stream_closed(None);
+    pending.expire(later);
+    assert_eq!(early.try_recv().unwrap(), Err(Error::Unknown));
+    assert_eq!(pending.resend_all()[0].requests.len(), 1);
+    let replies = [Reply::Integer(1)].into();
+    pending.settle(2, outcome(Event::Replied { session, serial: 1, replies }));
+    assert_eq!(pending.len(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn replies_to_another_owner_of_the_session_id_complete_no_write() {
+    let pending = with_open_session();
+    let (write, mut answer) = submission("mine", Instant::now());
+    let OutgoingBatch { session, serial, .. } = pending.add(vec![write]).unwrap();
+    pending.retire();
+    pending.leave_formation();
+    pending.settle_snapshot(9, &Excerpt::default(), &Excerpt::default());
+    assert_eq!(pending.known_session(), None);
+    let replies = [Reply::Integer(1)].into();
+    pending.settle(10, outcome(Event::Replied { session, serial, replies }));
+    assert!(pending.is_session_lost());
+    pending.begin_session(8);
+    assert_eq!(answer.try_recv().unwrap(), Err(Error::Unknown));
+}
+
+#[test]
+fn an_announced_session_stays_behind_in_its_formation() {
+    let pending = with_open_session();
+    pending.begin_session(8);
+    pending.announce_session(8, SessionId(5));
+    assert_eq!(pending.known_session(), Some(SessionId(5)));
+    pending.leave_formation();
+    assert_eq!(pending.known_session(), None);
+}

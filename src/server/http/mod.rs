@@ -1,0 +1,223 @@
+//! The HTTP port: the cluster's page, health, status and Prometheus metrics.
+//!
+//! Only `recover` and `follow` change the node. Invariants: connections, time and request size are
+//! bounded; only local callers may change the node or export its data, and `guard.rs` checks them.
+
+mod access;
+mod backup;
+mod caller;
+mod config;
+mod follow;
+mod guard;
+mod handler;
+mod listener;
+mod metrics;
+mod page;
+mod recover;
+#[doc(hidden)]
+pub mod startup;
+#[cfg(test)]
+mod tests;
+pub(crate) mod token;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::Router;
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::middleware::from_fn_with_state;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use futures_util::future::{BoxFuture, OptionFuture};
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+
+pub use self::access::{Access, Table};
+use self::caller::Caller;
+pub use self::config::Config;
+use self::guard::Guard;
+pub use self::handler::{Answer, Handler};
+use self::listener::BoundedListener;
+use self::recover::RecoverFn;
+use self::token::Token;
+use crate::base::task;
+use crate::net::transport::Tls;
+use crate::node::Node;
+use crate::node::status::{self, ExtendedStatus, NodeStatus};
+use crate::server::migration::Bridge;
+
+/// The status of a node, or of a mock in tests. No method blocks.
+trait StatusSource: Send + Sync {
+    fn node(&self) -> NodeStatus;
+    fn extended(&self, with_members: bool) -> ExtendedStatus;
+}
+
+impl StatusSource for Node {
+    fn node(&self) -> NodeStatus {
+        self.node_status()
+    }
+
+    fn extended(&self, with_members: bool) -> ExtendedStatus {
+        self.extended_status(with_members)
+    }
+}
+
+/// An open HTTP port. It closes when this is dropped.
+#[derive(Debug)]
+pub struct Server {
+    address: SocketAddr,
+    task: JoinHandle<io::Result<()>>,
+}
+
+/// An error opening the HTTP port.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The address is in use or not local. Change `http.listen`.
+    #[error("cannot open the http port at {address}: {source}")]
+    Bind {
+        /// The requested address.
+        address: SocketAddr,
+        /// The underlying I/O error.
+        source: io::Error,
+    },
+    /// A file in `[http.tls]` is unusable. The message names the file.
+    #[error("http.tls: {0}")]
+    Tls(String),
+}
+
+impl Server {
+    /// Opens the port of `node`.
+    ///
+    /// # Errors
+    /// Fails if the address cannot be bound.
+    pub async fn bind(node: &Node, config: &Config) -> Result<Self, Error> {
+        Self::bind_with(node.clone(), None, config).await
+    }
+
+    /// Like [`Self::bind`], with an optional bridge that `/follow` reports on and controls.
+    // Not an `async fn`, so that the server is compiled once rather than in each dependent crate.
+    #[must_use]
+    pub fn bind_with(
+        node: Node,
+        bridge: Option<Bridge>,
+        config: &Config,
+    ) -> BoxFuture<'_, Result<Self, Error>> {
+        Self::bind_with_access(node, bridge, config, Access::default())
+    }
+
+    /// Like [`Self::bind_with`], with TLS settings.
+    #[must_use]
+    pub fn bind_with_access(
+        node: Node,
+        bridge: Option<Bridge>,
+        config: &Config,
+        access: Access,
+    ) -> BoxFuture<'_, Result<Self, Error>> {
+        let source = Arc::new(node.clone());
+        let task = node.task("HTTP port");
+        let recover_node = node.clone();
+        let recover: RecoverFn = Arc::new(move |mode| {
+            let node = recover_node.clone();
+            Box::pin(async move { node.consensus().recover_with(mode).await })
+        });
+        Box::pin(async move {
+            let bind_error = |source| Error::Bind { address: config.listen, source };
+            let password = page::password(config).map_err(bind_error)?;
+            let has_certificate = access.tls.as_ref().is_some_and(Tls::requires_certificate);
+            let complete = move |routes: Router, address| {
+                let routes = routes
+                    .merge(page::router(node.clone(), password.clone()))
+                    .merge(backup::router(node.clone()))
+                    .merge(follow::router(bridge));
+                let token = Token::new(&node, address)?;
+                let guard = Arc::new(Guard { node, password, has_certificate, token });
+                Ok(routes.route_layer(from_fn_with_state(guard, guard::check)))
+            };
+            Self::start(task, source, recover, complete, config, &access).await
+        })
+    }
+
+    /// `complete` gets the bound address, and adds the routes and checks that need a node.
+    async fn start(
+        task: task::Task,
+        source: Arc<dyn StatusSource>,
+        recover: RecoverFn,
+        complete: impl FnOnce(Router, SocketAddr) -> io::Result<Router>,
+        config: &Config,
+        access: &Access,
+    ) -> Result<Self, Error> {
+        let bind_error = |source| Error::Bind { address: config.listen, source };
+        let listener = TcpListener::bind(config.listen).await.map_err(bind_error)?;
+        let address = listener.local_addr().map_err(bind_error)?;
+        if !address.ip().is_loopback() {
+            tracing::warn!(%address, "other machines can read /status and /metrics, which ask for no password");
+        }
+        let tls = access.server()?;
+        let tls_watcher = tls.clone().map(|server| server.watch("http"));
+        let bounded =
+            BoundedListener::new(listener, tls, config.connections_max, config.request_timeout);
+        let recover = recover::router(recover);
+        let routes = complete(router(source).merge(recover), address).map_err(bind_error)?;
+        let serving = axum::serve(bounded, routes.into_make_service_with_connect_info::<Caller>());
+        let task = task.spawn(async move {
+            tokio::select! {
+                served = serving.into_future() => served,
+                Some(()) = OptionFuture::from(tls_watcher) => Ok(()),
+            }
+        });
+        Ok(Self { address, task })
+    }
+
+    /// Returns the bound address.
+    #[must_use]
+    pub const fn address(&self) -> SocketAddr {
+        self.address
+    }
+}
+
+impl Config {
+    pub(super) fn check(&self) -> Result<(), Error> {
+        let checked = if self.enabled { page::password(self).map(drop) } else { Ok(()) };
+        checked.map_err(|source| Error::Bind { address: self.listen, source })
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+fn router(source: Arc<dyn StatusSource>) -> Router {
+    Router::new()
+        .route("/healthz", get(healthz))
+        .route("/readyz", get(readyz))
+        .route("/status", get(status_json))
+        .route("/metrics", get(metrics_text))
+        .with_state(source)
+}
+
+async fn healthz() -> &'static str {
+    "ok\n"
+}
+
+async fn readyz(State(source): State<Arc<dyn StatusSource>>) -> Response {
+    let node = source.node();
+    if node.state == status::State::Ready {
+        return "ok\n".into_response();
+    }
+    let reason = node.reason.unwrap_or_else(|| format!("{:?}", node.state).to_lowercase());
+    (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response()
+}
+
+async fn status_json(State(source): State<Arc<dyn StatusSource>>) -> Response {
+    Json(source.extended(true).into_json()).into_response()
+}
+
+async fn metrics_text(State(source): State<Arc<dyn StatusSource>>) -> Response {
+    let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
+    (kind, metrics::render(&source.extended(false))).into_response()
+}

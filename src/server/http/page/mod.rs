@@ -1,0 +1,177 @@
+//! The cluster status page: its static assets and JSON endpoints.
+//!
+//! ```text
+//! GET /                         the page; its assets are under /page/
+//! GET /page/cluster[?light=IDS] all members, and the reports of the replicas and of these light nodes
+//! GET /page/history             recent events
+//! GET /page/profiles            the names, versions and stalls of light nodes
+//! GET /page/rooms/FROM[/FIND]   one page of the rooms that match FIND
+//! GET /page/key/NAME            one key: type, expiry, owners
+//! ```
+//!
+//! All routes are read-only; `admission.rs` controls access. Invariants: the page loads no external
+//! resource; other sites cannot read or frame it; data is gathered only on request.
+
+pub(super) mod admission;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+
+use axum::extract::{Path, RawQuery, State};
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::middleware::{from_fn_with_state, map_response};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+use self::admission::{Admission, admit};
+use super::Config;
+use crate::base::ordered::OrdMap;
+use crate::node::config::Password;
+use crate::node::overview::{Call, Entry, NodeAnswer, Process, Profile};
+use crate::node::{Node, meter};
+
+const HTML: &str = "text/html; charset=utf-8";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+const STYLE: &str = "text/css; charset=utf-8";
+
+/// Static assets: name, content type and content.
+const FILES: &[(&str, &str, &str)] = &[
+    ("page.css", STYLE, include_str!("page.css")),
+    ("page.js", SCRIPT, include_str!("page.js")),
+    ("dom.js", SCRIPT, include_str!("dom.js")),
+    ("figures.js", SCRIPT, include_str!("figures.js")),
+    ("processes.js", SCRIPT, include_str!("processes.js")),
+    ("light.js", SCRIPT, include_str!("light.js")),
+    ("advice.js", SCRIPT, include_str!("advice.js")),
+    ("charts.js", SCRIPT, include_str!("charts.js")),
+    ("icon.svg", "image/svg+xml", include_str!("icon.svg")),
+];
+
+/// Added to every response.
+const SECURITY_HEADERS: [(&str, &str); 6] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+         base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("referrer-policy", "no-referrer"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("cache-control", "no-store"),
+];
+
+/// Returns the page's routes, with access control.
+pub(super) fn router(node: Node, password: Option<Password>) -> Router {
+    routes(node)
+        .layer(from_fn_with_state(Admission::new(password), admit))
+        .layer(map_response(add_security_headers))
+}
+
+pub(super) fn is_asset(path: &str) -> bool {
+    FILES.iter().any(|(file, ..)| path.strip_prefix("/page/") == Some(*file))
+}
+
+/// Returns the page's routes for a server that does its own authentication.
+pub(super) fn without_password(node: Node) -> Router {
+    routes(node).layer(map_response(add_security_headers))
+}
+
+fn routes(node: Node) -> Router {
+    Router::new()
+        .route("/", get(|| async { file(HTML, include_str!("page.html")) }))
+        .route("/page/{file}", get(asset))
+        .route("/page/cluster", get(cluster))
+        .route("/page/history", get(history))
+        .route("/page/profiles", get(profiles))
+        .route("/page/rooms/{from}", get(all_rooms))
+        .route("/page/rooms/{from}/{*find}", get(rooms))
+        .route("/page/key/{*name}", get(key))
+        .with_state(node)
+}
+
+pub(super) fn password(config: &Config) -> io::Result<Option<Password>> {
+    let Some(path) = &config.password_file else { return Ok(None) };
+    let failed = |error: &dyn std::fmt::Display| {
+        io::Error::other(format!("http.password_file {}: {error}", path.display()))
+    };
+    let password = Password::read(path).map_err(|error| failed(&error))?;
+    if password.is_empty() { Err(failed(&"it is empty")) } else { Ok(Some(password)) }
+}
+
+async fn add_security_headers(mut response: Response) -> Response {
+    let headers = response.headers_mut();
+    for (name, value) in SECURITY_HEADERS {
+        headers.insert(HeaderName::from_static(name), HeaderValue::from_static(value));
+    }
+    response
+}
+
+fn file(kind: &'static str, text: &'static str) -> Response {
+    ([(header::CONTENT_TYPE, kind)], text).into_response()
+}
+
+async fn asset(Path(name): Path<String>) -> Response {
+    match FILES.iter().find(|(file, ..)| *file == name) {
+        Some((_, kind, text)) => file(kind, text),
+        None => StatusCode::NOT_FOUND.into_response(),
+    }
+}
+
+/// The response of `/page/cluster`.
+#[derive(Serialize)]
+struct Cluster {
+    /// This node's view of the cluster, without peer streams.
+    status: Box<RawValue>,
+    voters_target: u16,
+    /// Upper bounds of the latency buckets in the reports, in microseconds.
+    classes: &'static [u64],
+    nodes: Vec<NodeAnswer>,
+    /// Member processes by node id.
+    processes: OrdMap<String, Process>,
+}
+
+async fn cluster(State(node): State<Node>, RawQuery(query): RawQuery) -> Json<Cluster> {
+    let wanted = query.as_deref().and_then(|query| query.strip_prefix("light="));
+    let wanted = wanted.map(|ids| ids.split(',').filter_map(|id| id.parse().ok()).collect());
+    let nodes = node.reports_of(wanted).await;
+    let processes = node.gather_processes().await;
+    let mut extended = node.extended_status(true);
+    extended.status.lanes.clear();
+    let status = extended.into_json();
+    let voters_target =
+        u16::try_from(node.settings().get(crate::data::command::settings::Setting::VotersTarget))
+            .unwrap_or(u16::MAX);
+    Json(Cluster { status, voters_target, classes: &meter::CLASSES, nodes, processes })
+}
+
+async fn history(State(node): State<Node>) -> Json<Vec<Entry>> {
+    Json(node.history_entries().await)
+}
+
+async fn profiles(State(node): State<Node>) -> Json<OrdMap<String, Profile>> {
+    Json(node.profiles().await)
+}
+
+async fn all_rooms(state: State<Node>, Path(from): Path<usize>) -> Response {
+    rooms(state, Path((from, String::new()))).await
+}
+
+async fn rooms(State(node): State<Node>, Path((from, find)): Path<(usize, String)>) -> Response {
+    call_replica(&node, &Call::Rooms { from, find }).await
+}
+
+async fn key(State(node): State<Node>, Path(name): Path<String>) -> Response {
+    call_replica(&node, &Call::Key(name)).await
+}
+
+async fn call_replica(node: &Node, call: &Call) -> Response {
+    match node.call_replica(call).await {
+        Ok(json) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
+    }
+}

@@ -1,0 +1,162 @@
+//! Moves replies and pushes to a connection's socket, and requests from it.
+//!
+//! Enforces the idle and write timeouts. Invariant: every wait here detects a closed connection.
+
+use std::sync::Arc;
+
+use super::driver::{CloseReason, Driver, OUTPUT_HIGH_WATER};
+use super::monitor::Monitor;
+use super::pop_delivery::PendingPop;
+use super::time_slice::TimeSlice;
+use super::tracking::invalidated;
+use crate::base::time::until;
+
+/// Input limit for a blocked client. Above it reading stops, so a disconnect is noticed late.
+const BLOCKED_INPUT_MAX: usize = 1024 * 1024;
+
+impl Driver {
+    /// Writes a bounded amount of output without waiting for the socket.
+    pub(super) async fn write(&mut self) -> Result<(), CloseReason> {
+        let count = self.wire.write(&mut self.connection.out)?;
+        self.connection.shared.stats.count_write(count);
+        self.connection.budget.spend_bytes(count).await;
+        Ok(())
+    }
+
+    /// Writes until the output is empty.
+    pub(super) async fn drain(&mut self) -> Result<(), CloseReason> {
+        loop {
+            self.write().await?;
+            if self.connection.out.is_empty() {
+                return Ok(());
+            }
+            let timeout = self.connection.shared.config.timeout_write;
+            tokio::select! {
+                biased;
+                () = self.connection.handle.killed() => return Err(CloseReason::Killed),
+                ready = self.wire.ready(false, true) => {
+                    ready?;
+                }
+                error = self.connection.pubsub.overflowed() => return Err(error.into()),
+                () = until(self.wire.stall_deadline(timeout)) => return Err(CloseReason::Stalled(timeout)),
+            }
+        }
+    }
+
+    /// Like [`Self::drain`], but leaves the rest to `closing.rs` if the port closes.
+    pub(super) async fn drain_while_open(&mut self) -> Result<(), CloseReason> {
+        let result = self.drain().await;
+        if self.is_interrupted(&result) { Ok(()) } else { result }
+    }
+
+    /// Waits for and handles one event: socket readiness, a push, a timeout or a disconnect.
+    ///
+    /// Cancel safety: safe.
+    pub(super) async fn pump(&mut self, is_blocked: bool) -> Result<(), CloseReason> {
+        if self.connection.login.is_revoked {
+            return Err(CloseReason::Revoked);
+        }
+        let connection = &self.connection;
+        let config = &connection.shared.config;
+        let is_listening = connection.pubsub.is_active();
+        let has_space = !is_blocked || self.wire.buffered_len() < BLOCKED_INPUT_MAX;
+        let reads = connection.out.len() < OUTPUT_HIGH_WATER && has_space;
+        let writes = !connection.out.is_empty();
+        let may_push = connection.may_push();
+        let may_invalidate = connection.out.len() < OUTPUT_HIGH_WATER;
+        let idle = config.timeout_idle;
+        let stall = config.timeout_write;
+        let may_idle = idle.is_zero() || is_blocked || is_listening || connection.monitor.is_some();
+        let idle_deadline = if may_idle { None } else { self.wire.last_read.checked_add(idle) };
+        let stall_deadline = if is_listening { None } else { self.wire.stall_deadline(stall) };
+        let confirm_deadline = self.pending_pop.as_ref().and_then(PendingPop::deadline);
+        let ready = tokio::select! {
+            biased;
+            () = connection.handle.killed() => return Err(CloseReason::Killed),
+            ready = self.wire.ready(reads, writes) => ready?,
+            Ok(()) = self.users.changed() => {
+                self.refresh_user();
+                return Ok(());
+            }
+            error = connection.pubsub.overflowed(), if !may_push => return Err(error.into()),
+            delivery = connection.pubsub.receive(), if may_push => {
+                self.connection.push(&delivery?);
+                self.push_pending()?;
+                return self.write().await;
+            }
+            () = invalidated(connection.tracking.as_deref(), &connection.handle.invalidations), if may_invalidate => {
+                self.push_invalidations()?;
+                self.write().await?;
+                self.connection.redirect_invalidations();
+                return Ok(());
+            }
+            line = next_line(connection.monitor.as_ref()), if may_push => {
+                self.connection.push_lines(&line);
+                return self.write().await;
+            }
+            () = until(confirm_deadline) => return self.confirm_pop(),
+            () = until(self.wire.shrink_at) => {
+                self.wire.shrink(&mut self.connection.out);
+                return Ok(());
+            }
+            () = until(idle_deadline) => return Err(CloseReason::Idle(idle)),
+            () = until(stall_deadline) => return Err(CloseReason::Stalled(stall)),
+        };
+        if writes && ready.is_writable() {
+            self.write().await?;
+        }
+        if reads && ready.is_readable() {
+            self.read_in_turn().await?;
+        }
+        Ok(())
+    }
+
+    /// Reads once, after the connections whose input arrived earlier have run theirs.
+    ///
+    /// Cancel safety: safe.
+    async fn read_in_turn(&mut self) -> Result<(), CloseReason> {
+        if !self.connection.shared.is_parallel {
+            self.wire.turn.wait().await;
+        }
+        // Start a fresh time slice. If the old one ran out before the first command, this task
+        // would yield, and later requests of other connections would overtake that command.
+        if self.wire.turn.has_rested() {
+            self.connection.budget = TimeSlice::default();
+        }
+        let count = self.wire.read()?;
+        self.connection.shared.stats.count_read(count);
+        let last_seen = self.wire.last_read;
+        let last_command = self.last_command;
+        self.connection.handle.update(|info| {
+            info.last_seen = last_seen;
+            info.last_command = last_command;
+        });
+        self.connection.budget.spend_bytes(count).await;
+        Ok(())
+    }
+
+    /// Waits until the subscriptions are confirmed, or more input has been read. Returns `true` in
+    /// the second case.
+    ///
+    /// A confirmation can take a round trip to other nodes. If the connection did not read
+    /// meanwhile, its next `SUBSCRIBE` would miss what other connections publish in that time.
+    pub(super) async fn read_while_subscribing(&mut self) -> Result<bool, CloseReason> {
+        let has_input = tokio::select! {
+            biased;
+            () = self.connection.confirm_subscriptions() => false,
+            ready = self.wire.ready(true, false) => ready.map(|_| true)?,
+        };
+        if has_input {
+            self.write().await?;
+            self.read_in_turn().await?;
+        }
+        Ok(has_input)
+    }
+}
+
+async fn next_line(monitor: Option<&Monitor>) -> Arc<str> {
+    match monitor {
+        Some(monitor) => monitor.next().await,
+        None => std::future::pending().await,
+    }
+}

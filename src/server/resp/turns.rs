@@ -1,0 +1,163 @@
+//! Lets connections run their requests in the order in which those arrived.
+//!
+//! The kernel reports readable sockets in that order, but Tokio runs the task that it woke last
+//! first. So each connection takes a ticket when its socket is reported, and waits for the lower
+//! tickets. Without this, a `PUBLISH` overtakes an earlier `SUBSCRIBE` of another connection.
+//!
+//! Invariant: a connection gives its ticket up whenever it waits for anything but its turn, so a
+//! slow command or client never holds up the others.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+
+use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
+
+use super::socket::Socket;
+use crate::base::ordered::OrdMap;
+
+/// The tickets of one port.
+#[derive(Debug, Default)]
+pub(super) struct Turns(Mutex<Tickets>);
+
+#[derive(Debug, Default)]
+struct Tickets {
+    next: u64,
+    /// The tickets in use, each with the waker of a task that waits for its turn.
+    held: OrdMap<u64, Option<Waker>>,
+}
+
+impl Turns {
+    fn issue(&self) -> u64 {
+        let mut tickets = self.0.lock();
+        let ticket = tickets.next;
+        tickets.next += 1;
+        tickets.held.insert(ticket, None);
+        ticket
+    }
+
+    /// Returns `true` if no lower ticket is held. Otherwise `waker` is woken once that is so.
+    fn is_first(&self, ticket: u64, waker: Option<&Waker>) -> bool {
+        let mut tickets = self.0.lock();
+        let is_first = tickets.held.keys().next() == Some(&ticket);
+        if !is_first {
+            tickets.held.insert(ticket, waker.cloned());
+        }
+        is_first
+    }
+
+    fn release(&self, ticket: u64) {
+        let mut tickets = self.0.lock();
+        tickets.held.remove(&ticket);
+        let next = tickets.held.values_mut().next().and_then(Option::take);
+        drop(tickets);
+        if let Some(waker) = next {
+            waker.wake();
+        }
+    }
+}
+
+/// One connection's place among the [`Turns`]. As a waker, it takes a ticket and wakes the task.
+#[derive(Debug)]
+pub(super) struct Turn {
+    turns: Arc<Turns>,
+    ticket: Mutex<Option<u64>>,
+    task: AtomicWaker,
+    /// Whether the socket will wake this turn when input arrives.
+    is_watching: AtomicBool,
+    /// Whether the current poll of the task has ended in [`Turn::wait`].
+    is_waiting: AtomicBool,
+    /// Whether the task has been suspended since the last [`Turn::has_rested`].
+    has_rested: AtomicBool,
+}
+
+impl Turn {
+    pub(super) fn new(turns: Arc<Turns>) -> Arc<Self> {
+        Arc::new(Self {
+            turns,
+            ticket: Mutex::new(None),
+            task: AtomicWaker::new(),
+            is_watching: AtomicBool::new(false),
+            is_waiting: AtomicBool::new(false),
+            has_rested: AtomicBool::new(false),
+        })
+    }
+
+    /// Runs the connection's whole task, and releases its ticket each time that it is suspended.
+    pub(super) async fn drive<T>(&self, mut task: Pin<&mut impl Future<Output = T>>) -> T {
+        poll_fn(|context| {
+            self.task.register(context.waker());
+            let poll = task.as_mut().poll(context);
+            self.has_rested.store(true, Ordering::Relaxed);
+            if !self.is_waiting.swap(false, Ordering::Relaxed) || poll.is_ready() {
+                self.release();
+            }
+            poll
+        })
+        .await
+    }
+
+    /// Arranges to take a ticket at the moment when `socket` is next reported as readable.
+    pub(super) fn watch(self: &Arc<Self>, socket: &Socket) {
+        if !self.is_watching.swap(true, Ordering::Relaxed) {
+            let waker = Waker::from(Arc::clone(self));
+            if socket.poll_readable(&mut Context::from_waker(&waker)).is_ready() {
+                self.is_watching.store(false, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Waits until the connections whose input arrived earlier have run it.
+    ///
+    /// Cancel safety: safe.
+    pub(super) async fn wait(&self) {
+        let mut has_yielded = false;
+        poll_fn(|context| {
+            if self.turns.is_first(self.take_ticket(), has_yielded.then(|| context.waker())) {
+                return Poll::Ready(());
+            }
+            self.is_waiting.store(true, Ordering::Relaxed);
+            // Yield once, to go to the back of Tokio's run queue. A wake by the previous connection
+            // would run this one ahead of a task which that connection has spawned, such as its
+            // blocking command.
+            if !std::mem::replace(&mut has_yielded, true) {
+                context.waker().wake_by_ref();
+            }
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Returns `true` if other tasks could run since the last call.
+    pub(super) fn has_rested(&self) -> bool {
+        self.has_rested.swap(false, Ordering::Relaxed)
+    }
+
+    fn take_ticket(&self) -> u64 {
+        *self.ticket.lock().get_or_insert_with(|| self.turns.issue())
+    }
+
+    fn release(&self) {
+        let ticket = self.ticket.lock().take();
+        if let Some(ticket) = ticket {
+            self.turns.release(ticket);
+        }
+    }
+}
+
+impl Wake for Turn {
+    fn wake(self: Arc<Self>) {
+        self.is_watching.store(false, Ordering::Relaxed);
+        self.take_ticket();
+        self.task.wake();
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.release();
+    }
+}
