@@ -1,6 +1,6 @@
 //! The node's calls about the fleet: peers' traits and distances, bootstrap, and splits.
 //!
-//! Delegates the work to `survival`. Invariant: only bootstrap and probes wait.
+//! Delegates the work to `recovery`. Invariant: only bootstrap and probes wait.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;

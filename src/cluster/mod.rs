@@ -49,9 +49,9 @@ use self::light::shared::Light;
 pub(crate) use self::recovery::census::DiscoveryState;
 pub(crate) use self::recovery::decision::decide_alone;
 pub use self::recovery::formation::{Candidate, Expect};
-pub(crate) use self::recovery::manual_recovery::{KeptState, Recovery, RecoveryMode};
+pub(crate) use self::recovery::manual_recovery::{KeptState, RecoveryMode, RecoveryReport};
 pub use self::recovery::manual_recovery::{Recovered, Refusal};
-use self::recovery::shared::Survival;
+use self::recovery::shared::Recovery;
 pub(crate) use self::recovery::split::DivergedState;
 use self::recovery::{formation, manual_recovery, split};
 pub use self::status::{Role, Status};
@@ -163,7 +163,7 @@ pub struct Parts {
 /// Consensus on this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Consensus {
-    shared: Arc<Survival>,
+    shared: Arc<Recovery>,
     submissions: mpsc::Sender<Submission>,
     light: Arc<Light>,
     /// Background tasks, aborted on `stop` or when the last clone is dropped.
@@ -298,7 +298,7 @@ impl Consensus {
             last_renewal: Mutex::new(Instant::now()),
             submission_max,
         };
-        let shared = Arc::new(Survival::new(Arc::new(Voters::new(Arc::new(requests)))));
+        let shared = Arc::new(Recovery::new(Arc::new(Voters::new(Arc::new(requests)))));
         let light = Arc::new(Light::new(Arc::clone(&shared), reads));
         // A node that may be light asks for its role before it joins gossip.
         light::roles::stand_by(&light);
@@ -472,7 +472,7 @@ impl Consensus {
     /// Calls [`Self::hand_over`], then ends the session.
     pub async fn leave(&self) {
         leave::leave(&self.shared.voters).await;
-        Box::pin(self.shared.vault.leave()).await;
+        Box::pin(self.shared.store.leave()).await;
     }
 
     /// Restarts the cluster from this node's state, as the only voter of the next epoch.
@@ -487,7 +487,7 @@ impl Consensus {
     }
 
     /// Like [`Self::recover`], and describes the state that the cluster continues from.
-    pub(crate) async fn recover_with(&self, mode: RecoveryMode) -> Result<Recovery, Refusal> {
+    pub(crate) async fn recover_with(&self, mode: RecoveryMode) -> Result<RecoveryReport, Refusal> {
         if let Some(leader) = self.shared.replica.light_leader() {
             return Err(Refusal::Led { leader: format!("node {leader}") });
         }

@@ -18,7 +18,7 @@ use crate::cluster::light::shared::Light;
 use crate::cluster::light::{gateway, leader, route};
 use crate::cluster::recovery::formation::may_enter;
 use crate::cluster::recovery::manual_recovery::RecoveryMode::{self, DryRun, Execute};
-use crate::cluster::recovery::shared::Survival;
+use crate::cluster::recovery::shared::Recovery;
 use crate::cluster::recovery::{manual_recovery, reform, resume, split, survey};
 use crate::cluster::users;
 use crate::net::transport::{Class, Inbound, serve_calls};
@@ -35,7 +35,7 @@ const CALLS_MAX: usize = 256;
 const APPENDS_MAX: usize = 64;
 
 pub(super) async fn serve(light: Arc<Light>, inbound: Inbound) {
-    let shared = Arc::clone(&light.survival);
+    let shared = Arc::clone(&light.recovery);
     let formation = inbound.purpose.formation;
     if inbound.is_calls {
         let serving = serve_calls(inbound, CALLS_MAX, move |_, request| {
@@ -94,7 +94,7 @@ pub(super) async fn serve(light: Arc<Light>, inbound: Inbound) {
 ///
 /// A node that awaits a snapshot refuses them too. It may have erased its log and its vote, and
 /// could otherwise vote twice in a term, or for a candidate that lacks committed entries.
-fn accepts_raft(shared: &Survival) -> bool {
+fn accepts_raft(shared: &Recovery) -> bool {
     shared.replica.state.awaited_snapshot().is_none()
         && !shared.replica.state.is_light()
         && (shared.replica.local.policy.may_vote || shared.replica.votes())
@@ -110,12 +110,12 @@ async fn answer_bytes(light: &Light, formation: FormationId, request: &[u8]) -> 
 }
 
 async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
-    let shared = &light.survival;
+    let shared = &light.recovery;
     let is_for_all =
         matches!(call, Call::Describe { .. } | Call::Probe { .. } | Call::Applied { .. });
     match call {
         Call::Lookup(lookup) => Answer::Directed(Box::new(light.answer_lookup(lookup))),
-        Call::Pledge { tenure, waived } => Answer::Pledged(shared.vault.pledge(tenure, waived)),
+        Call::Pledge { tenure, waived } => Answer::Pledged(shared.store.pledge(tenure, waived)),
         _ if !is_for_all && !shared.replica.state.is_following() => refusal("is a light node"),
         Call::Promise { .. } | Call::Bootstrap { .. } if shared.has_left_state() => {
             refusal("has a state")
@@ -158,7 +158,7 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
             shared.observers.contact.set_quorum_lost(vote, is_lost);
             Answer::Done
         }
-        Call::Permit(request) => shared.vault.answer_permit(*request),
+        Call::Permit(request) => shared.store.answer_permit(*request),
         Call::Survey => survey::survey(shared, None),
         Call::Yield { to, next } => survey::survey(shared, Some((to, next))),
         Call::ReadIndex { node, vote } | Call::Lease { node, vote } => {
@@ -180,7 +180,7 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
     }
 }
 
-async fn recover(shared: &Arc<Survival>, mode: Option<RecoveryMode>) -> Answer {
+async fn recover(shared: &Arc<Recovery>, mode: Option<RecoveryMode>) -> Answer {
     // Spawned, so that a closed stream cannot cancel the recovery halfway.
     let recovery = manual_recovery::answer(Arc::clone(shared), mode);
     let done = shared.replica.task("manual recovery").spawn(recovery).await;
@@ -188,7 +188,7 @@ async fn recover(shared: &Arc<Survival>, mode: Option<RecoveryMode>) -> Answer {
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "`answer` passes only the calls of Raft")]
-async fn answer_raft(shared: &Survival, call: Call) -> Answer {
+async fn answer_raft(shared: &Recovery, call: Call) -> Answer {
     if shared.replica.yield_promise.is_active() {
         return refusal("promised to follow another formation");
     }
@@ -237,7 +237,7 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
 /// A [`COMMIT_NEXT`] frame says that this node and the leader are a majority for the next request.
 /// This node then commits those entries itself, which saves its clients a round trip.
 async fn serve_append(
-    shared: &Arc<Survival>,
+    shared: &Arc<Recovery>,
     inbound: Inbound,
 ) -> Result<(), crate::net::transport::Error> {
     let Inbound { mut sender, receiver, .. } = inbound;
@@ -284,7 +284,7 @@ async fn serve_append(
 }
 
 async fn serve_snapshot(
-    shared: &Arc<Survival>,
+    shared: &Arc<Recovery>,
     inbound: Inbound,
 ) -> Result<(), crate::net::transport::Error> {
     let Inbound { mut sender, mut receiver, .. } = inbound;

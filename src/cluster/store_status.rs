@@ -1,4 +1,4 @@
-//! The calls about the fleet's store for the node and the operator's commands; see `vault`.
+//! The calls about the fleet's store for the node and the operator's commands; see `store`.
 
 use std::sync::Arc;
 
@@ -27,28 +27,28 @@ pub(crate) struct StoreStatus {
 impl Consensus {
     /// Passes on the store of this node's setting, and the means to open one that the state names.
     pub(crate) fn set_store(&self, access: StoreAccess, remote: Option<Arc<Remote>>) {
-        self.shared.vault.configure(access, remote);
+        self.shared.store.configure(access, remote);
     }
 
     pub(crate) fn store_problem(&self) -> Option<String> {
-        self.shared.vault.problem()
+        self.shared.store.problem()
     }
 
     /// Returns the report of a take that the node has yet to pick up, so that it never serves
     /// without listing it. Always `None` without a store.
     pub(crate) fn store_warning(&self) -> Option<String> {
-        self.shared.vault.address()?;
+        self.shared.store.address()?;
         self.shared.census.warning.lock().clone()
     }
 
     /// Returns `None` without a store.
     pub(crate) fn store_status(&self) -> Option<StoreStatus> {
-        let vault = &self.shared.vault;
-        let address = vault.address()?;
-        let counters = vault.counters();
+        let store = &self.shared.store;
+        let address = store.address()?;
+        let counters = store.counters();
         Some(StoreStatus {
             address,
-            copy_age_ms: vault.copy_age().and_then(|age| age.as_millis().try_into().ok()),
+            copy_age_ms: store.copy_age().and_then(|age| age.as_millis().try_into().ok()),
             reads: counters.gets,
             writes: counters.puts,
             lists: counters.lists,

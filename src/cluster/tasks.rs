@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use super::features;
 use super::light::shared::Light;
 use super::light::{attach, gateway, roles, route};
-use super::recovery::shared::Survival;
+use super::recovery::shared::Recovery;
 use super::recovery::{census, deaths, moved_nodes, proof, recovery, retiming, take};
 use super::voters::{copies, manager};
 use crate::base::task::Owner;
@@ -82,8 +82,8 @@ pub(super) fn start(
     inboxes: Inboxes,
     ended: &watch::Sender<Option<&'static str>>,
 ) -> JoinSet<()> {
-    let shared = &light.survival;
-    let Survival { replica, observers, requests, voters, .. } = &**shared;
+    let shared = &light.recovery;
+    let Recovery { replica, observers, requests, voters, .. } = &**shared;
     let owner = replica.links.transport.task_owner();
     let guard = |task| ExitGuard { task, owner: owner.clone(), ended: ended.clone() };
     let mut tasks = JoinSet::new();
@@ -128,7 +128,7 @@ pub(super) fn start(
 }
 
 pub(super) async fn failed(
-    shared: &Survival,
+    shared: &Recovery,
     ended: &watch::Sender<Option<&'static str>>,
 ) -> Error {
     let mut phases = shared.replica.engines.phase.subscribe();
@@ -170,6 +170,6 @@ pub(super) async fn failed(
     }
 }
 
-fn root_cause(shared: &Survival, error: Error) -> Error {
+fn root_cause(shared: &Recovery, error: Error) -> Error {
     disk_error(&shared.replica.log, &shared.replica.snapshots).unwrap_or(error)
 }

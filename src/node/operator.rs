@@ -19,7 +19,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 use super::Node;
-use crate::cluster::{KeptState, Recovery, RecoveryMode};
+use crate::cluster::{KeptState, RecoveryMode, RecoveryReport};
 use crate::net::tunnel::{ByteStream, Listener};
 
 /// The byte-stream service that every node listens on.
@@ -83,8 +83,8 @@ enum Body {
 /// Returns the JSON reply to a recovery, for `POST /recover` and the cluster port.
 ///
 /// `keys` is null if a node of an earlier release has recovered. A dry run has no `epoch`.
-pub(crate) fn recovery_json(recovery: &Recovery) -> Value {
-    let Recovery { before, formation, last, voters, address, state } = recovery;
+pub(crate) fn recovery_json(recovery: &RecoveryReport) -> Value {
+    let RecoveryReport { before, formation, last, voters, address, state } = recovery;
     let (keys, age, missing) = match *state {
         KeptState::Copy { keys, age, missing } => (Some(keys), Some(age.as_secs()), Some(missing)),
         KeptState::Nothing => (Some(0), None, None),

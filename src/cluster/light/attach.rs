@@ -110,7 +110,7 @@ async fn read_feed(shared: &Light, formation: FormationId, offer: Offer) -> Resu
             if is_first {
                 tracing::info!(gateway = %gateway.address, "attached to a gateway");
                 if before.is_some() && before != formation {
-                    shared.survival.splits.mark_left(before);
+                    shared.recovery.splits.mark_left(before);
                 }
                 uplink.referrals.send_replace(Vec::new());
                 uplink.set_attachment(Some(Attachment {
@@ -163,7 +163,7 @@ fn is_silent(shared: &Light, gateway: Peer) -> bool {
     let session_timeout = replica.timing().session_timeout;
     let limit = replica.stretched(session_timeout / 5 * intervals).min(session_timeout);
     replica.uplink.silence() > limit.max(round_trip * 3)
-        || gateway.id.is_some_and(|id| shared.survival.dead.borrow().contains(&id))
+        || gateway.id.is_some_and(|id| shared.recovery.dead.borrow().contains(&id))
 }
 
 /// Returns `true` if the gateway is silent, asks this node to move, or has long had no leader.
@@ -181,7 +181,7 @@ fn is_unfit(shared: &Light, gateway: Peer) -> bool {
 async fn wait_until_unfit(shared: &Light, gateway: Peer, wanted: bool) {
     let replica = &shared.replica;
     let mut changes = replica.uplink.changed.subscribe();
-    let mut dead = shared.survival.dead.subscribe();
+    let mut dead = shared.recovery.dead.subscribe();
     while is_unfit(shared, gateway) != wanted {
         tokio::select! {
             biased;
@@ -281,7 +281,7 @@ fn candidates(shared: &Light) -> Vec<Peer> {
     if replica.links.is_formation(replica.state.mirror.lock().history.formation) {
         all.extend(roster.replicas.borrow().values().map(|it| (it.node, it.placement.clone())));
     }
-    all.retain(|node, _| *node != replica.node && !shared.survival.dead.borrow().contains(node));
+    all.retain(|node, _| *node != replica.node && !shared.recovery.dead.borrow().contains(node));
     let own = &replica.placement;
     let previous = *replica.uplink.gateway.borrow();
     let mut peers: Vec<_> = all

@@ -87,13 +87,13 @@ pub(crate) async fn serve(shared: &Light, inbound: Inbound) -> Result<(), Error>
 /// it is accepted even without a leader or during a leave.
 fn accepts(shared: &Light, is_urgent: bool) -> bool {
     let replica = &shared.replica;
-    let survival = &shared.survival;
+    let recovery = &shared.recovery;
     let can_serve = replica.is_member()
         && matches!(*replica.engines.phase.borrow(), Phase::Running(_))
         && replica.state.role.get() == LocalRole::Replica
         && replica.state.level() >= Level::V0_4;
     can_serve
-        && (is_urgent || survival.is_current() && survival.has_leader() && !shared.is_closing())
+        && (is_urgent || recovery.is_current() && recovery.has_leader() && !shared.is_closing())
 }
 
 /// Registers a feed, and queues the state of the node's session as its first message.
@@ -208,8 +208,8 @@ async fn answer(shared: &Light, feed: &Feed, question: Question) -> Option<Bytes
 /// Sends the gateway's status to all light nodes, if it has changed.
 fn publish_status(shared: &Light) {
     let replica = &shared.replica;
-    let survival = &shared.survival;
-    let leader = survival.observers.leader().filter(|_| survival.has_leader()).map(|(id, _)| id);
+    let recovery = &shared.recovery;
+    let leader = recovery.observers.leader().filter(|_| recovery.has_leader()).map(|(id, _)| id);
     let has_route = leader.is_some() && shared.route.borrow().is_some();
     let status = GatewayStatus {
         leader,
@@ -217,7 +217,7 @@ fn publish_status(shared: &Light) {
         has_route,
         is_closing: shared.is_closing(),
         is_far: leader.is_some_and(|id| replica.links.peers.is_far(id)),
-        halted: survival.halt_reason(),
+        halted: recovery.halt_reason(),
         offset: replica.state.with(|keyspace| keyspace.offset()),
     };
     // Held to the end, so that an older status cannot overtake a newer one.

@@ -36,17 +36,17 @@ pub(super) async fn call(shared: &Light, call: Call, max_wait: Duration) -> Opti
 /// Answers the calls that reach the leader both directly and through a gateway.
 #[expect(clippy::wildcard_enum_match_arm, reason = "light nodes make no other calls")]
 pub(crate) async fn answer(shared: &Light, call: Call) -> Answer {
-    let Light { requests, survival, .. } = shared;
+    let Light { requests, recovery, .. } = shared;
     match call {
         Call::Light(call) => answer_light(shared, call).await,
         Call::Open { nonce, node, placement } => {
             requests.open_session(nonce, node, placement, SessionRole::Pinned).await
         }
         Call::Leave { node, session, is_end } => {
-            leave::handle_leave(&survival.voters, node, session, is_end).await
+            leave::handle_leave(&recovery.voters, node, session, is_end).await
         }
         Call::Dead { session, is_durable } => {
-            deaths::handle_report(survival, session, is_durable).await
+            deaths::handle_report(recovery, session, is_durable).await
         }
         Call::Raise { level } => review::raise(requests, level).await,
         Call::Renew { session } => requests.renew_session(session),

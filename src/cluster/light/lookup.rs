@@ -36,14 +36,14 @@ impl Light {
             && !replica.links.formation().is_some()
             && replica.state.awaited_snapshot().is_none()
             && replica.log.vote().is_none_or(|vote| vote.leader_id.term == 0)
-            && self.survival.promises.all().is_empty()
-            && self.survival.census.wait() != Some(Wait::Take)
+            && self.recovery.promises.all().is_empty()
+            && self.recovery.census.wait() != Some(Wait::Take)
     }
 
     /// Returns the records of earlier states on this node and its machine.
     fn records(&self) -> Vec<Record> {
-        let mut records = self.survival.machine_records();
-        records.extend(self.replica.light_trace().into_iter().chain(self.survival.log_record()));
+        let mut records = self.recovery.machine_records();
+        records.extend(self.replica.light_trace().into_iter().chain(self.recovery.log_record()));
         records
     }
 
@@ -69,9 +69,9 @@ impl Light {
     /// Tells the asking node whether to join gossip, attach to a gateway, or wait.
     pub(crate) fn answer_lookup(&self, lookup: Lookup) -> Directions {
         let replica = &self.replica;
-        let survival = &self.survival;
+        let recovery = &self.recovery;
         let has_leader =
-            replica.light_leader().is_some() || survival.has_leader() && survival.is_current();
+            replica.light_leader().is_some() || recovery.has_leader() && recovery.is_current();
         let is_following = replica.state.is_following();
         let level = replica.state.level();
         let gateways = replica
@@ -100,7 +100,7 @@ impl Light {
             is_following,
             knows_state: has_leader || !self.records().is_empty(),
             cluster: has_leader.then(|| (replica.links.history(), level)),
-            left: survival.splits.last_left(),
+            left: recovery.splits.last_left(),
             gateways,
             demand: demand.unwrap_or_else(|| Some(self.requests.demand())).unwrap_or_default(),
         }
@@ -114,8 +114,8 @@ impl Light {
     /// of them.
     fn admit(&self, lookup: Lookup, has_leader: bool) -> bool {
         let replica = &self.replica;
-        let survival = &self.survival;
-        let living = survival.living.lock().clone();
+        let recovery = &self.recovery;
+        let living = recovery.living.lock().clone();
         let is_living =
             |node: NodeId| node == replica.node || living.iter().any(|it| it.node == node);
         let mut admitted = self.admitted.lock();
@@ -137,7 +137,7 @@ impl Light {
             let present = living.iter().map(|it| &it.placement).chain([&replica.placement]);
             let is_covered =
                 present.chain(admitted.values().map(|(it, _)| &it.placement)).any(is_there);
-            let gossiped = survival.census.discovery.borrow().stored.values().copied().max();
+            let gossiped = recovery.census.discovery.borrow().stored.values().copied().max();
             let indexes = records.iter().map(|it| it.position.index).chain(gossiped);
             let known = indexes.chain(admitted.values().map(|(it, _)| it.index)).max();
             // The node is needed if it is the first from a machine that may have a copy, knows of a
@@ -217,7 +217,7 @@ impl Light {
     pub(crate) fn is_covered_by(&self, history: &History) -> bool {
         let is_covered =
             |it: &Record| it.formation() == history.formation || history.replaces(&it.history);
-        self.survival.machine_records().iter().all(is_covered)
+        self.recovery.machine_records().iter().all(is_covered)
     }
 
     /// Returns `true` if a light node without a leader may attach to a cluster that has one.

@@ -77,7 +77,7 @@ async fn step(shared: &Light, is_settled: bool) {
     let wanted = match local {
         _ if shared.is_leaving() => return,
         LocalRole::Light | LocalRole::Following if has_leader => role_of_light_node(shared, role),
-        LocalRole::Replica if shared.survival.has_leader() => {
+        LocalRole::Replica if shared.recovery.has_leader() => {
             role_of_replica(shared, role, is_settled)
         }
         LocalRole::Light | LocalRole::Following | LocalRole::Replica | LocalRole::Closing => return,
@@ -147,7 +147,7 @@ fn role_of_replica(shared: &Light, recorded: SessionRole, is_settled: bool) -> S
     let is_in_group = || replica.membership().get_node(&replica.node).is_some();
     let is_large = replica.state.roster.len() > replica.local.policy.copy.small_fleet();
     if replica.copy.is_needed()
-        || shared.survival.splits.is_merging()
+        || shared.recovery.splits.is_merging()
         || serves_region()
         || !recorded.has_copy() && is_in_group()
     {
@@ -203,7 +203,7 @@ pub(crate) async fn prepare_recovery(shared: &Light) -> Result<(), String> {
     let _wish = shared.replica.copy.wish();
     follow(shared);
     let settled = async {
-        while !shared.survival.census.discovery.borrow().is_settled && !shared.survival.has_leader()
+        while !shared.recovery.census.discovery.borrow().is_settled && !shared.recovery.has_leader()
         {
             sleep(timeouts::IDLE_INTERVAL).await;
         }
@@ -217,7 +217,7 @@ pub(crate) async fn prepare_recovery(shared: &Light) -> Result<(), String> {
 pub(crate) fn stand_by(shared: &Light) -> bool {
     let replica = &shared.replica;
     let Some(_empty) = replica.lock_if_empty() else { return false };
-    let Ok(_no_founder) = shared.survival.promises.founder_lock.try_lock() else { return false };
+    let Ok(_no_founder) = shared.recovery.promises.founder_lock.try_lock() else { return false };
     let _mirror = replica.state.mirror.lock();
     if !shared.is_new() || replica.state.role.get() != LocalRole::Replica {
         return false;
@@ -226,7 +226,7 @@ pub(crate) fn stand_by(shared: &Light) -> bool {
         replica.copy.unblock();
         return false;
     }
-    shared.survival.stop_following(RoleEvent::StandsBy);
+    shared.recovery.stop_following(RoleEvent::StandsBy);
     true
 }
 
@@ -260,7 +260,7 @@ async fn switch_to_copy(shared: &Light) {
     replica.copy.unblock();
     replica.uplink.changed.send_replace(());
     if !replica.links.is_formation(before) {
-        shared.survival.splits.mark_left(before);
+        shared.recovery.splits.mark_left(before);
     }
     // The record lists the learners that have a session, and the sessions now come from the copy.
     state.record(|recorder| state.record_position(recorder));
@@ -283,7 +283,7 @@ async fn demote(shared: &Light) {
     let _are_late =
         timeout(SETTLE_TIME, feeds.open.subscribe().wait_for(|it| it.is_empty())).await.is_err();
     feeds.close_all();
-    shared.survival.voters.run_hand_over_hook().await;
+    shared.recovery.voters.run_hand_over_hook().await;
     let is_unused = async {
         while !replica.copy.block() {
             sleep(Duration::from_millis(1)).await;
@@ -296,7 +296,7 @@ async fn demote(shared: &Light) {
         .is_some_and(|(_, it)| !it.has_copy() && role_of_replica(shared, it, true) == it);
     replica.uplink.expect_leader(shared.requests.observers.leader().map(|(id, _)| id));
     let has_switched =
-        is_unused && is_due && shared.survival.has_leader() && replica.switch_to_light();
+        is_unused && is_due && shared.recovery.has_leader() && replica.switch_to_light();
     if has_switched {
         replica.uplink.changed.send_replace(());
     } else {
@@ -321,7 +321,7 @@ async fn drop_copy(shared: &Light) {
         // A later copy serves and accepts Raft messages only once it has reached this index.
         replica.with_mirror(|mirror| mirror.index = mirror.index.max(index))
     };
-    if let Err(error) = shared.survival.drop_copy(attachment.formation, release).await {
+    if let Err(error) = shared.recovery.drop_copy(attachment.formation, release).await {
         tracing::error!(%error, "cannot drop this node's copy");
     }
     if replica.state.is_following() {

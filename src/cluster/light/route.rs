@@ -34,7 +34,7 @@ pub(crate) async fn run(shared: Arc<Light>) {
     let mut backoff = BACKOFF_MIN;
     while feeds.wait_for(|open| !open.is_empty()).await.is_ok() {
         let purpose = replica.links.purpose(Class::Forward);
-        let Some((leader, placement)) = observers.leader().filter(|_| shared.survival.has_leader())
+        let Some((leader, placement)) = observers.leader().filter(|_| shared.recovery.has_leader())
         else {
             sleep(BACKOFF_MIN).await;
             continue;
@@ -75,7 +75,7 @@ pub(crate) async fn run(shared: Arc<Light>) {
 async fn leader_lost(shared: &Light, leader: NodeId) {
     let observers = &shared.requests.observers;
     let mut metrics = shared.replica.raft().server_metrics();
-    while shared.survival.has_leader() && observers.leader().is_some_and(|(id, _)| id == leader) {
+    while shared.recovery.has_leader() && observers.leader().is_some_and(|(id, _)| id == leader) {
         tokio::select! {
             biased;
             changed = metrics.changed() => if changed.is_err() { return },

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::base::ids::{FormationId, NodeId};
 use crate::base::ordered::OrdMap;
-use crate::cluster::recovery::shared::Survival;
+use crate::cluster::recovery::shared::Recovery;
 use crate::raft::replica::copy::CopyMode;
 use crate::raft::replica::feed_wire::{Figures, GatewayStatus};
 use crate::raft::replica::role::LocalRole;
@@ -31,7 +31,7 @@ pub(crate) type QueryHandler = Arc<dyn Fn(Bytes) -> BoxFuture<'static, Bytes> + 
 pub(crate) struct Light {
     pub(crate) replica: Arc<Replica>,
     pub(crate) requests: Arc<Requests>,
-    pub(crate) survival: Arc<Survival>,
+    pub(crate) recovery: Arc<Recovery>,
     pub(crate) reads: mpsc::Sender<PendingRead>,
     pub(crate) handler: OnceLock<QueryHandler>,
     /// The stream on which this gateway passes writes to the leader.
@@ -46,13 +46,13 @@ pub(crate) struct Light {
 }
 
 impl Light {
-    pub(crate) fn new(survival: Arc<Survival>, reads: mpsc::Sender<PendingRead>) -> Self {
-        let replica = Arc::clone(&survival.replica);
-        let requests = Arc::clone(&survival.requests);
+    pub(crate) fn new(recovery: Arc<Recovery>, reads: mpsc::Sender<PendingRead>) -> Self {
+        let replica = Arc::clone(&recovery.replica);
+        let requests = Arc::clone(&recovery.requests);
         Self {
             replica,
             requests,
-            survival,
+            recovery,
             reads,
             handler: Default::default(),
             route: Default::default(),
@@ -74,15 +74,15 @@ impl Light {
     }
 
     pub(super) fn is_leaving(&self) -> bool {
-        self.survival.voters.tracker.lock().leavers.contains_key(&self.replica.node)
+        self.recovery.voters.tracker.lock().leavers.contains_key(&self.replica.node)
     }
 
     /// Returns `true` if this replica's light nodes should move, and have somewhere to go.
     pub(super) fn is_closing(&self) -> bool {
         let copy = &self.replica.copy;
         self.replica.state.role.get() == LocalRole::Closing
-            || self.is_leaving() && self.survival.voters.has_other_gateway(true)
+            || self.is_leaving() && self.recovery.voters.has_other_gateway(true)
             || copy.is_draining.load(Ordering::SeqCst)
-                && self.survival.voters.has_other_gateway(false)
+                && self.recovery.voters.has_other_gateway(false)
     }
 }

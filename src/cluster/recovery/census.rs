@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::decision::{Peer, Verdict, View, Wait, decide};
 use super::destination::Destination;
 use super::formation::Candidate;
-use super::shared::Survival;
+use super::shared::Recovery;
 use super::take::Attempt;
 use super::{proof, resume, split};
 use crate::base::ids::{FormationId, NodeId};
@@ -56,7 +56,7 @@ pub(crate) struct DiscoveryState {
 #[derive(Debug, Default)]
 pub(crate) struct Census {
     pub(crate) discovery: watch::Sender<DiscoveryState>,
-    /// Wakes the node's search for a cluster, which sleeps while [`Survival::is_at_rest`].
+    /// Wakes the node's search for a cluster, which sleeps while [`Recovery::is_at_rest`].
     pub(crate) disturbed: Notify,
     /// The last verdict, and when it was first reached.
     verdict: Mutex<Option<(Verdict, Instant)>>,
@@ -122,7 +122,7 @@ impl Census {
 }
 
 /// Probes, decides and acts in rounds, until the node is dropped.
-pub(crate) async fn run(shared: Arc<Survival>) {
+pub(crate) async fn run(shared: Arc<Recovery>) {
     loop {
         let is_member = shared.replica.is_member();
         beat::next(if is_member { timeouts::IDLE_INTERVAL } else { timeouts::POLL_INTERVAL }).await;
@@ -168,7 +168,7 @@ pub(crate) async fn run(shared: Arc<Survival>) {
 ///
 /// A node with a leader asks only nodes that may belong to a competing cluster. An empty list still
 /// leads to a verdict, which is how a first start reaches `Verdict::Bootstrap`.
-fn targets(shared: &Survival) -> Option<Vec<Candidate>> {
+fn targets(shared: &Recovery) -> Option<Vec<Candidate>> {
     let replica = &shared.replica;
     let has_leader = shared.has_leader();
     let history = replica.links.history();
@@ -203,14 +203,14 @@ fn targets(shared: &Survival) -> Option<Vec<Candidate>> {
         return (leaderless >= replica.stretched(delay)).then(living);
     }
     let is_remembered = replica.state.awaited_snapshot().is_some()
-        || shared.vault.address().is_some()
+        || shared.store.address().is_some()
         || !shared.machine_records().is_empty()
         || !shared.census.discovery.borrow().stored.is_empty();
     Some(if is_remembered { living() } else { Vec::new() })
 }
 
 /// Probes `targets` and builds the input of `decide`.
-pub(crate) async fn gather(shared: &Survival, targets: &[Candidate]) -> View {
+pub(crate) async fn gather(shared: &Recovery, targets: &[Candidate]) -> View {
     let replica = &shared.replica;
     let suspects = proof::suspects(shared);
     let ask = async |other: &Candidate| {
@@ -238,7 +238,7 @@ pub(crate) async fn gather(shared: &Survival, targets: &[Candidate]) -> View {
     let may_force = !reports().any(|it| it.is_light)
         || reports().flat_map(|it| &it.records).any(Record::has_state);
     // Before an empty start, a light node waits for the observers too. Its trace omits them.
-    let may_begin_empty = local.report.is_light && !may_force && shared.vault.setting().is_none();
+    let may_begin_empty = local.report.is_light && !may_force && shared.store.setting().is_none();
     let late = targets.iter().filter(is_late).map(|it| it.placement.clone()).collect();
     View {
         local,
@@ -259,7 +259,7 @@ pub(crate) async fn gather(shared: &Survival, targets: &[Candidate]) -> View {
     }
 }
 
-impl Survival {
+impl Recovery {
     /// Returns `true` if this node is in an established cluster with a leader, knows of no other
     /// cluster, and has nothing to merge or report. Nothing then needs to be decided.
     pub(crate) fn is_at_rest(&self) -> bool {
@@ -274,7 +274,7 @@ impl Survival {
 
     /// Returns why this replica, and so its light nodes, should get no clients.
     pub(crate) fn halt_reason(&self) -> Option<String> {
-        let reason = self.loss.reason().or_else(|| self.vault.halt_reason());
+        let reason = self.loss.reason().or_else(|| self.store.halt_reason());
         reason.or_else(|| self.census.outranked_reason()).or_else(|| {
             // Its nodes yield one by one. Clients would see the state on some, and none on the rest.
             let yielding = (*self.census.yielding.lock())?;

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::moved_nodes;
-use super::shared::Survival;
+use super::shared::Recovery;
 use super::silence::POLL_INTERVAL;
 use crate::base::ids::{NodeId, SessionId};
 use crate::base::ordered::{OrdMap, OrdSet};
@@ -46,7 +46,7 @@ const SCAN_MAX: usize = 64;
 
 /// Handles another node's report that a session's process is dead.
 pub(crate) async fn handle_report(
-    shared: &Survival,
+    shared: &Recovery,
     session: SessionId,
     is_durable: bool,
 ) -> Answer {
@@ -64,7 +64,7 @@ pub(crate) async fn handle_report(
     Answer::Done
 }
 
-async fn end_session(shared: &Survival, session: SessionId, is_durable: bool) {
+async fn end_session(shared: &Recovery, session: SessionId, is_durable: bool) {
     let node =
         shared.replica.state.with(|keyspace| keyspace.sessions().get(&session).map(|s| s.node));
     let Some(node) = node.filter(|node| *node != shared.replica.node) else {
@@ -91,7 +91,7 @@ struct LockPoller {
 impl LockPoller {
     /// Waits until the next check is due. Polls after a file event and while a dead process still
     /// has a session (`has_dead`); otherwise waits for an event or the idle interval.
-    async fn next(&mut self, shared: &Survival, vote: Option<Vote>, has_dead: bool) {
+    async fn next(&mut self, shared: &Recovery, vote: Option<Vote>, has_dead: bool) {
         let is_following = shared.replica.state.is_following();
         if has_dead || Instant::now() < self.poll_until {
             sleep(if is_following { POLL_INTERVAL } else { FAST_POLL_WINDOW }).await;
@@ -123,7 +123,7 @@ impl LockPoller {
 }
 
 /// Waits until this node's vote changes. Never returns if the engine has stopped.
-async fn vote_changed(shared: &Survival, vote: Option<Vote>) {
+async fn vote_changed(shared: &Recovery, vote: Option<Vote>) {
     let mut metrics = shared.replica.raft().server_metrics();
     while Some(metrics.borrow_watched().vote) == vote {
         if metrics.changed().await.is_err() {
@@ -132,19 +132,19 @@ async fn vote_changed(shared: &Survival, vote: Option<Vote>) {
     }
 }
 
-fn leadership(shared: &Survival) -> (Vote, Option<NodeId>) {
+fn leadership(shared: &Recovery) -> (Vote, Option<NodeId>) {
     let metrics = shared.replica.raft().server_metrics();
     let metrics = metrics.borrow_watched();
     (metrics.vote, metrics.current_leader)
 }
 
 /// Monitors this host's locks until the node is dropped.
-pub(crate) async fn run(shared: Arc<Survival>) {
+pub(crate) async fn run(shared: Arc<Recovery>) {
     tokio::join!(end_sessions(Arc::clone(&shared)), keep_lock(&shared));
 }
 
 /// Protects this process's lock file from sweepers of temporary files.
-async fn keep_lock(shared: &Survival) {
+async fn keep_lock(shared: &Recovery) {
     let host = &shared.replica.links.host;
     let mut renewed = Instant::now();
     let mut has_warned = false;
@@ -162,7 +162,7 @@ async fn keep_lock(shared: &Survival) {
     }
 }
 
-async fn end_sessions(shared: Arc<Survival>) {
+async fn end_sessions(shared: Arc<Recovery>) {
     let locks = shared.replica.links.host.watch();
     let sessions = shared.replica.state.sessions();
     let mut poller = LockPoller {
@@ -226,13 +226,13 @@ async fn end_sessions(shared: Arc<Survival>) {
 
 /// Returns `false` if `session` may be of an earlier formation. Its id can belong to a living node
 /// in the current one.
-fn is_still_owner(shared: &Survival, node: NodeId, session: SessionId) -> bool {
+fn is_still_owner(shared: &Recovery, node: NodeId, session: SessionId) -> bool {
     let state = &shared.replica.state;
     (state.is_light() || state.awaited_snapshot().is_none()) && state.node_of(session) == Some(node)
 }
 
 /// Returns the sessions whose locks may be on this machine.
-fn nearby_sessions(shared: &Survival) -> SessionPeers {
+fn nearby_sessions(shared: &Recovery) -> SessionPeers {
     let state = &shared.replica.state;
     let host = &shared.replica.placement.host;
     let voters = shared.replica.voters();
@@ -251,7 +251,7 @@ fn nearby_sessions(shared: &Survival) -> SessionPeers {
 /// lock was held. The lock's owner was then the session's process or a later one, so its death
 /// proves that the session's process has exited.
 fn find_dead(
-    shared: &Survival,
+    shared: &Recovery,
     open: &SessionPeers,
     seen_alive: &mut OrdSet<SessionId>,
 ) -> Vec<(SessionId, NodeId, bool)> {
@@ -281,7 +281,7 @@ fn find_dead(
 /// on another host. So it counts as dead only while the vote equals `verified_vote`, the last one
 /// under which its lock was seen held.
 async fn replace_dead_leader(
-    shared: &Survival,
+    shared: &Recovery,
     dead: &[(SessionId, NodeId, bool)],
     verified_vote: Option<Vote>,
     attempt: &mut Option<(Vote, NodeId, Instant)>,
@@ -322,7 +322,7 @@ async fn replace_dead_leader(
 }
 
 /// Returns the voter with the newest log, preferring this node in a tie.
-async fn best_candidate(shared: &Survival, voters: impl Iterator<Item = NodeId>) -> NodeId {
+async fn best_candidate(shared: &Recovery, voters: impl Iterator<Item = NodeId>) -> NodeId {
     let last_of = async |voter: NodeId| {
         let peer = shared.replica.links.peer(voter, &shared.observers.placement_of(voter)?);
         let reply = shared.replica.links.call(&peer, &Call::Survey, CALL_TIMEOUT).await.ok()?;
@@ -335,7 +335,7 @@ async fn best_candidate(shared: &Survival, voters: impl Iterator<Item = NodeId>)
     best.map_or(shared.replica.node, |(_, voter)| voter)
 }
 
-async fn report_to_leader(shared: &Survival, session: SessionId, is_durable: bool) {
+async fn report_to_leader(shared: &Recovery, session: SessionId, is_durable: bool) {
     let Some(leader) = shared.requests.leader() else { return };
     // A leader on this host checks the locks itself.
     if shared.replica.links.host.evidence(leader) != Evidence::Unknown {

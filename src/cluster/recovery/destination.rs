@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::formation::Candidate;
-use super::shared::Survival;
+use super::shared::Recovery;
 use crate::base::ids::{FormationId, NodeId, Placement};
 use crate::raft::replica::record::Record;
 
@@ -47,7 +47,7 @@ impl Destination {
     }
 }
 
-impl Survival {
+impl Recovery {
     /// Returns where this node is going, if it has left a state and awaits the next one.
     pub(super) fn destination(&self) -> Option<Destination> {
         self.is_moving().then(|| self.census.destination.lock().clone())

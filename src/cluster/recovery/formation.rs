@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 
 use super::destination::Destination;
 use super::rebase::Basis;
-use super::shared::Survival;
+use super::shared::Recovery;
 use super::{reform, take};
 use crate::base::ids::{FormationId, NodeId, Placement};
 use crate::base::ordered::OrdMap;
@@ -39,7 +39,7 @@ pub struct Expect {
 
 /// Starts an empty cluster with this node as sole voter, without asking any other node. Does
 /// nothing if this node already has entries.
-pub(crate) async fn form_alone(shared: &Survival) -> Result<(), Error> {
+pub(crate) async fn form_alone(shared: &Recovery) -> Result<(), Error> {
     if shared.replica.has_entries() {
         return Ok(());
     }
@@ -50,7 +50,7 @@ pub(crate) async fn form_alone(shared: &Survival) -> Result<(), Error> {
 
 /// Enters `formation` and writes its first log entry, which makes `members` the voters.
 async fn initialize(
-    shared: &Survival,
+    shared: &Recovery,
     formation: FormationId,
     origin: Origin,
     members: BTreeMap<NodeId, Placement>,
@@ -79,7 +79,7 @@ async fn initialize(
 /// A restored cluster replaces only clusters that began before it. So it is dated after `latest`,
 /// the start of the newest known cluster in Unix milliseconds, even if the local clock is behind.
 pub(crate) async fn restore(
-    shared: &Survival,
+    shared: &Recovery,
     (index, mut keyspace): (u64, Keyspace),
     mut latest: u64,
 ) -> Result<(), Error> {
@@ -97,7 +97,7 @@ pub(crate) async fn restore(
         Error::Fatal(format!("cannot restore into the store: {error}"))
     };
     let mut store = None;
-    if let Some(remote) = shared.vault.setting() {
+    if let Some(remote) = shared.store.setting() {
         let found = take::await_lapse(remote).await.map_err(failed)?;
         latest = latest.max(found.head().map_or(0, |it| it.tenure.founded_at()));
         store = Some((remote, found));
@@ -124,7 +124,7 @@ pub(crate) async fn restore(
 
 /// Bootstraps an empty cluster with this node as sole voter, unless one of `others` refuses.
 pub(crate) async fn bootstrap(
-    shared: &Survival,
+    shared: &Recovery,
     others: &[Candidate],
     origin: Origin,
 ) -> Result<(), Error> {
@@ -137,7 +137,7 @@ pub(crate) async fn bootstrap(
     {
         return Ok(());
     }
-    if let Some(remote) = shared.vault.setting() {
+    if let Some(remote) = shared.store.setting() {
         return Box::pin(bootstrap_with_store(shared, remote, origin)).await;
     }
     let voters = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
@@ -149,7 +149,7 @@ pub(crate) async fn bootstrap(
 
 /// Begins an empty cluster by creating the store's head, which only one founder can do.
 async fn bootstrap_with_store(
-    shared: &Survival,
+    shared: &Recovery,
     remote: &Remote,
     origin: Origin,
 ) -> Result<(), Error> {
@@ -168,7 +168,7 @@ async fn bootstrap_with_store(
     if let Err(error) =
         take::store_first_state(shared, remote, &Found::Absent, &copy, &mut keyspace).await
     {
-        shared.vault.notes.lock().bootstrap_failure = Some(error.to_string());
+        shared.store.notes.lock().bootstrap_failure = Some(error.to_string());
         tokio::time::sleep(timeouts::UPKEEP_INTERVAL).await;
         return Ok(());
     }
@@ -194,7 +194,7 @@ pub struct Candidate {
 }
 
 /// Tries to join or bootstrap a cluster. Call this every few hundred milliseconds.
-pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option<Expect>) {
+pub(crate) async fn step(shared: &Recovery, others: &[Candidate], expect: Option<Expect>) {
     discover_members(shared, others).await;
     if shared.replica.is_member() || shared.replica.light_leader().is_some() {
         return;
@@ -246,7 +246,7 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
 /// gossip does not list a formation until it has applied an entry. With a bare majority, the other
 /// nodes might have formed a second cluster. So this requires all voters and the expected node
 /// count, and a probe (which reserves nothing) must find no node in another formation.
-async fn renew_promises(shared: &Survival, others: &[Candidate], expect: Expect) {
+async fn renew_promises(shared: &Recovery, others: &[Candidate], expect: Expect) {
     let replica = &shared.replica;
     if shared.bootstrap_promise.holder().is_some() || others.len() + 1 < expect.nodes {
         return;
@@ -275,7 +275,7 @@ async fn renew_promises(shared: &Survival, others: &[Candidate], expect: Expect)
 }
 
 /// Returns `true` unless `formation` is an older epoch or one that this node has left.
-pub(crate) fn may_enter(shared: &Survival, formation: FormationId) -> bool {
+pub(crate) fn may_enter(shared: &Recovery, formation: FormationId) -> bool {
     let current = shared.replica.links.formation();
     formation == current || !current.succeeds(formation) && !shared.splits.has_left(formation)
 }
@@ -287,7 +287,7 @@ pub(crate) fn may_enter(shared: &Survival, formation: FormationId) -> bool {
 /// After a failure the promises are withdrawn, or they would block the next attempt until they
 /// expire.
 async fn gather_promises(
-    shared: &Survival,
+    shared: &Recovery,
     others: &[Candidate],
     needed: &BTreeMap<NodeId, Placement>,
 ) -> Option<FormationId> {
@@ -330,7 +330,7 @@ async fn gather_promises(
 }
 
 /// Enters an existing cluster's formation. `observers::follow` then fetches its state.
-async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
+async fn join(shared: &Recovery, others: &[Candidate], formation: FormationId) {
     // `split` handles a node that already has a log.
     if shared.replica.has_entries() || shared.replica.links.is_formation(formation) {
         return;
@@ -356,7 +356,7 @@ async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
 }
 
 /// Registers this formation's members as sources, and learns its ancestry from one of them.
-async fn discover_members(shared: &Survival, others: &[Candidate]) {
+async fn discover_members(shared: &Recovery, others: &[Candidate]) {
     let current = shared.replica.links.formation();
     if shared.is_moving() {
         shared.census.destination.lock().add_members(others);

@@ -17,7 +17,7 @@ use super::decision::store::{Ruling, last_epoch_in_tenure};
 use super::decision::{Plan, Verdict, View, Wait, decide};
 use super::rebase::Basis;
 use super::reform::finish_reform;
-use super::shared::Survival;
+use super::shared::Recovery;
 use super::survey::ask_all;
 use super::take::Attempt;
 use super::{census, formation, recovery, resume};
@@ -75,7 +75,7 @@ pub(crate) enum RecoveryMode {
 
 /// A [`Recovered`] with what an operator must know about the state. Sent as JSON.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Recovery {
+pub(crate) struct RecoveryReport {
     pub(crate) before: FormationId,
     /// `None` after a dry run.
     pub(crate) formation: Option<FormationId>,
@@ -103,7 +103,7 @@ pub(crate) enum KeptState {
 }
 
 impl KeptState {
-    fn of(shared: &Survival, basis: &Basis, missing: u64) -> Self {
+    fn of(shared: &Recovery, basis: &Basis, missing: u64) -> Self {
         let describe = |keyspace: &Keyspace| {
             let written = keyspace.offset().unwrap_or_default().to_unix(keyspace.now());
             let keys = keyspace.sizes().iter().map(|size| size.keys).sum();
@@ -116,8 +116,8 @@ impl KeptState {
     }
 }
 
-impl From<Recovery> for Recovered {
-    fn from(Recovery { before, formation, last, voters, .. }: Recovery) -> Self {
+impl From<RecoveryReport> for Recovered {
+    fn from(RecoveryReport { before, formation, last, voters, .. }: RecoveryReport) -> Self {
         Self { before, formation: formation.unwrap_or(before), last, voters }
     }
 }
@@ -134,10 +134,10 @@ fn missing_entries(view: &View, formation: FormationId, last: u64) -> u64 {
 ///
 /// `may_forward` is `false` for a request that was itself forwarded, so that it cannot circle.
 pub(crate) async fn recover(
-    shared: &Arc<Survival>,
+    shared: &Arc<Recovery>,
     mode: RecoveryMode,
     may_forward: bool,
-) -> Result<Recovery, Refusal> {
+) -> Result<RecoveryReport, Refusal> {
     let living = if shared.has_leader() { Vec::new() } else { shared.living.lock().clone() };
     let view = View { is_forced: true, ..census::gather(shared, &living).await };
     match Attempt::new(shared) {
@@ -154,21 +154,21 @@ fn refusal(reason: impl ToString) -> Refusal {
 
 /// Takes the store's head if that can be read. Otherwise the operator's word replaces the lease.
 async fn recover_with_store(
-    shared: &Arc<Survival>,
+    shared: &Arc<Recovery>,
     mode: RecoveryMode,
     may_forward: bool,
     view: View,
     mut attempt: Attempt<'_>,
-) -> Result<Recovery, Refusal> {
-    let vault = &shared.vault;
+) -> Result<RecoveryReport, Refusal> {
+    let store = &shared.store;
     let is_governed = !shared.has_leader() && attempt.governs(&view);
-    if shared.has_leader() && vault.halt_reason().is_some() {
+    if shared.has_leader() && store.halt_reason().is_some() {
         return force_permit(shared, mode).await;
     }
     if !is_governed || attempt.head().is_none() && view.records().any(|it| it.has_state()) {
         let recovery = recover_on_machines(shared, mode, may_forward, view).await?;
         if recovery.formation.is_some() && recovery.address == shared.replica.placement.address {
-            vault.notes.lock().is_forced = true;
+            store.notes.lock().is_forced = true;
         }
         return Ok(recovery);
     }
@@ -194,7 +194,7 @@ async fn recover_with_store(
     }
     let formation = (mode == RecoveryMode::Execute).then(|| shared.replica.links.formation());
     let voters = plan.copy.position.voters.last().map_or(0, |voters| voters.len());
-    Ok(Recovery {
+    Ok(RecoveryReport {
         before,
         formation,
         last,
@@ -205,14 +205,14 @@ async fn recover_with_store(
 }
 
 /// Lets a cluster that has a leader but no permit serve, unless the store shows another side.
-async fn force_permit(shared: &Survival, mode: RecoveryMode) -> Result<Recovery, Refusal> {
+async fn force_permit(shared: &Recovery, mode: RecoveryMode) -> Result<RecoveryReport, Refusal> {
     let replica = &shared.replica;
     let before = replica.links.formation();
     // This cluster can never renew that head, so it would serve and store nothing.
-    if shared.vault.has_newer_chain() {
+    if shared.store.has_newer_chain() {
         return Err(refusal(format!("the store cannot be used: {NEWER_CHAIN}")));
     }
-    let sight = shared.vault.look(&shared.vault.address().unwrap_or_default()).await;
+    let sight = shared.store.look(&shared.store.address().unwrap_or_default()).await;
     if sight.is_ok_and(|it| it.found.head().is_some_and(|head| !head.covers(before))) {
         return Err(refusal(
             "another cluster has taken the store; stop that one and empty the store, or stop this one",
@@ -221,9 +221,9 @@ async fn force_permit(shared: &Survival, mode: RecoveryMode) -> Result<Recovery,
     let formation = (mode == RecoveryMode::Execute).then_some(before);
     if formation.is_some() {
         tracing::warn!("serving without the store's lease, as told");
-        shared.vault.ask_leader(true).await.ok_or_else(fleet_changed)?;
+        shared.store.ask_leader(true).await.ok_or_else(fleet_changed)?;
     }
-    Ok(Recovery {
+    Ok(RecoveryReport {
         before,
         formation,
         last: replica.state.applied_index(),
@@ -234,11 +234,11 @@ async fn force_permit(shared: &Survival, mode: RecoveryMode) -> Result<Recovery,
 }
 
 async fn recover_on_machines(
-    shared: &Arc<Survival>,
+    shared: &Arc<Recovery>,
     mode: RecoveryMode,
     may_forward: bool,
     view: View,
-) -> Result<Recovery, Refusal> {
+) -> Result<RecoveryReport, Refusal> {
     let is_formed = shared.replica.has_entries();
     match decide(&view) {
         Verdict::Wait(Wait::Owner { node, placement, is_stored })
@@ -261,7 +261,7 @@ async fn recover_on_machines(
 }
 
 /// Starts an empty cluster. The other light nodes follow, because this one has left theirs for it.
-async fn begin_empty(shared: &Survival, mode: RecoveryMode) -> Result<Recovery, Refusal> {
+async fn begin_empty(shared: &Recovery, mode: RecoveryMode) -> Result<RecoveryReport, Refusal> {
     let mut formation = None;
     if mode == RecoveryMode::Execute {
         tracing::warn!("no copy of the state is left; beginning an empty cluster, as told");
@@ -272,12 +272,12 @@ async fn begin_empty(shared: &Survival, mode: RecoveryMode) -> Result<Recovery, 
     }
     let address = shared.replica.placement.address;
     let state = KeptState::Nothing;
-    Ok(Recovery { before: FormationId::NONE, formation, last: 0, voters: 0, address, state })
+    Ok(RecoveryReport { before: FormationId::NONE, formation, last: 0, voters: 0, address, state })
 }
 
-pub(super) fn skipped_epochs(shared: &Survival) -> u64 {
+pub(super) fn skipped_epochs(shared: &Recovery) -> u64 {
     // Far fewer than a take skips, or this side could pass for a later tenure of the store.
-    if shared.vault.address().is_some() {
+    if shared.store.address().is_some() {
         return SKIPPED_EPOCHS / 100;
     }
     let keeps_copies = !shared.census.discovery.borrow().keep_state.is_zero();
@@ -286,8 +286,8 @@ pub(super) fn skipped_epochs(shared: &Survival) -> u64 {
 
 /// Returns the epoch after which a recovery from `copy` begins, if it does not take a store's head.
 /// `highest` is the highest epoch that may have begun.
-fn recovery_epoch(shared: &Survival, view: &View, copy: FormationId, highest: u64) -> u64 {
-    let has_store = shared.vault.address().is_some();
+fn recovery_epoch(shared: &Recovery, view: &View, copy: FormationId, highest: u64) -> u64 {
+    let has_store = shared.store.address().is_some();
     let last = if has_store { last_epoch_in_tenure(view, copy) } else { highest };
     last.saturating_add(skipped_epochs(shared))
 }
@@ -298,11 +298,11 @@ fn fleet_changed() -> Refusal {
 
 /// Recovers from the copy that `plan` names, with the promises of the nodes in `view`.
 async fn recover_copy(
-    shared: &Arc<Survival>,
+    shared: &Arc<Recovery>,
     mode: RecoveryMode,
     view: View,
     plan: &Plan,
-) -> Result<Recovery, Refusal> {
+) -> Result<RecoveryReport, Refusal> {
     let before = plan.copy.formation();
     let last = plan.copy.position.index;
     let voters = plan.copy.position.voters.last().map_or(0, |voters| voters.len());
@@ -321,7 +321,7 @@ async fn recover_copy(
         Some(shared.replica.links.formation())
     };
     let address = shared.replica.placement.address;
-    Ok(Recovery { before, formation, last, voters, address, state })
+    Ok(RecoveryReport { before, formation, last, voters, address, state })
 }
 
 /// Recovers from this member's log, or from a newer journal on its machine.
@@ -329,10 +329,10 @@ async fn recover_copy(
 /// Refuses if this node or a reachable member has a leader, or if a live process has taken over.
 /// The new formation would otherwise replace a cluster that still acknowledges writes.
 async fn recover_member(
-    shared: &Arc<Survival>,
+    shared: &Arc<Recovery>,
     mode: RecoveryMode,
     census: &View,
-) -> Result<Recovery, Refusal> {
+) -> Result<RecoveryReport, Refusal> {
     let view = shared.view();
     if view.has_quorum() && view.is_led {
         let leader =
@@ -357,7 +357,7 @@ async fn recover_member(
         Basis::Local => shared.replica.log.last_index().max(shared.replica.state.applied_index()),
         Basis::Loaded(loaded) => loaded.0.position.index,
     };
-    let recovery = Recovery {
+    let recovery = RecoveryReport {
         before,
         formation: None,
         last,
@@ -380,15 +380,15 @@ async fn recover_member(
     }
     let last = shared.replica.state.applied_index();
     finish_reform(shared, formation, ORIGIN.to_owned());
-    Ok(Recovery { formation: Some(formation), last, ..recovery })
+    Ok(RecoveryReport { formation: Some(formation), last, ..recovery })
 }
 
 async fn forward(
-    shared: &Survival,
+    shared: &Recovery,
     mode: RecoveryMode,
     node: NodeId,
     placement: &Placement,
-) -> Result<Recovery, Refusal> {
+) -> Result<RecoveryReport, Refusal> {
     let links = &shared.replica.links;
     let peer = links.peer(node, placement);
     let address = placement.address;
@@ -408,7 +408,7 @@ async fn forward(
         Ok(Answer::Recovered { before, formation, last, voters }) => {
             let formation = Some(formation);
             let state = KeptState::Unknown;
-            return Ok(Recovery { before, formation, last, voters, address, state });
+            return Ok(RecoveryReport { before, formation, last, voters, address, state });
         }
         Ok(Answer::Refused { reason }) => reason,
         Ok(_) | Err(_) => "no answer".to_owned(),
@@ -420,7 +420,7 @@ async fn forward(
 }
 
 /// Answers a forwarded recovery. `mode` is `None` for a caller that cannot read a report.
-pub(crate) async fn answer(shared: Arc<Survival>, mode: Option<RecoveryMode>) -> Answer {
+pub(crate) async fn answer(shared: Arc<Recovery>, mode: Option<RecoveryMode>) -> Answer {
     let recovery = match recover(&shared, mode.unwrap_or(RecoveryMode::Execute), false).await {
         Ok(recovery) => recovery,
         Err(refusal) => return Answer::Refused { reason: refusal.to_string() },

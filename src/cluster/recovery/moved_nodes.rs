@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use super::shared::Survival;
+use super::shared::Recovery;
 use crate::base::ids::NodeId;
 use crate::base::time::{beat, timeouts};
 use crate::disk::locks::Evidence;
 use crate::raft::replica::wire::{Answer, Call};
 
 /// Voids the locks of moved nodes, so that they do not look dead. Runs until the node is dropped.
-pub(crate) async fn run(shared: Arc<Survival>) {
+pub(crate) async fn run(shared: Arc<Recovery>) {
     let shared = &*shared;
     let mut has_warned = false;
     loop {
@@ -37,7 +37,7 @@ pub(crate) async fn run(shared: Arc<Survival>) {
     }
 }
 
-pub(super) async fn is_reachable(shared: &Survival, node: NodeId) -> bool {
+pub(super) async fn is_reachable(shared: &Recovery, node: NodeId) -> bool {
     let Some(placement) = shared.observers.placement_of(node) else {
         return false;
     };

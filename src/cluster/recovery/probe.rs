@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::decision::Peer;
 use super::destination::Destination;
 use super::resume::promise_record;
-use super::shared::Survival;
+use super::shared::Recovery;
 use crate::base::ids::{FormationId, NodeId, Placement};
 use crate::data::command::entry::Ticket;
 use crate::disk::locks::Evidence;
@@ -44,7 +44,7 @@ pub(crate) struct Report {
     /// Whether the node has applied the opening of its own session.
     pub(crate) is_current: bool,
     pub(crate) may_vote: bool,
-    /// Whether the node's cluster refuses to yield by rank; see [`Survival::is_pinned`].
+    /// Whether the node's cluster refuses to yield by rank; see [`Recovery::is_pinned`].
     pub(crate) is_pinned: bool,
     /// The last fork of the node's history. Read by release 0.3.0.
     pub(crate) fork: Option<Fork>,
@@ -99,7 +99,7 @@ impl Report {
     }
 }
 
-impl Survival {
+impl Recovery {
     pub(crate) async fn answer_probe(
         &self,
         about: &[(NodeId, Placement)],
@@ -151,11 +151,11 @@ impl Survival {
         let age = replica.clock.now().as_millis().saturating_sub(current.founded_at());
         let began_empty = history.origin == Origin::Established && !current.is_restored();
         let keep_state = self.census.discovery.borrow().keep_state;
-        let reads_store = replica.state.is_following() && self.vault.notes.lock().sight.is_some();
+        let reads_store = replica.state.is_following() && self.store.notes.lock().sight.is_some();
         let report = Report {
             is_light,
-            ticket: reads_store.then(|| self.vault.ticket()),
-            has_empty_roll: self.vault.permit().attachment().is_some_and(|it| it.roll.is_empty()),
+            ticket: reads_store.then(|| self.store.ticket()),
+            has_empty_roll: self.store.permit().attachment().is_some_and(|it| it.roll.is_empty()),
             is_journal_behind: recorder.is_some_and(|it| it.is_behind()),
             knows_new_clusters: true,
             is_new: began_empty && Duration::from_millis(age) < keep_state,

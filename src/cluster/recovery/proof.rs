@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use super::decision::Peer;
 use super::probe::{SUSPECTS_MAX, is_same_machine};
-use super::shared::Survival;
+use super::shared::Recovery;
 use super::silence;
 use crate::base::ids::{NodeId, Placement};
 use crate::base::time::{beat, timeouts};
@@ -78,7 +78,7 @@ impl Proofs {
 ///
 /// These are the members, the nodes that this one has allowed to start a formation, and on a light
 /// node the last known voters and learners. A node between two formations adds the members of both.
-pub(super) fn suspects(shared: &Survival) -> Vec<(NodeId, Placement)> {
+pub(super) fn suspects(shared: &Recovery) -> Vec<(NodeId, Placement)> {
     let mut nodes = shared.requests.members();
     nodes.extend(shared.promises.all().into_iter().flat_map(|it| it.position.holders));
     nodes.extend(shared.replica.light_trace().into_iter().flat_map(|it| it.position.holders));
@@ -104,7 +104,7 @@ fn has_replaced(
 }
 
 /// Tells the followers when this leader loses or regains its quorum. Heartbeats do not show that.
-pub(crate) async fn report_quorum(shared: Arc<Survival>) {
+pub(crate) async fn report_quorum(shared: Arc<Recovery>) {
     let mut lacked_quorum = false;
     let mut was_lost = false;
     let is_cut_off = || shared.replica.is_leader() && !shared.observers.has_live_leader();

@@ -11,7 +11,7 @@ use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt as _};
 
 use super::arbiter::can_take_over;
 use super::destination::Destination;
-use super::shared::Survival;
+use super::shared::Recovery;
 use crate::base::ids::{FormationId, NodeId, Placement};
 use crate::data::keyspace::Keyspace;
 use crate::raft::error::Error;
@@ -36,7 +36,7 @@ pub(crate) enum Basis {
     Loaded(Box<(Record, Keyspace)>),
 }
 
-impl Survival {
+impl Recovery {
     /// Continues as the only voter of `formation`. Returns `false` if this node has left `before`.
     pub(crate) async fn rebase(
         &self,

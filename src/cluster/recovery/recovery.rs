@@ -14,7 +14,7 @@ use super::decision::store::is_epoch_of_take;
 use super::rebase::Basis;
 use super::reform::finish_reform;
 use super::resume;
-use super::shared::Survival;
+use super::shared::Recovery;
 use super::silence::POLL_INTERVAL;
 use super::survey::ask_all;
 use super::takeover;
@@ -29,7 +29,7 @@ use crate::raft::replica::wire::Call;
 const VERDICT_AGE_MAX: Duration = timeouts::IDLE_INTERVAL.saturating_mul(2);
 
 /// Monitors the majority until the node is dropped.
-pub(crate) async fn run(shared: Arc<Survival>) {
+pub(crate) async fn run(shared: Arc<Recovery>) {
     let mut dead = shared.dead.subscribe();
     loop {
         let is_idle =
@@ -54,7 +54,7 @@ pub(crate) async fn run(shared: Arc<Survival>) {
 }
 
 /// Builds the arbiter's view, and performs the one action that it returns.
-async fn step(shared: &Arc<Survival>) {
+async fn step(shared: &Arc<Recovery>) {
     let loss = &shared.loss;
     // Followers record each heartbeat directly. Leaders and observers only know its age.
     if shared.replica.is_leader() || !shared.replica.votes() {
@@ -106,7 +106,7 @@ async fn step(shared: &Arc<Survival>) {
         Action::Idle => loss.clear_halt(),
         // The store may have writes that this machine lacks, so `census` must decide.
         Action::Collect(_) | Action::Reform
-            if shared.vault.permit().is_attached() && view.may_miss_writes() =>
+            if shared.store.permit().is_attached() && view.may_miss_writes() =>
         {
             halt(shared, "the majority is dead")
         }
@@ -126,7 +126,7 @@ async fn step(shared: &Arc<Survival>) {
 }
 
 /// Records why there is no leader, with the remedy that the census suggests.
-fn halt(shared: &Survival, reason: &str) {
+fn halt(shared: &Recovery, reason: &str) {
     // Observers notice a dead leader later than voters, so an early verdict may be wrong.
     let delay = stale_after(shared.replica.timing().election_max) + VERDICT_AGE_MAX;
     let is_due = shared.census.leaderless_for(shared.has_leader()) >= delay;
@@ -144,11 +144,11 @@ fn halt(shared: &Survival, reason: &str) {
 }
 
 /// Returns the formation that this node has already proposed, or a new one.
-fn next_id(shared: &Survival, before: FormationId) -> FormationId {
+fn next_id(shared: &Recovery, before: FormationId) -> FormationId {
     let proposed = shared.replica.yield_promise.promised_to(shared.replica.node);
     proposed
         .filter(|it| it.succeeds(before))
-        .filter(|it| shared.vault.address().is_none() || !is_epoch_of_take(it.epoch, before))
+        .filter(|it| shared.store.address().is_none() || !is_epoch_of_take(it.epoch, before))
         .unwrap_or_else(|| before.next(shared.replica.random_u64()))
 }
 
@@ -156,7 +156,7 @@ fn next_id(shared: &Survival, before: FormationId) -> FormationId {
 ///
 /// If the dead may have acknowledged writes that no survivor has, their journals are read first.
 /// Continuing from this node's log alone would lose those writes.
-async fn try_reform(shared: &Arc<Survival>, view: &View, current: FormationId, next: FormationId) {
+async fn try_reform(shared: &Arc<Recovery>, view: &View, current: FormationId, next: FormationId) {
     let Ok(_guard) = shared.promises.founder_lock.try_lock() else { return };
     let dead = view.dead().len();
     let voters = view.voters().len();
@@ -174,7 +174,7 @@ async fn try_reform(shared: &Arc<Survival>, view: &View, current: FormationId, n
 
 /// Starts `next` from the newest copy on this machine, and reports it if that may lack writes.
 pub(super) async fn continue_as(
-    shared: &Arc<Survival>,
+    shared: &Arc<Recovery>,
     current: FormationId,
     next: FormationId,
     origin: String,
@@ -202,7 +202,7 @@ pub(super) async fn continue_as(
 }
 
 /// Returns the newest copy of this node's branch on this machine, and its epoch.
-pub(super) async fn newest_local_copy(shared: &Survival) -> Result<(Basis, u64), Error> {
+pub(super) async fn newest_local_copy(shared: &Recovery) -> Result<(Basis, u64), Error> {
     let history = shared.replica.links.history();
     let Some(mut copy) = shared.newer_copy().await else {
         return Ok((Basis::Local, history.formation.epoch));
@@ -222,7 +222,7 @@ pub(super) async fn newest_local_copy(shared: &Survival) -> Result<(Basis, u64),
 }
 
 async fn reform(
-    shared: &Arc<Survival>,
+    shared: &Arc<Recovery>,
     before: FormationId,
     basis: Basis,
     next: FormationId,
@@ -236,14 +236,14 @@ async fn reform(
     }
 }
 
-fn is_caught_up(shared: &Survival) -> bool {
+fn is_caught_up(shared: &Recovery) -> bool {
     shared.replica.log.last_index()
         >= shared.observers.upstream.max_commit(shared.replica.links.formation())
 }
 
 /// Asks `nodes` to promise to follow `next`. This node promises to itself first, so that it cannot
 /// support another survivor at the same time.
-async fn collect_promises(shared: &Survival, next: FormationId, nodes: &[NodeId]) {
+async fn collect_promises(shared: &Recovery, next: FormationId, nodes: &[NodeId]) {
     let loss = &shared.loss;
     if shared
         .replica

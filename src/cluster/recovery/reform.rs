@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::destination::Destination;
 use super::formation::{self, Candidate};
 use super::manual_recovery::skipped_epochs;
-use super::shared::Survival;
+use super::shared::Recovery;
 use crate::base::ids::{FormationId, NodeId, Placement};
 use crate::base::ordered::OrdMap;
 use crate::data::command::Level;
@@ -17,13 +17,13 @@ use crate::raft::replica::engine::Phase;
 use crate::raft::replica::wire::{Answer, Call};
 
 /// Resets the recovery state after this node has started `next`, and notifies the other nodes.
-pub(crate) fn finish_reform(shared: &Arc<Survival>, next: FormationId, origin: String) {
+pub(crate) fn finish_reform(shared: &Arc<Recovery>, next: FormationId, origin: String) {
     shared.reset_recovery(Some(origin));
     announce(shared, next);
 }
 
 /// Announces `next` to all nodes that may be alive, which is faster than gossip.
-fn announce(shared: &Arc<Survival>, next: FormationId) {
+fn announce(shared: &Arc<Recovery>, next: FormationId) {
     let sessions = shared.replica.state.replicas().borrow().clone();
     let is_dead = |id| matches!(shared.replica.links.host.evidence(id), Evidence::Dead { .. });
     let mut others: OrdMap<_, _> =
@@ -46,7 +46,7 @@ fn announce(shared: &Arc<Survival>, next: FormationId) {
 
 /// Handles a survivor's announcement that it has started `formation`.
 pub(crate) fn handle_announcement(
-    shared: &Arc<Survival>,
+    shared: &Arc<Recovery>,
     formation: FormationId,
     node: NodeId,
     placement: Placement,
@@ -71,9 +71,9 @@ pub(crate) fn handle_announcement(
 /// Returns `true` if an operator must decide what happens to this node's data folder.
 ///
 /// Otherwise in-memory voters have died, and `next` has continued with every acknowledged write.
-pub(super) fn needs_operator(shared: &Survival, next: FormationId) -> bool {
+pub(super) fn needs_operator(shared: &Recovery, next: FormationId) -> bool {
     // With a store, its lease has decided, and the files are set aside.
-    if shared.vault.permit().is_attached() {
+    if shared.store.permit().is_attached() {
         return false;
     }
     let before = shared.replica.links.formation();
@@ -88,14 +88,14 @@ pub(super) fn needs_operator(shared: &Survival, next: FormationId) -> bool {
 /// Moves to the successor formation `next`. A durable node stops, or moves through `split::join`.
 ///
 /// `others` must include a member of `next`.
-pub(crate) async fn follow(shared: &Survival, next: FormationId, others: &[Candidate]) {
+pub(crate) async fn follow(shared: &Recovery, next: FormationId, others: &[Candidate]) {
     let before = shared.replica.links.formation();
     if !next.follows(before) || shared.splits.has_left(next) {
         return;
     }
     // After a take, a permit of the old tenure must not carry over. Without a store there is none.
     if next.epoch - before.epoch > super::take::SKIPPED_EPOCHS {
-        shared.vault.permit().revoke();
+        shared.store.permit().revoke();
     }
     if shared.replica.log.is_durable() {
         // An empty folder has nothing to discard. Its node joins through `formation::step`.
@@ -114,7 +114,7 @@ pub(crate) async fn follow(shared: &Survival, next: FormationId, others: &[Candi
 }
 
 /// Stops a node whose data folder `next` has made obsolete.
-pub(super) async fn stop(shared: &Survival, next: FormationId) {
+pub(super) async fn stop(shared: &Recovery, next: FormationId) {
     let before = shared.replica.links.formation();
     let reason = format!(
         "the cluster went on without this node as {next}; the data here are of {before}: move the data folder away to join anew"
@@ -123,7 +123,7 @@ pub(super) async fn stop(shared: &Survival, next: FormationId) {
 }
 
 /// Stops this node for good, and reports `reason` to its program.
-pub(crate) async fn fail(shared: &Survival, reason: String) {
+pub(crate) async fn fail(shared: &Recovery, reason: String) {
     let _guard = shared.replica.engines.restart_lock.lock().await;
     shared.replica.engines.phase.send_replace(Phase::Failed(reason));
     // The embedding program may keep running, and must get no further write acknowledged.

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::decision::{Peer, Plan, Verdict, View, decide};
 use super::rebase::Basis;
 use super::reform::finish_reform;
-use super::shared::Survival;
+use super::shared::Recovery;
 use super::{probe, recovery};
 use crate::base::ids::{FormationId, NodeId, Placement};
 use crate::base::time::timeouts;
@@ -84,7 +84,7 @@ pub(super) fn promise_record(
 
 /// Answers a founder that wants to continue `from` as `next`.
 pub(crate) async fn answer(
-    shared: &Survival,
+    shared: &Recovery,
     founder: (NodeId, Placement),
     from: FormationId,
     next: FormationId,
@@ -102,7 +102,7 @@ pub(crate) async fn answer(
 /// Allows `founder` to continue `from` as `next`. Returns `false` if this member is still bound by
 /// a promise to another node.
 fn promise(
-    shared: &Survival,
+    shared: &Recovery,
     founder: (NodeId, Placement),
     from: FormationId,
     next: FormationId,
@@ -126,7 +126,7 @@ fn promise(
 
 /// Continues from a local journal at the request of a 0.3.0 survivor that has all promises. That
 /// node repeats the call until `next` has started.
-pub(crate) fn answer_legacy(shared: &Arc<Survival>, next: FormationId) -> Answer {
+pub(crate) fn answer_legacy(shared: &Arc<Recovery>, next: FormationId) -> Answer {
     let (shared, before) = (Arc::clone(shared), shared.replica.links.formation());
     shared.replica.task("resume from journal").spawn(async move {
         if let Ok(_guard) = shared.promises.founder_lock.try_lock()
@@ -141,7 +141,7 @@ pub(crate) fn answer_legacy(shared: &Arc<Survival>, next: FormationId) -> Answer
 }
 
 /// Executes `plan` if it is due. `age` is how long the verdict has been stable.
-pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age: Duration) {
+pub(super) async fn attempt(shared: &Arc<Recovery>, view: View, plan: &Plan, age: Duration) {
     let replica = &shared.replica;
     let is_remote = |node: &NodeId| replica.links.host.evidence(*node) == Evidence::Unknown;
     // The processes of one machine never split by themselves.
@@ -191,7 +191,7 @@ pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age
 /// Gathers promises and starts `next`. Returns `false` if the replies invalidate the plan.
 /// `inspect` gets the state before it is installed.
 pub(super) async fn resume(
-    shared: &Arc<Survival>,
+    shared: &Arc<Recovery>,
     view: View,
     plan: &Plan,
     mut next: FormationId,
@@ -216,10 +216,10 @@ pub(super) async fn resume(
     inspect(&basis);
     if let Basis::Loaded(loaded) = &basis
         && let Some(attachment) = loaded.1.attachment()
-        && shared.vault.address().as_ref() != Some(&attachment.address)
+        && shared.store.address().as_ref() != Some(&attachment.address)
     {
         // This node lacks the setting. The store may have a newer copy, so it must be asked too.
-        shared.vault.use_journal_address(&attachment.address);
+        shared.store.use_journal_address(&attachment.address);
         return Ok(false);
     }
     let Some(view) = gather_promises(shared, view, from, next).await else { return Ok(false) };
@@ -244,7 +244,7 @@ pub(super) async fn resume(
 /// Asks all nodes in `view` to let this one start `next`, and returns their fresh reports. The
 /// caller must hold the founder's lock.
 pub(super) async fn gather_promises(
-    shared: &Survival,
+    shared: &Recovery,
     mut view: View,
     from: FormationId,
     next: FormationId,
@@ -273,7 +273,7 @@ pub(super) async fn gather_promises(
 
 /// Returns the state from which a formation continues `copy`, reading it from disk if necessary.
 pub(super) async fn load_basis(
-    shared: &Survival,
+    shared: &Recovery,
     view: &View,
     copy: &Record,
 ) -> Result<Basis, Error> {
@@ -292,7 +292,7 @@ pub(super) fn loaded_basis(view: &View, copy: &Record, mut keyspace: Keyspace) -
 }
 
 /// Returns the state of a copy that is on this node or on its machine.
-pub(crate) async fn load(shared: &Survival, copy: &Record) -> Result<Keyspace, Error> {
+pub(crate) async fn load(shared: &Recovery, copy: &Record) -> Result<Keyspace, Error> {
     let state = &shared.replica.state;
     match state.recorder.get().filter(|_| copy.is_stored()) {
         Some(recorder) => recorder.load(copy, state.limits()).await.map_err(Error::Fatal),

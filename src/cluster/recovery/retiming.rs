@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::shared::Survival;
+use super::shared::Recovery;
 use crate::base::time::beat;
 use crate::cluster::voters::manager::hand_over;
 use crate::raft::config::{Timing, min_heartbeat};
@@ -24,7 +24,7 @@ const RESTART_GRACE: Duration = Duration::from_millis(100);
 const SHORTEN_DELAY: Duration = Duration::from_secs(20);
 
 /// Samples round trips and restarts the engine on timing changes, until the node is dropped.
-pub(crate) async fn run(shared: Arc<Survival>) {
+pub(crate) async fn run(shared: Arc<Recovery>) {
     let mut changes = shared.replica.state.settings.subscribe();
     let mut samples = beat::every(SAMPLE_INTERVAL);
     let mut last_needed = Instant::now();
@@ -41,7 +41,7 @@ pub(crate) async fn run(shared: Arc<Survival>) {
 
 /// Adapts the timeouts to the farthest Raft member. They grow at once, but shrink only
 /// `SHORTEN_DELAY` after `last_needed`.
-fn measure(shared: &Survival, last_needed: &mut Instant) {
+fn measure(shared: &Recovery, last_needed: &mut Instant) {
     let peers = &shared.replica.links.peers;
     peers.sample(shared.replica.links.transport.round_trips());
     let membership = shared.replica.membership();
@@ -69,7 +69,7 @@ fn measure(shared: &Survival, last_needed: &mut Instant) {
     }
 }
 
-async fn retime(shared: &Survival) {
+async fn retime(shared: &Recovery) {
     if shared.replica.is_leader() && shared.replica.voters() != [shared.replica.node].into() {
         // Wait until the restarted followers' promises have expired and they can vote again.
         sleep(RESTART_GRACE + PROMISE_MAX).await;

@@ -1,9 +1,9 @@
 //! Reports that a cluster continues from a copy which may lack acknowledged writes.
 
-use super::shared::Survival;
+use super::shared::Recovery;
 use crate::raft::replica::record::{ALL_LOST, Record};
 
-impl Survival {
+impl Recovery {
     /// Logs `text`, and has the node list it among its problems.
     pub(super) fn report_rollback(&self, text: &str) {
         tracing::error!("{text}");

@@ -1,4 +1,4 @@
-//! The shared state of the survival tasks: this node's promises, its view of a lost majority, and
+//! The shared state of the recovery tasks: this node's promises, its view of a lost majority, and
 //! the dead nodes.
 
 use std::collections::BTreeSet;
@@ -15,19 +15,19 @@ use super::proof::Proofs;
 use super::resume::Promises;
 use super::split::Splits;
 use crate::base::ids::{FormationId, NodeId};
-use crate::cluster::store::shared::Vault;
+use crate::cluster::store::shared::FleetStore;
 use crate::cluster::voters::shared::Voters;
 use crate::raft::observers::shared::Observers;
 use crate::raft::replica::role::RoleEvent;
 use crate::raft::replica::shared::Replica;
 use crate::raft::requests::shared::Requests;
 
-pub(crate) struct Survival {
+pub(crate) struct Recovery {
     pub(crate) replica: Arc<Replica>,
     pub(crate) observers: Arc<Observers>,
     pub(crate) requests: Arc<Requests>,
     pub(crate) voters: Arc<Voters>,
-    pub(crate) vault: Arc<Vault>,
+    pub(crate) store: Arc<FleetStore>,
     pub(crate) bootstrap_promise: BootstrapPromise,
     pub(crate) loss: MajorityLoss,
     /// Nodes that are proven dead by their locks but still have a session.
@@ -40,7 +40,7 @@ pub(crate) struct Survival {
     pub(crate) promises: Promises,
 }
 
-impl Survival {
+impl Recovery {
     pub(crate) fn new(voters: Arc<Voters>) -> Self {
         let bootstrap_promise = BootstrapPromise::default();
         let loss = MajorityLoss::default();
@@ -48,7 +48,7 @@ impl Survival {
             replica: Arc::clone(&voters.replica),
             observers: Arc::clone(&voters.observers),
             requests: Arc::clone(&voters.requests),
-            vault: Arc::new(Vault::new(Arc::clone(&voters))),
+            store: Arc::new(FleetStore::new(Arc::clone(&voters))),
             voters,
             bootstrap_promise,
             loss,

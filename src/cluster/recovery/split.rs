@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 use super::decision::View;
 use super::formation::Candidate;
 use super::reform;
-use super::shared::Survival;
+use super::shared::Recovery;
 use crate::base::ids::{Branch, FormationId, NodeId};
 use crate::base::ordered::OrdMap;
 use crate::base::time::timeouts;
@@ -113,7 +113,7 @@ impl Splits {
     }
 }
 
-impl Survival {
+impl Recovery {
     /// Returns `true` if this node's cluster refuses to yield to another by rank.
     ///
     /// That holds if a member has a data folder or runs release 0.2.0, unless the cluster is
@@ -166,7 +166,7 @@ impl Survival {
 
 /// Records the formations of `others`, and follows a successor of this node's formation. Needs no
 /// probe, so it also works with release 0.2.0.
-pub(crate) async fn track_rivals(shared: &Survival, others: &[Candidate]) {
+pub(crate) async fn track_rivals(shared: &Recovery, others: &[Candidate]) {
     let ours = shared.replica.links.formation();
     let is_formed = shared.replica.has_entries();
     let seen = others.iter().filter_map(|it| Some((it.formation?, it.placement.address)));
@@ -186,7 +186,7 @@ pub(crate) async fn track_rivals(shared: &Survival, others: &[Candidate]) {
 }
 
 /// Yields to `cluster` if the verdict has been stable for long enough.
-pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age: Duration) {
+pub(super) async fn join(shared: &Recovery, view: &View, cluster: &History, age: Duration) {
     let replica = &shared.replica;
     let ours = view.local.report.history();
     let formation = cluster.formation;
@@ -197,7 +197,7 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
     let is_obsolete = replica.log.is_durable() && replica.has_entries() && cluster.replaces(&ours);
     // A formation that still has a leader has not ended by itself.
     if is_obsolete
-        && !shared.vault.permit().is_attached()
+        && !shared.store.permit().is_attached()
         && (shared.has_leader() || reform::needs_operator(shared, formation))
     {
         return reform::stop(shared, formation).await;
@@ -229,7 +229,7 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
         Ok(true) => {
             if ours.diverged_at(cluster).is_some() {
                 let former = shared.census.former_state.lock().clone();
-                shared.vault.notes.lock().merging =
+                shared.store.notes.lock().merging =
                     former.map(|it| (it.formation(), it.position.index));
             }
             shared.observers.upstream.add_known([(leader, placement)]);
@@ -245,7 +245,7 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
 /// The node may have voted or acknowledged entries here before it erased its log. If it still
 /// counted as a voter, it could help elect a leader that lacks committed entries. The answer is an
 /// index at which it is no member, and it ignores Raft until it has a snapshot that new.
-pub(crate) async fn answer_return(shared: &Survival, node: NodeId) -> Answer {
+pub(crate) async fn answer_return(shared: &Recovery, node: NodeId) -> Answer {
     let confirmed = read_index::answer(&shared.requests, shared.replica.node, None).await;
     let Answer::ReadIndex { index, at } = confirmed else { return confirmed };
     // The node asks again if this takes too long.

@@ -10,13 +10,13 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::arbiter::{PeerStatus, SurveyAnswer, View};
-use super::shared::Survival;
+use super::shared::Recovery;
 use crate::base::ids::{FormationId, NodeId};
 use crate::base::time::timeouts;
 use crate::disk::locks::Evidence;
 use crate::raft::replica::wire::{Answer, Call};
 
-impl Survival {
+impl Recovery {
     pub(crate) fn call_timeout(&self) -> Duration {
         let living = self.living.lock();
         let furthest = living.iter().map(|it| self.replica.links.peers.round_trip(it.node)).max();
@@ -73,7 +73,7 @@ impl Survival {
 
 /// Sends `call` to all `nodes` at once. A refusal or an unknown address counts as silence.
 pub(crate) async fn ask_all(
-    shared: &Survival,
+    shared: &Recovery,
     nodes: &[NodeId],
     call: &Call,
 ) -> Vec<(NodeId, SurveyAnswer)> {
@@ -94,7 +94,7 @@ pub(crate) async fn ask_all(
 }
 
 /// Reports this node's last log id to a survivor. With `promise`, also promises to follow it.
-pub(crate) fn survey(shared: &Survival, promise: Option<(NodeId, FormationId)>) -> Answer {
+pub(crate) fn survey(shared: &Recovery, promise: Option<(NodeId, FormationId)>) -> Answer {
     let view = shared.view();
     let is_led = view.has_quorum() && view.is_led;
     let mut is_promised = false;

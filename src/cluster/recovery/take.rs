@@ -15,7 +15,7 @@ use super::decision::{Plan, Verdict, View, Wait};
 use super::rebase::Basis;
 use super::reform::finish_reform;
 use super::resume;
-use super::shared::Survival;
+use super::shared::Recovery;
 use crate::base::ids::FormationId;
 use crate::base::time::{beat, timeouts};
 use crate::cluster::store::head::{Chain, Head, Hold, Run};
@@ -32,37 +32,37 @@ pub(super) const SKIPPED_EPOCHS: u64 = 1_000;
 const ORIGIN: &str = "this node took the store's lease";
 
 /// Runs all tasks of the store. Sleeps for ever on a node that never hears of one.
-pub(crate) async fn run(shared: Arc<Survival>) {
-    let vault = &shared.vault;
-    let _is_known = vault.permit().is_store_known.subscribe().wait_for(|it| *it).await.is_ok();
-    while !vault.is_configured() {
+pub(crate) async fn run(shared: Arc<Recovery>) {
+    let store = &shared.store;
+    let _is_known = store.permit().is_store_known.subscribe().wait_for(|it| *it).await.is_ok();
+    while !store.is_configured() {
         beat::next(timeouts::POLL_INTERVAL).await;
     }
-    tokio::join!(term::run(vault).boxed(), member::run(vault).boxed(), watch(&shared).boxed());
+    tokio::join!(term::run(store).boxed(), member::run(store).boxed(), watch(&shared).boxed());
 }
 
 /// Reads the head while this node has no leader, and gives way if it leads a replaced formation.
-async fn watch(shared: &Survival) {
-    let vault = &shared.vault;
+async fn watch(shared: &Recovery) {
+    let store = &shared.store;
     let replica = &shared.replica;
     loop {
-        let merging = vault.notes.lock().merging;
+        let merging = store.notes.lock().merging;
         if merging.is_some() && !shared.splits.is_merging() {
-            vault.notes.lock().yielded = merging;
+            store.notes.lock().yielded = merging;
         }
         if shared.has_leader() || replica.light_leader().is_some() {
-            let sight = vault.notes.lock().sight.take();
+            let sight = store.notes.lock().sight.take();
             if let Some(head) = sight.as_ref().and_then(|it| it.found.head()) {
                 give_way(shared, head).boxed().await;
             }
-        } else if let Some(address) = vault.address() {
-            let failure = match vault.look(&address).await {
+        } else if let Some(address) = store.address() {
+            let failure = match store.look(&address).await {
                 Ok(Sight { found: Found::Absent, .. }) => {
-                    vault.notes.lock().bootstrap_failure.clone()
+                    store.notes.lock().bootstrap_failure.clone()
                 }
                 result => result.err().map(|it| it.to_string()),
             };
-            vault.set_failure(failure);
+            store.set_failure(failure);
         }
         beat::next(timeouts::IDLE_INTERVAL).await;
     }
@@ -70,10 +70,10 @@ async fn watch(shared: &Survival) {
 
 /// Leaves a formation that `head` has replaced. Its leader would otherwise keep all its nodes from
 /// taking the head, even after the other side has ended.
-async fn give_way(shared: &Survival, head: &Head) {
+async fn give_way(shared: &Recovery, head: &Head) {
     let replica = &shared.replica;
     let ours = replica.links.history();
-    if !replica.is_leader() || !head.deposes(&ours, shared.vault.permit().is_attached()) {
+    if !replica.is_leader() || !head.deposes(&ours, shared.store.permit().is_attached()) {
         return;
     }
     tracing::warn!(before = %ours.formation, next = %head.history.formation, "other nodes have taken the store's lease; giving way to them");
@@ -90,7 +90,7 @@ fn failed(error: impl ToString) -> Error {
 
 /// One decision about the store, with the read of the head that it rests on.
 pub(super) struct Attempt<'a> {
-    shared: &'a Arc<Survival>,
+    shared: &'a Arc<Recovery>,
     address: String,
     sight: Option<Sight>,
     /// The usable part of the store's copy, and its state once that is loaded.
@@ -100,9 +100,9 @@ pub(super) struct Attempt<'a> {
 
 impl<'a> Attempt<'a> {
     /// Returns `None` if this node knows of no store.
-    pub(super) fn new(shared: &'a Arc<Survival>) -> Option<Self> {
-        let address = shared.vault.address()?;
-        let sight = shared.vault.notes.lock().sight.clone();
+    pub(super) fn new(shared: &'a Arc<Recovery>) -> Option<Self> {
+        let address = shared.store.address()?;
+        let sight = shared.store.notes.lock().sight.clone();
         let chain = sight.as_ref().and_then(|it| it.found.head()).map(|it| it.chain.clone());
         Some(Self { shared, address, sight, chain, loaded: None })
     }
@@ -113,12 +113,12 @@ impl<'a> Attempt<'a> {
     }
 
     fn store_view(&self) -> StoreView<'_> {
-        let vault = &self.shared.vault;
+        let store = &self.shared.store;
         StoreView {
             address: &self.address,
             head: match self.sight.as_ref().map(|it| &it.found) {
                 None => {
-                    Err(vault.failure().unwrap_or_else(|| "it has not answered yet".to_owned()))
+                    Err(store.failure().unwrap_or_else(|| "it has not answered yet".to_owned()))
                 }
                 Some(Found::Unreadable(_)) => Err(Found::UNREADABLE.to_owned()),
                 Some(Found::Lost) => Err(Found::LOST.to_owned()),
@@ -126,8 +126,8 @@ impl<'a> Attempt<'a> {
             },
             copy: self.chain.as_ref().map(Chain::record),
             unchanged_for: self.sight.as_ref().map_or(Duration::ZERO, |it| it.unchanged_for),
-            is_attached: vault.permit().is_attached(),
-            is_pledged: vault.is_pledged(),
+            is_attached: store.permit().is_attached(),
+            is_pledged: store.is_pledged(),
             do_seeds_answer: self.shared.census.discovery.borrow().do_seeds_answer,
         }
     }
@@ -144,7 +144,7 @@ impl<'a> Attempt<'a> {
     pub(super) async fn step(mut self, view: &mut View) -> Option<Verdict> {
         let shared = self.shared;
         let replica = &shared.replica;
-        shared.vault.record_dead(&view.dead);
+        shared.store.record_dead(&view.dead);
         if view.local.report.leader.is_none() && self.governs(view) {
             view.is_forced = false;
             view.is_expired = false;
@@ -187,7 +187,7 @@ impl<'a> Attempt<'a> {
     /// Reduces the store's copy to its intact part, for `quorate recover`.
     pub(super) async fn salvage(&mut self) -> Result<(), Error> {
         let Some(head) = self.head() else { return Ok(()) };
-        let remote = self.shared.vault.remote(&self.address)?;
+        let remote = self.shared.store.remote(&self.address)?;
         let intact = remote.salvage(head, self.shared.replica.state.limits()).boxed().await?;
         (self.chain, self.loaded) = intact.map(|(chain, state)| (chain, Box::new(state))).unzip();
         Ok(())
@@ -198,7 +198,7 @@ impl<'a> Attempt<'a> {
         let Some(chain) = self.chain.as_ref().filter(|it| it.record() == plan.copy) else {
             return resume::load_basis(shared, view, &plan.copy).await.map_err(failed);
         };
-        let remote = shared.vault.remote(&self.address)?;
+        let remote = shared.store.remote(&self.address)?;
         let keyspace = match self.loaded.take() {
             Some(keyspace) => *keyspace,
             None => remote.load(chain, shared.replica.state.limits(), false).boxed().await?.1,
@@ -233,7 +233,7 @@ impl<'a> Attempt<'a> {
             roll: view.peers().filter_map(|it| it.report.ticket).collect(),
             ..base.clone()
         };
-        let remote = self.shared.vault.remote(&self.address)?;
+        let remote = self.shared.store.remote(&self.address)?;
         Ok(write_take(self.shared, &remote, ticket, &head, &sight.found).await?.then_some(head))
     }
 
@@ -250,7 +250,7 @@ impl<'a> Attempt<'a> {
         let _guard = shared.promises.founder_lock.lock().await;
         let before = replica.links.formation();
         let next = self.next_formation(plan.epoch);
-        shared.vault.remote(&self.address)?.check(replica.random_u64()).await?;
+        shared.store.remote(&self.address)?.check(replica.random_u64()).await?;
         let mut basis = self.load(&view, plan).boxed().await?;
         inspect(&basis);
         // The head decides among empty nodes. In a large fleet, some always change their role.
@@ -301,15 +301,15 @@ impl<'a> Attempt<'a> {
 /// A write without a reply may land at any later time. So this repeats it until the head has
 /// changed, and the process gives no pledge meanwhile.
 async fn write_take(
-    shared: &Survival,
+    shared: &Recovery,
     remote: &Remote,
     ticket: Ticket,
     head: &Head,
     found: &Found,
 ) -> Result<bool, Error> {
-    let vault = &shared.vault;
+    let store = &shared.store;
     remote.check(shared.replica.random_u64()).await?;
-    if !vault.begin_take(ticket) {
+    if !store.begin_take(ticket) {
         return Ok(false);
     }
     let mut is_in_doubt = false;
@@ -321,7 +321,7 @@ async fn write_take(
             Err(error) if !is_in_doubt => break Err(error),
             Err(_) => {}
         }
-        if let Ok(now) = vault.look(&remote.address).await
+        if let Ok(now) = store.look(&remote.address).await
             && now.found.version() != found.version()
         {
             break Ok(now.found.head().is_some_and(|it| it.nonce == head.nonce));
@@ -330,15 +330,15 @@ async fn write_take(
     };
     tracing::debug!(?result, tenure = %head.tenure, "tried to take the store's head");
     if result == Ok(true) {
-        vault.permit().revoke();
+        store.permit().revoke();
     }
-    vault.end_take();
+    store.end_take();
     result
 }
 
 /// Stores the first state of a new lineage, and attaches it. Fails if the head is no longer `found`.
 pub(super) async fn store_first_state(
-    shared: &Survival,
+    shared: &Recovery,
     remote: &Remote,
     found: &Found,
     copy: &Record,
@@ -358,7 +358,7 @@ pub(super) async fn store_first_state(
     let run = Run::new(remote.next_sequence(found), replica.random_u64());
     let chain =
         remote.write_snapshot(run, &keyspace.snapshot(), place, replica.clock.now()).await?;
-    let ticket = shared.vault.ticket();
+    let ticket = shared.store.ticket();
     let head = Head { takes, roll: vec![ticket], ..Head::first(chain) };
     let has_won = write_take(shared, remote, ticket, &head, found).await?;
     has_won.then_some(()).ok_or_else(|| failed("another node has taken its lease"))

@@ -25,14 +25,14 @@ use std::sync::Arc;
 
 use super::formation::{self, Candidate};
 use super::reform;
-use super::shared::Survival;
+use super::shared::Recovery;
 use crate::base::ids::NodeId;
 use crate::base::time::timeouts;
 use crate::disk::locks::Claim;
 use crate::raft::replica::wire::{Answer, Call};
 
 /// Continues without the other voter, unless that voter claims the formation first.
-pub(crate) async fn take_over(shared: &Arc<Survival>, other: NodeId) {
+pub(crate) async fn take_over(shared: &Arc<Recovery>, other: NodeId) {
     let before = shared.replica.links.formation();
     let next = before.next(shared.replica.random_u64());
     tracing::warn!(%before, %next, %other, "the other process on this host does not answer: going on without it");
@@ -50,7 +50,7 @@ pub(crate) async fn take_over(shared: &Arc<Survival>, other: NodeId) {
 }
 
 /// Follows the claimant once it replies as a member of the next formation.
-pub(crate) async fn follow(shared: &Arc<Survival>, claim: Claim) {
+pub(crate) async fn follow(shared: &Arc<Recovery>, claim: Claim) {
     let Some(placement) = shared.observers.placement_of(claim.by) else {
         return;
     };

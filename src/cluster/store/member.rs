@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::head::Chain;
-use super::shared::Vault;
+use super::shared::FleetStore;
 use crate::base::time::{beat, timeouts};
 use crate::cluster::voters::leave;
 use crate::data::command::Level;
@@ -19,7 +19,7 @@ pub(super) const NEEDS_LEVEL: &str =
 /// How long the leader remembers a replica's request.
 const REQUEST_TTL: Duration = timeouts::SILENCE_TIMEOUT;
 
-impl Vault {
+impl FleetStore {
     /// Returns `true` if all replicas have lately reported a setting for which `holds` is true.
     pub(super) fn do_all_replicas(&self, holds: &dyn Fn(Option<&String>) -> bool) -> bool {
         let replicas = self.replica.state.replicas().borrow().clone();
@@ -204,30 +204,30 @@ impl Vault {
 }
 
 /// Asks the leader once a second, and sooner after a change or without a permit.
-pub(crate) async fn run(vault: &Vault) {
-    let replica = &vault.replica;
+pub(crate) async fn run(store: &FleetStore) {
+    let replica = &store.replica;
     let mut last = None;
     let mut due = Instant::now();
     loop {
         beat::next(timeouts::POLL_INTERVAL).await;
         if !replica.is_member()
             || replica.state.is_light()
-            || !vault.requests.observers.has_live_leader()
-            || vault.address().is_none()
+            || !store.requests.observers.has_live_leader()
+            || store.address().is_none()
         {
             continue;
         }
-        vault.notes.lock().journal_address = None;
+        store.notes.lock().journal_address = None;
         if replica.state.level() < Level::V0_5 {
-            vault.set_failure(Some(NEEDS_LEVEL.to_owned()));
+            store.set_failure(Some(NEEDS_LEVEL.to_owned()));
             continue;
         }
-        let id = vault.permit().attachment().map(|it| it.permit_id);
-        let now = Some((vault.requests.leader(), id, vault.ticket(), replica.may_serve()));
-        let is_halted = vault.notes.lock().halted_since.is_some();
+        let id = store.permit().attachment().map(|it| it.permit_id);
+        let now = Some((store.requests.leader(), id, store.ticket(), replica.may_serve()));
+        let is_halted = store.notes.lock().halted_since.is_some();
         if now != last || is_halted || Instant::now() >= due {
             due = Instant::now() + timeouts::REVIEW_INTERVAL;
-            last = vault.ask_leader(false).await.and(now);
+            last = store.ask_leader(false).await.and(now);
         }
     }
 }

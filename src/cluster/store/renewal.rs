@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::head::{Head, Hold};
 use super::remote::{Found, Remote};
-use super::shared::{NEWER_CHAIN, Vault};
+use super::shared::{FleetStore, NEWER_CHAIN};
 use super::term::{Term, no_majority};
 use super::{LAPSE_TIME, PERMIT_LOW, PERMIT_TIME, upload};
 use crate::base::time::{beat, timeouts};
@@ -38,31 +38,31 @@ fn refusal<T>(why: &str) -> Result<T, Error> {
 
 /// Records why a step has failed. Only a refusal changes what is known about the head; a failed
 /// request neither ends an attempt to attach nor disproves a newer chain.
-fn report(vault: &Vault, error: &Error) {
+fn report(store: &FleetStore, error: &Error) {
     let is_refusal = matches!(error, Error::Invalid(_));
     if is_refusal {
-        vault.permit().set_attaching(false);
+        store.permit().set_attaching(false);
     }
-    if is_refusal || !vault.has_newer_chain() {
-        vault.set_failure(Some(error.to_string()));
+    if is_refusal || !store.has_newer_chain() {
+        store.set_failure(Some(error.to_string()));
     }
 }
 
 /// Returns when the work of `term` must begin again, because its chain is no longer the head's.
 pub(super) async fn run(term: &Term) {
-    let vault = &term.vault;
+    let store = &term.store;
     let mut renewal = Renewal { term, known: None, last_start: Duration::ZERO, closed_at: None };
     loop {
-        if vault.requests.observers.has_live_leader() && renewal.is_due() {
+        if store.requests.observers.has_live_leader() && renewal.is_due() {
             match renewal.step().boxed().await {
                 Ok(ControlFlow::Break(())) => return,
                 Ok(ControlFlow::Continue(())) => {
-                    vault.permit().set_attaching(false);
+                    store.permit().set_attaching(false);
                     let failure = term.upload_failure.lock().clone();
-                    vault.set_failure(failure.or_else(|| term.prune_failure.lock().clone()));
+                    store.set_failure(failure.or_else(|| term.prune_failure.lock().clone()));
                 }
                 Err(error) => {
-                    report(vault, &error);
+                    report(store, &error);
                     sleep(timeouts::IDLE_INTERVAL).await;
                 }
             }
@@ -77,8 +77,8 @@ pub(super) async fn run(term: &Term) {
 
 impl Renewal<'_> {
     fn is_due(&self) -> bool {
-        let vault = &self.term.vault;
-        if vault.notes.lock().is_flushed {
+        let store = &self.term.store;
+        if store.notes.lock().is_flushed {
             return false;
         }
         let Some(head) = self.known.as_ref().and_then(Found::head) else { return true };
@@ -86,22 +86,22 @@ impl Renewal<'_> {
             it.position != head.chain.position || it.snapshot != head.chain.snapshot
         });
         has_upload
-            || vault.replica.clock.elapsed() >= self.last_start + RENEWAL_INTERVAL
-            || vault.permit().is_shut() && self.closed_at.is_none()
-            || vault.kept_tickets() != head.roll
-            || !vault.new_tickets().is_empty()
+            || store.replica.clock.elapsed() >= self.last_start + RENEWAL_INTERVAL
+            || store.permit().is_shut() && self.closed_at.is_none()
+            || store.kept_tickets() != head.roll
+            || !store.new_tickets().is_empty()
     }
 
     async fn step(&mut self) -> Result<ControlFlow<()>, Error> {
         let term = self.term;
-        let vault = &term.vault;
-        let remote = vault.remote(&term.address)?;
+        let store = &term.store;
+        let remote = store.remote(&term.address)?;
         let found = match self.known.take() {
             Some(found) => found,
-            None => vault.look(&term.address).await?.found,
+            None => store.look(&term.address).await?.found,
         };
-        remote.check(vault.replica.random_u64()).await?;
-        let is_attached = vault.permit().is_attached();
+        remote.check(store.replica.random_u64()).await?;
+        let is_attached = store.permit().is_attached();
         match &found {
             Found::Head(head, _) if head.hold != Hold::Retired && head.covers(term.formation) => {
                 return self.renew(&remote, head, &found).await.map(ControlFlow::Continue);
@@ -120,11 +120,11 @@ impl Renewal<'_> {
             Found::Head(head, _) if is_attached || head.hold != Hold::Retired => {
                 return refusal("other nodes have taken its lease");
             }
-            Found::Unreadable(_) if vault.replica.permit_left().is_zero() => {
+            Found::Unreadable(_) if store.replica.permit_left().is_zero() => {
                 return refusal(Found::UNREADABLE);
             }
-            Found::Lost if vault.replica.permit_left().is_zero() => return refusal(Found::LOST),
-            Found::Absent if !vault.replica.may_serve() => {
+            Found::Lost if store.replica.permit_left().is_zero() => return refusal(Found::LOST),
+            Found::Absent if !store.replica.may_serve() => {
                 return refusal("its object `head` is missing");
             }
             Found::Absent | Found::Lost | Found::Unreadable(_) if is_attached => {
@@ -137,10 +137,10 @@ impl Renewal<'_> {
                 self.check_attach()?
             }
         }
-        vault.permit().set_attaching(!is_attached);
-        vault.set_failure(Some("its first snapshot is not stored yet".to_owned()));
+        store.permit().set_attaching(!is_attached);
+        store.set_failure(Some("its first snapshot is not stored yet".to_owned()));
         if let Err(error) = self.create(&remote, &found).await {
-            report(vault, &error);
+            report(store, &error);
             sleep(RENEWAL_INTERVAL).await;
         }
         Ok(ControlFlow::Break(()))
@@ -155,8 +155,8 @@ impl Renewal<'_> {
         head: &Head,
         found: &Found,
     ) -> Result<(), Error> {
-        let vault = &self.term.vault;
-        if !vault.permit().is_attached() && vault.has_absorbed(&head.chain) {
+        let store = &self.term.store;
+        if !store.permit().is_attached() && store.has_absorbed(&head.chain) {
             self.check_attach()?;
             sleep(LAPSE_TIME).await;
             if remote.read().await?.version() == found.version() {
@@ -173,11 +173,11 @@ impl Renewal<'_> {
         if term.written.borrow().is_some() {
             return Ok(());
         }
-        let replica = &term.vault.replica;
+        let replica = &term.store.replica;
         let committed = committed.max(replica.state.applied_index());
         let in_log = replica.log.id_at(base.chain.position.index).map(Position::at);
         let id = Some((base.tenure, base.chain.snapshot));
-        let mut notes = term.vault.notes.lock();
+        let mut notes = term.store.notes.lock();
         // The log grows even without a permit, which could hide the difference later.
         if notes.newer_chain == id
             || base.chain.is_ahead_of(term.formation, committed, in_log.as_ref())
@@ -189,10 +189,10 @@ impl Renewal<'_> {
     }
 
     fn check_attach(&self) -> Result<(), Error> {
-        let vault = &self.term.vault;
-        if vault.replica.state.level() < Level::V0_5 {
+        let store = &self.term.store;
+        if store.replica.state.level() < Level::V0_5 {
             refusal(super::member::NEEDS_LEVEL)
-        } else if !vault.do_all_replicas(&|setting| setting == Some(&self.term.address)) {
+        } else if !store.do_all_replicas(&|setting| setting == Some(&self.term.address)) {
             // No refusal: a new leader may just not have heard from them.
             Err(Error::Failed("not all replicas have this setting yet".to_owned()))
         } else {
@@ -204,7 +204,7 @@ impl Renewal<'_> {
     async fn create(&self, remote: &Remote, found: &Found) -> Result<(), Error> {
         let chain = upload::snapshot(self.term, remote, remote.next_sequence(found)).await?;
         let mut head = Head::first(chain);
-        if let Some(attachment) = self.term.vault.permit().attachment() {
+        if let Some(attachment) = self.term.store.permit().attachment() {
             head.tenure = attachment.tenure;
             head.takes = attachment.takes;
         }
@@ -214,7 +214,7 @@ impl Renewal<'_> {
 
     /// Voids all permits through the log, so that whoever continues this state needs the store.
     async fn close(&mut self) -> Result<(), Error> {
-        let replica = &self.term.vault.replica;
+        let replica = &self.term.store.replica;
         let id = replica.random_u64();
         self.term.edit(&|it| it.iter_mut().for_each(|it| it.permit_id = id)).await?;
         self.closed_at = Some(replica.state.applied_index());
@@ -229,13 +229,13 @@ impl Renewal<'_> {
 
     fn next_head(&self, base: &Head) -> Head {
         let term = self.term;
-        let vault = &term.vault;
+        let store = &term.store;
         let mut head = Head {
             sequence: base.sequence.saturating_add(1),
-            history: vault.replica.links.history(),
-            leader: Some((term.vote.leader_id.term, vault.replica.node)),
+            history: store.replica.links.history(),
+            leader: Some((term.vote.leader_id.term, store.replica.node)),
             hold: Hold::Held,
-            roll: vault.kept_tickets(),
+            roll: store.kept_tickets(),
             ..base.clone()
         };
         if let Some(chain) = term.uploaded.lock().clone() {
@@ -248,12 +248,12 @@ impl Renewal<'_> {
             // The seeds may have confirmed the cluster since the snapshot.
             head.chain.history.origin = head.history.origin;
         }
-        if vault.permit().attachment().is_none_or(|it| it.tenure != base.tenure) {
+        if store.permit().attachment().is_none_or(|it| it.tenure != base.tenure) {
             head.roll.clear();
-        } else if self.is_flushed(&head) && vault.replica.voters() == [vault.replica.node].into() {
+        } else if self.is_flushed(&head) && store.replica.voters() == [store.replica.node].into() {
             // Another voter could lead, and use its permit before it has applied the closing entry.
             head.hold = Hold::Released;
-        } else if vault.do_all_replicas(&|setting| setting != Some(&term.address)) {
+        } else if store.do_all_replicas(&|setting| setting != Some(&term.address)) {
             head.hold = Hold::Retired;
         }
         head
@@ -261,9 +261,9 @@ impl Renewal<'_> {
 
     async fn renew(&mut self, remote: &Remote, base: &Head, found: &Found) -> Result<(), Error> {
         let term = self.term;
-        let vault = &term.vault;
-        let replica = &vault.replica;
-        if vault.permit().is_shut() && self.closed_at.is_none() {
+        let store = &term.store;
+        let replica = &store.replica;
+        if store.permit().is_shut() && self.closed_at.is_none() {
             self.close().await?;
         }
         self.last_start = replica.clock.elapsed();
@@ -276,12 +276,12 @@ impl Renewal<'_> {
         if (base.history.formation.epoch, base.leader) > (term.formation.epoch, head.leader) {
             return refusal("a later leader has written to it");
         }
-        let attachment = vault.permit().attachment().filter(|it| it.tenure == head.tenure);
+        let attachment = store.permit().attachment().filter(|it| it.tenure == head.tenure);
         let version = remote.write(&head, found).await?;
         tracing::trace!(index = head.chain.position.index, hold = ?head.hold, "renewed the store's head");
         term.written.send_replace(Some(Arc::clone(&head)));
-        vault.notes.lock().complete_at = Some(head.chain.complete_at);
-        vault.notes.lock().is_flushed = self.is_flushed(&head);
+        store.notes.lock().complete_at = Some(head.chain.complete_at);
+        store.notes.lock().is_flushed = self.is_flushed(&head);
         let id = attachment.as_ref().map_or_else(|| replica.random_u64(), |it| it.permit_id);
         let end = self.last_start + PERMIT_TIME;
         let left = end.saturating_sub(replica.clock.elapsed());
@@ -290,15 +290,15 @@ impl Renewal<'_> {
             return Ok(());
         }
         // A late reply must not undo a revocation.
-        if attachment.is_none() || !left.is_zero() || !vault.permit().is_revoked() {
-            vault.permit().grant(id, end);
+        if attachment.is_none() || !left.is_zero() || !store.permit().is_revoked() {
+            store.permit().grant(id, end);
         }
         if attachment.is_none() {
             term.edit(&|it| *it = Some(head.attachment(&term.address, id))).await?;
             tracing::info!(store = term.address, "the cluster holds the store's lease");
         }
         // No head is on its way now, so a ticket that this one lacks cannot take the store.
-        let added = if left > PERMIT_LOW { vault.new_tickets() } else { Vec::new() };
+        let added = if left > PERMIT_LOW { store.new_tickets() } else { Vec::new() };
         term.edit(&|attachment| {
             if let Some(attachment) = attachment {
                 attachment.roll.retain(|it| head.roll.contains(it));

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::shared::Vault;
+use super::shared::FleetStore;
 use super::term::Term;
 use super::{LAPSE_TIME, PERMIT_LOW, PERMIT_TIME};
 use crate::base::ids::{FormationId, NodeId};
@@ -28,7 +28,7 @@ pub(super) struct Pledges {
     is_taking: bool,
 }
 
-impl Vault {
+impl FleetStore {
     pub(crate) fn ticket(&self) -> Ticket {
         let node = self.replica.node;
         let draw = || Ticket { node, process: self.replica.random_u64(), serial: 0 };
@@ -135,11 +135,11 @@ impl Vault {
 
 /// Keeps the leader's permit alive while renewals do not.
 pub(super) async fn run(term: &Term) {
-    let vault = &term.vault;
+    let store = &term.store;
     let mut lapsed_since = None;
     loop {
-        let left = vault.replica.permit_left();
-        let is_failing = vault.failure().is_some();
+        let left = store.replica.permit_left();
+        let is_failing = store.failure().is_some();
         lapsed_since = left.is_zero().then(|| lapsed_since.unwrap_or_else(Instant::now));
         // After a stall, a node without a ticket may have taken the head. Only the store can tell.
         let awaits_store =
@@ -151,8 +151,8 @@ pub(super) async fn run(term: &Term) {
         let needs_round = left < PERMIT_LOW
             && !awaits_renewal
             && !awaits_store
-            && vault.permit().was_granted()
-            && !vault.permit().is_shut();
+            && store.permit().was_granted()
+            && !store.permit().is_shut();
         if let Err(error) = step(term, needs_round).await {
             tracing::debug!(%error, "no pledges");
         }
@@ -161,22 +161,22 @@ pub(super) async fn run(term: &Term) {
 }
 
 async fn step(term: &Term, needs_round: bool) -> Result<(), Error> {
-    let vault = &term.vault;
-    let is_forced = std::mem::take(&mut vault.notes.lock().is_forced);
-    if is_forced && let Some(attachment) = vault.permit().attachment() {
+    let store = &term.store;
+    let is_forced = std::mem::take(&mut store.notes.lock().is_forced);
+    if is_forced && let Some(attachment) = store.permit().attachment() {
         term.edit(&|it| it.iter_mut().for_each(|it| it.roll.clear())).await?;
-        vault.permit().grant(attachment.permit_id, Duration::ZERO);
+        store.permit().grant(attachment.permit_id, Duration::ZERO);
     }
     let answers = if needs_round { round(term).await? } else { Vec::new() };
-    let mut void = vault.roll();
+    let mut void = store.roll();
     void.retain(|ticket| {
         let answer = answers.iter().find(|it| it.0 == *ticket).and_then(|it| it.1);
-        let shown = answer.or_else(|| vault.shown_ticket(ticket.node));
+        let shown = answer.or_else(|| store.shown_ticket(ticket.node));
         let has_ended = answer.is_some_and(|it| it.process != ticket.process)
-            || vault.notes.lock().dead.contains(&ticket.node)
-            || needs_round && vault.voters.is_gone(ticket.node);
+            || store.notes.lock().dead.contains(&ticket.node)
+            || needs_round && store.voters.is_gone(ticket.node);
         // Only a permit that outlasts a process shows that it took nothing before it ended.
-        shown.is_some_and(|it| it.supersedes(ticket)) || has_ended && vault.replica.may_serve()
+        shown.is_some_and(|it| it.supersedes(ticket)) || has_ended && store.replica.may_serve()
     });
     if void.is_empty() {
         return Ok(());
@@ -186,19 +186,19 @@ async fn step(term: &Term, needs_round: bool) -> Result<(), Error> {
 
 /// Asks all holders for a pledge, and extends the permit if all give one. Returns their answers.
 async fn round(term: &Term) -> Result<Vec<(Ticket, Option<Ticket>)>, Error> {
-    let vault = &term.vault;
-    let start = vault.replica.clock.elapsed();
+    let store = &term.store;
+    let start = store.replica.clock.elapsed();
     term.confirm().await?;
-    let attachment = vault.permit().attachment().filter(|_| vault.permit().was_granted());
+    let attachment = store.permit().attachment().filter(|_| store.permit().was_granted());
     let Some(attachment) = attachment else { return Ok(Vec::new()) };
     let mut calls = Vec::new();
     for ticket in &attachment.roll {
-        calls.push(vault.ask_pledge(attachment.tenure, *ticket));
+        calls.push(store.ask_pledge(attachment.tenure, *ticket));
     }
     let answers = join_all(calls).await;
     let answers: Vec<_> = attachment.roll.iter().copied().zip(answers).collect();
     if answers.iter().all(|(asked, answer)| answer.is_some_and(|it| it.process == asked.process)) {
-        vault.permit().extend(attachment.permit_id, start + PERMIT_TIME);
+        store.permit().extend(attachment.permit_id, start + PERMIT_TIME);
     }
     tracing::trace!(?answers, "asked for pledges");
     Ok(answers)

@@ -66,7 +66,7 @@ pub(crate) struct Notes {
     pub(super) is_flushed: bool,
 }
 
-pub(crate) struct Vault {
+pub(crate) struct FleetStore {
     pub(crate) replica: Arc<Replica>,
     pub(super) requests: Arc<Requests>,
     pub(super) voters: Arc<Voters>,
@@ -78,7 +78,7 @@ pub(crate) struct Vault {
     pub(crate) notes: Mutex<Notes>,
 }
 
-impl Vault {
+impl FleetStore {
     pub(crate) fn new(voters: Arc<Voters>) -> Self {
         Self {
             replica: Arc::clone(&voters.replica),

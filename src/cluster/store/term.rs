@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::head::{Chain, Head};
-use super::shared::Vault;
+use super::shared::FleetStore;
 use super::{renewal, roll, upload};
 use crate::base::ids::FormationId;
 use crate::base::time::{beat, timeouts};
@@ -21,7 +21,7 @@ use crate::raft::replica::raft::Vote;
 
 /// One leadership of this node.
 pub(super) struct Term {
-    pub(super) vault: Arc<Vault>,
+    pub(super) store: Arc<FleetStore>,
     pub(super) address: String,
     pub(super) formation: FormationId,
     pub(super) vote: Vote,
@@ -42,12 +42,12 @@ pub(super) fn no_majority() -> Error {
 }
 
 impl Term {
-    fn begin(vault: &Arc<Vault>) -> Option<Self> {
+    fn begin(store: &Arc<FleetStore>) -> Option<Self> {
         let term = Self {
-            vault: Arc::clone(vault),
-            address: vault.address()?,
-            formation: vault.replica.links.formation(),
-            vote: vault.replica.log.vote()?,
+            store: Arc::clone(store),
+            address: store.address()?,
+            formation: store.replica.links.formation(),
+            vote: store.replica.log.vote()?,
             written: watch::Sender::default(),
             uploaded: Mutex::default(),
             upload_failure: Mutex::default(),
@@ -56,22 +56,22 @@ impl Term {
             wake_upload: Notify::new(),
             edit_lock: tokio::sync::Mutex::default(),
         };
-        (term.is_current() && vault.replica.has_applied_term()).then_some(term)
+        (term.is_current() && store.replica.has_applied_term()).then_some(term)
     }
 
     pub(super) fn is_current(&self) -> bool {
-        let replica = &self.vault.replica;
+        let replica = &self.store.replica;
         replica.is_leader()
             && replica.log.vote() == Some(self.vote)
             && replica.links.is_formation(self.formation)
-            && self.vault.address().as_ref() == Some(&self.address)
+            && self.store.address().as_ref() == Some(&self.address)
     }
 
     /// Has a majority confirm this leader, and applies all that was committed. Returns that index.
     pub(super) async fn confirm(&self) -> Result<u64, Error> {
         let index =
-            self.vault.requests.index_by_majority().boxed().await.ok_or_else(no_majority)?;
-        let mut applied = self.vault.replica.state.applied();
+            self.store.requests.index_by_majority().boxed().await.ok_or_else(no_majority)?;
+        let mut applied = self.store.replica.state.applied();
         let is_applied = applied.wait_for(|it| *it >= index).await.is_ok();
         (is_applied && self.is_current()).then_some(index).ok_or_else(no_majority)
     }
@@ -84,23 +84,23 @@ impl Term {
         change: &(dyn Fn(&mut Option<Attachment>) + Sync),
     ) -> Result<(), Error> {
         let _guard = self.edit_lock.lock().await;
-        let before = self.vault.permit().attachment().as_deref().cloned();
+        let before = self.store.permit().attachment().as_deref().cloned();
         let mut after = before.clone();
         change(&mut after);
         if after == before {
             return Ok(());
         }
         tracing::debug!(?after, "changing the store's attachment");
-        let proposal = self.vault.requests.propose_as(self.vote, Action::set_store(after));
+        let proposal = self.store.requests.propose_as(self.vote, Action::set_store(after));
         (self.is_current() && proposal.boxed().await).then_some(()).ok_or_else(no_majority)
     }
 }
 
 /// Runs until the node is dropped.
-pub(crate) async fn run(vault: &Arc<Vault>) {
+pub(crate) async fn run(store: &Arc<FleetStore>) {
     loop {
         beat::next(timeouts::POLL_INTERVAL).await;
-        let Some(term) = Term::begin(vault) else { continue };
+        let Some(term) = Term::begin(store) else { continue };
         let ended = async {
             while term.is_current() {
                 beat::next(timeouts::POLL_INTERVAL).await;
@@ -114,6 +114,6 @@ pub(crate) async fn run(vault: &Arc<Vault>) {
             () = upload::run(&term).boxed() => {}
             () = upload::prune(&term).boxed() => {}
         }
-        *vault.permit().stored_index.lock() = None;
+        *store.permit().stored_index.lock() = None;
     }
 }

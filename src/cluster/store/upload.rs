@@ -49,7 +49,7 @@ impl Tail {
 
     /// Uploads all that is committed now, as far as the log has it.
     async fn extend(&mut self, term: &Term, remote: &Remote) -> Result<(), Error> {
-        let replica = &term.vault.replica;
+        let replica = &term.store.replica;
         let now = replica.clock.now();
         let index = term.confirm().await?;
         while !self.has_gap && self.chain.position.index < index {
@@ -98,18 +98,18 @@ async fn next_head(term: &Term, except: Option<Run>) -> Option<(Arc<Head>, Arc<R
     let is_new =
         |it: &Option<Arc<Head>>| it.as_ref().is_some_and(|it| Some(it.chain.snapshot) != except);
     let head = written.wait_for(is_new).await.ok()?.clone()?;
-    Some((head, term.vault.remote(&term.address).ok()?))
+    Some((head, term.store.remote(&term.address).ok()?))
 }
 
 /// Stores the applied state as a new chain.
 pub(super) async fn snapshot(term: &Term, remote: &Remote, sequence: u64) -> Result<Chain, Error> {
-    let replica = &term.vault.replica;
+    let replica = &term.store.replica;
     let now = replica.clock.now();
     term.confirm().await?;
     let taken = replica.between_entries(|| replica.state.snapshot());
     let (meta, snapshot) = taken.ok_or_else(no_majority)?;
     let position = Position::at(meta.last_log_id.ok_or_else(no_majority)?);
-    *term.vault.permit().stored_index.lock() = Some(position.index);
+    *term.store.permit().stored_index.lock() = Some(position.index);
     tracing::debug!(index = position.index, "storing a snapshot");
     let run = Run::new(sequence, replica.random_u64());
     let place = (replica.links.history(), position);
@@ -140,7 +140,7 @@ pub(super) async fn run(term: &Term) {
                 tracing::warn!(%error, store = term.address, "cannot store a snapshot");
             }
         }
-        *term.vault.permit().stored_index.lock() =
+        *term.store.permit().stored_index.lock() =
             (!tail.has_gap).then_some(tail.chain.position.index);
         tail.step(term, &remote).await;
     }

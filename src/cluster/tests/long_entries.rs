@@ -5,7 +5,7 @@
 use std::sync::atomic::Ordering;
 
 use super::*;
-use crate::cluster::recovery::shared::Survival;
+use crate::cluster::recovery::shared::Recovery;
 use crate::raft::replica::long_entry::LONG_EFFORT;
 use crate::raft::requests::clearance::answer;
 
@@ -27,7 +27,7 @@ async fn group(network: &MemoryNetwork) -> Vec<TestNode> {
     nodes
 }
 
-fn shared(node: &TestNode) -> &Survival {
+fn shared(node: &TestNode) -> &Recovery {
     &node.consensus.shared
 }
 

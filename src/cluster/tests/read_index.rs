@@ -3,7 +3,7 @@
 //! Only the current leader may return a read index.
 
 use super::*;
-use crate::cluster::recovery::shared::Survival;
+use crate::cluster::recovery::shared::Recovery;
 use crate::data::keyspace::Keyspace;
 use crate::raft::replica::raft::Vote;
 use crate::raft::replica::wire::Answer;
@@ -21,7 +21,7 @@ async fn group(network: &MemoryNetwork, size: u8) -> Vec<TestNode> {
     nodes
 }
 
-fn shared(node: &TestNode) -> &Survival {
+fn shared(node: &TestNode) -> &Recovery {
     &node.consensus.shared
 }
 

@@ -175,7 +175,7 @@ async fn takeover_is_abandoned_if_already_claimed_or_the_vote_may_be_lost() {
     let other = &others[0].consensus.shared;
     let before = leader.replica.links.formation();
     leader.voters.tracker.pause();
-    let address_of = |shared: &Survival| shared.replica.placement.address;
+    let address_of = |shared: &Recovery| shared.replica.placement.address;
     world.network.cut(address_of(leader), address_of(other));
     world.network.cut(address_of(other), address_of(leader));
     // Start removing the leader from the voter set.

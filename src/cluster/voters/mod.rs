@@ -1,6 +1,6 @@
 //! Voter selection: the planner, the leader task that executes its steps, and graceful leaves.
 //!
-//! All Raft membership changes of a healthy cluster happen here; `survival` handles a lost
+//! All Raft membership changes of a healthy cluster happen here; `recovery` handles a lost
 //! majority. Changes are made one at a time, each to the membership it was planned for.
 
 pub(super) mod copies;

@@ -1,6 +1,6 @@
 //! The permit: the time until which no other side of a fleet with a store can serve.
 //!
-//! `vault` obtains permits, and the leader checks one for each batch and read. Times are those of
+//! `cluster/store` obtains permits, and the leader checks one for each batch and read. Times are those of
 //! `Clock::elapsed`, which counts a suspend. Without a store, the check is one atomic load.
 
 use std::sync::Arc;

@@ -161,9 +161,9 @@ pub(crate) enum Call {
     },
     /// Asks what ended sessions owned; see `endings.rs`.
     Endings(EndingQuery),
-    /// Asks the leader for the rest of its permit. Only with a store; see `vault/member.rs`.
+    /// Asks the leader for the rest of its permit. Only with a store; see `cluster/store/member.rs`.
     Permit(Box<PermitRequest>),
-    /// Asks for a promise not to take the store's head. Only with a store; see `vault/roll.rs`.
+    /// Asks for a promise not to take the store's head. Only with a store; see `cluster/store/roll.rs`.
     Pledge {
         tenure: FormationId,
         waived: Option<Ticket>,
@@ -394,7 +394,7 @@ pub(crate) enum Answer {
     Described {
         json: String,
     },
-    /// See `survival/probe.rs`.
+    /// See `cluster/recovery/probe.rs`.
     Probed {
         json: String,
     },
@@ -407,7 +407,7 @@ pub(crate) enum Answer {
         voters: usize,
     },
     Directed(Box<Directions>),
-    /// See `survival/manual_recovery.rs`.
+    /// See `cluster/recovery/manual_recovery.rs`.
     RecoveryReport {
         json: String,
     },

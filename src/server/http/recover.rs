@@ -18,10 +18,10 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 
 use super::caller::Caller;
-use crate::cluster::{Recovery, RecoveryMode, Refusal};
+use crate::cluster::{RecoveryMode, RecoveryReport, Refusal};
 use crate::node::operator;
 
-type RecoverFuture = Pin<Box<dyn Future<Output = Result<Recovery, Refusal>> + Send>>;
+type RecoverFuture = Pin<Box<dyn Future<Output = Result<RecoveryReport, Refusal>> + Send>>;
 
 pub(super) type RecoverFn = Arc<dyn Fn(RecoveryMode) -> RecoverFuture + Send + Sync>;
 

@@ -13,7 +13,7 @@ use super::recover::RecoverFn;
 use super::{Access, Config, Error, Server, StatusSource, metrics};
 use crate::base::ids::{FormationId, NodeId};
 use crate::base::task;
-use crate::cluster::{KeptState, Recovery, Refusal, StoreStatus};
+use crate::cluster::{KeptState, RecoveryReport, Refusal, StoreStatus};
 use crate::node::status::{
     ClusterStatus, Counts, ExtendedStatus, FollowStatus, MemberStatus, MessagesStatus, NodeStatus,
     PeerStreamStatus, RaftStatus, RequestsStatus, Role, State, Status, SubscribersStatus,
@@ -166,7 +166,7 @@ fn recover() -> RecoverFn {
             let formation = Some(before.next(8));
             let address = ([10, 0, 0, 1], 7370).into();
             let state = KeptState::Unknown;
-            Ok(Recovery { before, formation, last: 17, voters: 3, address, state })
+            Ok(RecoveryReport { before, formation, last: 17, voters: 3, address, state })
         })
     })
 }
