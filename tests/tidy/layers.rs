@@ -7,108 +7,85 @@ use std::collections::BTreeSet;
 use super::finding::{Finding, Source};
 use super::tokens::{PathUse, Token, paths};
 
-/// Each module and its layer. A module may name only modules of lower layers.
-const LAYERS: &[(&str, u8)] = &[
-    ("ids", 0),
-    ("time", 0),
-    ("task", 0),
-    ("tier", 0),
-    ("diagram", 0),
-    ("codec", 0),
-    ("rdb", 0),
-    ("ordered", 0),
-    ("variables", 0),
-    ("command", 1),
-    ("resp", 1),
-    ("keyspace", 2),
-    ("storage", 3),
-    ("transport", 3),
-    ("membership", 3),
-    ("host", 3),
-    ("scripts", 3),
-    ("rooms", 3),
-    ("bucket", 4),
-    ("consensus", 5),
-    ("pubsub", 5),
-    ("tunnel", 5),
-    ("node", 6),
-    ("bridge", 7),
-    ("testbed", 7),
-    ("rendezvous", 8),
-    ("presence", 8),
-    ("adapters", 8),
-    ("adapters/resp", 8),
-    ("adapters/http", 8),
-    ("api", 9),
-    ("admin", 9),
-    ("cli", 10),
-    ("main", 10),
-    ("tidy", 10),
+/// The layers, the lowest first. A module may name only modules of lower layers. A folder's own
+/// entry stands for its files that have none.
+const LAYERS: &[&[&str]] = &[
+    &["base/ids", "base/time", "base/task", "base/codec", "base/ordered", "base/variables", "base"],
+    &["data/rdb"],
+    &["data/command", "data/resp"],
+    &["data/keyspace"],
+    &["data/lua", "data/listings", "data"],
+    &["net/transport", "net/gossip"],
+    &["net/pubsub", "net/tunnel", "net"],
+    &["disk/log", "disk/locks", "disk/object_store", "disk"],
+    &["raft/error", "raft/config"],
+    &["raft/session"],
+    &["raft/replica"],
+    &["raft/observers"],
+    &["raft/requests", "raft"],
+    &["cluster/voters"],
+    &["cluster/store"],
+    &["cluster/recovery"],
+    &["cluster/light"],
+    &["cluster"],
+    &["node"],
+    &["node/rendezvous", "server/migration", "api/testbed"],
+    &["server/resp", "server/http", "api/presence"],
+    &["server"],
+    &["api", "admin"],
+    &["cli", "main"],
 ];
+
+/// The folder of the pure state machine, and the words that it must not use outside its tests.
+const MACHINE: &str = "src/cluster/recovery/machine/";
+const IMPURE: &[&str] = &["async", "await", "Mutex", "RwLock", "watch", "Clock", "Recovery"];
 
 /// Each outside crate, or part of the standard library, and the only modules that may name it.
 const OWNERS: &[(&str, &[&str])] = &[
-    ("quinn", &["transport"]),
-    ("quinn_proto", &["transport"]),
-    ("rustc_hash", &["transport"]),
-    ("rustls", &["transport"]),
-    ("rustls_native_certs", &["transport"]),
-    ("tokio_rustls", &["transport"]),
-    ("rcgen", &["transport"]),
-    ("ring", &["transport", "command", "bucket"]),
-    ("rusty_s3", &["bucket"]),
-    ("jiff", &["bucket"]),
-    ("roxmltree", &["bucket"]),
-    ("ureq_proto", &["bucket"]),
-    ("chitchat", &["membership"]),
-    ("openraft", &["consensus"]),
-    ("openraft_rt_tokio", &["consensus"]),
-    ("bincode", &["codec"]),
-    ("humantime", &["time"]),
-    ("boot_time", &["time"]),
+    ("quinn", &["net/transport"]),
+    ("quinn_proto", &["net/transport"]),
+    ("rustc_hash", &["net/transport"]),
+    ("rustls", &["net/transport"]),
+    ("rustls_native_certs", &["net/transport"]),
+    ("tokio_rustls", &["net/transport"]),
+    ("rcgen", &["net/transport"]),
+    ("ring", &["net/transport", "data/command", "disk/object_store"]),
+    ("rusty_s3", &["disk/object_store"]),
+    ("jiff", &["disk/object_store"]),
+    ("roxmltree", &["disk/object_store"]),
+    ("ureq_proto", &["disk/object_store"]),
+    ("chitchat", &["net/gossip"]),
+    ("openraft", &["raft", "cluster"]),
+    ("openraft_rt_tokio", &["raft", "cluster"]),
+    ("bincode", &["base/codec"]),
+    ("humantime", &["base/time"]),
+    ("boot_time", &["base/time"]),
     ("toml", &["node"]),
-    ("redis", &["presence"]),
+    ("redis", &["api/presence"]),
     ("napi", &["bindings/node"]),
-    ("mlua", &["scripts"]),
-    ("sha1_smol", &["command"]),
-    ("xxhash_rust", &["command", "keyspace"]),
-    ("crc", &["rdb"]),
-    ("crc32c", &["storage"]),
-    ("axum", &["adapters/http"]),
-    ("tower_service", &["adapters/http"]),
-    ("base64", &["adapters/http", "admin"]),
+    ("mlua", &["data/lua"]),
+    ("sha1_smol", &["data/command"]),
+    ("xxhash_rust", &["data/command", "data/keyspace"]),
+    ("crc", &["data/rdb"]),
+    ("crc32c", &["disk/log"]),
+    ("axum", &["server/http"]),
+    ("tower_service", &["server/http"]),
+    ("base64", &["server/http", "admin"]),
     ("clap", &["main", "cli", "admin"]),
     ("tracing_subscriber", &["main", "cli", "bindings/node"]),
     ("ureq", &["admin"]),
-    ("std::env::var", &["variables", "main", "tier"]),
-    ("std::env::var_os", &["variables", "main", "tier"]),
-    ("std::env::temp_dir", &["variables"]),
-    ("std::time::SystemTime", &["time"]),
-    ("std::time::UNIX_EPOCH", &["time"]),
-    ("std::time::Instant", &["time"]),
+    ("std::env::var", &["base/variables", "main", "base"]),
+    ("std::env::var_os", &["base/variables", "main", "base"]),
+    ("std::env::temp_dir", &["base/variables"]),
+    ("std::time::SystemTime", &["base/time"]),
+    ("std::time::UNIX_EPOCH", &["base/time"]),
+    ("std::time::Instant", &["base/time"]),
     ("std::time::*", &[]),
     ("std::thread::sleep", &[]),
     ("thread::sleep", &[]),
     ("tokio::sync::mpsc::unbounded_channel", &[]),
     ("mpsc::unbounded_channel", &[]),
 ];
-
-/// The layers within a module, the lowest first. The module's other files are above all of them.
-const INNER_LAYERS: &[(&str, &[&str])] = &[(
-    "consensus",
-    &[
-        "error",
-        "config",
-        "session",
-        "replica",
-        "observers",
-        "requests",
-        "voters",
-        "vault",
-        "survival",
-        "light",
-    ],
-)];
 
 pub(super) fn check_paths(
     source: &Source,
@@ -131,9 +108,7 @@ pub(super) fn check_paths(
     for path in paths(tokens) {
         match resolve(&home, &path) {
             Some(target) if !is_root => {
-                let advice =
-                    layer_advice(top, &target).or_else(|| inner_layer_advice(&home, &target));
-                if let Some(advice) = advice {
+                if let Some(advice) = layer_advice(top, &target) {
                     report(path.line, advice);
                 }
             }
@@ -156,34 +131,35 @@ fn layer_advice(top: &str, target: &[&str]) -> Option<String> {
             "'crate::{text}' goes through the root; name the module that owns it"
         ));
     };
-    let layer = |name: &str| LAYERS.iter().find(|row| row.0 == name).map_or(u8::MAX, |row| row.1);
-    let inside = target_top == top || target_top.starts_with(&format!("{top}/"));
-    (!inside && layer(target_top) >= layer(top)).then(|| {
-        format!(
-            "'{top}' (layer {}) names '{target_top}' (layer {}); pass it in from above or move it down",
-            layer(top),
-            layer(target_top)
-        )
+    if target_top.starts_with("raft") && !top.starts_with("raft") && !top.starts_with("cluster") {
+        return Some(format!("'{top}' names '{target_top}'; go through 'cluster'"));
+    }
+    let layer = |name| LAYERS.iter().position(|layer| layer.contains(&name));
+    (target_top != top && layer(target_top) >= layer(top)).then(|| {
+        format!("'{top}' names '{target_top}', which is not below it; pass it in or move it down")
     })
 }
 
-fn inner_layer_advice(home: &[&str], target: &[&str]) -> Option<String> {
-    let (outer, layers) = INNER_LAYERS
-        .iter()
-        .find(|(outer, _)| home.first() == Some(outer) && target.first() == Some(outer))?;
-    let layer = |module: &[&str]| {
-        let inner = module.get(1)?;
-        layers.iter().position(|layer| layer == inner)
-    };
-    let home_layer = layer(home)?;
-    let is_below = layer(target).is_some_and(|named| named <= home_layer);
-    (!is_below).then(|| {
-        format!(
-            "'{outer}/{}' names '{}', which is above it; pass it in from above or move it down",
-            layers[home_layer],
-            target.join("::")
-        )
-    })
+/// Reports I/O, locks and clocks in the recovery's machine.
+pub(super) fn check_purity(
+    source: &Source,
+    tokens: &[Token<'_>],
+    report: &mut impl FnMut(usize, String),
+) {
+    if !source.path.starts_with(MACHINE) || source.path.contains("/tests/") {
+        return;
+    }
+    let product =
+        tokens.windows(2).take_while(|pair| [pair[0].text, pair[1].text] != ["tests", "{"]);
+    for pair in product {
+        let reads_clock = ["now", "elapsed"].contains(&pair[0].text) && pair[1].text == "(";
+        if reads_clock || IMPURE.contains(&pair[0].text) {
+            report(
+                pair[0].line,
+                format!("'{}' belongs to the driver; the machine is pure", pair[0].text),
+            );
+        }
+    }
 }
 
 fn owner_advice(top: &str, parts: &[&str]) -> Option<String> {
@@ -192,7 +168,9 @@ fn owner_advice(top: &str, parts: &[&str]) -> Option<String> {
         path == *dependency
             || path.strip_prefix(dependency).is_some_and(|rest| rest.starts_with("::"))
     })?;
-    if owners.contains(&top) {
+    // The two folders of consensus count as a whole.
+    let whole = ["raft", "cluster"].into_iter().find(|folder| top.starts_with(folder));
+    if owners.contains(&whole.unwrap_or(top)) {
         return None;
     }
     Some(match *owners {
@@ -204,29 +182,36 @@ fn owner_advice(top: &str, parts: &[&str]) -> Option<String> {
     })
 }
 
-/// Checks that the map names each folder of `src`, and that each path in it exists.
+/// Checks that ARCHITECTURE.md names each folder of `src`, and that each path in a map exists.
 pub(super) fn check_map(sources: &[Source]) -> Vec<Finding> {
-    let Some(map) = sources.iter().find(|source| source.path == "ARCHITECTURE.md") else {
-        let advice = "write the code map".to_owned();
-        return vec![Finding { path: "ARCHITECTURE.md".to_owned(), line: 1, advice }];
-    };
-    let folders: BTreeSet<&str> = sources
-        .iter()
-        .filter_map(|source| source.path.rsplit_once('/'))
-        .map(|(folder, _)| folder)
-        .filter(|folder| {
-            folder.starts_with("src/") && !folder.split('/').any(|part| part == "tests")
-        })
-        .collect();
-    let named: BTreeSet<&str> =
-        map.text.split('`').filter(|word| word.starts_with("src/")).collect();
     let exists = |path: &&str| {
         sources.iter().any(|s| s.path == *path || s.path.starts_with(&format!("{path}/")))
     };
-    let missing = folders.difference(&named).map(|folder| format!("name the folder `{folder}`"));
-    let gone = named.iter().filter(|path| !exists(path)).map(|path| format!("`{path}` is gone"));
-    let finding = |advice| Finding { path: map.path.clone(), line: 1, advice };
-    missing.chain(gone).map(finding).collect()
+    let folders: BTreeSet<&str> = sources
+        .iter()
+        .filter_map(|source| Some(source.path.strip_prefix("src/")?.split_once('/')?.0))
+        .collect();
+    let is_map = |source: &&Source| {
+        source.path.ends_with("ARCHITECTURE.md")
+            || source.path.starts_with("src/") && source.path.ends_with("/mod.rs")
+    };
+    let mut findings = Vec::new();
+    for map in sources.iter().filter(is_map) {
+        let is_path = |word: &&str| word.starts_with("src/") || word.starts_with("bindings/");
+        let named: BTreeSet<&str> = map.text.split('`').filter(is_path).collect();
+        let mut advice: Vec<_> = named
+            .iter()
+            .filter(|path| !exists(path))
+            .map(|path| format!("`{path}` is gone"))
+            .collect();
+        if map.path == "ARCHITECTURE.md" {
+            let missing = folders.iter().filter(|it| !named.contains(&*format!("src/{it}")));
+            advice.extend(missing.map(|folder| format!("name the folder `src/{folder}`")));
+        }
+        let finding = |advice| Finding { path: map.path.clone(), line: 1, advice };
+        findings.extend(advice.into_iter().map(finding));
+    }
+    findings
 }
 
 /// Returns a file's module path: `a::b` for `src/a/b.rs` and `src/a/b/mod.rs`, empty for the root.
@@ -240,7 +225,8 @@ pub(super) fn module_of(path: &str) -> Vec<&str> {
 }
 
 fn top_module_of(module: &[&str]) -> Option<&'static str> {
-    let known = |name: &str| LAYERS.iter().map(|row| row.0).find(|top| *top == name);
+    let known =
+        |name: &str| LAYERS.iter().flat_map(|layer| *layer).copied().find(|top| *top == name);
     let nested = module.get(..2).and_then(|two| known(&two.join("/")));
     nested.or_else(|| module.first().and_then(|first| known(first)))
 }

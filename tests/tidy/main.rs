@@ -14,7 +14,7 @@ use std::fs;
 use std::path::Path;
 
 use self::finding::{Finding, Source};
-use self::layers::{check_map, check_paths};
+use self::layers::{check_map, check_paths, check_purity};
 use self::tokens::{Token, is_word, tokens};
 
 /// Module names that attract unrelated code.
@@ -40,8 +40,18 @@ const HEADERS: &[(&str, &[&str])] = &[
 const FUNCTION_LINES_MAX: usize = 70;
 
 /// The folders to scan. The rest of the tree is generated.
-const ROOTS: &[&str] =
-    &["src", "cluster-tests", "bindings", "config", "deploy", "docs", "examples", ".ci", ""];
+const ROOTS: &[&str] = &[
+    "src",
+    "tests",
+    "cluster-tests",
+    "bindings",
+    "config",
+    "deploy",
+    "docs",
+    "examples",
+    ".ci",
+    "",
+];
 const IGNORED_NAMES: &[&str] =
     &["target", "node_modules", ".git", "Cargo.lock", "package-lock.json"];
 
@@ -59,6 +69,7 @@ fn check(sources: &[Source]) -> Vec<Finding> {
             check_placeholders(&tokens, &mut report);
             if source.path.starts_with("src/") {
                 check_paths(source, &tokens, &mut report);
+                check_purity(source, &tokens, &mut report);
             }
         }
     }

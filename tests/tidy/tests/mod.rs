@@ -15,9 +15,9 @@ fn the_project_follows_the_rules() {
     assert!(findings.is_empty(), "{} to fix:\n{}", findings.len(), findings.join("\n"));
 }
 
-/// Returns the findings for one planted file, with a code map that names only `src/data/keyspace`.
+/// Returns the findings for one planted file, with a code map that names only `src/data`.
 fn plant(path: &str, text: &str) -> String {
-    let map = Source { path: "ARCHITECTURE.md".to_owned(), text: "`src/data/keyspace`".to_owned() };
+    let map = Source { path: "ARCHITECTURE.md".to_owned(), text: "`src/data`".to_owned() };
     let other = Source { path: "src/data/keyspace/b.rs".to_owned(), text: "//! h\n".to_owned() };
     let planted = Source { path: path.to_owned(), text: text.to_owned() };
     check(&[planted, other, map]).iter().map(|finding| format!("{finding}\n")).collect()
@@ -26,57 +26,51 @@ fn plant(path: &str, text: &str) -> String {
 #[test]
 fn each_rule_finds_its_planted_violation() {
     let long = format!("//! h\nfn long() {{\n{}}}\n", "    f();\n".repeat(FUNCTION_LINES_MAX));
-    let inner = "//! h\n\nmod a {\n    use super::super::super::node::Node;\n}";
+    let inner = "//! h\n\nmod a {\n    use super::super::super::super::node::Node;\n}";
+    let keyspace = "src/data/keyspace/a.rs";
+    let machine = "src/cluster/recovery/machine/a.rs";
     for (path, text, expected) in [
-        ("src/data/keyspace/a.rs", "use crate::ids;", "a.rs:1: begin with a header"),
-        (
-            "src/data/keyspace/a.rs",
-            "//! h\nuse crate::pubsub::A;",
-            "a.rs:2: 'keyspace' (layer 2) names",
-        ),
-        ("src/data/keyspace/a.rs", "//! h\nuse crate::{ids::B, node};", "names 'node' (layer 6)"),
-        ("src/data/keyspace/a.rs", "//! h\nfn f() -> crate::node::N {}", "names 'node'"),
-        ("src/data/keyspace/a.rs", "//! h\nuse super::super::consensus::C;", "names 'consensus'"),
-        ("src/data/keyspace/mod.rs", "//! h\nuse super::storage;", "names 'storage'"),
-        ("src/data/keyspace/a.rs", inner, "a.rs:4: 'keyspace' (layer 2) names 'node'"),
-        ("src/data/keyspace/a.rs", "//! h\nuse crate::Node;", "goes through the root"),
-        (
-            "src/server/resp/a.rs",
-            "//! h\nuse crate::adapters::http::S;",
-            "'adapters/http' (layer 8)",
-        ),
-        (
-            "src/raft/replica/a.rs",
-            "//! h\nuse crate::consensus::requests::B;",
-            "a.rs:2: 'consensus/replica' names 'consensus::requests::B'",
-        ),
-        (
-            "src/raft/session/a.rs",
-            "//! h\nfn f() -> super::super::Error {}",
-            "'consensus/session' names 'consensus::Error'",
-        ),
+        (keyspace, "use crate::base::ids;", "a.rs:1: begin with a header"),
+        (keyspace, "//! h\nuse crate::net::pubsub::A;", "a.rs:2: 'data/keyspace' names"),
+        (keyspace, "//! h\nuse crate::{base::ids::B, node};", "names 'node', which is not below"),
+        (keyspace, "//! h\nfn f() -> crate::node::N {}", "names 'node'"),
+        (keyspace, "//! h\nuse super::super::super::cluster::C;", "names 'cluster'"),
+        ("src/data/keyspace/mod.rs", "//! h\nuse super::lua;", "names 'data/lua'"),
+        (keyspace, inner, "a.rs:4: 'data/keyspace' names 'node'"),
+        (keyspace, "//! h\nuse crate::Node;", "goes through the root"),
+        (keyspace, "//! h\nuse crate::command::A;", "goes through the root"),
+        ("src/server/resp/a.rs", "//! h\nuse crate::server::http::S;", "names 'server/http'"),
+        ("src/raft/replica/a.rs", "//! h\nuse crate::raft::requests::B;", "names 'raft/requests'"),
+        ("src/cluster/light/a.rs", "//! h\nfn f() -> super::super::E {}", "names 'cluster'"),
+        ("src/node/a.rs", "//! h\nuse crate::raft::replica::A;", "go through 'cluster'"),
+        (machine, "//! h\nasync fn f() {}", "a.rs:2: 'async' belongs to the driver"),
+        (machine, "//! h\nfn f() { Instant::now(); }", "'now' belongs to the driver"),
         ("src/attic/a.rs", "//! h\n", "is in no layer"),
-        ("src/data/keyspace/a.rs", "//! h\nuse quinn::Endpoint;", "'quinn' belongs to 'transport'"),
+        (keyspace, "//! h\nuse quinn::Endpoint;", "'quinn' belongs to 'net/transport'"),
         ("bindings/a.cjs", "let a;", "begin with a header"),
-        ("src/data/keyspace/a.rs", "//! h\nfn f(_: ring::Key) {}", "'ring' belongs to 'transport'"),
+        (keyspace, "//! h\nfn f(_: ring::Key) {}", "'ring' belongs to 'net/transport'"),
         (
             "src/node/a.rs",
             "//! h\nuse std::time::{Duration, Instant};",
-            "'std::time::Instant' belongs to 'time' alone",
+            "'std::time::Instant' belongs to 'base/time' alone",
         ),
-        ("src/node/a.rs", "//! h\nuse std::{time::SystemTime, fmt};", "belongs to 'time' alone"),
-        ("src/node/a.rs", "//! h\nfn f() { std::env::var(A); }", "belongs to 'variables'"),
-        ("src/data/keyspace/a.rs", &long, "a.rs:2: function 'long' of 72 lines exceeds 70"),
+        (
+            "src/node/a.rs",
+            "//! h\nuse std::{time::SystemTime, fmt};",
+            "belongs to 'base/time' alone",
+        ),
+        ("src/node/a.rs", "//! h\nfn f() { std::env::var(A); }", "belongs to 'base/variables'"),
+        (keyspace, &long, "a.rs:2: function 'long' of 72 lines exceeds 70"),
         ("src/data/keyspace/a_tests.rs", "//! h\n", "in a folder named 'tests'"),
         ("src/data/keyspace/tests.rs", "//! h\n", "in a folder named 'tests'"),
         ("src/data/keyspace/util.rs", "//! h\n", "'util' is a catch-all"),
-        ("src/data/keyspace/a.rs", "//! h\nmod helpers {}", "'helpers' is a catch-all"),
+        (keyspace, "//! h\nmod helpers {}", "'helpers' is a catch-all"),
         ("src/error.rs", "//! h\n", "give each module its own"),
         ("cluster-tests/a.rs", "//! h\n#[ignore]\nfn f() {}", "a.rs:2: a test that is left out"),
         ("examples/a.rs", "//! h\nfn f() { todo!() }", "'todo!' left behind"),
         ("cluster-tests/a.mjs", "#!/usr/bin/env node\nlet a;", "begin with a header"),
         ("src/node/a.rs", "//! h\n", "name the folder `src/node`"),
-        ("ARCHITECTURE.md", "`src/data/keyspace` `src/attic`", "`src/attic` is gone"),
+        ("ARCHITECTURE.md", "`src/data` `src/attic`", "`src/attic` is gone"),
     ] {
         let findings = plant(path, text);
         assert!(
@@ -88,7 +82,7 @@ fn each_rule_finds_its_planted_violation() {
 
 #[test]
 fn valid_code_has_no_findings() {
-    let text = "//! h\nuse crate::{command::Command, ids::NodeId};\nuse tokio::time::Instant;\n\
+    let text = "//! h\nuse crate::{data::command::Command, base::ids::NodeId};\nuse tokio::time::Instant;\n\
         // crate::node\nconst A: &str = \"\\\"quinn::X { todo!() \";\nconst B: &str = r#\"crate::\"node\"#;\n\
         fn f<'a>(c: char) -> bool { c == '\"' || c == '\\'' || a.ring::<u8>() }\n\
         mod tests { use super::*; fn g() { super::f('{'); keyspace::quinn::x(); } }\n";
