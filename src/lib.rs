@@ -80,6 +80,7 @@ pub use self::api::{
     Arg, Args, Builder, Call, Calls, Change, Db, Effect, Error, ErrorKind, Follower, FromValue,
     Json, Message, Pending, Result, Subscription, TickHandle, Ttl, Value, Watch,
 };
+pub use self::base::log_filter::log_filter;
 #[doc(inline)]
 pub use self::command::StreamId;
 #[doc(inline)]

@@ -65,9 +65,8 @@ fn log_to_stderr(default: &str) -> Result<(), Failure> {
     use tracing_subscriber::EnvFilter;
     let usage_error = |message: String| Failure::Usage(format!("QUORATE_LOG: {message}"));
     let filter = match std::env::var("QUORATE_LOG") {
-        Ok(text) if text != "info" => {
-            EnvFilter::try_new(text).map_err(|error| usage_error(error.to_string()))?
-        }
+        Ok(text) if text != "info" => EnvFilter::try_new(quorate::log_filter(&text))
+            .map_err(|error| usage_error(error.to_string()))?,
         Ok(_) => EnvFilter::new(INFO_FILTER),
         Err(std::env::VarError::NotPresent) => EnvFilter::new(default),
         Err(error @ std::env::VarError::NotUnicode(_)) => {

@@ -1,10 +1,27 @@
 //! What every other folder uses: ids, clocks, tasks, encoding and ordered collections.
+//!
+//! | folder | owns |
+//! |---|---|
+//! | `ids` | the ids of nodes, clusters, their formations, sessions and waits |
+//! | `time` | timestamps, the wall clock and the monotonic clock, durations as text |
+//! | `task` | spawning tasks without generating code for each, and reporting their panics |
+//! | `tier` | for tests: the quick tier or the full counts |
+//! | `diagram` | for tests: compares a state machine with its diagram in ARCHITECTURE.md |
+//! | `codec` | the encoding of values as bytes |
+//! | `ordered` | ordered maps, sets and sorting that generate little code |
+//! | `variables` | environment variables: those of the process, or JavaScript's `process.env` |
+//! | `log_filter.rs` | the targets of log filters that earlier releases had |
+//!
+//! | where is | place |
+//! |---|---|
+//! | the timeouts of start, roles and recovery | `src/base/time/timeouts.rs` |
 
 #[doc(hidden)]
 pub mod codec;
 #[cfg(test)]
 pub(crate) mod diagram;
 pub mod ids;
+pub(crate) mod log_filter;
 pub(crate) mod ordered;
 pub(crate) mod task;
 #[cfg(test)]
