@@ -1,7 +1,7 @@
 //! Takes a backup of a running cluster, and reads one back to start a new cluster.
 //!
 //! A new cluster gets the keys, but nothing that is bound to a process. The file has the layout of
-//! a snapshot file; see `storage`. Invariant: a backup has every write that was acknowledged before
+//! a snapshot file; see `disk/log`. Invariant: a backup has every write that was acknowledged before
 //! the backup was requested.
 
 use std::io::{BufRead, Read};

@@ -6,9 +6,11 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::recovery::decision::Verdict;
-use super::recovery::probe::{self as probes, Report};
-use super::recovery::{census, formation, resume};
+use tokio::time::Instant;
+
+use super::recovery::machine::decision::Verdict;
+use super::recovery::machine::report::Report;
+use super::recovery::{formation, probe as probes};
 use super::{
     Backup, Candidate, Consensus, DiscoveryState, DivergedState, Error, History, NodeTraits,
     Origin, Record, newest,
@@ -25,7 +27,7 @@ impl Consensus {
     /// Records the traits that each node advertises, including this one.
     pub(crate) fn set_traits(&self, traits: OrdMap<NodeId, NodeTraits>) {
         let mut members = self.shared.requests.members();
-        members.extend(self.shared.members_of_move());
+        members.extend(self.shared.with_machine(|it, facts| it.members_of_move(facts)));
         self.shared.replica.links.peers.update_traits(traits, |node| members.contains_key(&node));
     }
 
@@ -73,7 +75,7 @@ impl Consensus {
     }
 
     pub(crate) fn set_surroundings(&self, discovery: DiscoveryState) {
-        self.shared.census.discovery.send_replace(discovery);
+        self.shared.machine().discovery = discovery;
     }
 
     /// Waits until this node has a reason to look for a cluster: it has none, has lost its leader,
@@ -83,7 +85,7 @@ impl Consensus {
             tokio::select! {
                 biased;
                 () = self.shared.replica.links.wait_left(formation) => return,
-                () = self.shared.census.disturbed.notified() => {}
+                () = self.shared.disturbed.notified() => {}
             }
         }
     }
@@ -98,7 +100,7 @@ impl Consensus {
 
     /// Returns `true` if no reachable node knows of an existing state.
     pub(crate) fn may_bootstrap(&self) -> bool {
-        self.shared.census.verdict() == Some(Verdict::Bootstrap)
+        self.shared.machine().verdict() == Some(&Verdict::Bootstrap)
     }
 
     /// Bootstraps an empty cluster if all `others` promise to join it.
@@ -112,7 +114,7 @@ impl Consensus {
 
     /// Starts a cluster from a backup, superseding every copy in the fleet.
     pub(crate) async fn restore(&self, backup: Backup, others: &[Candidate]) -> Result<(), Error> {
-        let view = census::gather(&self.shared, others).await;
+        let view = self.shared.gather(others.to_vec()).await;
         if let Some((_, leader)) = view.others.iter().find_map(|it| it.report.leader.as_ref()) {
             let address = leader.address;
             return Err(Error::Fatal(format!(
@@ -159,7 +161,7 @@ impl Consensus {
         let replica = &self.shared.replica;
         let is_alone = replica.voters() == [replica.node].into();
         if is_alone || !is_held {
-            self.shared.census.holds_election.store(is_held, Ordering::SeqCst);
+            self.shared.holds_election.store(is_held, Ordering::SeqCst);
             elections::hold(&replica.raft(), Hold::Fleet, is_held);
         }
         is_alone
@@ -167,25 +169,26 @@ impl Consensus {
 
     /// Takes the pending warning that this node resumed from a possibly stale state.
     pub(crate) fn take_warning(&self) -> Option<String> {
-        self.shared.census.warning.lock().take()
+        self.shared.machine().warning.take()
     }
 
     pub(crate) fn wait_reason(&self) -> Option<String> {
-        let wait = self.shared.census.wait().filter(|_| !self.shared.replica.is_member());
-        wait.map(|wait| wait.to_string()).or_else(|| self.shared.census.outranked_reason())
+        let is_member = self.shared.replica.is_member();
+        let machine = self.shared.machine();
+        if is_member { machine.outranked_reason() } else { machine.wait().map(ToString::to_string) }
     }
 
     /// Reads a stored copy, and queues it for a merge into this node's cluster.
     pub(crate) async fn queue_merge(&self, copy: &Record) -> Result<(), Error> {
-        let keyspace = resume::load(&self.shared, copy).await?;
-        self.shared.splits.queue_merge(copy, keyspace, &self.history());
+        let keyspace = self.shared.load_copy(copy).await?;
+        self.shared.merges.queue_merge(copy, keyspace, &self.history());
         Ok(())
     }
 
     /// Keeps the users of a stored copy in effect on this node, if they are not open to all.
     pub(crate) async fn withhold_open_users(&self, copy: &Record) {
         // The merge reports a copy that cannot be read.
-        if let Ok(keyspace) = resume::load(&self.shared, copy).await {
+        if let Ok(keyspace) = self.shared.load_copy(copy).await {
             self.users().send_modify(|known| known.keep_closed(keyspace.users()));
             self.shared.replica.state.drop_in_background(keyspace);
         }
@@ -198,7 +201,7 @@ impl Consensus {
 
     /// Returns `true` if this node holds a diverged state that is not merged yet.
     pub(crate) fn is_merging(&self) -> bool {
-        self.shared.splits.is_merging()
+        self.shared.merges.is_merging()
     }
 
     /// Returns `true` if this node has left a formation and awaits a snapshot of the next.
@@ -229,12 +232,25 @@ impl Consensus {
 
     /// Takes the state that this node kept when its previous cluster yielded.
     pub(crate) fn take_diverged(&self) -> Option<DivergedState> {
-        self.shared.splits.take_diverged()
+        self.shared.merges.take_diverged()
     }
 
     /// Describes each other cluster that has coexisted with this one for a long time.
     pub(crate) fn lasting_splits(&self) -> Vec<(FormationId, String)> {
-        self.shared.lasting_splits()
+        let ours = self.shared.replica.links.formation();
+        let rivals = self.shared.machine().lasting_rivals(Instant::now());
+        let remedy = if self.shared.is_pinned() {
+            "Neither yields if each has a data folder or a node of release 0.2.0. Back one of them up, stop it, and start its nodes with empty data folders"
+        } else {
+            "One yields as soon as it reaches a leader of the other that is newer than release 0.2.0"
+        };
+        let describe = |(other, at)| {
+            let text = format!(
+                "the fleet is split: this node is in cluster {ours}, and the node at {at} in {other}. {remedy}"
+            );
+            (other, text)
+        };
+        rivals.into_iter().map(describe).collect()
     }
 }
 

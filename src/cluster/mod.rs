@@ -1,13 +1,22 @@
-//! Raft consensus: one order of writes, linearizable reads on every node, and the choice of voters.
+//! Keeps a Raft cluster alive as its nodes come and go: voters, the store, recovery and light nodes.
 //!
-//! Runs the `openraft` engine, this node's session and the leader's duties. A reply comes only from
-//! an entry that this node has applied. No other module uses `openraft`.
+//! [`Consensus`] is the node's handle on this folder and on `raft`. Each submodule of the two has a
+//! `shared.rs` with the state of its tasks. That struct has a named field for each lower layer, as in
+//! `shared.replica.log`, so a task reaches everything under it and nothing above.
 //!
-//! ```text
-//!   submit ─► writer ─► propose ─► openraft ─► machine ─► state ─► pending ─► caller
-//!    (this node)        (leader)   (all)       (every node applies; this one replies)
-//!   confirm ─► reads ─► read index at the leader ─► applied here ─► caller reads state
-//! ```
+//! | folder | owns |
+//! |---|---|
+//! | `voters` | who votes: the leader's task that changes it, and leaving on purpose |
+//! | `voters/plan` | who should vote: a pure plan from what the leader sees, with its reason |
+//! | `store` | the fleet's copy in a store, and the lease there |
+//! | `recovery` | bootstrap, and recovery when a leader or the majority dies |
+//! | `light` | both ends of a feed; promotion and demotion; which role a new node takes |
+//!
+//! | where is | place |
+//! |---|---|
+//! | what a node answers to another one | `src/cluster/serve.rs` |
+//! | a light node | who is one: `src/cluster/voters/copies.rs`; its start: `src/node/fleet/lookup.rs`; its reads: `src/node/queries.rs`; its replies: `src/raft/replica/feeds.rs`, `src/raft/replica/mirror.rs` |
+//! | a backup | `src/cluster/backup.rs`, `src/disk/log/file.rs`, `src/admin/backup.rs` |
 
 mod backup;
 mod cache;
@@ -36,7 +45,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::{mpsc, watch};
@@ -46,14 +55,15 @@ use tokio::time::Instant;
 pub use self::backup::{Backup, BackupError};
 pub(crate) use self::fleet::probe;
 use self::light::shared::Light;
-pub(crate) use self::recovery::census::DiscoveryState;
-pub(crate) use self::recovery::decision::decide_alone;
-pub use self::recovery::formation::{Candidate, Expect};
+pub use self::recovery::formation::Expect;
+pub(crate) use self::recovery::machine::decision::decide_alone;
+pub use self::recovery::machine::facts::Candidate;
+pub(crate) use self::recovery::machine::facts::DiscoveryState;
 pub(crate) use self::recovery::manual_recovery::{KeptState, RecoveryMode, RecoveryReport};
 pub use self::recovery::manual_recovery::{Recovered, Refusal};
+pub(crate) use self::recovery::merges::DivergedState;
 use self::recovery::shared::Recovery;
-pub(crate) use self::recovery::split::DivergedState;
-use self::recovery::{formation, manual_recovery, split};
+use self::recovery::{driver, formation, manual_recovery};
 pub use self::status::{Role, Status};
 pub(crate) use self::store::remote::{Remote, StoreAccess};
 pub(crate) use self::store_status::StoreStatus;
@@ -78,7 +88,7 @@ use crate::raft::replica::cluster_time::ClusterTime;
 pub(crate) use crate::raft::replica::copy::CopyGuard;
 pub use crate::raft::replica::copy::CopyMode;
 use crate::raft::replica::copy::CopyState;
-use crate::raft::replica::engine::Engines;
+use crate::raft::replica::engine::{EngineKey, Engines};
 pub(crate) use crate::raft::replica::history::{History, Origin};
 pub(crate) use crate::raft::replica::known_users::KnownUsers;
 use crate::raft::replica::lease::Lease;
@@ -243,7 +253,7 @@ impl Consensus {
         let links = Arc::new(Links::new(transport, config.clone(), parts.host, log.clone()));
         let lease = Arc::new(Lease::default());
         let engines = Engines::new(Timing::from_settings(&followed.in_effect), Arc::clone(&lease));
-        let raft = engines.start(node, &links, &log, &snapshots, &state).await?;
+        let (engine, key) = engines.start_first(node, &links, &log, &snapshots, &state).await?;
         let copy = CopyState::new(local.policy.copy == CopyMode::Always || log.is_durable());
         let replica = Replica {
             config,
@@ -254,7 +264,7 @@ impl Consensus {
             links,
             log,
             snapshots,
-            engine: RwLock::new(raft),
+            engine,
             engines,
             state,
             copy,
@@ -271,12 +281,13 @@ impl Consensus {
         if replica.voters().iter().any(|voter| *voter != node) {
             replica.gate.delay_elections(replica.raft(), replica.links.transport.task_owner());
         }
-        Ok(Self::spawn(Arc::new(replica), clients, notices, parts.submission_max))
+        Ok(Self::spawn(Arc::new(replica), key, clients, notices, parts.submission_max))
     }
 
     /// Builds the higher layers on `replica`, and starts their tasks.
     fn spawn(
         replica: Arc<Replica>,
+        key: EngineKey,
         clients: Clients,
         notices: mpsc::Receiver<Notice>,
         submission_max: usize,
@@ -298,12 +309,13 @@ impl Consensus {
             last_renewal: Mutex::new(Instant::now()),
             submission_max,
         };
-        let shared = Arc::new(Recovery::new(Arc::new(Voters::new(Arc::new(requests)))));
+        let (driver, recovery) = driver::Handle::new(key);
+        let shared = Arc::new(Recovery::new(Arc::new(Voters::new(Arc::new(requests))), driver));
         let light = Arc::new(Light::new(Arc::clone(&shared), reads));
         // A node that may be light asks for its role before it joins gossip.
         light::roles::stand_by(&light);
         let ended = watch::Sender::new(None);
-        let inboxes = Inboxes { submissions: queue, reads: inbox, read_indexes: waiters };
+        let inboxes = Inboxes { submissions: queue, reads: inbox, read_indexes: waiters, recovery };
         let tasks = tasks::start(&light, &submissions, inboxes, &ended);
         let tasks = Arc::new(Mutex::new(tasks));
         let notices = Arc::new(Mutex::new(Some(notices)));
@@ -338,8 +350,7 @@ impl Consensus {
         let can_upgrade = self.level() < self.shared.replica.local.supported;
         let arriving = arriving.filter(|_| can_upgrade).map(|it| (it.node, it.placement.clone()));
         self.shared.requests.features.set_arriving(arriving.collect());
-        others.clone_into(&mut self.shared.living.lock());
-        split::track_rivals(&self.shared, others).await;
+        formation::see(&self.shared, others).await;
         formation::step(&self.shared, others, expect).await;
     }
 
@@ -516,7 +527,7 @@ impl Consensus {
         let replica = &self.shared.replica;
         self.stop_tasks().await;
         replica.state.pending.fail_all();
-        recovery::reform::fail(&self.shared, "this node has failed".to_owned()).await;
+        replica.fail("this node has failed".to_owned()).await;
         replica.engines.gate.lock().close();
         self.release_host(false);
     }

@@ -16,10 +16,9 @@ use crate::base::codec;
 use crate::base::ids::FormationId;
 use crate::cluster::light::shared::Light;
 use crate::cluster::light::{gateway, leader, route};
-use crate::cluster::recovery::formation::may_enter;
 use crate::cluster::recovery::manual_recovery::RecoveryMode::{self, DryRun, Execute};
 use crate::cluster::recovery::shared::Recovery;
-use crate::cluster::recovery::{manual_recovery, reform, resume, split, survey};
+use crate::cluster::recovery::{answers, manual_recovery};
 use crate::cluster::users;
 use crate::net::transport::{Class, Inbound, serve_calls};
 use crate::raft::observers::intake::Intake;
@@ -117,24 +116,15 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
         Call::Lookup(lookup) => Answer::Directed(Box::new(light.answer_lookup(lookup))),
         Call::Pledge { tenure, waived } => Answer::Pledged(shared.store.pledge(tenure, waived)),
         _ if !is_for_all && !shared.replica.state.is_following() => refusal("is a light node"),
-        Call::Promise { .. } | Call::Bootstrap { .. } if shared.has_left_state() => {
-            refusal("has a state")
-        }
         Call::Promise { initiator, formation } => {
-            shared.bootstrap_promise.promise(&shared.replica, initiator, formation)
-        }
-        Call::Bootstrap { formation, .. } if !may_enter(shared, formation) => {
-            refusal("has left that formation")
-        }
-        Call::Bootstrap { initiator, .. } if !shared.census.allows_bootstrap(initiator) => {
-            refusal("knows of a state")
+            answers::bootstrap(shared, initiator, formation, None)
         }
         Call::Bootstrap { initiator, formation, settings } => {
-            shared.bootstrap_promise.promise_with(&shared.replica, initiator, formation, *settings)
+            answers::bootstrap(shared, initiator, formation, Some(*settings))
         }
         Call::Describe { support } => shared.requests.describe(support),
         Call::Probe { about, call_back } => shared.answer_probe(&about, call_back).await,
-        Call::Resume { founder, from, next } => resume::answer(shared, founder, from, next).await,
+        Call::Resume { founder, from, next } => answers::resume(shared, founder, from, next).await,
         Call::Recover => recover(shared, None).await,
         Call::RecoverWithReport { is_dry_run: true } => recover(shared, Some(DryRun)).await,
         Call::RecoverWithReport { is_dry_run: false } => recover(shared, Some(Execute)).await,
@@ -142,7 +132,7 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
             shared.bootstrap_promise.withdraw(&shared.replica, formation)
         }
         Call::Reformed { formation, node, placement } => {
-            reform::handle_announcement(shared, formation, node, placement)
+            answers::announcement(shared, formation, (node, placement))
         }
         // The calls above work across formations. Those below require the same formation.
         _ if !shared.replica.links.is_formation(formation) => {
@@ -152,15 +142,15 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
         Call::Vote(_) | Call::PreVote(_) | Call::Append(_) | Call::TransferLeader(_) => {
             answer_raft(shared, call).await
         }
-        Call::Return { node } => split::answer_return(shared, node).await,
-        Call::ResumeLegacy { next, .. } => resume::answer_legacy(shared, next),
+        Call::Return { node } => answers::admit(shared, node).await,
+        Call::ResumeLegacy { next, .. } => answers::resume_legacy(shared, next).await,
         Call::Quorum { vote, is_lost } => {
             shared.observers.contact.set_quorum_lost(vote, is_lost);
             Answer::Done
         }
         Call::Permit(request) => shared.store.answer_permit(*request),
-        Call::Survey => survey::survey(shared, None),
-        Call::Yield { to, next } => survey::survey(shared, Some((to, next))),
+        Call::Survey => answers::survey(shared, None).await,
+        Call::Yield { to, next } => answers::survey(shared, Some((to, next))).await,
         Call::ReadIndex { node, vote } | Call::Lease { node, vote } => {
             read_index::answer(&shared.requests, node, vote).await
         }

@@ -206,6 +206,7 @@ impl Consensus {
         };
         let (sessions, waiting) =
             shared.replica.state.with(|keyspace| (keyspace.sessions().len(), keyspace.waiting()));
+        let origin = shared.machine().origin();
         Status {
             role,
             leader: metrics.current_leader,
@@ -221,7 +222,7 @@ impl Consensus {
             waiting,
             bound: BTreeMap::new(),
             halted: shared.halt_reason(),
-            origin: shared.loss.origin(),
+            origin,
             log: shared.replica.log.size(),
             follows: shared.observers.upstream.node(),
             lag: shared.observers.upstream.lag(shared.replica.state.applied_index()),

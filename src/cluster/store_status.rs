@@ -38,7 +38,7 @@ impl Consensus {
     /// without listing it. Always `None` without a store.
     pub(crate) fn store_warning(&self) -> Option<String> {
         self.shared.store.address()?;
-        self.shared.census.warning.lock().clone()
+        self.shared.machine().warning.clone()
     }
 
     /// Returns `None` without a store.

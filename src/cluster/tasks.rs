@@ -14,7 +14,7 @@ use super::features;
 use super::light::shared::Light;
 use super::light::{attach, gateway, roles, route};
 use super::recovery::shared::Recovery;
-use super::recovery::{census, deaths, moved_nodes, proof, recovery, retiming, take};
+use super::recovery::{deaths, driver, moved_nodes, quorum, retiming, store_watch};
 use super::voters::{copies, manager};
 use crate::base::task::Owner;
 use crate::raft::error::Error;
@@ -30,6 +30,7 @@ pub(super) struct Inboxes {
     pub(super) submissions: mpsc::Receiver<Submission>,
     pub(super) reads: mpsc::Receiver<PendingRead>,
     pub(super) read_indexes: mpsc::Receiver<IndexWaiter>,
+    pub(super) recovery: driver::Inbox,
 }
 
 /// Reports on drop that a task has returned or panicked.
@@ -97,10 +98,9 @@ pub(super) fn start(
     tasks.spawn(guard("features").wrap(features::run(Arc::clone(replica))));
     tasks.spawn(guard("role").wrap(roles::run(Arc::clone(light))));
     tasks.spawn(guard("feed").wrap(attach::run(Arc::clone(light))));
+    tasks.spawn(guard("recovery").wrap(driver::run(Arc::clone(shared), inboxes.recovery)));
     let of_replica = [
-        ("recovery", starter(shared, recovery::run)),
-        ("census", starter(shared, census::run)),
-        ("quorum", starter(shared, proof::report_quorum)),
+        ("quorum", starter(shared, quorum::run)),
         ("moved nodes", starter(shared, moved_nodes::run)),
         ("sessions", starter(requests, sessions::run)),
         ("unix time", starter(requests, unix_time::run)),
@@ -115,7 +115,7 @@ pub(super) fn start(
         ("route", starter(light, route::run)),
         ("renewals", starter(light, route::renew)),
         ("news", starter(light, gateway::send_news)),
-        ("store", starter(shared, take::run)),
+        ("store", starter(shared, store_watch::run)),
     ];
     for (name, start) in of_replica {
         tasks.spawn(guard(name).wrap(while_following(replica.state.role.watch_following(), start)));
@@ -131,7 +131,7 @@ pub(super) async fn failed(
     shared: &Recovery,
     ended: &watch::Sender<Option<&'static str>>,
 ) -> Error {
-    let mut phases = shared.replica.engines.phase.subscribe();
+    let mut phases = shared.replica.engines.watch_phase();
     let mut ended = ended.subscribe();
     let mut phase = phases.borrow_and_update().clone();
     let mut metrics = shared.replica.raft().server_metrics();
@@ -155,7 +155,7 @@ pub(super) async fn failed(
         tokio::select! {
             changed = metrics.changed(), if is_running => {
                 // Replacing the engine also closes its metrics, but is no failure.
-                if changed.is_err() && *shared.replica.engines.phase.borrow() == phase {
+                if changed.is_err() && shared.replica.engines.phase() == phase {
                     return root_cause(shared, Error::Stopped);
                 }
             }

@@ -1,4 +1,33 @@
 //! One order of writes, and reads that see it, within one formation.
+//!
+//! Runs the `openraft` engine and this node's session. A reply comes only from an entry that this
+//! node has applied. Only `cluster` uses this folder, and only these two use `openraft`.
+//!
+//! ```text
+//!   submit ─► writer ─► propose ─► openraft ─► machine ─► state ─► pending ─► caller
+//!    (this node)        (leader)   (all)       (every node applies; this one replies)
+//!   confirm ─► reads ─► read index at the leader ─► applied here ─► caller reads state
+//! ```
+//!
+//! | folder | owns |
+//! |---|---|
+//! | `session` | this node's pending requests, and what its callers have bound |
+//! | `session/pending` | the writes that await their entry, and are sent again after a failover |
+//! | `replica` | the Raft engine, its snapshots and state machine, and the messages between members |
+//! | `replica/log` | the Raft log and vote, and the storage interface that openraft uses |
+//! | `observers` | nodes that follow without a vote, and their sources; contact with the leader; idle heartbeats; log compaction |
+//! | `requests` | writes on their way into the log, linearizable reads, sessions, Unix time |
+//! | `requests/features` | what the members support; when the feature level rises and a new configuration takes effect |
+//!
+//! | where is | place |
+//! |---|---|
+//! | eviction | when and how much: `src/raft/requests/eviction.rs`; which keys: `src/data/keyspace/eviction`; reports of reads: `src/node/cache.rs` |
+//! | where is a vote counted | in openraft, which `src/raft/replica/engine.rs` sets up |
+//! | what a leader sends at once, and what a follower may conclude | `src/raft/replica/outbox.rs`, `src/raft/replica/acks.rs` |
+//! | who feeds an observer | `src/raft/observers/sources.rs` |
+//! | a store | who may serve: `src/raft/replica/permit.rs`; who continues: `src/cluster/recovery/machine/decision/store.rs`, `src/cluster/recovery/machine/take.rs`; the setting: `src/node/store.rs` |
+//! | what happens when two clusters meet | who yields: `src/raft/replica/history.rs`; how: `src/cluster/recovery/machine/moves.rs`; the merge: `src/node/fleet/merge.rs`; what is safe to carry over: `src/data/keyspace/snapshot/merge.rs` |
+//! | what a test can watch | `src/raft/replica/witness.rs` |
 
 pub(crate) mod config;
 pub(crate) mod error;

@@ -110,7 +110,7 @@ async fn read_feed(shared: &Light, formation: FormationId, offer: Offer) -> Resu
             if is_first {
                 tracing::info!(gateway = %gateway.address, "attached to a gateway");
                 if before.is_some() && before != formation {
-                    shared.recovery.splits.mark_left(before);
+                    shared.recovery.machine().mark_left(before);
                 }
                 uplink.referrals.send_replace(Vec::new());
                 uplink.set_attachment(Some(Attachment {

@@ -89,7 +89,7 @@ fn accepts(shared: &Light, is_urgent: bool) -> bool {
     let replica = &shared.replica;
     let recovery = &shared.recovery;
     let can_serve = replica.is_member()
-        && matches!(*replica.engines.phase.borrow(), Phase::Running(_))
+        && matches!(replica.engines.phase(), Phase::Running(_))
         && replica.state.role.get() == LocalRole::Replica
         && replica.state.level() >= Level::V0_4;
     can_serve

@@ -11,8 +11,8 @@ use super::roles;
 use super::shared::Light;
 use crate::base::ids::{FormationId, NodeId, Placement};
 use crate::base::time::timeouts;
-use crate::cluster::recovery::decision::Wait;
-use crate::cluster::recovery::probe::is_same_machine;
+use crate::cluster::recovery::machine::decision::Wait;
+use crate::cluster::recovery::machine::report::is_same_machine;
 use crate::data::command::Level;
 use crate::disk::locks::Evidence;
 use crate::raft::replica::copy::CopyMode;
@@ -36,8 +36,8 @@ impl Light {
             && !replica.links.formation().is_some()
             && replica.state.awaited_snapshot().is_none()
             && replica.log.vote().is_none_or(|vote| vote.leader_id.term == 0)
-            && self.recovery.promises.all().is_empty()
-            && self.recovery.census.wait() != Some(Wait::Take)
+            && self.recovery.machine().is_unbound()
+            && self.recovery.machine().wait() != Some(&Wait::Take)
     }
 
     /// Returns the records of earlier states on this node and its machine.
@@ -95,12 +95,13 @@ impl Light {
                 Advice::None
             };
         let demand = replica.with_mirror(|it| it.figures.as_ref().map(|figures| figures.demand));
+        let left = recovery.machine().last_left();
         Directions {
             advice,
             is_following,
             knows_state: has_leader || !self.records().is_empty(),
             cluster: has_leader.then(|| (replica.links.history(), level)),
-            left: recovery.splits.last_left(),
+            left,
             gateways,
             demand: demand.unwrap_or_else(|| Some(self.requests.demand())).unwrap_or_default(),
         }
@@ -115,7 +116,7 @@ impl Light {
     fn admit(&self, lookup: Lookup, has_leader: bool) -> bool {
         let replica = &self.replica;
         let recovery = &self.recovery;
-        let living = recovery.living.lock().clone();
+        let living = recovery.living();
         let is_living =
             |node: NodeId| node == replica.node || living.iter().any(|it| it.node == node);
         let mut admitted = self.admitted.lock();
@@ -137,7 +138,7 @@ impl Light {
             let present = living.iter().map(|it| &it.placement).chain([&replica.placement]);
             let is_covered =
                 present.chain(admitted.values().map(|(it, _)| &it.placement)).any(is_there);
-            let gossiped = recovery.census.discovery.borrow().stored.values().copied().max();
+            let gossiped = recovery.machine().discovery.stored.values().copied().max();
             let indexes = records.iter().map(|it| it.position.index).chain(gossiped);
             let known = indexes.chain(admitted.values().map(|(it, _)| it.index)).max();
             // The node is needed if it is the first from a machine that may have a copy, knows of a

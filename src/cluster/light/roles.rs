@@ -17,12 +17,13 @@ use tokio::time::{Instant, sleep, timeout};
 use super::leader;
 use super::shared::Light;
 use crate::base::time::{beat, timeouts};
+use crate::cluster::recovery::machine::change::Change;
 use crate::data::command::Level;
 use crate::data::command::entry::SessionRole;
 use crate::raft::replica::budget::Demand;
 use crate::raft::replica::peers::REGION_RTT_MAX;
 use crate::raft::replica::role::{LocalRole, RoleEvent};
-use crate::raft::replica::wire::{Answer, Call, LightCall};
+use crate::raft::replica::wire::{Call, LightCall};
 
 /// How long calls may be held up for one attempt to switch.
 const SWITCH_TIMEOUT: Duration = Duration::from_millis(200);
@@ -147,7 +148,7 @@ fn role_of_replica(shared: &Light, recorded: SessionRole, is_settled: bool) -> S
     let is_in_group = || replica.membership().get_node(&replica.node).is_some();
     let is_large = replica.state.roster.len() > replica.local.policy.copy.small_fleet();
     if replica.copy.is_needed()
-        || shared.recovery.splits.is_merging()
+        || shared.recovery.merges.is_merging()
         || serves_region()
         || !recorded.has_copy() && is_in_group()
     {
@@ -203,8 +204,7 @@ pub(crate) async fn prepare_recovery(shared: &Light) -> Result<(), String> {
     let _wish = shared.replica.copy.wish();
     follow(shared);
     let settled = async {
-        while !shared.recovery.census.discovery.borrow().is_settled && !shared.recovery.has_leader()
-        {
+        while !shared.recovery.machine().discovery.is_settled && !shared.recovery.has_leader() {
             sleep(timeouts::IDLE_INTERVAL).await;
         }
     };
@@ -217,16 +217,14 @@ pub(crate) async fn prepare_recovery(shared: &Light) -> Result<(), String> {
 pub(crate) fn stand_by(shared: &Light) -> bool {
     let replica = &shared.replica;
     let Some(_empty) = replica.lock_if_empty() else { return false };
-    let Ok(_no_founder) = shared.recovery.promises.founder_lock.try_lock() else { return false };
     let _mirror = replica.state.mirror.lock();
     if !shared.is_new() || replica.state.role.get() != LocalRole::Replica {
         return false;
     }
-    if !replica.copy.block() {
+    if !replica.copy.block() || !shared.recovery.stop_following(RoleEvent::StandsBy) {
         replica.copy.unblock();
         return false;
     }
-    shared.recovery.stop_following(RoleEvent::StandsBy);
     true
 }
 
@@ -260,7 +258,7 @@ async fn switch_to_copy(shared: &Light) {
     replica.copy.unblock();
     replica.uplink.changed.send_replace(());
     if !replica.links.is_formation(before) {
-        shared.recovery.splits.mark_left(before);
+        shared.recovery.machine().mark_left(before);
     }
     // The record lists the learners that have a session, and the sessions now come from the copy.
     state.record(|recorder| state.record_position(recorder));
@@ -306,24 +304,13 @@ async fn demote(shared: &Light) {
     }
 }
 
-/// Frees the log and the copy of a demoted node, if the leader confirms that it is outside the Raft
-/// group. A voter that forgot its log could help elect a leader that lacks committed entries.
+/// Frees the log and the copy of a demoted node, if the leader agrees.
 async fn drop_copy(shared: &Light) {
     let replica = &shared.replica;
     let Some(attachment) = replica.uplink.route() else { return };
-    let release = async {
-        let call = Call::Light(LightCall::Release { node: replica.node });
-        let Answer::ReadIndex { index, .. } =
-            shared.requests.call_leader(&call, timeouts::RESPONSE_TIMEOUT).await?
-        else {
-            return None;
-        };
-        // A later copy serves and accepts Raft messages only once it has reached this index.
-        replica.with_mirror(|mirror| mirror.index = mirror.index.max(index))
-    };
-    if let Err(error) = shared.recovery.drop_copy(attachment.formation, release).await {
-        tracing::error!(%error, "cannot drop this node's copy");
-    }
+    // The machine logs a failure.
+    let _has_failed =
+        shared.recovery.driver.change(Change::DropCopy(attachment.formation)).await.is_err();
     if replica.state.is_following() {
         sleep(timeouts::RESPONSE_TIMEOUT).await;
     }

@@ -16,9 +16,9 @@ use openraft::raft::TransferLeaderRequest;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::machine::silence::POLL_INTERVAL;
 use super::moved_nodes;
 use super::shared::Recovery;
-use super::silence::POLL_INTERVAL;
 use crate::base::ids::{NodeId, SessionId};
 use crate::base::ordered::{OrdMap, OrdSet};
 use crate::base::time::{beat, timeouts};

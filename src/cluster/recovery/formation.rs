@@ -10,19 +10,24 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tokio::time::Instant;
 
-use super::destination::Destination;
-use super::rebase::Basis;
+use super::driver::copies::Basis;
+use super::driver::lease;
+use super::machine::Event;
+use super::machine::change::{Change, Start};
+use super::machine::destination::Destination;
+use super::machine::facts::Candidate;
+use super::machine::founding::{Asker, Failure, Founding, Grounds};
 use super::shared::Recovery;
-use super::{reform, take};
 use crate::base::ids::{FormationId, NodeId, Placement};
 use crate::base::ordered::OrdMap;
 use crate::base::time::timeouts;
-use crate::cluster::store::remote::{Found, Remote};
+use crate::cluster::store::remote::Remote;
 use crate::data::keyspace::Keyspace;
 use crate::raft::error::Error;
 use crate::raft::replica::history::{History, Origin};
-use crate::raft::replica::record::{Kind, Position, Record};
+use crate::raft::replica::record::{ALL_LOST, Kind, Position, Record};
 use crate::raft::replica::wire::{Answer, Call};
 
 /// How many members are asked for the settings of their cluster at once.
@@ -64,13 +69,13 @@ async fn initialize(
     shared.requests.features.skip_wait(&shared.replica);
     let count = members.len();
     if shared.replica.log.vote().is_some_and(|vote| vote.leader_id.term > 0) {
-        shared.initialize_after_vote(members.into()).await?;
+        shared.driver.change(Change::Initialize { formation, members: members.into() }).await?;
     } else {
         let initialized = shared.replica.raft().initialize(members).await;
         initialized.map_err(|error| Error::Fatal(error.to_string()))?;
     }
     tracing::info!(%formation, voters = count, "formed a cluster");
-    shared.check_empty_start();
+    check_empty_start(shared);
     Ok(())
 }
 
@@ -98,7 +103,7 @@ pub(crate) async fn restore(
     };
     let mut store = None;
     if let Some(remote) = shared.store.setting() {
-        let found = take::await_lapse(remote).await.map_err(failed)?;
+        let found = lease::await_lapse(remote).await.map_err(failed)?;
         latest = latest.max(found.head().map_or(0, |it| it.tenure.founded_at()));
         store = Some((remote, found));
     }
@@ -108,14 +113,13 @@ pub(crate) async fn restore(
     let position = Position { index, ..Position::default() };
     let copy = Record::new(replica.node, Kind::Memory, history, position);
     if let Some((remote, found)) = &store {
-        Box::pin(take::store_first_state(shared, remote, found, &copy, &mut keyspace))
+        Box::pin(lease::store_first_state(shared, remote, found, &copy, &mut keyspace))
             .await
             .map_err(failed)?;
     }
-    if !shared
-        .rebase(replica.links.formation(), Basis::Loaded(Box::new((copy, keyspace))), formation)
-        .await?
-    {
+    let start = Start { before: replica.links.formation(), next: formation, ..Start::default() };
+    let basis = Basis::Loaded(Box::new((copy, keyspace)));
+    if !shared.driver.change_with(Change::Found(Box::new(start)), basis).await? {
         return Err(Error::Fatal("a cluster began while the backup was restored".to_owned()));
     }
     tracing::info!(%formation, index, "formed a cluster with the state of a backup");
@@ -133,7 +137,8 @@ pub(crate) async fn bootstrap(
     if !is_free
         || shared.replica.has_entries()
         || shared.replica.state.awaited_snapshot().is_some()
-            && (!shared.replica.state.is_light() || shared.has_left_state())
+            && (!shared.replica.state.is_light()
+                || shared.with_machine(|it, facts| it.has_left_state(facts)))
     {
         return Ok(());
     }
@@ -153,44 +158,47 @@ async fn bootstrap_with_store(
     remote: &Remote,
     origin: Origin,
 ) -> Result<(), Error> {
-    let replica = &shared.replica;
-    let _guard = shared.promises.founder_lock.lock().await;
-    let before = replica.links.formation();
     let formation = shared.new_formation();
-    let history = History::new(formation, origin);
-    let copy = Record::new(
-        replica.node,
-        Kind::Memory,
-        history,
-        Position { index: 1, ..Position::default() },
-    );
-    let mut keyspace = Keyspace::at_start_of_log(replica.state.limits());
-    if let Err(error) =
-        take::store_first_state(shared, remote, &Found::Absent, &copy, &mut keyspace).await
-    {
-        shared.store.notes.lock().bootstrap_failure = Some(error.to_string());
-        tokio::time::sleep(timeouts::UPKEEP_INTERVAL).await;
-        return Ok(());
-    }
-    shared.requests.features.skip_wait(&shared.replica);
-    if shared.rebase(before, Basis::Loaded(Box::new((copy, keyspace))), formation).await? {
-        tracing::info!(%formation, store = remote.address, "formed a cluster");
-        shared.check_empty_start();
+    let grounds = Grounds::EmptyStore(History::new(formation, origin));
+    match shared.driver.found(Founding::new(Asker::Task, grounds, formation, None), None).await {
+        Ok(true) => {
+            tracing::info!(%formation, store = remote.address, "formed a cluster");
+            check_empty_start(shared);
+        }
+        Ok(false) => {}
+        Err(Failure::Store(error)) => {
+            shared.store.notes.lock().bootstrap_failure = Some(error.to_string());
+            tokio::time::sleep(timeouts::UPKEEP_INTERVAL).await;
+        }
+        Err(failure) => return Err(failure.into_error()),
     }
     Ok(())
 }
 
-/// Another node that gossip reports as alive.
-#[derive(Clone, Debug)]
-pub struct Candidate {
-    /// The node's id.
-    pub node: NodeId,
-    /// The node's address and location.
-    pub placement: Placement,
-    /// The node's formation, if any.
-    pub formation: Option<FormationId>,
-    /// Whether the node is waiting to bootstrap a cluster. Other nodes join later.
-    pub is_forming: bool,
+/// Reports the loss if the empty cluster that this node has just begun had a predecessor.
+fn check_empty_start(shared: &Recovery) {
+    let mut machine = shared.machine();
+    if machine.discovery.has_seen_record {
+        machine.report_rollback(ALL_LOST);
+    }
+}
+
+/// Tells the machine what gossip shows, and follows a successor of this node's formation.
+pub(crate) async fn see(shared: &Recovery, others: &[Candidate]) {
+    if let Some(next) = shared.with_machine(|it, facts| it.see(Instant::now(), facts, others)) {
+        // The machine logs a failure.
+        let seen = Event::SuccessorSeen { next, members: others.to_vec() };
+        let _has_failed = shared.driver.ask(seen).await.is_err();
+    }
+}
+
+/// Follows `next`, which `founder` has begun, without waiting for gossip.
+pub(super) async fn follow(shared: &Recovery, next: FormationId, founder: (NodeId, Placement)) {
+    let (node, placement) = founder;
+    let members = [Candidate { node, placement, formation: Some(next), is_forming: false }];
+    if shared.driver.ask(Event::SuccessorSeen { next, members: members.to_vec() }).await.is_ok() {
+        step(shared, &members, None).await;
+    }
 }
 
 /// Tries to join or bootstrap a cluster. Call this every few hundred milliseconds.
@@ -202,9 +210,8 @@ pub(crate) async fn step(shared: &Recovery, others: &[Candidate], expect: Option
     // Nodes of an older epoch may not know yet that the cluster has moved on.
     let current = shared.replica.links.formation();
     let formed: OrdMap<_, _> = others.iter().filter_map(|it| Some((it.formation?, it))).collect();
-    let is_allowed = |(it, member): &(FormationId, &Candidate)| {
-        *it == current || may_enter(shared, *it) && shared.may_join(member, *it)
-    };
+    let is_allowed =
+        |(it, member): &(FormationId, &Candidate)| *it == current || may_join(shared, member, *it);
     let formed = formed.into_iter().filter(is_allowed).map(|(formation, _)| formation);
     let formed = formed.max_by_key(|formation| (*formation == current, formation.rank()));
     if let Some(formation) = formed {
@@ -274,10 +281,15 @@ async fn renew_promises(shared: &Recovery, others: &[Candidate], expect: Expect)
     join_all(voters.iter().map(ask)).await;
 }
 
-/// Returns `true` unless `formation` is an older epoch or one that this node has left.
-pub(crate) fn may_enter(shared: &Recovery, formation: FormationId) -> bool {
-    let current = shared.replica.links.formation();
-    formation == current || !current.succeeds(formation) && !shared.splits.has_left(formation)
+/// Returns `true` if this node, which has no cluster, may join `formation` through `member`.
+fn may_join(shared: &Recovery, member: &Candidate, formation: FormationId) -> bool {
+    let mut records = shared.machine_records();
+    records.extend(shared.replica.light_trace());
+    // Release 0.2.0 answers no probe, and never yields.
+    let is_legacy = shared.replica.links.peers.traits(member.node).is_none();
+    shared.with_machine(|it, facts| {
+        it.may_enter(facts, formation) && (is_legacy || it.may_join(facts, formation, &records))
+    })
 }
 
 /// Requests promises from `others`. Returns the new formation if none refuses and all `needed`
@@ -331,7 +343,7 @@ async fn gather_promises(
 
 /// Enters an existing cluster's formation. `observers::follow` then fetches its state.
 async fn join(shared: &Recovery, others: &[Candidate], formation: FormationId) {
-    // `split` handles a node that already has a log.
+    // The census handles a node that already has a log.
     if shared.replica.has_entries() || shared.replica.links.is_formation(formation) {
         return;
     }
@@ -343,14 +355,14 @@ async fn join(shared: &Recovery, others: &[Candidate], formation: FormationId) {
     // The cluster's settings determine the effect of its first entries, so fetch them first.
     let Some((settings, demand)) = shared.requests.ask_settings(members).await else { return };
     if let Err(reason) = shared.replica.local.budget.check(neighbours + 1, demand) {
-        return reform::fail(shared, reason).await;
+        return shared.replica.fail(reason).await;
     }
     // Check again: during the call, this node may have entered a cluster or become light.
     if let Some(_empty) = shared.replica.lock_if_empty()
         && shared.replica.links.formation() == before
         && shared.replica.state.is_following()
     {
-        *shared.census.destination.lock() = Destination::new(formation, others);
+        shared.machine().set_destination(Destination::new(formation, others));
         shared.replica.enter(formation, settings);
     }
 }
@@ -358,15 +370,16 @@ async fn join(shared: &Recovery, others: &[Candidate], formation: FormationId) {
 /// Registers this formation's members as sources, and learns its ancestry from one of them.
 async fn discover_members(shared: &Recovery, others: &[Candidate]) {
     let current = shared.replica.links.formation();
-    if shared.is_moving() {
-        shared.census.destination.lock().add_members(others);
-    }
+    let knows_history = shared.with_machine(|machine, facts| {
+        machine.meet_members(facts, others);
+        machine.knows_history_of(current)
+    });
     let peers = &shared.replica.links.peers;
     let same =
         || others.iter().filter(|other| current.is_some() && other.formation == Some(current));
     // Release 0.2.0 has no traits, and answers no probe.
     let probed = same().filter(|it| peers.traits(it.node).is_some());
-    if !shared.splits.knows_history_of(current)
+    if !knows_history
         && let Some(member) = probed.max_by_key(|_| shared.replica.random_u64())
         && let Some(report) = shared.probe((member.node, &member.placement), &[]).await
     {

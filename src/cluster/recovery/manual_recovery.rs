@@ -10,17 +10,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 
-use super::arbiter::SurveyAnswer;
-use super::decision::store::{Ruling, last_epoch_in_tenure};
-use super::decision::{Plan, Verdict, View, Wait, decide};
-use super::rebase::Basis;
-use super::reform::finish_reform;
+use super::driver::copies::Basis;
+use super::formation;
+use super::machine::arbiter::SurveyAnswer;
+use super::machine::change::{Change, Start};
+use super::machine::decision::store::{Ruling, last_epoch_in_tenure};
+use super::machine::decision::{Plan, Verdict, View, Wait, decide};
+use super::machine::founding::{Asker, Failure, Founding, Grounds, Source};
+use super::machine::take::Sighting;
 use super::shared::Recovery;
-use super::survey::ask_all;
-use super::take::Attempt;
-use super::{census, formation, recovery, resume};
 use crate::base::ids::{FormationId, NodeId, Placement};
 use crate::cluster::store::shared::NEWER_CHAIN;
 use crate::data::keyspace::Keyspace;
@@ -28,9 +29,6 @@ use crate::disk::locks::Evidence;
 use crate::raft::error::Error;
 use crate::raft::replica::wire::{Answer, Call};
 
-/// Epochs that a recovery skips if machines store copies. This outranks a missing machine that has
-/// restarted alone, advancing its epoch each time. It also shows the recovery to a data folder.
-const SKIPPED_EPOCHS: u64 = 1_000;
 /// Long, because the other node may have to read a large journal. Its death ends the call at once.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(540);
 const ORIGIN: &str = "an operator had it formed anew from this node";
@@ -138,12 +136,12 @@ pub(crate) async fn recover(
     mode: RecoveryMode,
     may_forward: bool,
 ) -> Result<RecoveryReport, Refusal> {
-    let living = if shared.has_leader() { Vec::new() } else { shared.living.lock().clone() };
-    let view = View { is_forced: true, ..census::gather(shared, &living).await };
-    match Attempt::new(shared) {
+    let living = if shared.has_leader() { Vec::new() } else { shared.living().to_vec() };
+    let view = View { is_forced: true, ..shared.gather(living).await };
+    match shared.sighting() {
         None => recover_on_machines(shared, mode, may_forward, view).await,
-        Some(attempt) => {
-            Box::pin(recover_with_store(shared, mode, may_forward, view, attempt)).await
+        Some(sighting) => {
+            recover_with_store(shared, mode, may_forward, view, sighting).boxed().await
         }
     }
 }
@@ -158,22 +156,30 @@ async fn recover_with_store(
     mode: RecoveryMode,
     may_forward: bool,
     view: View,
-    mut attempt: Attempt<'_>,
+    mut sighting: Sighting,
 ) -> Result<RecoveryReport, Refusal> {
     let store = &shared.store;
-    let is_governed = !shared.has_leader() && attempt.governs(&view);
+    let is_governed = !shared.has_leader()
+        && shared.with_machine(|it, facts| it.governs(facts, &sighting, &view));
     if shared.has_leader() && store.halt_reason().is_some() {
         return force_permit(shared, mode).await;
     }
-    if !is_governed || attempt.head().is_none() && view.records().any(|it| it.has_state()) {
+    if !is_governed || sighting.head().is_none() && view.records().any(|it| it.has_state()) {
         let recovery = recover_on_machines(shared, mode, may_forward, view).await?;
         if recovery.formation.is_some() && recovery.address == shared.replica.placement.address {
             store.notes.lock().is_forced = true;
         }
         return Ok(recovery);
     }
-    attempt.salvage().await.map_err(refusal)?;
-    let plan = match attempt.decide(&view) {
+    // Reduce the store's copy to its intact part.
+    let mut intact = None;
+    if let Some(head) = sighting.head() {
+        let remote = store.remote(&sighting.address).map_err(refusal)?;
+        let salvaged = remote.salvage(head, shared.replica.state.limits()).boxed().await;
+        (sighting.chain, intact) =
+            salvaged.map_err(refusal)?.map(|it| (it.0, Box::new(it.1))).unzip();
+    }
+    let plan = match shared.with_machine(|it, facts| it.rule(facts, &sighting, &view)) {
         Ruling::Take(plan) => plan,
         Ruling::Usual(Verdict::Wait(Wait::Owner { node, placement, .. })) if may_forward => {
             return forward(shared, mode, node, &placement).await;
@@ -181,27 +187,53 @@ async fn recover_with_store(
         Ruling::Usual(Verdict::Wait(wait)) => return Err(refusal(wait)),
         Ruling::Usual(_) | Ruling::Share => return Err(fleet_changed()),
     };
+    let is_stored = sighting.chain.as_ref().is_some_and(|it| it.record() == plan.copy);
+    let basis = match intact.filter(|_| is_stored) {
+        Some(keyspace) => Basis::of(plan.copy.clone(), *keyspace, &view.present()),
+        None => shared.load_basis(Source::of(&view, &plan, None)).await.map_err(refusal)?,
+    };
+    let stored = sighting.head().map_or(0, |it| it.chain.position.index);
+    let report = describe(shared, &view, &plan, &basis, stored);
+    let founding = sighting.founding(Asker::Task, view, plan, shared.replica.random_u64());
+    execute(shared, mode, founding, basis, report).await
+}
+
+/// Reports on a recovery from `basis`, as `plan` says. The store has entries up to `stored`.
+fn describe(
+    shared: &Recovery,
+    view: &View,
+    plan: &Plan,
+    basis: &Basis,
+    stored: u64,
+) -> RecoveryReport {
     let before = plan.copy.formation();
     let last = plan.copy.position.index;
-    let stored = attempt.head().map_or(0, |it| it.chain.position.index);
-    let missing = missing_entries(&view, before, last).max(stored.saturating_sub(last));
-    let mut state = KeptState::Unknown;
-    let mut describe = |basis: &Basis| state = KeptState::of(shared, basis, missing);
+    let missing = missing_entries(view, before, last).max(stored.saturating_sub(last));
+    RecoveryReport {
+        before,
+        formation: None,
+        last,
+        voters: plan.copy.position.voters.last().map_or(0, |voters| voters.len()),
+        address: shared.replica.placement.address,
+        state: KeptState::of(shared, basis, missing),
+    }
+}
+
+/// Has the driver run `founding`, unless this is a dry run.
+async fn execute(
+    shared: &Recovery,
+    mode: RecoveryMode,
+    founding: Founding,
+    basis: Basis,
+    report: RecoveryReport,
+) -> Result<RecoveryReport, Refusal> {
     if mode == RecoveryMode::DryRun {
-        describe(&attempt.load(&view, &plan).await.map_err(refusal)?);
-    } else if !attempt.take(view, &plan, &mut describe).await.map_err(refusal)? {
+        return Ok(report);
+    }
+    if !shared.driver.found(founding, Some(basis)).await.map_err(Failure::into_error)? {
         return Err(fleet_changed());
     }
-    let formation = (mode == RecoveryMode::Execute).then(|| shared.replica.links.formation());
-    let voters = plan.copy.position.voters.last().map_or(0, |voters| voters.len());
-    Ok(RecoveryReport {
-        before,
-        formation,
-        last,
-        voters,
-        address: shared.replica.placement.address,
-        state,
-    })
+    Ok(RecoveryReport { formation: Some(shared.replica.links.formation()), ..report })
 }
 
 /// Lets a cluster that has a leader but no permit serve, unless the store shows another side.
@@ -247,7 +279,7 @@ async fn recover_on_machines(
             forward(shared, mode, node, &placement).await
         }
         Verdict::Resume(plan) if plan.copy.is_stored() || !is_formed => {
-            recover_copy(shared, mode, view, &plan).await
+            recover_copy(shared, mode, view, plan).await
         }
         _ if is_formed => recover_member(shared, mode, &view).await,
         // The reachable machines have records of a cluster, but none has a copy of its state.
@@ -268,20 +300,11 @@ async fn begin_empty(shared: &Recovery, mode: RecoveryMode) -> Result<RecoveryRe
         formation::form_alone(shared).await?;
         formation = Some(shared.replica.links.formation());
         let text = "`quorate recover` found no copy of the state, and began an empty cluster: every earlier key is lost";
-        *shared.census.warning.lock() = Some(text.to_owned());
+        shared.machine().warning = Some(text.to_owned());
     }
     let address = shared.replica.placement.address;
     let state = KeptState::Nothing;
     Ok(RecoveryReport { before: FormationId::NONE, formation, last: 0, voters: 0, address, state })
-}
-
-pub(super) fn skipped_epochs(shared: &Recovery) -> u64 {
-    // Far fewer than a take skips, or this side could pass for a later tenure of the store.
-    if shared.store.address().is_some() {
-        return SKIPPED_EPOCHS / 100;
-    }
-    let keeps_copies = !shared.census.discovery.borrow().keep_state.is_zero();
-    if keeps_copies { SKIPPED_EPOCHS } else { 0 }
 }
 
 /// Returns the epoch after which a recovery from `copy` begins, if it does not take a store's head.
@@ -289,7 +312,7 @@ pub(super) fn skipped_epochs(shared: &Recovery) -> u64 {
 fn recovery_epoch(shared: &Recovery, view: &View, copy: FormationId, highest: u64) -> u64 {
     let has_store = shared.store.address().is_some();
     let last = if has_store { last_epoch_in_tenure(view, copy) } else { highest };
-    last.saturating_add(skipped_epochs(shared))
+    last.saturating_add(shared.with_machine(|it, facts| it.skipped_epochs(facts)))
 }
 
 fn fleet_changed() -> Refusal {
@@ -301,27 +324,16 @@ async fn recover_copy(
     shared: &Arc<Recovery>,
     mode: RecoveryMode,
     view: View,
-    plan: &Plan,
+    plan: Box<Plan>,
 ) -> Result<RecoveryReport, Refusal> {
-    let before = plan.copy.formation();
-    let last = plan.copy.position.index;
-    let voters = plan.copy.position.voters.last().map_or(0, |voters| voters.len());
-    let missing = missing_entries(&view, before, last);
-    let mut state = KeptState::Unknown;
-    let mut describe = |basis: &Basis| state = KeptState::of(shared, basis, missing);
-    let formation = if mode == RecoveryMode::DryRun {
-        describe(&resume::load_basis(shared, &view, &plan.copy).await?);
-        None
-    } else {
-        let epoch = recovery_epoch(shared, &view, before, plan.epoch);
-        let next = FormationId { epoch, ..before }.recovered(shared.replica.random_u64());
-        if !resume::resume(shared, view, plan, next, ORIGIN, describe).await? {
-            return Err(fleet_changed());
-        }
-        Some(shared.replica.links.formation())
-    };
-    let address = shared.replica.placement.address;
-    Ok(RecoveryReport { before, formation, last, voters, address, state })
+    let loaded = shared.load_basis(Source::of(&view, &plan, None)).await;
+    let basis = loaded.map_err(Failure::into_error)?;
+    let report = describe(shared, &view, &plan, &basis, 0);
+    let epoch = recovery_epoch(shared, &view, report.before, plan.epoch);
+    let next = FormationId { epoch, ..report.before }.recovered(shared.replica.random_u64());
+    let grounds = Grounds::Copies { view: Box::new(view), plan, lease: None };
+    let founding = Founding::new(Asker::Task, grounds, next, Some(ORIGIN.to_owned()));
+    execute(shared, mode, founding, basis, report).await
 }
 
 /// Recovers from this member's log, or from a newer journal on its machine.
@@ -333,14 +345,14 @@ async fn recover_member(
     mode: RecoveryMode,
     census: &View,
 ) -> Result<RecoveryReport, Refusal> {
-    let view = shared.view();
+    let view = shared.read_members();
     if view.has_quorum() && view.is_led {
         let leader =
             shared.observers.leader().map_or("unknown".to_owned(), |(id, _)| format!("node {id}"));
         return Err(Refusal::Led { leader });
     }
     let others: Vec<_> = view.others.keys().copied().collect();
-    for (node, reply) in ask_all(shared, &others, &Call::Survey).await {
+    for (node, reply) in shared.ask_all(&others, &Call::Survey).await {
         if reply == SurveyAnswer::HasLeader {
             return Err(Refusal::Led { leader: format!("as node {node} says") });
         }
@@ -352,7 +364,14 @@ async fn recover_member(
     {
         return Err(Refusal::Led { leader: format!("node {}, which went on alone", claim.by) });
     }
-    let (basis, epoch) = recovery::newest_local_copy(shared).await?;
+    let journal = shared.newer_copy().await;
+    let epoch = journal.as_ref().map_or(0, |it| it.formation().epoch).max(before.epoch);
+    let basis = match journal {
+        Some(copy) => {
+            shared.load_basis(Source::Journal(copy)).await.map_err(Failure::into_error)?
+        }
+        None => Basis::Local,
+    };
     let last = match &basis {
         Basis::Local => shared.replica.log.last_index().max(shared.replica.state.applied_index()),
         Basis::Loaded(loaded) => loaded.0.position.index,
@@ -375,11 +394,12 @@ async fn recover_member(
     let formation = FormationId { epoch: epoch.max(latest.epoch), ..latest }
         .recovered(shared.replica.random_u64());
     tracing::warn!(%before, %formation, "forming the cluster anew from this node, as told");
-    if !shared.rebase(before, basis, formation).await? {
+    let start =
+        Start { before, next: formation, reason: Some(ORIGIN.to_owned()), ..Start::default() };
+    if !shared.driver.change_with(Change::Found(Box::new(start)), basis).await? {
         return Err(fleet_changed());
     }
     let last = shared.replica.state.applied_index();
-    finish_reform(shared, formation, ORIGIN.to_owned());
     Ok(RecoveryReport { formation: Some(formation), last, ..recovery })
 }
 

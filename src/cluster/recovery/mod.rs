@@ -1,34 +1,36 @@
 //! Bootstrap, and recovery from a dead leader, a lost majority or an obsolete formation.
 //!
-//! Every change of formation happens here. Within its branch, a formation has at most one successor
-//! that acknowledges writes.
-//!
 //! A formation is one unbroken Raft history. Raft cannot continue without a majority, so a survivor
-//! then starts a new formation as its only voter, and the others join it. `recovery` and `arbiter`
-//! do that when this machine's lock files prove the deaths; `census`, `decision` and `resume`
-//! handle the general case. The glossary in docs/README.md defines the other terms.
+//! then starts a new formation as its only voter, and the others join it. Within its branch, a
+//! formation has at most one successor that acknowledges writes.
+//!
+//! `machine` decides every such change, and `driver` is the one task that performs it. The other
+//! files gather evidence, answer other nodes, or send requests to the driver:
+//!
+//! | question | file |
+//! |---|---|
+//! | what happens when a leader is killed | `deaths.rs` |
+//! | what survivors on one machine do | `machine/survey.rs`, `machine/arbiter` |
+//! | what happens after a full stop, or across machines | `machine/census.rs`, `machine/decision` |
+//! | who continues with a store | `machine/decision/store.rs`, `machine/take.rs` |
+//! | what happens when two clusters meet | `machine/moves.rs`, `merges.rs` |
+//! | how a cluster begins, and how a node joins | `formation.rs` |
+//! | `quorate recover` | `manual_recovery.rs` |
+//!
+//! The glossary in docs/README.md defines the other terms.
 
-pub(super) mod arbiter;
+pub(super) mod answers;
 pub(super) mod bootstrap_promise;
-pub(super) mod census;
 pub(super) mod deaths;
-pub(super) mod decision;
-pub(super) mod destination;
+pub(super) mod driver;
 pub(super) mod formation;
-pub(super) mod loss;
+pub(super) mod machine;
 pub(super) mod manual_recovery;
+pub(super) mod merges;
 pub(super) mod moved_nodes;
 pub(super) mod probe;
-pub(super) mod proof;
-pub(super) mod rebase;
-pub(super) mod recovery;
-pub(super) mod reform;
-pub(super) mod resume;
+pub(super) mod quorum;
 pub(super) mod retiming;
-mod rollback;
 pub(super) mod shared;
-pub(super) mod silence;
-pub(super) mod split;
-pub(super) mod survey;
-pub(super) mod take;
-pub(super) mod takeover;
+pub(super) mod store_watch;
+mod survivors;

@@ -7,97 +7,23 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use futures_util::future::join_all;
+use tokio::time::Instant;
 
-use super::decision::Peer;
-use super::destination::Destination;
-use super::resume::promise_record;
+use super::machine::decision::{Peer, View};
+use super::machine::facts::Candidate;
+use super::machine::proof::{Replies, SUSPECTS_MAX};
+use super::machine::report::{Report, is_same_machine};
 use super::shared::Recovery;
 use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::data::command::entry::Ticket;
+use crate::base::ordered::OrdMap;
 use crate::disk::locks::Evidence;
-use crate::raft::replica::history::{Fork, History, Origin};
+use crate::raft::replica::peers::NodeTraits;
 use crate::raft::replica::record::{Kind, Position, Record, newest};
 use crate::raft::replica::wire::{Answer, Call};
 
 /// How long a node may take to answer, dialling included.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Maximum number of nodes whose death one probe asks about.
-pub(crate) const SUSPECTS_MAX: usize = 256;
-
-/// A node's reply to a probe. Sent as JSON, so later releases can add fields.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
-pub(crate) struct Report {
-    /// The formation whose state the node has.
-    pub(crate) formation: Option<FormationId>,
-    /// The formation that the node has promised or joined, while it has no state yet.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) entering: Option<FormationId>,
-    /// Where the node is going, if it has left a state and awaits the next one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) destination: Option<Destination>,
-    /// The formations that the node left most recently. Read by release 0.3.0.
-    pub(crate) left: Vec<FormationId>,
-    /// The node's leader, if it has a quorum.
-    pub(crate) leader: Option<(NodeId, Placement)>,
-    /// Whether the node has applied the opening of its own session.
-    pub(crate) is_current: bool,
-    pub(crate) may_vote: bool,
-    /// Whether the node's cluster refuses to yield by rank; see [`Recovery::is_pinned`].
-    pub(crate) is_pinned: bool,
-    /// The last fork of the node's history. Read by release 0.3.0.
-    pub(crate) fork: Option<Fork>,
-    /// The suspects that the node can prove dead. If it is light or moving, it adds its own.
-    pub(crate) dead: Vec<NodeId>,
-    pub(crate) keeps_journals: bool,
-    /// Epoch and last index of the newest journal of a dead process. Read by release 0.3.0.
-    pub(crate) journal: Option<(u64, u64)>,
-    /// Whether the node could dial the `call_back` address.
-    pub(crate) has_called_back: bool,
-    /// Release 0.3.0 sends neither this field nor the following ones.
-    pub(crate) history: Option<History>,
-    /// The node's own copy and promises, and the records on its machine.
-    #[serde(default)]
-    pub(crate) records: Vec<Record>,
-    #[serde(default)]
-    pub(crate) may_bootstrap: bool,
-    /// Whether the node has served as a light node. The log position that it reports is then of a
-    /// fleet that may still be running.
-    #[serde(default)]
-    pub(crate) is_light: bool,
-    /// Whether the node would keep a journal, and has applied entries that are in none.
-    #[serde(default)]
-    pub(crate) is_journal_behind: bool,
-    /// Whether the node's cluster began empty less than `keep_state` ago, so that copies of an
-    /// earlier cluster may still turn up.
-    #[serde(default)]
-    pub(crate) is_new: bool,
-    /// Whether the node's release knows that a cluster with `is_new` yields to an earlier one
-    /// despite `is_pinned`.
-    #[serde(default)]
-    pub(crate) knows_new_clusters: bool,
-    /// The node's ticket, if it has a store and can read it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) ticket: Option<Ticket>,
-    /// Whether the node's state has a store and lists no ticket, as during an outage of the store.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) has_empty_roll: bool,
-}
-
-impl Report {
-    /// Returns `true` if the report is from release 0.3.0, which sends no records.
-    pub(crate) const fn is_legacy(&self) -> bool {
-        self.history.is_none()
-    }
-
-    pub(crate) fn history(&self) -> History {
-        self.history.clone().unwrap_or_else(|| History {
-            forks: self.fork.into_iter().collect(),
-            ..History::new(self.formation.unwrap_or_default(), Origin::Unknown)
-        })
-    }
-}
 
 impl Recovery {
     pub(crate) async fn answer_probe(
@@ -116,67 +42,108 @@ impl Recovery {
         }
     }
 
+    /// Probes `asked`, and builds the input of `decide`.
+    pub(crate) async fn gather(&self, asked: Vec<Candidate>) -> View {
+        let members = || Vec::from_iter(self.requests.members());
+        let trace = self.replica.light_trace();
+        let known = members();
+        let mut suspects = self.with_machine(|it, facts| it.suspects(facts, known, trace.as_ref()));
+        suspects.retain(|(node, _)| self.replica.links.host.evidence(*node) != Evidence::Alive);
+        suspects.truncate(SUSPECTS_MAX);
+        let ask = async |other: &Candidate| {
+            let node = other.node;
+            let placement = other.placement.clone();
+            let report = self.probe((node, &placement), &suspects).await?;
+            self.complete_legacy(Peer { node, placement, report }, None).await
+        };
+        let others: Vec<_> = join_all(asked.iter().map(ask)).await.into_iter().flatten().collect();
+        let local = self.local_peer(&suspects).await;
+        let witnesses = others.iter().chain([&local]).map(|it| it.node);
+        let traits = self.traits_of(suspects.iter().map(|(node, _)| *node).chain(witnesses));
+        let replies = Replies { asked, suspects, others, local, traits, members: members() };
+        self.with_machine(|machine, facts| machine.view(Instant::now(), facts, replies))
+    }
+
+    fn traits_of(&self, nodes: impl Iterator<Item = NodeId>) -> OrdMap<NodeId, NodeTraits> {
+        let replica = &self.replica;
+        // A node that has just become a replica may die before it gossips its `NodeTraits`. Assume
+        // that it was in-memory if it is unpinned (allowed to drop its copy of the state), because
+        // such nodes have no data folder.
+        let in_memory = NodeTraits {
+            is_durable: false,
+            may_vote: true,
+            boot: None,
+            machine: None,
+            distance: Duration::ZERO,
+        };
+        let mut unpinned = replica.state.roster.unpinned_replicas();
+        if replica.state.is_light() {
+            // Its roles date from the time when it had a copy.
+            unpinned.clear();
+        }
+        let traits = |node| {
+            replica.links.peers.traits(node).or(unpinned.contains(&node).then_some(in_memory))
+        };
+        nodes.filter_map(|node| Some((node, traits(node)?))).collect()
+    }
+
     /// Builds this node's own report, which lists the nodes of `about` that it can prove dead.
     pub(super) async fn local_peer(&self, about: &[(NodeId, Placement)]) -> Peer {
         let replica = &self.replica;
-        let recorder = self.replica.state.recorder.get();
+        let recorder = replica.state.recorder.get();
         // Check deaths first: a dead process's journal is final if it is read afterwards.
-        let awaited = self.members_of_move();
-        let about = about.iter().take(SUSPECTS_MAX).chain(&awaited);
-        let about = about.filter(|(node, _)| *node != replica.node);
-        let dead = about.filter(|(node, placement)| self.proves_dead(*node, placement));
-        // New nodes wait for the replicas that a light node names, but cannot prove their deaths.
-        let proven = replica.state.is_light().then(|| self.proofs.all());
-        let dead = dead.map(|(node, _)| *node).chain(proven.into_iter().flatten()).collect();
+        let (mut dead, open) = self.with_machine(|machine, facts| machine.judge(facts, about));
+        dead.extend(open.iter().filter(|(node, at)| self.sees_dead(*node, at)).map(|it| it.0));
         let mut records = match recorder {
             Some(recorder) if self.has_leader() => recorder.records(),
             Some(recorder) => recorder.scan().await,
             None => Vec::new(),
         };
         // Block engine restarts, so that the report cannot mix two formations.
-        let _guard = replica.engines.restart_lock.lock().await;
-        let history = replica.links.history();
-        let is_member = replica.is_member();
-        let current = history.formation;
+        let _guard = replica.engines.hold().await;
         let journal = self.newer_among(&records);
-        records.extend(self.log_record().or_else(|| self.former_record()));
-        records.extend(self.promises.all().into_iter().chain(self.claim_record()));
         let trace = replica.light_trace();
+        let is_light = trace.is_some();
+        records.extend(self.log_record().into_iter().chain(self.claim_record()).chain(trace));
         // Only an operator's tool probes a node outside gossip.
         let light_leader = replica.light_leader().filter(|_| !replica.state.is_following());
         let light_leader = light_leader.and_then(|id| Some((id, self.observers.placement_of(id)?)));
-        let is_member = is_member || light_leader.is_some();
-        let is_light = trace.is_some();
-        records.extend(trace);
-        let age = replica.clock.now().as_millis().saturating_sub(current.founded_at());
-        let began_empty = history.origin == Origin::Established && !current.is_restored();
-        let keep_state = self.census.discovery.borrow().keep_state;
         let reads_store = replica.state.is_following() && self.store.notes.lock().sight.is_some();
-        let report = Report {
+        let found = Report {
             is_light,
             ticket: reads_store.then(|| self.store.ticket()),
             has_empty_roll: self.store.permit().attachment().is_some_and(|it| it.roll.is_empty()),
             is_journal_behind: recorder.is_some_and(|it| it.is_behind()),
-            knows_new_clusters: true,
-            is_new: began_empty && Duration::from_millis(age) < keep_state,
-            formation: is_member.then_some(current),
-            entering: (!is_member && !is_light && current.is_some()).then_some(current),
-            destination: self.destination(),
-            left: self.splits.last_left(),
             leader: self.observers.leader().filter(|_| self.has_leader()).or(light_leader),
-            is_current: self.is_current(),
-            may_vote: replica.local.policy.may_vote,
             is_pinned: self.is_pinned(),
-            fork: history.forks.last().copied(),
             dead,
             keeps_journals: recorder.is_some(),
             journal: journal.map(|it| (it.formation().epoch, it.position.index)),
-            has_called_back: false,
-            history: Some(history),
             records,
-            may_bootstrap: self.census.discovery.borrow().may_bootstrap,
+            ..Report::default()
         };
+        let report = self.with_machine(|machine, facts| machine.report(facts, found));
         Peer { node: replica.node, placement: replica.placement.clone(), report }
+    }
+
+    /// Returns `true` if this node's cluster refuses to yield to another by rank.
+    ///
+    /// That holds if a member has a data folder or runs release 0.2.0, unless the cluster is
+    /// provisional (it began while a seed was silent). `decision` has the exceptions: a cluster
+    /// that was replaced, and one that has only just begun. This is unrelated to
+    /// `SessionRole::Pinned`, which makes one node keep its copy.
+    pub(crate) fn is_pinned(&self) -> bool {
+        let ours = self.replica.links.history();
+        let peers = &self.replica.links.peers;
+        let is_durable = |node: NodeId| peers.traits(node).is_some_and(|it| it.is_durable);
+        let pins = |it: &Candidate| {
+            it.formation == Some(ours.formation)
+                && peers.traits(it.node).is_none_or(|it| it.is_durable)
+        };
+        let has_pin = self.replica.log.is_durable()
+            || self.replica.voters().into_iter().any(is_durable)
+            || self.living().iter().any(pins);
+        has_pin && self.replica.has_entries() && !ours.is_provisional()
     }
 
     /// Describes the end of this node's log, committed or not. Returns `None` on a non-member.
@@ -192,22 +159,11 @@ impl Recovery {
         Some(Record::new(replica.node, Kind::Log, replica.links.history(), position))
     }
 
-    /// Describes this node's former state, if no live node is in the cluster that it moved to.
-    ///
-    /// The awaited snapshot may then never come. Reporting the old state lets the fleet continue
-    /// from it, once the members of that cluster are proven dead.
-    pub(super) fn former_record(&self) -> Option<Record> {
-        let target = Some(self.replica.links.formation());
-        let is_stranded = self.living.lock().iter().all(|other| other.formation != target);
-        self.replica.state.awaited_snapshot().filter(|_| is_stranded)?;
-        self.census.former_state.lock().clone()
-    }
-
     /// Describes a takeover on this machine as a promise to the process that made it.
     fn claim_record(&self) -> Option<Record> {
         let claim = self.replica.links.host.claim_over(self.replica.links.formation()).ok()??;
         let founder = (claim.by, self.observers.placement_of(claim.by)?);
-        Some(promise_record(self.replica.node, founder, claim.next))
+        Some(Record::promise(self.replica.node, founder, claim.next))
     }
 
     /// Returns the newest stored copy of this member's branch, if it is ahead of the member's log.
@@ -249,7 +205,7 @@ impl Recovery {
         }
         report.may_bootstrap = report.may_vote;
         let Some(formation) = report.formation else {
-            let index = self.census.discovery.borrow().stored.get(&node).copied();
+            let index = self.machine().discovery.stored.get(&node).copied();
             report.records =
                 Vec::from_iter(index.map(|it| Record::legacy(node, 0, FormationId::NONE, it)));
             return Some(peer);
@@ -265,12 +221,29 @@ impl Recovery {
         Some(peer)
     }
 
-    /// Returns `true` if this node can prove that `node` has died and lost its memory.
-    pub(crate) fn proves_dead(&self, node: NodeId, placement: &Placement) -> bool {
+    /// Returns `true` if this machine's locks prove that `node` has died and lost its memory.
+    fn sees_dead(&self, node: NodeId, placement: &Placement) -> bool {
         let host = &self.replica.links.host;
         host.evidence(node) == Evidence::Dead { is_durable: false }
-            || self.proofs.is_dead(node)
             || is_same_machine(&self.replica.placement, placement) && host.is_from_other_boot(node)
+    }
+
+    /// Returns `true` if most voters confirm that their disks have the state.
+    ///
+    /// A node asks this before it removes a journal that it does not replace. Without the answer,
+    /// it could remove the only one while the new voters' disks are full or slow.
+    pub(crate) async fn do_voters_keep_state(&self, record: &Record) -> bool {
+        let position = &record.position;
+        let Some(voters) = position.voters.last() else { return false };
+        let mut confirmed = usize::from(voters.contains(&self.replica.node));
+        for (node, placement) in &position.holders {
+            if confirmed <= voters.len() / 2 && voters.contains(node) && *node != self.replica.node
+            {
+                let report = self.probe((*node, placement), &[]).await;
+                confirmed += usize::from(report.is_some_and(|it| !it.is_journal_behind));
+            }
+        }
+        confirmed > voters.len() / 2
     }
 
     /// Probes one node. Returns `None` if it does not reply or runs release 0.2.0.
@@ -288,9 +261,4 @@ impl Recovery {
 pub(crate) fn parse_report(answer: Answer) -> Option<Report> {
     let Answer::Probed { json } = answer else { return None };
     serde_json::from_str(&json).ok()
-}
-
-/// Returns `true` if host name and IP address both match. Either alone is often shared or reused.
-pub(crate) fn is_same_machine(one: &Placement, other: &Placement) -> bool {
-    !one.host.is_empty() && one.host == other.host && one.address.ip() == other.address.ip()
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::machine::change::Change;
 use super::shared::Recovery;
 use crate::base::time::beat;
 use crate::cluster::voters::manager::hand_over;
@@ -48,13 +49,12 @@ fn measure(shared: &Recovery, last_needed: &mut Instant) {
     // Include future voters: restarting before they vote avoids a leader change.
     let is_small = membership.voter_ids().count() < shared.replica.voting().target.min(3);
     let current = shared.replica.is_member().then(|| shared.replica.links.formation());
-    let living = shared.living.lock();
+    let living = shared.living();
     let arriving =
         living.iter().filter(|it| is_small && (it.formation.is_none() || it.formation == current));
     let arriving = arriving.map(|it| it.node).filter(|node| peers.may_vote(*node));
     let all = membership.nodes().map(|(node, _)| *node).chain(arriving);
     let furthest = all.map(|node| peers.round_trip(node)).max();
-    drop(living);
     let furthest = furthest.unwrap_or_default();
     let now = min_heartbeat(furthest);
     let before = min_heartbeat(*shared.replica.state.round_trip.borrow());
@@ -81,10 +81,9 @@ async fn retime(shared: &Recovery) {
         }
     }
     // A new engine would elect itself.
-    while shared.census.holds_election.load(Ordering::SeqCst) {
+    while shared.holds_election.load(Ordering::SeqCst) {
         sleep(PROMISE_MAX).await;
     }
-    if let Err(error) = shared.restart_engine().await {
-        tracing::error!(%error, "could not take over the new heartbeat and election times");
-    }
+    // The machine logs a failure.
+    let _has_failed = shared.driver.change(Change::Retime).await.is_err();
 }

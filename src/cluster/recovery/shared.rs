@@ -1,23 +1,26 @@
-//! The shared state of the recovery tasks: this node's promises, its view of a lost majority, and
-//! the dead nodes.
+//! The shared state of the recovery's tasks, and the facts that they give to the machine.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
-use parking_lot::Mutex;
-use tokio::sync::watch;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 use super::bootstrap_promise::BootstrapPromise;
-use super::census::Census;
-use super::formation::Candidate;
-use super::loss::MajorityLoss;
-use super::proof::Proofs;
-use super::resume::Promises;
-use super::split::Splits;
+use super::driver::Handle;
+use super::machine::Machine;
+use super::machine::facts::{Candidate, Facts, StoreFacts};
+use super::machine::take::Sighting;
+use super::merges::Merges;
 use crate::base::ids::{FormationId, NodeId};
 use crate::cluster::store::shared::FleetStore;
 use crate::cluster::voters::shared::Voters;
+use crate::data::command::Level;
 use crate::raft::observers::shared::Observers;
+use crate::raft::replica::history::History;
+use crate::raft::replica::record::Record;
 use crate::raft::replica::role::RoleEvent;
 use crate::raft::replica::shared::Replica;
 use crate::raft::requests::shared::Requests;
@@ -28,37 +31,107 @@ pub(crate) struct Recovery {
     pub(crate) requests: Arc<Requests>,
     pub(crate) voters: Arc<Voters>,
     pub(crate) store: Arc<FleetStore>,
+    /// Other tasks read it and tell it what they see. Only the driver passes it events.
+    machine: Mutex<Machine>,
+    pub(crate) driver: Handle,
     pub(crate) bootstrap_promise: BootstrapPromise,
-    pub(crate) loss: MajorityLoss,
+    pub(crate) merges: Merges,
     /// Nodes that are proven dead by their locks but still have a session.
     pub(crate) dead: watch::Sender<BTreeSet<NodeId>>,
-    /// The other nodes that gossip believes to be alive.
-    pub(crate) living: Mutex<Vec<Candidate>>,
-    pub(crate) proofs: Proofs,
-    pub(crate) splits: Splits,
-    pub(crate) census: Census,
-    pub(crate) promises: Promises,
+    /// Wakes the node's search for a cluster, which sleeps while [`Self::is_at_rest`].
+    pub(crate) disturbed: Notify,
+    /// Whether the only voter must not elect itself yet.
+    pub(crate) holds_election: AtomicBool,
 }
 
 impl Recovery {
-    pub(crate) fn new(voters: Arc<Voters>) -> Self {
-        let bootstrap_promise = BootstrapPromise::default();
-        let loss = MajorityLoss::default();
+    pub(crate) fn new(voters: Arc<Voters>, driver: Handle) -> Self {
+        let replica = Arc::clone(&voters.replica);
+        let placement = replica.placement.clone();
+        let machine =
+            Machine::new(replica.node, placement, replica.local.policy, replica.random_u64());
         Self {
-            replica: Arc::clone(&voters.replica),
+            replica,
             observers: Arc::clone(&voters.observers),
             requests: Arc::clone(&voters.requests),
             store: Arc::new(FleetStore::new(Arc::clone(&voters))),
             voters,
-            bootstrap_promise,
-            loss,
+            machine: Mutex::new(machine),
+            driver,
+            bootstrap_promise: BootstrapPromise::default(),
+            merges: Merges::default(),
             dead: watch::Sender::default(),
-            living: Default::default(),
-            proofs: Default::default(),
-            splits: Default::default(),
-            census: Default::default(),
-            promises: Default::default(),
+            disturbed: Notify::new(),
+            holds_election: AtomicBool::new(false),
         }
+    }
+
+    /// Locks the machine. Take no other lock meanwhile, because their holders may wait for this one.
+    pub(crate) fn machine(&self) -> MutexGuard<'_, Machine> {
+        self.machine.lock()
+    }
+
+    /// Calls `use_it` with the machine and the current facts.
+    pub(crate) fn with_machine<R>(&self, use_it: impl FnOnce(&mut Machine, &Facts) -> R) -> R {
+        let facts = self.facts();
+        use_it(&mut self.machine(), &facts)
+    }
+
+    pub(crate) fn facts(&self) -> Facts {
+        let replica = &self.replica;
+        Facts {
+            history: replica.links.history(),
+            voters: replica.voters(),
+            has_entries: replica.has_entries(),
+            is_member: replica.is_member(),
+            is_current: self.is_current(),
+            is_led: self.observers.has_live_leader(),
+            is_light: replica.state.is_light(),
+            is_led_by_gateway: replica.light_leader().is_some(),
+            is_following: replica.state.is_following(),
+            awaits_snapshot: replica.state.awaited_snapshot().is_some(),
+            is_durable: replica.log.is_durable(),
+            is_departing: self.voters.is_departing(),
+            is_retired: replica.state.pending.is_retired(),
+            marks_recoveries: replica.state.level() >= Level::V0_4,
+            promised: replica.yield_promise.current(&replica.links.host),
+            election_max: replica.timing().election_max,
+            pace: replica.pace(),
+            slowdown: replica.links.transport.load().slowdown(),
+            unix_millis: replica.clock.now().as_millis(),
+            store: StoreFacts {
+                address: self.store.address(),
+                is_configured: self.store.setting().is_some(),
+                is_attached: self.store.permit().is_attached(),
+                is_pledged: self.store.is_pledged(),
+                failure: self.store.failure(),
+            },
+        }
+    }
+
+    /// Returns the last read of the store's head, or `None` if this node knows of no store.
+    pub(crate) fn sighting(&self) -> Option<Sighting> {
+        let address = self.store.address()?;
+        let sight = self.store.notes.lock().sight.clone();
+        Some(Sighting {
+            address,
+            unchanged_for: sight.as_ref().map(|it| it.unchanged_for).unwrap_or_default(),
+            chain: sight.as_ref().and_then(|it| it.found.head()).map(|it| it.chain.clone()),
+            found: sight.map(|it| it.found),
+        })
+    }
+
+    /// Returns the other nodes that gossip believes to be alive.
+    pub(crate) fn living(&self) -> Arc<[Candidate]> {
+        Arc::clone(&self.machine().living)
+    }
+
+    /// Returns the records that other processes have on this machine.
+    pub(crate) fn machine_records(&self) -> Vec<Record> {
+        let mut records =
+            self.replica.state.recorder.get().map_or_else(Vec::new, |it| it.records());
+        records.retain(Record::has_position);
+        records
     }
 
     pub(crate) fn new_formation(&self) -> FormationId {
@@ -78,24 +151,50 @@ impl Recovery {
             && role.is_some_and(|it| it.has_copy())
     }
 
-    /// Ends the tasks of a replica, and forgets what they have learned from gossip.
-    pub(crate) fn stop_following(&self, reason: RoleEvent) {
-        self.replica.state.role.apply(reason);
-        self.living.lock().clear();
-
-        self.observers.upstream.clear_source();
-        self.observers.upstream.forget_known();
-        self.loss.reset(None);
-        self.census.clear_verdict();
-        self.census.leaderless_for(true);
-        self.census.discovery.send_modify(|discovery| discovery.is_settled = false);
+    /// Returns `true` if this node is in an established cluster with a leader, knows of no other
+    /// cluster, and has nothing to merge or report. Nothing then needs to be decided.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        let history = self.replica.links.history();
+        self.has_leader()
+            && !self.merges.is_merging()
+            && !history.is_provisional()
+            && self.machine().is_at_rest(history.formation)
     }
 
-    /// Resets the recovery state after a change of formation, recording `origin` as the reason.
-    pub(crate) fn reset_recovery(&self, origin: Option<String>) {
-        self.loss.reset(origin);
-        self.census.clear_verdict();
-        self.observers.contact.renew();
-        self.replica.yield_promise.clear();
+    /// Returns why this replica, and so its light nodes, should get no clients.
+    pub(crate) fn halt_reason(&self) -> Option<String> {
+        let formation = self.replica.links.formation();
+        let of_store = self.store.halt_reason();
+        let machine = self.machine();
+        // Its nodes yield one by one. Clients would see the state on some, and none on the rest.
+        let yielding = "this cluster began empty, and is joining the one with the fleet's state";
+        let reason = machine.halt_reason(Instant::now()).or(of_store);
+        reason
+            .or_else(|| machine.outranked_reason())
+            .or_else(|| machine.is_yielding(formation).then(|| yielding.to_owned()))
+    }
+
+    /// Records the ancestry of the formation that this node has entered.
+    pub(crate) fn learn_history(&self, history: &History) {
+        self.replica.links.set_history(history);
+        self.machine().learn_history(history);
+        self.replica.state.record(|recorder| self.replica.state.record_position(recorder));
+    }
+
+    /// Ends the tasks of a replica, and forgets what they have learned from gossip.
+    ///
+    /// A new node that stands by must not be part of a founding. If it is, this returns `false`.
+    pub(crate) fn stop_following(&self, reason: RoleEvent) -> bool {
+        let mut machine = self.machine();
+        if reason == RoleEvent::StandsBy && !machine.is_unbound() {
+            return false;
+        }
+        // Under the machine's lock, so that no census ends in between. The role waits for no lock.
+        self.replica.state.role.apply(reason);
+        machine.stop_following();
+        drop(machine);
+        self.observers.upstream.clear_source();
+        self.observers.upstream.forget_known();
+        true
     }
 }

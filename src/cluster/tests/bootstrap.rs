@@ -5,7 +5,8 @@
 use openraft::raft::VoteRequest;
 
 use super::*;
-use crate::cluster::recovery::destination::Destination;
+use crate::cluster::recovery::machine::change::Change;
+use crate::cluster::recovery::machine::destination::Destination;
 use crate::disk::log::{SimDisk, Survival as PowerCut};
 use crate::raft::replica::raft::Vote;
 use crate::raft::replica::wire::Call;
@@ -138,7 +139,8 @@ async fn a_late_request_for_a_promise_does_not_bring_a_node_back() {
     let voter = node(&network, 2).await;
     let left = FormationId::first(7);
     assert!(gets_promise(&founder, &voter, left).await);
-    voter.consensus.shared.abandon(Destination::new(left.next(1), &[])).await.unwrap();
+    let follow = Change::Follow(Destination::new(left.next(1), &[]));
+    voter.consensus.shared.driver.change(follow).await.unwrap();
     assert!(!gets_promise(&founder, &voter, left).await);
     assert_eq!(voter.consensus.shared.replica.links.formation(), left.next(1));
 }
@@ -182,15 +184,15 @@ async fn a_withdrawn_promise_does_not_take_a_node_out_of_the_cluster_that_it_has
 
 #[tokio::test(start_paused = true)]
 async fn a_promise_to_a_founder_that_loads_for_long_is_reported_to_its_rival() {
-    use crate::cluster::recovery::{probe, resume};
+    use crate::cluster::recovery::{answers, probe};
     let network = MemoryNetwork::new(1);
     let holder = node(&network, 1).await;
     let from = FormationId::first(7);
     let shared = &holder.consensus.shared;
     let founder = |number| (NodeId::from_random(number), shared.replica.placement.clone());
-    resume::answer(shared, founder(2), from, from.next(2)).await;
+    answers::resume(shared, founder(2), from, from.next(2)).await;
     tokio::time::advance(Duration::from_secs(3600)).await;
-    let answer = resume::answer(shared, founder(3), from, from.next(3)).await;
+    let answer = answers::resume(shared, founder(3), from, from.next(3)).await;
     let records = probe::parse_report(answer).unwrap().records;
     assert!(records.iter().any(|it| it.position.holders == [founder(2)]), "{records:?}");
 }

@@ -538,9 +538,9 @@ async fn a_restarted_engine_knows_its_voters_at_once() {
     let shared = &nodes[2].consensus.shared;
     until("the follower votes", || shared.replica.voters().len() == 3).await;
     shared.replica.state.round_trip.send_replace(Duration::from_millis(200));
-    let before = shared.replica.engines.phase.borrow().clone();
-    shared.restart_engine().await.unwrap();
-    assert_ne!(*shared.replica.engines.phase.borrow(), before);
+    let before = shared.replica.engines.phase();
+    shared.driver.change(crate::cluster::recovery::machine::change::Change::Retime).await.unwrap();
+    assert_ne!(shared.replica.engines.phase(), before);
     assert_eq!(shared.replica.voters().len(), 3);
 }
 

@@ -152,11 +152,7 @@ async fn a_voter_promised_to_another_formation_confirms_no_read() {
     assert!(shared(leader).requests.index_by_majority().await.is_some());
     let next = shared(leader).replica.links.formation().next(7);
     for other in others {
-        shared(other)
-            .replica
-            .yield_promise
-            .promise(&shared(other).replica.links.host, shared(other).replica.node, next)
-            .unwrap();
+        shared(other).replica.yield_promise.set(shared(other).replica.node, next);
         assert_eq!(shared(other).requests.given_vote(), None);
     }
     assert_eq!(shared(leader).requests.index_by_majority().await, None);

@@ -111,7 +111,7 @@ async fn a_lagging_node_does_not_recover_from_a_stale_voter_set() {
     world.kill(&voter);
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!((epoch(&late), late.consensus.status().role), (1, Role::Observer));
-    let reason = late.consensus.shared.loss.reason().unwrap();
+    let reason = late.consensus.shared.machine().halt_reason(Instant::now()).unwrap();
     assert!(reason.contains("committed entries"), "{reason}");
 }
 

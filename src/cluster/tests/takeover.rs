@@ -8,8 +8,16 @@ use tokio::time::Instant;
 
 use super::recovery::{World, epoch, gossip_until};
 use super::*;
+use crate::cluster::recovery::machine::Event;
+use crate::cluster::recovery::machine::change::{Change, Start};
 use crate::disk::locks::Place;
 use crate::net::transport::Link;
+
+async fn take_over(shared: &Recovery, other: NodeId, next: FormationId) -> Result<bool, Error> {
+    let before = shared.replica.links.formation();
+    let start = Start { before, next, rival: Some(other), ..Start::default() };
+    shared.driver.change(Change::Found(Box::new(start))).await
+}
 
 /// Partitions two nodes and waits for a takeover. Returns the winner and the loser.
 async fn partition_pair<'a>(world: &World, nodes: &'a [TestNode]) -> (&'a TestNode, &'a TestNode) {
@@ -74,10 +82,11 @@ async fn a_loser_that_is_cut_off_before_the_snapshot_waits_until_the_winner_is_d
     let (winner, loser) = partition_pair(&world, &nodes).await;
     write(winner, "g", "v").await.unwrap();
     let shared = &loser.consensus.shared;
-    shared.census.discovery.send_modify(|it| (it.is_settled, it.may_bootstrap) = (true, true));
+    shared.machine().discovery.is_settled = true;
+    shared.machine().discovery.may_bootstrap = true;
     let next = winner.consensus.formation().unwrap();
     let member = Candidate { formation: Some(next), ..winner.candidate.clone() };
-    crate::cluster::recovery::reform::follow(shared, next, &[member]).await;
+    shared.driver.ask(Event::SuccessorSeen { next, members: vec![member] }).await.unwrap();
     // Gossip loses the winner.
     loser.consensus.step_towards_cluster(&[], None).await;
 
@@ -119,7 +128,7 @@ async fn a_short_partition_causes_no_takeover() {
         world.network.heal();
         write(&nodes[0], "g", "v").await.unwrap();
         // The follower learns of the quorum after the write. An earlier cut would extend this one.
-        let has_recovered = |node: &TestNode| node.consensus.shared.loss.silence_so_far().is_zero();
+        let has_recovered = |node: &TestNode| node.consensus.shared.machine().silence().is_zero();
         let recovered = until("both to see a quorum", || nodes.iter().all(has_recovered));
         // The clock is simulated. A retraction that waits for the next report takes longer.
         timeout(Duration::from_millis(250), recovered).await.unwrap();
@@ -186,12 +195,12 @@ async fn takeover_is_abandoned_if_already_claimed_or_the_vote_may_be_lost() {
         tokio::spawn(async move { replica.set_voters(voters, planned_on).await.is_ok() });
     let has_change = || leader.replica.membership().membership().get_joint_config().len() == 2;
     until("the change in the log", has_change).await;
-    assert_eq!(leader.take_over(other.replica.node, before.next(7)).await, Ok(false));
+    assert_eq!(take_over(leader, other.replica.node, before.next(7)).await, Ok(false));
     assert_eq!(leader.replica.links.host.claim_over(before).unwrap(), None);
     assert!(!change_task.await.unwrap(), "its engine has stopped");
     // The leader claims the formation first.
     assert!(leader.replica.links.host.claim(before, before.next(8), leader.replica.node).unwrap());
-    assert_eq!(other.take_over(leader.replica.node, before.next(9)).await, Ok(false));
+    assert_eq!(take_over(other, leader.replica.node, before.next(9)).await, Ok(false));
     leader.replica.links.host.settle(before);
     world.network.heal();
     for node in &nodes {
@@ -223,7 +232,7 @@ async fn either_node_can_take_over_while_the_second_is_being_promoted() {
         let alone = &nodes[survivor].consensus;
         let other = nodes[1 - survivor].candidate.node;
         let next = alone.shared.replica.links.formation().next(7);
-        assert_eq!(alone.shared.take_over(other, next).await, Ok(true));
+        assert_eq!(take_over(&alone.shared, other, next).await, Ok(true));
         assert_eq!(write(&nodes[survivor], "g", "v").await, Ok(vec![Reply::Integer(1)]));
         assert_eq!(read(&nodes[survivor], "f").await, bulk("v"));
     }
@@ -265,7 +274,7 @@ async fn a_takeover_waits_for_the_lease_that_it_has_just_promised() {
     world.network.isolate(leader.replica.placement.address);
     // The follower decided to take over before the leader woke up.
     assert_eq!(
-        other.take_over(leader.replica.node, other.replica.links.formation().next(7)).await,
+        take_over(other, leader.replica.node, other.replica.links.formation().next(7)).await,
         Ok(true)
     );
     assert!(leader.requests.confirm_by_lease().await.is_none());

@@ -130,7 +130,7 @@ async fn wait_while_needed(shared: &Voters, started: Instant) {
 
 /// Returns `true` if the engine has stopped for good. It then serves nobody by staying.
 fn has_failed(shared: &Voters) -> bool {
-    let phase = || shared.replica.engines.phase.borrow().clone();
+    let phase = || shared.replica.engines.phase();
     let before = phase();
     // Another thread may begin a restart meanwhile, which stops the engine on purpose.
     before != Phase::Restarting && shared.replica.check_running().is_err() && phase() == before

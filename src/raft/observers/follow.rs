@@ -190,7 +190,7 @@ async fn try_sources(
             continue;
         }
         let peer = shared.replica.links.peer(attempt.source, &placement);
-        let engine = shared.replica.engines.phase.borrow().clone();
+        let engine = shared.replica.engines.phase();
         let end = follow(shared, &peer, attempt, partial).await;
         let source = placement.name;
         match end {
@@ -211,7 +211,7 @@ async fn try_sources(
             FollowEnd::Closed(reason) => {
                 tracing::info!(source, reason, "seeking another source");
                 // A restart of this node's engine is no reason to prefer a worse source.
-                let has_restarted = *shared.replica.engines.phase.borrow() != engine;
+                let has_restarted = shared.replica.engines.phase() != engine;
                 return (!has_restarted || partial.is_some()).then_some(attempt.source);
             }
         }

@@ -1,7 +1,7 @@
 //! Configures and starts the `openraft` engine.
 //!
-//! A new formation may replace the engine. The engine never takes snapshots or purges the log by
-//! itself; see `observers/compaction.rs`.
+//! Only the owner of the [`EngineKey`] can replace the engine. The engine never takes snapshots or
+//! purges the log by itself; see `observers/compaction.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::RaftError;
 use openraft::metrics::RaftServerMetrics;
 use openraft::type_config::alias::WatchReceiverOf;
-use tokio::sync::watch;
+use parking_lot::RwLock;
+use tokio::sync::{MutexGuard, watch};
 use tokio::time::Instant;
 
 use super::elections::{self, Hold};
@@ -21,8 +22,10 @@ use super::log::LogStore;
 use super::machine::{ApplyGate, StateMachine};
 use super::network::Network;
 use super::raft::Types;
+use super::shared::Replica;
 use super::snapshots::Snapshots;
 use super::state::State;
+use super::witness::Seen;
 use crate::base::ids::NodeId;
 use crate::raft::config::{Config, Timing};
 use crate::raft::error::Error;
@@ -45,11 +48,11 @@ pub(crate) struct Engines {
     timing: parking_lot::Mutex<Timing>,
     started_at: parking_lot::Mutex<Instant>,
     lease: Arc<Lease>,
-    pub(crate) phase: watch::Sender<Phase>,
+    phase: watch::Sender<Phase>,
     /// Guards the current engine's access to the state.
     pub(crate) gate: parking_lot::Mutex<ApplyGate>,
-    /// Serializes restarts, and holds the current engine's number.
-    pub(crate) restart_lock: tokio::sync::Mutex<u64>,
+    /// Held while the engine is replaced.
+    restart_lock: tokio::sync::Mutex<()>,
 }
 
 impl Engines {
@@ -60,7 +63,7 @@ impl Engines {
             lease,
             phase: watch::Sender::new(Phase::Running(0)),
             gate: parking_lot::Mutex::default(),
-            restart_lock: tokio::sync::Mutex::new(0),
+            restart_lock: tokio::sync::Mutex::default(),
         }
     }
 
@@ -72,10 +75,36 @@ impl Engines {
         self.started_at.lock().elapsed()
     }
 
+    pub(crate) fn phase(&self) -> Phase {
+        self.phase.borrow().clone()
+    }
+
+    pub(crate) fn watch_phase(&self) -> watch::Receiver<Phase> {
+        self.phase.subscribe()
+    }
+
+    /// Waits until no engine is being replaced, and keeps it so while the guard exists.
+    pub(crate) async fn hold(&self) -> MutexGuard<'_, ()> {
+        self.restart_lock.lock().await
+    }
+
+    /// Starts a node's first engine, and returns it with the only key that can replace it.
+    pub(crate) async fn start_first(
+        &self,
+        node: NodeId,
+        links: &Arc<Links>,
+        log: &LogStore,
+        snapshots: &Snapshots,
+        state: &Arc<State>,
+    ) -> Result<(Engine, EngineKey), Error> {
+        let slot = Arc::new(RwLock::new(self.start(node, links, log, snapshots, state).await?));
+        Ok((Engine(Arc::clone(&slot)), EngineKey { slot, number: 0 }))
+    }
+
     /// Starts an engine on the existing log and state, with the current timing.
     ///
     /// Returns once the engine's metrics describe that log.
-    pub(crate) async fn start(
+    async fn start(
         &self,
         node: NodeId,
         links: &Arc<Links>,
@@ -109,6 +138,80 @@ impl Engines {
             elections::hold(&started, Hold::Start, false);
         });
         Ok(raft)
+    }
+}
+
+/// A node's current engine.
+pub(crate) struct Engine(Arc<RwLock<Raft>>);
+
+impl Engine {
+    pub(super) fn get(&self) -> Raft {
+        self.0.read().clone()
+    }
+}
+
+/// The right to replace an [`Engine`]. It cannot be cloned.
+pub(crate) struct EngineKey {
+    slot: Arc<RwLock<Raft>>,
+    /// The number of the current engine.
+    number: u64,
+}
+
+/// A node between two engines.
+pub(crate) struct Stopped<'a> {
+    key: &'a mut EngineKey,
+    replica: &'a Replica,
+    _guard: MutexGuard<'a, ()>,
+    /// The last term of the old engine.
+    pub(crate) term: u64,
+}
+
+impl EngineKey {
+    /// Stops the engine, and fences it off from the state. Fails if the node has failed.
+    pub(crate) async fn stop<'a>(&'a mut self, replica: &'a Replica) -> Result<Stopped<'a>, Error> {
+        let engines = &replica.engines;
+        let guard = engines.hold().await;
+        if let Phase::Failed(reason) = engines.phase() {
+            return Err(Error::Fatal(reason));
+        }
+        // Set first, so that `tasks::failed` does not mistake the shutdown for a crash.
+        engines.phase.send_replace(Phase::Restarting);
+        let raft = replica.raft();
+        if let Err(error) = raft.shutdown().await {
+            tracing::warn!(%error, "the engine did not stop cleanly");
+        }
+        // The apply task can outlive the shutdown.
+        engines.gate.lock().close();
+        replica.state.witness.report(|| Seen::EngineStopped);
+        let term = raft.metrics().borrow_watched().current_term;
+        Ok(Stopped { key: self, replica, _guard: guard, term })
+    }
+}
+
+impl Stopped<'_> {
+    /// Starts the next engine, unless `changed` is an error. An error leaves the node without an
+    /// engine, so it is final.
+    pub(crate) async fn restart(self, changed: Result<bool, Error>) -> Result<bool, Error> {
+        let Replica { engines, node, links, log, snapshots, state, .. } = self.replica;
+        let fail =
+            |error: &Error| drop(engines.phase.send_replace(Phase::Failed(error.to_string())));
+        let is_changed = changed.inspect_err(fail)?;
+        let raft = engines.start(*node, links, log, snapshots, state).await.inspect_err(fail)?;
+        *self.key.slot.write() = raft;
+        self.key.number = self.key.number.saturating_add(1);
+        engines.phase.send_replace(Phase::Running(self.key.number));
+        state.pending.changed.notify_one();
+        Ok(is_changed)
+    }
+}
+
+impl Replica {
+    /// Stops this node for good, and reports `reason` to its program.
+    pub(crate) async fn fail(&self, reason: String) {
+        let _guard = self.engines.hold().await;
+        self.engines.phase.send_replace(Phase::Failed(reason));
+        // The embedding program may keep running, and must get no further write acknowledged.
+        let _stopped = self.raft().shutdown().await;
     }
 }
 

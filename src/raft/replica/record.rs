@@ -125,6 +125,23 @@ impl Record {
         Self::new(node, kind, history, Position { index, ..Position::default() })
     }
 
+    /// Describes the promise of node `by` as a record whose only voter is the founder. A recovery
+    /// then waits for the founder, as for any node that may have a newer state.
+    pub(crate) fn promise(by: NodeId, founder: (NodeId, Placement), next: FormationId) -> Self {
+        let voters = vec![BTreeSet::from([founder.0])];
+        let position = Position { voters, holders: vec![founder], ..Position::default() };
+        Self::new(by, Kind::Promise, History::new(next, Origin::Unknown), position)
+    }
+
+    /// Returns this journal as a continuation of `history`, if its release does not name one.
+    pub(crate) fn continuing(mut self, history: &History) -> Self {
+        if self.position.leader.is_none() {
+            let epoch = self.formation().epoch.max(history.formation.epoch);
+            self.history = history.for_formation(FormationId { epoch, ..history.formation });
+        }
+        self
+    }
+
     pub(crate) const fn formation(&self) -> FormationId {
         self.history.formation
     }

@@ -12,13 +12,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, EntryPayload, Instant as _, Precondition, ServerState};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::sync::{RwLockReadGuard, RwLockWriteGuard};
 
 use super::copy::{CopyMode, CopyState};
-use super::engine::{Engines, Raft};
+use super::engine::{Engine, Engines, Raft};
 use super::feed_wire::Question;
 use super::lease::{Lease, LeaseStamp};
 use super::links::Links;
@@ -49,7 +49,7 @@ pub(crate) struct Replica {
     pub(crate) links: Arc<Links>,
     pub(crate) log: LogStore,
     pub(crate) snapshots: Snapshots,
-    pub(crate) engine: RwLock<Raft>,
+    pub(crate) engine: Engine,
     pub(crate) engines: Engines,
     pub(crate) state: Arc<State>,
     pub(crate) copy: CopyState,
@@ -122,7 +122,7 @@ impl Replica {
     }
 
     pub(crate) fn raft(&self) -> Raft {
-        self.engine.read().clone()
+        self.engine.get()
     }
 
     pub(crate) fn settings(&self) -> Settings {

@@ -25,38 +25,25 @@ struct Promise {
 pub(crate) struct YieldPromise(Mutex<Option<Promise>>);
 
 impl YieldPromise {
-    /// Returns `true` if a promise is stored. An expired one counts until [`Self::holder`] runs.
+    /// Returns `true` if a promise is stored. An expired one counts until [`Self::current`] runs.
     pub(crate) fn is_active(&self) -> bool {
         self.0.lock().is_some()
     }
 
-    /// Returns the formation that this node promised to follow, if it made the promise to `to`.
-    pub(crate) fn promised_to(&self, to: NodeId) -> Option<FormationId> {
-        self.0.lock().filter(|promise| promise.to == to).map(|promise| promise.next)
-    }
-
-    pub(crate) fn is_for(&self, next: FormationId) -> bool {
-        self.0.lock().is_some_and(|promise| promise.next == next)
-    }
-
-    /// Returns the node to which the promise was made. Clears the promise if it has expired or that
-    /// node has died.
-    pub(crate) fn holder(&self, host: &Host) -> Option<NodeId> {
+    /// Returns the node to which the promise was made, and its formation. Clears the promise if it
+    /// has expired or that node has died.
+    pub(crate) fn current(&self, host: &Host) -> Option<(NodeId, FormationId)> {
         let mut promise = self.0.lock();
         *promise = promise.filter(|promise| {
             let is_dead = matches!(host.evidence(promise.to), Evidence::Dead { .. });
             promise.at.elapsed() < PROMISE_TTL && !is_dead
         });
-        promise.map(|promise| promise.to)
+        promise.map(|promise| (promise.to, promise.next))
     }
 
-    /// Promises node `to` to follow `next`, or fails with the other node that has the promise.
-    pub(crate) fn promise(&self, host: &Host, to: NodeId, next: FormationId) -> Result<(), NodeId> {
-        if let Some(holder) = self.holder(host).filter(|holder| *holder != to) {
-            return Err(holder);
-        }
+    /// Promises node `to` to follow `next`. No other node may have the promise.
+    pub(crate) fn set(&self, to: NodeId, next: FormationId) {
         *self.0.lock() = Some(Promise { to, next, at: Instant::now() });
-        Ok(())
     }
 
     pub(crate) fn clear(&self) {

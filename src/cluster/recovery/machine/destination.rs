@@ -6,8 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::formation::Candidate;
-use super::shared::Recovery;
+use super::facts::Candidate;
 use crate::base::ids::{FormationId, NodeId, Placement};
 use crate::raft::replica::record::Record;
 
@@ -44,25 +43,5 @@ impl Destination {
                 self.members.push((other.node, other.placement.clone()));
             }
         }
-    }
-}
-
-impl Recovery {
-    /// Returns where this node is going, if it has left a state and awaits the next one.
-    pub(super) fn destination(&self) -> Option<Destination> {
-        self.is_moving().then(|| self.census.destination.lock().clone())
-    }
-
-    /// Returns the known members of both formations while this node is moving, or else nothing.
-    pub(crate) fn members_of_move(&self) -> Vec<(NodeId, Placement)> {
-        let Some(Destination { mut members, .. }) = self.destination() else { return Vec::new() };
-        let former = self.census.former_state.lock().clone();
-        members.extend(former.into_iter().flat_map(|it| it.position.holders));
-        members
-    }
-
-    /// Returns `true` if this node has dropped its log, and still has that state in memory.
-    pub(super) fn is_moving(&self) -> bool {
-        self.replica.state.awaited_snapshot().is_some() && self.census.former_state.lock().is_some()
     }
 }

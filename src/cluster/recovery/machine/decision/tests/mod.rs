@@ -5,7 +5,6 @@
 mod with_store;
 
 use super::*;
-use crate::cluster::recovery::resume::promise_record;
 use crate::raft::replica::record::Position;
 
 fn node_at(number: u8) -> (NodeId, Placement) {
@@ -218,7 +217,7 @@ fn a_later_term_in_a_file_beats_a_longer_log_in_memory() {
 #[test]
 fn traces_and_promises_lead_to_machines_that_no_copy_names() {
     let trace = Record { kind: Kind::Trace, ..stored(2, (1, 50), &[4]) };
-    let promise = promise_record(node_at(2).0, node_at(4), fleet().formation.next(1));
+    let promise = Record::promise(node_at(2).0, node_at(4), fleet().formation.next(1));
     for record in [trace.clone(), Record { is_dead: true, ..promise }] {
         assert_waits(&view(&[restarted(1, 10, &[1, 2]), peer(12, &[record])]), "for m4");
     }

@@ -5,11 +5,10 @@ use std::time::Duration;
 use super::{fleet, moving, node_at, peer, survivor, view};
 use crate::base::ids::FormationId;
 use crate::base::time::Timestamp;
-use crate::cluster::recovery::decision::View;
-use crate::cluster::recovery::decision::store::{
+use crate::cluster::recovery::machine::decision::View;
+use crate::cluster::recovery::machine::decision::store::{
     Ruling, StoreView, decide_with_store, last_epoch_in_tenure,
 };
-use crate::cluster::recovery::resume::promise_record;
 use crate::cluster::store::head::{Chain, Head, Run};
 use crate::raft::replica::record::{Kind, Position, Record};
 
@@ -66,7 +65,7 @@ fn a_node_between_formations_waits_for_its_destination_after_an_outage() {
 #[test]
 fn a_recovery_ignores_the_epochs_of_a_take() {
     let at = |epoch: u64| FormationId { epoch, ..fleet().formation };
-    let promise = |epoch: u64| promise_record(node_at(1).0, node_at(2), at(epoch));
+    let promise = |epoch: u64| Record::promise(node_at(1).0, node_at(2), at(epoch));
     let trace = Record { kind: Kind::Trace, ..promise(1_003) };
     let seen = view(&[peer(1, &[promise(3), promise(1_002), trace])]);
     assert_eq!(last_epoch_in_tenure(&seen, at(1)), 3);

@@ -20,8 +20,7 @@ pub(crate) struct Silence {
 
 impl Silence {
     /// Returns the updated duration. It starts at `initial`, the time needed to notice the loss.
-    pub(crate) fn update(&mut self, has_leader: bool, initial: Duration) -> Duration {
-        let now = Instant::now();
+    pub(crate) fn update(&mut self, now: Instant, has_leader: bool, initial: Duration) -> Duration {
         let before = self.last_update.replace(now);
         if has_leader {
             *self = Self::default();
@@ -34,8 +33,8 @@ impl Silence {
         self.elapsed
     }
 
-    pub(crate) fn restart(&mut self) {
-        *self = Self { last_update: Some(Instant::now()), elapsed: Duration::ZERO };
+    pub(crate) fn restart(&mut self, now: Instant) {
+        *self = Self { last_update: Some(now), elapsed: Duration::ZERO };
     }
 }
 
@@ -43,23 +42,24 @@ impl Silence {
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn a_local_stall_does_not_count_as_silence() {
+    #[test]
+    fn a_local_stall_does_not_count_as_silence() {
         let mut silence = Silence::default();
+        let mut now = Instant::now();
         let initial = Duration::from_millis(400);
-        assert_eq!(silence.update(true, initial), Duration::ZERO);
-        tokio::time::advance(Duration::from_secs(60)).await;
-        assert_eq!(silence.update(false, initial), initial);
-        tokio::time::advance(Duration::from_secs(60)).await;
-        assert_eq!(silence.update(false, initial), initial + GAP_MAX);
+        assert_eq!(silence.update(now, true, initial), Duration::ZERO);
+        now += Duration::from_secs(60);
+        assert_eq!(silence.update(now, false, initial), initial);
+        now += Duration::from_secs(60);
+        assert_eq!(silence.update(now, false, initial), initial + GAP_MAX);
         for _ in 0..40 {
-            tokio::time::advance(POLL_INTERVAL).await;
-            silence.update(false, initial);
+            now += POLL_INTERVAL;
+            silence.update(now, false, initial);
         }
-        assert_eq!(silence.update(false, initial), initial + GAP_MAX + POLL_INTERVAL * 40);
-        assert_eq!(silence.update(true, initial), Duration::ZERO);
-        assert_eq!(silence.update(false, initial), initial);
-        silence.restart();
-        assert_eq!(silence.update(false, initial), Duration::ZERO);
+        assert_eq!(silence.update(now, false, initial), initial + GAP_MAX + POLL_INTERVAL * 40);
+        assert_eq!(silence.update(now, true, initial), Duration::ZERO);
+        assert_eq!(silence.update(now, false, initial), initial);
+        silence.restart(now);
+        assert_eq!(silence.update(now, false, initial), Duration::ZERO);
     }
 }

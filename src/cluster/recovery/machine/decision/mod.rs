@@ -13,7 +13,7 @@
 //! to yield by rank, usually because a member has a data folder. A *provisional* one began empty
 //! while a seed was silent.
 
-pub(super) mod store;
+pub(crate) mod store;
 #[cfg(test)]
 mod tests;
 mod wait;
@@ -24,7 +24,7 @@ use std::net::SocketAddr;
 
 pub(crate) use self::wait::Wait;
 use super::destination::Destination;
-use super::probe::{Report, is_same_machine};
+use super::report::{Report, is_same_machine};
 use crate::base::ids::{FormationId, NodeId, Placement};
 use crate::base::ordered::OrdMap;
 use crate::raft::replica::history::{History, Origin};
@@ -315,6 +315,11 @@ impl View {
 
     pub(crate) fn records(&self) -> impl Iterator<Item = &Record> {
         self.peers().flat_map(Peer::records)
+    }
+
+    /// Returns the nodes that have replied, with this one.
+    pub(crate) fn present(&self) -> BTreeSet<NodeId> {
+        self.peers().map(|peer| peer.node).collect()
     }
 
     fn has_replied(&self, node: NodeId) -> bool {

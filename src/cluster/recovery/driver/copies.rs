@@ -1,0 +1,118 @@
+//! Reads the state that a new formation begins with: from memory, a journal or the store.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+
+use super::lease;
+use crate::base::ids::NodeId;
+use crate::cluster::recovery::machine::Event;
+use crate::cluster::recovery::machine::founding::{Failure, Scan, Source};
+use crate::cluster::recovery::shared::Recovery;
+use crate::cluster::store::remote::Found;
+use crate::data::keyspace::Keyspace;
+use crate::raft::error::Error;
+use crate::raft::replica::history::History;
+use crate::raft::replica::record::{Kind, Position, Record};
+
+/// The state that a new formation starts from.
+pub(crate) enum Basis {
+    /// This node's state and log.
+    Local,
+    /// Another copy, such as a journal or a backup.
+    Loaded(Box<(Record, Keyspace)>),
+}
+
+impl Basis {
+    /// Returns `keyspace` as the state of `copy`. If none of its sessions is of a node that is
+    /// `present`, they all end without a timeout.
+    pub(crate) fn of(copy: Record, mut keyspace: Keyspace, present: &BTreeSet<NodeId>) -> Self {
+        if !keyspace.sessions().values().any(|it| present.contains(&it.node)) {
+            keyspace.end_all_sessions();
+        }
+        Self::Loaded(Box::new((copy, keyspace)))
+    }
+}
+
+pub(super) async fn scan(shared: Arc<Recovery>) -> Event {
+    let newer = shared.newer_copy().await;
+    let scan = Scan { newer, log: shared.log_record(), records: shared.machine_records() };
+    Event::Scanned(Box::new(scan))
+}
+
+/// Reads `source` for a founding, unless its state is `given`.
+pub(super) async fn load(
+    shared: Arc<Recovery>,
+    source: Box<Source>,
+    given: Option<Basis>,
+) -> (Event, Option<Basis>) {
+    let loaded = async {
+        // A store that refuses writes must fail the take before other nodes stop voting for it.
+        if let Source::Copy { lease: Some(sighting), .. } = &*source {
+            shared.store.remote(&sighting.address)?.check(shared.replica.random_u64()).await?;
+        }
+        match given {
+            Some(basis) => Ok(basis),
+            None => shared.load_basis(*source).boxed().await,
+        }
+    };
+    match loaded.await {
+        Ok(basis) => {
+            let attachment = if let Basis::Loaded(it) = &basis { it.1.attachment() } else { None };
+            (Event::Loaded(Ok(attachment.map(|it| it.address.clone()))), Some(basis))
+        }
+        Err(failure) => (Event::Loaded(Err(failure)), None),
+    }
+}
+
+impl Recovery {
+    pub(crate) async fn load_basis(&self, source: Source) -> Result<Basis, Failure> {
+        match source {
+            Source::Copy { copy, present, lease } => {
+                let stored = lease.and_then(|it| Some((it.address, it.chain?)));
+                let keyspace = match stored.filter(|(_, chain)| chain.record() == copy) {
+                    Some((address, chain)) => {
+                        let limits = self.replica.state.limits();
+                        self.store.remote(&address)?.load(&chain, limits, false).boxed().await?.1
+                    }
+                    None if copy.kind == Kind::Log => return Ok(Basis::Local),
+                    None => self.load_copy(&copy).await?,
+                };
+                Ok(Basis::of(copy, keyspace, &present))
+            }
+            Source::Journal(copy) => {
+                let history = self.replica.links.history();
+                let keyspace = self.load_copy(&copy).await?;
+                let copy = copy.continuing(&history);
+                tracing::warn!(
+                    epoch = copy.formation().epoch,
+                    index = copy.position.index,
+                    "continuing with the journal of a dead process, which is ahead of this node"
+                );
+                Ok(Basis::Loaded(Box::new((copy, keyspace))))
+            }
+            Source::Empty(history) => self.store_empty_state(history).boxed().await,
+        }
+    }
+
+    /// Returns the state of a copy that is on this node or on its machine.
+    pub(crate) async fn load_copy(&self, copy: &Record) -> Result<Keyspace, Error> {
+        let state = &self.replica.state;
+        match state.recorder.get().filter(|_| copy.is_stored()) {
+            Some(recorder) => recorder.load(copy, state.limits()).await.map_err(Error::Fatal),
+            None => Ok(state.with(Keyspace::fork)),
+        }
+    }
+
+    async fn store_empty_state(&self, history: History) -> Result<Basis, Failure> {
+        let replica = &self.replica;
+        let remote = self.store.setting().ok_or_else(|| lease::failed("no store is set"))?;
+        let position = Position { index: 1, ..Position::default() };
+        let copy = Record::new(replica.node, Kind::Memory, history, position);
+        let mut keyspace = Keyspace::at_start_of_log(replica.state.limits());
+        lease::store_first_state(self, remote, &Found::Absent, &copy, &mut keyspace).await?;
+        self.requests.features.skip_wait(replica);
+        Ok(Basis::Loaded(Box::new((copy, keyspace))))
+    }
+}

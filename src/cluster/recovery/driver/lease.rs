@@ -1,0 +1,110 @@
+//! Writes the store's head in order to begin a formation.
+
+use std::sync::Arc;
+
+use tokio::time::sleep;
+
+use crate::base::time::timeouts;
+use crate::cluster::recovery::machine::founding::Failure;
+use crate::cluster::recovery::machine::take::Take;
+use crate::cluster::recovery::shared::Recovery;
+use crate::cluster::store::LAPSE_TIME;
+use crate::cluster::store::head::{Head, Hold, Run};
+use crate::cluster::store::remote::{Found, Remote};
+use crate::data::command::entry::{Attachment, Ticket};
+use crate::data::keyspace::Keyspace;
+use crate::disk::object_store::Error;
+use crate::raft::replica::record::Record;
+
+pub(super) fn failed(error: &str) -> Error {
+    Error::Failed(error.to_owned())
+}
+
+/// Returns whether this node has won the head.
+pub(super) async fn take(shared: Arc<Recovery>, take: Box<Take>) -> Result<bool, Failure> {
+    let remote = shared.store.remote(&take.address)?;
+    Ok(write_take(&shared, &remote, take.ticket, &take.head, &take.found).await?)
+}
+
+/// Writes `head` over `found`, and returns whether it has landed.
+///
+/// A write without a reply may land at any later time. So this repeats it until the head has
+/// changed, and the process gives no pledge meanwhile.
+async fn write_take(
+    shared: &Recovery,
+    remote: &Remote,
+    ticket: Ticket,
+    head: &Head,
+    found: &Found,
+) -> Result<bool, Error> {
+    let store = &shared.store;
+    remote.check(shared.replica.random_u64()).await?;
+    if !store.begin_take(ticket) {
+        return Ok(false);
+    }
+    let mut is_in_doubt = false;
+    let result = loop {
+        match remote.write(head, found).await {
+            Ok(_) => break Ok(true),
+            Err(Error::OutcomeUnknown(_)) => is_in_doubt = true,
+            Err(Error::ConditionFailed) if !is_in_doubt => break Ok(false),
+            Err(error) if !is_in_doubt => break Err(error),
+            Err(_) => {}
+        }
+        if let Ok(now) = store.look(&remote.address).await
+            && now.found.version() != found.version()
+        {
+            break Ok(now.found.head().is_some_and(|it| it.nonce == head.nonce));
+        }
+        sleep(timeouts::IDLE_INTERVAL).await;
+    };
+    tracing::debug!(?result, tenure = %head.tenure, "tried to take the store's head");
+    if result == Ok(true) {
+        store.permit().revoke();
+    }
+    store.end_take();
+    result
+}
+
+/// Stores the first state of a new lineage, and attaches it. Fails if the head is no longer `found`.
+pub(crate) async fn store_first_state(
+    shared: &Recovery,
+    remote: &Remote,
+    found: &Found,
+    copy: &Record,
+    keyspace: &mut Keyspace,
+) -> Result<(), Error> {
+    let replica = &shared.replica;
+    remote.check(replica.random_u64()).await?;
+    let takes = found.head().map_or(0, |it| it.takes.saturating_add(1));
+    keyspace.set_attachment(Some(Attachment {
+        address: remote.address.clone(),
+        tenure: copy.formation(),
+        permit_id: replica.random_u64(),
+        takes,
+        roll: Vec::new(),
+    }));
+    let place = (copy.history.clone(), copy.position.clone());
+    let run = Run::new(remote.next_sequence(found), replica.random_u64());
+    let chain =
+        remote.write_snapshot(run, &keyspace.snapshot(), place, replica.clock.now()).await?;
+    let ticket = shared.store.ticket();
+    let head = Head { takes, roll: vec![ticket], ..Head::first(chain) };
+    let has_won = write_take(shared, remote, ticket, &head, found).await?;
+    has_won.then_some(()).ok_or_else(|| failed("another node has taken its lease"))
+}
+
+/// Returns the head that a restore replaces, once its lease has lapsed.
+pub(crate) async fn await_lapse(remote: &Remote) -> Result<Found, Error> {
+    let found = remote.read().await?;
+    if matches!(found, Found::Unreadable(_)) {
+        return Err(failed(Found::UNREADABLE));
+    }
+    if found.head().is_some_and(|it| it.hold == Hold::Held) {
+        sleep(LAPSE_TIME).await;
+        if remote.read().await?.version() != found.version() {
+            return Err(failed("a running fleet holds its lease; stop it before you restore"));
+        }
+    }
+    Ok(found)
+}

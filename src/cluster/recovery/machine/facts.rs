@@ -1,0 +1,102 @@
+//! What the machine is told about its node and the fleet.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use crate::base::ids::{FormationId, NodeId, Placement};
+use crate::base::ordered::OrdMap;
+use crate::raft::replica::history::History;
+
+/// The node at the time of an event.
+#[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+pub(crate) struct Facts {
+    pub(crate) history: History,
+    pub(crate) voters: BTreeSet<NodeId>,
+    /// Whether the node has any log entries or applied state.
+    pub(crate) has_entries: bool,
+    /// Whether it has applied state of its formation.
+    pub(crate) is_member: bool,
+    /// Whether it is a replica by its session in that state.
+    pub(crate) is_current: bool,
+    /// Whether it hears a leader that has a quorum.
+    pub(crate) is_led: bool,
+    pub(crate) is_light: bool,
+    /// Whether it is light, and its gateway has lately reported a leader.
+    pub(crate) is_led_by_gateway: bool,
+    /// Whether it gossips and follows the log.
+    pub(crate) is_following: bool,
+    pub(crate) awaits_snapshot: bool,
+    pub(crate) is_durable: bool,
+    /// Whether it is handing over in order to leave.
+    pub(crate) is_departing: bool,
+    /// Whether it is ending its session in order to leave.
+    pub(crate) is_retired: bool,
+    /// Whether the feature level is so high that every manual recovery marks its formation.
+    pub(crate) marks_recoveries: bool,
+    /// The node and the formation in whose favour this node has stopped voting.
+    pub(crate) promised: Option<(NodeId, FormationId)>,
+    pub(crate) election_max: Duration,
+    /// The factor by which a large fleet spaces out its polls.
+    pub(crate) pace: u32,
+    /// The factor by which a process that is starved of CPU stretches its timeouts.
+    pub(crate) slowdown: u32,
+    pub(crate) unix_millis: u64,
+    pub(crate) store: StoreFacts,
+}
+
+/// The node's relation to the fleet's store.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StoreFacts {
+    /// The store that the node uses, if any.
+    pub(crate) address: Option<String>,
+    /// Whether the node's own setting names a store.
+    pub(crate) is_configured: bool,
+    /// Whether the node's state names one.
+    pub(crate) is_attached: bool,
+    pub(crate) is_pledged: bool,
+    /// Why the store cannot be used.
+    pub(crate) failure: Option<String>,
+}
+
+impl Facts {
+    pub(crate) const fn formation(&self) -> FormationId {
+        self.history.formation
+    }
+
+    pub(crate) const fn has_leader(&self) -> bool {
+        self.is_member && self.is_led
+    }
+}
+
+/// Another node that gossip reports as alive.
+#[derive(Clone, Debug)]
+pub struct Candidate {
+    /// The node's id.
+    pub node: NodeId,
+    /// The node's address and location.
+    pub placement: Placement,
+    /// The node's formation, if any.
+    pub formation: Option<FormationId>,
+    /// Whether the node is waiting to bootstrap a cluster. Other nodes join later.
+    pub is_forming: bool,
+}
+
+/// Discovery results from the seeds and from gossip.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DiscoveryState {
+    /// Whether each seed has answered, or has long been silent.
+    pub(crate) is_settled: bool,
+    pub(crate) silent_seeds: Vec<SocketAddr>,
+    /// Whether every seed resolves, and every address answers without naming a leader.
+    pub(crate) do_seeds_answer: bool,
+    /// Nodes without a cluster whose machines have a record of one, with the gossiped index.
+    pub(crate) stored: OrdMap<NodeId, u64>,
+    /// Whether any node, this one included, has gossiped a record of a cluster.
+    pub(crate) has_seen_record: bool,
+    pub(crate) keep_state: Duration,
+    /// How long earlier processes of this machine have waited.
+    pub(crate) waited: Duration,
+    pub(crate) may_bootstrap: bool,
+}

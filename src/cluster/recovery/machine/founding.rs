@@ -1,0 +1,332 @@
+//! The steps by which this node begins a formation. The grounds decide which of them it needs.
+//!
+//! | grounds | scan | load | promises | store's head | install |
+//! |---|---|---|---|---|---|
+//! | deaths | | | | | yes |
+//! | deaths, and writes may be missing | yes | if a journal is newer | | | yes |
+//! | the newest copy | | yes | yes | | yes |
+//! | the newest copy, and a lapsed lease | | yes | yes | yes | yes |
+//! | an empty store | | creates the state and the head | | | yes |
+//!
+//! On the first two, `survey` has collected the promises already. Otherwise the founder asks every
+//! other node for one, and repeats the decision with their replies. Invariant: a node that has
+//! promised names the founder in each later report. So a second founder needs the promise of the
+//! first, which gives none while it is founding.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use rand::Rng;
+
+use super::change::Start;
+use super::decision::store::Ruling;
+use super::decision::{Peer, Plan, Verdict, View, decide};
+use super::facts::Facts;
+use super::take::Sighting;
+use super::{Action, Machine, Turn};
+use crate::base::ids::{FormationId, NodeId};
+use crate::base::time::timeouts;
+use crate::disk::object_store;
+use crate::raft::error::Error;
+use crate::raft::replica::history::History;
+use crate::raft::replica::record::Record;
+
+/// Interval between attempts to read a damaged copy.
+pub(super) const READ_INTERVAL: Duration = timeouts::UPKEEP_INTERVAL;
+
+/// Why a request to the driver has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Failure {
+    #[error(transparent)]
+    Store(#[from] object_store::Error),
+    #[error(transparent)]
+    Node(#[from] Error),
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl Failure {
+    pub(crate) fn into_error(self) -> Error {
+        if let Self::Node(error) = self { error } else { Error::Fatal(self.to_string()) }
+    }
+}
+
+/// Who waits for a founding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Asker {
+    Census,
+    Survey,
+    /// The operator or the bootstrap.
+    Task,
+}
+
+/// The evidence on which a formation begins.
+#[derive(Debug)]
+pub(crate) enum Grounds {
+    /// The majority is dead, and this node's log has every acknowledged write.
+    Deaths,
+    /// The majority is dead, and its journals may have acknowledged writes that no survivor has.
+    /// `surveyed` are the nodes that are known to be dead or to have promised.
+    Journals { surveyed: Option<BTreeSet<NodeId>> },
+    /// The census has found the newest copy. With `lease`, the store's head must be taken too.
+    Copies { view: Box<View>, plan: Box<Plan>, lease: Option<Box<Sighting>> },
+    /// No state exists. Only one founder can create the store's head.
+    EmptyStore(History),
+}
+
+/// An attempt to begin a formation.
+#[derive(Debug)]
+pub(crate) struct Founding {
+    asker: Asker,
+    pub(super) grounds: Grounds,
+    pub(super) start: Start,
+}
+
+/// The state that a founding continues with.
+#[derive(Debug)]
+pub(crate) enum Source {
+    /// A copy on this node, on its machine or in the store. `present` are the nodes that replied.
+    Copy { copy: Record, present: BTreeSet<NodeId>, lease: Option<Box<Sighting>> },
+    /// The journal of a dead process of this node's branch.
+    Journal(Record),
+    /// An empty state, which goes into the store with a new head.
+    Empty(History),
+}
+
+/// The copies that a member finds on its machine.
+#[derive(Debug)]
+pub(crate) struct Scan {
+    /// The newest journal of this node's branch, if it is ahead of the log.
+    pub(crate) newer: Option<Record>,
+    pub(crate) log: Option<Record>,
+    pub(crate) records: Vec<Record>,
+}
+
+/// What a founding does next.
+pub(super) enum Step {
+    Await(Action),
+    Install,
+    /// Ends with whether the formation has begun.
+    End(bool),
+}
+
+impl Founding {
+    pub(crate) fn new(
+        asker: Asker,
+        grounds: Grounds,
+        next: FormationId,
+        reason: Option<String>,
+    ) -> Self {
+        Self { asker, grounds, start: Start { next, reason, ..Start::default() } }
+    }
+}
+
+impl Source {
+    pub(crate) fn of(view: &View, plan: &Plan, lease: Option<Box<Sighting>>) -> Self {
+        Self::Copy { copy: plan.copy.clone(), present: view.present(), lease }
+    }
+}
+
+impl Machine {
+    pub(crate) const fn is_founding(&self) -> bool {
+        self.founding.is_some()
+    }
+
+    pub(super) fn is_founding_for(&self, asker: Asker) -> bool {
+        self.founding.as_ref().is_some_and(|it| it.asker == asker)
+    }
+
+    /// Begins `founding`, unless another runs. The census and the survey then try again later.
+    pub(super) fn begin_founding(&mut self, turn: &mut Turn<'_>, mut founding: Founding) {
+        let is_requested = founding.asker == Asker::Task;
+        debug_assert!(!(is_requested && self.is_founding()), "a request must wait for its turn");
+        if self.is_founding() || self.changes > 0 && !is_requested {
+            return;
+        }
+        founding.start.before = turn.facts.formation();
+        self.founding = Some(founding);
+        self.advance(turn, |it, turn, founding| Ok(it.first_step(turn.facts, founding)));
+    }
+
+    /// Takes the step that `next` returns for the running founding.
+    pub(super) fn advance(
+        &mut self,
+        turn: &mut Turn<'_>,
+        next: impl FnOnce(&mut Self, &mut Turn<'_>, &mut Founding) -> Result<Step, Failure>,
+    ) {
+        debug_assert!(self.is_founding(), "only a founding has steps");
+        let Some(mut founding) = self.founding.take() else { return };
+        let has_left_gossip = founding.asker != Asker::Task && !turn.facts.is_following;
+        let step =
+            if has_left_gossip { Ok(Step::End(false)) } else { next(self, turn, &mut founding) };
+        let action = match step {
+            Ok(Step::Await(action)) => action,
+            Ok(Step::Install) => self.install(turn.facts, &founding),
+            Ok(Step::End(has_begun)) => return self.conclude(turn, &founding, Ok(has_begun)),
+            Err(failure) => return self.conclude(turn, &founding, Err(failure)),
+        };
+        turn.actions.push(action);
+        self.founding = Some(founding);
+    }
+
+    fn first_step(&mut self, facts: &Facts, founding: &mut Founding) -> Step {
+        let source = match &founding.grounds {
+            Grounds::Deaths => return Step::Install,
+            Grounds::Journals { .. } => return Step::Await(Action::Scan),
+            Grounds::EmptyStore(history) => Source::Empty(history.clone()),
+            Grounds::Copies { view, plan, lease } => {
+                if !plan.copy.formation().is_some() && lease.is_none() {
+                    // The file has no formation. Date it before any empty cluster, to outrank them.
+                    let serving = view.others.iter().filter(|it| it.report.leader.is_some());
+                    let dates =
+                        serving.filter_map(|it| it.report.formation?.founded_at().checked_sub(1));
+                    let date = dates.fold(facts.unix_millis, u64::min);
+                    founding.start.next = FormationId::founded(date, self.rng.next_u64());
+                }
+                Source::of(view, plan, lease.clone())
+            }
+        };
+        Step::Await(Action::Load(Box::new(source)))
+    }
+
+    pub(super) fn scanned(
+        &mut self,
+        turn: &Turn<'_>,
+        founding: &mut Founding,
+        Scan { newer, log, records }: Scan,
+    ) -> Result<Step, Failure> {
+        // The journal may name voters or learners that were never surveyed, and that still serve.
+        let mut holders = newer.iter().flat_map(|copy| &copy.position.holders);
+        if let Grounds::Journals { surveyed: Some(surveyed) } = &founding.grounds
+            && holders.any(|(node, _)| !surveyed.contains(node))
+        {
+            self.halt(turn, "the majority is dead, and had given votes to other nodes");
+            return Ok(Step::End(false));
+        }
+        let start = &mut founding.start;
+        let copy = newer.as_ref().map(|it| it.clone().continuing(&turn.facts.history));
+        // A journal may be of a later epoch than the one that was promised.
+        let epoch = copy.as_ref().map_or(0, |it| it.formation().epoch).max(start.before.epoch);
+        start.next.epoch = start.next.epoch.max(epoch.saturating_add(1));
+        let records: Vec<_> = records.iter().chain(&log).collect();
+        start
+            .warnings
+            .extend(copy.as_ref().or(log.as_ref()).and_then(|it| it.possible_loss(&records)));
+        Ok(newer
+            .map_or(Step::Install, |it| Step::Await(Action::Load(Box::new(Source::Journal(it))))))
+    }
+
+    /// Goes on with a loaded state, which names the store at `address`, if any.
+    pub(super) fn loaded(
+        &mut self,
+        turn: &mut Turn<'_>,
+        founding: &mut Founding,
+        address: Option<String>,
+    ) -> Result<Step, Failure> {
+        let Grounds::Copies { view, plan, lease } = &mut founding.grounds else {
+            return Ok(Step::Install);
+        };
+        if let Some(address) = address.filter(|_| lease.is_none())
+            && turn.facts.store.address.as_ref() != Some(&address)
+        {
+            // This node lacks the setting. The store may have a newer copy, so it must be asked too.
+            turn.actions.push(Action::WatchStore(address));
+            return Ok(Step::End(false));
+        }
+        let from = plan.copy.formation();
+        let next = founding.start.next;
+        if !self.promise(turn, (self.node, self.placement.clone()), from, next) {
+            return Ok(Step::End(false));
+        }
+        // The head decides among empty nodes. In a large fleet, some always change their role.
+        let must_promise = |peer: &mut Peer| lease.is_none() || !peer.report.records.is_empty();
+        let peers = view.others.extract_if(.., must_promise).collect();
+        Ok(Step::Await(Action::AskPromises { peers, from, next }))
+    }
+
+    /// Decides again: logs may have grown, or a rival started, before the promises were given.
+    pub(super) fn promised(
+        &mut self,
+        facts: &Facts,
+        founding: &mut Founding,
+        reports: Option<Box<(Vec<Peer>, Peer)>>,
+    ) -> Result<Step, Failure> {
+        let Founding { grounds, start, .. } = founding;
+        let (Grounds::Copies { view, plan, lease }, Some(reports)) = (grounds, reports) else {
+            return Ok(Step::End(false));
+        };
+        let (others, local) = *reports;
+        view.others.splice(..0, others);
+        view.local = local;
+        let Some(sighting) = lease else {
+            if !matches!(decide(view), Verdict::Resume(again) if again == *plan) {
+                return Ok(Step::End(false));
+            }
+            let loss = plan.copy.possible_loss(&view.records().collect::<Vec<_>>());
+            start.warnings.splice(..0, loss);
+            return Ok(Step::Install);
+        };
+        let is_due =
+            matches!(self.rule(facts, sighting, view), Ruling::Take(again) if again == *plan);
+        let take = sighting.take(view, start.next, self.rng.next_u64()).filter(|_| is_due);
+        let Some(take) = take else { return Ok(Step::End(false)) };
+        start.attachment = Some(take.head.attachment(&take.address, self.rng.next_u64()));
+        Ok(Step::Await(Action::TakeHead(Box::new(take))))
+    }
+
+    pub(super) fn taken(&mut self, founding: &Founding, has_won: bool) -> Step {
+        match &founding.grounds {
+            Grounds::Copies { view, plan, lease: Some(sighting) } if has_won => {
+                // Before the new formation begins, so that it never serves without the report.
+                self.report_take(sighting, view, plan);
+                Step::Install
+            }
+            Grounds::Copies { .. }
+            | Grounds::Deaths
+            | Grounds::Journals { .. }
+            | Grounds::EmptyStore(_) => Step::End(false),
+        }
+    }
+
+    fn install(&mut self, facts: &Facts, founding: &Founding) -> Action {
+        let Start { before, next, reason, .. } = &founding.start;
+        match &founding.grounds {
+            Grounds::Deaths | Grounds::Journals { .. } => {
+                tracing::warn!(%before, %next, reason, "forming the cluster anew from this node");
+            }
+            Grounds::Copies { plan, lease: None, .. } => {
+                let from = plan.copy.formation();
+                let index = plan.copy.position.index;
+                if plan.is_branch || facts.is_member {
+                    tracing::warn!(%from, %next, index, reason, "forming the cluster anew from this node");
+                } else {
+                    tracing::info!(%from, %next, index, "continuing with the state that this machine has kept");
+                }
+            }
+            Grounds::Copies { .. } | Grounds::EmptyStore(_) => {}
+        }
+        self.changes += 1;
+        Action::Install(Box::new(founding.start.clone()))
+    }
+
+    fn conclude(
+        &mut self,
+        turn: &mut Turn<'_>,
+        founding: &Founding,
+        result: Result<bool, Failure>,
+    ) {
+        turn.actions.push(Action::Conclude(result.clone()));
+        let has_lease = matches!(founding.grounds, Grounds::Copies { lease: Some(_), .. });
+        match founding.asker {
+            Asker::Census if has_lease => self.after_take(turn, result),
+            Asker::Census => self.after_resume(turn, result),
+            Asker::Survey => {
+                if let Err(error) = result {
+                    self.loss.halt(turn.now, format!("the majority is dead; {error}"));
+                    self.loss.rests_until = Some(turn.now + READ_INTERVAL);
+                }
+            }
+            Asker::Task => {}
+        }
+    }
+}

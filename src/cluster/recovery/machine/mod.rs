@@ -1,0 +1,263 @@
+//! Decides every change of formation. Pure: it has no `async`, no lock and no clock.
+//!
+//! [`Machine::handle`] gets an event with the time and the node's [`Facts`], and returns actions.
+//! The driver performs them, and passes their results back as events. Two procedures run side by
+//! side, and each may end in a founding or a move:
+//!
+//! ```text
+//!   census: probe the living ─► decision ─┬─► founding: load ─► promise ─► take ─► install
+//!   survey: read the locks ───► arbiter ──┴─► move: follow a successor, or yield to a rival
+//! ```
+//!
+//! Invariant: at most one founding runs, and a node refuses the founders of a census meanwhile.
+
+pub(crate) mod arbiter;
+pub(crate) mod census;
+pub(crate) mod change;
+pub(crate) mod decision;
+pub(crate) mod destination;
+pub(crate) mod facts;
+pub(crate) mod founding;
+mod loss;
+mod moves;
+mod promises;
+pub(crate) mod proof;
+pub(crate) mod report;
+pub(crate) mod silence;
+pub(crate) mod survey;
+pub(crate) mod take;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use tokio::time::Instant;
+
+use self::arbiter::SurveyAnswer;
+use self::census::{Census, Count};
+use self::change::{Change, Move, Start};
+use self::decision::Peer;
+use self::facts::{Candidate, DiscoveryState, Facts};
+use self::founding::{Asker, Failure, Founding, Scan, Source};
+use self::loss::MajorityLoss;
+use self::moves::Moves;
+use self::survey::Locks;
+use self::take::Take;
+use crate::base::ids::{FormationId, NodeId, Placement};
+use crate::disk::locks::Claim;
+use crate::raft::error::Error;
+use crate::raft::replica::record::Record;
+use crate::raft::replica::settings::FleetPolicy;
+
+/// A timer, a request, or the result of an [`Action`].
+#[derive(Debug)]
+pub(crate) enum Event {
+    /// It is time for a census. `has_records` says that this machine remembers a cluster.
+    CensusDue { has_records: bool },
+    /// The result of [`Action::Probe`].
+    Counted(Box<Count>),
+    /// The result of [`Action::AskAdmission`]. `None` if the other leader has not agreed.
+    Admitted(Option<Box<Move>>),
+    /// The result of [`Action::ShareTickets`].
+    TicketsShared(Result<bool, Failure>),
+    /// This node has no leader, or a process of its machine has died.
+    LocksRead(Box<Locks>),
+    /// The result of [`Action::Survey`] or [`Action::FollowClaim`].
+    Surveyed(Vec<(NodeId, SurveyAnswer)>),
+    /// `next` has begun. One of `members` is in it.
+    SuccessorSeen { next: FormationId, members: Vec<Candidate> },
+    /// Another node wants to continue `from` as `next`.
+    ResumeAsked { founder: (NodeId, Placement), from: FormationId, next: FormationId },
+    /// A survivor of this formation wants to continue it as `next`.
+    YieldAsked { to: NodeId, placement: Option<Placement>, next: FormationId, has_quorum: bool },
+    /// A survivor of release 0.3.0 has all promises, and wants this node to use a journal.
+    LegacyResumeAsked { next: FormationId },
+    /// The operator or the bootstrap wants a founding. None may be running.
+    FoundingAsked(Box<Founding>),
+    /// The result of [`Action::Scan`].
+    Scanned(Box<Scan>),
+    /// The result of [`Action::Load`]: the address of the store that the state names, if any.
+    Loaded(Result<Option<String>, Failure>),
+    /// The result of [`Action::AskPromises`]: fresh reports of the others and of this node. `None`
+    /// if one has refused or timed out, because that node may support another founder.
+    Promised(Option<Box<(Vec<Peer>, Peer)>>),
+    /// The result of [`Action::TakeHead`]: whether the write has landed.
+    Taken(Result<bool, Failure>),
+    /// The result of [`Action::Install`].
+    Installed(Change, Result<bool, Error>),
+    /// Another task needs a change of the engine.
+    ChangeAsked(Change),
+    /// The result of [`Action::Change`]. `false` if the change was no longer due.
+    Changed(Change, Result<bool, Error>),
+}
+
+/// What the driver must do. It performs the actions of one event in their order.
+#[derive(Debug)]
+pub(crate) enum Action {
+    /// Ask these nodes for their reports, and pass the replies to [`Machine::view`].
+    Probe(Vec<Candidate>),
+    /// Ask the leader of another cluster to confirm that this node is not among its members.
+    AskAdmission(Box<Move>),
+    /// Take the store's head only to give tickets to the nodes in view.
+    ShareTickets(Box<Take>),
+    /// Ask these survivors for the ends of their logs, and for a promise to follow `next`, if any.
+    Survey { nodes: Vec<NodeId>, next: Option<FormationId> },
+    /// Call the claimant, and report [`Event::SuccessorSeen`] once it is in its new formation.
+    FollowClaim(Claim),
+    /// Look for a journal on this machine that is ahead of the log.
+    Scan,
+    /// Read a state, and keep it for [`Action::Install`].
+    Load(Box<Source>),
+    /// Ask `peers` to let this node continue `from` as `next`.
+    AskPromises { peers: Vec<Peer>, from: FormationId, next: FormationId },
+    /// Write the store's head.
+    TakeHead(Box<Take>),
+    /// Begin a formation with the loaded state, or else with this node's log.
+    Install(Box<Start>),
+    /// The founding has ended. Free the loaded state, and tell the task that asked for it.
+    Conclude(Result<bool, Failure>),
+    /// Replace the engine after the earlier changes, if [`Machine::allows`] it then.
+    Change(Change),
+    /// Stop voting and confirming reads, in favour of the formation `next` of node `to`.
+    StopVoting { to: NodeId, next: FormationId },
+    /// Take part in Raft again, because this node is in another formation now.
+    ResumeVoting,
+    /// Write this node's promises into the machine's folder, if it has one.
+    RecordPromises(Vec<Record>),
+    /// Tell the other nodes that this one has begun a formation.
+    Announce(FormationId),
+    /// Watch this store in place of that of the setting.
+    WatchStore(String),
+    /// Stop serving under the store's lease.
+    RevokePermit,
+    /// Refuse the request of this event.
+    Refuse(String),
+}
+
+/// All that a node remembers about recoveries.
+#[derive(Debug)]
+pub(crate) struct Machine {
+    node: NodeId,
+    placement: Placement,
+    policy: FleetPolicy,
+    rng: StdRng,
+    /// The other nodes that gossip believes to be alive.
+    pub(crate) living: Arc<[Candidate]>,
+    pub(crate) discovery: DiscoveryState,
+    /// Set when this node has continued with a state that may be old.
+    pub(crate) warning: Option<String>,
+    census: Census,
+    loss: MajorityLoss,
+    moves: Moves,
+    /// The nodes that kept their state in memory, and are proven dead.
+    proven_dead: BTreeSet<NodeId>,
+    /// The founders that this node has allowed to start a formation.
+    promises: Vec<Record>,
+    founding: Option<Founding>,
+    /// How many changes the driver has yet to finish. No procedure begins meanwhile.
+    changes: usize,
+}
+
+/// The inputs and the output of one call of [`Machine::handle`].
+struct Turn<'a> {
+    now: Instant,
+    facts: &'a Facts,
+    actions: Vec<Action>,
+}
+
+impl Machine {
+    pub(crate) fn new(node: NodeId, at: Placement, policy: FleetPolicy, rng_seed: u64) -> Self {
+        Self {
+            node,
+            placement: at,
+            policy,
+            rng: StdRng::seed_from_u64(rng_seed),
+            living: Arc::default(),
+            discovery: DiscoveryState::default(),
+            warning: None,
+            census: Census::default(),
+            loss: MajorityLoss::default(),
+            moves: Moves::default(),
+            proven_dead: BTreeSet::new(),
+            promises: Vec::new(),
+            founding: None,
+            changes: 0,
+        }
+    }
+
+    /// Handles `event`, and returns what the driver must do.
+    pub(crate) fn handle(&mut self, now: Instant, facts: &Facts, event: Event) -> Vec<Action> {
+        let turn = &mut Turn { now, facts, actions: Vec::new() };
+        match event {
+            Event::CensusDue { has_records } => self.begin_census(turn, has_records),
+            Event::Counted(count) => self.end_census(turn, *count),
+            Event::Admitted(admitted) => self.on_admitted(turn, admitted),
+            Event::TicketsShared(result) => self.after_take(turn, result.map(|_| false)),
+            Event::LocksRead(locks) => self.on_locks(turn, *locks),
+            Event::Surveyed(answers) => self.loss.record_answers(now, answers),
+            Event::SuccessorSeen { next, members } => self.follow(turn, next, &members),
+            Event::ResumeAsked { founder, from, next } => {
+                self.answer_founder(turn, founder, from, next);
+            }
+            Event::YieldAsked { to, placement, next, has_quorum } => {
+                self.answer_survivor(turn, (to, placement), next, has_quorum);
+            }
+            Event::LegacyResumeAsked { next } => self.resume_for_legacy(turn, next),
+            Event::FoundingAsked(founding) => self.begin_founding(turn, *founding),
+            Event::Scanned(scan) => self.advance(turn, |it, turn, of| it.scanned(turn, of, *scan)),
+            Event::Loaded(result) => {
+                self.advance(turn, |it, turn, of| it.loaded(turn, of, result?))
+            }
+            Event::Promised(reports) => {
+                self.advance(turn, |it, _, of| it.promised(facts, of, reports))
+            }
+            Event::Taken(result) => self.advance(turn, |it, _, of| Ok(it.taken(of, result?))),
+            Event::Installed(change, result) => {
+                self.on_changed(turn, change, &result);
+                self.advance(turn, |_, _, _| Ok(founding::Step::End(result?)));
+            }
+            Event::ChangeAsked(change) => self.change(turn, change),
+            Event::Changed(change, result) => self.on_changed(turn, change, &result),
+        }
+        std::mem::take(&mut turn.actions)
+    }
+
+    /// Returns the earliest time of the next [`Event::CensusDue`], or `None` while the census waits
+    /// for its founding.
+    pub(crate) fn next_census(&self, now: Instant) -> Option<Instant> {
+        (!self.is_founding_for(Asker::Census)).then(|| self.census.rests_until.unwrap_or(now))
+    }
+
+    /// Like [`Self::next_census`], for [`Event::LocksRead`].
+    pub(crate) fn next_survey(&self, now: Instant) -> Option<Instant> {
+        (!self.is_founding_for(Asker::Survey)).then(|| self.loss.rests_until.unwrap_or(now))
+    }
+
+    /// Returns `true` if this node knows of no cluster but `formation`, and has nothing to report.
+    pub(crate) fn is_at_rest(&self, formation: FormationId) -> bool {
+        self.knows_history_of(formation)
+            && self.warning.is_none()
+            && self.living.iter().all(|other| other.formation == Some(formation))
+    }
+
+    /// Forgets what this node has learned from gossip, which it is leaving.
+    pub(crate) fn stop_following(&mut self) {
+        self.living = Arc::default();
+        self.discovery.is_settled = false;
+        self.loss = MajorityLoss::default();
+        self.census.reset();
+    }
+
+    /// Logs that the state may lack acknowledged writes, and has the node list that as a problem.
+    pub(crate) fn report_rollback(&mut self, text: &str) {
+        tracing::error!("{text}");
+        self.warning = Some(text.to_owned());
+    }
+
+    /// Returns a random pause, so that competing founders do not collide again.
+    fn backoff(&mut self, millis_max: u64) -> Duration {
+        Duration::from_millis(self.rng.next_u64() % millis_max)
+    }
+}

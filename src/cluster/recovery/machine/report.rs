@@ -1,0 +1,119 @@
+//! A node's reply to a probe: its cluster, the copies on its machine, and the deaths that it can
+//! prove.
+
+use serde::{Deserialize, Serialize};
+
+use super::Machine;
+use super::destination::Destination;
+use super::facts::Facts;
+use crate::base::ids::{FormationId, NodeId, Placement};
+use crate::data::command::entry::Ticket;
+use crate::raft::replica::history::{Fork, History, Origin};
+use crate::raft::replica::record::{Kind, Record};
+
+/// A node's reply to a probe. Sent as JSON, so later releases can add fields.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+pub(crate) struct Report {
+    /// The formation whose state the node has.
+    pub(crate) formation: Option<FormationId>,
+    /// The formation that the node has promised or joined, while it has no state yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) entering: Option<FormationId>,
+    /// Where the node is going, if it has left a state and awaits the next one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) destination: Option<Destination>,
+    /// The formations that the node left most recently. Read by release 0.3.0.
+    pub(crate) left: Vec<FormationId>,
+    /// The node's leader, if it has a quorum.
+    pub(crate) leader: Option<(NodeId, Placement)>,
+    /// Whether the node has applied the opening of its own session.
+    pub(crate) is_current: bool,
+    pub(crate) may_vote: bool,
+    /// Whether the node's cluster refuses to yield by rank; see `Recovery::is_pinned`.
+    pub(crate) is_pinned: bool,
+    /// The last fork of the node's history. Read by release 0.3.0.
+    pub(crate) fork: Option<Fork>,
+    /// The suspects that the node can prove dead. If it is light or moving, it adds its own.
+    pub(crate) dead: Vec<NodeId>,
+    pub(crate) keeps_journals: bool,
+    /// Epoch and last index of the newest journal of a dead process. Read by release 0.3.0.
+    pub(crate) journal: Option<(u64, u64)>,
+    /// Whether the node could dial the `call_back` address.
+    pub(crate) has_called_back: bool,
+    /// Release 0.3.0 sends neither this field nor the following ones.
+    pub(crate) history: Option<History>,
+    /// The node's own copy and promises, and the records on its machine.
+    #[serde(default)]
+    pub(crate) records: Vec<Record>,
+    #[serde(default)]
+    pub(crate) may_bootstrap: bool,
+    /// Whether the node has served as a light node. The log position that it reports is then of a
+    /// fleet that may still be running.
+    #[serde(default)]
+    pub(crate) is_light: bool,
+    /// Whether the node would keep a journal, and has applied entries that are in none.
+    #[serde(default)]
+    pub(crate) is_journal_behind: bool,
+    /// Whether the node's cluster began empty less than `keep_state` ago, so that copies of an
+    /// earlier cluster may still turn up.
+    #[serde(default)]
+    pub(crate) is_new: bool,
+    /// Whether the node's release knows that a cluster with `is_new` yields to an earlier one
+    /// despite `is_pinned`.
+    #[serde(default)]
+    pub(crate) knows_new_clusters: bool,
+    /// The node's ticket, if it has a store and can read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ticket: Option<Ticket>,
+    /// Whether the node's state has a store and lists no ticket, as during an outage of the store.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_empty_roll: bool,
+}
+
+impl Report {
+    /// Returns `true` if the report is from release 0.3.0, which sends no records.
+    pub(crate) const fn is_legacy(&self) -> bool {
+        self.history.is_none()
+    }
+
+    pub(crate) fn history(&self) -> History {
+        self.history.clone().unwrap_or_else(|| History {
+            forks: self.fork.into_iter().collect(),
+            ..History::new(self.formation.unwrap_or_default(), Origin::Unknown)
+        })
+    }
+}
+
+impl Machine {
+    /// Completes this node's report. `found` has what only its files, its log and its links show.
+    pub(crate) fn report(&self, facts: &Facts, mut found: Report) -> Report {
+        let history = &facts.history;
+        let current = history.formation;
+        let has_log = found.records.iter().any(|it| it.kind == Kind::Log && it.node == self.node);
+        found.records.extend(self.former_record(facts).filter(|_| !has_log).cloned());
+        found.records.extend(self.promises.iter().cloned());
+        let is_member = facts.is_member || found.leader.is_some();
+        let age = facts.unix_millis.saturating_sub(current.founded_at());
+        let began_empty = history.origin == Origin::Established && !current.is_restored();
+        Report {
+            formation: is_member.then_some(current),
+            entering: (!is_member && !found.is_light && current.is_some()).then_some(current),
+            destination: self.destination(facts).cloned(),
+            left: self.last_left(),
+            is_current: facts.is_current,
+            may_vote: self.policy.may_vote,
+            fork: history.forks.last().copied(),
+            history: Some(history.clone()),
+            may_bootstrap: self.discovery.may_bootstrap,
+            is_new: began_empty && u128::from(age) < self.discovery.keep_state.as_millis(),
+            knows_new_clusters: true,
+            ..found
+        }
+    }
+}
+
+/// Returns `true` if host name and IP address both match. Either alone is often shared or reused.
+pub(crate) fn is_same_machine(one: &Placement, other: &Placement) -> bool {
+    !one.host.is_empty() && one.host == other.host && one.address.ip() == other.address.ip()
+}

@@ -1,0 +1,181 @@
+//! The survey: continues a cluster as soon as this machine's locks allow it. `arbiter` decides.
+//!
+//! Nothing changes while a leader has a quorum. If the majority is proven dead, the survivor with
+//! the newest log collects the promises of the others, and begins a founding.
+//!
+//! # Takeover
+//!
+//! If a cluster's two voters share a host and one stops responding, the other continues alone. The
+//! silent one follows when it wakes. At most one of them continues, and it has every acknowledged
+//! write. Why this holds when voter A takes over from voter B:
+//! 1. Each acknowledged write and each vote needed both. So A has every acknowledged write, and
+//!    without A, B cannot commit, elect, confirm a read or change the voters. This holds once A has
+//!    the entry that makes the second of them a voter: every earlier entry is in A's log, and every
+//!    later one needs A.
+//! 2. A stops its engine first. An entry that is not in its log by then is never acknowledged. A
+//!    keeps its whole log, including entries that B may find committed when it wakes.
+//! 3. Only then does A check that the newest membership in its log has just these two, and that A
+//!    stays a voter. Then it claims the formation. The operating system lets one claim succeed. The
+//!    loser restarts its engine unchanged, finds the claim, and follows. This relies on
+//!    `voters::plan`: a change of voters that has begun is finished, never undone.
+//! 4. B sees the claim whenever it wakes. It discards its state only once A answers as a member of
+//!    the next formation.
+//! 5. If A dies while no other node has its state, the claim is void and B continues: with A's
+//!    journal if there is one, else without A's later writes. If other nodes may have that state, B
+//!    waits for them or for an operator.
+
+use std::time::Duration;
+
+use rand::Rng;
+use tokio::time::Instant;
+
+use super::arbiter::{self, View};
+use super::change::{Change, Start};
+use super::decision::Verdict;
+use super::decision::store::is_epoch_of_take;
+use super::founding::{Asker, Founding, Grounds};
+use super::{Action, Machine, Turn};
+use crate::base::ids::{FormationId, NodeId};
+use crate::base::time::timeouts;
+use crate::raft::observers::sources::stale_after;
+
+/// Typical upper bound on the age of the census verdict.
+const VERDICT_AGE_MAX: Duration = timeouts::IDLE_INTERVAL.saturating_mul(2);
+
+/// What this machine's folder and the log show about the majority.
+#[derive(Debug)]
+pub(crate) struct Locks {
+    /// Lacks what only the machine knows: the answers, the times and its promise.
+    pub(crate) view: View,
+    /// Why the claim could not be read.
+    pub(crate) error: Option<String>,
+    /// When this node last had a leader with a quorum.
+    pub(crate) last_quorum: Option<Instant>,
+    /// The highest index that is known to be committed.
+    pub(crate) committed: u64,
+    pub(crate) is_leaving: bool,
+}
+
+impl Machine {
+    pub(super) fn on_locks(&mut self, turn: &mut Turn<'_>, locks: Locks) {
+        let Locks { mut view, error, last_quorum, committed, is_leaving } = locks;
+        let Turn { now, facts, .. } = *turn;
+        if self.changes > 0 || !facts.is_following {
+            return;
+        }
+        if let Some((holder, _)) = facts.promised.filter(|(holder, _)| *holder != self.node) {
+            let reason = format!("the majority is dead; node {holder} forms the cluster anew");
+            return self.loss.halt(now, reason);
+        }
+        self.loss.complete(now, last_quorum, &mut view);
+        // A node that is leaving must not take over just before it exits.
+        view.silence = self.loss.silence.update(now, view.is_led || is_leaving, facts.election_max);
+        if let Some(error) = error {
+            return self.loss.halt(now, error);
+        }
+        // A node that is still catching up may only know outdated voters.
+        let last = view.last.map_or(0, |id| id.index());
+        let action = match last < committed {
+            true => arbiter::Action::Halt(format!(
+                "this node has {last} of {committed} committed entries"
+            )),
+            false => arbiter::decide(&view),
+        };
+        if action != arbiter::Action::Idle && !view.has_quorum() {
+            self.loss.mark_lost(now);
+        }
+        self.follow_arbiter(turn, &view, action);
+    }
+
+    fn follow_arbiter(&mut self, turn: &mut Turn<'_>, view: &View, action: arbiter::Action) {
+        use arbiter::Action::{Ask, Await, Collect, Follow, Halt, Idle, Reform, TakeOver};
+        match action {
+            Idle => self.loss.clear_halt(),
+            // The store may have writes that this machine lacks, so the census must decide.
+            Collect(_) | Reform if turn.facts.store.is_attached && view.may_miss_writes() => {
+                self.halt(turn, "the majority is dead");
+            }
+            Halt(reason) => self.halt(turn, &reason),
+            Ask(nodes) => turn.actions.push(Action::Survey { nodes, next: None }),
+            Await(node) => {
+                self.loss.halt(turn.now, format!("the majority is dead; this node waits for node {node}, which has more entries; if that node is gone, run `quorate recover`"));
+            }
+            Collect(nodes) => {
+                // Promise first, so that this node cannot support another survivor meanwhile.
+                let next = self.next_id(turn, view);
+                turn.actions.push(Action::StopVoting { to: self.node, next });
+                turn.actions.push(Action::Survey { nodes, next: Some(next) });
+            }
+            Reform => self.reform(turn, view),
+            TakeOver(other) => self.take_over(turn, other),
+            Follow(claim) => {
+                let reason =
+                    format!("node {} went on without this one, which follows it", claim.by);
+                self.loss.halt(turn.now, reason);
+                turn.actions.push(Action::FollowClaim(claim));
+            }
+        }
+    }
+
+    /// Records why there is no leader, with the remedy that the census suggests.
+    pub(super) fn halt(&mut self, turn: &Turn<'_>, reason: &str) {
+        // Observers notice a dead leader later than voters, so an early verdict may be wrong.
+        let delay = stale_after(turn.facts.election_max) + VERDICT_AGE_MAX;
+        let is_due = self.census.leaderless_for(turn.now, turn.facts.has_leader()) >= delay;
+        let remedy = match self.verdict().filter(|_| is_due) {
+            Some(Verdict::Wait(wait)) => wait.to_string(),
+            Some(Verdict::Join(_)) => {
+                "other nodes have a leader: if this lasts, mend the network".to_owned()
+            }
+            Some(Verdict::Resume(_)) => "if this lasts, run `quorate recover`".to_owned(),
+            Some(Verdict::Serve | Verdict::Bootstrap) | None => {
+                return self.loss.halt(turn.now, reason.to_owned());
+            }
+        };
+        self.loss.advise(turn.now, reason, &remedy);
+    }
+
+    /// Returns the formation that this node has already proposed, or a new one.
+    fn next_id(&mut self, turn: &Turn<'_>, view: &View) -> FormationId {
+        let facts = turn.facts;
+        // Skip the epoch that a dead claimant may have started.
+        let before = view.claim.map_or(facts.formation(), |claim| claim.next);
+        let proposed = facts.promised.map(|(_, next)| next);
+        proposed
+            .filter(|it| it.succeeds(before))
+            .filter(|it| facts.store.address.is_none() || !is_epoch_of_take(it.epoch, before))
+            .unwrap_or_else(|| before.next(self.rng.next_u64()))
+    }
+
+    fn reform(&mut self, turn: &mut Turn<'_>, view: &View) {
+        let next = self.next_id(turn, view);
+        let dead = view.dead().len();
+        let voters = view.voters().len();
+        let reason = format!("{dead} of {voters} voters were proven dead");
+        let surveyed = Some(view.others.keys().copied().chain([self.node]).collect());
+        let grounds = match view.may_miss_writes() {
+            true => Grounds::Journals { surveyed },
+            false => Grounds::Deaths,
+        };
+        self.begin_founding(turn, Founding::new(Asker::Survey, grounds, next, Some(reason)));
+    }
+
+    /// Continues from a journal for a survivor of release 0.3.0, which asks until `next` has begun.
+    pub(super) fn resume_for_legacy(&mut self, turn: &mut Turn<'_>, next: FormationId) {
+        if next.follows(turn.facts.formation()) && !turn.facts.has_leader() {
+            let reason = "the majority was proven dead, and had left a journal here".to_owned();
+            let grounds = Grounds::Journals { surveyed: None };
+            self.begin_founding(turn, Founding::new(Asker::Survey, grounds, next, Some(reason)));
+        }
+    }
+
+    /// Continues without the other voter, unless that voter claims the formation first.
+    fn take_over(&mut self, turn: &mut Turn<'_>, other: NodeId) {
+        let before = turn.facts.formation();
+        let next = before.next(self.rng.next_u64());
+        tracing::warn!(%before, %next, %other, "the other process on this host does not answer: going on without it");
+        let reason = Some(format!("node {other}, the only other voter, did not answer"));
+        let start = Start { before, next, rival: Some(other), reason, ..Start::default() };
+        self.change(turn, Change::Found(Box::new(start)));
+    }
+}

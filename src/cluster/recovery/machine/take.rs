@@ -1,0 +1,181 @@
+//! Prepares a take of the store's head, and reports what the state then has.
+//!
+//! `decision/store.rs` says when. A take is a conditional write on the version that was watched, so
+//! it fails if the old side has renewed. The new formation serves only after its first renewal.
+
+use std::time::Duration;
+
+use rand::Rng;
+
+use super::decision::store::{Ruling, StoreView, decide_with_store, is_complete};
+use super::decision::{Plan, Verdict, View, Wait};
+use super::facts::Facts;
+use super::founding::{Asker, Failure, Founding, Grounds, READ_INTERVAL};
+use super::{Action, Machine, Turn};
+use crate::base::ids::FormationId;
+use crate::base::time::timeouts;
+use crate::cluster::store::head::{Chain, Head, Hold};
+use crate::cluster::store::remote::Found;
+use crate::data::command::entry::Ticket;
+use crate::disk::object_store::Error;
+
+/// The epochs that a take skips, so that no formation of the old tenure reaches the new one.
+pub(super) const SKIPPED_EPOCHS: u64 = 1_000;
+
+/// The read of the store's head that a decision rests on.
+#[derive(Clone, Debug)]
+pub(crate) struct Sighting {
+    pub(crate) address: String,
+    /// `None` if the store has not answered.
+    pub(crate) found: Option<Found>,
+    pub(crate) unchanged_for: Duration,
+    /// The usable part of the store's copy.
+    pub(crate) chain: Option<Chain>,
+}
+
+/// A write of `head` over `found`.
+#[derive(Debug)]
+pub(crate) struct Take {
+    pub(crate) address: String,
+    /// The ticket with which this node has decided.
+    pub(crate) ticket: Ticket,
+    pub(crate) head: Head,
+    pub(crate) found: Found,
+}
+
+impl Sighting {
+    /// Returns the head, unless it is retired.
+    pub(crate) fn head(&self) -> Option<&Head> {
+        self.found.as_ref()?.head().filter(|it| it.hold != Hold::Retired)
+    }
+
+    /// Returns the founding that takes the head, and continues as `plan` says.
+    pub(crate) fn founding(self, asker: Asker, view: View, plan: Box<Plan>, draw: u64) -> Founding {
+        let next = self.next_formation(plan.epoch, draw);
+        let grounds = Grounds::Copies { view: Box::new(view), plan, lease: Some(Box::new(self)) };
+        Founding::new(asker, grounds, next, Some("this node took the store's lease".to_owned()))
+    }
+
+    fn next_formation(&self, epoch: u64, draw: u64) -> FormationId {
+        let last = self.head().map(|it| it.history.formation).unwrap_or_default();
+        let epoch = epoch.max(last.epoch).saturating_add(SKIPPED_EPOCHS);
+        FormationId { epoch, ..last }.recovered(draw)
+    }
+
+    /// Returns the write that takes the head for `next`, if this node can take it.
+    ///
+    /// All nodes in view get a ticket, so that they can go on if this one dies. The first renewal
+    /// removes those tickets before the new formation serves.
+    pub(super) fn take(&self, view: &View, next: FormationId, nonce: u64) -> Option<Take> {
+        let base = self.head()?;
+        let head = Head {
+            sequence: base.sequence.saturating_add(1),
+            nonce,
+            tenure: next,
+            history: base.history.for_formation(next),
+            leader: None,
+            hold: Hold::Held,
+            takes: base.takes.saturating_add(u64::from(base.hold == Hold::Held || view.is_forced)),
+            roll: view.peers().filter_map(|it| it.report.ticket).collect(),
+            ..base.clone()
+        };
+        let ticket = view.local.report.ticket?;
+        Some(Take { address: self.address.clone(), ticket, head, found: self.found.clone()? })
+    }
+}
+
+impl Machine {
+    fn store_view<'a>(&self, facts: &Facts, sighting: &'a Sighting) -> StoreView<'a> {
+        let silence = || "it has not answered yet".to_owned();
+        StoreView {
+            address: &sighting.address,
+            head: match &sighting.found {
+                None => Err(facts.store.failure.clone().unwrap_or_else(silence)),
+                Some(Found::Unreadable(_)) => Err(Found::UNREADABLE.to_owned()),
+                Some(Found::Lost) => Err(Found::LOST.to_owned()),
+                Some(found) => Ok(found.head()),
+            },
+            copy: sighting.chain.as_ref().map(Chain::record),
+            unchanged_for: sighting.unchanged_for,
+            is_attached: facts.store.is_attached,
+            is_pledged: facts.store.is_pledged,
+            do_seeds_answer: self.discovery.do_seeds_answer,
+        }
+    }
+
+    /// Returns `true` if the lease ends this node's waits; see [`StoreView::governs`].
+    pub(crate) fn governs(&self, facts: &Facts, sighting: &Sighting, view: &View) -> bool {
+        self.store_view(facts, sighting).governs(view)
+    }
+
+    pub(crate) fn rule(&self, facts: &Facts, sighting: &Sighting, view: &View) -> Ruling {
+        decide_with_store(view, &self.store_view(facts, sighting))
+    }
+
+    /// Takes the head to continue with `plan`, or without one only to share tickets.
+    pub(super) fn take(
+        &mut self,
+        turn: &mut Turn<'_>,
+        sighting: Sighting,
+        view: View,
+        plan: Option<Box<Plan>>,
+    ) {
+        self.census.set_verdict(turn.now, &Verdict::Wait(Wait::Take));
+        let is_settled = turn.facts.is_member || self.discovery.is_settled;
+        if !is_settled || turn.facts.is_departing {
+            return;
+        }
+        let draw = self.rng.next_u64();
+        if let Some(plan) = plan {
+            return self.begin_founding(turn, sighting.founding(Asker::Census, view, plan, draw));
+        }
+        match sighting.take(&view, sighting.next_formation(0, draw), self.rng.next_u64()) {
+            Some(take) => turn.actions.push(Action::ShareTickets(Box::new(take))),
+            None => self.after_take(turn, Ok(false)),
+        }
+    }
+
+    /// Schedules the next census after [`Self::take`] has ended with `result`.
+    pub(super) fn after_take(&mut self, turn: &Turn<'_>, result: Result<bool, Failure>) {
+        let backoff = match result {
+            Ok(true) => Duration::ZERO,
+            Ok(false) => self.backoff(500),
+            Err(error) => {
+                let (hint, pause) = match error {
+                    Failure::Store(Error::Invalid(_)) => (
+                        ". `quorate recover` continues from what is intact",
+                        timeouts::CATCH_UP_TIMEOUT,
+                    ),
+                    Failure::Store(_) | Failure::Node(_) | Failure::Refused(_) => {
+                        ("", READ_INTERVAL)
+                    }
+                };
+                let address = turn.facts.store.address.as_deref().unwrap_or_default();
+                let text = format!("cannot continue from the store {address}: {error}{hint}");
+                self.census.set_verdict(turn.now, &Verdict::Wait(Wait::Store(text)));
+                pause
+            }
+        };
+        self.census.rest(turn.now, backoff);
+    }
+
+    /// Says up to when the state is complete.
+    pub(super) fn report_take(&mut self, sighting: &Sighting, view: &View, plan: &Plan) {
+        let store = &sighting.address;
+        let is_stored = sighting.chain.as_ref().is_some_and(|it| it.record() == plan.copy);
+        let source = if is_stored { "the store's copy" } else { "a machine's copy" };
+        let time = sighting.chain.as_ref().map(|it| it.complete_at.to_utc_text());
+        let time = time.as_deref().unwrap_or("an unknown time");
+        if sighting.head().is_some_and(|head| is_complete(view, head, &plan.copy)) {
+            tracing::info!(
+                store,
+                stored_up_to = time,
+                "took the store's lease, and continues from {source}, which is complete"
+            );
+        } else {
+            self.report_rollback(&format!(
+                "the fleet has taken the lease of the store {store}, and continues from {source}, which is complete up to {time}; later writes may be lost"
+            ));
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Runs the tasks of the store, and watches its head while this node has no leader.
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+
+use super::machine::change::{Change, Move};
+use super::shared::Recovery;
+use crate::base::time::{beat, timeouts};
+use crate::cluster::store::head::Head;
+use crate::cluster::store::remote::Found;
+use crate::cluster::store::shared::Sight;
+use crate::cluster::store::{member, term};
+
+/// Runs all tasks of the store. Sleeps for ever on a node that never hears of one.
+pub(crate) async fn run(shared: Arc<Recovery>) {
+    let store = &shared.store;
+    let _is_known = store.permit().is_store_known.subscribe().wait_for(|it| *it).await.is_ok();
+    while !store.is_configured() {
+        beat::next(timeouts::POLL_INTERVAL).await;
+    }
+    tokio::join!(term::run(store).boxed(), member::run(store).boxed(), watch(&shared).boxed());
+}
+
+/// Reads the head while this node has no leader, and gives way if it leads a replaced formation.
+async fn watch(shared: &Recovery) {
+    let store = &shared.store;
+    let replica = &shared.replica;
+    loop {
+        let merging = store.notes.lock().merging;
+        if merging.is_some() && !shared.merges.is_merging() {
+            store.notes.lock().yielded = merging;
+        }
+        if shared.has_leader() || replica.light_leader().is_some() {
+            let sight = store.notes.lock().sight.take();
+            if let Some(head) = sight.as_ref().and_then(|it| it.found.head()) {
+                give_way(shared, head).boxed().await;
+            }
+        } else if let Some(address) = store.address() {
+            let failure = match store.look(&address).await {
+                Ok(Sight { found: Found::Absent, .. }) => {
+                    store.notes.lock().bootstrap_failure.clone()
+                }
+                result => result.err().map(|it| it.to_string()),
+            };
+            store.set_failure(failure);
+        }
+        beat::next(timeouts::IDLE_INTERVAL).await;
+    }
+}
+
+/// Leaves a formation that `head` has replaced. Its leader would otherwise keep all its nodes from
+/// taking the head, even after the other side has ended.
+async fn give_way(shared: &Recovery, head: &Head) {
+    let replica = &shared.replica;
+    let ours = replica.links.history();
+    if !replica.is_leader() || !head.deposes(&ours, shared.store.permit().is_attached()) {
+        return;
+    }
+    tracing::warn!(before = %ours.formation, next = %head.history.formation, "other nodes have taken the store's lease; giving way to them");
+    let to = head.history.clone();
+    let change =
+        Change::Yield(Box::new(Move { from: ours, to, leader: None, index: 0, settings: None }));
+    // The machine logs a failure.
+    let _has_failed = shared.driver.change(change).await.is_err();
+}
