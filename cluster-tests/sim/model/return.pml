@@ -1,5 +1,5 @@
 /*
- * A voter yields, forgets its log and its votes, and returns: src/cluster/recovery/split.rs (`let_return`), src/cluster/serve.rs
+ * A voter yields, forgets its log and its votes, and returns: src/cluster/recovery/machine/moves.rs (`let_return`), src/cluster/serve.rs
  * (`takes_raft`) and src/raft/observers/intake.rs. Property: it never helps a stale majority, so a term has one leader, and each
  * leader has all that was committed.
  *

@@ -26,6 +26,8 @@ pub(crate) mod report;
 pub(crate) mod silence;
 pub(crate) mod survey;
 pub(crate) mod take;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
