@@ -2,6 +2,14 @@
 //!
 //! Shared by the `quorate` program and `npx quorate`. Only `restore` starts a node. Usage errors
 //! are [`Failure::Usage`], all others [`Failure::Fatal`]; each prints one line to standard error.
+//!
+//! | folder | owns |
+//! |---|---|
+//! | `chaos` | a game's real processes under faults, for `quorate chaos` and `quorate/testing` |
+//!
+//! | where is | place |
+//! |---|---|
+//! | `quorate status` without an HTTP port | the cluster: `src/admin/target.rs`; the node: `src/admin/fleet.rs`; the answer: `src/node/operator.rs` |
 
 mod arguments;
 mod backup;

@@ -1,4 +1,4 @@
-//! Reads the HTTP token that a node stores for its local user (`adapters/http/token.rs`).
+//! Reads the HTTP token that a node stores for its local user (`server/http/token.rs`).
 //!
 //! The file's path comes from an untrusted server, so a token is sent only to the address recorded
 //! with it.

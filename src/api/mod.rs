@@ -6,6 +6,22 @@
 //! ```text
 //! Db ─► Args ─► Call ─► Job ─► Node ─► Reply ─► Value ─► FromValue
 //! ```
+//!
+//! | folder | owns |
+//! |---|---|
+//! | `testbed` | for users' tests: machines, the faults between them, and when their fleet has settled |
+//! | `presence` | shared state and messages of game servers, as one trait: in one process, over a node, against a Redis |
+//! | `presence/redis` | the presence against a real Redis: reconnecting, and which calls may be retried |
+//! | `presence/driver` | the listing of game rooms: the calls of a matchmaker, and ownership of rows |
+//! | `commands` | one typed method for each common command; one file for each type |
+//! | `room` | rooms of Rust games: their seats, saves, placement, hand-over and recovery |
+//!
+//! | where is | place |
+//! |---|---|
+//! | a call of a presence | `src/api/presence/contract.rs`; without a leader: `src/api/presence/cluster.rs` |
+//! | a Rust room | its task: `src/api/room/runner.rs`; why no message is lost: `src/api/room/relay.rs`, `src/api/room/occupant.rs`; how it delays a leave: `src/node/leave_delay.rs` |
+//! | the listing of rooms | the calls: `src/api/presence/driver/mod.rs`; a search: `src/node/rooms.rs`, `src/data/listings/cache.rs`; who reads `clients`: `src/data/listings/access.rs`, `bindings/node/lib/matchmaker.cjs` |
+//! | a fleet for a game's tests | in memory: `src/api/testing.rs`; the UDP relay: `src/net/transport/relay.rs`; in Node.js: `bindings/node/testing.cjs` |
 
 mod argument;
 mod builder;

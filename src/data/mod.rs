@@ -1,4 +1,47 @@
 //! The replicated data, the commands that change it, and Redis' formats.
+//!
+//! | folder | owns |
+//! |---|---|
+//! | `rdb` | reading and writing Redis' formats: `DUMP` payloads and RDB files |
+//! | `command` | commands, replies and log entries as data; the table of commands |
+//! | `command/strings`, `command/hashes`, `command/lists`, `command/sets`, `command/sorted_sets`, `command/streams`, `command/keys` | the grammar and parser of each command, by type of value |
+//! | `command/extensions` | commands that Redis does not have |
+//! | `command/syntax` | arguments that several commands share |
+//! | `command/glob` | patterns of keys and channels |
+//! | `command/users` | users of the Redis port: Redis' ACL rules, the categories of commands, the check of a request |
+//! | `resp` | Redis protocol bytes ↔ frames |
+//! | `keyspace` | the replicated data, and what a log entry does to it |
+//! | `keyspace/strings`, `keyspace/hashes`, `keyspace/lists`, `keyspace/sets`, `keyspace/sorted_sets`, `keyspace/streams` | each type of value, and what its commands do |
+//! | `keyspace/keys` | commands on keys of any type and on whole databases |
+//! | `keyspace/expiry` | deadlines, and the removal of expired keys and fields |
+//! | `keyspace/waits` | blocking commands and the clients that wait |
+//! | `keyspace/bound` | state that is removed when its owner ends |
+//! | `keyspace/lua` | stored scripts and libraries of functions, and how the leader runs one on a fork of the state |
+//! | `keyspace/snapshot` | writing, restoring and comparing snapshots |
+//! | `keyspace/cost` | the size of the state, its limit, and the work of an entry |
+//! | `keyspace/eviction` | which keys may go at the limit, their recorded use, and their removal |
+//! | `keyspace/records` | how a database stores keys and values |
+//! | `keyspace/collections` | tables, trees and chunks that snapshots share with the state |
+//! | `lua` | the Lua sandbox: libraries, calls of commands, limits |
+//! | `listings` | the rows of game rooms: filters, sorting, and a cache that makes searches cheap |
+//!
+//! | where is | place |
+//! |---|---|
+//! | what is HSET | words: `src/data/command/hashes/hash.rs`; effect: `src/data/keyspace/hashes/hash.rs`; tests: `cluster-tests/compat/scripts/hashes.txt` |
+//! | HyperLogLog, GEO | Redis' bytes: `src/data/keyspace/strings/sketch.rs`; positions as scores: `src/data/command/sorted_sets/geohash.rs`; a search: `src/data/keyspace/sorted_sets/geo_search.rs` |
+//! | the list of all commands | `src/data/command/table.rs` |
+//! | an error text that Redis clients know | `src/data/command/reply.rs` |
+//! | the feature level, the shared settings | the levels: `src/data/command/level.rs`; in the state: `src/data/keyspace/cluster.rs`; who raises it: `src/raft/requests/features`; who is refused: `src/net/transport/capabilities.rs` |
+//! | the size of the state, `OOM` | the formula: `src/data/keyspace/cost/footprint.rs`; refusals: `src/data/keyspace/cost/quota.rs`; the default: `src/raft/replica/budget.rs`; the warning: `src/node/memory.rs` |
+//! | the keys of Colyseus and Socket.IO in a full state or a flush | `src/data/keyspace/protected.rs` |
+//! | `CLIENT TRACKING` | what has changed: `src/data/keyspace/changes.rs`; who is told: `src/raft/session/tracking.rs`; when: `src/server/resp/tracking.rs`; a lost leader: `src/node/cache.rs` |
+//! | following a hash | what has changed: `src/data/keyspace/follow.rs`; the queues: `src/raft/session/followers.rs`; gaps and light nodes: `src/node/follow`; the types: `src/api/follower.rs` |
+//! | a claim | owner, epoch and saved state: `src/data/keyspace/claims.rs`; the calls: `src/node/claims.rs`; saves as differences: `src/data/command/extensions/delta.rs`; its loss: `src/node/local_claims.rs` |
+//! | users and their rights | rules: `src/data/command/users`; in the state and the log: `src/data/keyspace/users.rs`; the file, and nodes that are cut off: `src/node/users.rs`; a connection: `src/server/resp/login.rs` |
+//! | a Lua script | words: `src/data/command/script.rs`; who runs it, and when: `src/raft/requests/order.rs`; what it can call: `src/data/keyspace/lua/speculative_run.rs`; Lua: `src/data/lua` |
+//! | `FUNCTION`, `FCALL` | words: `src/data/command/function.rs`; the state: `src/data/keyspace/lua/libraries.rs`; Lua: `src/data/lua/library.rs` |
+//! | `PUBSUB` in a script | the exchange: `src/data/command/subscribers.rs`; the caller's node: `src/node/script_pubsub.rs`; the leader: `src/data/keyspace/lua/script_pubsub.rs` |
+//! | an RDB file, `DUMP`, `RESTORE` | the formats: `src/data/rdb`; values on their way in and out: `src/data/keyspace/keys/dump.rs` |
 
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod command;

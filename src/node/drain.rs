@@ -1,6 +1,6 @@
 //! Draining: a node gives up its vote ahead of leaving, and keeps serving.
 //!
-//! The node gossips that it drains, so every later leader knows. `consensus/voters` moves the
+//! The node gossips that it drains, so every later leader knows. `cluster/voters` moves the
 //! votes. Invariant: a node that drains can still vote when no other node stays.
 
 use std::time::Duration;

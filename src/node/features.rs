@@ -1,6 +1,6 @@
 //! The feature level and the shared settings of a node's cluster.
 //!
-//! Derives this node's proposal from its configuration; `consensus` keeps the result. Invariant:
+//! Derives this node's proposal from its configuration; `cluster` keeps the result. Invariant:
 //! [`Node::config`] stays as it was given, and [`Node::settings`] has the values in effect.
 
 use super::config::{FRAME_MARGIN, LostMajority};

@@ -2,6 +2,28 @@
 //!
 //! Invariant: a node that cannot keep its guarantees stops and reports why.
 
+// For contributors:
+//
+// | folder | owns |
+// |---|---|
+// | `fleet` | seeds, when a node bootstraps, network problems, merging keys after a split |
+// | `follow` | the snapshot and changes of a followed key, from this node's copy or its gateway |
+// | `overview` | the status page's data: reports of nodes, rooms, names of processes, recent events, and what light nodes tell their gateway |
+// | `deferred` | counts of clients that stay out of the log until somebody reads them |
+// | `config` | the settings of all modules as a TOML file, and the relations between them |
+// | `rendezvous` | processes of one user on one machine find each other and form one cluster, without configuration; with a URL they join a fleet |
+// | `rendezvous/journal` | a node's journal, and the removal of superseded copies |
+//
+// | where is | place |
+// |---|---|
+// | `QUORATE_URL` | its text: `src/node/config/url.rs`; address, port and files: `src/node/rendezvous/fleet.rs`; bootstrap: `src/node/fleet/bootstrap.rs` |
+// | the tasks of a node, and what their failure does | `src/node/tasks.rs`, `src/cluster/tasks.rs`, `src/base/task/owner.rs` |
+// | a process that drains | `src/node/drain.rs`; signals in Node.js: `bindings/node/lib/shutdown.cjs` |
+// | a second secret in the URL | `src/node/rendezvous/secrets.rs` |
+// | how is a key bound | patterns: `src/node/bind.rs`; a connection: `src/server/resp/binding.rs`; the effect: `src/data/keyspace/bound/mod.rs` |
+// | `CLIENT LIST` and `WAIT` across nodes | `src/node/client_queries.rs`; `src/node/overview/replica_count.rs` |
+// | a read of a light node | `src/node/queries.rs`; how others find its ports: `src/node/ports.rs` |
+
 mod assembly;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod bind;

@@ -1,6 +1,6 @@
 //! Libraries of Lua functions as data: `FUNCTION` and `FCALL`.
 //!
-//! `keyspace/lua/libraries.rs` applies these commands, and `scripts/library.rs` runs a library's
+//! `keyspace/lua/libraries.rs` applies these commands, and `data/lua/library.rs` runs a library's
 //! code. `FCALL` is a `Run`, like `EVAL`. Invariant: the log holds a library together with the
 //! functions that it registers, so no node runs Lua to apply it.
 

@@ -1,6 +1,6 @@
 //! Feature levels: which entries, snapshot formats and command semantics a cluster may use.
 //!
-//! Lists the levels and the release that introduced each. `consensus/requests/features` decides
+//! Lists the levels and the release that introduced each. `raft/requests/features` decides
 //! when the level rises. Invariant: at one level, every release writes the same bytes and applies
 //! an entry in the same way.
 

@@ -1,6 +1,6 @@
 //! Table rows of the commands that the Redis port answers itself.
 //!
-//! `adapters/resp` implements them. The row `config|get` is a subcommand of the row `config`.
+//! `server/resp` implements them. The row `config|get` is a subcommand of the row `config`.
 //! Source of arity and flags: Redis 7.2, `COMMAND INFO`.
 
 use super::table::Spec;

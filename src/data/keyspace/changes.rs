@@ -1,6 +1,6 @@
 //! The keys that one log entry has changed, for clients that cache what they have read.
 //!
-//! `consensus/session/tracking.rs` notifies those clients. The list is not replicated. Invariant:
+//! `raft/session/tracking.rs` notifies those clients. The list is not replicated. Invariant:
 //! while enabled, it has every change that `WATCH` would see, or marks all keys as changed.
 
 use bytes::Bytes;

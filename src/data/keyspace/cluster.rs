@@ -1,7 +1,7 @@
 //! The replicated feature level and shared settings.
 //!
 //! Applies `QUORATE.SET` and agreements, the entries in which the leader records what all members
-//! support and have configured. `consensus/requests/features` asks the members. Invariants: the
+//! support and have configured. `raft/requests/features` asks the members. Invariants: the
 //! level never falls; the settings in effect pass [`Settings::check`].
 
 use std::sync::Arc;

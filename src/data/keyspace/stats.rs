@@ -1,6 +1,6 @@
 //! Counts hits, misses and expired keys, for `INFO`.
 //!
-//! `consensus/replica/state.rs` sums them for the node. Invariant: they are not replicated, and no
+//! `raft/replica/state.rs` sums them for the node. Invariant: they are not replicated, and no
 //! reply of a logged command depends on them.
 
 use std::ops::AddAssign;

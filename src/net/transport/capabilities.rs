@@ -1,6 +1,6 @@
 //! A node's capabilities: its feature levels, and the settings that must match its peers'.
 //!
-//! `consensus` sets them. A refusal always names the values of both sides.
+//! `cluster` sets them. A refusal always names the values of both sides.
 
 use serde::{Deserialize, Serialize};
 

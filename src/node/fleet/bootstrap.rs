@@ -1,6 +1,6 @@
 //! The loop that keeps a node in a cluster, and decides when it may bootstrap an empty one.
 //!
-//! `consensus` decides everything about existing state. Invariant: a node bootstraps only if no
+//! `cluster` decides everything about existing state. Invariant: a node bootstraps only if no
 //! reachable node knows of a state, every seed has replied or timed out, and unknown members have
 //! had time to dial in.
 

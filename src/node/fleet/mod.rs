@@ -1,7 +1,7 @@
 //! A node in a fleet of machines: seeds, bootstrap, network problems, and merging keys after a
 //! split.
 //!
-//! `consensus` decides which side of a split yields. Invariant: nothing here changes the voters.
+//! `cluster` decides which side of a split yields. Invariant: nothing here changes the voters.
 
 mod bootstrap;
 pub(super) mod capacity;

@@ -1,6 +1,6 @@
 //! Lists and reads the copies of the state that processes have left in a machine's folder.
 //!
-//! `consensus` chooses among them. Invariant: unreadable data is an error, except for a torn last
+//! `cluster` chooses among them. Invariant: unreadable data is an error, except for a torn last
 //! entry and for entries that a power cut left unsynced.
 
 use std::collections::BTreeSet;

@@ -14,7 +14,7 @@
 //!   state.damaged/       from feature level 3 on, keeps release 0.2.0 from starting; see `fence`
 //!   <node id>.<n>.*      a voter's journal, in case all processes are killed
 //!   <node id>.0.*        a node's log position, its holders, and whether its journal is complete
-//!   <node id>.lock       locked while the process is alive; see `host`
+//!   <node id>.lock       locked while the process is alive; see `disk/locks`
 //!   <node id>.member     a member's address; valid only while its lock is held
 //! ```
 

@@ -1,6 +1,6 @@
 //! Client-side caching: which reads are tracked, and when invalidations are written.
 //!
-//! See `commands/tracking.rs` for the commands and `consensus/session/tracking.rs` for the table.
+//! See `commands/tracking.rs` for the commands and `raft/session/tracking.rs` for the table.
 //! Invariant: a key is tracked before it is read, and no invalidation is written between then and
 //! the reply, so a stale value never follows its invalidation.
 

@@ -1,6 +1,6 @@
 //! Samples evictable keys, and chooses the leader's victims among them.
 //!
-//! `consensus/requests/eviction.rs` decides when and how much. Invariant: a sample depends only on
+//! `raft/requests/eviction.rs` decides when and how much. Invariant: a sample depends only on
 //! the state and its seed, so applying an entry may use it.
 
 use bytes::Bytes;
