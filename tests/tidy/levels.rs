@@ -32,7 +32,7 @@ fn digests(files: &[String]) -> Vec<(u16, u64)> {
         let mut level = Level::V0_2.number();
         for line in file.lines().filter(|line| !line.is_empty()) {
             if let Some(number) = line.strip_prefix("# Level ") {
-                level = number.parse().unwrap();
+                level = number.parse().expect("a level is a number");
             } else if !line.starts_with('#') {
                 let digest = digests.entry(level).or_insert(0xcbf2_9ce4_8422_2325_u64);
                 let step =
