@@ -7,7 +7,7 @@ import { buffer } from "node:stream/consumers";
 import { test } from "node:test";
 import { Node } from "quorate";
 import { survey } from "../lib/claim.cjs";
-import { IS_LIGHT, cluster, ownCluster, until } from "./cluster.mjs";
+import { IS_LIGHT, cluster, haveThreeVoters, ownCluster, until } from "./cluster.mjs";
 
 async function alone(t) {
   const node = await Node.start(await ownCluster());
@@ -21,7 +21,7 @@ async function beside(t) {
   t.after(() => node?.leave());
   const members = await cluster(t, 2);
   node = await Node.start({ secret: members.secret, seeds: [(await members[0].call("node.status")).node.address] });
-  if (!IS_LIGHT) await until("three voters", async () => (await node.status()).voters.length === 3);
+  if (!IS_LIGHT) await haveThreeVoters(() => [node.status(), ...members.map((member) => member.call("node.status"))]);
   return [node, members[1], (await members[1].call("node.status")).node.id];
 }
 

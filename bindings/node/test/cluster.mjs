@@ -74,6 +74,12 @@ export async function startReplica(options = {}) {
 /** Returns the options for a node that has a cluster to itself. */
 export const ownCluster = async () => (IS_LIGHT ? (await startReplica()).options : { alone: true });
 
+/** Asks the leader, because `voters` in a status also lists the nodes of a change that is half done. */
+export async function haveThreeVoters(statuses) {
+  const isDone = (status) => status.manager?.decision === "nothing: 3 of 3 voters answer";
+  await until("three voters", async () => (await Promise.all(statuses())).some(isDone), 30_000);
+}
+
 /** Starts processes that form one cluster, one after the other; they end with the test `t`. */
 export async function cluster(t, count) {
   const secret = randomBytes(32).toString("hex");
@@ -81,6 +87,8 @@ export async function cluster(t, count) {
   t.after(() => Promise.all(members.map((member) => member.kill())));
   const replica = IS_LIGHT ? await startReplica({ secret }) : undefined;
   for (let at = 0; at < count; at += 1) members.push(await join(members, secret, replica?.options.seeds));
+  // A node is ready before it votes, so until then the cluster may not survive the loss of another.
+  if (count === 3 && !IS_LIGHT) await haveThreeVoters(() => members.map((member) => member.call("node.status")));
   return Object.assign(members, { secret });
 }
 

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Node } from "quorate";
-import { IS_LIGHT, cluster, ownCluster, until } from "./cluster.mjs";
+import { IS_LIGHT, cluster, haveThreeVoters, ownCluster } from "./cluster.mjs";
 
 const DONE = { done: true, value: undefined };
 const next = async (changes) => (await changes.next()).value;
@@ -65,7 +65,7 @@ test("a hundred followers see the player of a killed process leave", async (t) =
   t.after(() => node?.leave());
   const members = await cluster(t, 2);
   node = await Node.start({ secret: members.secret, seeds: [(await members[0].call("node.status")).node.address] });
-  if (!IS_LIGHT) await until("three voters", async () => (await node.status()).voters.length === 3);
+  if (!IS_LIGHT) await haveThreeVoters(() => [node.status(), ...members.map((member) => member.call("node.status"))]);
   await members[1].call("bindField", "online", "ann", "lobby");
   const followers = Array.from({ length: 100 }, () => node.follow("online"));
   for (const { entries } of await Promise.all(followers.map(next))) assert.equal(entries.get("ann"), "lobby");

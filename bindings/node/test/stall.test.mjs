@@ -86,7 +86,6 @@ test("a lobby catches up after its process was stopped", async (t) => {
 
 test("neither a lobby nor an uncaught call ends a server during an outage", { timeout: 90_000 }, async (t) => {
   const [healthy, ...others] = await cluster(t, 3);
-  await until("all vote", async () => (await healthy.call("node.status")).voters.length === 3, 30_000);
   await healthy.call("takeCalls", "healthy");
   await healthy.call("openLobby");
   await healthy.call("persist", { roomId: "match", processId: "healthy" });
@@ -118,8 +117,6 @@ test("a search for a seat passes over a process that has failed a health check, 
 
 test("the start of Colyseus outlasts an outage, and its shutdown does not wait for one", async (t) => {
   const [starting, ...others] = await cluster(t, 3);
-  const hasThreeVoters = async (member) => /3 of 3 voters/.test((await member.call("node.status")).manager?.decision);
-  await until("all vote", async () => (await Promise.all([starting, ...others].map(hasThreeVoters))).includes(true));
   await starting.call("takeCalls", "starting");
   for (const other of others) other.child.kill("SIGSTOP");
   await until("it is halted", async () => (await starting.call("node.status")).node.state === "halted");

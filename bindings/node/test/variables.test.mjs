@@ -119,8 +119,8 @@ describe("beside a running fleet", { concurrency: 2 }, () => {
   it("lets status and doctor read .env, but no command that writes", async () => {
     const files = { ".env": `# the fleet\r\nPORT=1\r\nexport QUORATE_URL="${url}" # a comment\r\n` };
     for (const command of ["status", "doctor"]) {
-      const { code, stderr } = await run([BIN, command], files);
-      assert.deepEqual([code, stderr], [0, "quorate: using QUORATE_URL from .env\n"]);
+      const { code, stdout, stderr } = await run([BIN, command], files);
+      assert.deepEqual([code, stderr], [0, "quorate: using QUORATE_URL from .env\n"], stdout + stderr);
     }
     const { code, stderr } = await run([BIN, "restore", "file"], files);
     assert.match(stderr, /restore does not read .env.*set QUORATE_URL/s);

@@ -11,7 +11,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { io } from "socket.io-client";
-import { IS_LIGHT, Member, startReplica, until } from "../cluster.mjs";
+import { IS_LIGHT, Member, haveThreeVoters, startReplica, until } from "../cluster.mjs";
 
 const SERVER = fileURLToPath(new URL("server.mjs", import.meta.url));
 
@@ -101,11 +101,8 @@ export class Servers extends Array {
     await until(`the servers count ${count}`, async () => (await counts()).every((known) => known === count));
   }
 
-  /** Asks the leader, because `voters` in a status also lists the nodes of a change that is half done. */
-  async haveThreeVoters(servers = this) {
-    const decisions = () =>
-      Promise.all(servers.map((server) => server.run(async ({ node }) => (await node.status()).manager?.decision)));
-    await until("three voters", async () => (await decisions()).includes("nothing: 3 of 3 voters answer"));
+  haveThreeVoters(servers = this) {
+    return haveThreeVoters(() => servers.map((server) => server.run(({ node }) => node.status())));
   }
 
   /** Connects a client, which notes its events in `events`. */
