@@ -199,10 +199,12 @@ async fn check_seed(transport: &Transport, address: SocketAddr) -> (Vec<Finding>
     };
     let peer = Peer { id: Some(reached.remote.id), address };
     let local = transport.advertised();
-    let (report, ()) = tokio::join!(
-        probe(transport, &peer, local, PROBE_TIMEOUT),
-        tokio::time::sleep(MTU_DISCOVERY_WAIT)
-    );
+    let ask = || probe(transport, &peer, local, PROBE_TIMEOUT);
+    let (mut report, ()) = tokio::join!(ask(), tokio::time::sleep(MTU_DISCOVERY_WAIT));
+    if report.as_ref().is_some_and(|it| !it.has_called_back) {
+        // The seed may have joined an earlier dial, to a process that has just left this address.
+        report = ask().await.or(report);
+    }
     let LinkInfo { remote, capabilities, round_trip, packet_max } =
         transport.reach(address).await.ok().flatten().unwrap_or(reached);
     let name = remote.name;
