@@ -70,7 +70,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("crc32c", &["disk/log"]),
     ("axum", &["server/http"]),
     ("tower_service", &["server/http"]),
-    ("base64", &["server/http", "admin"]),
+    ("base64", &["disk/object_store", "server/http", "admin"]),
     ("clap", &["main", "cli", "admin"]),
     ("tracing_subscriber", &["main", "cli", "bindings/node"]),
     ("ureq", &["admin"]),

@@ -9,6 +9,29 @@ impl Bucket {
     /// # Errors
     /// Returns [`Error::Invalid`] if the store is unfit. After another error, try a new `id`.
     pub async fn check_conditions(&self, id: u128) -> Result<(), Error> {
+        if self.shared.has_dialect.initialized() {
+            return self.check_dialect(id).await;
+        }
+        self.shared.has_dialect.get_or_try_init(|| self.find_dialect(id)).await.copied()
+    }
+
+    /// Leaves the backend with its first dialect that passes. The first failure is the one to report.
+    async fn find_dialect(&self, id: u128) -> Result<(), Error> {
+        let mut refusal = None;
+        for number in (0..).take_while(|number| self.backend.use_dialect(*number)) {
+            match self.check_dialect(id.wrapping_add((number as u128) << 64)).await {
+                Ok(()) => return Ok(()),
+                Err(error @ Error::Invalid(_)) => refusal = refusal.or(Some(error)),
+                Err(error) => {
+                    let first = refusal.map(|it| format!("{it}. In another form: "));
+                    return Err(Error::Failed(format!("{}{error}", first.unwrap_or_default())));
+                }
+            }
+        }
+        Err(refusal.unwrap_or_else(|| unfit("has no conditions")))
+    }
+
+    async fn check_dialect(&self, id: u128) -> Result<(), Error> {
         let name = format!("check/{id:032x}");
         let verdict = match self.try_conditions(&name).await {
             Err(Error::ConditionFailed) => Err(unfit("refused a write whose condition was true")),
@@ -23,6 +46,8 @@ impl Bucket {
         for (when, header) in [(Condition::Absent, "If-None-Match"), (first, "If-Match")] {
             match self.put(name, "3".into(), when).await {
                 Err(Error::ConditionFailed) => {}
+                // So has a repeated attempt. The read below shows that no other has landed.
+                Err(Error::OutcomeUnknown(why)) if why == Error::ConditionFailed.to_string() => {}
                 Err(error) => return Err(error),
                 Ok(_) => return Err(unfit(&format!("ignored {header}"))),
             }

@@ -53,7 +53,8 @@ impl Endpoint {
         let is_loopback = match url.host() {
             Some(Host::Ipv4(address)) => address.is_loopback(),
             Some(Host::Ipv6(address)) => address.is_loopback(),
-            host => host == Some(Host::Domain("localhost")),
+            Some(Host::Domain(name)) => is_localhost(name),
+            None => false,
         };
         let allowed =
             lookup("AWS_ALLOW_HTTP").is_some_and(|v| v == "1" || v.eq_ignore_ascii_case("true"));
@@ -113,7 +114,9 @@ impl Endpoint {
         }
         let host = self.url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let port = self.url.port_or_known_default().unwrap_or_default();
-        let stream = TcpStream::connect((host, port)).await?;
+        // Not every resolver knows the names below `localhost`, and none may lead elsewhere.
+        let name = if is_localhost(host) { "localhost" } else { host };
+        let stream = TcpStream::connect((name, port)).await?;
         stream.set_nodelay(true)?;
         Ok(match &self.tls {
             Some(tls) => Box::new(tls.connect(host, stream).await?),
@@ -133,6 +136,10 @@ impl Endpoint {
         }
         text
     }
+}
+
+fn is_localhost(name: &str) -> bool {
+    name == "localhost" || name.ends_with(".localhost")
 }
 
 /// Returns the head of a request, and the parser for its reply.

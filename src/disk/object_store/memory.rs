@@ -6,9 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep};
 
 use super::{Backend, Condition, Error, Page, Pending, Version};
+
+/// How late a write of [`Fault::Flaky`] lands.
+const FLAKY_DELAY: Duration = Duration::from_secs(3);
 
 /// How the requests of one handle go wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +29,8 @@ pub enum Fault {
     LateWrites(Duration),
     /// Every write is unconditional.
     IgnoredConditions,
+    /// A fifth of the requests fail or hang, with or without effect. The number seeds the choice.
+    Flaky(u64),
 }
 
 /// A handle to a simulated store.
@@ -89,11 +96,33 @@ impl Memory {
         true
     }
 
+    /// Returns a copy of all objects.
+    pub fn image(&self) -> BTreeMap<String, Bytes> {
+        self.state.lock().land_late_writes().objects.clone()
+    }
+
+    /// Replaces all objects for all handles.
+    pub fn set_image(&self, objects: BTreeMap<String, Bytes>) {
+        self.state.lock().land_late_writes().objects = objects;
+    }
+
+    /// Returns the fault of the next request.
+    fn next_fault(&self, is_write: bool) -> Option<Fault> {
+        let mut fault = self.fault.lock();
+        let Some(Fault::Flaky(seed)) = &mut *fault else { return *fault };
+        let mut rng = StdRng::seed_from_u64(*seed);
+        *seed = rng.next_u64();
+        let hang = Fault::Slow(Duration::from_secs(3_600));
+        let late = if is_write { Fault::LateWrites(FLAKY_DELAY) } else { hang };
+        let faults = [Fault::Down, Fault::LostReplies, late, hang];
+        faults.get(usize::try_from(rng.next_u64() % 20).ok()?).copied()
+    }
+
     async fn request<T>(
         &self,
+        fault: Option<Fault>,
         effect: impl FnOnce(&mut State) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let fault = *self.fault.lock();
         match fault {
             Some(Fault::Down) => return Err(Error::Failed("the simulated store is down".into())),
             Some(Fault::Slow(time)) => sleep(time / 2).await,
@@ -109,8 +138,8 @@ impl Memory {
     }
 
     async fn write(&self, name: &str, bytes: Option<Bytes>, when: Condition) -> Result<(), Error> {
-        let fault = *self.fault.lock();
-        self.request(|state| match fault {
+        let fault = self.next_fault(true);
+        self.request(fault, |state| match fault {
             Some(Fault::LateWrites(delay)) => {
                 let due = Instant::now() + delay;
                 let place = state.late.partition_point(|(other, ..)| *other <= due);
@@ -126,7 +155,7 @@ impl Memory {
 
 impl Backend for Memory {
     fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Option<(Bytes, Version)>> {
-        Box::pin(self.request(move |state| {
+        Box::pin(self.request(self.next_fault(false), move |state| {
             Ok(state.objects.get(name).map(|bytes| (bytes.clone(), Version::of(bytes))))
         }))
     }
@@ -137,7 +166,7 @@ impl Backend for Memory {
     }
 
     fn list<'a>(&'a self, prefix: &'a str, cursor: Option<&'a str>) -> Pending<'a, Page> {
-        Box::pin(self.request(move |state| {
+        Box::pin(self.request(self.next_fault(false), move |state| {
             let wanted = |name: &&String| name.starts_with(prefix) && Some(name.as_str()) > cursor;
             Ok(Page::first_of(state.objects.keys().filter(wanted).cloned()))
         }))

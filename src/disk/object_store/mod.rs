@@ -1,8 +1,8 @@
 //! Named objects with conditional writes, in S3, in a folder or in simulated memory.
 //!
-//! [`Bucket`] adds limits, deadlines and counters to a [`Backend`]. It never repeats a request,
-//! because a repeated conditional write could fail against its own first attempt. An object is
-//! absent only if the store says so: a missing bucket or missing access is an error.
+//! [`Bucket`] adds limits, deadlines and counters to a [`Backend`]. It repeats a request only on
+//! demand, because a repeated conditional write can fail against its own first attempt. An object
+//! is absent only if the store says so: a missing bucket or missing access is an error.
 
 mod check;
 mod credentials;
@@ -10,8 +10,10 @@ mod folder;
 mod http;
 mod location;
 mod memory;
+mod retry;
 mod s3;
 mod seal;
+mod service;
 #[cfg(test)]
 mod tests;
 
@@ -24,9 +26,12 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
+use tokio::sync::OnceCell;
 
 pub use self::location::Location;
 pub use self::memory::{Fault, Memory};
+pub(crate) use self::retry::LARGE_BYTES;
+use self::retry::{Failure, Speed};
 pub use self::seal::DataKey;
 use crate::base::time::Clock;
 use crate::base::time::timeouts::TRANSFER_TIMEOUT;
@@ -35,6 +40,8 @@ use crate::base::time::timeouts::TRANSFER_TIMEOUT;
 pub const OBJECT_BYTES_MAX: usize = 16 << 20;
 const NAME_BYTES_MAX: usize = 200;
 const PAGE_NAMES_MAX: usize = 1_000;
+/// The end of the message for a request that the store has turned away for the moment.
+const BUSY: &str = "; it asks to try again later";
 
 /// Looks up an environment variable.
 pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -63,6 +70,10 @@ impl Error {
     /// Returns `true` if the object exceeds [`OBJECT_BYTES_MAX`], so that no bucket has written it.
     pub(crate) fn is_too_large(&self) -> bool {
         self.to_string().contains(&too_large(&""))
+    }
+
+    fn is_busy(&self) -> bool {
+        matches!(self, Self::Failed(cause) if cause.ends_with(BUSY))
     }
 
     /// Returns the error for a request that cannot have changed an object.
@@ -147,20 +158,36 @@ pub trait Backend: Debug + Send + Sync {
     fn list<'a>(&'a self, prefix: &'a str, cursor: Option<&'a str>) -> Pending<'a, Page>;
     /// Removes an object if it exists.
     fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()>;
+    /// Chooses the way in which later writes express their conditions. Returns `false` if there is
+    /// none with this number. [`Bucket::check_conditions`] tries them in order, from 0.
+    fn use_dialect(&self, number: usize) -> bool {
+        number == 0
+    }
 }
 
 /// A handle to an object store. Its clones share connections and counters.
 #[derive(Clone, Debug)]
 pub struct Bucket {
     backend: Arc<dyn Backend>,
-    counters: Arc<Mutex<Counters>>,
+    shared: Arc<Shared>,
     timeout: Duration,
+    /// `None` if requests are not repeated. Otherwise the size to expect of an object that is read.
+    repeats_for: Option<usize>,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    counters: Mutex<Counters>,
+    upstream: Mutex<Speed>,
+    downstream: Mutex<Speed>,
+    /// Set once the backend's dialect has passed a check. It never changes again.
+    has_dialect: OnceCell<()>,
 }
 
 impl Bucket {
     /// Uses `backend`, with a deadline of one minute for each request.
     pub fn new(backend: Arc<dyn Backend>) -> Self {
-        Self { backend, counters: Arc::default(), timeout: TRANSFER_TIMEOUT }
+        Self { backend, shared: Arc::default(), timeout: TRANSFER_TIMEOUT, repeats_for: None }
     }
 
     /// Reads the settings and root certificates for `location`. It sends no request.
@@ -183,20 +210,32 @@ impl Bucket {
         Self { timeout, ..self.clone() }
     }
 
+    /// Returns a clone that repeats a request within its deadline, after a passing failure or
+    /// without an answer. The objects that it reads have about `bytes`.
+    ///
+    /// The contents of each conditional write must be unique, because they show whether it has landed.
+    #[must_use]
+    pub(crate) fn with_retries(&self, bytes: usize) -> Self {
+        Self { repeats_for: Some(bytes), ..self.clone() }
+    }
+
     /// Returns the totals of this handle and its clones.
     pub fn counters(&self) -> Counters {
-        *self.counters.lock()
+        *self.shared.counters.lock()
     }
 
     /// See [`Backend::get`].
     pub fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Option<(Bytes, Version)>> {
         Box::pin(async move {
             check_name(name)?;
-            self.counters.lock().gets += 1;
-            let found =
-                self.in_time(self.backend.get(name)).await.map_err(Error::without_effect)?;
-            Ok(found
-                .inspect(|(bytes, _)| self.counters.lock().bytes_received += bytes.len() as u64))
+            let Shared { counters, downstream, .. } = &*self.shared;
+            let attempt = || {
+                counters.lock().gets += 1;
+                self.backend.get(name)
+            };
+            let found = self.request(downstream, self.repeats_for.unwrap_or(0), &attempt).await;
+            let found = found.map_err(|it| it.error.without_effect())?;
+            Ok(found.inspect(|(bytes, _)| counters.lock().bytes_received += bytes.len() as u64))
         })
     }
 
@@ -207,18 +246,33 @@ impl Bucket {
             if bytes.len() > OBJECT_BYTES_MAX {
                 return Err(Error::Invalid(too_large(&name)));
             }
-            self.counters.lock().puts += 1;
-            self.counters.lock().bytes_sent += bytes.len() as u64;
-            self.in_time(self.backend.put(name, bytes, when)).await
+            let Shared { counters, upstream, .. } = &*self.shared;
+            let attempt = || {
+                counters.lock().puts += 1;
+                counters.lock().bytes_sent += bytes.len() as u64;
+                self.backend.put(name, bytes.clone(), when.clone())
+            };
+            let result = self.request(upstream, bytes.len(), &attempt).await;
+            // The write may have failed against an earlier attempt of its own.
+            if let Err(Failure { error: Error::ConditionFailed, is_in_doubt: true }) = result
+                && let Ok(Some((stored, version))) = self.get(name).await
+                && stored == bytes
+            {
+                return Ok(version);
+            }
+            Ok(result?)
         })
     }
 
     /// See [`Backend::list`].
     pub fn list<'a>(&'a self, prefix: &'a str, cursor: Option<&'a str>) -> Pending<'a, Page> {
         Box::pin(async move {
-            self.counters.lock().lists += 1;
-            let page = self.in_time(self.backend.list(prefix, cursor)).await;
-            let mut page = page.map_err(Error::without_effect)?;
+            let attempt = || {
+                self.shared.counters.lock().lists += 1;
+                self.backend.list(prefix, cursor)
+            };
+            let page = self.request(&self.shared.downstream, 0, &attempt).await;
+            let mut page = page.map_err(|it| it.error.without_effect())?;
             page.names.retain(|name| check_name(name).is_ok());
             Ok(page)
         })
@@ -228,13 +282,27 @@ impl Bucket {
     pub fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
         Box::pin(async move {
             check_name(name)?;
-            self.counters.lock().deletes += 1;
-            self.in_time(self.backend.delete(name)).await
+            let attempt = || {
+                self.shared.counters.lock().deletes += 1;
+                self.backend.delete(name)
+            };
+            Ok(self.request(&self.shared.upstream, 0, &attempt).await?)
         })
     }
 
-    async fn in_time<T>(&self, request: Pending<'_, T>) -> Result<T, Error> {
-        tokio::time::timeout(self.timeout, request).await.map_err(|_| {
+    async fn request<'a, T>(
+        &self,
+        speed: &Mutex<Speed>,
+        bytes: usize,
+        attempt: &(dyn Fn() -> Pending<'a, T> + Sync),
+    ) -> Result<T, Failure> {
+        let attempts = async {
+            match self.repeats_for {
+                Some(_) => retry::repeat(speed, bytes, attempt).await,
+                None => Ok(attempt().await?),
+            }
+        };
+        tokio::time::timeout(self.timeout, attempts).await.map_err(|_| {
             Error::OutcomeUnknown(format!("the store did not answer within {:?}", self.timeout))
         })?
     }

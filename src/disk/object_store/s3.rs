@@ -2,12 +2,17 @@
 
 use std::fmt;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use md5::{Digest, Md5};
+use parking_lot::Mutex;
 use rusty_s3::Method;
 
 use super::credentials::Provider;
 use super::http::{Endpoint, Reply, element, header, xml};
-use super::{Backend, Condition, Environment, Error, Page, Pending, Version};
+use super::service::{self, Dialect, GENERATION_HEADER};
+use super::{BUSY, Backend, Condition, Environment, Error, Page, Pending, Version};
 use crate::base::time::Clock;
 
 /// How long a signature is valid. It equals the clock skew that S3 tolerates.
@@ -19,6 +24,7 @@ pub(super) struct S3 {
     prefix: String,
     region: String,
     credentials: Provider,
+    dialect: Mutex<Dialect>,
     clock: Clock,
 }
 
@@ -36,23 +42,14 @@ impl S3 {
         }
         let country = if region.starts_with("cn-") { ".cn" } else { "" };
         let domain = format!("{region}.amazonaws.com{country}");
-        let url = match lookup("AWS_ENDPOINT_URL_S3").or_else(|| lookup("AWS_ENDPOINT_URL")) {
-            Some(url) => format!("{}/{bucket}", url.trim_end_matches('/')),
-            // The certificate of S3 covers only names that are one label of a host name.
-            None if bucket.contains(|c: char| c.is_uppercase() || "._".contains(c)) => {
-                format!("https://s3.{domain}/{bucket}")
-            }
-            None => format!("https://{bucket}.s3.{domain}"),
-        };
-        if url.contains(['?', '#']) {
-            return Err(Error::Invalid("the S3 endpoint must have no '?' or '#'".into()));
-        }
+        let url = service::bucket_url(bucket, &domain, lookup)?;
         let endpoint = Endpoint::new("the S3 endpoint", &url, false, lookup)?;
         let credentials = Provider::new(&domain, lookup)?;
-        Ok(Self { endpoint, prefix: prefix.to_owned(), region, credentials, clock })
+        let dialect = Mutex::new(Dialect::candidates(&endpoint.url)[0]);
+        Ok(Self { endpoint, prefix: prefix.to_owned(), region, credentials, dialect, clock })
     }
 
-    /// Sends a request for an object, or else for the bucket. `query` must be sorted.
+    /// Sends a request for an object, or else for the bucket. `query` and `headers` must be sorted.
     async fn send(
         &self,
         method: Method,
@@ -68,6 +65,15 @@ impl S3 {
         if let Some(name) = name {
             url.set_path(&format!("{}/{}{name}", url.path().trim_end_matches('/'), self.prefix));
         }
+        let mut headers = headers.to_vec();
+        if service::is_tigris(&url) {
+            headers.push(("x-tigris-consistent", "true"));
+        }
+        if headers.iter().any(|it| it.0 == GENERATION_HEADER) {
+            let keys = (keys.id.as_str(), keys.secret.as_str());
+            let url = service::sign_for_gcs(&now, url, keys, SIGNATURE_SECONDS, &headers);
+            return self.endpoint.send(method.to_str(), &url, &headers, body).await;
+        }
         let url = rusty_s3::signing::sign(
             &now,
             method,
@@ -80,7 +86,7 @@ impl S3 {
             query.iter().copied(),
             headers.iter().copied(),
         );
-        self.endpoint.send(method.to_str(), &url, headers, body).await
+        self.endpoint.send(method.to_str(), &url, &headers, body).await
     }
 
     fn error(&self, action: &str, name: &str, reply: &Reply) -> Error {
@@ -88,8 +94,12 @@ impl S3 {
             format!("cannot {action} '{}{name}': {}", self.prefix, self.endpoint.describe(reply));
         match reply.status().as_u16() {
             501 => Error::Invalid(cause),
+            409 | 429 => Error::Failed(cause + BUSY),
+            400 | 403 if blames_clock(reply) => Error::Failed(format!(
+                "{cause}; the signature is not valid at this time, so check this machine's clock"
+            )),
             // A proxy may answer 408 or 499 after it has passed the request on.
-            300..=407 | 409..=498 => Error::Failed(cause),
+            300..=407 | 410..=498 => Error::Failed(cause),
             _ => Error::OutcomeUnknown(cause),
         }
     }
@@ -125,13 +135,17 @@ impl Backend for S3 {
 
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes, when: Condition) -> Pending<'a, Version> {
         Box::pin(async move {
-            let condition = match &when {
-                Condition::Always => None,
-                Condition::Absent => Some(("if-none-match", "*")),
-                Condition::Matches(version) => Some(("if-match", version.0.as_str())),
-            };
-            let reply =
-                self.send(Method::Put, Some(name), &[], condition.as_slice(), &bytes).await?;
+            let condition = self.dialect.lock().header(&when)?;
+            // The store refuses damaged contents. A bucket with Object Lock requires a checksum.
+            let checksum = STANDARD.encode(Md5::digest(&bytes));
+            let mut headers = vec![("content-md5", checksum.as_str())];
+            headers.extend(condition.as_ref().map(|(name, value)| (*name, value.as_str())));
+            let reply = self.send(Method::Put, Some(name), &[], &headers, &bytes).await?;
+            if let Some((name, _)) = condition.as_ref().filter(|_| is_unsupported(&reply)) {
+                let answer = self.endpoint.describe(&reply);
+                let why = format!("the store lacks conditional writes with {name}: {answer}");
+                return Err(Error::Invalid(why));
+            }
             match (reply.status().as_u16(), when) {
                 (200, _) => version(&reply),
                 (412, _) => Err(Error::ConditionFailed),
@@ -166,6 +180,11 @@ impl Backend for S3 {
             }
         })
     }
+
+    fn use_dialect(&self, number: usize) -> bool {
+        let dialect = Dialect::candidates(&self.endpoint.url).get(number);
+        dialect.map(|it| *self.dialect.lock() = *it).is_some()
+    }
 }
 
 impl fmt::Debug for S3 {
@@ -179,7 +198,22 @@ fn is_absent(reply: &Reply) -> bool {
     element(reply, "Code").is_some_and(|code| code == "NoSuchKey")
 }
 
+fn is_unsupported(reply: &Reply) -> bool {
+    let code = || element(reply, "Code").unwrap_or_default();
+    reply.status() == 501
+        || reply.status() == 400 && matches!(&*code(), "NotImplemented" | "InvalidArgument")
+}
+
+/// S3 tells an expired signature from missing permissions only in its message.
+fn blames_clock(reply: &Reply) -> bool {
+    let text = ["Code", "Message"].map(|it| element(reply, it).unwrap_or_default()).concat();
+    let signs = ["Request has expired", "not valid yet", "not yet valid", "RequestTimeTooSkewed"];
+    signs.iter().any(|sign| text.contains(sign))
+}
+
+/// See [`Dialect::header`] for the layout.
 fn version(reply: &Reply) -> Result<Version, Error> {
-    let tag = header(reply, "etag").filter(|tag| !tag.is_empty()).map(|tag| Version(tag.into()));
-    tag.ok_or_else(|| Error::OutcomeUnknown("the store's reply has no ETag".into()))
+    let tag = header(reply, "etag").map(|tag| tag.trim_matches('"')).filter(|it| !it.is_empty());
+    let tag = tag.ok_or_else(|| Error::OutcomeUnknown("the store's reply has no ETag".into()))?;
+    Ok(Version(format!("{tag}\n{}", header(reply, "x-goog-generation").unwrap_or_default())))
 }

@@ -26,6 +26,8 @@ pub struct DataKey([u8; KEY_BYTES]);
 impl DataKey {
     /// The bytes that sealing adds to an object.
     pub const OVERHEAD: usize = HEADER_BYTES + 16;
+    /// The bytes of a wrap for each secret. Such a part never begins with 0.
+    pub(crate) const WRAP_PART_BYTES: usize = KEY_BYTES + Self::OVERHEAD;
 
     /// Creates a key.
     ///
@@ -85,7 +87,7 @@ impl DataKey {
     /// Fails if none of `secrets` fits.
     pub fn from_wrap(wrap: &[u8], secrets: &[&Secret]) -> Result<Self, Error> {
         let key = texts(secrets).find_map(|secret| {
-            wrap.chunks(KEY_BYTES + Self::OVERHEAD)
+            wrap.chunks(Self::WRAP_PART_BYTES)
                 .find_map(|part| open(secret.as_bytes(), WRAP_NAME, part)?.try_into().ok())
         });
         key.map(Self).ok_or_else(|| {

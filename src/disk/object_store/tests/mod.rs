@@ -170,6 +170,32 @@ async fn faults_affect_one_handle() {
     assert!(matches!(faulty.check_conditions(1).await, Err(Error::Invalid(_))));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_repeated_write_is_reported_as_it_has_ended() {
+    let memory = Memory::default().handle();
+    let healthy = Bucket::new(memory.handle());
+    let flaky = Bucket::new(memory.clone()).with_retries(0);
+    memory.set_fault(Some(Fault::Flaky(1)));
+    let mut confirmed = 0;
+    for round in 0..300 {
+        let (name, text) = (format!("{round}"), Bytes::from(format!("text {round}")));
+        let result = flaky.put(&name, text.clone(), Absent).await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let stored = healthy.get(&name).await.unwrap();
+        match result {
+            Ok(version) => {
+                assert_eq!(stored, Some((text, version)));
+                confirmed += 1;
+            }
+            Err(Error::OutcomeUnknown(_)) => {}
+            Err(error) => assert_eq!(stored, None, "{error}"),
+        }
+        assert!(flaky.put(&name, "other".into(), Matches(Version::of(b""))).await.is_err());
+    }
+    // Only a store that is down, as for a twentieth of the requests, fails a request at once.
+    assert!(confirmed > 265, "{confirmed}");
+}
+
 #[test]
 fn locations_are_normalized_and_wrong_ones_are_not_quoted() {
     for (text, normal) in [("s3://b", "s3://b/"), ("s3://b/P/q", "s3://b/P/q/")] {

@@ -92,6 +92,61 @@ async fn broken_reply_leaves_the_outcome_unknown() {
     }
 }
 
+#[tokio::test]
+async fn a_check_finds_the_form_of_conditions_that_a_service_honours() {
+    let numbered = |reply: String| reply.replace("etag", "x-goog-generation: 7\r\netag");
+    let passes = [200, 200, 412, 412, 200, 200].map(|status| reply(status, "2"));
+    let refuses_tag = [200, 412, 204].map(|status| reply(status, ""));
+    for (replies, condition, signature) in [
+        (passes.to_vec(), "if-match: \"1\"\r\n", "X-Amz-Signature"),
+        ([&refuses_tag[..], &passes].concat(), "if-match: 1\r\n", "X-Amz-Signature"),
+        (
+            [&refuses_tag[..], &refuses_tag, &passes.clone().map(numbered)].concat(),
+            "x-goog-if-generation-match: 7\r\n",
+            "X-Goog-Signature",
+        ),
+    ] {
+        let (url, requests) = serve([replies, vec![reply(200, "")]].concat()).await;
+        let bucket = open("b", &url, &KEYS, Clock::system()).unwrap();
+        bucket.check_conditions(1).await.unwrap();
+        bucket.put("a", "x".into(), Matches(Version("1\n7".into()))).await.unwrap();
+        let request = requests.lock().pop().unwrap();
+        assert!(request.contains(condition) && request.contains(signature), "{request}");
+        assert!(request.contains("content-md5: ndTkYSaMgDT1yFZOFVxnpg==\r\n"), "{request}");
+    }
+    let lacks = [reply(501, ""), reply(204, "")];
+    let error = scripted([&lacks[..], &lacks, &lacks].concat()).await.check_conditions(1).await;
+    assert!(matches!(&error, Err(Error::Invalid(why)) if why.contains("if-none-match")));
+}
+
+#[tokio::test]
+async fn a_busy_store_is_asked_again_and_a_wrong_clock_is_named() {
+    let bucket = scripted(vec![reply(429, ""), reply(503, ""), reply(200, "")]).await;
+    bucket.with_retries(0).put("a", "x".into(), Absent).await.unwrap();
+    let body = "<Error><Code>AccessDenied</Code><Message>Request has expired</Message></Error>";
+    all_requests_fail(&scripted(vec![reply(403, body); 4]).await, "clock").await;
+}
+
+#[test]
+fn the_bucket_is_in_the_host_name_where_a_service_needs_that() {
+    for (endpoint, style, expected) in [
+        ("", "", "https://b.s3.aws"),
+        ("https://minio.test/", "", "https://minio.test/b"),
+        ("https://t3.storage.dev", "", "https://b.t3.storage.dev"),
+        ("https://t3.storage.dev", "path", "https://t3.storage.dev/b"),
+        ("https://store.test:9", "virtual", "https://b.store.test:9"),
+        ("http://127.0.0.1", "virtual", "a host name"),
+        ("https://store.test", "other", "path or virtual"),
+    ] {
+        let variables = [("AWS_ENDPOINT_URL", endpoint), ("AWS_S3_URL_STYLE", style)];
+        let lookup = |name: &str| {
+            variables.iter().find(|it| it.0 == name && !it.1.is_empty()).map(|it| it.1.to_owned())
+        };
+        let text = service::bucket_url("b", "aws", &lookup).unwrap_or_else(|it| it.to_string());
+        assert!(text.ends_with(expected), "{text}");
+    }
+}
+
 #[test]
 fn wrong_settings_name_their_variable() {
     let error = |url, keys| open("b", url, keys, Clock::system()).unwrap_err().to_string();
