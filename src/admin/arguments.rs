@@ -1,10 +1,12 @@
 //! Command-line arguments and help texts of the operator commands.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::base::ids::Label;
+use crate::base::time::{Clock, Timestamp, duration_text};
 
 const NODE_SELECTION_HELP: &str = "Without --http, --url or --cluster, this asks the fleet of QUORATE_URL. Without that variable it asks \
     http://127.0.0.1:7380, and if nothing listens there, the one cluster that runs on this machine.";
@@ -36,8 +38,11 @@ pub(super) enum AnyCommand {
 #[derive(Clone, Debug, Args)]
 pub struct Restore {
     /// A file of `quorate backup`, an RDB file, or a store (`s3://...` or `file:///...`)
-    #[arg(value_name = "FILE")]
-    pub(super) file: PathBuf,
+    /// [default with --at: the fleet's own store]
+    #[arg(value_name = "FILE", required_unless_present = "at")]
+    pub(super) file: Option<PathBuf>,
+    #[arg(long, value_name = "TIME", value_parser = parse_time, help = TIME_HELP)]
+    pub(super) at: Option<Timestamp>,
     /// The URL of a fleet. Other users can read a command line, so prefer the environment variable
     /// [default: QUORATE_URL]
     #[arg(long, value_name = "URL")]
@@ -64,7 +69,7 @@ pub enum Command {
     /// Continue the cluster from one node, when the majority of the voters is gone for good
     #[command(after_help = NODE_SELECTION_HELP)]
     Recover(Recover),
-    /// Write the whole state of a running cluster to a file
+    /// Write the whole state to a file: that of the running cluster, or else that in its store
     #[command(after_help = NODE_SELECTION_HELP)]
     Backup(Backup),
 }
@@ -120,6 +125,27 @@ fn http_url(text: &str) -> Result<String, &'static str> {
     }
 }
 
+const TIME_HELP: &str = "Use the state that the store had at this time: 2026-03-01T12:00:07Z, the same with an offset such as +01:00, a Unix time, or a time ago such as 10m";
+
+/// Parses the forms of [`TIME_HELP`]. A time without a zone is refused, since it would be a guess.
+fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
+    let now = Clock::system().now();
+    let millis = match (text.parse::<f64>(), duration_text::parse(text.trim_end_matches(" ago"))) {
+        // Seconds reach this number only after the year 5000.
+        (Ok(number), _) if number >= 1e11 => text.parse().ok(),
+        // That is a date or a duration without its unit, rather than a time before 2001.
+        (Ok(number), _) if number < 1e9 => None,
+        (Ok(seconds), _) => Duration::try_from_secs_f64(seconds).ok().map(|it| it.as_millis()),
+        (_, Ok(ago)) => u128::from(now.as_millis()).checked_sub(ago.as_millis()),
+        _ => Timestamp::from_rfc3339(text).map(|it| it.as_millis().into()),
+    };
+    match millis.and_then(|it| u64::try_from(it).ok()).map(Timestamp::from_millis) {
+        Some(time) if time <= now => Ok(time),
+        Some(_) => Err("that time is in the future"),
+        None => Err("give a time with its zone, such as 2026-03-01T12:00:07Z, or one such as 10m"),
+    }
+}
+
 /// The flags of `keygen`.
 #[derive(Clone, Debug, Args)]
 pub struct Keygen {
@@ -141,6 +167,9 @@ pub struct Doctor {
     /// The name of a cluster on this machine, or that of the fleet if its URL has none
     #[arg(long, value_name = "NAME", alias = "rendezvous")]
     pub(super) cluster: Option<Label>,
+    /// Read the whole copy in the fleet's store, however large it is
+    #[arg(long)]
+    pub(super) verify: bool,
 }
 
 /// The flags of `status`.
@@ -180,6 +209,8 @@ pub struct Backup {
     /// The format of the file
     #[arg(long, value_enum, default_value_t)]
     pub(super) format: Format,
+    #[arg(long, value_name = "TIME", value_parser = parse_time, help = TIME_HELP, conflicts_with_all = ["http", "node"])]
+    pub(super) at: Option<Timestamp>,
 }
 
 /// The format of a backup. `serve --restore` reads all of them.
@@ -192,4 +223,38 @@ pub(super) enum Format {
     Rdb,
     /// An RDB file for Valkey 9, which stores expiring hash fields differently from Redis
     Valkey,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_needs_a_zone_and_lies_in_the_past() {
+        let noon = Timestamp::from_millis(1_709_294_407_000);
+        for text in [
+            "2024-03-01T12:00:07Z",
+            "2024-03-01 13:30:07+01:30",
+            "2024-03-01T07:00:07.000-0500",
+            "2024-03-01T12:00:07+00",
+            "1709294407",
+            "1709294407000",
+        ] {
+            assert_eq!(parse_time(text), Ok(noon), "{text}");
+        }
+        assert_eq!(parse_time("2024-03-01T12:00Z"), parse_time("2024-03-01T12:00:00Z"));
+        assert!(parse_time("10m ago").unwrap() < parse_time("5s").unwrap());
+        for text in [
+            "",
+            "2024-03-01T12:00:07",
+            "2024-03-01",
+            "9999-01-01T00:00:00Z",
+            "-1",
+            "20240301",
+            "NaN",
+            "é",
+        ] {
+            assert!(parse_time(text).is_err(), "{text}");
+        }
+    }
 }

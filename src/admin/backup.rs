@@ -1,36 +1,72 @@
-//! `quorate backup`: writes the whole state of a running cluster to one file.
+//! `quorate backup`: writes the whole state of a running cluster, or that in its store, to one file.
 //!
 //! The backup is written under a temporary name, read back and verified, and only then renamed. The
 //! target file is therefore either a complete backup or unchanged.
 
 use std::fs::File;
-use std::io::{BufReader, BufWriter};
+use std::io::{BufReader, BufWriter, Read};
 use std::path::{Path, PathBuf};
 
 use super::Failure;
 use super::arguments::{Backup, Format};
 use super::connection::Connection;
 use super::fleet::NodePreference;
-use super::target::Environment;
+use super::target::{self, Environment};
+use crate::cluster::Hold;
+use crate::data::keyspace::Limits;
 use crate::data::rdb::{self, FileReader};
 use crate::disk::log::{BackupFile, open_foreign};
 use crate::node::operator::Request;
+use crate::node::store::access_for;
 
 const EXPIRING_FIELDS_NOTE: &str = "It has hash fields that expire, which need Redis 7.4 or later. For Valkey, use --format valkey.\n";
 
 /// Takes a backup and returns a summary of the file's contents.
 pub(super) fn backup(arguments: &Backup) -> Result<String, Failure> {
-    write(
-        &Connection::open(&arguments.choice, NodePreference::Any, &Environment::read())?,
-        arguments,
-    )
+    let Backup { choice, at, .. } = arguments;
+    let environment = Environment::read();
+    let store = target::find_store(choice.url.as_deref(), &environment);
+    if at.is_none() {
+        let names_node = choice.http.is_some() || choice.node.is_some();
+        match Connection::open(choice, NodePreference::Any, &environment) {
+            Ok(connection) => return write(&connection, arguments),
+            Err(Failure::Fatal(_)) if store.is_ok() && !names_node => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+    let (url, address) = store?;
+    let failed = |error| Failure::Fatal(format!("cannot read the store {address}: {error}"));
+    let (runtime, remote) = (super::runtime()?, access_for(&url).open(&address).map_err(failed)?);
+    let hold = runtime.block_on(remote.read_head()).map_err(failed)?.hold;
+    if at.is_none() && hold == Hold::Retired {
+        let why = format!("no node answers, and the fleet has gone on without the store {address}");
+        return Err(Failure::Fatal(why));
+    }
+    let read = remote.read_backup(*at, Limits::default());
+    let (state, complete_at) = runtime.block_on(read).map_err(failed)?;
+    let contents = state.into_file(arguments.format != Format::Quorate);
+    let summary = save(Box::new(contents.as_slice()), arguments)?;
+    let reason = match (at, hold) {
+        (Some(_), _) => "It",
+        (None, Hold::Held) => {
+            "No node answers, and the fleet has not stopped in order. A machine may have later writes than this backup, which"
+        }
+        (None, Hold::Released | Hold::Retired) => "The fleet has stopped, so it",
+    };
+    let time = complete_at.to_utc_text();
+    Ok(format!("{summary}{reason} comes from the store {address}, and is complete up to {time}.\n"))
 }
 
 pub(super) fn write(connection: &Connection, arguments: &Backup) -> Result<String, Failure> {
+    let request = if arguments.format == Format::Quorate { Request::Backup } else { Request::Rdb };
+    save(connection.request(request)?, arguments)
+}
+
+fn save(body: Box<dyn Read + '_>, arguments: &Backup) -> Result<String, Failure> {
     let path = &arguments.file;
     // Not `.part`, which could be a user's unfinished download of that file.
     let temp_path = PathBuf::from(format!("{}.quorate-part", path.display()));
-    let result = download(connection, arguments.format, &temp_path).and_then(|bytes| {
+    let result = download(body, arguments.format, &temp_path).and_then(|bytes| {
         let mut note = "";
         let contents = match arguments.format {
             Format::Quorate => format!("{} chunks", verify(&temp_path)?),
@@ -58,9 +94,11 @@ fn file_error(path: &Path, error: &dyn std::fmt::Display) -> Failure {
 }
 
 /// Downloads the backup to `temp_path` and returns the file size in bytes.
-fn download(connection: &Connection, format: Format, temp_path: &Path) -> Result<u64, Failure> {
-    let request = if format == Format::Quorate { Request::Backup } else { Request::Rdb };
-    let mut body = connection.request(request)?;
+fn download(
+    mut body: Box<dyn Read + '_>,
+    format: Format,
+    temp_path: &Path,
+) -> Result<u64, Failure> {
     let mut options = File::options();
     options.write(true).create(true).truncate(true);
     // A backup has all the data that a password protects.

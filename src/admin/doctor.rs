@@ -5,13 +5,13 @@
 use super::arguments::Doctor;
 use super::target::{self, Environment, Target};
 use super::{Failure, answer, runtime};
-use crate::node::rendezvous::{OWN_ADDRESS, Verdict, examine};
+use crate::node::rendezvous::{OWN_ADDRESS, Verdict, examine_with};
 
 pub(super) fn doctor(arguments: &Doctor) -> Result<(), Failure> {
     let url = arguments.url.as_deref().or(arguments.flag.as_deref());
     let Target { url, is_fleet, .. } =
         target::find(url, arguments.cluster.as_ref(), &Environment::read())?;
-    let findings = runtime()?.block_on(examine(&url));
+    let findings = runtime()?.block_on(examine_with(&url, arguments.verify));
     let mut findings = findings.map_err(|error| Failure::of_meeting(&error))?;
     // Without a URL a process binds any free port, so a passed port check says nothing.
     findings

@@ -1,10 +1,11 @@
-//! `quorate restore`: replaces the stored state of a stopped cluster with a backup.
+//! `quorate restore`: replaces the stored state of a stopped cluster with a backup, or with an
+//! earlier state from a store.
 //!
 //! Starts a node from the file and makes it leave, which stores the state for the next process.
 //! Succeeds only if the state was stored or another node took it over.
 
 use std::fmt::Display;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::arguments::Restore;
 use super::target::{self, Environment};
@@ -12,6 +13,7 @@ use super::{Failure, answer, runtime};
 use crate::data::keyspace::Keyspace;
 use crate::node::Config;
 use crate::node::rendezvous::{Options, lookup};
+use crate::node::store::RESTORE_TIME_MARK;
 use crate::server::Ports;
 
 impl Restore {
@@ -25,7 +27,7 @@ impl Restore {
 
     pub(super) fn restore(&self, environment: &Environment) -> Result<String, Failure> {
         let mut config = self.config.as_deref().map(read_config).transpose()?.unwrap_or_default();
-        config.node.restore = Some(self.file.clone());
+        config.node.restore = Some(self.source(environment)?);
         // `lock_dir` then defaults to the state folder, which is how that folder is found below.
         config.node.lock_dir = None;
         let is_durable = config.node.data_dir.is_some();
@@ -37,8 +39,10 @@ impl Restore {
         let sizes = node.consensus().with_state(Keyspace::sizes);
         let keys: usize = sizes.iter().map(|size| size.keys).sum();
         runtime.block_on(node.leave());
+        let time = node.consensus().restored_up_to().map(|it| it.to_utc_text());
+        let time = time.map(|it| format!(", complete up to {it}")).unwrap_or_default();
         let summary =
-            format!("restored {keys} keys into the cluster '{}'", node.config().cluster.id);
+            format!("restored {keys} keys into the cluster '{}'{time}", node.config().cluster.id);
         if is_durable || node.consensus().is_relieved() || node.consensus().store_status().is_some()
         {
             return Ok(format!("{summary}\n"));
@@ -53,6 +57,21 @@ impl Restore {
         Ok(format!(
             "{summary}, in {folder_path}\nStart a process on this machine first, within keep_state (10 minutes by default).\n"
         ))
+    }
+
+    /// Returns the value of `node.restore`.
+    fn source(&self, environment: &Environment) -> Result<PathBuf, Failure> {
+        let Some(time) = self.at else { return Ok(self.file.clone().unwrap_or_default()) };
+        let address = match &self.file {
+            Some(file) => file.to_string_lossy().into_owned(),
+            None => target::find_store(self.url.as_deref(), environment)?.1,
+        };
+        if !address.contains("://") {
+            return Err(Failure::Usage(
+                "--at needs a store: s3://BUCKET/PREFIX or file:///PATH".to_owned(),
+            ));
+        }
+        Ok(format!("{address}{RESTORE_TIME_MARK}{}", time.as_millis()).into())
     }
 
     fn options(&self, environment: &Environment, is_durable: bool) -> Result<Options, Failure> {

@@ -72,6 +72,18 @@ pub(super) fn find(
     Ok(Target { url: parse(&url)?, local_addresses, is_fleet: false })
 }
 
+/// Returns the fleet's URL and the address of its store.
+pub(super) fn find_store(
+    url: Option<&str>,
+    environment: &Environment,
+) -> Result<(Url, String), Failure> {
+    let missing = || Failure::Usage("this needs a QUORATE_URL with a store".to_owned());
+    let url = url.or(environment.url.as_deref()).ok_or_else(missing)?;
+    let url = find(Some(url), None, environment)?.url;
+    let store = url.store_or_variable().map_err(|error| Failure::Usage(error.to_string()))?;
+    Ok((url, store.ok_or_else(missing)?.to_string()))
+}
+
 /// Resolves a fleet's URL. A game may name its cluster in code rather than in the URL, so the name
 /// is also looked up among local processes that share the secret.
 fn find_fleet(

@@ -157,6 +157,24 @@ impl Backup {
         encode(SnapshotMeta { last_log_id, ..SnapshotMeta::default() }, self.keyspace.snapshot())
     }
 
+    /// Returns the contents of a backup file, or of an RDB file.
+    #[cfg(feature = "admin")]
+    pub(crate) fn into_file(self, is_rdb: bool) -> Vec<u8> {
+        let snapshot = self.keyspace.snapshot().without_bridge();
+        let mut file = Vec::new();
+        if is_rdb {
+            snapshot.redis_file().for_each(|piece| file.extend_from_slice(&piece));
+            return file;
+        }
+        let last_log_id = Some(foreign_id(NodeId::from_random(0), self.index));
+        let meta = SnapshotMeta { last_log_id, ..SnapshotMeta::default() };
+        let (mut encoder, begin) = Encoder::begin(&codec::encode(&meta));
+        file.extend_from_slice(&begin);
+        snapshot.chunks().for_each(|chunk| file.extend_from_slice(&encoder.chunk(&chunk)));
+        file.extend_from_slice(&encoder.end());
+        file
+    }
+
     /// Loads each key of an RDB file as if a command had written it.
     fn read_redis(path: &Path, file: impl Read, limits: Limits) -> Result<Self, BackupError> {
         let place = || path.display().to_string();

@@ -65,6 +65,9 @@ pub(crate) use self::recovery::merges::DivergedState;
 use self::recovery::shared::Recovery;
 use self::recovery::{driver, formation, manual_recovery};
 pub use self::status::{Role, Status};
+#[cfg(feature = "admin")]
+pub(crate) use self::store::head::Hold;
+pub(crate) use self::store::options::StoreOptions;
 pub(crate) use self::store::remote::{Remote, StoreAccess};
 pub(crate) use self::store_status::StoreStatus;
 use self::tasks::Inboxes;
@@ -451,6 +454,9 @@ impl Consensus {
     /// The first part of [`Self::hand_over`]: waits until this node's vote and copy are not needed.
     pub(crate) async fn resign(&self) {
         leave::resign(&self.shared.voters).await;
+        if self.await_take().await {
+            leave::resign(&self.shared.voters).await;
+        }
     }
 
     /// Sets the draining nodes, which are chosen as voters only as a last resort.

@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use serde::Serialize;
+use tokio::time::{sleep, timeout};
 
+use super::store::chain::Extent;
 use super::store::head::Hold;
 use super::store::remote::Found;
 use super::{Backup, Consensus, Remote, StoreAccess};
+use crate::base::time::{Timestamp, timeouts};
 use crate::data::keyspace::Limits;
 use crate::disk::object_store::Error;
 
@@ -28,6 +31,38 @@ impl Consensus {
     /// Passes on the store of this node's setting, and the means to open one that the state names.
     pub(crate) fn set_store(&self, access: StoreAccess, remote: Option<Arc<Remote>>) {
         self.shared.store.configure(access, remote);
+    }
+
+    pub(crate) fn set_restored_up_to(&self, time: Option<Timestamp>) {
+        self.shared.store.notes.lock().restored_up_to = time;
+    }
+
+    /// Returns up to when the state is complete that this node has restored from a store.
+    #[cfg(feature = "admin")]
+    pub(crate) fn restored_up_to(&self) -> Option<Timestamp> {
+        self.shared.store.notes.lock().restored_up_to
+    }
+
+    /// Waits until a take that this leaving node has begun has made it serve. The node can then
+    /// release the head again. Returns `false` if there is no such take.
+    pub(super) async fn await_take(&self) -> bool {
+        let shared = &self.shared;
+        let is_taking = || {
+            let is_alone = shared.replica.voters() == [shared.replica.node].into();
+            let permit = shared.store.permit();
+            let has_begun = shared.machine().is_taking();
+            has_begun
+                || is_alone && permit.is_attached() && !permit.was_granted() && !permit.is_revoked()
+        };
+        if shared.store.address().is_none() || !is_taking() {
+            return false;
+        }
+        let taken = async {
+            while is_taking() && !shared.store.permit().is_shut() {
+                sleep(timeouts::FAST_POLL_INTERVAL).await;
+            }
+        };
+        timeout(timeouts::SILENCE_TIMEOUT, taken).await.is_ok()
     }
 
     pub(crate) fn store_problem(&self) -> Option<String> {
@@ -60,31 +95,38 @@ impl Consensus {
 }
 
 impl Remote {
-    /// Reads the stored copy as a backup. Changes nothing, so its fleet may be running.
-    pub(crate) async fn read_backup(&self, limits: Limits) -> Result<Backup, Error> {
-        let head = match self.read().await? {
-            Found::Head(head, _) => head,
-            Found::Absent => return Err(Error::Invalid("it has no state".to_owned())),
-            Found::Lost => return Err(Error::Invalid(Found::LOST.to_owned())),
-            Found::Unreadable(_) => return Err(Error::Invalid(Found::UNREADABLE.to_owned())),
+    /// Reads the stored copy as a backup, with the writes up to `time` if there is one. Also returns
+    /// up to when that is complete. Changes nothing, so its fleet may be running.
+    pub(crate) async fn read_backup(
+        &self,
+        time: Option<Timestamp>,
+        limits: Limits,
+    ) -> Result<(Backup, Timestamp), Error> {
+        let head = self.read_head().await?;
+        let (chain, mut keyspace) = match time {
+            Some(time) => self.load_at(&head, time, limits).await?,
+            None => self.load(&head.chain, limits, Extent::Whole).await?,
         };
-        let (chain, mut keyspace) = self.load(&head.chain, limits, false).await?;
-        let time = chain.complete_at.to_utc_text();
-        tracing::warn!("the copy in {} is complete up to {time}", self.address);
         keyspace.end_all_sessions();
         keyspace.set_attachment(None);
-        Ok(Backup::new(chain.position.index, keyspace))
+        Ok((Backup::new(chain.position.index, keyspace), chain.complete_at))
     }
 
-    /// Tries each kind of request, and describes what the store has.
-    pub(crate) async fn examine(&self, random: u64) -> Result<String, Error> {
+    /// Tries each kind of request, checks the copy, and describes what the store has. It loads the
+    /// copy as a start would if that is quick, or if `verifies`.
+    pub(crate) async fn examine(&self, random: u64, verifies: bool) -> Result<String, Error> {
         self.check(random).await?;
         self.bucket.list("check/", None).await?;
-        let head = match self.read().await? {
-            Found::Head(head, _) => head,
-            Found::Absent => return Ok("it has no state yet".to_owned()),
-            Found::Lost => return Err(Error::Invalid(Found::LOST.to_owned())),
-            Found::Unreadable(_) => return Err(Error::Invalid(Found::UNREADABLE.to_owned())),
+        if matches!(self.read().await?, Found::Absent) {
+            return Ok("it has no state yet".to_owned());
+        }
+        let head = self.read_head().await?;
+        let checked = if verifies || head.chain.is_small() {
+            self.load(&head.chain, Limits::default(), Extent::Whole).await?;
+            "all objects of the current copy are intact"
+        } else {
+            self.audit(&head.chain, false).await?;
+            "all objects of the current copy are listed (--verify reads them)"
         };
         let hold = match head.hold {
             Hold::Held => "its lease is held",
@@ -92,7 +134,7 @@ impl Remote {
             Hold::Retired => "its fleet has gone on without it",
         };
         Ok(format!(
-            "its copy is complete up to {}, and {hold}",
+            "{checked}; its copy is complete up to {}, and {hold}",
             head.chain.complete_at.to_utc_text()
         ))
     }

@@ -74,7 +74,7 @@ mod script_messages;
 mod script_pubsub;
 mod stall;
 pub mod status;
-mod store;
+pub(crate) mod store;
 mod streams;
 pub(crate) mod system;
 mod tasks;

@@ -2,10 +2,11 @@
 //!
 //! Only a restore sends requests here. A store that is down must not keep a node from joining.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use super::config::Url;
 use super::{Config, Machine, StartError, config};
-use crate::base::time::Clock;
+use crate::base::time::{Clock, Timestamp};
 use crate::base::variables::Variables;
 use crate::cluster::{self, Backup, Consensus, LocalSettings, Remote, StoreAccess};
 use crate::data::command::Level;
@@ -13,13 +14,29 @@ use crate::data::keyspace::Limits;
 use crate::disk::object_store;
 use crate::net::transport::Credentials;
 
+/// Separates a store in `node.restore` from a Unix time in milliseconds. No address contains it.
+pub(crate) const RESTORE_TIME_MARK: &str = "?at=";
+
 pub(super) struct StoreSetup {
     access: StoreAccess,
     remote: Option<Arc<Remote>>,
+    restored_up_to: OnceLock<Timestamp>,
 }
 
 fn unusable(error: &object_store::Error) -> StartError {
     config::Error::Room(format!("store: {error}")).into()
+}
+
+/// Returns the means to open the store of `url`, for a command that starts no node.
+pub(crate) fn access_for(url: &Url) -> StoreAccess {
+    StoreAccess {
+        cluster: url.cluster.as_ref().map(ToString::to_string),
+        secrets: vec![url.secret.clone()],
+        options: *url.store_options,
+        clock: Clock::system(),
+        variables: Variables::current(),
+        simulated: None,
+    }
 }
 
 impl StoreSetup {
@@ -40,9 +57,12 @@ impl StoreSetup {
         let (location, simulated) = machine.map(Machine::store).unwrap_or_default();
         let cluster = Some(config.cluster.id.to_string());
         let variables = Variables::current();
-        let access = StoreAccess { cluster, secrets, clock: clock.clone(), variables, simulated };
+        let options = machine.map(Machine::store_options).unwrap_or_default();
+        let clock = clock.clone();
+        let access = StoreAccess { cluster, secrets, options, clock, variables, simulated };
         let remote = location.map(|it| access.open(&it.to_string())).transpose();
-        Ok(Self { remote: remote.map_err(|it| unusable(&it))?, access })
+        let remote = remote.map_err(|it| unusable(&it))?;
+        Ok(Self { remote, access, restored_up_to: OnceLock::new() })
     }
 
     /// Reads `node.restore` if it names a store instead of a file.
@@ -54,9 +74,17 @@ impl StoreSetup {
         if !source.starts_with("s3://") && !source.starts_with("file://") {
             return Ok(None);
         }
+        let timed = source.split_once(RESTORE_TIME_MARK).and_then(|(address, millis)| {
+            Some((address, Some(Timestamp::from_millis(millis.parse().ok()?))))
+        });
+        let (address, time) = timed.unwrap_or((source, None));
         let access = StoreAccess { cluster: None, ..self.access.clone() };
-        let remote = access.open(source).map_err(|it| unusable(&it))?;
-        Box::pin(remote.read_backup(limits)).await.map(Some).map_err(|it| unusable(&it))
+        let remote = access.open(address).map_err(|it| unusable(&it))?;
+        let read = Box::pin(remote.read_backup(time, limits)).await;
+        let (backup, complete_at) = read.map_err(|it| unusable(&it))?;
+        tracing::warn!("the copy in {address} is complete up to {}", complete_at.to_utc_text());
+        self.restored_up_to.get_or_init(|| complete_at);
+        Ok(Some(backup))
     }
 
     pub(super) async fn start_consensus(
@@ -71,6 +99,7 @@ impl StoreSetup {
         }
         let consensus = Consensus::start_with(parts, offer).await?;
         consensus.set_store(self.access, self.remote);
+        consensus.set_restored_up_to(self.restored_up_to.get().copied());
         Ok(consensus)
     }
 }

@@ -106,6 +106,22 @@ impl Timestamp {
         let since_1970 = Duration::from_millis(self.as_millis().min(253_402_300_799_999));
         humantime::format_rfc3339_millis(UNIX_EPOCH + since_1970).to_string()
     }
+
+    /// Parses a date and a time that end with `Z` or with an offset such as `+01:00`.
+    #[cfg(feature = "admin")]
+    pub(crate) fn from_rfc3339(text: &str) -> Option<Self> {
+        let (local, zone) = text.split_at(text.rfind(['Z', '+', '-']).filter(|at| *at > 10)?);
+        let digits = if zone == "Z" { "0000".to_owned() } else { zone[1..].replace(':', "") };
+        let (hours, minutes) = digits.split_at_checked(2)?;
+        let minutes = if minutes.is_empty() { 0 } else { minutes.parse::<u8>().ok()? };
+        let minutes = u64::from(hours.parse::<u8>().ok()?) * 60 + u64::from(minutes);
+        let offset = Duration::from_secs(minutes * 60);
+        let seconds = if local.matches(':').count() == 1 { ":00" } else { "" };
+        let local = humantime::parse_rfc3339_weak(&format!("{local}{seconds}")).ok()?;
+        let local = local.duration_since(UNIX_EPOCH).ok()?;
+        let utc = if zone.starts_with('-') { local + offset } else { local.checked_sub(offset)? };
+        Some(Self::ZERO.saturating_add(utc))
+    }
 }
 
 #[cfg(test)]

@@ -118,7 +118,7 @@ pub(crate) async fn restore(
             .map_err(failed)?;
     }
     let start = Start { before: replica.links.formation(), next: formation, ..Start::default() };
-    let basis = Basis::Loaded(Box::new((copy, keyspace)));
+    let basis = Basis::detached(copy, keyspace);
     if !shared.driver.change_with(Change::Found(Box::new(start)), basis).await? {
         return Err(Error::Fatal("a cluster began while the backup was restored".to_owned()));
     }
@@ -163,6 +163,10 @@ async fn bootstrap_with_store(
     match shared.driver.found(Founding::new(Asker::Task, grounds, formation, None), None).await {
         Ok(true) => {
             tracing::info!(%formation, store = remote.address, "formed a cluster");
+            tracing::warn!(
+                store = remote.address,
+                "the store has no state, so the fleet begins empty. If it had another store before, stop it and run `quorate restore OLD_STORE`"
+            );
             check_empty_start(shared);
         }
         Ok(false) => {}

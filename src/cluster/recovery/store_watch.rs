@@ -10,7 +10,7 @@ use crate::base::time::{beat, timeouts};
 use crate::cluster::store::head::Head;
 use crate::cluster::store::remote::Found;
 use crate::cluster::store::shared::Sight;
-use crate::cluster::store::{member, term};
+use crate::cluster::store::{audit, member, term};
 
 /// Runs all tasks of the store. Sleeps for ever on a node that never hears of one.
 pub(crate) async fn run(shared: Arc<Recovery>) {
@@ -19,7 +19,31 @@ pub(crate) async fn run(shared: Arc<Recovery>) {
     while !store.is_configured() {
         beat::next(timeouts::POLL_INTERVAL).await;
     }
-    tokio::join!(term::run(store).boxed(), member::run(store).boxed(), watch(&shared).boxed());
+    tokio::join!(
+        term::run(store).boxed(),
+        member::run(store).boxed(),
+        audit::check_access(store).boxed(),
+        watch(&shared).boxed(),
+        announce(&shared).boxed(),
+    );
+}
+
+/// Tells the holder of the lease that this node finds no fleet, and will take the head if it can.
+async fn announce(shared: &Recovery) {
+    let mut last = None;
+    loop {
+        beat::next(timeouts::IDLE_INTERVAL).await;
+        if shared.has_leader() || shared.store.permit().is_attached() {
+            continue;
+        }
+        let do_seeds_answer = shared.machine().discovery.do_seeds_answer;
+        if do_seeds_answer
+            && shared.living().iter().all(|it| it.formation.is_none())
+            && let Err(error) = shared.store.announce(&mut last).await
+        {
+            tracing::debug!(%error, "cannot announce this node in the store");
+        }
+    }
 }
 
 /// Reads the head while this node has no leader, and gives way if it leads a replaced formation.

@@ -1,6 +1,8 @@
 //! The head: the one object that names the stored copy and the cluster that may serve. Pure.
 //!
-//! The order of the fields is the stored format; see `remote.rs` for its number.
+//! The order of the fields is the stored format; see `format.rs`.
+
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +13,10 @@ use crate::raft::replica::history::History;
 use crate::raft::replica::record::{Kind, Position, Record};
 
 pub(super) const DATA_PREFIX: &str = "data/";
+/// A start may spend this long on replaying entries, and as much again for each [`REPLAY_BYTES`]
+/// of its snapshot. Beyond that, a new snapshot is due.
+const REPLAY_TIME: Duration = Duration::from_millis(500);
+const REPLAY_BYTES: u64 = 2 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Hold {
@@ -56,6 +62,30 @@ pub(crate) struct Chain {
     pub(crate) snapshot: Run,
     pub(crate) snapshot_index: u64,
     pub(crate) entries: Vec<Run>,
+    #[serde(skip)]
+    pub(crate) extension: Extension,
+}
+
+/// The part of a chain that release 0.5.0 does not know.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Extension {
+    /// Since when that release has not written the head.
+    pub(crate) since: Option<Timestamp>,
+    /// When the snapshot was taken.
+    pub(crate) began_at: Timestamp,
+    /// How long the leaders took to apply the chain's entries.
+    pub(crate) replay_time: Duration,
+    pub(crate) inline: Option<Inline>,
+}
+
+/// The last entries of a chain, which the head carries itself. That saves a request.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Inline {
+    pub(crate) frames: Vec<u8>,
+    /// Where the chain ends without them.
+    history: History,
+    position: Position,
+    complete_at: Timestamp,
 }
 
 /// Consecutive objects of one writer.
@@ -82,7 +112,7 @@ impl Run {
     }
 
     /// Returns the shortest run that has the object `name`, if [`Self::name`] gives exactly that.
-    fn ending_with(name: &str) -> Option<Self> {
+    pub(super) fn ending_with(name: &str) -> Option<Self> {
         let (sequence, rest) = name.strip_prefix(DATA_PREFIX)?.split_once('-')?;
         let (id, number) = rest.split_once('/')?;
         let number: u64 = number.parse().ok()?;
@@ -103,6 +133,50 @@ impl Chain {
         let leaders = self.position.leader.zip(in_log.and_then(|it| it.leader));
         self.history.formation == formation
             && (self.position.index > committed || leaders.is_some_and(|(one, two)| one != two))
+    }
+
+    /// Returns the runs in the order in which they are loaded.
+    pub(super) fn runs(&self) -> impl Iterator<Item = &Run> {
+        std::iter::once(&self.snapshot).chain(&self.entries)
+    }
+
+    /// Returns `true` if the entries would delay a start too much for a state of this size.
+    pub(super) fn replays_slowly(&self) -> bool {
+        let parts = u32::try_from(self.snapshot.bytes / REPLAY_BYTES + 1).unwrap_or(u32::MAX);
+        self.extension.replay_time > REPLAY_TIME * parts
+    }
+
+    /// Moves the end to `position`. The caller must append the entries up to there to the result.
+    pub(super) fn extend_inline(&mut self, history: History, position: Position) -> &mut Vec<u8> {
+        let history = std::mem::replace(&mut self.history, history);
+        let position = std::mem::replace(&mut self.position, position);
+        let empty = Inline { frames: Vec::new(), history, position, complete_at: self.complete_at };
+        &mut self.extension.inline.get_or_insert(empty).frames
+    }
+
+    pub(super) fn inline_bytes(&self) -> usize {
+        self.extension.inline.as_ref().map_or(0, |it| it.frames.len())
+    }
+
+    /// Returns the span of time that only the inline entries cover.
+    pub(super) fn inline_time(&self) -> Duration {
+        let start = self.extension.inline.as_ref().map_or(self.complete_at, |it| it.complete_at);
+        self.complete_at.since(start)
+    }
+
+    /// Exchanges the chain's end and that of its objects, which is how a chain is stored.
+    pub(super) const fn swap_ends(&mut self) {
+        if let Some(inline) = &mut self.extension.inline {
+            std::mem::swap(&mut self.history, &mut inline.history);
+            std::mem::swap(&mut self.position, &mut inline.position);
+            std::mem::swap(&mut self.complete_at, &mut inline.complete_at);
+        }
+    }
+
+    pub(super) fn without_inline(mut self) -> Self {
+        self.swap_ends();
+        self.extension.inline = None;
+        self
     }
 
     /// Describes the chain as a copy that belongs to no node.
@@ -153,8 +227,7 @@ impl Head {
     /// Returns the run of this head that has the same folder as `other`.
     fn run_like(&self, other: Run) -> Option<&Run> {
         let chains = self.previous.iter().chain([&self.chain]);
-        let mut runs = chains.flat_map(|it| it.entries.iter().chain([&it.snapshot]));
-        runs.find(|it| (it.sequence, it.id) == (other.sequence, other.id))
+        chains.flat_map(Chain::runs).find(|it| (it.sequence, it.id) == (other.sequence, other.id))
     }
 
     /// Returns `true` if this head names the object, which proves that a fleet has written it.
@@ -189,6 +262,7 @@ mod tests {
             snapshot: Run::new(sequence, 1),
             snapshot_index: 0,
             entries: vec![Run::new(sequence + 1, 2)],
+            extension: Extension::default(),
         }
     }
 

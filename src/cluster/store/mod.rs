@@ -4,14 +4,22 @@
 //! rules and terms, and `recovery/machine/take.rs` continues from the copy. Invariant: a node without the
 //! setting, in a cluster without an attachment, runs no timer and sends no message for any of this.
 
+mod archive;
+pub(super) mod audit;
 pub(super) mod chain;
+mod format;
 pub(super) mod head;
 pub(super) mod member;
+pub(super) mod options;
 pub(super) mod remote;
 mod renewal;
 pub(super) mod roll;
+pub(super) mod seam;
 pub(super) mod shared;
+pub(super) mod successor;
 pub(super) mod term;
+#[cfg(test)]
+mod tests;
 mod upload;
 
 use std::time::Duration;
@@ -20,7 +28,7 @@ use crate::base::time::timeouts::RESPONSE_TIMEOUT;
 
 /// How long a permit lasts, from before the request that has earned it.
 const PERMIT_TIME: Duration = RESPONSE_TIMEOUT.saturating_mul(7);
-/// With less than this left of its permit, the leader asks for pledges.
+/// With less than this left of its permit and a late renewal, the leader asks for pledges.
 const PERMIT_LOW: Duration = RESPONSE_TIMEOUT.saturating_mul(4);
 /// How long a head must be unchanged before a take, and how long a pledge holds. It outlasts a
 /// permit even if one clock is a tenth fast and the other a tenth slow.

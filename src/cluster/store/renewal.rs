@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::time::sleep;
 
-use super::head::{Head, Hold};
+use super::head::{Head, Hold, Run};
 use super::remote::{Found, Remote};
 use super::shared::{FleetStore, NEWER_CHAIN};
 use super::term::{Term, no_majority};
@@ -21,15 +21,19 @@ use crate::data::command::Level;
 use crate::disk::object_store::Error;
 use crate::raft::replica::record::Position;
 
-const RENEWAL_INTERVAL: Duration = timeouts::UPKEEP_INTERVAL;
+/// How long a renewal that is due waits for the upload that would start it.
+const UPLOAD_GRACE: Duration = timeouts::RETRY_INTERVAL;
+/// How long the last node waits for a snapshot that only makes the next start quicker.
+const SNAPSHOT_GRACE: Duration = timeouts::SILENCE_TIMEOUT;
+const FOREIGN: &str = "its object `head` was written with another secret. Give each fleet its own prefix; if this one has, delete that object";
 
 struct Renewal<'a> {
     term: &'a Term,
     /// The head as this leader has last written it, unless a request has failed since.
     known: Option<Found>,
     last_start: Duration,
-    /// On the last node, the index after which the log has no write.
-    closed_at: Option<u64>,
+    /// When the last node has logged the end of its service.
+    closed: Option<Duration>,
 }
 
 fn refusal<T>(why: &str) -> Result<T, Error> {
@@ -51,18 +55,21 @@ fn report(store: &FleetStore, error: &Error) {
 /// Returns when the work of `term` must begin again, because its chain is no longer the head's.
 pub(super) async fn run(term: &Term) {
     let store = &term.store;
-    let mut renewal = Renewal { term, known: None, last_start: Duration::ZERO, closed_at: None };
+    let mut renewal = Renewal { term, known: None, last_start: Duration::ZERO, closed: None };
     loop {
         if store.requests.observers.has_live_leader() && renewal.is_due() {
+            term.renewing_since.lock().get_or_insert(store.replica.clock.elapsed());
             match renewal.step().boxed().await {
                 Ok(ControlFlow::Break(())) => return,
                 Ok(ControlFlow::Continue(())) => {
                     store.permit().set_attaching(false);
-                    let failure = term.upload_failure.lock().clone();
-                    store.set_failure(failure.or_else(|| term.prune_failure.lock().clone()));
+                    *term.renewing_since.lock() = None;
+                    store.set_failure(term.failure());
                 }
                 Err(error) => {
                     report(store, &error);
+                    // The store may come back without some objects.
+                    *term.passed.lock() = None;
                     sleep(timeouts::IDLE_INTERVAL).await;
                 }
             }
@@ -83,11 +90,14 @@ impl Renewal<'_> {
         }
         let Some(head) = self.known.as_ref().and_then(Found::head) else { return true };
         let has_upload = self.term.uploaded.lock().as_ref().is_some_and(|it| {
-            it.position != head.chain.position || it.snapshot != head.chain.snapshot
+            (&it.position, it.snapshot, it.complete_at)
+                != (&head.chain.position, head.chain.snapshot, head.chain.complete_at)
         });
+        let interval = self.term.renewal_interval() + UPLOAD_GRACE;
         has_upload
-            || store.replica.clock.elapsed() >= self.last_start + RENEWAL_INTERVAL
-            || store.permit().is_shut() && self.closed_at.is_none()
+            || store.replica.clock.elapsed() >= self.last_start + interval
+            || store.permit().is_shut() && self.closed.is_none()
+            || self.is_flushed(head)
             || store.kept_tickets() != head.roll
             || !store.new_tickets().is_empty()
     }
@@ -100,9 +110,17 @@ impl Renewal<'_> {
             Some(found) => found,
             None => store.look(&term.address).await?.found,
         };
+        if let Found::Head(head, _) = &found {
+            *term.found.lock() = Some(Arc::clone(head));
+        }
         remote.check(store.replica.random_u64()).await?;
         let is_attached = store.permit().is_attached();
         match &found {
+            Found::Head(head, _) if self.has_gone_back(head) => {
+                let why = "it has gone back to an earlier state".to_owned();
+                store.report_damage(why, head.chain.snapshot);
+                return Ok(ControlFlow::Break(()));
+            }
             Found::Head(head, _) if head.hold != Hold::Retired && head.covers(term.formation) => {
                 return self.renew(&remote, head, &found).await.map(ControlFlow::Continue);
             }
@@ -120,20 +138,19 @@ impl Renewal<'_> {
             Found::Head(head, _) if is_attached || head.hold != Hold::Retired => {
                 return refusal("other nodes have taken its lease");
             }
-            Found::Unreadable(_) if store.replica.permit_left().is_zero() => {
+            Found::Unreadable { is_foreign: true, .. } => return refusal(FOREIGN),
+            Found::Unreadable { .. } if store.replica.permit_left().is_zero() => {
                 return refusal(Found::UNREADABLE);
             }
             Found::Lost if store.replica.permit_left().is_zero() => return refusal(Found::LOST),
             Found::Absent if !store.replica.may_serve() => {
                 return refusal("its object `head` is missing");
             }
-            Found::Absent | Found::Lost | Found::Unreadable(_) if is_attached => {
-                tracing::error!(
-                    store = term.address,
-                    "the store's head is missing or damaged; storing the state anew"
-                );
+            Found::Absent | Found::Lost | Found::Unreadable { .. } if is_attached => {
+                let why = "its object `head` is missing or damaged".to_owned();
+                store.report_damage(why, term.stored_snapshot().unwrap_or(Run::new(0, 0)));
             }
-            Found::Absent | Found::Lost | Found::Unreadable(_) | Found::Head(..) => {
+            Found::Absent | Found::Lost | Found::Unreadable { .. } | Found::Head(..) => {
                 self.check_attach()?
             }
         }
@@ -141,9 +158,16 @@ impl Renewal<'_> {
         store.set_failure(Some("its first snapshot is not stored yet".to_owned()));
         if let Err(error) = self.create(&remote, &found).await {
             report(store, &error);
-            sleep(RENEWAL_INTERVAL).await;
+            sleep(timeouts::UPKEEP_INTERVAL).await;
         }
         Ok(ControlFlow::Break(()))
+    }
+
+    /// Returns `true` if `head` is older than one that the store has confirmed to this leader.
+    fn has_gone_back(&self, head: &Head) -> bool {
+        let written = self.term.written.borrow();
+        head.covers(self.term.formation)
+            && written.as_ref().is_some_and(|it| head.sequence < it.sequence)
     }
 
     /// Succeeds if the head of another lineage may be replaced: its cluster has yielded to this one
@@ -208,6 +232,7 @@ impl Renewal<'_> {
             head.tenure = attachment.tenure;
             head.takes = attachment.takes;
         }
+        remote.archive_replaced(found, &head.chain).await?;
         self.term.confirm().await?;
         remote.write(&head, found).await.map(drop)
     }
@@ -217,30 +242,45 @@ impl Renewal<'_> {
         let replica = &self.term.store.replica;
         let id = replica.random_u64();
         self.term.edit(&|it| it.iter_mut().for_each(|it| it.permit_id = id)).await?;
-        self.closed_at = Some(replica.state.applied_index());
+        *self.term.closed_at.lock() = Some(replica.state.applied_index());
+        self.closed = Some(replica.clock.elapsed());
         self.term.wake_upload.notify_one();
         Ok(())
     }
 
+    /// Returns `true` if the last node may stop, because the chain of `head` restores its state.
     fn is_flushed(&self, head: &Head) -> bool {
-        head.chain.history.formation == self.term.formation
-            && self.closed_at.is_some_and(|index| head.chain.position.index >= index)
+        let Self { term, closed, .. } = self;
+        let chain = &head.chain;
+        let is_early = |at: Duration| term.store.replica.clock.elapsed() < at + SNAPSHOT_GRACE;
+        let awaits_snapshot =
+            chain.replays_slowly() && chain.is_small() && closed.is_some_and(is_early);
+        term.has_last_write(chain)
+            && *term.passed.lock() == Some(chain.snapshot)
+            && !awaits_snapshot
     }
 
-    fn next_head(&self, base: &Head) -> Head {
+    /// Returns the head to write, and whether the last node may stop once it is confirmed.
+    fn next_head(&self, base: &Head) -> (Head, bool) {
         let term = self.term;
         let store = &term.store;
+        // A store that has gone back must not take the numbers or the tenure with it.
+        let sequence = store.notes.lock().sequence;
         let mut head = Head {
-            sequence: base.sequence.saturating_add(1),
+            sequence: base.sequence.max(sequence).saturating_add(1),
             history: store.replica.links.history(),
             leader: Some((term.vote.leader_id.term, store.replica.node)),
             hold: Hold::Held,
             roll: store.kept_tickets(),
             ..base.clone()
         };
+        if let Some(ours) = store.permit().attachment().filter(|it| it.tenure.succeeds(base.tenure))
+        {
+            (head.tenure, head.takes) = (ours.tenure, ours.takes);
+        }
         if let Some(chain) = term.uploaded.lock().clone() {
             if chain.snapshot != base.chain.snapshot {
-                head.previous = Some(base.chain.clone());
+                head.previous = Some(base.chain.clone().without_inline());
             }
             head.chain = chain;
         }
@@ -248,28 +288,30 @@ impl Renewal<'_> {
             // The seeds may have confirmed the cluster since the snapshot.
             head.chain.history.origin = head.history.origin;
         }
+        let is_flushed = self.is_flushed(&head);
         if store.permit().attachment().is_none_or(|it| it.tenure != base.tenure) {
             head.roll.clear();
-        } else if self.is_flushed(&head) && store.replica.voters() == [store.replica.node].into() {
+        } else if is_flushed && store.replica.voters() == [store.replica.node].into() {
             // Another voter could lead, and use its permit before it has applied the closing entry.
             head.hold = Hold::Released;
         } else if store.do_all_replicas(&|setting| setting != Some(&term.address)) {
             head.hold = Hold::Retired;
         }
-        head
+        (head, is_flushed)
     }
 
     async fn renew(&mut self, remote: &Remote, base: &Head, found: &Found) -> Result<(), Error> {
         let term = self.term;
         let store = &term.store;
         let replica = &store.replica;
-        if store.permit().is_shut() && self.closed_at.is_none() {
+        if store.permit().is_shut() && self.closed.is_none() {
             self.close().await?;
         }
         self.last_start = replica.clock.elapsed();
         let committed = term.confirm().await?;
         self.check_chain(base, committed)?;
-        let head = Arc::new(self.next_head(base));
+        let (head, is_flushed) = self.next_head(base);
+        let head = Arc::new(head);
         if head.history.formation != term.formation {
             return Err(no_majority());
         }
@@ -280,12 +322,12 @@ impl Renewal<'_> {
         let version = remote.write(&head, found).await?;
         tracing::trace!(index = head.chain.position.index, hold = ?head.hold, "renewed the store's head");
         term.written.send_replace(Some(Arc::clone(&head)));
-        store.notes.lock().complete_at = Some(head.chain.complete_at);
-        store.notes.lock().is_flushed = self.is_flushed(&head);
+        store.record_renewal(&head, is_flushed);
         let id = attachment.as_ref().map_or_else(|| replica.random_u64(), |it| it.permit_id);
         let end = self.last_start + PERMIT_TIME;
         let left = end.saturating_sub(replica.clock.elapsed());
-        if head.hold != Hold::Held || self.closed_at.is_some() {
+        *term.renewed_until.lock() = end;
+        if head.hold != Hold::Held || self.closed.is_some() {
             self.known = (head.hold == Hold::Held).then_some(Found::Head(head, version));
             return Ok(());
         }

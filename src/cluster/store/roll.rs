@@ -148,7 +148,13 @@ pub(super) async fn run(term: &Term) {
         // they need if this leader dies too, so its first renewal gets a chance.
         let awaits_renewal =
             !is_failing && term.written.borrow().is_none() && left > timeouts::CALL_TIMEOUT;
+        // Renewals may be far apart, so a low permit alone is no sign of trouble.
+        let is_on_time = term.written.borrow().is_some()
+            && !term.is_renewal_late()
+            && left > timeouts::RESPONSE_TIMEOUT / 2;
         let needs_round = left < PERMIT_LOW
+            && !is_on_time
+            && !term.has_successor()
             && !awaits_renewal
             && !awaits_store
             && store.permit().was_granted()
@@ -166,6 +172,7 @@ async fn step(term: &Term, needs_round: bool) -> Result<(), Error> {
     if is_forced && let Some(attachment) = store.permit().attachment() {
         term.edit(&|it| it.iter_mut().for_each(|it| it.roll.clear())).await?;
         store.permit().grant(attachment.permit_id, Duration::ZERO);
+        term.dismiss_successor();
     }
     let answers = if needs_round { round(term).await? } else { Vec::new() };
     let mut void = store.roll();
@@ -197,7 +204,10 @@ async fn round(term: &Term) -> Result<Vec<(Ticket, Option<Ticket>)>, Error> {
     }
     let answers = join_all(calls).await;
     let answers: Vec<_> = attachment.roll.iter().copied().zip(answers).collect();
-    if answers.iter().all(|(asked, answer)| answer.is_some_and(|it| it.process == asked.process)) {
+    let is_pledged = |(asked, answer): &(Ticket, Option<Ticket>)| {
+        answer.is_some_and(|it| it.process == asked.process)
+    };
+    if answers.iter().all(is_pledged) && !term.has_successor() {
         store.permit().extend(attachment.permit_id, start + PERMIT_TIME);
     }
     tracing::trace!(?answers, "asked for pledges");

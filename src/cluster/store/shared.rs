@@ -7,9 +7,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::head::Run;
+use super::audit::Damage;
+use super::head::{Head, Run};
+use super::options::StoreOptions;
 use super::remote::{Found, Remote, StoreAccess};
 use super::roll::Pledges;
+use super::seam::Seam;
 use crate::base::ids::{FormationId, NodeId};
 use crate::base::ordered::OrdMap;
 use crate::base::time::{Timestamp, timeouts};
@@ -20,8 +23,10 @@ use crate::raft::replica::shared::Replica;
 use crate::raft::replica::wire::PermitRequest;
 use crate::raft::requests::shared::Requests;
 
-/// From this age on, the stored copy is reported as a problem.
-const AGE_MAX: Duration = timeouts::CATCH_UP_TIMEOUT;
+/// A stored copy that is this much older than the time between renewals is reported as a problem.
+const DELAY_MAX: Duration = timeouts::RESPONSE_TIMEOUT.saturating_mul(3);
+/// How long damage is still reported after it was mended.
+const DAMAGE_RETENTION: Duration = Duration::from_secs(600);
 /// Why a leader whose disk has gone back does not use the store.
 pub(crate) const NEWER_CHAIN: &str = "it has later writes than the data folders; to continue from it, stop all nodes and move their data folders away";
 
@@ -29,22 +34,50 @@ pub(crate) const NEWER_CHAIN: &str = "it has later writes than the data folders;
 #[derive(Clone, Debug)]
 pub(crate) struct Sight {
     pub(crate) found: Found,
-    /// When a reply first showed this version, with no failed read since.
-    since: Instant,
-    /// The time from then to the last reply.
+    read_at: Instant,
+    /// The duration of the quickest read of this version.
+    latency: Duration,
+    /// For how long the store has shown this version while it was answering.
     pub(crate) unchanged_for: Duration,
+}
+
+impl Sight {
+    /// Describes a read that took `latency`, after the read `last`.
+    ///
+    /// The time of failed attempts does not count. The store may have failed for the holder of the
+    /// lease too, which should renew before another node takes over.
+    fn after(last: Option<Self>, found: Found, latency: Duration) -> Self {
+        let read_at = Instant::now();
+        let Some(last) = last.filter(|it| it.found.version() == found.version()) else {
+            return Self { found, read_at, latency, unchanged_for: Duration::ZERO };
+        };
+        let latency = latency.min(last.latency);
+        let passed = (read_at - last.read_at).min(timeouts::RESPONSE_TIMEOUT + latency * 2);
+        Self { found, read_at, latency, unchanged_for: last.unchanged_for + passed }
+    }
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
     /// `None` if the last read failed, or if this node has no reason to read.
     pub(crate) sight: Option<Sight>,
+    /// The read before the present failures.
+    interrupted: Option<Sight>,
     /// Why this node's or its leader's use of the store fails, and since when.
     pub(crate) failure: Option<(String, Instant)>,
     /// Why this node could not create the head.
     pub(crate) bootstrap_failure: Option<String>,
+    /// Why this voter could not take over from its leader.
+    pub(super) access_failure: Option<String>,
+    pub(super) damage: Option<Damage>,
+    /// The formation that this node has begun from a copy, and the entries after that copy.
+    pub(crate) seam: Option<(FormationId, Seam)>,
+    /// Up to when the state is complete that this node has restored from a store.
+    pub(crate) restored_up_to: Option<Timestamp>,
+    /// The sequence number of this node's last renewal.
+    pub(super) sequence: u64,
     pub(super) complete_at: Option<Timestamp>,
-    /// Since when the copy has been older than [`AGE_MAX`].
+    /// Since when the copy has been too old.
     old_since: Option<Instant>,
     /// Since when the leader has had no permit.
     pub(super) halted_since: Option<Instant>,
@@ -109,6 +142,15 @@ impl FleetStore {
         self.access.get().is_some()
     }
 
+    pub(super) fn options(&self) -> StoreOptions {
+        self.access.get().map(|it| it.0.options).unwrap_or_default()
+    }
+
+    /// Returns the usual time between two renewals without new entries.
+    pub(super) fn idle_interval(&self) -> Duration {
+        self.options().renewal_interval(self.replica.state.replicas().borrow().len())
+    }
+
     pub(crate) fn permit(&self) -> &Permit {
         &self.replica.state.permit
     }
@@ -141,11 +183,15 @@ impl FleetStore {
     /// Reads the head and records the result. Revokes the permit if another tenure has begun.
     pub(crate) async fn look(&self, address: &str) -> Result<Sight, Error> {
         let formation = self.replica.links.formation();
+        let started = Instant::now();
         let found = async { self.remote(address)?.read().await }.await;
-        let found = found.inspect_err(|_| self.notes.lock().sight = None)?;
+        let found = found.inspect_err(|_| {
+            let mut notes = self.notes.lock();
+            notes.interrupted = notes.sight.take().or(notes.interrupted.take());
+        })?;
         if self.address().as_deref() != Some(address) {
             // This node has changed its store during the read, so the head says nothing about it.
-            return Ok(Sight { found, since: Instant::now(), unchanged_for: Duration::ZERO });
+            return Ok(Sight::after(None, found, started.elapsed()));
         }
         if found.head().is_some_and(|it| !it.covers(formation))
             && self.replica.links.is_formation(formation)
@@ -153,9 +199,23 @@ impl FleetStore {
             self.permit().revoke();
         }
         let mut notes = self.notes.lock();
-        let same = notes.sight.take().filter(|it| it.found.version() == found.version());
-        let since = same.map_or_else(Instant::now, |it| it.since);
-        Ok(notes.sight.insert(Sight { found, since, unchanged_for: since.elapsed() }).clone())
+        // After an outage the wait begins again, since the holder may need seconds to notice its end.
+        let is_recent = |it: &Sight| it.read_at.elapsed() < timeouts::SILENCE_TIMEOUT;
+        let interrupted = notes.interrupted.take().filter(is_recent);
+        let last = notes.sight.take().or(interrupted);
+        Ok(notes.sight.insert(Sight::after(last, found, started.elapsed())).clone())
+    }
+
+    /// Records a head that the store has confirmed to this leader.
+    pub(super) fn record_renewal(&self, head: &Head, is_flushed: bool) {
+        let mut notes = self.notes.lock();
+        notes.sequence = head.sequence;
+        notes.complete_at = Some(head.chain.complete_at);
+        notes.is_flushed = is_flushed;
+        if let Some(damage) = notes.damage.as_mut().filter(|it| it.snapshot != head.chain.snapshot)
+        {
+            damage.mended_at.get_or_insert_with(Instant::now);
+        }
     }
 
     pub(crate) fn set_failure(&self, failure: Option<String>) {
@@ -187,20 +247,51 @@ impl FleetStore {
         remote.map(|it| it.bucket.counters()).unwrap_or_default()
     }
 
-    /// Describes a lasting failure, an old copy, or a setting that is not in effect.
+    /// Describes the most pressing problem of the store.
     pub(crate) fn problem(&self) -> Option<String> {
         let address = self.address().filter(|_| self.replica.state.is_following())?;
+        self.upload_problem(&address).or_else(|| self.check_problem(&address))
+    }
+
+    /// Describes what the checks of `audit.rs` have found.
+    fn check_problem(&self, address: &str) -> Option<String> {
+        let is_leader = self.replica.is_leader();
+        let notes = self.notes.lock();
+        if let Some(why) = &notes.access_failure {
+            return Some(format!(
+                "this node cannot use the store {address}, so it could not take over after a failure: {why}"
+            ));
+        }
+        let Damage { why, mended_at, .. } = notes.damage.as_ref()?;
+        match mended_at {
+            None => is_leader.then(|| {
+                format!(
+                    "the store {address} cannot be restored until a new snapshot is stored: {why}"
+                )
+            }),
+            Some(at) => (at.elapsed() < DAMAGE_RETENTION).then(|| {
+                format!("the store {address} had lost data, and has the whole state again: {why}")
+            }),
+        }
+    }
+
+    /// Describes a lasting failure, an old copy, or a setting that is not in effect.
+    fn upload_problem(&self, address: &str) -> Option<String> {
         let failure = self.notes.lock().failure.clone();
         let failure = failure.filter(|it| it.1.elapsed() >= timeouts::CALL_TIMEOUT).map(|it| it.0);
         let Some(age) = self.copy_age() else {
             return failure.map(|why| format!("the store {address} is not in use: {why}"));
         };
-        let is_old = age >= AGE_MAX && self.requests.observers.has_live_leader();
+        let is_old =
+            age >= self.idle_interval() + DELAY_MAX && self.requests.observers.has_live_leader();
+        let is_leader = self.replica.is_leader();
         // After a start, the copy is as old as the stop was long, until the first upload.
         let old_since = &mut self.notes.lock().old_since;
         *old_since = is_old.then(|| old_since.unwrap_or_else(Instant::now));
         let has_lasted = old_since.is_some_and(|it| it.elapsed() >= timeouts::CALL_TIMEOUT);
-        let why = failure.or_else(|| has_lasted.then(|| "uploads are slow or fail".to_owned()))?;
+        let doubt = if is_leader { "" } else { ", or this machine's clock is ahead" };
+        let why =
+            failure.or_else(|| has_lasted.then(|| format!("uploads are slow or fail{doubt}")))?;
         Some(format!(
             "the store {address} is behind: {why}. If all machines fail now, the last {} s are lost",
             age.as_secs()

@@ -1,23 +1,28 @@
 //! Runs a leader's work for the store, for as long as it leads.
 //!
-//! Renewals, uploads, pruning and pledges run side by side, so that a slow request of one delays no
-//! other. Invariant: only these tasks change the attachment, one change at a time.
+//! Renewals, uploads, checks, pruning and pledges run side by side, so that a slow request of one
+//! delays no other. Invariant: only these tasks change the attachment, one change at a time.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use super::head::{Chain, Head};
+use super::head::{Chain, Head, Run};
 use super::shared::FleetStore;
-use super::{renewal, roll, upload};
-use crate::base::ids::FormationId;
+use super::successor::Notice;
+use super::{audit, renewal, roll, successor, upload};
+use crate::base::ids::{FormationId, NodeId};
 use crate::base::time::{beat, timeouts};
 use crate::data::command::Action;
 use crate::data::command::entry::Attachment;
 use crate::disk::object_store::Error;
 use crate::raft::replica::raft::Vote;
+
+/// A renewal that takes longer counts as late.
+const RENEWAL_TIME: Duration = Duration::from_millis(750);
 
 /// One leadership of this node.
 pub(super) struct Term {
@@ -27,10 +32,24 @@ pub(super) struct Term {
     pub(super) vote: Vote,
     /// The last head that the store has confirmed to this leader.
     pub(super) written: watch::Sender<Option<Arc<Head>>>,
+    /// The head that its last attempt to renew has started from.
+    pub(super) found: Mutex<Option<Arc<Head>>>,
     /// The newest chain whose objects are stored. The next head names it.
     pub(super) uploaded: Mutex<Option<Chain>>,
-    /// Why the last upload or the last pruning failed.
+    /// When the first attempt since the last confirmed renewal began.
+    pub(super) renewing_since: Mutex<Option<Duration>>,
+    /// The end of the permit that the last renewal has earned.
+    pub(super) renewed_until: Mutex<Duration>,
+    /// On the last node, the index after which the log has no write.
+    pub(super) closed_at: Mutex<Option<u64>>,
+    /// The snapshot of a chain that has passed a check since then.
+    pub(super) passed: Mutex<Option<Run>>,
+    /// The last notice of a node that waits for the lease, and a node whose notices do not count.
+    pub(super) successor: Mutex<Option<Notice>>,
+    pub(super) dismissed: Mutex<Option<NodeId>>,
+    /// Why the last upload, check or pruning failed.
     pub(super) upload_failure: Mutex<Option<String>>,
+    pub(super) audit_failure: Mutex<Option<String>>,
     pub(super) prune_failure: Mutex<Option<String>>,
     pub(super) wake_renewal: Notify,
     pub(super) wake_upload: Notify,
@@ -49,8 +68,16 @@ impl Term {
             formation: store.replica.links.formation(),
             vote: store.replica.log.vote()?,
             written: watch::Sender::default(),
+            found: Mutex::default(),
             uploaded: Mutex::default(),
+            renewing_since: Mutex::default(),
+            renewed_until: Mutex::default(),
+            closed_at: Mutex::default(),
+            passed: Mutex::default(),
+            successor: Mutex::default(),
+            dismissed: Mutex::default(),
             upload_failure: Mutex::default(),
+            audit_failure: Mutex::default(),
             prune_failure: Mutex::default(),
             wake_renewal: Notify::new(),
             wake_upload: Notify::new(),
@@ -65,6 +92,39 @@ impl Term {
             && replica.log.vote() == Some(self.vote)
             && replica.links.is_formation(self.formation)
             && self.store.address().as_ref() == Some(&self.address)
+    }
+
+    /// Returns the time between two renewals without new entries.
+    pub(super) fn renewal_interval(&self) -> Duration {
+        let store = &self.store;
+        if store.permit().is_shut() || self.has_successor() {
+            timeouts::UPKEEP_INTERVAL
+        } else {
+            store.idle_interval()
+        }
+    }
+
+    pub(super) fn is_renewal_late(&self) -> bool {
+        let now = self.store.replica.clock.elapsed();
+        self.renewing_since.lock().is_some_and(|start| now >= start + RENEWAL_TIME)
+    }
+
+    /// Returns the snapshot of the last confirmed head.
+    pub(super) fn stored_snapshot(&self) -> Option<Run> {
+        self.written.borrow().as_ref().map(|it| it.chain.snapshot)
+    }
+
+    /// Returns `true` if the last node has stopped serving, and objects of `chain` have its writes.
+    pub(super) fn has_last_write(&self, chain: &Chain) -> bool {
+        chain.history.formation == self.formation
+            && chain.extension.inline.is_none()
+            && self.closed_at.lock().is_some_and(|index| chain.position.index >= index)
+    }
+
+    /// Returns why an upload, a check or the pruning fails.
+    pub(super) fn failure(&self) -> Option<String> {
+        let failures = [&self.upload_failure, &self.audit_failure, &self.prune_failure];
+        failures.iter().find_map(|it| it.lock().clone())
     }
 
     /// Has a majority confirm this leader, and applies all that was committed. Returns that index.
@@ -113,6 +173,8 @@ pub(crate) async fn run(store: &Arc<FleetStore>) {
             () = renewal::run(&term).boxed() => {}
             () = upload::run(&term).boxed() => {}
             () = upload::prune(&term).boxed() => {}
+            () = audit::run(&term).boxed() => {}
+            () = successor::watch(&term).boxed() => {}
         }
         *store.permit().stored_index.lock() = None;
     }

@@ -5,24 +5,35 @@
 //! leader could still replace the chain and delete its objects.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::time::sleep;
+use openraft::EntryPayload;
+use tokio::time::{Instant, sleep_until, timeout};
 
-use super::chain::OBJECT_BYTES;
+use super::chain::{OBJECT_BYTES, push_entry};
 use super::head::{Chain, Head, Run};
 use super::remote::Remote;
 use super::term::{Term, no_majority};
 use crate::base::time::{beat, timeouts};
+use crate::data::command::Entry;
 use crate::disk::object_store::Error;
 use crate::raft::replica::record::Position;
 
 /// A snapshot is due after this many objects of entries, which bounds the requests of a start.
 const OBJECTS_MAX: u64 = 2_000;
+/// A smaller state has a lower limit: one object for this many bytes, and at least [`OBJECTS_MIN`].
+const SNAPSHOT_BYTES_PER_OBJECT: u64 = 64 << 10;
+const OBJECTS_MIN: u64 = 64;
 /// The same for runs, which bounds the size of the head.
 const RUNS_MAX: usize = 32;
 /// The same if the entries exceed both this and the last snapshot.
 const ENTRY_BYTES_MIN: u64 = 16 << 20;
+/// Inline entries move to an object when the heads have carried this many bytes of them in all.
+/// Further heads would cost more in traffic than that request does.
+const INLINE_BYTES_MAX: usize = 256 << 10;
+/// The same after this time, which bounds what release 0.5.0 cannot read.
+const INLINE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// A chain that this leader extends.
 struct Tail {
@@ -31,59 +42,128 @@ struct Tail {
     run: Option<Run>,
     /// Whether the log does not continue the chain.
     has_gap: bool,
+    /// The entries that go before the first one of this formation's log.
+    seam: Vec<Entry>,
+    /// How many bytes of the present inline entries the heads have carried.
+    carried: usize,
+    /// This node's time for applying entries, as far as the chain accounts for it.
+    applied_for: Duration,
+    extended_at: Instant,
 }
 
 impl Tail {
     fn new(term: &Term, chain: Chain) -> Self {
-        Self { has_gap: chain.history.formation != term.formation, chain, run: None }
+        let is_own = chain.history.formation == term.formation;
+        let seam = term.store.notes.lock().seam.clone();
+        let seam = seam.filter(|(formation, it)| *formation == term.formation && it.fits(&chain));
+        Self {
+            has_gap: !is_own && seam.is_none(),
+            seam: seam.map(|it| it.1.entries).unwrap_or_default(),
+            chain,
+            run: None,
+            carried: 0,
+            applied_for: term.store.permit().apply_time(),
+            extended_at: Instant::now(),
+        }
     }
 
-    fn needs_snapshot(&self) -> bool {
-        let runs = &self.chain.entries;
+    fn needs_snapshot(&self, term: &Term) -> bool {
+        let Chain { snapshot, entries: runs, .. } = &self.chain;
+        let objects_max = snapshot.bytes / SNAPSHOT_BYTES_PER_OBJECT;
+        let objects: u64 = runs.iter().map(|it| it.objects).sum();
         let bytes: u64 = runs.iter().map(|it| it.bytes).sum();
         self.has_gap
             || runs.len() >= RUNS_MAX
-            || runs.iter().map(|it| it.objects).sum::<u64>() >= OBJECTS_MAX
-            || bytes > ENTRY_BYTES_MIN.max(self.chain.snapshot.bytes)
+            || objects >= objects_max.clamp(OBJECTS_MIN, OBJECTS_MAX)
+            || bytes > ENTRY_BYTES_MIN.max(snapshot.bytes)
+            || self.chain.replays_slowly()
+            || term.store.is_damaged(&self.chain)
     }
 
-    /// Uploads all that is committed now, as far as the log has it.
+    /// Adds all that is committed now, as far as the log has it. After an error, the chain may have
+    /// more inline entries than a head should.
     async fn extend(&mut self, term: &Term, remote: &Remote) -> Result<(), Error> {
         let replica = &term.store.replica;
         let now = replica.clock.now();
+        self.extended_at = Instant::now();
         let index = term.confirm().await?;
         while !self.has_gap && self.chain.position.index < index {
-            let slice = replica.log.read(self.chain.position.index + 1, index, OBJECT_BYTES);
+            if self.chain.inline_bytes() > INLINE_BYTES_MAX {
+                self.spill(term, remote).await?;
+            }
+            let end = self.chain.position.index;
+            let slice = replica.log.read(end + 1, index, OBJECT_BYTES);
             let entries = slice.map(|it| it.entries).unwrap_or_default();
             let Some(last) = entries.last() else {
                 self.has_gap = true;
                 break;
             };
-            let run =
-                self.run.take().unwrap_or_else(|| Run::new(sequence(term), replica.random_u64()));
-            let run = remote.write_entries(&self.chain, run, &entries).await?;
-            self.chain.entries.retain(|it| it.id != run.id);
-            self.chain.entries.push(run);
-            self.chain.position = Position::at(last.log_id);
-            self.run = Some(run);
+            let history = Some(replica.links.history()).filter(|it| it.formation == term.formation);
+            let history = history.ok_or_else(no_majority)?;
+            let frames = self.chain.extend_inline(history, Position::at(last.log_id));
+            self.seam.drain(..).for_each(|entry| push_entry(frames, end, &entry));
+            for entry in &entries {
+                if let EntryPayload::Normal(proposal) = &entry.payload {
+                    push_entry(frames, entry.log_id.index, &proposal.0);
+                }
+            }
         }
         if !self.has_gap {
             self.chain.complete_at = now;
         }
+        let before = std::mem::replace(&mut self.applied_for, term.store.permit().apply_time());
+        self.chain.extension.replay_time += self.applied_for.saturating_sub(before);
+        self.carried += self.chain.inline_bytes();
+        let since = *self.chain.extension.since.get_or_insert(now);
+        let stays_inline = now.since(since) >= remote.access.options.rollback_time()
+            && self.carried <= INLINE_BYTES_MAX
+            && self.chain.inline_time() < INLINE_TIME_MAX
+            && !term.store.permit().is_shut();
+        if stays_inline { Ok(()) } else { self.spill(term, remote).await }
+    }
+
+    /// Moves the inline entries to objects.
+    async fn spill(&mut self, term: &Term, remote: &Remote) -> Result<(), Error> {
+        if self.chain.inline_bytes() > 0 {
+            let new = || Run::new(sequence(term), term.store.replica.random_u64());
+            let run = self.run.take().unwrap_or_else(new);
+            let run = remote.write_inline(&self.chain, run).await?;
+            self.chain.entries.retain(|it| it.id != run.id);
+            self.chain.entries.push(run);
+            self.run = Some(run);
+        }
+        self.chain.extension.inline = None;
+        self.carried = 0;
         Ok(())
     }
 
-    /// Extends the chain, hands it to the next renewal, and waits until the next upload is due.
-    async fn step(&mut self, term: &Term, remote: &Remote) {
-        let pause = sleep(timeouts::REVIEW_INTERVAL);
+    /// Extends the chain, and hands it to the next renewal.
+    async fn upload(&mut self, term: &Term, remote: &Remote) {
         let result = self.extend(term, remote).boxed().await;
+        if result.is_ok() {
+            *term.uploaded.lock() = Some(self.chain.clone());
+            term.wake_renewal.notify_one();
+        }
         *term.upload_failure.lock() = result.err().map(|it| it.to_string());
-        *term.uploaded.lock() = Some(self.chain.clone());
-        term.wake_renewal.notify_one();
+    }
+
+    /// Waits until there are new entries and their interval has passed, or until a renewal is due.
+    async fn pause(&self, term: &Term, remote: &Remote) {
+        let is_idle = || {
+            term.store.replica.state.applied_index() <= self.chain.position.index
+                && self.extended_at.elapsed() < term.renewal_interval()
+                && term.upload_failure.lock().is_none()
+        };
+        let due = async {
+            sleep_until(self.extended_at + remote.access.options.upload_interval()).await;
+            while is_idle() {
+                beat::next(timeouts::POLL_INTERVAL).await;
+            }
+        };
         tokio::select! {
             biased;
             () = term.wake_upload.notified() => {}
-            () = pause => {}
+            () = due => {}
         }
     }
 }
@@ -108,27 +188,35 @@ pub(super) async fn snapshot(term: &Term, remote: &Remote, sequence: u64) -> Res
     term.confirm().await?;
     let taken = replica.between_entries(|| replica.state.snapshot());
     let (meta, snapshot) = taken.ok_or_else(no_majority)?;
+    let applied_for = term.store.permit().apply_time();
     let position = Position::at(meta.last_log_id.ok_or_else(no_majority)?);
-    *term.store.permit().stored_index.lock() = Some(position.index);
+    let needed = *term.store.permit().stored_index.lock();
+    *term.store.permit().stored_index.lock() = needed.or(Some(position.index));
     tracing::debug!(index = position.index, "storing a snapshot");
     let run = Run::new(sequence, replica.random_u64());
     let place = (replica.links.history(), position);
     let chain = remote.write_snapshot(run, &snapshot, place, now).boxed().await;
     replica.state.drop_in_background(snapshot);
-    chain
+    let mut chain = chain?;
+    chain.extension.replay_time = term.store.permit().apply_time().saturating_sub(applied_for);
+    Ok(chain)
 }
 
-/// Keeps the stored copy about a second behind the log.
+/// Keeps the stored copy one upload interval behind the log.
 pub(super) async fn run(term: &Term) {
     let Some((head, remote)) = next_head(term, None).await else { return };
     let mut tail = Tail::new(term, head.chain.clone());
     let mut tried_at = None;
     loop {
+        *term.store.permit().stored_index.lock() =
+            (!tail.has_gap).then_some(tail.chain.position.index);
+        tail.upload(term, &remote).await;
         // Only a renewal since the last attempt shows that a snapshot is worth its cost.
-        if tail.needs_snapshot() && tried_at.replace(sequence(term)) != Some(sequence(term)) {
+        if tail.needs_snapshot(term) && tried_at.replace(sequence(term)) != Some(sequence(term)) {
             let meanwhile = async {
                 loop {
-                    tail.step(term, &remote).await;
+                    tail.pause(term, &remote).await;
+                    tail.upload(term, &remote).await;
                 }
             };
             let stored = tokio::select! {
@@ -136,19 +224,23 @@ pub(super) async fn run(term: &Term) {
                 stored = snapshot(term, &remote, sequence(term)) => stored,
                 () = meanwhile => return,
             };
-            if let Err(error) = async { replace(term, &remote, &mut tail, stored?).await }.await {
-                tracing::warn!(%error, store = term.address, "cannot store a snapshot");
+            match async { replace(term, &remote, &mut tail, stored?).await }.await {
+                Ok(()) => continue,
+                Err(error) => {
+                    tracing::warn!(%error, store = term.address, "cannot store a snapshot");
+                }
             }
         }
-        *term.store.permit().stored_index.lock() =
-            (!tail.has_gap).then_some(tail.chain.position.index);
-        tail.step(term, &remote).await;
+        tail.pause(term, &remote).await;
     }
 }
 
 /// Replaces `tail` by `chain` once that has caught up, so that the stored copy never goes back.
 async fn replace(term: &Term, remote: &Remote, tail: &mut Tail, chain: Chain) -> Result<(), Error> {
     let mut new = Tail::new(term, chain);
+    new.chain.extension.since = tail.chain.extension.since;
+    let archived = term.uploaded.lock().clone().unwrap_or_else(|| tail.chain.clone());
+    remote.archive(&archived, archived.complete_at).await?;
     new.extend(term, remote).boxed().await?;
     if tail.chain.history.formation != term.formation
         || new.chain.position.index >= tail.chain.position.index
@@ -158,10 +250,15 @@ async fn replace(term: &Term, remote: &Remote, tail: &mut Tail, chain: Chain) ->
     Ok(())
 }
 
-/// After each new snapshot, writes the spare head and deletes the objects that no head needs.
+/// After each new snapshot, and once an hour, writes the spare head and deletes old objects.
 pub(super) async fn prune(term: &Term) {
     let mut pruned = None;
-    while let Some((head, remote)) = next_head(term, pruned).await {
+    loop {
+        let Ok(next) = timeout(timeouts::TOUCH_INTERVAL, next_head(term, pruned)).await else {
+            pruned = None;
+            continue;
+        };
+        let Some((head, remote)) = next else { return };
         let failure = remote.delete_garbage(&head).await.err();
         *term.prune_failure.lock() =
             failure.as_ref().map(|error| format!("old objects cannot be removed: {error}"));

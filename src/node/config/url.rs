@@ -11,13 +11,13 @@ use super::{Error, File, LostMajority};
 use crate::base::ids::Label;
 use crate::base::time::duration_text;
 use crate::base::variables;
-use crate::cluster::CopyMode;
+use crate::cluster::{CopyMode, StoreOptions};
 use crate::disk::object_store::Location;
 use crate::net::transport::Secret;
 
 const SCHEME: &str = "quorate://";
 const SYNTAX_HINT: &str = "the form is quorate://SECRET@HOST[:7370][,HOST[:PORT]]...[/CLUSTER][?option=value], and `quorate keygen --url HOST` makes one";
-const OPTIONS: &str = "lost_majority, lost_majority_after, join_only, vote, voters, zone, advertise, keep_state, bootstrap_wait, copy, store";
+const OPTIONS: &str = "lost_majority, lost_majority_after, join_only, vote, voters, zone, advertise, keep_state, bootstrap_wait, copy, store, store_loss, store_history";
 const STORE_VARIABLE: &str = "QUORATE_STORE";
 const HOSTS_MAX: usize = 256;
 /// Longer input is not quoted in errors, because it may be a misplaced secret.
@@ -51,6 +51,7 @@ pub struct Url {
     pub(crate) bootstrap_wait: Option<Duration>,
     pub(crate) copy: Option<CopyMode>,
     pub(crate) store: Option<Box<Location>>,
+    pub(crate) store_options: Box<StoreOptions>,
     lost_majority: Option<LostMajority>,
     lost_majority_after: Option<Duration>,
     join_only: Option<bool>,
@@ -193,6 +194,7 @@ impl FromStr for Url {
             bootstrap_wait: None,
             copy: None,
             store: None,
+            store_options: Box::default(),
             lost_majority: None,
             lost_majority_after: None,
             join_only: None,
@@ -334,6 +336,11 @@ impl Url {
                 let store = value.parse::<Location>().map_err(|it| url_error(it.to_string()))?;
                 self.store = Some(Box::new(store));
             }
+            ("store_loss", _) => {
+                let loss = time()?.filter(|it| StoreOptions::LOSS_RANGE.contains(it));
+                self.store_options.loss = Some(loss.ok_or_else(|| expected("from 2s to 5s"))?);
+            }
+            ("store_history", _) => self.store_options.history = time()?,
             ("join_only", _) => self.join_only = boolean()?,
             ("vote", _) => self.vote = boolean()?,
             ("voters", "1" | "3" | "5") => self.voters = value.parse().ok(),
@@ -471,6 +478,7 @@ mod tests {
             (format!("quorate://{secret}@a?keep_state=10"), "a time"),
             (format!("quorate://{secret}@a?bootstrap_wait=soon"), "a time"),
             (format!("quorate://{secret}@a?copy=2"), "from 3 to 100"),
+            (format!("quorate://{secret}@a?store_loss=1m"), "from 2s to 5s"),
         ] {
             let error = text.parse::<Url>().unwrap_err().to_string();
             assert!(error.contains(expected) && !error.contains("c0ffee"), "{error}");

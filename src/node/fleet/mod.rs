@@ -33,7 +33,7 @@ use self::seeds::Contacts;
 use super::{Node, StartError};
 use crate::base::ids::FormationId;
 use crate::base::time::timeouts;
-use crate::cluster::{Backup, Record};
+use crate::cluster::{Backup, Record, StoreOptions};
 use crate::disk::object_store::{Bucket, Location};
 use crate::net::transport::{self, Socket};
 
@@ -61,6 +61,8 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
 
     /// Returns the store of the node's settings, and what stands for it in a simulation.
     fn store(&self) -> (Option<Location>, Option<Bucket>);
+
+    fn store_options(&self) -> StoreOptions;
 
     /// Called once the node is in sync, before it serves.
     fn admit<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, ()>;

@@ -12,15 +12,15 @@ use futures_util::future::join_all;
 use super::{Error, address};
 use crate::base::ids::NodeId;
 use crate::base::ordered::OrdSet;
-use crate::base::time::{Clock, timeouts};
-use crate::base::variables::Variables;
-use crate::cluster::{StoreAccess, probe};
+use crate::base::time::timeouts;
+use crate::cluster::probe;
 use crate::data::command::Level;
 use crate::net::gossip::resolve;
 use crate::net::transport::{
     self, Capabilities, Identity, LinkInfo, Parts, Peer, Socket, Transport,
 };
 use crate::node::config::Url;
+use crate::node::store::access_for;
 use crate::node::{Config, random};
 
 /// How long a seed may take to dial back and answer.
@@ -62,7 +62,12 @@ const fn finding(verdict: Verdict, text: String) -> Finding {
 /// # Errors
 /// Fails if no port can be bound for the check.
 pub async fn examine(url: &Url) -> Result<Vec<Finding>, Error> {
-    let mut findings = Vec::from_iter(Box::pin(check_store(url)).await?);
+    examine_with(url, false).await
+}
+
+/// Like [`examine`]. If `verifies`, it also reads the whole copy in the fleet's store.
+pub(crate) async fn examine_with(url: &Url, verifies: bool) -> Result<Vec<Finding>, Error> {
+    let mut findings = Vec::from_iter(Box::pin(check_store(url, verifies)).await?);
     let mut addresses = Vec::new();
     for (seed, resolved) in
         url.seeds.iter().zip(join_all(url.seeds.iter().map(|it| resolve(it, None))).await)
@@ -109,18 +114,12 @@ pub async fn examine(url: &Url) -> Result<Vec<Finding>, Error> {
 }
 
 /// Checks the access to the fleet's store, if it has one.
-async fn check_store(url: &Url) -> Result<Option<Finding>, Error> {
+async fn check_store(url: &Url, verifies: bool) -> Result<Option<Finding>, Error> {
     let store = url.store_or_variable().map_err(crate::node::StartError::Config)?;
     let Some(address) = store.map(|it| it.to_string()) else { return Ok(None) };
-    let access = StoreAccess {
-        cluster: url.cluster.as_ref().map(ToString::to_string),
-        secrets: vec![url.secret.clone()],
-        clock: Clock::system(),
-        variables: Variables::current(),
-        simulated: None,
-    };
+    let access = access_for(url);
     let id = random()?.first_chunk().copied().map_or(0, u64::from_le_bytes);
-    let result = async { access.open(&address)?.examine(id).await }.await;
+    let result = async { access.open(&address)?.examine(id, verifies).await }.await;
     Ok(Some(match result {
         Ok(text) => finding(
             Verdict::Good,

@@ -21,7 +21,7 @@ use super::registration::Registration;
 use super::secrets::FleetFolder;
 use super::{Error, address};
 use crate::base::time::timeouts;
-use crate::cluster::CopyMode;
+use crate::cluster::{CopyMode, StoreOptions};
 use crate::disk::locks::Place;
 use crate::disk::object_store::{Bucket, Location};
 use crate::net::transport::Socket;
@@ -177,6 +177,7 @@ struct FleetMachine {
     bootstrap_wait: Option<Duration>,
     journal: OnceLock<Arc<Journal>>,
     store: (Option<Location>, Option<Bucket>),
+    store_options: StoreOptions,
 }
 
 impl FleetMachine {
@@ -195,6 +196,7 @@ impl FleetMachine {
             bootstrap_wait: url.bootstrap_wait,
             journal: OnceLock::new(),
             store,
+            store_options: *url.store_options,
         })
     }
 }
@@ -234,6 +236,10 @@ impl Machine for FleetMachine {
 
     fn store(&self) -> (Option<Location>, Option<Bucket>) {
         self.store.clone()
+    }
+
+    fn store_options(&self) -> StoreOptions {
+        self.store_options
     }
 
     fn admit<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, ()> {

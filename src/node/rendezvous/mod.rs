@@ -46,7 +46,7 @@ use futures_util::future::BoxFuture;
 use self::cluster_dir::ClusterDir;
 pub use self::doctor::{Finding, Verdict, examine};
 #[cfg(feature = "admin")]
-pub(crate) use self::doctor::{OWN_ADDRESS, guest_transport};
+pub(crate) use self::doctor::{OWN_ADDRESS, examine_with, guest_transport};
 pub use self::error::Error;
 #[doc(hidden)]
 pub use self::fleet::{assemble_in_fleet, assemble_with_store};

@@ -199,6 +199,7 @@ impl RaftStateMachine<Types> for StateMachine {
     {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
+            let started = self.state.permit.is_attached().then(Instant::now);
             match &entry.payload {
                 EntryPayload::Normal(proposal) if self.state.is_long(&proposal.0) => {
                     self.apply_long(&entry, Arc::clone(&proposal.0)).await?;
@@ -206,6 +207,9 @@ impl RaftStateMachine<Types> for StateMachine {
                 EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => {
                     self.gate.if_open(|| apply_one(&self.state, &entry))?;
                 }
+            }
+            if let Some(started) = started {
+                self.state.permit.add_apply_time(started.elapsed());
             }
             if let Some(responder) = responder {
                 responder.send(());

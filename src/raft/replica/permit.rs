@@ -4,7 +4,7 @@
 //! `Clock::elapsed`, which counts a suspend. Without a store, the check is one atomic load.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -44,6 +44,8 @@ pub(crate) struct Permit {
     pub(crate) is_store_known: watch::Sender<bool>,
     /// On the leader, the index after which the store still needs the log.
     pub(crate) stored_index: Mutex<Option<u64>>,
+    /// The nanoseconds that this node has spent on applying entries while it was attached.
+    apply_nanos: AtomicU64,
 }
 
 impl Permit {
@@ -90,6 +92,23 @@ impl Permit {
         if inner.id() == Some(id) {
             inner.granted = inner.granted.filter(|it| it.0 == id).max(Some((id, end)));
         }
+    }
+
+    /// Lets the permit end no later than `end`.
+    pub(crate) fn shorten(&self, end: Duration) {
+        if let Some((_, granted)) = &mut self.inner.lock().granted {
+            *granted = end.min(*granted);
+        }
+    }
+
+    /// Counts the time for applying an entry, which a start from the store would spend again.
+    pub(super) fn add_apply_time(&self, time: Duration) {
+        let nanos = u64::try_from(time.as_nanos()).unwrap_or_default();
+        self.apply_nanos.fetch_add(nanos, Ordering::Relaxed);
+    }
+
+    pub(crate) fn apply_time(&self) -> Duration {
+        Duration::from_nanos(self.apply_nanos.load(Ordering::Relaxed))
     }
 
     /// Returns `true` if this node has had a permit for its state, even one that has run out.

@@ -10,7 +10,12 @@ use crate::base::ids::NodeId;
 use crate::cluster::recovery::machine::Event;
 use crate::cluster::recovery::machine::founding::{Failure, Scan, Source};
 use crate::cluster::recovery::shared::Recovery;
+use crate::cluster::store::chain::Extent;
+use crate::cluster::store::head::Chain;
 use crate::cluster::store::remote::Found;
+use crate::cluster::store::seam::Seam;
+use crate::data::command::entry::Attachment;
+use crate::data::command::{Action, Level};
 use crate::data::keyspace::Keyspace;
 use crate::raft::error::Error;
 use crate::raft::replica::history::History;
@@ -20,19 +25,56 @@ use crate::raft::replica::record::{Kind, Position, Record};
 pub(crate) enum Basis {
     /// This node's state and log.
     Local,
-    /// Another copy, such as a journal or a backup.
-    Loaded(Box<(Record, Keyspace)>),
+    /// Another copy, such as a journal or a backup, and how its state has been changed since.
+    Loaded(Box<(Record, Keyspace, Option<Seam>)>),
 }
 
 impl Basis {
     /// Returns `keyspace` as the state of `copy`. If none of its sessions is of a node that is
     /// `present`, they all end without a timeout.
     pub(crate) fn of(copy: Record, mut keyspace: Keyspace, present: &BTreeSet<NodeId>) -> Self {
-        if !keyspace.sessions().values().any(|it| present.contains(&it.node)) {
+        if !has_session(&keyspace, present) {
             keyspace.end_all_sessions();
         }
-        Self::Loaded(Box::new((copy, keyspace)))
+        Self::detached(copy, keyspace)
     }
+
+    /// Like [`Self::of`], for a state that was loaded from the stored chain, and may continue it.
+    fn of_chain(copy: Record, keyspace: Keyspace, present: &BTreeSet<NodeId>) -> Self {
+        let mut seam = Seam::after(&copy);
+        if has_session(&keyspace, present) {
+            return Self::Loaded(Box::new((copy, keyspace, Some(seam))));
+        }
+        match seam.end_sessions(&keyspace) {
+            Some(ended) => Self::Loaded(Box::new((copy, ended, Some(seam)))),
+            None => Self::of(copy, keyspace, present),
+        }
+    }
+
+    /// Returns `keyspace` as the state of `copy`, which continues no stored chain.
+    pub(crate) fn detached(copy: Record, keyspace: Keyspace) -> Self {
+        Self::Loaded(Box::new((copy, keyspace, None)))
+    }
+
+    /// Changes the attachment of a loaded state.
+    pub(super) fn attach(&mut self, attachment: &Attachment) {
+        let Self::Loaded(loaded) = self else { return };
+        let attachment = Some(attachment.clone());
+        match &mut **loaded {
+            // Below that level, the entry would have no effect.
+            (_, keyspace, Some(seam)) if keyspace.level() >= Level::V0_5 => {
+                seam.apply(keyspace, Action::set_store(attachment));
+            }
+            (_, keyspace, seam) => {
+                *seam = None;
+                keyspace.set_attachment(attachment);
+            }
+        }
+    }
+}
+
+fn has_session(keyspace: &Keyspace, present: &BTreeSet<NodeId>) -> bool {
+    keyspace.sessions().values().any(|it| present.contains(&it.node))
 }
 
 pub(super) async fn scan(shared: Arc<Recovery>) -> Event {
@@ -71,15 +113,20 @@ impl Recovery {
         match source {
             Source::Copy { copy, present, lease } => {
                 let stored = lease.and_then(|it| Some((it.address, it.chain?)));
-                let keyspace = match stored.filter(|(_, chain)| chain.record() == copy) {
-                    Some((address, chain)) => {
-                        let limits = self.replica.state.limits();
-                        self.store.remote(&address)?.load(&chain, limits, false).boxed().await?.1
+                if let Some((address, chain)) = stored.filter(|(_, chain)| chain.record() == copy) {
+                    let keyspace = self.load_chain(&address, &chain).await?;
+                    return Ok(Basis::of_chain(copy, keyspace, &present));
+                }
+                if copy.kind == Kind::Log {
+                    return Ok(Basis::Local);
+                }
+                Ok(match self.load_equal_chain(&copy).await {
+                    Some(keyspace) => Basis::of_chain(copy, keyspace, &present),
+                    None => {
+                        let keyspace = self.load_copy(&copy).await?;
+                        Basis::of(copy, keyspace, &present)
                     }
-                    None if copy.kind == Kind::Log => return Ok(Basis::Local),
-                    None => self.load_copy(&copy).await?,
-                };
-                Ok(Basis::of(copy, keyspace, &present))
+                })
             }
             Source::Journal(copy) => {
                 let history = self.replica.links.history();
@@ -90,10 +137,29 @@ impl Recovery {
                     index = copy.position.index,
                     "continuing with the journal of a dead process, which is ahead of this node"
                 );
-                Ok(Basis::Loaded(Box::new((copy, keyspace))))
+                Ok(Basis::detached(copy, keyspace))
             }
             Source::Empty(history) => self.store_empty_state(history).boxed().await,
         }
+    }
+
+    async fn load_chain(&self, address: &str, chain: &Chain) -> Result<Keyspace, Failure> {
+        let remote = self.store.remote(address)?;
+        Ok(remote.load(chain, self.replica.state.limits(), Extent::Whole).boxed().await?.1)
+    }
+
+    /// Loads the stored chain in place of a journal that ends with the same entry.
+    ///
+    /// Only that shows that the chain is intact, and has exactly the state that the new log builds
+    /// on. Otherwise no write would be safe until the whole state was uploaded again.
+    async fn load_equal_chain(&self, copy: &Record) -> Option<Keyspace> {
+        let sighting = self.sighting()?;
+        let chain = &sighting.head()?.chain;
+        if !copy.is_stored() || !Seam::after(copy).fits(chain) {
+            return None;
+        }
+        let loaded = self.load_chain(&sighting.address, chain).await;
+        loaded.inspect_err(|error| tracing::warn!(%error, "cannot load the stored copy")).ok()
     }
 
     /// Returns the state of a copy that is on this node or on its machine.
@@ -113,6 +179,6 @@ impl Recovery {
         let mut keyspace = Keyspace::at_start_of_log(replica.state.limits());
         lease::store_first_state(self, remote, &Found::Absent, &copy, &mut keyspace).await?;
         self.requests.features.skip_wait(replica);
-        Ok(Basis::Loaded(Box::new((copy, keyspace))))
+        Ok(Basis::detached(copy, keyspace))
     }
 }

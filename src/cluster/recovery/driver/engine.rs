@@ -96,8 +96,8 @@ impl Recovery {
                 return Ok(false);
             }
         }
-        if let (Basis::Loaded(loaded), Some(attachment)) = (&mut basis, &start.attachment) {
-            loaded.1.set_attachment(Some(attachment.clone()));
+        if let Some(attachment) = &start.attachment {
+            basis.attach(attachment);
         }
         self.machine().mark_left(start.before);
         self.start_formation(term, basis, start.next).await?;
@@ -245,7 +245,8 @@ impl Recovery {
             }
             // The rest of the log is dropped. Applying it would acknowledge writes that are lost.
             Basis::Loaded(loaded) => {
-                let (copy, keyspace) = *loaded;
+                let (copy, keyspace, seam) = *loaded;
+                self.store.notes.lock().seam = seam.map(|it| (formation, it));
                 let history = copy.history.continued_as(formation, keyspace.revision());
                 if replica.links.formation().branch() != copy.formation().branch() {
                     self.keep_for_merge(&history, false);

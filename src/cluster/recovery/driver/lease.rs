@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::sleep;
 
-use crate::base::time::timeouts;
+use crate::base::time::{Timestamp, timeouts};
 use crate::cluster::recovery::machine::founding::Failure;
 use crate::cluster::recovery::machine::take::Take;
 use crate::cluster::recovery::shared::Recovery;
@@ -86,8 +86,12 @@ pub(crate) async fn store_first_state(
     }));
     let place = (copy.history.clone(), copy.position.clone());
     let run = Run::new(remote.next_sequence(found), replica.random_u64());
-    let chain =
+    let mut chain =
         remote.write_snapshot(run, &keyspace.snapshot(), place, replica.clock.now()).await?;
+    // A new store has no earlier release to roll back to.
+    chain.extension.since =
+        found.head().map_or(Some(Timestamp::ZERO), |it| it.chain.extension.since);
+    remote.archive_replaced(found, &chain).await?;
     let ticket = shared.store.ticket();
     let head = Head { takes, roll: vec![ticket], ..Head::first(chain) };
     let has_won = write_take(shared, remote, ticket, &head, found).await?;
@@ -97,7 +101,7 @@ pub(crate) async fn store_first_state(
 /// Returns the head that a restore replaces, once its lease has lapsed.
 pub(crate) async fn await_lapse(remote: &Remote) -> Result<Found, Error> {
     let found = remote.read().await?;
-    if matches!(found, Found::Unreadable(_)) {
+    if matches!(found, Found::Unreadable { .. }) {
         return Err(failed(Found::UNREADABLE));
     }
     if found.head().is_some_and(|it| it.hold == Hold::Held) {

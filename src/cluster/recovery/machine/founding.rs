@@ -132,6 +132,11 @@ impl Machine {
         self.founding.is_some()
     }
 
+    /// Returns `true` if a founding has begun to write the store's head.
+    pub(crate) fn is_taking(&self) -> bool {
+        self.founding.as_ref().is_some_and(|it| it.start.attachment.is_some())
+    }
+
     pub(super) fn is_founding_for(&self, asker: Asker) -> bool {
         self.founding.as_ref().is_some_and(|it| it.asker == asker)
     }
@@ -251,7 +256,7 @@ impl Machine {
         founding: &mut Founding,
         reports: Option<Box<(Vec<Peer>, Peer)>>,
     ) -> Result<Step, Failure> {
-        let Founding { grounds, start, .. } = founding;
+        let Founding { asker, grounds, start, .. } = founding;
         let (Grounds::Copies { view, plan, lease }, Some(reports)) = (grounds, reports) else {
             return Ok(Step::End(false));
         };
@@ -266,8 +271,9 @@ impl Machine {
             start.warnings.splice(..0, loss);
             return Ok(Step::Install);
         };
-        let is_due =
-            matches!(self.rule(facts, sighting, view), Ruling::Take(again) if again == *plan);
+        // A node that is leaving would only turn a released head into a held one.
+        let is_due = !(*asker == Asker::Census && facts.is_departing)
+            && matches!(self.rule(facts, sighting, view), Ruling::Take(again) if again == *plan);
         let take = sighting.take(view, start.next, self.rng.next_u64()).filter(|_| is_due);
         let Some(take) = take else { return Ok(Step::End(false)) };
         start.attachment = Some(take.head.attachment(&take.address, self.rng.next_u64()));

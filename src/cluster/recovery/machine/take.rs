@@ -91,7 +91,7 @@ impl Machine {
             address: &sighting.address,
             head: match &sighting.found {
                 None => Err(facts.store.failure.clone().unwrap_or_else(silence)),
-                Some(Found::Unreadable(_)) => Err(Found::UNREADABLE.to_owned()),
+                Some(Found::Unreadable { .. }) => Err(Found::UNREADABLE.to_owned()),
                 Some(Found::Lost) => Err(Found::LOST.to_owned()),
                 Some(found) => Ok(found.head()),
             },

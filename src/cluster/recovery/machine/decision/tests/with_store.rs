@@ -9,7 +9,7 @@ use crate::cluster::recovery::machine::decision::View;
 use crate::cluster::recovery::machine::decision::store::{
     Ruling, StoreView, decide_with_store, last_epoch_in_tenure,
 };
-use crate::cluster::store::head::{Chain, Head, Run};
+use crate::cluster::store::head::{Chain, Extension, Head, Run};
 use crate::raft::replica::record::{Kind, Position, Record};
 
 /// Returns `true` if the node takes a lapsed head without a ticket, when all its seeds answer.
@@ -22,6 +22,7 @@ fn takes(view: &View) -> bool {
         snapshot: Run::new(1, 1),
         snapshot_index: 0,
         entries: Vec::new(),
+        extension: Extension::default(),
     });
     let store = StoreView {
         address: "s3://bucket",

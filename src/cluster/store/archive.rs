@@ -1,0 +1,165 @@
+//! Keeps replaced chains for a while, restores earlier states from them, and removes old objects.
+//!
+//! A *record* is an object `history/END-SEQUENCE-SECONDS` in the format of a head. It has the chain
+//! whose snapshot has that sequence number, and which was the fleet's state up to that Unix time in
+//! milliseconds. It expires that many seconds later, whatever a later leader's settings say.
+//! Invariant: a chain's record is written before any head replaces the chain.
+
+use tokio::time::sleep;
+
+use super::chain::Extent;
+use super::format::{decode_head, has_layout};
+use super::head::{Chain, DATA_PREFIX, Head, Run};
+use super::remote::{Found, HEAD, Remote};
+use crate::base::time::{Timestamp, timeouts};
+use crate::data::keyspace::{Keyspace, Limits};
+use crate::disk::object_store::{Condition, DataKey, Error};
+
+const PREFIX: &str = "history/";
+
+/// What the name of a record says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct RecordName {
+    end: Timestamp,
+    sequence: u64,
+    kept_seconds: u64,
+}
+
+impl RecordName {
+    fn text(self) -> String {
+        format!("{PREFIX}{:015}-{}-{}", self.end.as_millis(), self.sequence, self.kept_seconds)
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let mut numbers = name.strip_prefix(PREFIX)?.split('-').map(|it| it.parse().ok());
+        let end = Timestamp::from_millis(numbers.next()??);
+        let record = Self { end, sequence: numbers.next()??, kept_seconds: numbers.next()?? };
+        (record.text() == name).then_some(record)
+    }
+}
+
+impl Remote {
+    /// Writes the record of `chain`, which the next chain follows at `end`, unless no history is kept.
+    pub(super) async fn archive(&self, chain: &Chain, end: Timestamp) -> Result<(), Error> {
+        let kept_seconds = self.access.options.history().as_secs();
+        if kept_seconds == 0 {
+            return Ok(());
+        }
+        let name = RecordName { end, sequence: chain.snapshot.sequence, kept_seconds }.text();
+        // As the spare head does, a record has the seal of the head.
+        let sealed = self.seal(HEAD, &self.encode_head(Head::first(chain.clone()))?)?;
+        // A failure would waste the upload of the next snapshot.
+        for _ in 0..4 {
+            if self.bucket.put(&name, sealed.clone(), Condition::Always).await.is_ok() {
+                return Ok(());
+            }
+            sleep(timeouts::IDLE_INTERVAL).await;
+        }
+        self.bucket.put(&name, sealed, Condition::Always).await.map(drop)
+    }
+
+    /// Writes the record of the chain in `found`, which `next` replaces with an unrelated state.
+    pub(crate) async fn archive_replaced(&self, found: &Found, next: &Chain) -> Result<(), Error> {
+        let Some(Head { chain, .. }) = found.head() else { return Ok(()) };
+        self.archive(chain, chain.complete_at.max(next.complete_at)).await
+    }
+
+    /// Returns the names of all records, the oldest first.
+    async fn records(&self) -> Result<Vec<RecordName>, Error> {
+        let mut records = Vec::new();
+        let mut add = |name: &str| {
+            records.extend(RecordName::parse(name));
+            true
+        };
+        self.list(PREFIX, &mut add).await?;
+        records.sort_unstable();
+        Ok(records)
+    }
+
+    async fn read_record(&self, record: RecordName) -> Result<Chain, Error> {
+        let name = record.text();
+        let plain = self.bucket.get(&name).await?.and_then(|it| self.unseal(HEAD, &it.0));
+        let unreadable = format!("{name} is missing or damaged, or has an earlier secret");
+        Ok(decode_head(&plain.ok_or(Error::Invalid(unreadable))?)?.1.chain)
+    }
+
+    /// Loads the state with the writes up to `time`. The returned chain says up to when it is
+    /// complete, which is earlier if the store has nothing of that time.
+    pub(crate) async fn load_at(
+        &self,
+        head: &Head,
+        time: Timestamp,
+        limits: Limits,
+    ) -> Result<(Chain, Keyspace), Error> {
+        let records = self.records().await?;
+        let (earlier, later) = records.split_at(records.partition_point(|it| it.end < time));
+        let chain = match later.first() {
+            Some(record) => self.read_record(*record).await?,
+            None => head.chain.clone(),
+        };
+        let (reached, keyspace) = self.load(&chain, limits, Extent::UpTo(time)).await?;
+        if reached.complete_at <= time {
+            return Ok((reached, keyspace));
+        }
+        drop(keyspace);
+        // The chain's snapshot is already later, so the chain before it comes closest.
+        let Some(record) = earlier.last() else {
+            let start = reached.complete_at.to_utc_text();
+            return Err(Error::Invalid(format!("its history begins at {start}")));
+        };
+        self.load(&self.read_record(*record).await?, limits, Extent::Whole).await
+    }
+
+    /// Makes the confirmed `head` the spare one, and deletes the objects that neither a head nor the
+    /// history needs.
+    ///
+    /// The bucket may have other files, with any name. So an object is deleted only if the last
+    /// spare head or an expired record names it, or if it is sealed, as those of a failed upload are.
+    pub(super) async fn delete_garbage(&self, head: &Head) -> Result<(), Error> {
+        let mut owners = Vec::from_iter(self.write_spare(head).await?);
+        let now = self.access.clock.now();
+        let is_expired = |it: &RecordName| now.since(it.end).as_secs() >= it.kept_seconds;
+        let (expired, kept): (Vec<_>, Vec<_>) =
+            self.records().await?.into_iter().partition(is_expired);
+        for record in expired {
+            let Some((bytes, _)) = self.bucket.get(&record.text()).await? else { continue };
+            if has_layout(&bytes) {
+                self.bucket.delete(&record.text()).await?;
+            }
+            let plain = self.unseal(HEAD, &bytes);
+            owners.extend(plain.and_then(|it| Some(decode_head(&it).ok()?.1)));
+        }
+        let floor = kept.iter().map(|it| it.sequence).fold(head.chain.snapshot.sequence, u64::min);
+        let mut garbage = Vec::new();
+        let mut visit = |name: &str| {
+            let Some(run) = Run::ending_with(name) else { return true };
+            if run.sequence < floor && head.is_garbage(name) {
+                garbage.push(name.to_owned());
+            }
+            // Names are sorted, so the rest belongs to later runs.
+            run.sequence < floor || run.sequence.checked_ilog10() != floor.checked_ilog10()
+        };
+        self.list(DATA_PREFIX, &mut visit).await?;
+        for name in garbage {
+            if owners.iter().any(|it| it.names(&name)) || self.is_sealed(&name).await? {
+                self.bucket.delete(&name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Judges by the object's layout, because its key has gone with its head.
+    async fn is_sealed(&self, name: &str) -> Result<bool, Error> {
+        let bucket = self.bucket.with_retries(super::chain::OBJECT_BYTES);
+        let is_sealed = match bucket.with_timeout(timeouts::TRANSFER_TIMEOUT).get(name).await {
+            Ok(None) => return Ok(false),
+            Ok(Some((bytes, _))) => DataKey::has_seal(&bytes),
+            Err(error) if error.is_too_large() => false,
+            Err(error) => return Err(error),
+        };
+        if !is_sealed {
+            tracing::info!(name, store = self.address, "keeping an object of another program");
+        }
+        Ok(is_sealed)
+    }
+}

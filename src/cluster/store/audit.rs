@@ -1,0 +1,184 @@
+//! Checks that the stored copy can be restored, and that each voter could use it.
+//!
+//! The leader compares the listing with its head, and reads the objects back now and then. Damage
+//! makes a new snapshot due. Invariant: the head is released only with a chain that has passed a
+//! check since the last write.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::head::{Chain, Run};
+use super::remote::Remote;
+use super::shared::FleetStore;
+use super::term::Term;
+use crate::base::time::{beat, timeouts};
+use crate::disk::object_store::Error;
+
+/// The average traffic for reading the copy back.
+const READ_BYTES_PER_SECOND: u64 = 1_000;
+/// The traffic that costs about as much as a read request.
+const REQUEST_BYTES: u64 = 8_000;
+/// Up to this cost, a chain is read back whenever a check must be sure and quick.
+const SMALL_CHAIN_BYTES: u64 = 4 << 20;
+/// How often a voter checks that it may still write.
+const WRITE_CHECK_INTERVAL: Duration = timeouts::TOUCH_INTERVAL;
+
+/// A finding about the stored copy.
+#[derive(Clone, Debug)]
+pub(super) struct Damage {
+    pub(super) why: String,
+    /// The snapshot of the chain that cannot be trusted.
+    pub(super) snapshot: Run,
+    /// When a head with another chain was confirmed.
+    pub(super) mended_at: Option<Instant>,
+}
+
+impl Chain {
+    fn read_cost(&self) -> u64 {
+        self.runs().map(|it| it.bytes + it.objects * REQUEST_BYTES).sum()
+    }
+
+    pub(crate) fn is_small(&self) -> bool {
+        self.read_cost() <= SMALL_CHAIN_BYTES
+    }
+}
+
+impl Remote {
+    /// Checks that all objects of `chain` are listed, or reads them all if `is_thorough`. Only a
+    /// damaged or missing object gives [`Error::Invalid`].
+    pub(crate) async fn audit(&self, chain: &Chain, is_thorough: bool) -> Result<(), Error> {
+        let key = self.key(&chain.key)?;
+        if is_thorough {
+            for run in chain.runs() {
+                self.read_run(&key, *run, &mut |_| Ok(())).await?;
+            }
+            return Ok(());
+        }
+        let names = chain.runs().flat_map(|run| (0..run.objects).map(|number| run.name(number)));
+        let mut missing: BTreeSet<_> = names.collect();
+        let (Some(first), Some(last)) = (missing.first(), missing.last()) else { return Ok(()) };
+        let common = first.chars().zip(last.chars()).take_while(|(one, two)| one == two);
+        let prefix: String = common.map(|it| it.0).collect();
+        let mut visit = |name: &str| {
+            missing.remove(name);
+            !missing.is_empty()
+        };
+        self.list(&prefix, &mut visit).await.map_err(|it| Error::Failed(it.to_string()))?;
+        // A listing may lag behind the writes.
+        for name in missing {
+            self.fetch(&key, name, super::chain::OBJECT_BYTES).await?;
+        }
+        Ok(())
+    }
+}
+
+impl FleetStore {
+    pub(super) fn report_damage(&self, why: String, snapshot: Run) {
+        let store = self.address();
+        tracing::error!(store, why, "the stored copy is damaged; storing the state anew");
+        self.notes.lock().damage = Some(Damage { why, snapshot, mended_at: None });
+    }
+
+    pub(super) fn is_damaged(&self, chain: &Chain) -> bool {
+        self.notes.lock().damage.as_ref().is_some_and(|it| it.snapshot == chain.snapshot)
+    }
+}
+
+/// Checks the leader's chain: at first, at intervals, and before the last node stops.
+pub(super) async fn run(term: &Term) {
+    let store = &term.store;
+    let mut due = Instant::now();
+    let mut last_read = due;
+    loop {
+        let is_closing = store.permit().is_shut();
+        beat::next(if is_closing { timeouts::FAST_POLL_INTERVAL } else { timeouts::IDLE_INTERVAL })
+            .await;
+        let Some(head) = term.written.borrow().clone() else { continue };
+        let chain = &head.chain;
+        let is_last = term.has_last_write(chain) && *term.passed.lock() != Some(chain.snapshot);
+        let is_due = is_last || !is_closing && Instant::now() >= due;
+        if !is_due || store.is_damaged(chain) {
+            continue;
+        }
+        let Ok(remote) = store.remote(&term.address) else { continue };
+        let is_thorough = if is_last {
+            chain.is_small()
+        } else {
+            chain.read_cost() <= last_read.elapsed().as_secs() * READ_BYTES_PER_SECOND
+        };
+        let closing = async {
+            while is_closing || !store.permit().is_shut() {
+                beat::next(timeouts::POLL_INTERVAL).await;
+            }
+        };
+        let result = tokio::select! {
+            biased;
+            result = remote.audit(chain, is_thorough) => result,
+            // Reading a large copy must not delay the stop.
+            () = closing => continue,
+        };
+        match result {
+            Ok(()) if is_last => *term.passed.lock() = Some(chain.snapshot),
+            Ok(()) if is_thorough => last_read = Instant::now(),
+            Ok(()) => {}
+            // A newer head may have let the pruning remove these objects.
+            Err(Error::Invalid(_)) if term.stored_snapshot() != Some(chain.snapshot) => continue,
+            Err(Error::Invalid(why)) => {
+                store.report_damage(why, chain.snapshot);
+                term.wake_upload.notify_one();
+            }
+            Err(error) => {
+                *term.audit_failure.lock() = Some(format!("its copy cannot be checked: {error}"));
+                sleep(timeouts::REVIEW_INTERVAL).await;
+                continue;
+            }
+        }
+        *term.audit_failure.lock() = None;
+        due = Instant::now() + remote.access.options.audit_interval();
+        term.wake_renewal.notify_one();
+    }
+}
+
+/// Checks on each other voter that it could take over: it may write, and sees the leader's store.
+pub(crate) async fn check_access(store: &FleetStore) {
+    let mut due = Instant::now();
+    let mut last_write: Option<Instant> = None;
+    let mut has_failed = false;
+    loop {
+        beat::next(timeouts::REVIEW_INTERVAL).await;
+        let follows = store.replica.votes() && !store.replica.is_leader();
+        let Some(attachment) = store.permit().attachment().filter(|_| follows) else {
+            store.notes.lock().access_failure = None;
+            continue;
+        };
+        if Instant::now() < due || !store.requests.observers.has_live_leader() {
+            continue;
+        }
+        let writes = last_write.is_none_or(|at| at.elapsed() >= WRITE_CHECK_INTERVAL);
+        let failure = try_access(store, &attachment.address, writes).await.err();
+        if failure.is_none() && writes {
+            last_write = Some(Instant::now());
+        }
+        let interval = store.options().audit_interval();
+        due = Instant::now() + if failure.is_some() { timeouts::UPKEEP_INTERVAL } else { interval };
+        // One failure may be that of a single request.
+        let has_lasted = std::mem::replace(&mut has_failed, failure.is_some());
+        store.notes.lock().access_failure = failure.filter(|_| has_lasted).map(|it| it.to_string());
+    }
+}
+
+async fn try_access(store: &FleetStore, address: &str, writes: bool) -> Result<(), Error> {
+    let remote = store.remote(address)?;
+    let expected = store.notes.lock().complete_at;
+    let found = remote.read().await?;
+    let is_same = found.head().is_some_and(|head| {
+        head.covers(store.replica.links.formation()) && Some(head.chain.complete_at) >= expected
+    });
+    if !is_same {
+        let why = "it does not show what the leader has written. All machines need the same bucket or folder";
+        return Err(Error::Failed(why.to_owned()));
+    }
+    if writes { remote.check_again(store.replica.random_u64()).await } else { Ok(()) }
+}

@@ -1,0 +1,85 @@
+//! The bytes of the head, and of the other objects that any of the fleet's secrets opens.
+//!
+//! ```text
+//! object   length of the wrap (1 byte), a random key wrapped with each secret, sealed contents
+//! head     format, the cluster's name, `Head`
+//! chain    its key is followed by a zero byte and its `Extension`; its end is that of its objects
+//! ```
+//!
+//! Invariant: release 0.5.0 reads every head. It ignores what follows a chain's key, and drops that
+//! when it writes. What remains is the same chain without its inline entries.
+
+use bytes::Bytes;
+
+use super::head::{Chain, Head};
+use super::remote::Remote;
+use crate::base::codec;
+use crate::disk::object_store::{DataKey, Error};
+
+const FORMAT: u16 = 1;
+
+fn later_release() -> Error {
+    Error::Invalid("it was written by a later release of quorate".to_owned())
+}
+
+/// Returns the wrap and the sealed contents.
+fn split(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = bytes.split_first()?;
+    rest.split_at_checked(usize::from(*length))
+}
+
+/// Returns `true` if some fleet may have written `bytes`, with whichever secret.
+pub(super) fn has_layout(bytes: &[u8]) -> bool {
+    split(bytes).is_some_and(|(wrap, sealed)| DataKey::has_seal(wrap) && DataKey::has_seal(sealed))
+}
+
+impl Remote {
+    pub(super) fn seal(&self, name: &str, plain: &[u8]) -> Result<Bytes, Error> {
+        let key = DataKey::generate()?;
+        let wrap = self.wrap(&key)?;
+        let length = u8::try_from(wrap.len())
+            .map_err(|_| Error::Invalid("the head has room for three secrets".to_owned()))?;
+        Ok([&[length][..], &wrap[..], &key.seal(name, plain)?[..]].concat().into())
+    }
+
+    pub(super) fn unseal(&self, name: &str, bytes: &[u8]) -> Option<Bytes> {
+        let (wrap, sealed) = split(bytes)?;
+        self.key(wrap).ok()?.open(name, sealed).ok()
+    }
+
+    /// Returns `true` if `bytes` looks like the object of a fleet with another secret.
+    pub(super) fn is_foreign(&self, bytes: &[u8]) -> bool {
+        has_layout(bytes) && split(bytes).is_some_and(|(wrap, _)| self.key(wrap).is_err())
+    }
+
+    /// Also wraps the chains' keys anew, so that one write completes a change of secret.
+    pub(super) fn encode_head(&self, mut head: Head) -> Result<Bytes, Error> {
+        for chain in head.previous.iter_mut().chain([&mut head.chain]) {
+            chain.key = self.wrap(&self.key(&chain.key)?)?;
+            chain.swap_ends();
+            chain.key.push(0);
+            chain.key.extend_from_slice(&codec::encode(&chain.extension));
+        }
+        Ok(codec::encode(&(FORMAT, self.access.cluster.clone().unwrap_or_default(), head)))
+    }
+}
+
+/// Returns the cluster's name and the head.
+pub(super) fn decode_head(plain: &[u8]) -> Result<(String, Head), Error> {
+    let Ok((FORMAT, cluster, mut head)) = codec::decode::<(u16, String, Head)>(plain) else {
+        return Err(later_release());
+    };
+    head.previous.iter_mut().chain([&mut head.chain]).try_for_each(take_extension)?;
+    Ok((cluster, head))
+}
+
+fn take_extension(chain: &mut Chain) -> Result<(), Error> {
+    let mut starts = (0..chain.key.len()).step_by(DataKey::WRAP_PART_BYTES);
+    let Some(end) = starts.find(|at| chain.key[*at] == 0) else { return Ok(()) };
+    // A later release may append fields.
+    (chain.extension, _) =
+        codec::decode_prefix(&chain.key[end + 1..]).map_err(|_| later_release())?;
+    chain.key.truncate(end);
+    chain.swap_ends();
+    Ok(())
+}

@@ -1,0 +1,60 @@
+//! The settings of a store, and the intervals that follow from them.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use crate::base::time::timeouts;
+
+const DAY: Duration = Duration::from_secs(86_400);
+/// The time that the requests of one upload may take without exceeding the loss.
+const UPLOAD_TIME: Duration = Duration::from_millis(600);
+/// The time between two renewals of an idle fleet's only replica. It shares its permit with no
+/// other, and gets its own pledge at once. The rest of the lease leaves time for four attempts.
+const LONE_RENEWAL_INTERVAL: Duration = Duration::from_millis(5_500);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct StoreOptions {
+    /// How much a crash of all machines may lose.
+    pub(crate) loss: Option<Duration>,
+    /// How long earlier states can be restored.
+    pub(crate) history: Option<Duration>,
+}
+
+impl StoreOptions {
+    /// A longer time would save nothing, because the lease needs its renewals in any case.
+    pub(crate) const LOSS_RANGE: RangeInclusive<Duration> =
+        Duration::from_secs(2)..=Duration::from_secs(5);
+
+    fn loss(self) -> Duration {
+        self.loss.unwrap_or(*Self::LOSS_RANGE.start())
+    }
+
+    pub(super) fn history(self) -> Duration {
+        self.history.unwrap_or(DAY)
+    }
+
+    /// Returns the time between two uploads of new entries.
+    pub(super) fn upload_interval(self) -> Duration {
+        self.loss().saturating_sub(UPLOAD_TIME)
+    }
+
+    /// Returns the time between two renewals without new entries.
+    pub(super) fn renewal_interval(self, replicas: usize) -> Duration {
+        if replicas <= 1 {
+            return LONE_RENEWAL_INTERVAL;
+        }
+        self.upload_interval().max(timeouts::UPKEEP_INTERVAL)
+    }
+
+    /// Returns the time between two checks of the copy, and of each voter's access.
+    pub(super) fn audit_interval(self) -> Duration {
+        self.loss() * 30
+    }
+
+    /// Returns for how long only later releases than 0.5.0 must have written the head, before it
+    /// carries entries. That release would not see them, so this keeps a rollback free of loss. It
+    /// refuses a URL that sets the loss.
+    pub(super) const fn rollback_time(self) -> Duration {
+        if self.loss.is_some() { Duration::ZERO } else { DAY }
+    }
+}

@@ -1,0 +1,48 @@
+//! Lets a new formation continue the chain that its state was loaded from.
+//!
+//! A founder ends the dead sessions and changes the attachment outside the log. It does both with
+//! entries, which the chain then gets before those of the new log. Invariant: replaying the chain
+//! with these entries gives exactly the state that the formation has begun with.
+
+use super::head::Chain;
+use crate::data::command::{Action, Entry};
+use crate::data::keyspace::Keyspace;
+use crate::raft::replica::record::Record;
+
+/// The entries between a copy and the log of the formation that continues it.
+#[derive(Clone, Debug)]
+pub(crate) struct Seam {
+    copy: Record,
+    pub(super) entries: Vec<Entry>,
+}
+
+impl Seam {
+    pub(crate) fn after(copy: &Record) -> Self {
+        Self { copy: copy.clone(), entries: Vec::new() }
+    }
+
+    /// Applies `action`. Returns `true` if that has served a blocked command.
+    pub(crate) fn apply(&mut self, keyspace: &mut Keyspace, action: Action) -> bool {
+        let entry = Entry { at: keyspace.now(), action };
+        let outcome = keyspace.apply(self.copy.position.index, &entry);
+        self.entries.push(entry);
+        !outcome.served.is_empty()
+    }
+
+    /// Returns the state without its sessions. Returns `None` if ending them one by one would pass
+    /// an element to a dead session.
+    pub(crate) fn end_sessions(&mut self, keyspace: &Keyspace) -> Option<Keyspace> {
+        let mut ended = keyspace.fork();
+        let mut sessions = keyspace.sessions().keys();
+        let has_served = sessions.any(|it| self.apply(&mut ended, Action::Expire { session: *it }));
+        (!has_served).then_some(ended)
+    }
+
+    /// Returns `true` if `chain` ends with the very entry that this seam follows.
+    pub(crate) fn fits(&self, chain: &Chain) -> bool {
+        let (ours, theirs) = (&self.copy.position, &chain.position);
+        self.copy.formation() == chain.history.formation
+            && ours.leader.is_some()
+            && (ours.leader, ours.index) == (theirs.leader, theirs.index)
+    }
+}

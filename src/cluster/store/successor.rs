@@ -1,0 +1,107 @@
+//! Tells a leader that a node outside its network waits for the lease.
+//!
+//! Such a node has no ticket, and takes the head once the renewals stop. It announces itself in the
+//! object `head.waiting`. Invariant: a leader that has read a current notice serves only on the
+//! permits of its renewals, which end before the lease lapses.
+
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::head::{Head, Hold};
+use super::remote::Remote;
+use super::shared::FleetStore;
+use super::term::Term;
+use crate::base::codec;
+use crate::base::ids::{FormationId, NodeId};
+use crate::base::time::{beat, timeouts};
+use crate::disk::object_store::{Condition, Error};
+
+const NAME: &str = "head.waiting";
+/// A waiting node repeats its notice after this many writes of the head.
+const REPEAT_AFTER: u64 = 4;
+/// A notice ends after this many. So it stays current for as long as the renewals fail.
+const EXPIRES_AFTER: u64 = 16;
+
+/// Says that `node` has waited beside the head with this tenure and sequence number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Notice {
+    node: NodeId,
+    tenure: FormationId,
+    sequence: u64,
+}
+
+impl Notice {
+    fn is_within(self, writes: u64, head: &Head) -> bool {
+        self.tenure == head.tenure && head.sequence < self.sequence.saturating_add(writes)
+    }
+}
+
+impl Remote {
+    async fn read_notice(&self) -> Result<Option<Notice>, Error> {
+        let plain = self.bucket.get(NAME).await?.and_then(|it| self.unseal(NAME, &it.0));
+        Ok(plain.and_then(|it| Some(codec::decode_prefix(&it).ok()?.0)))
+    }
+}
+
+impl FleetStore {
+    /// Announces that this node waits for the head that it has last read, unless `last` still says so.
+    pub(crate) async fn announce(&self, last: &mut Option<Notice>) -> Result<(), Error> {
+        let sight = self.notes.lock().sight.clone();
+        let head = sight.as_ref().and_then(|it| it.found.head());
+        let (Some(head), Some(address)) = (head, self.address()) else { return Ok(()) };
+        if head.hold != Hold::Held || last.is_some_and(|it| it.is_within(REPEAT_AFTER, head)) {
+            return Ok(());
+        }
+        let notice =
+            Notice { node: self.replica.node, tenure: head.tenure, sequence: head.sequence };
+        let remote = self.remote(&address)?;
+        let sealed = remote.seal(NAME, &codec::encode(&notice))?;
+        remote.bucket.put(NAME, sealed, Condition::Always).await?;
+        *last = Some(notice);
+        Ok(())
+    }
+}
+
+impl Term {
+    pub(super) fn has_successor(&self) -> bool {
+        let head = self.written.borrow().clone().or_else(|| self.found.lock().clone());
+        let notice = *self.successor.lock();
+        notice.zip(head).is_some_and(|(notice, head)| notice.is_within(EXPIRES_AFTER, &head))
+    }
+
+    /// Ignores the node that has announced itself, because it has joined or an operator says so.
+    pub(super) fn dismiss_successor(&self) {
+        if let Some(notice) = self.successor.lock().take() {
+            *self.dismissed.lock() = Some(notice.node);
+        }
+    }
+}
+
+/// Reads the notice now and then, and often while a renewal is late.
+pub(super) async fn watch(term: &Term) {
+    let store = &term.store;
+    let is_member = |node: NodeId| {
+        node == store.replica.node
+            || store.replica.state.with(|it| it.sessions().values().any(|it| it.node == node))
+    };
+    let mut due = Instant::now();
+    loop {
+        if (Instant::now() >= due || term.is_renewal_late())
+            && let Ok(remote) = store.remote(&term.address)
+            && let Ok(notice) = remote.read_notice().await
+        {
+            due = Instant::now() + timeouts::CATCH_UP_TIMEOUT;
+            let dismissed = *term.dismissed.lock();
+            *term.successor.lock() = notice.filter(|it| Some(it.node) != dismissed);
+        }
+        let notice = *term.successor.lock();
+        if notice.is_some_and(|it| is_member(it.node)) {
+            term.dismiss_successor();
+        }
+        if term.has_successor() {
+            // Pledges from before the notice may have extended the permit.
+            store.permit().shorten(*term.renewed_until.lock());
+        }
+        beat::next(timeouts::IDLE_INTERVAL).await;
+    }
+}
