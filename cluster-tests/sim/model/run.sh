@@ -64,6 +64,11 @@ store    none               LEASE=1 NODES=3 CRASHES=1 PUTS=1 ELECTIONS=0
 store    none               LEASE=1 WRITES=1 BLIND=1 ELECTIONS=0
 store    none               LEASE=1 CRASHES=1 TAKES=2 ELECTIONS=0
 store    none               LEASE=1 CRASHES=1 WAIVERS=1
+store    none               LEASE=1 NOTICE=1 NODES=3 PUTS=1 ELECTIONS=0
+store    none               LEASE=1 LOSSES=1 WRITES=1 ELECTIONS=0
+store    two_sides          FAULT=IGNORES_NOTICE LEASE=1 NOTICE=1 NODES=3 PUTS=1 ELECTIONS=0
+store    two_sides          FAULT=KEEPS_PLEDGED LEASE=1 NOTICE=1 NODES=3 PUTS=1 ELECTIONS=0
+store    unrestorable       FAULT=NO_AUDIT LEASE=1 LOSSES=1 WRITES=1 ELECTIONS=0
 store    two_sides          FAULT=USES_WAIVED LEASE=1 WAIVERS=1
 store    overwritten        FAULT=NO_FENCE
 store    overwritten        FAULT=OLD_TERM LEASE=1 WRITES=1 TAKES=0

@@ -1,6 +1,7 @@
 /*
  * The head of a store as a lease and as a fence: docs/design/store.md. Properties: no tenure serves once a later one has begun; the
- * stored copy never goes back; only a take changes the head's tenure; a released head has every write of its tenure.
+ * stored copy never goes back; only a take changes the head's tenure; a released head has every write of its tenure, and
+ * its objects were intact after the last write.
  *
  * Raft is abstract. A tenure has one replicated state, and any member may become its leader, which also stands for a recovery that
  * loses nothing. A former leader may still write the head. Any step may be delayed for ever, which covers cuts, stalls and outages.
@@ -8,8 +9,10 @@
  *
  * Assumptions: clocks tick together, so the permit and the watch have one length. A node that is not on the roll takes an unreleased
  * head only if no other member runs. BLIND=1 drops the latter, and with it the first property.
+ * With NOTICE=1 it may also do so beside running members that have all read its notice. With LOSSES=1 the store may lose objects.
+ * A write that is repeated has the same condition, so at most one attempt lands. A read that shows it counts as a late reply.
  * `is_closed` stands for a permit id for which no permit was granted yet.
- * Left out: a second ticket after a waiver, objects, pruning, attaching, retiring, `recover`, two writes of one node in flight, and liveness.
+ * Left out: a second ticket after a waiver, pruning, attaching, retiring, `recover`, two writes of one node in flight, and liveness.
  */
 
 #ifndef NODES
@@ -36,6 +39,12 @@
 #ifndef BLIND
 #define BLIND 0
 #endif
+#ifndef NOTICE
+#define NOTICE 0
+#endif
+#ifndef LOSSES
+#define LOSSES 0
+#endif
 #include "common.h"
 
 #define NO_FENCE 1       /* a leader writes the head without a condition */
@@ -52,6 +61,9 @@
 #define IGNORES_COPY 12  /* a taker continues from its own copy although the store's is newer */
 #define FRESH_PERMIT 13  /* a follower gets a whole permit instead of the rest of its leader's */
 #define USES_WAIVED 14   /* a node takes the head with a ticket that it has waived */
+#define IGNORES_NOTICE 15 /* a leader that knows of a successor still serves on pledges */
+#define KEEPS_PLEDGED 16 /* it keeps the permit that earlier pledges have given it */
+#define NO_AUDIT 17      /* the head is released without a check of its objects */
 
 #define IDLE 0
 #define SENT 1
@@ -73,9 +85,13 @@ byte alive = ALL, members;
 byte current;           /* the nodes that know the head's present version */
 byte taking;
 byte waived;            /* the nodes that have given up their tickets */
+byte noticed;           /* the nodes that have read the notice of a successor */
+byte renewed[NODES];    /* ticks left of the permit that the last renewal has earned */
+bool is_damaged;        /* the store lacks an object that the head names */
+bool was_damaged;       /* it has done so ever since the state was closed */
 byte latest = 1;        /* the last tenure that has begun */
 byte takes, renewals, elections, writes;
-bool two_sides, overwritten, inexact, lost_copy;
+bool two_sides, overwritten, inexact, lost_copy, unrestorable;
 hidden byte k;
 
 #define OURS state[tenure_of[i]]
@@ -93,7 +109,7 @@ inline end_put() {
 
 inline leave() {
     members = members & ~BIT(i);
-    tenure_of[i] = 0; led[i] = 0; permit[i] = 0; round_timer[i] = 0; awaited[i] = 0
+    tenure_of[i] = 0; led[i] = 0; permit[i] = 0; renewed[i] = 0; round_timer[i] = 0; awaited[i] = 0
 }
 
 inline renew(listed, releases) {
@@ -121,13 +137,23 @@ end:
     /* Renews with the whole roll, or without the others. Closes and releases, or opens again. */
     :: d_step { MAY_RENEW && LEADS -> renew(OURS.roll, false) }
     :: d_step { MAY_RENEW -> renew(OURS.roll & BIT(i), false) }
-    :: d_step { LEADS && WRITES > 0 -> OURS.is_closed = true }
-    :: d_step { MAY_RENEW && LEADS && (OURS.is_closed || FAULT == OPEN_RELEASE) -> renew(0, true) }
+    :: d_step { LEADS && WRITES > 0 && !OURS.is_closed -> OURS.is_closed = true; was_damaged = is_damaged }
+    :: d_step { MAY_RENEW && LEADS && (OURS.is_closed || FAULT == OPEN_RELEASE) && (!is_damaged || FAULT == NO_AUDIT) ->
+        unrestorable = was_damaged; assert(!unrestorable); renew(0, true) }
     :: d_step { LEADS && WROTE_HEAD && !head.is_released -> OURS.is_closed = false }
+
+    /* The store loses an object, and a leader that finds that stores a new snapshot. */
+    :: d_step { LOSSES && i == 0 -> is_damaged = true }
+    :: d_step { LEADS && WROTE_HEAD && is_damaged -> is_damaged = false; was_damaged = false }
+
+    /* Reads the notice of a successor. */
+    :: d_step { NOTICE && HAS(members & ~noticed, i) ->
+        noticed = noticed | BIT(i); IF(FAULT != KEEPS_PLEDGED) permit[i] = renewed[i] END }
 
     /* A round of pledges. */
     :: d_step { LEADS && IS_FREE -> round_timer[i] = LEASE; awaited[i] = OURS.roll & ~BIT(i); pledge[i] = LEASE }
-    :: d_step { round_timer[i] > 0 && awaited[i] == 0 -> RAISE(permit[i], round_timer[i]); round_timer[i] = 0 }
+    :: d_step { round_timer[i] > 0 && awaited[i] == 0 && (!HAS(noticed, i) || FAULT == IGNORES_NOTICE) ->
+        RAISE(permit[i], round_timer[i]); round_timer[i] = 0 }
 
     /* Waives its ticket. */
     :: d_step { WAIVERS && IS_FREE && HAS(members, i) -> waived = waived | BIT(i) }
@@ -136,7 +162,7 @@ end:
     :: d_step { IS_FREE && phase[i] == IDLE && takes < TAKES && HAS(current, i) &&
         (head.is_released || (watch[i] == 0 || FAULT == NO_WATCH) && (pledge[i] == 0 || FAULT == BREAKS_PLEDGE) &&
             (HAS(head.roll, i) && (!HAS(waived, i) || FAULT == USES_WAIVED) ||
-                (members & ~BIT(i)) == 0 || BLIND || FAULT == ANY_STRANGER)) ->
+                (members & ~noticed & ~BIT(i)) == 0 || BLIND || FAULT == ANY_STRANGER)) ->
         takes++; taking = taking | BIT(i); phase[i] = SENT;
         inexact = head.is_released && head.copy != state[head.tenure].copy;
         assert(!inexact);
@@ -157,7 +183,7 @@ end:
 
     /* The reply to a renewal arrives, or is lost. */
     :: d_step { phase[i] == LANDED && IS_FREE && !put[i].is_released ->
-        RAISE(permit[i], (FAULT == FROM_REPLY -> LEASE : put_timer[i])); end_put() }
+        RAISE(permit[i], (FAULT == FROM_REPLY -> LEASE : put_timer[i])); RAISE(renewed[i], NOTICE * put_timer[i]); end_put() }
     :: d_step { phase[i] == LANDED && !HAS(taking, i) -> end_put() }
 
     /* A taker learns that it has won, by the reply or by a read. Its first renewal gives it a permit. */
@@ -167,7 +193,7 @@ end:
         assert(!lost_copy);
         leave(); members = members | BIT(i); tenure_of[i] = put[i].tenure; led[i] = 1; applied[i] = 4 * tenure_of[i];
         OURS.leader = i; OURS.term = 1; OURS.roll = BIT(i); OURS.copy = applied[i]; OURS.is_closed = true;
-        RAISE(latest, tenure_of[i]); end_put() }
+        RAISE(latest, tenure_of[i]); noticed = noticed & ~BIT(i); was_damaged = is_damaged; end_put() }
     od
 }
 
@@ -201,7 +227,7 @@ init {
     do
     :: d_step {
         EACH(k) {
-            TICK(permit[k]); TICK(pledge[k]); TICK(watch[k]); TICK(put_timer[k]); TICK(round_timer[k]);
+            TICK(permit[k]); TICK(renewed[k]); TICK(pledge[k]); TICK(watch[k]); TICK(put_timer[k]); TICK(round_timer[k]);
             IF(round_timer[k] == 0) awaited[k] = 0 END
         }
         skip }

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate::Node;
 use quorate::bucket::{Bucket, Fault, Memory};
 use quorate::ids::NodeId;
@@ -27,7 +28,17 @@ pub(super) enum StoreStep {
     /// Makes the requests of these machines go wrong.
     Break(Vec<usize>, Fault),
     Mend,
+    /// Lets a fifth of all requests fail or hang from now on, also after [`Self::Mend`].
+    Flaky,
     DamageHead,
+    /// Damages the newest object under `data/`.
+    DamageData,
+    /// Removes the objects whose names begin like this.
+    Erase(&'static str),
+    /// Remembers all objects.
+    SaveImage,
+    /// Puts the store back to the remembered objects.
+    RollBack,
     /// Renames an object.
     Rename(&'static str, &'static str),
     /// Removes running machines from the DNS name.
@@ -58,12 +69,23 @@ pub(super) enum StoreStep {
 pub(super) struct Store {
     handles: Vec<Arc<Memory>>,
     pub(super) secrets: Vec<u8>,
+    is_flaky: bool,
+    image: BTreeMap<String, Bytes>,
 }
 
 impl Store {
     pub(super) fn new(machines: usize) -> Self {
         let memory = Memory::default();
-        Self { handles: (0..machines).map(|_| memory.handle()).collect(), secrets: vec![7] }
+        let handles = (0..machines).map(|_| memory.handle()).collect();
+        Self { handles, secrets: vec![7], is_flaky: false, image: BTreeMap::new() }
+    }
+
+    /// Ends all faults but flakiness, whose choices follow from `time`.
+    fn mend(&self, time: Duration) {
+        for (machine, handle) in (0..).zip(&self.handles) {
+            let seed = u64::from(time.subsec_millis()) << 32 | time.as_secs() << 8 | machine;
+            handle.set_fault(self.is_flaky.then_some(Fault::Flaky(seed)));
+        }
     }
 
     pub(super) fn bucket(&self, machine: usize) -> Bucket {
@@ -143,7 +165,22 @@ impl Fleet {
             StoreStep::Break(machines, fault) => {
                 machines.iter().for_each(|it| handles[*it].set_fault(Some(*fault)))
             }
-            StoreStep::Mend => handles.iter().for_each(|it| it.set_fault(None)),
+            StoreStep::Mend => self.store.mend(self.now),
+            StoreStep::Flaky => {
+                self.store.is_flaky = true;
+                self.store.mend(self.now);
+            }
+            StoreStep::DamageData => {
+                let name = handles[0].image().into_keys().rfind(|it| it.starts_with("data/"));
+                ensure(name.is_some_and(|it| handles[0].damage(&it)), || "no data".to_owned())?;
+            }
+            StoreStep::Erase(prefix) => {
+                let mut image = handles[0].image();
+                image.retain(|name, _| !name.starts_with(prefix));
+                handles[0].set_image(image);
+            }
+            StoreStep::SaveImage => self.store.image = handles[0].image(),
+            StoreStep::RollBack => handles[0].set_image(self.store.image.clone()),
             StoreStep::DamageHead => ensure(handles[0].damage("head"), || "no head".to_owned())?,
             StoreStep::Rename(from, to) => {
                 ensure(handles[0].rename(from, to), || format!("no {from}"))?

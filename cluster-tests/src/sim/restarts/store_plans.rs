@@ -12,8 +12,9 @@ use super::plan::Step::{
 use super::plan::{Plan, Step};
 use super::random;
 use super::store::StoreStep::{
-    AwaitsReport, Break, Configure, DamageHead, KeepsServing, LosesAtMost, LosesNothing, Mend,
-    Recover, Rename, Reports, Secrets, ServesWithin, Unlist, Waits,
+    AwaitsReport, Break, Configure, DamageData, DamageHead, Erase, Flaky, KeepsServing,
+    LosesAtMost, LosesNothing, Mend, Recover, Rename, Reports, RollBack, SaveImage, Secrets,
+    ServesWithin, Unlist, Waits,
 };
 use crate::harness::rng::Rng;
 use crate::sim::setup::odds;
@@ -22,6 +23,8 @@ const SLOW: Fault = Fault::Slow(Duration::from_secs(6));
 const LATE: Fault = Fault::LateWrites(Duration::from_secs(14));
 /// Long enough for a take.
 const LAPSE: Step = Wait(13_000);
+/// From this seed on, the store of every second random plan is flaky throughout.
+const FLAKY_SEEDS_FROM: u64 = 100_000;
 
 fn pods(machines: usize) -> Plan {
     Plan { has_store: true, uses_dns: true, is_unattended: true, ..Plan::new(machines) }
@@ -63,7 +66,7 @@ fn restart_each(plan: Plan, change: Step) -> Plan {
 
 /// Returns the plans with their names.
 pub(super) fn named() -> Vec<(&'static str, Plan)> {
-    [restarts(), changes(), pairs(), outages(), mishaps()].concat()
+    [restarts(), changes(), pairs(), outages(), mishaps(), losses(), overlaps()].concat()
 }
 
 fn restarts() -> Vec<(&'static str, Plan)> {
@@ -313,6 +316,73 @@ fn mishaps() -> Vec<(&'static str, Plan)> {
     ]
 }
 
+/// The store loses what it has confirmed, while the fleet still has it.
+fn losses() -> Vec<(&'static str, Plan)> {
+    let one = || formed(pods(3), 1).then([Load, Wait(35_000)]);
+    let gone_back = |plan: Plan| {
+        plan.then([Store(SaveImage), Load, Wait(35_000), Store(RollBack), Write])
+            .then([Store(AwaitsReport("gone back"))])
+    };
+    let found_in_time = one()
+        .then([
+            Store(Erase("data/")),
+            Wait(10_000),
+            Store(AwaitsReport("has the whole state again")),
+        ])
+        .then([Store(LosesAtMost(6))]);
+    // The second process is killed before a snapshot of its own could have been stored.
+    let continued = exact(one(), 1)
+        .then([Wait(100), Store(LosesAtMost(0)), Load, Wait(2_000), Kill(vec![1]), Remove(1)])
+        .then([Start(vec![2]), Store(ServesWithin(30))]);
+    let before_tenure = exact(one().then([Store(SaveImage)]), 1)
+        .then([Load, Store(RollBack), Store(AwaitsReport("gone back"))])
+        .then([Stop(vec![1]), Remove(1), Start(vec![2]), Store(ServesWithin(30))]);
+    vec![
+        ("store-goes-back", exact(gone_back(three()), 3)),
+        ("store-goes-back-a-tenure", before_tenure),
+        ("store-loses-data-before-a-stop", exact(one().then([Store(Erase("data/"))]), 1)),
+        ("store-loses-data-before-a-kill", recreate(found_in_time, 1, Kill)),
+        ("store-damages-data", exact(one().then([Store(DamageData)]), 1)),
+        ("store-is-emptied", exact(three().then([Store(Erase(""))]), 3)),
+        ("store-log-is-continued", continued),
+        (
+            "store-refuses-a-follower",
+            three()
+                .then([Store(Break(vec![2], Fault::Down)), Wait(10_000)])
+                .then([Store(AwaitsReport("could not take over")), Store(Mend)]),
+        ),
+    ]
+}
+
+/// Two single containers that cannot find each other, and a store that fails now and then.
+fn overlaps() -> Vec<(&'static str, Plan)> {
+    let overlap =
+        || formed(pods(2), 1).then([Store(Unlist(vec![0])), Cut(vec![1]), Start(vec![1]), LAPSE]);
+    let writes = |rounds| (0..rounds).flat_map(|_| [Write, Wait(500)]);
+    let flaky = |plan: Plan| plan.then([Store(Flaky), Wait(30_000)]);
+    vec![
+        (
+            "store-successor-waits-in-an-outage",
+            overlap().then([Store(Break(vec![0], Fault::Down))]).then(writes(30)).then([
+                Remove(0),
+                Heal,
+                Store(Mend),
+            ]),
+        ),
+        (
+            "store-successor-waits-while-flaky",
+            overlap().then([Store(Flaky)]).then(writes(200)).then([
+                Stop(vec![0]),
+                Remove(0),
+                Heal,
+                Store(ServesWithin(30)),
+            ]),
+        ),
+        ("store-flaky-stop", exact(flaky(three()), 3)),
+        ("store-flaky-kill", recreate(flaky(three()), 3, Kill)),
+    ]
+}
+
 /// Returns a random restart plan with faults of the store, and with time for takes.
 pub(super) fn generate(rng_seed: u64) -> Plan {
     let rng = &mut Rng::new(Some(!rng_seed));
@@ -323,7 +393,11 @@ pub(super) fn generate(rng_seed: u64) -> Plan {
         plan = plan.with_light_nodes(rng);
     }
     let mut is_broken = false;
-    for step in std::mem::take(&mut plan.steps) {
+    let steps = std::mem::take(&mut plan.steps);
+    if rng_seed >= FLAKY_SEEDS_FROM && rng_seed.is_multiple_of(2) {
+        plan.steps.push(Store(Flaky));
+    }
+    for step in steps {
         let is_failure = matches!(step, Cut(_) | Kill(_) | KillProcess(..) | Step::Reboot(_));
         // These steps have a deadline, and may need the store.
         if matches!(step, Stop(_) | Step::StopProcess(..) | Settle | Role(_)) {
