@@ -1,7 +1,7 @@
 """Stops, kills and cuts fleets that have a store, and checks what their clients keep.
 
 Each machine has a loopback address, a host name, a temporary folder and its own path to the store: a symbolic link to
-the folder, or a TCP proxy before SeaweedFS. store.sh provides the private network.
+the folder, or a TCP proxy before the S3 server. store.sh provides the private network.
 """
 
 import contextlib
@@ -21,75 +21,10 @@ import traceback
 import urllib.request
 from pathlib import Path
 
+from store_servers import KEY, SECRET, SERVERS, Proxy, background, s3, serve, until
+
 QUORATE = os.environ["QUORATE_BIN"]
-S3_PORT = 8333
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-
-
-def until(condition, seconds=60):
-    end = time.time() + seconds
-    while True:
-        with contextlib.suppress(OSError):
-            if result := condition():
-                return result
-        assert time.time() < end, f"not within {seconds} s"
-        time.sleep(0.1)
-
-
-def background(work, *arguments):
-    thread = threading.Thread(target=work, args=arguments, daemon=True)
-    thread.start()
-    return thread
-
-
-def s3(method, path, body=None):
-    words = ["curl", "-sf", "--noproxy", "*", "-X", method, "--aws-sigv4", "aws:amz:us-east-1:s3", "-u", "test:test"]
-    words += ["-H", "x-amz-content-sha256:UNSIGNED-PAYLOAD", f"http://127.0.0.1:{S3_PORT}/quorate{path}"]
-    words += ["-H", "content-type:application/octet-stream", "--data-binary", "@-"] if body else []
-    done = subprocess.run(words, input=body, capture_output=True, check=False)
-    return None if done.returncode else done.stdout
-
-
-@contextlib.contextmanager
-def seaweed(folder):
-    user = {"name": "test", "credentials": [{"accessKey": "test", "secretKey": "test"}], "actions": ["Admin"]}
-    (folder / "s3.json").write_text(json.dumps({"identities": [user]}))
-    flags = "-dir=. -ip=127.0.0.1 -master.telemetry=false -master.volumeSizeLimitMB=256 -volume.max=50"
-    flags += f" -volume.minFreeSpace=0 -s3 -s3.port={S3_PORT} -s3.config=s3.json"
-    words = [os.environ.get("WEED", "weed"), "server", *flags.split()]
-    with subprocess.Popen(words, cwd=folder, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
-        try:
-            until(lambda: s3("PUT", "") is not None, 120)
-            until(lambda: s3("PUT", "/ready", b"1") is not None)
-            yield
-        finally:
-            server.kill()
-
-
-class Proxy:
-    """Passes TCP to SeaweedFS. `fault` is None, "down", "slow" or "mute", which drops the replies."""
-
-    def __init__(self):
-        self.fault = None
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        background(self.accept)
-
-    def accept(self):
-        while True:
-            client, _ = self.listener.accept()
-            server = socket.create_connection(("127.0.0.1", S3_PORT))
-            background(self.copy, client, server, False)
-            background(self.copy, server, client, True)
-
-    def copy(self, source, target, is_reply):
-        with source, contextlib.suppress(OSError):
-            target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while (data := source.recv(1 << 16)) and self.fault != "down":
-                if is_reply and self.fault == "slow":
-                    time.sleep(6)
-                if not (is_reply and self.fault == "mute"):
-                    target.sendall(data)
-            target.shutdown(socket.SHUT_RDWR)
 
 
 class Pod:
@@ -125,7 +60,7 @@ class Pod:
 
 class Fleet:
     def __init__(self, folder, is_s3):
-        self.folder, self.is_s3 = folder, is_s3
+        self.folder, self.is_s3, self.options, self.fault = folder, is_s3, "", None
         self.secret, self.pods, self.proxies, self.seeds = secrets.token_hex(32), [], {}, []
         self.store = f"s3://quorate/{folder.name}" if is_s3 else f"file://{folder}/mount/store"
         (folder / "objects").mkdir(parents=True)
@@ -135,15 +70,15 @@ class Fleet:
         if machine not in self.proxies:
             self.proxies[machine] = Proxy()
             (self.folder / f"mount-{machine}").mkdir()
-            self.set_fault([machine], None)
+            self.set_fault([machine], self.fault)
         variables = {
             "PATH": os.environ["PATH"],
-            "QUORATE_URL": f"quorate://{self.secret}@{','.join(f'127.0.1.{it}' for it in self.seeds)}",
+            "QUORATE_URL": f"quorate://{self.secret}@{','.join(f'127.0.1.{it}' for it in self.seeds)}?{self.options}",
             "QUORATE_STORE": self.store,
             "QUORATE_RENDEZVOUS": f"{self.folder}/disk-{machine}",
             "AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.proxies[machine].listener.getsockname()[1]}",
-            "AWS_ACCESS_KEY_ID": "test",
-            "AWS_SECRET_ACCESS_KEY": "test",
+            "AWS_ACCESS_KEY_ID": KEY,
+            "AWS_SECRET_ACCESS_KEY": SECRET,
         }
         enter = f'hostname machine-{machine} && mount --bind mount-{machine} mount && exec "$@"'
         words = ["unshare", "--uts", "--mount", "sh", "-c", enter, "sh", QUORATE, *words]
@@ -225,6 +160,12 @@ def problem(pods, words):
     return next((text for pod in pods for text in pod.status()["problems"] if words in text), None)
 
 
+def reported_time(pods):
+    """Returns up to when the state is complete, according to the report of a take."""
+    report = until(lambda: problem(pods, "may be lost"))
+    return datetime.datetime.fromisoformat(re.search(r"up to (\S+)Z", report)[1] + "+00:00").timestamp()
+
+
 def recreate(fleet, count):
     pods = fleet.start(count)
     with clients(pods) as calls:
@@ -248,8 +189,7 @@ def kill_all(fleet, pods=None):
     pods = fleet.start(len(pods))
     pause, kept = time.time() - killed, int(pods[0].call("GET counter"))
     first_lost = min([end for value, _, end, _ in counts(calls) if value > kept] + [killed])
-    report = until(lambda: problem(pods, "may be lost"))
-    reported = datetime.datetime.fromisoformat(re.search(r"up to (\S+)Z", report)[1] + "+00:00").timestamp()
+    reported = reported_time(pods)
     assert pause < 30 and killed - 2 <= reported <= first_lost, (pause, killed, reported, first_lost)
     return f"serves after {pause:.1f} s; lost {killed - first_lost:.2f} s, reported {killed - reported:.2f} s"
 
@@ -325,8 +265,8 @@ def outage(fleet, fault):
 
 def damage(fleet):
     pods = fleet.start(1)
-    with clients(pods):
-        until(lambda: any(it.endswith("/4") for it in fleet.names()))
+    with clients(pods, f"SET counter {'1' * 10_000}"):
+        until(lambda: any(it.endswith("/2") for it in fleet.names()))
     fleet.end(pods, True)
     name, head = max(fleet.names(), key=lambda it: int(it.split("/")[-1])), fleet.read("head")
     fleet.damage("head")
@@ -338,8 +278,8 @@ def damage(fleet):
     until(lambda: problem(pods, name))
     output = fleet.command("recover")
     assert until(lambda: pods[0].call("GET counter")) and until(lambda: problem(pods, "may be lost")), output
-    # The leader writes the spare head and then lists the objects: at its start, and after its new snapshot.
-    until(lambda: pods[0].status()["store"]["lists"] >= 2)
+    # The leader writes the spare head at its start, and then after its new snapshot.
+    until(lambda: pods[0].status()["store"]["lists"] >= 5)
     fleet.end(pods, True)
     fleet.write("head", fleet.read("head.spare"))
     assert fleet.start(1)[0].call("GET counter")
@@ -347,6 +287,7 @@ def damage(fleet):
 
 
 def prune(fleet):
+    fleet.options = "store_history=0s"
     [pod] = fleet.start(1)
     pod.call("SETRANGE large 6000000 x")
     for number in range(1_500):
@@ -373,6 +314,71 @@ def restore(fleet):
     return output.splitlines()[-1]
 
 
+def history(fleet):
+    """Undoes a FLUSHALL two restarts later, and then that restore."""
+    [pod] = fleet.start(1)
+    for number in range(300):
+        pod.call(f"SET key-{number} 1")
+    time.sleep(1.2)
+    before = datetime.datetime.fromtimestamp(time.time() - 1, datetime.UTC).isoformat()
+    pod.call("FLUSHALL")
+    for _ in range(2):
+        # So much is written that a new snapshot replaces the chain.
+        for number in range(300):
+            pod.call(f"SET ballast {number:060000}")
+        until(lambda: pod.status()["store"]["copy_age_ms"] < 500)
+        time.sleep(2)
+        fleet.end([pod], True)
+        [pod] = fleet.start(1)
+    fleet.end([pod], True)
+    after = str(time.time())
+    assert "1 keys, verified" in fleet.command("backup", "--format=rdb", "stopped.rdb")
+    assert "300 keys, verified" in fleet.command("backup", "--format=rdb", f"--at={before}", "before.rdb")
+    assert "are intact" in fleet.command("doctor", "--verify")
+    for moment, count in [(before, "300"), (after, "1")]:
+        output = fleet.command("restore", f"--at={moment}")
+        [pod] = fleet.start(1)
+        assert pod.call("DBSIZE") == count and "complete up to" in output.splitlines()[-1], output
+        fleet.end([pod], True)
+    return "all 300 keys are back"
+
+
+def overlap(fleet, fault):
+    """A new container waits for the lease of one that it cannot find. The old one's store is flaky or down."""
+    [old] = fleet.start(1)
+    fleet.fault = "flaky" if fault == "flaky" else None
+    [new] = fleet.start(1, False)
+    until(lambda: fleet.is_s3 and fleet.read("head.waiting") or fleet.file("head.waiting").exists())
+    time.sleep(11)
+    with clients([old, new]) as calls:
+        fleet.set_fault([old.machine], fault)
+        time.sleep(40 if fault == "flaky" else 15)
+        ended = time.time()
+        fleet.end([old], False)
+        until(lambda: any(it[3] is new for it in counts(calls)))
+    last_old = max(start for _, start, _, pod in counts(calls) if pod is old)
+    first, _, first_end, _ = min((it for it in counts(calls) if it[3] is new), key=lambda it: it[2])
+    assert last_old < first_end and problem([new], "may be lost"), (last_old, first_end)
+    lost = max(value for value, _, _, pod in counts(calls) if pod is old) + 1 - first
+    return f"the new one serves {first_end - ended:.1f} s after the kill; {lost} writes lost, with a report"
+
+
+def flaky(fleet):
+    """Replaces a fleet in order and then kills it, while a fifth of the requests go wrong."""
+    fleet.fault = "flaky"
+    text = recreate(fleet, 3)
+    pods = fleet.pods[-3:]
+    with clients(pods) as calls:
+        until(lambda: len(counts(calls)) >= 500)
+        killed = time.time()
+        fleet.end(pods, False)
+    pods = fleet.start(3)
+    pause, kept = time.time() - killed, int(pods[0].call("GET counter"))
+    first_lost = min([end for value, _, end, _ in counts(calls) if value > kept] + [killed])
+    assert reported_time(pods) <= first_lost
+    return f"{text}; after a kill: serves after {pause:.1f} s, lost {killed - first_lost:.2f} s"
+
+
 def is_at_rest(pods):
     """Waits until the store has all earlier entries, and returns whether none was added meanwhile."""
     before, start = [it.status()["raft"]["applied"] for it in pods], time.time()
@@ -380,37 +386,42 @@ def is_at_rest(pods):
     return before == [it.status()["raft"]["applied"] for it in pods]
 
 
-def cost(fleet):
-    pods, texts = fleet.start(3), []
-    until(lambda: all(len(it.status()["voters"]) == 3 and it.status()["store"]["copy_age_ms"] for it in pods))
+def cost(fleet, count, loss):
+    fleet.options = f"store_loss={loss}"
+    pods, texts = fleet.start(count), []
+    seconds = int(os.environ.get("COST_SECONDS", "22"))
+    until(lambda: all(len(it.status()["voters"]) == count and it.status()["store"]["copy_age_ms"] for it in pods))
     until(lambda: is_at_rest(pods))
-    for name, busy in [("idle", []), ("busy", pods)]:
+    for name, busy in [("idle", []), ("busy", pods[:1])]:
         with clients(busy, f"SET key {'x' * 100}") as calls:
             before = [it.status()["store"] for it in pods]
-            time.sleep(20)
+            time.sleep(seconds)
             after = [it.status()["store"] for it in pods]
         day = {
-            key: sum(b[key] - a[key] for a, b in zip(before, after, strict=True)) * 4320
-            for key in ("writes", "reads", "sent_bytes")
+            key: sum(b[key] - a[key] for a, b in zip(before, after, strict=True)) * 86_400 // seconds
+            for key in ("writes", "lists", "reads", "sent_bytes")
         }
-        assert day["writes"] < (200_000 if busy else 50_000) and not day["reads"], day
-        texts.append(f"{name} ({len(calls) // 20} calls/s), a day: {day}")
+        assert day["writes"] < (80_000 if busy else 50_000) and day["reads"] < 30_000, day
+        texts.append(f"{name} ({len(calls) // seconds} calls/s), a day: {day}")
     return "; ".join(texts)
 
 
 def main(kind="folder", *chosen):
+    is_s3 = kind in SERVERS
     cases = [(recreate, 12), (recreate, 1), (kill_all,), (kill_twelve,), (large,)]
-    cases += [(damage,), (prune,), (restore,), (cost,)]
+    cases += [(damage,), (prune,), (restore,), (history,), (cost, 3, "2s"), (overlap, "down")]
     cases += [(pair, role, fault) for role in ("leader", "follower") for fault in ("dies", "cut", "isolated")]
-    cases += [(outage, fault) for fault in (["down", "slow", "mute"] if kind == "s3" else ["down"])]
+    cases += [(outage, fault) for fault in (["down", "slow", "mute"] if is_s3 else ["down"])]
+    cases += [(flaky,), (overlap, "flaky"), (cost, 1, "2s"), (cost, 1, "5s")] if is_s3 else []
     cases = {"-".join(map(str, [case.__name__, *rest])): (case, rest) for case, *rest in cases}
-    assert kind in ("folder", "s3") and set(chosen) <= set(cases), f"usage: folder|s3 [{'|'.join(cases)}]..."
+    usage = f"usage: folder|{'|'.join(SERVERS)} [{'|'.join(cases)}]..."
+    assert (is_s3 or kind == "folder") and set(chosen) <= set(cases), usage
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     root, failed = Path(tempfile.mkdtemp(prefix="quorate-store-")), 0
-    with seaweed(root) if kind == "s3" else contextlib.nullcontext():
+    with serve(kind, root) if is_s3 else contextlib.nullcontext():
         for name in chosen or cases:
             case, arguments = cases[name]
-            fleet = Fleet(root / name, kind == "s3")
+            fleet = Fleet(root / name, is_s3)
             try:
                 print(f"ok    {name}: {case(fleet, *arguments)}", flush=True)
             except (AssertionError, OSError, subprocess.SubprocessError):

@@ -1,8 +1,15 @@
-# Fleets with a store, as real processes in a private network: `compat store [folder|s3] [CASE]...`.
-# `s3` needs SeaweedFS: `weed` on the path, its path in WEED, or micromamba to install it. OUTAGE_SECONDS sets the length of the outage.
-if [[ ${1-} == s3 ]] && ! command -v "${WEED:-weed}" >/dev/null; then
-  command -v micromamba >/dev/null || { echo "left out: S3, because neither SeaweedFS nor micromamba is installed"; exit; }
-  export WEED=$target/seaweedfs/bin/weed
-  [[ -x $WEED ]] || micromamba create --quiet --yes --prefix "$target/seaweedfs" --channel conda-forge seaweedfs || exit 1
+# Fleets with a store, as real processes in a private network: `compat store [folder|s3|minio|ceph] [CASE]...`.
+# `s3` needs SeaweedFS (`weed`, or its path in WEED) and `minio` needs MinIO; micromamba installs either. `ceph` needs Debian's
+# radosgw, ceph-mon and ceph-osd. OUTAGE_SECONDS sets the length of the outage.
+case ${1-} in
+  s3) program=${WEED:-weed} package=seaweedfs ;;
+  minio) program=minio package=minio-server ;;
+  ceph) program=radosgw package= ;;
+  *) program=python3 package= ;;
+esac
+[[ -z $package ]] || PATH=$PATH:$target/$package/bin
+if ! command -v "$program" >/dev/null; then
+  [[ -n $package ]] && command -v micromamba >/dev/null || { echo "left out: $1, because $program is not installed"; exit; }
+  micromamba create --quiet --yes --prefix "$target/$package" --channel conda-forge "$package" || exit 1
 fi
 exec unshare --map-root-user --net python3 -B "$here/compat/store.py" "$@"
