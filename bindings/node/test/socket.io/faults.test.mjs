@@ -178,6 +178,8 @@ test("a loss that the sender cannot make up for is reported", async (t) => {
   await servers[0].run(({ io }) => {
     for (let n = 0; n < 8; n++) io.to("a").emit("n", n, "x".repeat(1 << 20));
   });
+  // Otherwise the outbox could empty before the node has seen all of them.
+  await servers[0].run(({ node }) => node.publish("barrier", ""));
   servers[2].child.kill("SIGCONT");
   await until("the last one arrives", () => client.got("n").includes(7), 30_000);
   assert.deepEqual(client.got("n"), [0, 1, 2, 5, 6, 7]);
