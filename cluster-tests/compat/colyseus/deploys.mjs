@@ -1,5 +1,5 @@
 // Deploys that change the game or this package, and rooms that cannot move: `node deploys.mjs [part of a name]`.
-// The package `quorate-released` is release 0.3.0, and `quorate-0.4.0` the one after it.
+// The package `quorate-released` is release 0.3.0, and `quorate-0.4.0` and `quorate-0.5.0` those after it.
 // Invariant: each case has a fleet of its own.
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
@@ -12,6 +12,7 @@ import { Fleet, MIN_UPTIME_MS, Player, complaints } from "./moving-fleet.mjs";
 const PATIENCE_MS = 90_000;
 const RELEASED = { package: "quorate-released" };
 const RELEASE_0_4 = { package: "quorate-0.4.0" };
+const RELEASE_0_5 = { package: "quorate-0.5.0" };
 const rooms = [];
 
 async function play(name, count, place, check) {
@@ -453,16 +454,18 @@ async function playQuest(player, side, turns) {
   });
 }
 
-for (const [signal, how] of [
-  ["SIGTERM", "deploys"],
-  ["SIGKILL", "crashes"],
+for (const [release, signal, how] of [
+  [RELEASE_0_4, "SIGTERM", "deploys"],
+  [RELEASE_0_4, "SIGKILL", "crashes"],
+  [RELEASE_0_5, "SIGTERM", "deploys"],
+  [RELEASE_0_5, "SIGKILL", "crashes"],
 ])
-  await play(`a room goes from release 0.4.0 and back to it by ${how}`, 1, RELEASE_0_4, async (fleet, first) => {
+  await play(`a room goes from ${release.package} and back to it by ${how}`, 1, release, async (fleet, first) => {
     const player = await enter(fleet, first, "quest");
     let turns = 0;
     await playQuest(player, first, ++turns);
     await mature();
-    for (const place of [{ package: undefined }, RELEASE_0_4, { package: undefined }]) {
+    for (const place of [{ package: undefined }, release, { package: undefined }]) {
       const [owner] = fleet.sides;
       const { returns } = player;
       const next = await add(fleet, place);

@@ -16,9 +16,9 @@ install_colyseus() {
   cp -r "$here/edits" . && cp -r "${QUORATE_TEST_SOURCE:-$root/bindings/node}"/{package.json,*.?js,bin,lib} node_modules/quorate/ || exit 1
 }
 
-install_released() { # in the folder of a line: the JavaScript of releases 0.3.0 and 0.4.0, as `quorate-released` and `quorate-0.4.0`
+install_released() { # in the folder of a line: the JavaScript of release 0.3.0 as `quorate-released`, and of later ones as `quorate-VERSION`
   local release
-  for release in released:b88e240 0.4.0:ea5249e; do
+  for release in released:b88e240 0.4.0:ea5249e 0.5.0:0f0a6820; do
     mkdir -p "node_modules/quorate-${release%:*}" &&
       git -C "$root" archive "${release#*:}:bindings/node" | tar -x -C "node_modules/quorate-${release%:*}" || exit 1
   done
