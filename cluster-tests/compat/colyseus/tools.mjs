@@ -281,7 +281,7 @@ const releaseOf = (source, release) => `
   import { Room, Server } from "@colyseus/core";
   import { schema, t } from "@colyseus/schema";
   import { ClusterDriver, ClusterPresence } from "quorate";
-  import { after, attach, movable } from "quorate/colyseus";
+  import { after, attach, every, movable } from "quorate/colyseus";
   ${source.replace(/«(.*?)\|(.*?)»/gs, (_, ...sides) => sides[release])}
   const presence = new ClusterPresence({ cluster: "tools" });
   const server = new Server({ greet: false, presence, driver: new ClusterDriver(presence) });
@@ -346,8 +346,32 @@ await inProject("a release changes the schema, callbacks, timers and loaded data
       onCreate() { this.prices = JSON.parse('{ "sword": «1|100» }'); this.seed = Math.random(); this.sold = 0; ${ADDS} }
       add() { return ++this.sold; }
     }
-    const ROOMS = { clocks: [Clocks], grown: [Grown], shrunk: [Shrunk], migrated: [Migrated, { «|migrate» }], shop: [Shop] };`;
-  const { old, rooms } = await startOld(project, source, ["clocks", "grown", "shrunk", "migrated", "shop"]);
+    const Level = schema({ n: t.number()«|, left: t.number(), items: t.array("string")» });
+    class Hooked extends Room {
+      ticks = 0;
+      onCreate() { this.state = new Level({ n: 0 }); «|this.state.left = 60; this.state.items = ["key"]; every(this, 10, "tick");» ${ADDS} }
+      onCacheRoom() {}
+      tick() { this.ticks++; }
+      add() { return [++this.state.n, this.state.left, this.state.items?.length, this.ticks > 0]; }
+    }
+    class Lobby extends Room {
+      deals = 0;
+      onCreate() { «|this.idle = after(this, 10, "abort"); this.countdown = every(this, 10, "count");» ${ADDS} }
+      «|abort() { this.disconnect(); } count() { this.countdown.clear(); this.deal(); }»
+      onJoin() { this.deal(); }
+      deal() { this.deals++; }
+      add() { return [this.deals, this.seen]; }
+    }
+    const ROOMS = { hooked: [Hooked], lobby: [Lobby, { «|migrate» }], clocks: [Clocks], grown: [Grown], shrunk: [Shrunk], migrated: [Migrated, { «|migrate» }], shop: [Shop] };`;
+  const { old, rooms } = await startOld(project, source, [
+    "clocks",
+    "grown",
+    "shrunk",
+    "migrated",
+    "shop",
+    "hooked",
+    "lobby",
+  ]);
   for (const room of Object.values(rooms)) await add(room);
   const next = await project.run(["new.mjs"], { PORT: await freePort() }).says(/listens/);
   old.kill("SIGTERM");
@@ -366,6 +390,8 @@ await inProject("a release changes the schema, callbacks, timers and loaded data
   assert.equal(await add(rooms.shrunk), 2);
   await until(() => rooms.shrunk.state.cheer === 2);
   assert.equal(await add(rooms.shop), 2);
+  assert.deepEqual(await add(rooms.lobby), [1, ["timer ", "timer "]]);
+  assert.deepEqual(await add(rooms.hooked), [2, 60, 1, true]);
   assert.match(warnings(next).join("\n"), /'shop' keeps its saved this.prices.sword, although/);
 });
 

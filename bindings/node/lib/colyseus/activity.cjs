@@ -33,6 +33,8 @@ class Activity {
   room = /** @type {any} */ (undefined);
   /** @type {Set<Task>} */
   tasks = new Set();
+  /** The methods for which the room has ever started a timer by name, also before its moves. @type {Set<string>} */
+  timedMethods = new Set();
   /** @type {Set<Work>} */
   #work = new Set();
   foreignTimers = new ForeignTimers();
@@ -199,6 +201,7 @@ class Activity {
     const task = new TASKS[type](this, type, settings, callback, args);
     const { seat, receiver } = scopes.getStore() ?? {};
     task.seat = seat;
+    if (typeof callback === "string") this.timedMethods.add(callback);
     const selves = this.classes?.closures.selves;
     if (typeof callback === "function" && receiver?.text.includes(textOf(callback)) && !selves?.has(callback))
       selves?.set(callback, receiver.self);

@@ -131,27 +131,30 @@ function pairBy(old, own, marksOf) {
 }
 
 /**
- * Returns whether a new timer ends by itself, and runs code or sets data that the older release had too. That release
- * may have done the same work without a timer, such as starting the match.
+ * Returns whether a new timer ends by itself, and is meant for the beginning of a room. It may run code or set data
+ * that the older release had too, such as to start the match. Or it may end the room, unless play has cleared it.
  *
  * @param {Task} task
  * @param {import("./graph/facts.cjs").SavedFacts} before
  * @param {import("./graph/classes.cjs").Classes} classes
  */
-function mayRepeatWork({ callback, settings }, before, { program, facts }) {
+function isForNewRooms({ callback, settings }, before, { program, facts }) {
   const [target = callback] = (typeof callback === "function" && boundOf(callback)) || [];
   const isClosure = typeof target === "function" && !program.names.has(target);
   const text = isClosure ? textOf(target) : "";
-  const reached = facts.reachedFrom(isClosure ? [...wordsIn(text)] : [target.name ?? target]);
+  const name = target.name ?? target;
+  const words = isClosure ? wordsIn(text) : facts.mentionedIn([name]);
+  const reached = facts.reachedFrom(isClosure ? [...words] : [name]);
   const writes = facts.writes.filter(
     ({ place, home, node }) =>
       reached.has(place) || (home.text.includes(text) && isClosure && text.includes(home.syntax.textOf(node))),
   );
   const oldWritten = new Set(before.written.map((name) => name.replace(/^this\./, "")));
-  const endsByItself = settings[0] === "setTimeout" || reached.has("clear") || reached.has("clearInterval");
+  const endsByItself = settings[0] === "setTimeout" || words.has("clear") || words.has("clearInterval");
+  const endsRoom = words.has("disconnect") || facts.mentionedIn(reached).has("disconnect");
   return (
     endsByItself &&
-    (before.places.some((place) => reached.has(place)) || writes.some(({ name }) => oldWritten.has(name)))
+    (endsRoom || before.places.some((place) => reached.has(place)) || writes.some(({ name }) => oldWritten.has(name)))
   );
 }
 
@@ -213,8 +216,8 @@ function pairBirths(before, after) {
   for (const own of added.filter(({ ms }) => ms !== undefined)) {
     if (oldCallbacks.includes(own.callback) && !before.births.some(({ callback }) => callback === own.callback))
       doubt([own], `onCreate now starts ${titleOf(own)}, which the room may have started already`);
-    else if (own.group.includes("timer") && mayRepeatWork(taskOf(own), before.facts, after.classes))
-      doubt([own], `onCreate now starts a timer for ${titleOf(own)}, whose work the match may have done already`);
+    else if (own.group.includes("timer") && isForNewRooms(taskOf(own), before.facts, after.classes))
+      doubt([own], `onCreate now starts a timer for ${titleOf(own)}, and the match may be past that point`);
   }
   return { pairs, gone: new Set(gone.map(({ key }) => key)), doubts };
 }

@@ -285,7 +285,7 @@ class Contents {
     if (paths.length === 0) return;
     const more = paths.length > STALE_SHOWN_MAX ? ` and ${paths.length - STALE_SHOWN_MAX} more` : "";
     warnOnce(
-      `a room '${this.self.roomName}' keeps its saved ${paths.slice(0, STALE_SHOWN_MAX).join(", ")}${more}, although play has not changed that, and onCreate now makes it differently. That is right for random data. To get the new value of loaded data, name its field in 'leaveOut'`,
+      `a room '${this.self.roomName}' keeps its saved ${paths.slice(0, STALE_SHOWN_MAX).join(", ")}${more}, although play has not changed that, and onCreate now makes it differently. That is right for random data. To get the new value of loaded data, name the room's field that holds it in 'leaveOut'`,
     );
   }
 

@@ -39,6 +39,7 @@ const SUMMARY_LENGTH = 36;
  * @property {Buffer} [contents] the room's serialized object graph, which only the next owner decodes
  * @property {Record<string, any>} [settings]
  * @property {import("./clocks.cjs").Readings} [clocks] missing up to quorate 0.5
+ * @property {string[]} [timedMethods] beside `timers`, the methods for which the room has ever had one
  * @property {Array<[any[], string, any[], unknown]>} [timers] the timers from `after` and `every`, in a save without
  *   `contents`
  * @property {string} [underWay] an async call that had not ended

@@ -98,6 +98,7 @@ function captureState(match) {
     hasRestoreHook: Boolean(room.onRestoreRoom),
     cached: room.onCacheRoom?.(),
     timers: namedTimers(match).map((task) => [task.settings, task.callback, task.args, task.progress]),
+    timedMethods: [...match.activity.timedMethods],
   };
 }
 
@@ -162,8 +163,10 @@ function restoreState(match, saved, gap) {
   if (saved.state) {
     const changes = shape.changesSince(saved.shape, () => false);
     refuseMisfit(changes, match.plan, true);
-    room.state = shape.restore(saved.state, gap, shape.match(saved.shape));
+    const [created, counterparts] = [room.state, shape.match(saved.shape)];
+    room.state = shape.restore(saved.state, gap, counterparts);
     match.internals.trees.setNextId(room.state, saved.nextId + gap);
+    if (saved.shape !== shape.description) shape.copyAdded(created, room.state, counterparts);
   }
   match.seats.restoreViews(saved.seats);
   const own = saved.timers ? namedTimers(match) : [];
@@ -172,7 +175,11 @@ function restoreState(match, saved, gap) {
     const at = own.findIndex((task) => task.callback === method && task.settings[0] === settings[0]);
     Object.assign(at < 0 ? activity.start("clock timer", settings, method) : own.splice(at, 1)[0], { args, progress });
   }
-  for (const task of own) task.cancel();
+  // An interval that the room has never had is new in this release. Any other timer has fired or was cleared.
+  const isNew = (/** @type {import("./tasks.cjs").Task} */ { settings, callback }) =>
+    settings[0] === "setInterval" && saved.timedMethods?.includes(String(callback)) === false;
+  for (const task of own) if (!isNew(task)) task.cancel();
+  for (const method of saved.timedMethods ?? []) activity.timedMethods.add(method);
 }
 
 /** @param {Match} match @param {Saved} saved */

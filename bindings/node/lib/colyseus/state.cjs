@@ -76,6 +76,28 @@ class Shape {
       .filter(({ kind, name }) => kind !== "removed" || hasGrown || !isUnused(name));
   }
 
+  /**
+   * Gives the fields that this release has added the values that `onCreate` has given them, in the state and in the
+   * schema objects that its fields hold.
+   *
+   * @param {any} created
+   * @param {any} restored
+   * @param {import("./evolution.cjs").Counterpart[]} counterparts
+   */
+  copyAdded(created, restored, counterparts, seen = new Set()) {
+    const number = this.numbers.get(restored?.constructor);
+    if (number === undefined || created?.constructor !== restored.constructor || seen.has(restored)) return;
+    seen.add(restored);
+    const added = counterparts.find((one) => one.number === number)?.added ?? [];
+    for (const { name, deprecated } of this.classes[number][1]) {
+      if (deprecated) continue;
+      const value = created[name];
+      // A copy has no id yet. Those of `created` belong to other objects now.
+      if (added.includes(name)) restored[name] = value?.clone?.() ?? value;
+      else this.copyAdded(value, restored[name], counterparts, seen);
+    }
+  }
+
   /** @param {string} name @param {any} type @returns {unknown} */
   #describe(name, type) {
     if (typeof type === "function") return this.numbers.get(type);

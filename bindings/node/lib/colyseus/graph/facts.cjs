@@ -209,6 +209,11 @@ class Facts {
     return reached;
   }
 
+  /** Returns the fields and variables that the functions with these names mention. @param {Iterable<string>} places */
+  mentionedIn(places) {
+    return new Set([...places].flatMap((place) => this.#mentions.get(place) ?? []));
+  }
+
   /** @param {Home} home */
   #read(home) {
     const { syntax } = home;

@@ -158,13 +158,17 @@ function checkCodes(fit) {
   const isRenamed = (/** @type {Held} */ { value }) => typeof value === "string" && renamed.has(tagOf(value));
   for (const { value, holder, path } of renamed.size > 0 ? fit.holdings.primitives().filter(isRenamed) : [])
     fit.report("meaning", value, [holder], () => `${path} is "${value}", which this release may have renamed`);
-  for (const { name, isChanged, isEnum, what } of changedMeanings(fit.before.codes, fit.facts.saved.codes)) {
+  /** The paths of the reported values. A `migrate` would otherwise convert one twice. */
+  const reported = new Set();
+  const changes = [...changedMeanings(fit.before.codes, fit.facts.saved.codes)];
+  for (const { name, isChanged, isEnum, what } of changes.sort((a, b) => Number(!a.name) - Number(!b.name))) {
     const named = fit.holdings.valuesOf(name);
     // If the room has nothing under this name, it may be a parameter's name. For an enum, check all primitive values
     // then.
-    const held = (named.length === 0 && isEnum ? fit.holdings.primitives() : named).filter(({ value }) =>
-      isChanged(value),
+    const held = (named.length === 0 && isEnum ? fit.holdings.primitives() : named).filter(
+      ({ value, path }) => isChanged(value) && !reported.has(path),
     );
+    for (const { path } of held) reported.add(path);
     if (held.length > 0)
       fit.report(
         "meaning",

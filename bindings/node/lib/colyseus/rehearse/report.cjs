@@ -7,7 +7,8 @@ const PATHS_SHOWN_MAX = 5;
 const STACK_LINES_MAX = 5;
 /** What a `migrate` must do for each kind of difference. @type {Record<string, string>} */
 const TASKS = {
-  removed: "copy the old value of each of `objects` to its new name, if it has one",
+  removed:
+    "copy the old value of each of `objects` to its new name, if it has one. For a local variable, copy it from `saved` to `variables`",
   missing: "set it in each of `objects`, or in the room",
   type: "convert it in each of `objects`",
   meaning: "give it the new meaning in each of `objects`",

@@ -10,7 +10,7 @@ const { Arrival } = require("../arrival.cjs");
 const { Misfit } = require("../migration.cjs");
 const { PREFIX, unpack } = require("../saves.cjs");
 const { sleep } = require("../wait.cjs");
-const { messageOf } = require("../warn.cjs");
+const { messageOf, warnOnce } = require("../warn.cjs");
 
 /**
  * What became of one room. It would move if it has no `refusal`, `exception` or `notNumbers`.
@@ -23,6 +23,8 @@ const { messageOf } = require("../warn.cjs");
  * @property {string} [exception]
  * @property {string[]} [notNumbers] the paths of the values that have become `NaN`
  */
+
+const NO_KEYS = "If onCreate needs keys of the presence: a rehearsal has none";
 
 /** Drops what the game writes to its connections, and lets no new one open. */
 function cutOffNetwork() {
@@ -93,9 +95,15 @@ class Rehearsal {
       const claim = await fleet.node.claim(PREFIX + outcome.roomId);
       await arrival.open(/** @type {import("../../../index.js").Claim} */ (claim));
       arrival.match.activity.onError = (error) => this.noteException(error);
+      // That may be the regular end of a match, so it is no fault.
+      room.disconnect = async () => {
+        arrival.match.activity.pause();
+        warnOnce(`a room '${outcome.name}' would call disconnect() within seconds of its move`);
+      };
     } catch (error) {
       outcome.refusal = messageOf(error);
       if (error instanceof Misfit) outcome.differences = error.differences;
+      else if (!arrival.match && error instanceof TypeError) outcome.refusal += `. ${NO_KEYS}`;
       await arrival.close();
     }
   }
