@@ -119,10 +119,10 @@ class Fleet:
     def file(self, name):
         return self.folder / "objects" / name.replace("/", "+")
 
-    def names(self):
+    def names(self, folder="data"):
         if self.is_s3:
-            return re.findall(r"<Key>[^/]*/(data/[^<]*)", s3("GET", f"?prefix={self.folder.name}").decode())
-        return [it.name.replace("+", "/") for it in self.file("").glob("data+*")]
+            return re.findall(rf"<Key>[^/]*/({folder}/[^<]*)", s3("GET", f"?prefix={self.folder.name}").decode())
+        return [it.name.replace("+", "/") for it in self.file("").glob(f"{folder}+*")]
 
     def damage(self, name):
         data = self.read(name)
@@ -322,12 +322,11 @@ def history(fleet):
     time.sleep(1.2)
     before = datetime.datetime.fromtimestamp(time.time() - 1, datetime.UTC).isoformat()
     pod.call("FLUSHALL")
-    for _ in range(2):
+    for count in (1, 2):
         # So much is written that a new snapshot replaces the chain.
         for number in range(300):
             pod.call(f"SET ballast {number:060000}")
-        until(lambda: pod.status()["store"]["copy_age_ms"] < 500)
-        time.sleep(2)
+        until(lambda count=count: len(fleet.names("history")) >= count)
         fleet.end([pod], True)
         [pod] = fleet.start(1)
     fleet.end([pod], True)
