@@ -12,7 +12,7 @@ export * from "./lib/driver";
 export type { PortOption, Ports, RequestHandler } from "./lib/ports";
 export * from "./lib/status";
 
-/** How a node finds its cluster and what it is called. Without any option it joins the fleet of `QUORATE_URL`, or else meets the other processes of this user on this machine. */
+/** How a node finds its cluster and what it is called. Without any option it joins the fleet of `QUORATE_URL` or `QUORATE_SECRET`, or else meets the other processes of this user on this machine. */
 export interface NodeOptions {
   /** The fleet, equal on every machine: `quorate://SECRET@HOST[:7370][,HOST]…[/CLUSTER][?option=value]`. Default `QUORATE_URL`. */
   url?: string;

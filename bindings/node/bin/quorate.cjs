@@ -8,6 +8,9 @@ const { entriesOf, readEnvFile } = require("../lib/variables.cjs");
 /** The variables that are taken from a `.env` file. */
 const SETTING = /^(QUORATE_|AWS_|SSL_CERT_|TMPDIR$)/;
 
+/** Returns the value that chooses the fleet. An empty one chooses none. @param {NodeJS.ProcessEnv} variables */
+const fleetOf = ({ QUORATE_URL, QUORATE_SECRET }) => QUORATE_URL || (QUORATE_SECRET ?? QUORATE_URL);
+
 /**
  * Returns the environment of a command. `status` and `doctor` add the settings of the `.env` file that the game would
  * load. Commands that write do not, so that a file cannot redirect them to a real fleet.
@@ -23,8 +26,8 @@ function environment([command, ...flags]) {
     const found = readEnvFile(".", file);
     const names = Object.keys(found).filter((name) => SETTING.test(name) && found[name] && env[name] === undefined);
     // The store and the credentials in the file belong to the fleet that it names.
-    const isOtherFleet = found.QUORATE_URL && env.QUORATE_URL !== undefined && found.QUORATE_URL !== env.QUORATE_URL;
-    if (isOtherFleet || !names.some((name) => /^QUORATE_(URL|STORE|RENDEZVOUS)$/.test(name))) continue;
+    const isOtherFleet = fleetOf(found) && fleetOf(env) !== undefined && fleetOf(found) !== fleetOf(env);
+    if (isOtherFleet || !names.some((name) => /^QUORATE_(URL|SECRET|STORE|RENDEZVOUS)$/.test(name))) continue;
     if (command !== "status" && command !== "doctor") {
       console.error(`quorate: ${command} does not read ${file}; export its variables if you mean that fleet`);
       return env;

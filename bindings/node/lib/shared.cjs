@@ -27,7 +27,7 @@ const LATE_ANSWER_MS = 1_000;
  * the event loop, so one long turn could make any number of calls, each of which holds its promises.
  */
 const UNANSWERED_MAX = 131_072;
-/** How often an idle node looks for a change of `QUORATE_URL` or `QUORATE_STORE`. */
+/** How often an idle node looks for a change of the variables that choose a fleet. */
 const VARIABLES_INTERVAL_MS = 1_000;
 
 /** The nodes that are shared, by their options; one table for ESM and CommonJS. */
@@ -126,7 +126,7 @@ class Shared {
   }
 
   /**
-   * Reacts if `QUORATE_URL` or `QUORATE_STORE` now leads elsewhere. An unused node is replaced. A used one may have
+   * Reacts if a variable that chooses a fleet now leads elsewhere. An unused node is replaced. A used one may have
    * data and players in the wrong cluster, so the process gets an uncaught exception.
    *
    * @returns {Error | undefined} that exception

@@ -1,11 +1,11 @@
 // The environment variables that choose a fleet: in `process.env`, and in a project's `.env` files.
-// Invariant: nothing here changes `process.env`, and no message contains a value, because the URL is a secret.
+// Invariant: nothing here changes `process.env`, and no message contains a value, because they are secrets.
 "use strict";
 
 const { readFileSync, readdirSync, statSync } = require("node:fs");
 const { join } = require("node:path");
 
-const FLEET_VARIABLES = ["QUORATE_URL", "QUORATE_STORE"];
+const FLEET_VARIABLES = ["QUORATE_URL", "QUORATE_SECRET", "QUORATE_STORE"];
 /** `NAME=value` in the format of dotenv. The value is in quotes, or ends at a comment. */
 const ASSIGNMENT = /^[ \t]*(?:export[ \t]+)?(\w+)[ \t]*=[ \t]*(?:(["'`])([^]*?)\2|([^#\r\n]*))/gm;
 const FILE_BYTES_MAX = 1024 * 1024;

@@ -166,3 +166,27 @@ describe("beside a running fleet", { concurrency: 2 }, () => {
     assert.deepEqual([await fleet.call("node.scard", "writers"), readdirSync(store), readdirSync(folder)], [0, [], []]);
   });
 });
+
+describe("QUORATE_SECRET", () => {
+  const secret = "a text of more than thirty-two characters";
+  const files = { ".env": `QUORATE_SECRET="${secret}"` };
+
+  it("from .env is hidden from a test, and never printed", async () => {
+    const text = `${PRESENCE} await presence.get("a"); console.log(presence.handle.shared.native.isShared);`;
+    const { stdout, stderr } = await run(["a.test.mjs"], { ...files, "a.test.mjs": text }, { QUORATE_SECRET: secret });
+    assert.match(stderr, /this test ignores QUORATE_SECRET/);
+    assert.deepEqual([stdout, stderr.includes(secret)], ["false\n", false]);
+  });
+
+  it("in .env is noticed by a command, unless the variables name another fleet", async () => {
+    assert.match((await run([BIN, "restore", "file"], files)).stderr, /restore does not read .env/);
+    const other = await run([BIN, "restore", "file"], files, { QUORATE_URL: await newUrl() });
+    assert.doesNotMatch(other.stderr, /does not read/);
+  });
+
+  it("cannot be set once the node is in use", async () => {
+    const { stderr } = await script(`${PRESENCE} await presence.get("a"); process.env.QUORATE_SECRET = "${secret}";
+      ${REPORT}`);
+    assert.match(stderr, /QUORATE_SECRET was set or changed after/);
+  });
+});

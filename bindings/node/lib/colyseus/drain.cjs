@@ -187,8 +187,8 @@ async function stay(match, onBeforeShutdown) {
  * @param {import("./fleet.cjs").Fleet} fleet
  */
 async function isLastInDevelopment(fleet) {
-  const { NODE_ENV, QUORATE_URL, pm_id: idInPm2 } = process.env;
-  const isDeployed = (NODE_ENV === "production" || QUORATE_URL || idInPm2) && !runsTests();
+  const { NODE_ENV, QUORATE_URL, QUORATE_SECRET, pm_id: idInPm2 } = process.env;
+  const isDeployed = (NODE_ENV === "production" || QUORATE_URL || QUORATE_SECRET || idInPm2) && !runsTests();
   if (isDeployed || fleet.hasCrashed || fleet.outage.isHalted) return false;
   const isLast = fleet.processes.others().then(
     async ({ size }) => size === 0 && !(await fleet.processes.hasHidden()),

@@ -98,7 +98,9 @@ async function startedFleet() {
 async function locate() {
   await loaded;
   if (!(await until(optionsInUse, ATTACH_MAX_MS))) throw new Error(`${target} creates no node of quorate`);
-  const names = ["QUORATE_URL", "QUORATE_STORE", "QUORATE_RENDEZVOUS"].filter((name) => process.env[name]);
+  const names = ["QUORATE_URL", "QUORATE_SECRET", "QUORATE_STORE", "QUORATE_RENDEZVOUS"].filter(
+    (name) => process.env[name],
+  );
   const variables = Object.fromEntries(names.map((name) => [name, String(process.env[name])]));
   return { whereabouts: { options: optionsInUse(), variables } };
 }

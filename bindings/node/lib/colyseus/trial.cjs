@@ -15,8 +15,8 @@ const { within } = require("./wait.cjs");
  * key of the IPC messages.
  */
 const VARIABLE = "QUORATE_TRIAL";
-/** Takes the place of `QUORATE_URL` in a rehearsal, for a game that uses quorate only if that is set. */
-const NO_FLEET = `quorate://${"0".repeat(64)}@rehearsal.invalid`;
+/** Placeholders for these variables in a rehearsal, for a game that uses quorate only if one of them is set. */
+const NO_FLEET = { QUORATE_URL: `quorate://${"0".repeat(64)}@rehearsal.invalid`, QUORATE_SECRET: "0".repeat(64) };
 const ANSWER_MAX_MS = 60_000;
 const OUTPUT_MAX = 2_000;
 
@@ -80,7 +80,8 @@ class SecondProcess {
   constructor(target, words = [], variables = process.env) {
     this.target = target;
     const env = Object.entries(variables).filter(
-      ([name, value]) => value === NO_FLEET || !/^(QUORATE_(URL|DATA_DIR)|NODE_TEST_CONTEXT)$/.test(name),
+      ([name, value]) =>
+        value === Reflect.get(NO_FLEET, name) || !/^(QUORATE_(URL|SECRET|DATA_DIR)|NODE_TEST_CONTEXT)$/.test(name),
     );
     this.child = fork(programFor(target), [target, ...words], {
       env: { ...Object.fromEntries(env), [VARIABLE]: "1" },

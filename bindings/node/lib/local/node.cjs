@@ -171,7 +171,8 @@ function localNode(missing) {
 
 /** Refuses options that are wrong, and those that only a node with an addon can fulfil. */
 function check(options, missing) {
-  if (process.env.QUORATE_URL && !options.alone) throw new Error(`CONFIG QUORATE_URL cannot be fulfilled: ${missing}`);
+  const variable = ["QUORATE_URL", "QUORATE_SECRET"].find((name) => process.env[name]);
+  if (variable && !options.alone) throw new Error(`CONFIG ${variable} cannot be fulfilled: ${missing}`);
   for (const [name, value] of Object.entries(options)) {
     if (!Object.hasOwn(OPTIONS, name)) throw new Error(`CONFIG the option ${name} cannot be fulfilled: ${missing}`);
     if (!OPTIONS[name](value, options)) throw new Error(`CONFIG ${name}: ${JSON.stringify(value)} is not possible`);

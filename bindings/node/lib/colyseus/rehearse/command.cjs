@@ -57,7 +57,8 @@ async function ask(second, request, ms) {
 /** @param {NonNullable<ReturnType<typeof readArguments>>} settings */
 async function run({ target, rest, backup, playMs }) {
   // Reading the rooms changes the variables of this process.
-  const env = { ...process.env, ...(process.env.QUORATE_URL && { QUORATE_URL: NO_FLEET }) };
+  const placeholders = Object.entries(NO_FLEET).filter(([name]) => process.env[name]);
+  const env = { ...process.env, ...Object.fromEntries(placeholders) };
   let second = new SecondProcess(target, rest, env);
   const { whereabouts } = await ask(second, { step: "locate" });
   if (!whereabouts) throw new Error(`the quorate that ${target} uses is too old for a rehearsal`);

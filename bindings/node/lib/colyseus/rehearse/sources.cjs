@@ -88,9 +88,10 @@ function samplesOfFleet({ options, variables }) {
   const settings = [...(query?.split("&") ?? []).filter((one) => !/^(copy|vote)=/.test(one)), "copy=never"];
   delete process.env.QUORATE_DATA_DIR;
   const missing =
-    "no running fleet has answered. Run this as the game's user and with its QUORATE_URL, or give --backup";
+    "no running fleet has answered. Run this as the game's user and with its QUORATE_URL or QUORATE_SECRET, or give --backup";
   // A node that meets others by the cluster's name alone cannot be told to only join, or to take no vote.
-  const isLocal = !url && !seeds;
+  const isLocal = !url && !seeds && !process.env.QUORATE_SECRET;
+  if (!url && process.env.QUORATE_SECRET) process.env.QUORATE_COPY = "never";
   if (isLocal && errorOf("status", "--cluster", cluster) !== undefined) throw new Error(missing);
   const place = { url: address ? `${address}?${settings.join("&")}` : undefined, listen: listen?.replace(/\d+$/, "0") };
   return readWith({ ...place, cluster, seeds, secret, secretFile, joinOnly: !isLocal, vote: isLocal }, missing);
@@ -100,7 +101,7 @@ function samplesOfFleet({ options, variables }) {
 async function samplesOfBackup(file) {
   const folder = mkdtempSync(join(tmpdir(), "quorate-rehearsal-"));
   try {
-    for (const name of ["QUORATE_URL", "QUORATE_STORE", "QUORATE_DATA_DIR", "QUORATE_TEST_FLEET"])
+    for (const name of ["QUORATE_URL", "QUORATE_SECRET", "QUORATE_STORE", "QUORATE_DATA_DIR", "QUORATE_TEST_FLEET"])
       delete process.env[name];
     process.env.QUORATE_RENDEZVOUS = folder;
     const error = errorOf("restore", "--cluster", BACKUP_CLUSTER, "--", file);
