@@ -74,6 +74,8 @@ class Shared {
     this.tooMany = undefined;
     /** The leave of a native node that `replace` has given up. The next one starts after it. */
     this.replacing = undefined;
+    /** Cancels the hand-over at the exit of the process. */
+    this.endExitWatch = undefined;
     this.start();
   }
 
@@ -116,6 +118,9 @@ class Shared {
   begin(given) {
     this.variables = new FleetVariables();
     this.native.begin?.(JSON.stringify(context(given)));
+    // A replaced node has left by now.
+    this.endExitWatch?.();
+    this.endExitWatch = this.native.isShared ? shutdown.leaveAtExit(this.native) : undefined;
     removeAtExit(this.native.testFolder);
   }
 
@@ -299,6 +304,7 @@ class Shared {
     if (name === "otherProject") return checkProject(this.project, details[0], this.native.hasDefaultName);
     if (name === "stopped") {
       this.forget();
+      this.endExitWatch?.();
       if (details[1]) process.emitWarning(`the node of this process has stopped: ${details[0]}`, "QuorateWarning");
     }
     this.events.emit("event", name, ...details);
@@ -341,6 +347,7 @@ class Shared {
       if (!hasStarted) await within(LATE_ANSWER_MS, started);
       if (hasStarted) await left;
       endHandOver();
+      this.endExitWatch?.();
       this.isGone = true;
       // What was asked while it left may have had its effect or not; nobody will say.
       for (const number of [...this.calls.keys()]) this.take(number).reject(stopped());

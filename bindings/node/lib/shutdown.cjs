@@ -2,15 +2,14 @@
 //
 // Invariant: the effect of the first signal never changes. Adding a listener disables a signal's default action, so
 // this module listens only while the application does too. Its listener runs first and removes itself, because some
-// libraries count listeners.
+// libraries count listeners. While the application does not listen, a node of a fleet needs the listener of `exit.cjs`.
 //
 // While a node is still draining or leaving, a second signal prints a message and exits with code 1.
 "use strict";
 
 const { writeSync } = require("node:fs");
+const { Exit, SIGNALS } = require("./exit.cjs");
 
-/** @type {NodeJS.Signals[]} */
-const SIGNALS = ["SIGTERM", "SIGINT"];
 /** If a node leaves the cluster within this time after an uncaught exception, the process counts as crashed. */
 const CRASH_MS = 60_000;
 /**
@@ -26,6 +25,7 @@ const SECOND_SIGNAL_TEXT =
 class Shutdown {
   /** @type {Set<Drainable>} */
   #nodes = new Set();
+  #exit = new Exit(() => this.hasCrashed);
   #crashedAt = -Infinity;
   #crashedBefore = -Infinity;
   #isListening = false;
@@ -47,7 +47,7 @@ class Shutdown {
     try {
       writeSync(2, SECOND_SIGNAL_TEXT);
     } finally {
-      process.exit(1);
+      this.#exit.force(1);
     }
   };
 
@@ -80,11 +80,31 @@ class Shutdown {
     );
     events.on("newListener", (name, listener) => {
       // Defer, because `newListener` fires before the application's listener is added.
-      if (SIGNALS.includes(name) && listener !== this.#onSignal) Promise.resolve().then(() => this.#listenFirst(name));
+      if (SIGNALS.includes(name) && listener !== this.#onSignal && listener !== this.#exit.onSignal)
+        Promise.resolve().then(() => this.#listenFirst(name));
     });
     events.on("removeListener", (name) => {
-      if (SIGNALS.includes(name) && events.listenerCount(name) === 1) events.off(name, this.#onSignal);
+      if (!SIGNALS.includes(name)) return;
+      if (events.listenerCount(name) === 1) events.off(name, this.#onSignal);
+      // Defer, because a listener that has removed itself may go on to count the others.
+      Promise.resolve().then(() => this.#updateExitListener(name));
     });
+  }
+
+  /**
+   * Hands `node` over if the process ends before the node has left. Returns the function to call when it has.
+   *
+   * @param {import("./exit.cjs").Leaver} node
+   * @returns {() => void}
+   */
+  leaveAtExit(node) {
+    const update = () => SIGNALS.forEach((signal) => this.#updateExitListener(signal));
+    this.#exit.add(node);
+    update();
+    return () => {
+      this.#exit.delete(node);
+      update();
+    };
   }
 
   /** @param {Drainable} node */
@@ -117,7 +137,14 @@ class Shutdown {
   /** @param {NodeJS.Signals} signal */
   #listenFirst(signal) {
     process.off(signal, this.#onSignal);
-    if (process.listenerCount(signal) > 0) process.prependOnceListener(signal, this.#onSignal);
+    this.#updateExitListener(signal);
+    if (this.#exit.isHandled(signal)) process.prependOnceListener(signal, this.#onSignal);
+  }
+
+  /** @param {NodeJS.Signals} signal */
+  #updateExitListener(signal) {
+    if (this.#exit.isHandled(signal) || !this.#exit.hasNodes) process.off(signal, this.#exit.onSignal);
+    else if (process.listenerCount(signal) === 0) process.on(signal, this.#exit.onSignal);
   }
 }
 
@@ -131,7 +158,12 @@ const globals = globalThis;
  * @type {Shutdown}
  */
 const shutdown = (globals[Symbol.for("quorate.shutdown")] ??= new Shutdown());
-// An older copy of the package may have created the shared instance without this method.
+// An older copy of the package may have created the shared instance without these methods. Its signal listeners would
+// take the one of `exit.cjs` for the application's, so the nodes then do without that.
 shutdown.beginHandOver ??= () => () => {};
+shutdown.leaveAtExit ??= ((exit) => (node) => {
+  exit.add(node);
+  return () => exit.delete(node);
+})(new Exit(() => shutdown.hasCrashed));
 
 module.exports = { shutdown };

@@ -17,7 +17,7 @@ const own = {
   received: () => received,
   /** @param {NodeJS.Signals} signal */
   survive: (signal) => void process.once(signal, () => (hasSurvived = true)),
-  awaitsSecondSignal: () => hasSurvived && process.listenerCount("SIGTERM") > 0,
+  awaitsSecondSignal: () => hasSurvived && process.listeners("SIGTERM").some(({ name }) => name === "#onSecondSignal"),
   addresses: () => presence.ports.addresses(),
   publishMany(topics, count) {
     for (let at = 0; at < count; at += 1) presence.publish(topics[at % topics.length], at);

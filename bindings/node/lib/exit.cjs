@@ -1,0 +1,93 @@
+// Hands a fleet's nodes over when the process ends without a leave: by `process.exit`, an uncaught exception, or a
+// signal that the program does not handle. Other machines could not tell such an end from a network failure.
+//
+// Invariant: the process ends with the same code or signal as it would otherwise.
+"use strict";
+
+const { constants } = require("node:os");
+const { isMainThread } = require("node:worker_threads");
+
+/** @type {NodeJS.Signals[]} */
+const SIGNALS = ["SIGTERM", "SIGINT"];
+/** A leave blocks for up to this long. In a process with several nodes, none begins later than this. */
+const LEAVE_MAX_MS = 2_000;
+
+/** @typedef {{ leaveNow(hasCrashed: boolean): void }} Leaver a native node */
+
+class Exit {
+  /** @type {Set<Leaver>} */
+  #nodes = new Set();
+  #isInstalled = false;
+  #hasCrashed;
+
+  /**
+   * The listener for a signal that has no other. `shutdown.cjs` installs it.
+   *
+   * @param {NodeJS.Signals | undefined} signal undefined if the program has only called `process.emit`
+   */
+  onSignal = (signal) => {
+    if (signal) process.kill(process.pid, signal);
+  };
+
+  /** @param {() => boolean} hasCrashed returns whether the process has recently had an uncaught exception */
+  constructor(hasCrashed) {
+    this.#hasCrashed = hasCrashed;
+  }
+
+  get hasNodes() {
+    return this.#nodes.size > 0;
+  }
+
+  /** Returns whether anything else listens for `signal`. @param {NodeJS.Signals} signal */
+  isHandled(signal) {
+    return process.listeners(signal).some((listener) => listener !== this.onSignal);
+  }
+
+  /** @param {Leaver} node */
+  add(node) {
+    this.#nodes.add(node);
+    if (this.#isInstalled) return;
+    this.#isInstalled = true;
+    process.on("exit", (code) => this.#leave(code !== 0));
+    if (isMainThread) this.#wrapKill();
+  }
+
+  /**
+   * Hands over before the process ends itself with a signal. Libraries such as signal-exit remove their listener and
+   * raise the signal again, with no event in between.
+   */
+  #wrapKill() {
+    const { kill } = process;
+    process.kill = (pid, signal = "SIGTERM") => {
+      const name = SIGNALS.find((one) => one === signal || constants.signals[one] === signal);
+      if (!name || pid !== process.pid || !this.hasNodes || this.isHandled(name))
+        return kill.call(process, pid, signal);
+      // Without the listener, a second signal ends the wait.
+      process.off(name, this.onSignal);
+      this.#leave(false);
+      kill.call(process, pid, name);
+      // The first process of a container survives a signal that it does not handle.
+      return process.exit(128 + constants.signals[name]);
+    };
+  }
+
+  /** @param {Leaver} node */
+  delete(node) {
+    this.#nodes.delete(node);
+  }
+
+  /** Ends the process at once, without a hand-over. @param {number} code */
+  force(code) {
+    this.#nodes.clear();
+    process.exit(code);
+  }
+
+  /** @param {boolean} hasFailed */
+  #leave(hasFailed) {
+    const end = performance.now() + LEAVE_MAX_MS;
+    for (const node of this.#nodes) if (performance.now() < end) node.leaveNow(hasFailed || this.#hasCrashed());
+    this.#nodes.clear();
+  }
+}
+
+module.exports = { Exit, SIGNALS };
