@@ -34,6 +34,8 @@ const PATIENCE_MS = 3_000;
 const RELEASE_MS = 4_000;
 /** The longest wait for a process that hangs, however late the deadline is. */
 const HANG_MAX_MS = 30_000;
+/** How long a successor may take from joining the cluster to listening. */
+const STARTING_MS = 3_000;
 /** How long the last save may take after the deadline. */
 const LAST_SAVE_MS = 3_000;
 
@@ -46,6 +48,7 @@ const LAST_SAVE_MS = 3_000;
  * @property {Map<string, { count: number, until: number }>} refusals the backoff of each process that did not take it
  * @property {Map<string, number>} misfits for each release that the room's data does not fit, when to ask it again
  * @property {boolean} isMisfit whether the release of another process could not restore it
+ * @property {number} awaitedAt when DNS has last listed a successor that had not joined yet
  * @property {boolean} isLate whether the last attempt failed only because the successor took too long
  */
 
@@ -56,10 +59,14 @@ const LAST_SAVE_MS = 3_000;
  * @param {Match} match
  * @param {Attempts} attempts
  */
-async function isSaferHere({ fleet }, { startedAt, isMisfit }) {
-  const end = Math.min(fleet.deadline - RELEASE_MS, isMisfit ? Infinity : startedAt + HANG_MAX_MS);
+async function isSaferHere({ fleet }, attempts) {
+  const end = fleet.deadline - RELEASE_MS;
   if (fleet.hasCrashed || performance.now() >= end) return false;
-  return isMisfit || within(fleet.processes.hasHidden(), end - performance.now());
+  if (attempts.isMisfit) return true;
+  if (await within(fleet.processes.awaitsSuccessor(), end - performance.now())) attempts.awaitedAt = performance.now();
+  if (performance.now() - attempts.awaitedAt < STARTING_MS) return true;
+  const leftMs = Math.min(end, attempts.startedAt + HANG_MAX_MS) - performance.now();
+  return leftMs > 0 && within(fleet.processes.hasHidden(), leftMs);
 }
 
 /** Clears the room's obstacle if it can be saved now, so that an old one does not end its match. @param {Match} match */
@@ -236,6 +243,7 @@ async function drain(match, onBeforeShutdown) {
     refusals: new Map(),
     misfits: new Map(),
     isMisfit: false,
+    awaitedAt: -Infinity,
     isLate: false,
   };
   let blockedAt = Infinity;

@@ -4,6 +4,7 @@
 // table in full, unless they are handing rooms over.
 "use strict";
 
+const { ask } = require("../claim.cjs");
 const { mayHostRooms } = require("./dialogue.cjs");
 const { within } = require("./wait.cjs");
 
@@ -79,6 +80,15 @@ class Processes {
   hasHidden = cached(
     () => this.#findHidden().catch(() => true),
     () => FRESH_MIN_MS,
+  );
+  /**
+   * Returns whether DNS lists a new container whose process has not joined yet. The last node waits for it.
+   *
+   * @type {() => Promise<boolean>}
+   */
+  awaitsSuccessor = cached(
+    () => ask(this.fleet.presence.handle.shared, "awaitsSuccessor").catch(() => false),
+    () => RETRY_MS,
   );
   /** @type {WeakMap<object, Map<string, Row>>} */
   #others = new WeakMap();
