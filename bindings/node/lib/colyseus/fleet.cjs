@@ -156,6 +156,7 @@ class Fleet {
   #useTransport(transport) {
     const http = this.internals.httpOf(transport);
     if (!http) throw refuse("whose 'transport' is a WebSocketTransport");
+    this.internals.provideWebSocket(transport);
     this.router.takeOver(http);
     http.on("listening", () => {
       this.starting = this.#serve()

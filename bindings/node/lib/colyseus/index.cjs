@@ -16,7 +16,6 @@ const { matches, movableClass } = require("./movable-class.cjs");
 const rehearsal = require("./rehearsal.cjs");
 const { PLAN } = require("./room-types.cjs");
 const { Shape } = require("./state.cjs");
-const { warnOnce } = require("./warn.cjs");
 
 const SAVE_EVERY_MIN_MS = 20;
 const MOVE_EVERY_MIN_MS = 500;
@@ -105,9 +104,6 @@ function make(core, schema, coreVersion) {
       throw wrong(
         "attach() needs a Server of the @colyseus/core that quorate finds; are two installed, or are import and require mixed?",
       );
-    // Colyseus reads this global in each reconnection, and ends the connection if it is missing.
-    if (!("WebSocket" in globalThis) && /\bWebSocket\.OPEN/.test(String(core.Room)))
-      warnOnce("players cannot follow a moved room: this Colyseus needs Node.js 22, or --experimental-websocket");
     // Each suite of a game's tests may start a server of its own.
     if (fleet && !fleet.hasEnded) throw wrong("attach() was called already in this process");
     // If one room's code creates another room, leave the creator's async context, so that the new room's timers are not

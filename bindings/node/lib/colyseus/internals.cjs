@@ -113,6 +113,18 @@ class Internals {
   }
 
   /**
+   * Defines the global `WebSocket` if Colyseus needs it and Node.js, before version 22, lacks it. Colyseus reads it in
+   * each reconnection, and would end the connection.
+   *
+   * @param {any} transport a `WebSocketTransport`
+   */
+  provideWebSocket(transport) {
+    if ("WebSocket" in globalThis || !/\bWebSocket\.OPEN/.test(String(this.core.Room))) return;
+    const value = transport.wss.options.WebSocket;
+    Object.defineProperty(globalThis, "WebSocket", { value, configurable: true, writable: true });
+  }
+
+  /**
    * Resolves to a server's transport. This is async because Colyseus loads the default transport after the constructor
    * returns.
    *
