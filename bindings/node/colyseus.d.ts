@@ -10,8 +10,8 @@ export interface AttachOptions {
   whenCutOff?: "disconnect" | "play";
   /**
    * How long after SIGTERM a room that cannot move may keep running. Then it is closed, and its `onLeave` and
-   * `onDispose` run. `Infinity` is allowed. By default it ends 8 s before the platform's grace period, if PM2, Railway
-   * or `QUORATE_GRACE_SECONDS` tells that, and otherwise after 12 s.
+   * `onDispose` run. `Infinity` is allowed. By default it ends 8 s before the platform's grace period, if PM2, the
+   * host's variables or `QUORATE_GRACE_SECONDS` tell that, and otherwise after 12 s.
    */
   drainSeconds?: number;
   /** For development: moves every room this often, within the process if there is no other. Default 0: never. */

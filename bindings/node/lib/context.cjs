@@ -145,4 +145,4 @@ function removeAtExit(folder) {
 // Set the id at load time. A test may spawn its servers before it creates a presence, and they must inherit the id.
 testRun();
 
-module.exports = { context, removeAtExit, runsTests };
+module.exports = { context, removeAtExit, runsTests, testRun };

@@ -6,6 +6,7 @@
 const { randomUUID } = require("node:crypto");
 const { survey } = require("../claim.cjs");
 const { isOutage } = require("../bookkeeping.cjs");
+const { checkDeploy } = require("../deploy-check.cjs");
 const { QuorateError } = require("../error.cjs");
 const { LOCAL } = require("../local/claims.cjs");
 const { Node } = require("../node.cjs");
@@ -159,6 +160,7 @@ class Fleet {
     this.internals.provideWebSocket(transport);
     this.router.takeOver(http);
     http.on("listening", () => {
+      checkDeploy(this.presence.handle);
       this.starting = this.#serve()
         .catch((error) => this.isLeaving || warn(`this process takes no rooms over: ${error.message}`))
         .finally(() => (this.starting = undefined));

@@ -3,6 +3,7 @@
 "use strict";
 
 const { QuorateError } = require("../error.cjs");
+const { hostOf } = require("../hosts.cjs");
 const { warnOnce } = require("./warn.cjs");
 
 const DEFAULT_DRAIN_MS = 12_000;
@@ -11,14 +12,21 @@ const RESERVE_MS = 8_000;
 /** The part of that which a short grace period or `drainSeconds` must leave. */
 const RESERVE_MIN_MS = 3_000;
 
-/** Returns the grace period in milliseconds, or undefined if nothing tells it. @param {NodeJS.ProcessEnv} env */
-function graceOf(env) {
+/**
+ * Returns the grace period in milliseconds, or undefined if nothing tells it.
+ *
+ * @param {NodeJS.ProcessEnv} env
+ * @param {boolean} mayBeRaised whether the game has set `drainSeconds`, and so may have raised the platform's default
+ */
+function graceOf(env, mayBeRaised) {
   const own = env.QUORATE_GRACE_SECONDS;
   if (own && !(Number(own) > 0))
     throw new QuorateError("CONFIG", `QUORATE_GRACE_SECONDS is a number of seconds above 0, not ${own}`);
   const ofPm2 = env.pm_id === undefined ? undefined : env.kill_timeout;
   const ofRailway = env.RAILWAY_DEPLOYMENT_DRAINING_SECONDS;
-  return [Number(own) * 1000, Number(ofPm2), Number(ofRailway) * 1000].find((ms) => ms > 0);
+  const host = hostOf(env);
+  const ofHost = host?.isGraceFixed || !mayBeRaised ? host?.graceMs : undefined;
+  return [Number(own) * 1000, Number(ofPm2), Number(ofRailway) * 1000, Number(ofHost)].find((ms) => ms > 0);
 }
 
 /**
@@ -29,7 +37,7 @@ function graceOf(env) {
  * @param {NodeJS.ProcessEnv} env
  */
 function drainTimes(drainSeconds, env) {
-  const graceMs = graceOf(env) ?? Infinity;
+  const graceMs = graceOf(env, drainSeconds !== undefined) ?? Infinity;
   const drainMaxMs = graceMs - Math.min(RESERVE_MIN_MS, graceMs / 2);
   // No kill follows an exception, and the process is restarted only once it has ended.
   const crashMs = drainSeconds === undefined ? DEFAULT_DRAIN_MS : drainSeconds * 1000;
