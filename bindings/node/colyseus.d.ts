@@ -18,7 +18,10 @@ export interface AttachOptions {
   moveEveryMs?: number;
 }
 
-/** Lets this process accept the players of any room in the fleet, and take rooms over. Call it once, before `listen`. */
+/**
+ * Lets this process accept the players of any room in the fleet, take rooms over, and answer health checks at
+ * `/__ready`. Call it once, before `listen`.
+ */
 export declare function attach(server: object, options?: AttachOptions): void;
 
 /** One way in which the data of a saved room does not fit the release that restores it. */

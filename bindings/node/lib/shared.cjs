@@ -6,6 +6,7 @@
 
 const { EventEmitter } = require("node:events");
 const { Admission } = require("./admission.cjs");
+const { Aside } = require("./aside.cjs");
 const { context, removeAtExit } = require("./context.cjs");
 const { QuorateError } = require("./error.cjs");
 const { Handle } = require("./handle.cjs");
@@ -122,6 +123,7 @@ class Shared {
     this.endExitWatch?.();
     this.endExitWatch = this.native.isShared ? shutdown.leaveAtExit(this.native) : undefined;
     removeAtExit(this.native.testFolder);
+    Aside.of(this).reset();
   }
 
   /** Notes that the program relies on the node's cluster from now on. Call it before reading `native`. */
@@ -302,6 +304,8 @@ class Shared {
   /** Tells programs what has happened to the node. One that has stopped, or could not start, is not shared with anybody new. */
   happened(name, ...details) {
     if (name === "otherProject") return checkProject(this.project, details[0], this.native.hasDefaultName);
+    if (name === "handingOver") return void Aside.of(this).begin();
+    if (name === "serving") return Aside.of(this).end();
     if (name === "stopped") {
       this.forget();
       this.endExitWatch?.();

@@ -45,6 +45,7 @@ test("a process of a large fleet reads no table, and only the saves of the rooms
     node: { saved: async () => void reads++ },
     survey,
     takesRooms: true,
+    aside: { isAside: false },
     processes: { count: async () => 1_000 },
     peers: { hasStalled: false },
     matchMaker: { processId: "n0" },

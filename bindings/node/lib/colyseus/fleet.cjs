@@ -4,13 +4,16 @@
 "use strict";
 
 const { randomUUID } = require("node:crypto");
+const { Aside } = require("../aside.cjs");
 const { survey } = require("../claim.cjs");
 const { isOutage } = require("../bookkeeping.cjs");
 const { checkDeploy } = require("../deploy-check.cjs");
 const { QuorateError } = require("../error.cjs");
+const { Health } = require("../health.cjs");
 const { LOCAL } = require("../local/claims.cjs");
 const { Node } = require("../node.cjs");
 const { outside, watchPresence, watchProcess } = require("./ambient.cjs");
+const { redirectJoins, releaseRooms } = require("./aside.cjs");
 const { acceptArrivals } = require("./dialogue.cjs");
 const { guardJoins } = require("./joins.cjs");
 const { stopListening } = require("./listener.cjs");
@@ -123,6 +126,7 @@ class Fleet {
     this.hasCluster = "connect" in presence.handle.shared.native;
     /** @type {import("../../index.js").Node} */
     this.node = /** @type {any} */ (new Node(presence));
+    this.aside = Aside.of(presence.handle.shared);
     watchProcess();
     watchPresence(presence);
     this.survey = new Survey((names, tailLength) => survey(presence.handle.shared, names, tailLength));
@@ -159,6 +163,9 @@ class Fleet {
     if (!http) throw refuse("whose 'transport' is a WebSocketTransport");
     this.internals.provideWebSocket(transport);
     this.router.takeOver(http);
+    redirectJoins(this, http);
+    const state = () => (this.isLeaving ? "leaving" : this.starting ? "joining" : "ready");
+    new Health(this.presence.handle, state).serveOn(http);
     http.on("listening", () => {
       checkDeploy(this.presence.handle);
       this.starting = this.#serve()
@@ -181,6 +188,8 @@ class Fleet {
     if (this.hasCluster)
       this.id = this.presence.handle.status({ withMembers: false }).then((/** @type {any} */ status) => status.node.id);
     this.id.catch(() => {});
+    const prepare = (/** @type {AbortSignal} */ cancelled) => outside(() => releaseRooms(this, cancelled));
+    this.#stops.push(this.aside.join({ prepare, resume: () => this.#resume() }));
     // The platform may stop the old process as soon as this one listens. That process must see a successor, or it would
     // release rooms that this release may be unable to restore.
     if (this.hasCluster) this.#stops.push(await acceptArrivals(this));
@@ -195,11 +204,20 @@ class Fleet {
     await this.#begin(() => this.listings.listen());
     await this.#begin(() => this.peers.listen());
     await this.processes.enter();
-    await this.#begin(() => this.node.vacant(PREFIX, (name) => this.vacancies.note(name), { delay: false }));
+    await this.#begin(() => this.vacancies.watch());
     this.peers.greet();
     if (this.settings.moveEveryMs > 0) keepMoving(this, this.settings.moveEveryMs);
     // The node is now reading which rooms are vacant already. A later read takes at least as long.
     await this.survey.of(PREFIX).catch(() => {});
+  }
+
+  /** Takes rooms again after this process was aside. The cluster may now have a successor's data. */
+  #resume() {
+    if (this.isLeaving) return;
+    this.processes.enter();
+    this.#begin(() => this.vacancies.watch()).catch(
+      (error) => this.isLeaving || warn(`this process takes no rooms over: ${error.message}`),
+    );
   }
 
   /**

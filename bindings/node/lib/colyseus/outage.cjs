@@ -59,7 +59,9 @@ class Outage {
     this.#isNoMajorityElsewhere();
     await sleep(HALT_MIN_MS, undefined, { ref: false });
     while (this.isHalted && !fleet.hasEnded) {
-      if (!this.isCutOff && !(await this.#isNoMajorityElsewhere())) this.isCutOff = this.isHalted;
+      // The rooms of a process that is aside cannot be restored elsewhere, so they play on.
+      if (!this.isCutOff && !fleet.aside.isAside && !(await this.#isNoMajorityElsewhere()))
+        this.isCutOff = this.isHalted;
       if (this.isCutOff) {
         for (const match of fleet.matches.values()) this.#pause(match);
         fleet.router.dropMovable();

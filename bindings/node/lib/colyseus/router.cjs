@@ -106,6 +106,7 @@ class Router {
     http.removeAllListeners("upgrade").on("upgrade", (request, socket, head) => {
       const wish = wishOf(request.url ?? "");
       if (!wish) return this.#upgrade(request, socket, head);
+      this.fleet.aside.noteVisitor();
       socket.on("error", () => socket.destroy());
       this.#waiting.set(socket, wish);
       this.#route(wish, request, socket, head)
@@ -198,7 +199,7 @@ class Router {
     ) {
       if (await this.#admit(wish, request, socket, head)) return;
       // A player that reconnects can try another process.
-      if (wish.token && fleet.isLeaving) break;
+      if ((wish.token && fleet.isLeaving) || fleet.aside.isAside) break;
       if (wish.token && fleet.outage.isCutOff) {
         if (!(await fleet.outage.hold(wish.sessionId, socket))) break;
         end = performance.now() + HOLD_MAX_MS;
@@ -230,7 +231,7 @@ class Router {
     const finding = this.#find(roomId).then((place) => ({ place }));
     for (;;) {
       const found = await within(finding, LOOK_MAX_MS);
-      if (found || (token && this.fleet.outage.isCutOff)) return found?.place;
+      if (found || this.fleet.aside.isAside || (token && this.fleet.outage.isCutOff)) return found?.place;
     }
   }
 

@@ -60,10 +60,26 @@ class Vacancies {
    * @type {Map<string, Attempt>}
    */
   #vacant = new Map();
+  #stopWatching = () => {};
 
   /** @param {import("./fleet.cjs").Fleet} fleet */
   constructor(fleet) {
     this.fleet = fleet;
+  }
+
+  get #mayTake() {
+    return !this.fleet.isLeaving && !this.fleet.aside.isAside;
+  }
+
+  /**
+   * Looks after the rooms that have no owner now, and those that lose theirs later. It replaces an earlier call. Returns
+   * the function that stops this.
+   */
+  async watch() {
+    const stop = await this.fleet.node.vacant(PREFIX, (name) => this.#note(name), { delay: false });
+    this.#stopWatching();
+    this.#stopWatching = stop;
+    return stop;
   }
 
   /** Returns whether a process that runs now can restore a save. @param {Saved | undefined} saved */
@@ -79,7 +95,7 @@ class Vacancies {
    *
    * @param {string} name
    */
-  note(name) {
+  #note(name) {
     this.fleet.listings.expect(name.slice(PREFIX.length));
     const attempt = this.#vacant.get(name);
     if (!attempt) return void this.lookAfter(name);
@@ -94,7 +110,7 @@ class Vacancies {
    */
   async lookAfter(name) {
     if (this.#vacant.has(name) || !this.fleet.takesRooms) return;
-    for (let pause = RETRY_MS; !this.fleet.isLeaving; ) {
+    for (let pause = RETRY_MS; this.#mayTake; ) {
       const attempt = { isStale: false };
       this.#vacant.set(name, attempt);
       try {
@@ -176,7 +192,7 @@ class Vacancies {
       100,
       RETRY_MS,
     );
-    if (!fleet.isLeaving) await fleet.track(this.#take(name, roomId, bytes));
+    if (this.#mayTake) await fleet.track(this.#take(name, roomId, bytes));
   }
 
   /** @param {string} name @param {string} roomId @param {Buffer} expected */

@@ -1,0 +1,72 @@
+// The program's part in a hand-over through the store (`docs/design/hosts.md`). A process is *aside* from when its node
+// announces that the lease goes to an unreachable successor, until the node serves again.
+//
+// Invariant: the node hears that the program is ready only for the hand-over that is still under way.
+"use strict";
+
+/**
+ * A server on this node.
+ *
+ * @typedef {object} Participant
+ * @property {(cancelled: AbortSignal) => Promise<unknown>} prepare saves its data and sends its players away
+ * @property {() => unknown} [resume]
+ */
+
+class Aside {
+  /** @type {Set<Participant>} */
+  #participants = new Set();
+  /** @type {AbortController | undefined} */
+  #handOver;
+  #shared;
+
+  /** @param {any} shared @returns {Aside} */
+  static of(shared) {
+    return (shared.aside ??= new Aside(shared));
+  }
+
+  /** @param {any} shared */
+  constructor(shared) {
+    this.#shared = shared;
+  }
+
+  get isAside() {
+    return this.#handOver !== undefined;
+  }
+
+  /** Makes each hand-over wait for `participant`. Returns the function that ends this. @param {Participant} participant */
+  join(participant) {
+    this.#participants.add(participant);
+    this.#shared.native.acceptHandOvers?.();
+    return () => void this.#participants.delete(participant);
+  }
+
+  /** Tells the node that a player has arrived. It asks for the lease back if players keep coming here. */
+  noteVisitor() {
+    this.#shared.native.noteVisitor?.();
+  }
+
+  /** Called when the process has begun a new native node. */
+  reset() {
+    this.#handOver?.abort();
+    this.#handOver = undefined;
+    if (this.#participants.size > 0) this.#shared.native.acceptHandOvers?.();
+  }
+
+  /** Handles the node's event `handingOver`. */
+  async begin() {
+    this.#handOver?.abort();
+    const { signal } = (this.#handOver = new AbortController());
+    await Promise.allSettled([...this.#participants].map((participant) => participant.prepare(signal)));
+    if (!signal.aborted) this.#shared.native.handOverReady?.();
+  }
+
+  /** Handles the node's event `serving`. */
+  end() {
+    if (!this.#handOver) return;
+    this.#handOver.abort();
+    this.#handOver = undefined;
+    for (const participant of this.#participants) participant.resume?.();
+  }
+}
+
+module.exports = { Aside };
