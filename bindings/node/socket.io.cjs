@@ -6,6 +6,7 @@
 require("./lib/bundle.cjs");
 const { isDeepStrictEqual } = require("node:util");
 const { QuorateAdapter } = require("./lib/socket.io/adapter.cjs");
+const { Entrance } = require("./lib/socket.io/entrance.cjs");
 const { QuorateError } = require("./lib/error.cjs");
 const { Fleet } = require("./lib/socket.io/fleet.cjs");
 const { Handle } = require("./lib/handle.cjs");
@@ -114,6 +115,7 @@ const allRooms = async (target) => adapterOf(target).allRooms();
 function attach(server) {
   const { fleet, nsp } = adapterOf(server);
   if (fleet.hasCluster) fleet.router ??= new Router(fleet, nsp.server);
+  fleet.entrance ??= new Entrance(fleet, nsp.server);
 }
 
 module.exports = { allRooms, attach, createAdapter, roomMembers, roomSize };

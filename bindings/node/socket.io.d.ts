@@ -28,6 +28,7 @@ export declare function createAdapter(
 
 /**
  * Forwards each request and upgrade to the process that has its session, so that the balancer need not be sticky.
+ * It also answers health checks at `/__ready`, and sends the clients to the successor in a hand-over through the store.
  * Call it in every process, after `io.adapter`. Throws a `TypeError` if the server has another adapter or uses uWebSockets.js.
  */
 export declare function attach(server: Server<any, any, any, any>): void;

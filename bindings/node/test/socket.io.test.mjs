@@ -10,7 +10,7 @@ import { attach, createAdapter, roomSize } from "quorate/socket.io";
 import { Server } from "socket.io";
 import { io as connect } from "socket.io-client";
 import { decode, encode } from "../lib/socket.io/wire.cjs";
-import { ownCluster } from "./cluster.mjs";
+import { ownCluster, until } from "./cluster.mjs";
 import { features } from "./socket.io/features.mjs";
 
 features("Socket.IO on three processes");
@@ -66,3 +66,34 @@ test("wrong options and settings are refused at once", async () => {
   assert.throws(() => createAdapter({}, { requestTimeoutMs: 0 }), { code: "CONFIG", message: /from 1 to/ });
   await assert.rejects(roomSize(new Server()), /uses the adapter of quorate/);
 });
+
+for (const transport of ["polling", "websocket"]) {
+  test(`a server that is aside sends its clients on ${transport} away, and recovers them afterwards`, async (t) => {
+    const node = await Node.start(await ownCluster());
+    const io = new Server({ adapter: createAdapter(node), connectionStateRecovery: {} });
+    attach(io);
+    const http = createServer().listen(0, "127.0.0.1");
+    io.attach(http).on("connection", (socket) => socket.emit("hello"));
+    t.after(() => io.close().then(() => node.leave()));
+    await once(http, "listening");
+    const url = `http://127.0.0.1:${http.address().port}`;
+    const health = async () => (await fetch(`${url}/__ready`)).status;
+    const { shared } = node.handle;
+    const seen = [];
+    Object.assign(shared.native, { handOverReady: () => seen.push("ready"), noteVisitor: () => seen.push("visitor") });
+    const client = connect(url, { forceNew: true, transports: [transport], reconnectionDelayMax: 100 });
+    t.after(() => client.close());
+    await once(client, "hello");
+    assert.equal(await health(), 200);
+    assert.deepEqual(seen, ["visitor"]);
+
+    shared.happened("handingOver");
+    await until("the server is ready to hand over", () => seen.includes("ready"));
+    await once(client, "connect_error");
+    assert.deepEqual([await health(), io.engine.clientsCount, seen.at(-1)], [503, 0, "visitor"]);
+
+    shared.happened("serving");
+    await until("the client is back", () => client.connected);
+    assert.deepEqual([await health(), client.recovered], [200, true]);
+  });
+}

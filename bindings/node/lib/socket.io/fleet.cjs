@@ -78,6 +78,8 @@ class Fleet {
     this.refilling = undefined;
     /** @type {import("./router.cjs").Router | undefined} */
     this.router = undefined;
+    /** @type {import("./entrance.cjs").Entrance | undefined} */
+    this.entrance = undefined;
     /** @type {Map<string, import("./adapter.cjs").QuorateAdapter>} */
     this.adapters = new Map();
     /** @type {Map<string, number>} */
@@ -539,6 +541,7 @@ class Fleet {
         this.report("the last changes were not written", new QuorateError("TIMEOUT", "the cluster took too long"));
       this.isOver = true;
       this.router?.close();
+      this.entrance?.close();
       this.handle.shared.events.off("event", this.onEvent);
       for (const request of [...this.requests.pending.values()])
         request.end(new QuorateError("STOPPED", "the server is closed"));
