@@ -16,6 +16,13 @@ export interface AttachOptions {
   drainSeconds?: number;
   /** For development: moves every room this often, within the process if there is no other. Default 0: never. */
   moveEveryMs?: number;
+  /** The `saveEveryMs` of movable rooms that set none. Default 0, and 1,000 with `defineServer`. */
+  saveEveryMs?: number;
+  /**
+   * Whether the listings of movable rooms have the process' `publicAddress`. Default `false`, because a client would
+   * keep trying that address after a move. Set it if the address outlasts the process, as that of a load balancer does.
+   */
+  keepPublicAddress?: boolean;
 }
 
 /**

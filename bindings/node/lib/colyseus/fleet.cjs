@@ -52,6 +52,18 @@ const REROUTE_MS = 3_000;
 
 /** @typedef {import("./match.cjs").Match} Match */
 /** @typedef {import("../../index.js").Claim} Claim */
+/**
+ * The options of `attach`, and the times that `grace.cjs` derives from them.
+ *
+ * @typedef {object} Settings
+ * @property {boolean} playsWhenCutOff
+ * @property {boolean} keepsPublicAddress
+ * @property {number} moveEveryMs
+ * @property {number} saveEveryMs
+ * @property {number} drainMs
+ * @property {number} crashMs
+ * @property {number} drainMaxMs
+ */
 
 /** @param {string} why */
 const refuse = (why) => new QuorateError("CONFIG", `attach() needs a server ${why}`);
@@ -102,7 +114,7 @@ class Fleet {
   /**
    * @param {import("./internals.cjs").Internals} internals
    * @param {any} server
-   * @param {{ playsWhenCutOff: boolean, drainMs: number, crashMs: number, drainMaxMs: number, moveEveryMs: number }} settings
+   * @param {Settings} settings
    * @param {unknown[]} exported the functions of `quorate/colyseus`
    */
   constructor(internals, server, settings, exported) {
@@ -258,10 +270,12 @@ class Fleet {
     this.#pace = new Pace(this.router.movableCount, this.deadline);
     this.processes.announce();
     // Stop listening, so that the load balancer sends new connections to other processes. Open connections are not
-    // affected.
+    // affected. But keep listening if players connect to this process' own address.
     const { http } = this.router;
+    const isAddressed =
+      this.matchMaker.publicAddress && (this.settings.keepsPublicAddress || !this.types.areAllMovable);
     if (
-      !this.matchMaker.publicAddress &&
+      !isAddressed &&
       (
         await within(
           this.processes.others().catch(() => undefined),

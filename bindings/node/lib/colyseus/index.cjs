@@ -91,7 +91,17 @@ function make(core, schema, coreVersion) {
   let fleet;
 
   /** @param {any} server @param {import("../../colyseus.js").AttachOptions} options */
-  function attach(server, { whenCutOff = "disconnect", drainSeconds, moveEveryMs = 0, ...rest } = {}) {
+  function attach(
+    server,
+    {
+      whenCutOff = "disconnect",
+      drainSeconds,
+      moveEveryMs = 0,
+      saveEveryMs = 0,
+      keepPublicAddress = false,
+      ...rest
+    } = {},
+  ) {
     internals.check();
     refuseUnknown("attach", rest);
     if (whenCutOff !== "disconnect" && whenCutOff !== "play")
@@ -99,6 +109,9 @@ function make(core, schema, coreVersion) {
     if (drainSeconds !== undefined && !(typeof drainSeconds === "number" && drainSeconds >= 1))
       throw wrong(`drainSeconds is at least 1, not ${drainSeconds}`);
     checkPeriod("moveEveryMs", moveEveryMs, MOVE_EVERY_MIN_MS);
+    checkPeriod("saveEveryMs", saveEveryMs, SAVE_EVERY_MIN_MS);
+    if (typeof keepPublicAddress !== "boolean")
+      throw wrong(`keepPublicAddress is true or false, not ${keepPublicAddress}`);
     if (stepsAside(core)) return;
     if (!(server instanceof core.Server))
       throw wrong(
@@ -113,7 +126,13 @@ function make(core, schema, coreVersion) {
       fleet = new Fleet(
         internals,
         server,
-        { playsWhenCutOff: whenCutOff === "play", moveEveryMs, ...drainTimes(drainSeconds, process.env) },
+        {
+          playsWhenCutOff: whenCutOff === "play",
+          keepsPublicAddress: keepPublicAddress,
+          moveEveryMs,
+          saveEveryMs,
+          ...drainTimes(drainSeconds, process.env),
+        },
         Object.values(exported),
       );
   }
@@ -123,7 +142,7 @@ function make(core, schema, coreVersion) {
     Game,
     {
       state,
-      saveEveryMs = 0,
+      saveEveryMs,
       reconnectSeconds = 30,
       version = "",
       holdSeats = true,
@@ -144,7 +163,7 @@ function make(core, schema, coreVersion) {
       throw wrong("movable() needs a class that extends Room and is not movable already");
     if (state !== undefined && !(state?.prototype instanceof schema.Schema))
       throw wrong("'state' is the class of the room's state, which extends Schema");
-    checkPeriod("saveEveryMs", saveEveryMs, SAVE_EVERY_MIN_MS);
+    if (saveEveryMs !== undefined) checkPeriod("saveEveryMs", saveEveryMs, SAVE_EVERY_MIN_MS);
     if (!(Number.isFinite(reconnectSeconds) && reconnectSeconds >= 1 && reconnectSeconds <= SECONDS_MAX))
       throw wrong(`reconnectSeconds is from 1 to ${SECONDS_MAX}, not ${reconnectSeconds}`);
     for (const [name, value] of Object.entries({ holdSeats, singleton }))

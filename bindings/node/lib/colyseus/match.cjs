@@ -80,6 +80,7 @@ class Match {
     this.activity = activity;
     this.room = room;
     this.plan = plan;
+    this.saveEveryMs = plan.saveEveryMs ?? fleet.settings.saveEveryMs;
     this.hasHooks = Boolean(room.onCacheRoom || room.onRestoreRoom);
     activity.strangers = new Set(
       internals
@@ -118,6 +119,8 @@ class Match {
     const { room, fleet, internals, plan } = this;
     const arrival = fleet.arrivalFor(options);
     if (arrival) [this.stage, room.roomId] = ["restoring", arrival.roomId];
+    // A client keeps the address from its reservation, and would retry it after this process has ended.
+    if (!fleet.settings.keepsPublicAddress) delete internals.listing(room).publicAddress;
     const defaults = fleet.types.all().find(({ name }) => name === room.roomName)?.defaults ?? {};
     const given = Object.fromEntries(Object.entries(options).filter(([key]) => !(key in defaults)));
     const givenId = room.roomId;

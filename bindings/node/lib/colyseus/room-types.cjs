@@ -25,7 +25,7 @@ const PLAN = Symbol("quorate.plan");
  * @property {any} Game
  * @property {any} [Movable] the class that `movable` has returned
  * @property {any} State
- * @property {number} saveEveryMs
+ * @property {number | undefined} saveEveryMs undefined for the server's default
  * @property {number} reconnectSeconds
  * @property {string} version
  * @property {boolean} holdsSeats
@@ -70,6 +70,10 @@ class RoomTypes {
   /** @param {string | undefined} name */
   isMovable(name) {
     return this.all().some((type) => type.name === name);
+  }
+
+  get areAllMovable() {
+    return this.all().length === this.internals.definitions().length;
   }
 
   /** @param {string} name */

@@ -66,7 +66,7 @@ class Saver {
   }
 
   start() {
-    const { saveEveryMs } = this.match.plan;
+    const { saveEveryMs } = this.match;
     if (saveEveryMs > 0) {
       this.#timer = outside(() => setInterval(() => this.#look(), Math.min(saveEveryMs, RETRY_MS)).unref());
     } else {
@@ -94,10 +94,10 @@ class Saver {
 
   /** @param {Buffer} bytes @param {number} elapsed the room's clock @param {boolean} maySkip whether to skip an unchanged room */
   async #store(bytes, elapsed, maySkip) {
-    const { claim, fleet, plan, contents, internals, room } = this.match;
+    const { claim, fleet, saveEveryMs, contents, internals, room } = this.match;
     // Save even an unchanged room after a new claim or a failover. The cluster counts a takeover as successful only
     // once the new owner saves, and a recovered cluster may have lost the last save.
-    const version = plan.saveEveryMs > 0 ? `${claim?.epoch} ${fleet.failovers} ${digestWithoutClock(bytes)}` : "";
+    const version = saveEveryMs > 0 ? `${claim?.epoch} ${fleet.failovers} ${digestWithoutClock(bytes)}` : "";
     const stored = this.#stored;
     const at = performance.now();
     if (maySkip && stored?.version === version && at - stored.at < UNCHANGED_MAX_MS) {
@@ -195,7 +195,7 @@ class Saver {
   #look() {
     const { match } = this;
     match.checkLoss();
-    const { saveEveryMs } = match.plan;
+    const { saveEveryMs } = match;
     const now = performance.now();
     const isProven = this.failures > 0 && now - this.#begunAt > PROVEN_MS;
     if (isProven) this.failures = 0;
