@@ -4,10 +4,10 @@
 require("./lib/bundle.cjs");
 const { versionOf } = require("./lib/matchmaker.cjs");
 const [core, schema] = ["@colyseus/core", "@colyseus/schema"].map((name) => require(name));
-const { attach, movable, save, after, every, testMove } = require("./lib/colyseus/index.cjs").make(
+const { attach, defineServer, movable, save, after, every, testMove } = require("./lib/colyseus/index.cjs").make(
   core,
   schema,
   versionOf(require.resolve("@colyseus/core")),
 );
 
-module.exports = { attach, movable, save, after, every, testMove };
+module.exports = { attach, defineServer, movable, save, after, every, testMove };

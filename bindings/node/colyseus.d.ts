@@ -1,5 +1,8 @@
-// The public types of `quorate/colyseus`. They do not refer to the types of Colyseus, which differ between its
+// The public types of `quorate/colyseus`. Only `defineServer` refers to the types of Colyseus, which differ between its
 // versions. A "release" here is a deployed version of the game, and a "save" is a snapshot of a room.
+
+import type { RegisteredHandler, Router, Server, ServerOptions } from "@colyseus/core";
+import type { NodeOptions } from "./index.js";
 
 export interface AttachOptions {
   /**
@@ -30,6 +33,17 @@ export interface AttachOptions {
  * `/__ready`. Call it once, before `listen`.
  */
 export declare function attach(server: object, options?: AttachOptions): void;
+
+/**
+ * Colyseus' `defineServer`, with a `ClusterPresence`, a `ClusterDriver` and `attach`. Movable rooms are saved every
+ * second, and tests get their own cluster, unless `quorate` says otherwise.
+ *
+ * `quorate` takes the options of a node and of `attach`. If you pass your own `ClusterPresence` as `presence`, give the
+ * node's options to that.
+ */
+export declare function defineServer<Rooms extends Record<string, RegisteredHandler>, Routes extends Router>(
+  options?: ServerOptions & { rooms?: Rooms; routes?: Routes; quorate?: NodeOptions & AttachOptions },
+): Server<Rooms, Routes>;
 
 /** One way in which the data of a saved room does not fit the release that restores it. */
 export interface Difference {
@@ -64,7 +78,8 @@ export interface MovableOptions<Room = any> {
   /** The class of the room's state. With it, a schema that cannot move is refused at the start. */
   state?: new (...args: any[]) => object;
   /**
-   * How often the room is saved, so that it can be restored after a crash. Default 0: only when players come and go.
+   * How often the room is saved, so that it can be restored after a crash. With 0, it is saved only when players come
+   * and go. Default 1,000 with `defineServer`, and otherwise 0.
    */
   saveEveryMs?: number;
   /** How long a player's seat is kept after its connection breaks. Default 30. */

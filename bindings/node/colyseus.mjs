@@ -8,7 +8,7 @@ import * as schema from "@colyseus/schema";
 import { make } from "./lib/colyseus/index.cjs";
 import { versionOf } from "./lib/matchmaker.cjs";
 
-export const { attach, movable, save, after, every, testMove } = make(
+export const { attach, defineServer, movable, save, after, every, testMove } = make(
   core,
   schema,
   versionOf(createRequire(import.meta.url).resolve("@colyseus/core")),

@@ -1,11 +1,10 @@
 // One process of the demo's game: `node coins.mjs [NAME] [PORT] [RELEASE_FILE]`.
-// The room is ordinary Colyseus code. `movable` and `attach`, at the end, let it continue in another process.
+// The room is ordinary Colyseus code. `defineServer` and `movable`, at the end, let it continue in another process.
 import { readFileSync } from "node:fs";
-import { Room, Server } from "@colyseus/core";
+import { defineRoom, Room } from "@colyseus/core";
 import { schema, t } from "@colyseus/schema";
-import { WebSocketTransport } from "@colyseus/ws-transport";
-import { ClusterDriver, ClusterPresence } from "quorate";
-import { attach, movable } from "quorate/colyseus";
+import { ClusterPresence } from "quorate";
+import { defineServer, movable } from "quorate/colyseus";
 import { HEIGHT, rulesOf, WIDTH } from "./web/rules.js";
 
 const STEP_MS = 50;
@@ -79,20 +78,17 @@ class Coins extends Room {
   }
 }
 
+// `defineServer` would create a presence, but the page at /cluster needs it too.
 const presence = new ClusterPresence({ cluster: "coins", name });
-const transport = new WebSocketTransport();
-const server = new Server({
+const server = defineServer({
   greet: false,
-  transport,
   presence,
-  driver: new ClusterDriver(presence),
+  rooms: { coins: defineRoom(movable(Coins, { state: Field, saveEveryMs: 500 })).filterBy(["title"]) },
   express(app) {
     app.get("/about", (_, response) => void response.json({ pid: process.pid, release }));
     app.use("/cluster", presence.ports.handler());
   },
 });
-server.define("coins", movable(Coins, { state: Field, saveEveryMs: 500 })).filterBy(["title"]);
-attach(server);
 await server.listen(Number(port), "127.0.0.1");
-const address = /** @type {import("node:net").AddressInfo} */ (transport.server?.address());
+const address = /** @type {import("node:net").AddressInfo} */ (server.transport.server?.address());
 console.log(`${name} listens at http://127.0.0.1:${address.port}`);

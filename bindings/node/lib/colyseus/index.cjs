@@ -8,6 +8,7 @@ const { COLYSEUS_ADVICE } = require("../bundle.cjs");
 const { QuorateError } = require("../error.cjs");
 const { outside, scopes } = require("./ambient.cjs");
 const { leftOutOfBuiltIn } = require("./built-in.cjs");
+const { defineServer } = require("./define-server.cjs");
 const { stepsAside } = require("./development.cjs");
 const { Fleet } = require("./fleet.cjs");
 const { drainTimes } = require("./grace.cjs");
@@ -86,7 +87,9 @@ function make(core, schema, coreVersion) {
   const internals = new Internals(core, schema, coreVersion);
   /** @param {object} room */
   const save = async (room) => (stepsAside(core) ? undefined : matchOf("save", room).saver.saveOrFail());
-  const exported = { attach, movable, save, after, every, testMove };
+  /** @param {unknown} options */
+  const define = (options) => defineServer(internals, attach, options);
+  const exported = { attach, movable, save, after, every, testMove, defineServer: define };
   /** @type {Fleet | undefined} */
   let fleet;
 

@@ -1,0 +1,124 @@
+// A Colyseus server from `defineServer` on a hosting platform. `cluster-tests/run compat colyseus` has the longer checks.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { make } from "../lib/colyseus/index.cjs";
+import { place, until } from "./cluster.mjs";
+import { COLYSEUS, play, startGame } from "./colyseus/games.mjs";
+
+const ALONE = { quorate: { alone: true } };
+const SECRET = "4d".repeat(32);
+
+const join = (game, name, query = "") =>
+  fetch(`${game.url}/matchmake/create/${name}${query}`, {
+    method: "POST",
+    headers: { "content-type": "application/json", origin: "http://page.test" },
+    body: "{}",
+    redirect: "manual",
+  });
+
+test("defineServer names the calls for a Colyseus without it", () => {
+  assert.throws(() => make({}, {}, "0.16.5").defineServer({}), { code: "CONFIG", message: /ClusterPresence/ });
+});
+
+test("defineServer", COLYSEUS, async (t) => {
+  const game = await startGame(t, { ...ALONE, publicAddress: "own.test" });
+
+  await t.test("keeps the game's routes", async () => {
+    assert.equal(await (await fetch(`${game.url}/own`)).text(), "own");
+    assert.equal((await fetch(`${game.url}/__healthcheck`)).status, 200);
+  });
+
+  await t.test("gives the public address only to rooms that cannot move", async () => {
+    assert.equal((await (await join(game, "counter")).json()).publicAddress, undefined);
+    assert.equal((await (await join(game, "plain")).json()).publicAddress, "own.test");
+  });
+
+  await t.test("saves a room every second, unless it says otherwise", async (t) => {
+    const rooms = [await play(t, game, "unscheduled"), await play(t, game, "counter")];
+    const saves = () =>
+      game.run(
+        ({ node }, ids) => Promise.all(ids.map(async (id) => (await node.saved(`room:${id}`)).toString("hex"))),
+        rooms.map(({ roomId }) => roomId),
+      );
+    let last;
+    // The first change may be the save of a join.
+    for (let round = 0; round < 2; round++) {
+      last = await saves();
+      await Promise.all(rooms.map((room) => room.add()));
+      await until("a new save", async () => (await saves())[1] !== last[1]);
+    }
+    assert.equal((await saves())[0], last[0]);
+  });
+
+  await t.test("refuses options that it would have to ignore", async () => {
+    const define = (options) => game.run(({ defineServer }, options) => void defineServer(options), options);
+    await assert.rejects(define({ presence: {} }), { code: "CONFIG", message: /remove 'presence'/ });
+    await assert.rejects(define({ quorate: { clustre: "a" } }), { code: "CONFIG", message: /clustre/ });
+  });
+});
+
+test("defineServer keeps a test from the fleet of its variables", COLYSEUS, async (t) => {
+  const env = { QUORATE_URL: `quorate://${SECRET}@127.0.0.1:1/real?join_only=true`, QUORATE_RENDEZVOUS: place() };
+  const game = await startGame(t, { quorate: { cluster: "game" } }, { ...env, QUORATE_TEST_RUN: "own" });
+  assert.match(await game.run(async ({ node }) => (await node.status()).cluster.id), /own/);
+});
+
+test("keepPublicAddress keeps it for movable rooms", COLYSEUS, async (t) => {
+  const game = await startGame(t, { quorate: { alone: true, keepPublicAddress: true }, publicAddress: "own.test" });
+  assert.equal((await (await join(game, "counter")).json()).publicAddress, "own.test");
+});
+
+test("a server that is aside has released its rooms, and takes them back afterwards", COLYSEUS, async (t) => {
+  // Without the global, Colyseus would end each reconnection.
+  const game = await startGame(t, ALONE, {
+    NODE_OPTIONS: "--preserve-symlinks --no-experimental-websocket --no-warnings",
+  });
+  const [moving, ...staying] = await Promise.all(["counter", "unsavable", "plain"].map((name) => play(t, game, name)));
+  assert.equal((await moving.add()).count, 1);
+  let drops = 0;
+  moving.onDrop(() => drops++);
+  await game.run(({ shared, seen }) => {
+    shared.native.handOverReady = () => seen.push("ready");
+    shared.native.noteVisitor = () => seen.push("visitor");
+    shared.happened("handingOver");
+  });
+  const health = await fetch(`${game.url}/__ready`);
+  assert.deepEqual([health.status, await health.text()], [503, "not ready: another instance has taken over\n"]);
+  assert.deepEqual(await game.run(({ seen }) => seen), []);
+
+  const { status, headers } = await join(game, "counter", "?own=1");
+  assert.deepEqual(
+    [status, ...["location", "connection", "access-control-allow-origin"].map((name) => headers.get(name))],
+    [307, "?own=1&quorate-redirects=1", "close", "http://page.test"],
+  );
+  assert.equal((await join(game, "counter", "?quorate-redirects=18")).status, 503);
+  assert.deepEqual(await game.run(({ seen }) => seen.slice(0, 2)), ["visitor", "visitor"]);
+
+  await until("the server is ready to hand over", () => game.run(({ seen }) => seen.includes("ready")), 15_000);
+  await until("a reconnection is refused", () => drops > 1);
+  assert.equal(await game.run(({ node }, id) => node.owner(`room:${id}`), moving.roomId), null);
+  for (const room of staying) assert.equal((await room.add()).count, 1);
+
+  const joining = play(t, game, "counter");
+  await game.run(({ shared }) => shared.happened("serving"));
+  assert.equal((await moving.add()).count, 2);
+  assert.equal((await (await joining).add()).count, 1);
+  assert.equal((await fetch(`${game.url}/__ready`)).status, 200);
+});
+
+test("the last server plays on while it awaits a successor, and then moves its room there", COLYSEUS, async (t) => {
+  const old = await startGame(t, { quorate: { secret: SECRET, drainSeconds: 60 } }, { NODE_ENV: "production" });
+  const room = await play(t, old, "counter");
+  await old.run(({ shared, seen }) => {
+    // It takes the place of a name in DNS.
+    shared.native.awaitsSuccessor = (call) => seen.push(setImmediate(() => shared.take(call).resolve(true)));
+  });
+  old.child.kill("SIGTERM");
+  await until("it has asked for 6 s", () => old.run(({ seen }) => seen.length > 12), 30_000);
+  assert.deepEqual(await room.add(), { count: 1, pid: old.child.pid });
+  assert.equal(await (await fetch(`${old.url}/__ready`)).text(), "not ready: shutting down\n");
+  const next = await startGame(t, { quorate: { secret: SECRET, seeds: [old.address] } });
+  assert.equal(await old.ended, 0);
+  const count = await next.run(({ matchMaker }, id) => matchMaker.getLocalRoomById(id).count, room.roomId);
+  assert.equal(count, 1);
+});

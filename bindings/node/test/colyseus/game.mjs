@@ -1,0 +1,53 @@
+// One Colyseus server of a test, with the packages of the example. It runs the functions that its parent sends.
+// Invariant: it ends when its parent does.
+import { createRequire } from "node:module";
+
+const require = createRequire(new URL("../../examples/colyseus/package.json", import.meta.url));
+const { Room, defineRoom, matchMaker } = require("@colyseus/core");
+const { Node } = require("quorate");
+const { defineServer, movable } = require("quorate/colyseus");
+
+class Counter extends Room {
+  count = 0;
+
+  onCreate() {
+    this.onMessage("add", (client) => client.send("added", { count: ++this.count, pid: process.pid }));
+  }
+}
+
+class Unsavable extends Counter {
+  onJoin() {
+    this.seen = new WeakSet();
+  }
+}
+
+const server = defineServer({
+  greet: false,
+  rooms: {
+    counter: defineRoom(movable(Counter)),
+    unscheduled: defineRoom(movable(Counter, { saveEveryMs: 0 })),
+    unsavable: defineRoom(movable(Unsavable)),
+    plain: defineRoom(Counter),
+  },
+  express: (app) => void app.get("/own", (_, response) => response.send("own")),
+  ...JSON.parse(process.argv[2]),
+});
+const { presence } = server.options;
+/** The first argument of a test's functions. `seen` is theirs to fill. */
+const context = { defineServer, matchMaker, node: new Node(presence), shared: presence.handle.shared, seen: [] };
+
+const calls = {
+  run: (source, ...args) => (0, eval)(`(${source})`)(context, ...args),
+  async listen() {
+    await server.listen(0, "127.0.0.1");
+    return { port: server.transport.server.address().port, address: (await context.node.status()).node.address };
+  },
+};
+process.on("message", async ({ call, name, args }) => {
+  try {
+    process.send({ call, value: await calls[name](...args) });
+  } catch (error) {
+    process.send({ call, error: { message: error.message, code: error.code } });
+  }
+});
+process.on("disconnect", () => process.exit(0));
