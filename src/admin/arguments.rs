@@ -196,6 +196,9 @@ pub struct Recover {
     /// Only say which state the cluster would continue from, and how old it is
     #[arg(long)]
     pub(super) dry_run: bool,
+    /// Do not ask whether the silent voters are gone for good
+    #[arg(long)]
+    pub(super) yes: bool,
 }
 
 /// The arguments of `backup`.

@@ -1,5 +1,7 @@
 //! `quorate recover`: continues the cluster from one node after a permanent loss of the majority.
 
+use std::io::{self, IsTerminal, Write};
+
 use serde_json::Value;
 
 use super::arguments::Recover;
@@ -12,7 +14,40 @@ use crate::node::operator::Request;
 pub(super) fn recover(arguments: &Recover) -> Result<String, Failure> {
     let request = if arguments.dry_run { Request::RecoverDryRun } else { Request::Recover };
     let environment = Environment::read();
-    execute(&Connection::open(&arguments.choice, NodePreference::Newest, &environment)?, request)
+    let connection = Connection::open(&arguments.choice, NodePreference::Newest, &environment)?;
+    if let Some(warning) = connection.json(Request::Status).ok().as_ref().and_then(warning) {
+        drop(writeln!(io::stderr().lock(), "quorate: {warning}"));
+        if !arguments.dry_run && !arguments.yes && io::stdin().is_terminal() {
+            confirm()?;
+        }
+    }
+    execute(&connection, request)
+}
+
+/// Returns a warning if the voters that the node does not hear could be serving without it.
+fn warning(status: &Value) -> Option<String> {
+    let voters = status["voters"].as_array().filter(|_| status["node"]["state"] != "ready")?;
+    let members = status["members"].as_array()?;
+    let member = |id: &Value| members.iter().find(|it| it["id"] == *id);
+    let silent = voters.iter().filter(|id| member(id).is_none_or(|it| it["alive"] != true));
+    let name = |id: &Value| member(id).map_or(id, |it| &it["address"]).as_str().map(plain);
+    let silent: Vec<_> = silent.filter_map(name).collect();
+    (silent.len() > voters.len() / 2).then(|| {
+        format!(
+            "WARNING: {} of {} voters do not answer this node: {}. If they are only cut off from it, they are still serving, \
+             and a recovery DISCARDS EVERY WRITE that they have taken since. Recover only if they are gone for good.",
+            silent.len(),
+            voters.len(),
+            silent.join(", ")
+        )
+    })
+}
+
+fn confirm() -> Result<(), Failure> {
+    drop(write!(io::stderr().lock(), "Are they gone for good? [y/N] "));
+    let mut answer = String::new();
+    let is_yes = io::stdin().read_line(&mut answer).is_ok() && answer.starts_with(['y', 'Y']);
+    is_yes.then_some(()).ok_or_else(|| Failure::Fatal("nothing was changed".to_owned()))
 }
 
 pub(super) fn execute(connection: &Connection, request: Request) -> Result<String, Failure> {
@@ -87,6 +122,17 @@ fn age(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_silent_majority_is_named_before_it_is_replaced() {
+        let status = |alive: bool| {
+            serde_json::json!({"node": {"state": "halted"}, "voters": ["a", "b", "c"], "members": [
+                {"id": "a", "alive": true}, {"id": "b", "alive": alive, "address": "10.0.0.2:7370"}]})
+        };
+        let text = warning(&status(false)).unwrap();
+        assert!(text.contains("2 of 3 voters") && text.contains("10.0.0.2:7370, c"), "{text}");
+        assert_eq!(warning(&status(true)), None);
+    }
 
     #[test]
     fn answer_says_what_was_done_and_what_may_be_lost() {
