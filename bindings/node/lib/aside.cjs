@@ -17,7 +17,11 @@ class Aside {
   #participants = new Set();
   /** @type {AbortController | undefined} */
   #handOver;
+  /** The signal of the last hand-over for which the program has got ready. @type {AbortSignal | undefined} */
+  #prepared;
   #shared;
+  /** @type {unknown} */
+  #accepted;
 
   /** @param {any} shared @returns {Aside} */
   static of(shared) {
@@ -33,10 +37,15 @@ class Aside {
     return this.#handOver !== undefined;
   }
 
+  /** Whether the node was told to go on with the current hand-over, after which it answers no call. */
+  get isPrepared() {
+    return this.#prepared?.aborted === false;
+  }
+
   /** Makes each hand-over wait for `participant`. Returns the function that ends this. @param {Participant} participant */
   join(participant) {
     this.#participants.add(participant);
-    this.#shared.native.acceptHandOvers?.();
+    this.#accept();
     return () => void this.#participants.delete(participant);
   }
 
@@ -49,7 +58,14 @@ class Aside {
   reset() {
     this.#handOver?.abort();
     this.#handOver = undefined;
-    if (this.#participants.size > 0) this.#shared.native.acceptHandOvers?.();
+    if (this.#participants.size > 0) this.#accept();
+  }
+
+  /** Asks the native node for its events, but only once, or it would send each of them twice. */
+  #accept() {
+    const { native } = this.#shared;
+    if (native !== this.#accepted) native.acceptHandOvers?.();
+    this.#accepted = native;
   }
 
   /** Handles the node's event `handingOver`. */
@@ -57,7 +73,9 @@ class Aside {
     this.#handOver?.abort();
     const { signal } = (this.#handOver = new AbortController());
     await Promise.allSettled([...this.#participants].map((participant) => participant.prepare(signal)));
-    if (!signal.aborted) this.#shared.native.handOverReady?.();
+    if (signal.aborted) return;
+    this.#prepared = signal;
+    this.#shared.native.handOverReady?.();
   }
 
   /** Handles the node's event `serving`. */

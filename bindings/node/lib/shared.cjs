@@ -327,6 +327,7 @@ class Shared {
 
   /** Resolves when what handles have asked has ended, or takes too long. */
   settle(handles) {
+    if (Aside.of(this).isPrepared) return Promise.resolve();
     return within(FLUSH_MAX_MS, Promise.allSettled(handles.map((handle) => handle.flush())));
   }
 

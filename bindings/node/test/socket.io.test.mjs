@@ -67,6 +67,14 @@ test("wrong options and settings are refused at once", async () => {
   await assert.rejects(roomSize(new Server()), /uses the adapter of quorate/);
 });
 
+test("a leave does not wait for calls once the process has handed over", async () => {
+  const node = await Node.start(await ownCluster());
+  node.handle.flush = () => assert.fail("no call ends while the process is aside");
+  node.handle.shared.happened("handingOver");
+  await until("it has handed over", () => node.handle.shared.aside.isPrepared);
+  await node.leave();
+});
+
 for (const transport of ["polling", "websocket"]) {
   test(`a server that is aside sends its clients on ${transport} away, and recovers them afterwards`, async (t) => {
     const node = await Node.start(await ownCluster());
