@@ -4,6 +4,7 @@
 // Invariant: the process ends with the same code or signal as it would otherwise.
 "use strict";
 
+const { Server, Socket } = require("node:net");
 const { constants } = require("node:os");
 const { isMainThread } = require("node:worker_threads");
 
@@ -13,6 +14,19 @@ const SIGNALS = ["SIGTERM", "SIGINT"];
 const LEAVE_MAX_MS = 2_000;
 
 /** @typedef {{ leaveNow(hasCrashed: boolean): void }} Leaver a native node */
+
+/**
+ * Closes the process' ports and the connections that they have accepted, as its end would. While a leave blocks the
+ * event loop, players would otherwise send inputs and requests that are never read.
+ */
+function closePorts() {
+  /** @type {unknown[]} */
+  const handles = /** @type {any} */ (process)._getActiveHandles?.() ?? [];
+  // The ports close first, so that a player who reconnects at once is refused. A Unix socket stays, because closing it
+  // removes its path, which a successor may have taken.
+  for (const handle of handles) if (handle instanceof Server && typeof handle.address() === "object") handle.close();
+  for (const handle of handles) if (handle instanceof Socket && Reflect.get(handle, "server")) handle.destroy();
+}
 
 class Exit {
   /** @type {Set<Leaver>} */
@@ -84,6 +98,7 @@ class Exit {
 
   /** @param {boolean} hasFailed */
   #leave(hasFailed) {
+    if (this.hasNodes) closePorts();
     const end = performance.now() + LEAVE_MAX_MS;
     for (const node of this.#nodes) if (performance.now() < end) node.leaveNow(hasFailed || this.#hasCrashed());
     this.#nodes.clear();

@@ -1,6 +1,8 @@
 // A process of a fleet hands over however it ends, and keeps its exit code.
 import assert from "node:assert/strict";
-import { execFile, spawnSync } from "node:child_process";
+import { execFile, spawn, spawnSync } from "node:child_process";
+import { once } from "node:events";
+import { connect } from "node:net";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { IS_LIGHT, Member, place } from "./cluster.mjs";
@@ -65,6 +67,23 @@ for (const [what, ending, expected, wrapper] of [
     assert.equal(await peer.call("node.incr", "n"), 1);
   });
 }
+
+test("an exit closes the game's port and its connections before it waits for the node", async (t) => {
+  // The leave lasts until the test ends its input.
+  const program = `import { readSync } from "node:fs"; import { createServer } from "node:net"; import { Node } from "quorate";
+    const node = await Node.start({ secret: "${SECRET}" });
+    node.handle.shared.native.leaveNow = () => readSync(0, Buffer.alloc(1));
+    const server = createServer(() => process.exit(3)).listen(0, "127.0.0.1", () => console.log(server.address().port));`;
+  const child = spawn(process.execPath, ["--input-type=module", "-e", program], { cwd: PACKAGE });
+  t.after(() => child.kill("SIGKILL"));
+  const deadline = { signal: AbortSignal.timeout(30_000) };
+  const port = Number(await once(child.stdout, "data", deadline));
+  await once(connect(port, "127.0.0.1").resume(), "close", deadline);
+  const [error] = await once(connect(port, "127.0.0.1"), "error", deadline);
+  assert.deepEqual([error.code, child.exitCode], ["ECONNREFUSED", null]);
+  child.stdin.end();
+  assert.deepEqual(await once(child, "exit", deadline), [3, null]);
+});
 
 test("a node that has left handles no signal", async () => {
   const count = `console.log(process.listenerCount("SIGTERM"));`;
