@@ -24,12 +24,12 @@ export const KNOWN = [
     reason: "a process that was stopped must rejoin the cluster and claim its rooms again before they go on",
   },
   {
-    rows: /^Colyseus: (exit|SIGKILL), .*2 processes/,
+    rows: /^Colyseus: SIGKILL, .*2 processes/,
     kind: "open",
-    reason: "a process that ends without a hand-over takes the majority along, until its machine proves its death",
+    reason: "a process that is killed takes the majority along, until its machine proves its death",
   },
   {
-    rows: /^Socket.IO: (exception|exit|SIGTERM|SIGINT|SIGKILL), .*[23] processes/,
+    rows: /^Socket.IO: (exception|SIGTERM|SIGINT|SIGKILL), .*[23] processes/,
     kind: "longer wait",
     reason: "a request waits until the process has closed its life sign, whereas Redis sees a closed connection",
   },
