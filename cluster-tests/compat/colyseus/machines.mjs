@@ -12,6 +12,7 @@ import { promisify } from "node:util";
 
 export const NAME = "game.internal";
 export const BRIDGE_IP = "10.77.0.254";
+const BRIDGE_IPV6 = "fd77::254";
 /** The hosts file keeps one size, so that a reader never finds it empty. */
 const HOSTS_BYTES = 4096;
 
@@ -19,23 +20,31 @@ const HOSTS_BYTES = 4096;
 const shell = async (script, [program, ...words] = ["env"]) =>
   (await promisify(execFile)(program, [...words, "sh", "-ec", script])).stdout;
 
+/** Returns the command that adds an address which is usable at once. */
+const addIpv6 = (address, device) => `ip address add ${address}/64 dev ${device} nodad`;
+
 /** The bridge between the machines, on which players have an address too, and the DNS name. */
 export class Network {
-  /** @param {string} folder */
-  constructor(folder) {
+  /**
+   * @param {string} folder
+   * @param {(4 | 6)[]} families the IP versions in which machines reach each other. Players always reach them by IPv4.
+   */
+  constructor(folder, families = [4]) {
     assert.deepEqual(
       Object.keys(networkInterfaces()),
       [],
       "this needs a network of its own: start it with compat machines",
     );
     this.folder = folder;
+    this.families = families;
     this.count = 0;
     this.listed = new Set();
     this.hosts = join(folder, "hosts");
     this.records = this.hosts;
     this.names = [NAME];
     this.isUp = shell(
-      `ip link set lo up; ip link add fleet address 02:00:00:00:00:fe type bridge; ip address add ${BRIDGE_IP}/24 dev fleet; ip link set fleet up`,
+      `ip link set lo up; ip link add fleet address 02:00:00:00:00:fe type bridge; ip address add ${BRIDGE_IP}/24 dev fleet; ip link set fleet up
+      ${families.includes(6) ? addIpv6(BRIDGE_IPV6, "fleet") : ""}`,
     );
     writeFileSync(this.hosts, "");
     // Without it, the C library gives only the first address of a name.
@@ -51,7 +60,7 @@ export class Network {
     const { folder } = this;
     Object.assign(this, { names, records: join(folder, "records") });
     writeFileSync(this.records, "");
-    writeFileSync(join(folder, "resolv.conf"), `nameserver ${BRIDGE_IP}\n`);
+    writeFileSync(join(folder, "resolv.conf"), `nameserver ${this.families.includes(6) ? BRIDGE_IPV6 : BRIDGE_IP}\n`);
     await this.isUp;
     await shell(`mount --bind '${folder}/resolv.conf' /etc/resolv.conf`);
     const flags = ["--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--local=/#/"];
@@ -71,7 +80,8 @@ export class Network {
    * @param {boolean} isListed
    */
   list(machine, isListed) {
-    this.listed[isListed ? "add" : "delete"](machine.ip);
+    for (const family of this.families)
+      this.listed[isListed ? "add" : "delete"](family === 6 ? machine.ipv6 : machine.ip);
     const lines = [...this.listed].map((ip) => `${ip} ${this.names.join(" ")}\n`).join("");
     writeFileSync(this.records, lines.padEnd(HOSTS_BYTES, "\n"), { flag: "r+" });
     this.dns?.kill("SIGHUP");
@@ -108,6 +118,7 @@ class Machine {
    */
   constructor(network, number) {
     Object.assign(this, { network, number, name: `machine-${number}`, ip: `10.77.0.${number}`, boots: 0 });
+    this.ipv6 = `fd77::${number}`;
   }
 
   /** The words before a command that shall run here. */
@@ -140,6 +151,12 @@ class Machine {
       mount --bind '${hosts}' /etc/hosts
       [ ! -e /etc/host.conf ] || mount --bind '${folder}/host.conf' /etc/host.conf
       ip link set lo up; ip address add ${this.ip}/24 dev eth0; ip link set eth0 up`);
+    const { families } = this.network;
+    if (families.includes(6)) await this.run(addIpv6(this.ipv6, "eth0"));
+    if (families.includes(4)) return;
+    await this.run(
+      `nft 'table ip apart { chain in { type filter hook input priority 0; iifname eth0 ip saddr != ${BRIDGE_IP} drop; }; }'`,
+    );
   }
 
   /** From now on no packet leaves the machine, not even the resets of processes that are killed afterwards. */
