@@ -134,6 +134,10 @@ impl Replica {
         if mirror.history.formation != history.formation {
             state.time.reset();
             state.pending.leave_formation();
+            if mirror.history.formation.branch() != history.formation.branch() {
+                state.pending.return_to(history.formation);
+                state.pending.branch_off(mirror.history.formation, &mirror.excerpt);
+            }
             mirror.logged_message_index = 0;
         }
         if state.pending.len() > 0 {

@@ -6,6 +6,7 @@
 //! that another client deleted stays deleted, and so does one that this process tried to delete.
 
 use super::failed_removals::FailedRemovals;
+use super::inheritance::Inheritance;
 use crate::base::codec;
 use crate::base::ids::SessionId;
 use crate::base::ordered::{OrdMap, OrdSet};
@@ -44,6 +45,7 @@ pub(crate) struct LostBindings {
     /// Whether the next snapshot is of another formation. That may never have had the newest
     /// items, so its reports prove no deletion.
     pub(super) has_left_formation: bool,
+    pub(super) inheritance: Inheritance,
     /// Restore batches of lost sessions, by session and serial, whose outcome is not yet known.
     unconfirmed: Vec<(SessionId, u64, Vec<BoundItem>)>,
     in_flight: usize,
@@ -98,8 +100,9 @@ impl LostBindings {
 
     /// Returns the lost sessions whose end this node has skipped, or may yet skip.
     pub(super) fn unproven(&self) -> Vec<SessionId> {
-        let sessions = self.sessions.iter().chain(self.last_known.keys());
-        sessions.filter(|it| !self.proofs.contains_key(it)).copied().collect()
+        let sessions = self.sessions.iter().chain(self.last_known.keys()).copied();
+        let sessions = sessions.chain(self.inheritance.session());
+        sessions.filter(|it| !self.proofs.contains_key(it)).collect()
     }
 
     pub(super) fn prove(&mut self, session: SessionId, owned: Vec<u64>) {
@@ -109,6 +112,7 @@ impl LostBindings {
     /// Takes the items of skipped session ends, without those that were deleted before the end.
     fn take_last_known(&mut self) -> Vec<BoundItem> {
         let proofs = std::mem::take(&mut self.proofs);
+        self.inheritance.drop_deleted(&mut self.to_restore, &proofs);
         let mut all = Vec::new();
         for (session, mut items) in std::mem::take(&mut self.last_known) {
             match proofs.get(&session) {

@@ -9,6 +9,7 @@ pub(crate) mod batch;
 pub(crate) mod clients;
 mod failed_removals;
 pub(crate) mod followers;
+mod inheritance;
 pub(crate) mod lost_bindings;
 pub(crate) mod notices;
 pub(crate) mod notifications;

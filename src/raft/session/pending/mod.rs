@@ -20,7 +20,7 @@ use super::lost_bindings::{BoundItem, LostBindings, Renewal};
 use super::notices::{Notice, NoticeSender};
 use super::progress::WriteIndex;
 use super::receipts::Receipts;
-use crate::base::ids::{NodeId, SessionId, WaitId};
+use crate::base::ids::{FormationId, NodeId, SessionId, WaitId};
 use crate::base::ordered::OrdMap;
 use crate::data::command::{Reply, Request};
 use crate::data::keyspace::{Event, Excerpt, Outcome};
@@ -499,6 +499,16 @@ impl PendingWrites {
         let mut inner = self.inner.lock();
         inner.announced = None;
         inner.lost_bindings.has_left_formation = true;
+    }
+
+    /// Records what this node owned in `formation`, which it leaves for another branch.
+    pub(crate) fn branch_off(&self, formation: FormationId, excerpt: &Excerpt) {
+        self.inner.lock().lost_bindings.inheritance.branch_off(formation, excerpt);
+    }
+
+    /// Records that this node enters `formation` from another branch.
+    pub(crate) fn return_to(&self, formation: FormationId) {
+        self.inner.lock().lost_bindings.inheritance.return_to(formation);
     }
 
     pub(crate) fn unproven_sessions(&self) -> Vec<SessionId> {
