@@ -21,7 +21,7 @@ pub(super) struct Environment {
 
 impl Environment {
     pub(super) fn read() -> Self {
-        let url = variables::text(variables::TEST_FLEET).or_else(|| variables::text(Url::VARIABLE));
+        let url = variables::text(variables::TEST_FLEET).or_else(|| Url::text_from_env().ok()?);
         let url = url.filter(|text| !text.trim().is_empty());
         // Without the folder in which this machine's processes meet, there are no local clusters to
         // find.
@@ -116,7 +116,8 @@ fn find_fleet(
 }
 
 fn parse(url: &str) -> Result<Url, Failure> {
-    url.parse::<Url>().map_err(|error| Failure::Usage(error.to_string()))
+    let url = url.parse::<Url>().map_err(|error| Failure::Usage(error.to_string()))?;
+    Ok(url.at(crate::node::rendezvous::own_ip))
 }
 
 fn addresses(cluster: &LocalCluster) -> Vec<String> {

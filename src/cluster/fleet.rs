@@ -50,6 +50,16 @@ impl Consensus {
         (!self.is_light() && self.has_leader()).then(|| self.shared.voters.vote_concentration())?
     }
 
+    /// Returns `true` if this new node expects votes that let it go on without the older nodes.
+    pub(crate) fn awaits_equal_votes(&self) -> bool {
+        self.shared.voters.awaits_equal_votes()
+    }
+
+    /// Returns `true` if DNS lists a container that is still starting, and the state needs it.
+    pub(crate) fn has_starting_successor(&self) -> bool {
+        self.shared.voters.starting_successor().is_some()
+    }
+
     #[cfg(test)]
     pub(crate) fn pause_voter_changes(&self, is_paused: bool) {
         let tracker = &self.shared.voters.tracker;

@@ -58,16 +58,18 @@ use self::light::shared::Light;
 pub use self::recovery::formation::Expect;
 pub(crate) use self::recovery::machine::decision::decide_alone;
 pub use self::recovery::machine::facts::Candidate;
-pub(crate) use self::recovery::machine::facts::DiscoveryState;
+pub(crate) use self::recovery::machine::facts::{DiscoveryState, DnsView};
 pub(crate) use self::recovery::manual_recovery::{KeptState, RecoveryMode, RecoveryReport};
 pub use self::recovery::manual_recovery::{Recovered, Refusal};
 pub(crate) use self::recovery::merges::DivergedState;
 use self::recovery::shared::Recovery;
 use self::recovery::{driver, formation, manual_recovery};
 pub use self::status::{Role, Status};
+#[doc(hidden)]
+pub use self::store::hand_over::Stance;
 #[cfg(feature = "admin")]
 pub(crate) use self::store::head::Hold;
-pub(crate) use self::store::options::StoreOptions;
+pub(crate) use self::store::options::{Instance, StoreOptions};
 pub(crate) use self::store::remote::{Remote, StoreAccess};
 pub(crate) use self::store_status::StoreStatus;
 use self::tasks::Inboxes;
@@ -471,11 +473,8 @@ impl Consensus {
 
     /// Returns the sessions that this node has ended for their silence, for other nodes' [`Turnover`].
     pub(crate) fn timed_out_sessions(&self) -> Vec<SessionTimeout> {
-        if self.shared.voters.has_containers() {
-            self.shared.requests.departed.timeouts()
-        } else {
-            Vec::new()
-        }
+        let listed = self.shared.voters.tracker.lock().gossip.listed.clone();
+        self.shared.requests.departed.timeouts(&listed)
     }
 
     /// Waits until the other nodes on this host have exited, or until `timeout` elapses.
@@ -488,6 +487,10 @@ impl Consensus {
 
     /// Calls [`Self::hand_over`], then ends the session.
     pub async fn leave(&self) {
+        if self.shared.store.stance() == Stance::Aside && !self.shared.replica.is_member() {
+            // Its session has ended with the hand-over, and it reaches no node to tell.
+            return self.shared.replica.state.pending.retire();
+        }
         leave::leave(&self.shared.voters).await;
         Box::pin(self.shared.store.leave()).await;
     }

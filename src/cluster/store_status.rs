@@ -1,14 +1,16 @@
 //! The calls about the fleet's store for the node and the operator's commands; see `store`.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use serde::Serialize;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::store::chain::Extent;
 use super::store::head::Hold;
 use super::store::remote::Found;
-use super::{Backup, Consensus, Remote, StoreAccess};
+use super::{Backup, Consensus, Remote, Stance, StoreAccess};
 use crate::base::time::{Timestamp, timeouts};
 use crate::data::keyspace::Limits;
 use crate::disk::object_store::Error;
@@ -63,6 +65,25 @@ impl Consensus {
             }
         };
         timeout(timeouts::SILENCE_TIMEOUT, taken).await.is_ok()
+    }
+
+    /// Returns the addresses at which the store says that the fleet runs.
+    pub(crate) fn stored_addresses(&self) -> Vec<SocketAddr> {
+        self.shared.store.notes.lock().addresses.clone()
+    }
+
+    /// Makes a hand-over through the store wait for [`Self::end_preparation`], and watches for one.
+    pub(crate) fn accept_hand_overs(&self) -> watch::Receiver<Stance> {
+        self.end_preparation();
+        self.shared.store.stance.subscribe()
+    }
+
+    pub(crate) fn end_preparation(&self) {
+        self.shared.store.is_prepared.send_replace(Some(true));
+    }
+
+    pub(crate) fn record_visitor(&self) {
+        self.shared.store.visits.lock().record();
     }
 
     pub(crate) fn store_problem(&self) -> Option<String> {

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 
 use super::bind::Patterns;
 use super::dumps::{Dumps, dump_path};
-use super::fleet::{BootstrapMode, Fleet, Machine, fnv1a, initial_facts};
+use super::fleet::{BootstrapMode, Fleet, Machine, deployment_fact, fnv1a, initial_facts};
 use super::life::Life;
 use super::meter::Meter;
 use super::overview::History;
@@ -281,6 +281,7 @@ fn init_fleet(
     let boot = locks.boot_id();
     let kernel = boot.as_deref().filter(|_| config.node.host.is_none()).map(fnv1a);
     let mut facts = initial_facts(config, is_durable, boot.as_deref(), kernel, stored_index);
+    facts.extend(machine.as_ref().and_then(|it| deployment_fact(it.hosting())));
     if !is_simulated {
         config.node.host = config.node.host.take().or_else(machine_name);
         facts.extend(overview::process_facts());
@@ -291,7 +292,7 @@ fn init_fleet(
         Place::Memory(_) if machine.is_some() => config.node.lock_dir.clone(),
         Place::Memory(_) | Place::Nowhere => (!is_simulated).then(variables::temp_dir),
     };
-    (Fleet::new(machine, folder, kernel), facts)
+    (Fleet::new(machine, folder, kernel, is_simulated), facts)
 }
 
 fn identity(config: &Config, node: NodeId, name: &str) -> Identity {

@@ -91,6 +91,7 @@ impl Node {
             return false;
         }
         let is_last = self.before_leave().await;
+        fleet::refresh_names(self).await;
         let resign = async {
             tokio::select! {
                 biased;

@@ -43,6 +43,7 @@ mod fleet;
 pub(crate) mod follow;
 mod functions;
 mod gossip;
+mod hand_over;
 mod idle_time;
 mod kill;
 mod leave_delay;
@@ -102,7 +103,9 @@ pub use self::config::Config;
 pub use self::error::{Error, StartError};
 pub use self::events::{Event, Events};
 use self::fleet::Fleet;
-pub(crate) use self::fleet::Machine;
+pub(crate) use self::fleet::{Hosting, Machine};
+#[doc(hidden)]
+pub use self::hand_over::Stance;
 pub(crate) use self::leave_delay::{LeaveDelay, LeaveStep};
 pub(crate) use self::leave_hook::LeaveHook;
 use self::life::Life;

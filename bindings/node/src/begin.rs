@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use napi::Result;
 use napi_derive::napi;
+use quorate::start::Discovery;
 use tokio::sync::watch;
 
 use crate::call_queue::Stage;
@@ -25,12 +26,20 @@ pub(crate) struct Plan {
     destination: Destination,
     test_folder: Option<String>,
     has_default_name: bool,
+    is_shared: bool,
 }
 
 impl Plan {
     pub(crate) const fn new(options: String, stage: watch::Sender<Stage>) -> Self {
         let stage = Some(stage);
-        Self { options, stage, destination: None, test_folder: None, has_default_name: false }
+        Self {
+            options,
+            stage,
+            destination: None,
+            test_folder: None,
+            has_default_name: false,
+            is_shared: false,
+        }
     }
 
     fn settle(&mut self, context: &str) -> std::result::Result<(Setup, Context), Failure> {
@@ -41,6 +50,8 @@ impl Plan {
         let setup = options::read(&self.options, &mut context)?;
         self.destination = setup.destination()?;
         self.test_folder = context.test_folder.take().map(|folder| folder.display().to_string());
+        self.is_shared = self.destination.is_some()
+            || matches!(setup.discovery, Discovery::Configured) && setup.config.can_be_joined();
         self.has_default_name = context.has_default_name;
         Ok((setup, context))
     }
@@ -88,6 +99,18 @@ impl NativeNode {
     #[napi(getter)]
     pub fn has_default_name(&self) -> bool {
         self.plan.has_default_name
+    }
+
+    /// Returns `true` if nodes on other machines can be in this node's cluster.
+    #[napi(getter)]
+    pub fn is_shared(&self) -> bool {
+        self.plan.is_shared
+    }
+
+    /// Returns `true` if the URL or the variables name a store.
+    #[napi(getter)]
+    pub fn has_store(&self) -> bool {
+        self.plan.destination.as_ref().is_some_and(|(_, store)| store.is_some())
     }
 
     /// Returns the cluster's folder if it is private to this test run.

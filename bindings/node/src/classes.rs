@@ -15,7 +15,7 @@ use napi_derive::napi;
 use parking_lot::Mutex;
 use quorate::Node;
 use quorate::pubsub::Kind;
-use tokio::sync::{Notify, Semaphore, mpsc, watch};
+use tokio::sync::{Notify, OnceCell, Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -66,6 +66,8 @@ pub struct NativeNode {
     limits: Limits,
     pub(crate) stage: watch::Receiver<Stage>,
     pub(crate) shutdown: Arc<Notify>,
+    /// Set when the node has left. An exit during a leave waits for that one.
+    pub(crate) left: Arc<OnceCell<()>>,
     requests: Arc<PendingRequests>,
     responders: Mutex<BTreeMap<u32, AbortHandle>>,
     pub(crate) plan: Plan,
@@ -114,6 +116,7 @@ impl NativeNode {
             limits,
             stage,
             shutdown,
+            left: Arc::default(),
             requests,
             responders,
             plan: Plan::new(options, stage_tx),
@@ -192,11 +195,12 @@ impl NativeNode {
     /// Fails if the runtime cannot be started.
     #[napi]
     pub fn leave(&self, call: u32, has_crashed: Option<bool>) -> Result<()> {
+        let left = Arc::clone(&self.left);
         self.with_node(call, async move |node| {
             if has_crashed == Some(true) {
                 node.note_crash();
             }
-            node.leave().await;
+            left.get_or_init(|| node.leave()).await;
             Value::Boolean(node.unsaved().is_some())
         })
     }

@@ -12,6 +12,7 @@ pub mod classes;
 pub mod command_line;
 mod driver_call;
 pub mod follow;
+mod hosting;
 mod life_sign;
 mod listen;
 mod log;

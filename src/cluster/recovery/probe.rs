@@ -74,6 +74,7 @@ impl Recovery {
             may_vote: true,
             boot: None,
             machine: None,
+            deployment: None,
             distance: Duration::ZERO,
         };
         let mut unpinned = replica.state.roster.unpinned_replicas();

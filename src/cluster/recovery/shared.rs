@@ -104,6 +104,7 @@ impl Recovery {
                 is_configured: self.store.setting().is_some(),
                 is_attached: self.store.permit().is_attached(),
                 is_pledged: self.store.is_pledged(),
+                waiting: self.store.waiting(),
                 failure: self.store.failure(),
             },
         }

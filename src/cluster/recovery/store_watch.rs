@@ -7,8 +7,10 @@ use futures_util::FutureExt;
 use super::machine::change::{Change, Move};
 use super::shared::Recovery;
 use crate::base::time::{beat, timeouts};
+use crate::cluster::store::hand_over::{self, Stance};
 use crate::cluster::store::head::Head;
 use crate::cluster::store::remote::Found;
+use crate::cluster::store::request::{ASK_INTERVAL, Asker};
 use crate::cluster::store::shared::Sight;
 use crate::cluster::store::{audit, member, term};
 
@@ -25,6 +27,8 @@ pub(crate) async fn run(shared: Arc<Recovery>) {
         audit::check_access(store).boxed(),
         watch(&shared).boxed(),
         announce(&shared).boxed(),
+        ask(&shared).boxed(),
+        hand_over::run(store).boxed(),
     );
 }
 
@@ -33,16 +37,34 @@ async fn announce(shared: &Recovery) {
     let mut last = None;
     loop {
         beat::next(timeouts::IDLE_INTERVAL).await;
-        if shared.has_leader() || shared.store.permit().is_attached() {
+        if !finds_no_fleet(shared) {
             continue;
         }
-        let do_seeds_answer = shared.machine().discovery.do_seeds_answer;
-        if do_seeds_answer
-            && shared.living().iter().all(|it| it.formation.is_none())
+        let discovery = shared.machine().discovery.clone();
+        if (discovery.do_seeds_answer || discovery.is_settled && shared.store.asks_for_lease())
             && let Err(error) = shared.store.announce(&mut last).await
         {
             tracing::debug!(%error, "cannot announce this node in the store");
         }
+    }
+}
+
+/// Returns `true` if this node is outside the cluster that holds the lease, and hears no member.
+fn finds_no_fleet(shared: &Recovery) -> bool {
+    let store = &shared.store;
+    !shared.has_leader()
+        && (!store.permit().is_attached() || store.stance() == Stance::Aside)
+        && shared.living().iter().all(|it| it.formation.is_none())
+}
+
+/// Asks the holder for the lease, once every address that this node knows has had time to answer.
+async fn ask(shared: &Recovery) {
+    let mut asker = Asker::default();
+    while shared.store.asks_for_lease() {
+        beat::next(ASK_INTERVAL).await;
+        let is_settled = shared.machine().discovery.is_settled;
+        let is_staying = !shared.voters.is_departing();
+        asker.step(&shared.store, is_settled && is_staying && finds_no_fleet(shared)).await;
     }
 }
 
@@ -61,7 +83,13 @@ async fn watch(shared: &Recovery) {
                 give_way(shared, head).boxed().await;
             }
         } else if let Some(address) = store.address() {
-            let failure = match store.look(&address).await {
+            let sight = store.look(&address).await;
+            if let Ok(sight) = &sight
+                && sight.unchanged_for.is_zero()
+            {
+                store.read_addresses(&address, &sight.found).await;
+            }
+            let failure = match sight {
                 Ok(Sight { found: Found::Absent, .. }) => {
                     store.notes.lock().bootstrap_failure.clone()
                 }

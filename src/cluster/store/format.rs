@@ -10,11 +10,12 @@
 //! when it writes. What remains is the same chain without its inline entries.
 
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 
 use super::head::{Chain, Head};
 use super::remote::Remote;
 use crate::base::codec;
-use crate::disk::object_store::{DataKey, Error};
+use crate::disk::object_store::{Condition, DataKey, Error};
 
 const FORMAT: u16 = 1;
 
@@ -45,6 +46,20 @@ impl Remote {
     pub(super) fn unseal(&self, name: &str, bytes: &[u8]) -> Option<Bytes> {
         let (wrap, sealed) = split(bytes)?;
         self.key(wrap).ok()?.open(name, sealed).ok()
+    }
+
+    /// Reads a small object beside the head. Returns `None` if it is missing or cannot be decoded.
+    pub(super) async fn read_note<T: DeserializeOwned>(
+        &self,
+        name: &str,
+    ) -> Result<Option<T>, Error> {
+        let plain = self.bucket.get(name).await?.and_then(|it| self.unseal(name, &it.0));
+        Ok(plain.and_then(|it| Some(codec::decode_prefix(&it).ok()?.0)))
+    }
+
+    /// Replaces such an object with `encoded`.
+    pub(super) async fn write_note(&self, name: &str, encoded: &[u8]) -> Result<(), Error> {
+        self.bucket.put(name, self.seal(name, encoded)?, Condition::Always).await.map(drop)
     }
 
     /// Returns `true` if `bytes` looks like the object of a fleet with another secret.

@@ -4,15 +4,18 @@
 //! rules and terms, and `recovery/machine/take.rs` continues from the copy. Invariant: a node without the
 //! setting, in a cluster without an attachment, runs no timer and sends no message for any of this.
 
+pub(super) mod addresses;
 mod archive;
 pub(super) mod audit;
 pub(super) mod chain;
 mod format;
+pub(super) mod hand_over;
 pub(super) mod head;
 pub(super) mod member;
 pub(super) mod options;
 pub(super) mod remote;
 mod renewal;
+pub(super) mod request;
 pub(super) mod roll;
 pub(super) mod seam;
 pub(super) mod shared;

@@ -3,6 +3,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::time::timeouts;
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -12,12 +14,23 @@ const UPLOAD_TIME: Duration = Duration::from_millis(600);
 /// other, and gets its own pledge at once. The rest of the lease leaves time for four attempts.
 const LONE_RENEWAL_INTERVAL: Duration = Duration::from_millis(5_500);
 
+/// Where a process runs, as hashes of what its platform says.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Instance {
+    pub(crate) service: Option<u64>,
+    pub(crate) deployment: Option<u64>,
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoreOptions {
     /// How much a crash of all machines may lose.
     pub(crate) loss: Option<Duration>,
     /// How long earlier states can be restored.
     pub(crate) history: Option<Duration>,
+    /// Whether the nodes find each other through the store.
+    pub(crate) shares_addresses: bool,
+    /// Set if this process asks for the lease, and hands it over, when it reaches no other.
+    pub(crate) instance: Option<Instance>,
 }
 
 impl StoreOptions {

@@ -173,6 +173,7 @@ async fn step(term: &Term, needs_round: bool) -> Result<(), Error> {
         term.edit(&|it| it.iter_mut().for_each(|it| it.roll.clear())).await?;
         store.permit().grant(attachment.permit_id, Duration::ZERO);
         term.dismiss_successor();
+        store.notes.lock().rival_at = None;
     }
     let answers = if needs_round { round(term).await? } else { Vec::new() };
     let mut void = store.roll();

@@ -1,16 +1,20 @@
 //! The shared state of the store's tasks, and what operators are told about it.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::audit::Damage;
+use super::hand_over::{Stance, Visits};
 use super::head::{Head, Run};
 use super::options::StoreOptions;
 use super::remote::{Found, Remote, StoreAccess};
+use super::request::Waiting;
 use super::roll::Pledges;
 use super::seam::Seam;
 use crate::base::ids::{FormationId, NodeId};
@@ -97,6 +101,19 @@ pub(crate) struct Notes {
     pub(crate) is_forced: bool,
     /// Whether the last node has stored its last write.
     pub(super) is_flushed: bool,
+    /// The addresses that the holder of the lease has listed.
+    pub(crate) addresses: Vec<SocketAddr>,
+    pub(super) waiting: Waiting,
+    /// The sequence number of the head when this node last asked for it, or was asked.
+    pub(super) rival_at: Option<u64>,
+    /// The hosts that held the head when this node last asked for it.
+    pub(super) predecessors: Vec<String>,
+    /// On the leader, whether a node outside its network waits for the lease.
+    pub(super) has_successor: bool,
+    /// The host of the last node that has asked for the lease in vain, and why.
+    pub(super) refusal: Option<(String, &'static str)>,
+    /// Whether a hand-over has ended, so that the leader's work must begin again.
+    pub(super) is_resume_due: bool,
 }
 
 pub(crate) struct FleetStore {
@@ -109,6 +126,10 @@ pub(crate) struct FleetStore {
     inherited: Mutex<Option<Arc<Remote>>>,
     pub(super) pledges: Mutex<Pledges>,
     pub(crate) notes: Mutex<Notes>,
+    pub(crate) stance: watch::Sender<Stance>,
+    /// Whether the program is ready for a hand-over. `None` if it needs no time for that.
+    pub(crate) is_prepared: watch::Sender<Option<bool>>,
+    pub(crate) visits: Mutex<Visits>,
 }
 
 impl FleetStore {
@@ -121,6 +142,9 @@ impl FleetStore {
             inherited: Mutex::default(),
             pledges: Mutex::default(),
             notes: Mutex::default(),
+            stance: watch::Sender::default(),
+            is_prepared: watch::Sender::default(),
+            visits: Mutex::default(),
         }
     }
 
@@ -140,6 +164,11 @@ impl FleetStore {
 
     pub(crate) fn is_configured(&self) -> bool {
         self.access.get().is_some()
+    }
+
+    /// Returns `true` if this node asks for a lease whose holder it cannot reach.
+    pub(crate) fn asks_for_lease(&self) -> bool {
+        self.options().instance.is_some()
     }
 
     pub(super) fn options(&self) -> StoreOptions {
@@ -250,7 +279,17 @@ impl FleetStore {
     /// Describes the most pressing problem of the store.
     pub(crate) fn problem(&self) -> Option<String> {
         let address = self.address().filter(|_| self.replica.state.is_following())?;
-        self.upload_problem(&address).or_else(|| self.check_problem(&address))
+        let upload = self.upload_problem(&address).filter(|_| self.stance() == Stance::Serving);
+        upload.or_else(|| self.check_problem(&address)).or_else(|| self.rival_problem(&address))
+    }
+
+    /// Describes another instance that has asked for the lease in vain.
+    fn rival_problem(&self, address: &str) -> Option<String> {
+        let (host, why) = self.notes.lock().refusal.clone()?;
+        Some(format!(
+            "an instance on {} uses the store {address} too, and no packet passes between the two. It does not get the lease, because {why}. Run only one instance, or give them a private network",
+            host.escape_debug()
+        ))
     }
 
     /// Describes what the checks of `audit.rs` have found.
@@ -301,6 +340,9 @@ impl FleetStore {
     /// Returns why a cluster with a leader does not serve. Always `None` without a store.
     pub(crate) fn halt_reason(&self) -> Option<String> {
         let attachment = self.permit().attachment()?;
+        if self.stance() == Stance::Aside {
+            return Some("this node has handed the store's lease to a successor".to_owned());
+        }
         self.notes.lock().halted_since.filter(|it| it.elapsed() >= timeouts::RESPONSE_TIMEOUT)?;
         Some(format!(
             "the lease in the store {} cannot be renewed ({}), and other nodes may have taken it. Mend the store; if no other side of the fleet runs, run `quorate recover`",

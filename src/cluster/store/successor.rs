@@ -8,13 +8,12 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::head::{Head, Hold};
-use super::remote::Remote;
 use super::shared::FleetStore;
 use super::term::Term;
 use crate::base::codec;
 use crate::base::ids::{FormationId, NodeId};
 use crate::base::time::{beat, timeouts};
-use crate::disk::object_store::{Condition, Error};
+use crate::disk::object_store::Error;
 
 const NAME: &str = "head.waiting";
 /// A waiting node repeats its notice after this many writes of the head.
@@ -36,13 +35,6 @@ impl Notice {
     }
 }
 
-impl Remote {
-    async fn read_notice(&self) -> Result<Option<Notice>, Error> {
-        let plain = self.bucket.get(NAME).await?.and_then(|it| self.unseal(NAME, &it.0));
-        Ok(plain.and_then(|it| Some(codec::decode_prefix(&it).ok()?.0)))
-    }
-}
-
 impl FleetStore {
     /// Announces that this node waits for the head that it has last read, unless `last` still says so.
     pub(crate) async fn announce(&self, last: &mut Option<Notice>) -> Result<(), Error> {
@@ -54,9 +46,7 @@ impl FleetStore {
         }
         let notice =
             Notice { node: self.replica.node, tenure: head.tenure, sequence: head.sequence };
-        let remote = self.remote(&address)?;
-        let sealed = remote.seal(NAME, &codec::encode(&notice))?;
-        remote.bucket.put(NAME, sealed, Condition::Always).await?;
+        self.remote(&address)?.write_note(NAME, &codec::encode(&notice)).await?;
         *last = Some(notice);
         Ok(())
     }
@@ -66,7 +56,11 @@ impl Term {
     pub(super) fn has_successor(&self) -> bool {
         let head = self.written.borrow().clone().or_else(|| self.found.lock().clone());
         let notice = *self.successor.lock();
-        notice.zip(head).is_some_and(|(notice, head)| notice.is_within(EXPIRES_AFTER, &head))
+        notice.zip(head).is_some_and(|(notice, head)| notice.is_within(EXPIRES_AFTER, &head)) || {
+            // After a hand-over, the other node waits for the lease before a notice can say so.
+            let notes = self.store.notes.lock();
+            notes.rival_at.is_some_and(|at| notes.sequence < at.saturating_add(EXPIRES_AFTER))
+        }
     }
 
     /// Ignores the node that has announced itself, because it has joined or an operator says so.
@@ -88,7 +82,7 @@ pub(super) async fn watch(term: &Term) {
     loop {
         if (Instant::now() >= due || term.is_renewal_late())
             && let Ok(remote) = store.remote(&term.address)
-            && let Ok(notice) = remote.read_notice().await
+            && let Ok(notice) = remote.read_note::<Notice>(NAME).await
         {
             due = Instant::now() + timeouts::CATCH_UP_TIMEOUT;
             let dismissed = *term.dismissed.lock();
@@ -98,7 +92,9 @@ pub(super) async fn watch(term: &Term) {
         if notice.is_some_and(|it| is_member(it.node)) {
             term.dismiss_successor();
         }
-        if term.has_successor() {
+        let has_successor = term.has_successor();
+        store.notes.lock().has_successor = has_successor;
+        if has_successor {
             // Pledges from before the notice may have extended the permit.
             store.permit().shorten(*term.renewed_until.lock());
         }

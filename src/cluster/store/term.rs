@@ -13,7 +13,7 @@ use tokio::sync::{Notify, watch};
 use super::head::{Chain, Head, Run};
 use super::shared::FleetStore;
 use super::successor::Notice;
-use super::{audit, renewal, roll, successor, upload};
+use super::{addresses, audit, renewal, roll, successor, upload};
 use crate::base::ids::{FormationId, NodeId};
 use crate::base::time::{beat, timeouts};
 use crate::data::command::Action;
@@ -89,6 +89,7 @@ impl Term {
     pub(super) fn is_current(&self) -> bool {
         let replica = &self.store.replica;
         replica.is_leader()
+            && !self.store.notes.lock().is_resume_due
             && replica.log.vote() == Some(self.vote)
             && replica.links.is_formation(self.formation)
             && self.store.address().as_ref() == Some(&self.address)
@@ -156,10 +157,21 @@ impl Term {
     }
 }
 
+/// Ends the pause of a hand-over. No term may be running, because one that has closed the log would
+/// release the head again while this node serves.
+fn resume_if_due(store: &FleetStore) {
+    let mut notes = store.notes.lock();
+    if std::mem::take(&mut notes.is_resume_due) && !store.voters.is_departing() {
+        notes.is_flushed = false;
+        store.permit().set_paused(false);
+    }
+}
+
 /// Runs until the node is dropped.
 pub(crate) async fn run(store: &Arc<FleetStore>) {
     loop {
         beat::next(timeouts::POLL_INTERVAL).await;
+        resume_if_due(store);
         let Some(term) = Term::begin(store) else { continue };
         let ended = async {
             while term.is_current() {
@@ -175,6 +187,7 @@ pub(crate) async fn run(store: &Arc<FleetStore>) {
             () = upload::prune(&term).boxed() => {}
             () = audit::run(&term).boxed() => {}
             () = successor::watch(&term).boxed() => {}
+            () = addresses::share(&term).boxed() => {}
         }
         *store.permit().stored_index.lock() = None;
     }

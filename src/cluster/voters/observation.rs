@@ -3,6 +3,7 @@
 //! Invariant: a node that has never replied to this leader counts as silent.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -27,6 +28,8 @@ const SILENCE_THRESHOLD: Duration = Duration::from_millis(1_001);
 const PROMOTION_LAG_MAX: u64 = 256;
 /// A learner without a session for this long is considered abandoned.
 const SESSIONLESS_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(2);
+/// How long a second voter waits for DNS to list it, where DNS lists the first.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The leader's view of the cluster at one instant.
 pub(super) struct Observation {
@@ -73,6 +76,7 @@ fn build_view(
     let membership = metrics.membership_config.membership();
     let learners: BTreeSet<_> = membership.non_write_voter_ids().collect();
     let mut nodes = node_views(membership, sessions);
+    let provable = inner.gossip.provable().to_vec();
     let timers = inner.timers.as_mut()?;
     let leading_for = now.duration_since(timers.since);
     for (id, node) in &mut nodes {
@@ -105,6 +109,15 @@ fn build_view(
         let first_seen = node.session.and_then(|session| timers.sessions.get(&session));
         let settled_after = replica.voting().replace_after;
         node.is_settled = first_seen.is_some_and(|at| now.duration_since(*at) >= settled_after);
+        // `apply_peer_traits` narrows this to a second voter on another machine.
+        node.is_unproven = match address_of(node, sessions) {
+            _ if provable.is_empty() => !node.is_settled,
+            Some(address) if provable.contains(&address) => false,
+            Some(_) | None => first_seen.is_none_or(|at| now.duration_since(*at) < LISTING_TIMEOUT),
+        };
+        let is_provable = address_of(node, sessions).is_some_and(|it| provable.contains(&it));
+        node.deployment =
+            replica.links.peers.traits(*id).and_then(|it| it.deployment).filter(|_| is_provable);
         // An announced leave does not apply to a later session of the same node.
         let leave = inner.leavers.get(id).filter(|(_, announced)| node.session <= *announced);
         node.leaving = leave.map(|(since, _)| now.duration_since(*since));
@@ -131,6 +144,10 @@ fn build_view(
     };
     view.count_drains_as_leaves();
     Some(with_limits(shared, view))
+}
+
+fn address_of(node: &NodeView, sessions: &SessionPeers) -> Option<IpAddr> {
+    Some(sessions.get(&node.session?)?.placement.address.ip())
 }
 
 /// Returns `true` if `condition` has held for `node` for longer than `limit`.
@@ -185,8 +202,7 @@ fn apply_peer_traits(
         && !shared.replica.state.permit.is_attached()
         && membership.voter_ids().count() == 1;
     for (id, node) in nodes {
-        node.is_unproven = has_one_voter
-            && !node.is_settled
+        node.is_unproven &= has_one_voter
             && *id != shared.replica.node
             && shared.replica.links.host.evidence(*id) == Evidence::Unknown;
         node.host = machines.label(*id, &node.host).to_owned();
@@ -274,6 +290,40 @@ fn is_address_reused(
 }
 
 impl Voters {
+    /// Returns `true` if this new node expects votes that let it, or its deployment, go on without
+    /// the nodes that were there before.
+    pub(crate) fn awaits_equal_votes(&self) -> bool {
+        let replica = &self.replica;
+        if replica.state.is_light() || replica.voting().target < 2 {
+            return false;
+        }
+        let gossip = self.tracker.lock().gossip.clone();
+        let is_listed =
+            |at: &Placement| gossip.trusts_dns && gossip.listed.contains(&at.address.ip());
+        let deployment = |node: NodeId| replica.links.peers.traits(node)?.deployment;
+        let mut sizes = OrdMap::<_, usize>::new();
+        for peer in replica.state.replicas().borrow().values() {
+            if peer.node == replica.node || is_listed(&peer.placement) {
+                *sizes.entry(deployment(peer.node)).or_default() += 1;
+            }
+        }
+        let is_split =
+            sizes.len() == 2 && sizes.iter().all(|(it, size)| it.is_some() && *size >= 2);
+        let stored = replica.membership();
+        let membership = stored.membership();
+        let is_replaceable = |node: &NodeId| {
+            replica.links.host.evidence(*node) == Evidence::Unknown
+                && *node != replica.node
+                && (replica.state.permit.is_attached()
+                    || membership.get_node(node).is_some_and(is_listed))
+        };
+        membership.get_joint_config().iter().any(|voters| {
+            let ours = voters.iter().filter(|it| deployment(**it) == deployment(replica.node));
+            voters.len() == 1 && voters.iter().all(is_replaceable)
+                || is_split && ours.count() * 2 < voters.len()
+        })
+    }
+
     /// Returns the planner's current decision, or `None` if this node is not the leader.
     pub(super) fn plan(&self) -> Option<Decision> {
         Observation::capture(self).map(|observation| plan(&observation.view))

@@ -5,7 +5,7 @@
 //! the leave began. In the last case the last copy in reach of a light node stays too.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -51,6 +51,8 @@ pub(super) enum Reason {
         "only the silent node at {0} could take over the state, and DNS still lists it; remove that container if it is dead"
     )]
     SilentSuccessor(SocketAddr),
+    #[error("DNS lists a new container at {0}, whose node has not joined yet")]
+    StartingSuccessor(IpAddr),
     #[error("the voters are electing a leader, which needs its vote")]
     Election,
     #[error("contact was lost during the hand-over, and the cluster cannot go on without its vote")]
@@ -135,7 +137,7 @@ impl Voters {
 
     /// Returns `true` if a node that stays has a vote or can get one, or is awaited.
     pub(super) fn has_successor(&self) -> bool {
-        self.has_active_successor() || self.silent_successor().is_some()
+        self.has_active_successor() || self.absent_successor().is_some()
     }
 
     /// Returns `true` if the whole fleet stops and has a store. Its leader then takes all votes and
@@ -159,31 +161,36 @@ impl Voters {
         is_awaiting || self.candidates().into_keys().any(|node| !self.has_exited(node))
     }
 
-    /// Returns `true` if the nodes are known to be containers, whose journals vanish with them.
-    pub(crate) fn has_containers(&self) -> bool {
-        self.requests.departed.has_containers() || {
-            let gossip = &self.tracker.lock().gossip;
-            gossip.has_containers || !gossip.timeouts.is_empty()
-        }
-    }
-
-    /// Returns a silent node that could take the state, if its container still exists.
+    /// Returns the wait for a node without a session that could take the state, if DNS lists it.
     ///
-    /// Its session has ended, but silence does not prove that it is dead. If the last replicas gave
-    /// up on it, the state would vanish with their containers. The wait ends when the node returns,
-    /// or when its supervisor takes it out of DNS.
-    fn silent_successor(&self) -> Option<SocketAddr> {
+    /// If the last replicas gave up on it, the state would vanish with their containers. The wait
+    /// ends when the node joins, or when its supervisor takes it out of DNS.
+    fn absent_successor(&self) -> Option<Reason> {
         let is_over =
             self.departure.lock().as_ref().is_some_and(|it| it.is_released || it.has_resigned);
-        // A store keeps the state without any successor.
-        if self.replica.state.permit.is_attached() {
+        if is_over || self.keeps_state_alone() {
             return None;
         }
-        if is_over || self.replica.log.is_durable() || !self.has_containers() {
-            return None;
-        }
+        let silent = self.silent_successor().map(Reason::SilentSuccessor);
+        silent.or_else(|| self.starting_successor().map(Reason::StartingSuccessor))
+    }
+
+    /// Returns `true` if a store or a data folder keeps the state without any successor.
+    fn keeps_state_alone(&self) -> bool {
+        self.replica.state.permit.is_attached() || self.replica.log.is_durable()
+    }
+
+    /// Returns the address of a container that is still starting, and that the state needs.
+    pub(crate) fn starting_successor(&self) -> Option<IpAddr> {
+        let starting = self.tracker.lock().gossip.starting.first().copied();
+        starting.filter(|_| !self.keeps_state_alone())
+    }
+
+    /// Returns a node whose session has ended for its silence, which does not prove that it is dead.
+    fn silent_successor(&self) -> Option<SocketAddr> {
         let gossip = self.tracker.lock().gossip.clone();
-        let mut silent = self.requests.departed.silent(&gossip.silent, &gossip.timeouts);
+        let began = self.departure.lock().as_ref().map_or_else(Instant::now, |it| it.started);
+        let mut silent = self.requests.departed.silent(&gossip.silent, &gossip.timeouts, began);
         silent.retain(|(_, address)| gossip.listed.contains(&address.ip()));
         if silent.is_empty() {
             return None;
@@ -247,7 +254,7 @@ impl Voters {
         let votes = self.replica.votes();
         let reason = match (has_leader, votes) {
             (true, true) if self.can_hand_over() => Some(Reason::HandOver),
-            (true, true) => self.silent_successor().map(Reason::SilentSuccessor),
+            (true, true) => self.absent_successor(),
             (true, false) => self.is_sending_copy().then_some(Reason::Sending),
             (false, true) if self.stops_into_store() && self.can_elect() => Some(Reason::Election),
             (false, _) if !self.has_successor() => None,

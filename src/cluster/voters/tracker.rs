@@ -51,13 +51,23 @@ pub(crate) struct Turnover {
     pub(crate) leaving: BTreeSet<NodeId>,
     /// The members that have fallen silent without draining or leaving.
     pub(crate) silent: BTreeSet<NodeId>,
-    /// The sessions that the leaders of this formation have ended for their silence. Only
-    /// leaders of containers gossip them.
+    /// The sessions that the leaders of this formation have ended for their silence, if DNS lists
+    /// their addresses.
     pub(crate) timeouts: Vec<SessionTimeout>,
     /// The addresses of the DNS names among the seeds.
     pub(crate) listed: Vec<IpAddr>,
-    /// Whether two members have one kernel, but different IP addresses.
-    pub(crate) has_containers: bool,
+    /// The addresses that DNS has listed lately, and at which no node has joined yet.
+    pub(crate) starting: Vec<IpAddr>,
+    pub(crate) trusts_dns: bool,
+    /// The addresses whose end DNS would show to this node. Empty unless it lists this node too.
+    pub(crate) watched: Vec<IpAddr>,
+}
+
+impl Turnover {
+    /// Returns the addresses whose end would let the other nodes continue.
+    pub(super) fn provable(&self) -> &[IpAddr] {
+        if self.trusts_dns { &self.watched } else { &[] }
+    }
 }
 
 #[derive(Debug, Default)]

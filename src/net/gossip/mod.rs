@@ -40,7 +40,7 @@ use self::rounds::{PartnerSelector, Signals};
 #[doc(hidden)]
 pub use self::seeds::Resolver;
 use self::seeds::Seeds;
-pub(crate) use self::seeds::{resolve, resolve_all};
+pub(crate) use self::seeds::{LookupError, resolve, resolve_all};
 use self::view::Roster;
 use crate::base::ids::{FormationId, Label, NodeId};
 use crate::base::ordered::OrdSet;

@@ -20,14 +20,55 @@ const ADDRESSES_MAX: usize = 1024;
 
 /// Replaces the system resolver in simulations. Maps `host:port` to addresses.
 #[derive(Clone)]
-pub struct Resolver(Arc<Lookup>);
+pub struct Resolver {
+    lookup: Arc<Lookup>,
+    refuses: Option<Arc<dyn Fn(SocketAddr) -> bool + Send + Sync>>,
+}
 
-type Lookup = dyn Fn(&str) -> Vec<SocketAddr> + Send + Sync;
+type Lookup = dyn Fn(&str) -> Option<Vec<SocketAddr>> + Send + Sync;
 
 impl Resolver {
     /// Creates a resolver from a lookup function.
     pub fn new(lookup: impl Fn(&str) -> Vec<SocketAddr> + Send + Sync + 'static) -> Self {
-        Self(Arc::new(lookup))
+        Self { lookup: Arc::new(move |seed| Some(lookup(seed))), refuses: None }
+    }
+
+    /// Creates a resolver whose `lookup` returns `None` if the name server does not answer.
+    /// `refuses` stands for the ICMP message of a machine on which the port is closed.
+    #[doc(hidden)]
+    pub fn with_faults(
+        lookup: impl Fn(&str) -> Option<Vec<SocketAddr>> + Send + Sync + 'static,
+        refuses: impl Fn(SocketAddr) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        Self { lookup: Arc::new(lookup), refuses: Some(Arc::new(refuses)) }
+    }
+
+    /// Returns whether `address` refuses packets, or `None` if the simulation does not tell.
+    pub(crate) fn refuses(&self, address: SocketAddr) -> Option<bool> {
+        self.refuses.as_ref().map(|refuses| refuses(address))
+    }
+}
+
+/// Why a seed has no address.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum LookupError {
+    /// The name server has answered that the name does not exist, or has no address.
+    #[error("{0}")]
+    Absent(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<io::Error> for LookupError {
+    /// The standard library passes on only the text of `getaddrinfo`, or on Windows its code.
+    fn from(error: io::Error) -> Self {
+        const TEXTS: [&str; 4] =
+            ["not known", "No address", "does not resolve", "no usable address"];
+        const CODES: [i32; 2] = [11_001, 11_004];
+        let text = error.to_string();
+        let is_absent = TEXTS.iter().any(|it| text.contains(it))
+            || error.raw_os_error().is_some_and(|code| CODES.contains(&code));
+        if is_absent { Self::Absent(text) } else { Self::Failed(text) }
     }
 }
 
@@ -39,7 +80,7 @@ impl fmt::Debug for Resolver {
 
 impl PartialEq for Resolver {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
+        Arc::ptr_eq(&self.lookup, &other.lookup)
     }
 }
 
@@ -52,22 +93,26 @@ async fn lookup_host(seed: &str) -> io::Result<std::vec::IntoIter<SocketAddr>> {
     result.await.map_err(io::Error::other)?
 }
 
-/// Resolves a seed to at least one address, or returns an error message.
+/// Resolves a seed to at least one address.
 pub(crate) async fn resolve(
     seed: &str,
     resolver: Option<&Resolver>,
-) -> Result<Vec<SocketAddr>, String> {
+) -> Result<Vec<SocketAddr>, LookupError> {
+    let no_answer =
+        || LookupError::Failed(format!("no answer within {} s", LOOKUP_TIMEOUT.as_secs()));
     let resolved = match (seed.parse(), resolver) {
         (Ok(address), _) => vec![address],
-        (Err(_), Some(resolver)) => resolver.0(seed),
-        (Err(_), None) => match timeout(LOOKUP_TIMEOUT, lookup_host(seed)).await {
-            Ok(resolved) => {
-                resolved.map_err(|error| error.to_string())?.take(ADDRESSES_MAX).collect()
-            }
-            Err(_) => return Err(format!("no answer within {} s", LOOKUP_TIMEOUT.as_secs())),
-        },
+        (Err(_), Some(resolver)) => (resolver.lookup)(seed).ok_or_else(no_answer)?,
+        (Err(_), None) => {
+            let found =
+                timeout(LOOKUP_TIMEOUT, lookup_host(seed)).await.map_err(|_| no_answer())?;
+            found?.take(ADDRESSES_MAX).collect()
+        }
     };
-    if resolved.is_empty() { Err("the name has no address".to_owned()) } else { Ok(resolved) }
+    if resolved.is_empty() {
+        return Err(LookupError::Absent("the name has no address".to_owned()));
+    }
+    Ok(resolved)
 }
 
 /// Resolves the seeds concurrently. Returns their addresses, and a message for each failure.
@@ -141,6 +186,20 @@ mod tests {
         assert_eq!(seeds.names, ["db.local:7400"]);
         for invalid in ["", "db.local", "db.local:", ":7400", "db.local:99999", "10.0.0.2"] {
             assert!(read(&[invalid]).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn a_missing_name_is_told_from_a_failing_name_server() {
+        for (text, is_absent) in [
+            ("Name or service not known", true),
+            ("Name does not resolve", true),
+            ("nodename nor servname provided, or not known", true),
+            ("Temporary failure in name resolution", false),
+            ("Try again", false),
+        ] {
+            let error = LookupError::from(io::Error::other(text));
+            assert_eq!(matches!(error, LookupError::Absent(_)), is_absent, "{text}");
         }
     }
 

@@ -99,6 +99,13 @@ impl Secret {
         Self::from_bytes(&bytes.ok_or_else(not_hex)?)
     }
 
+    /// Like [`Self::from_text`], but hashes any other text that is long enough, such as the secrets
+    /// that hosting platforms generate.
+    pub(crate) fn from_any_text(text: &str) -> Option<Self> {
+        let hashed = || Self::generate(super::tls::derive(text.as_bytes(), "quorate text v1", b""));
+        Self::from_text(text).ok().or_else(|| (text.len() >= Self::LENGTH_MIN).then(hashed))
+    }
+
     pub(crate) fn with_second(self, second: Self) -> Self {
         Self { second: Some(Box::new(second)), ..self }
     }

@@ -7,6 +7,7 @@ mod bridge;
 mod error;
 mod extended;
 mod password;
+mod platform;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ pub use self::bridge::BridgeConfig;
 pub use self::error::Error;
 pub use self::extended::{Extended, Extension};
 pub use self::password::Password;
+pub(crate) use self::platform::Platform;
 pub use self::tables::{ClusterConfig, LostMajority, NodeConfig};
 pub use self::url::Url;
 pub(super) use self::validation::FRAME_MARGIN;

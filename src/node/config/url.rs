@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 use std::time::Duration;
 
-use super::{Error, File, LostMajority};
+use super::{Error, File, LostMajority, Platform};
 use crate::base::ids::Label;
 use crate::base::time::duration_text;
 use crate::base::variables;
@@ -17,8 +17,9 @@ use crate::net::transport::Secret;
 
 const SCHEME: &str = "quorate://";
 const SYNTAX_HINT: &str = "the form is quorate://SECRET@HOST[:7370][,HOST[:PORT]]...[/CLUSTER][?option=value], and `quorate keygen --url HOST` makes one";
-const OPTIONS: &str = "lost_majority, lost_majority_after, join_only, vote, voters, zone, advertise, keep_state, bootstrap_wait, copy, store, store_loss, store_history";
+const OPTIONS: &str = "lost_majority, lost_majority_after, join_only, vote, voters, zone, advertise, keep_state, bootstrap_wait, trust_dns, copy, store, store_loss, store_history";
 const STORE_VARIABLE: &str = "QUORATE_STORE";
+const SECRET_VARIABLE: &str = "QUORATE_SECRET";
 const HOSTS_MAX: usize = 256;
 /// Longer input is not quoted in errors, because it may be a misplaced secret.
 const QUOTED_LEN_MAX: usize = 40;
@@ -31,6 +32,9 @@ const QUOTED_LEN_MAX: usize = 40;
 ///
 /// A node presents the first secret and accepts both, so that a fleet can rotate its secret.
 ///
+/// The hosts may be left out if there is a store, or on a hosting platform with a private network.
+/// The nodes then find each other there.
+///
 /// ```
 /// use quorate::node::config::Url;
 ///
@@ -42,12 +46,15 @@ const QUOTED_LEN_MAX: usize = 40;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
     pub(crate) secret: Secret,
-    /// One or more `host:port` addresses.
+    /// The `host:port` addresses. Empty until [`Self::at`] has been called, if `finds_hosts` is set.
     pub(crate) seeds: Vec<String>,
+    /// Whether the text names no host.
+    pub(crate) finds_hosts: bool,
+    pub(crate) trusts_dns: bool,
     pub(crate) cluster: Option<Label>,
     pub(crate) advertise: Option<IpAddr>,
     pub(crate) keep_state: Option<Duration>,
-    /// How long an empty node waits for silent addresses of a DNS name before it bootstraps.
+    /// How long an empty node waits for silent seeds before it bootstraps.
     pub(crate) bootstrap_wait: Option<Duration>,
     pub(crate) copy: Option<CopyMode>,
     pub(crate) store: Option<Box<Location>>,
@@ -106,8 +113,9 @@ fn url_error(message: impl Into<String>) -> Error {
     Error::Url(message.into())
 }
 
-fn store_variable() -> Option<String> {
-    let text = variables::text(STORE_VARIABLE)?;
+/// Returns a variable without the quotes that it may have kept from a `.env` file.
+fn unquoted_variable(name: &str) -> Option<String> {
+    let text = variables::text(name)?;
     Some(text.trim().trim_matches(['"', '\'']).to_owned()).filter(|it| !it.is_empty())
 }
 
@@ -116,6 +124,15 @@ fn quoted(word: &str) -> String {
         return format!("a text of {} bytes", word.len());
     }
     format!("'{}'", word.escape_debug())
+}
+
+fn wrong_host_count(count: usize) -> Error {
+    url_error(format!("it has {count} hosts, and needs 1 to {HOSTS_MAX}"))
+}
+
+/// Returns `true` if nodes can find each other without hosts in the URL, by the variables alone.
+fn has_meeting_place() -> bool {
+    unquoted_variable(STORE_VARIABLE).is_some() || Platform::detect().name.is_some()
 }
 
 /// Parses `SECRET[,SECRET]`.
@@ -170,11 +187,8 @@ impl FromStr for Url {
         let (hosts, cluster) = rest.split_once('/').unwrap_or((rest, ""));
         let hosts: Vec<_> =
             hosts.split(',').map(str::trim).filter(|host| !host.is_empty()).collect();
-        if !(1..=HOSTS_MAX).contains(&hosts.len()) {
-            return Err(url_error(format!(
-                "it has {} hosts, and needs 1 to {HOSTS_MAX}",
-                hosts.len()
-            )));
+        if hosts.len() > HOSTS_MAX {
+            return Err(wrong_host_count(hosts.len()));
         }
         let cluster = Some(cluster.trim_end_matches('/')).filter(|name| !name.is_empty());
         let label = |name: &str| {
@@ -187,6 +201,8 @@ impl FromStr for Url {
         };
         let mut url = Self {
             secret,
+            finds_hosts: hosts.is_empty(),
+            trusts_dns: true,
             seeds: hosts.into_iter().map(parse_seed).collect::<Result<_, _>>()?,
             cluster: cluster.map(label).transpose()?,
             advertise: None,
@@ -207,6 +223,10 @@ impl FromStr for Url {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
             url.set_option(name, value)?;
         }
+        // An unset variable in a template must not make each machine a fleet of its own.
+        if url.finds_hosts && url.store.is_none() && !has_meeting_place() {
+            return Err(wrong_host_count(0));
+        }
         Ok(url)
     }
 }
@@ -225,13 +245,51 @@ impl Url {
     /// The default port.
     pub const PORT: u16 = 7370;
 
-    /// Parses `QUORATE_URL`. Returns `None` if it is unset or empty.
+    /// Parses `QUORATE_URL`. If that is unset or empty, `QUORATE_SECRET` stands for a URL without
+    /// hosts. Returns `None` without either.
     ///
     /// # Errors
-    /// Fails if the value is not a valid URL.
+    /// Fails if the value is not a valid URL or secret.
     pub fn from_env() -> Result<Option<Self>, Error> {
-        let text = variables::text(Self::VARIABLE).unwrap_or_default();
-        (!text.trim().is_empty()).then(|| text.parse()).transpose()
+        Self::text_from_env()?.map(|text| text.parse()).transpose()
+    }
+
+    /// Returns the text that [`Self::from_env`] parses.
+    pub(crate) fn text_from_env() -> Result<Option<String>, Error> {
+        if let Some(text) = variables::text(Self::VARIABLE).filter(|it| !it.trim().is_empty()) {
+            return Ok(Some(text));
+        }
+        let Some(text) = unquoted_variable(SECRET_VARIABLE) else { return Ok(None) };
+        let read = |text: &str| Secret::from_any_text(text.trim()).map(|it| it.to_text());
+        let both = text.split_once(',').and_then(|(one, other)| Some([read(one)?, read(other)?]));
+        let secrets = both.map(|it| it.join(",")).or_else(|| read(&text)).ok_or_else(|| {
+            Error::Room(format!(
+                "{SECRET_VARIABLE} has {} characters, and needs at least {} random ones; `quorate keygen` makes one",
+                text.len(),
+                Secret::LENGTH_MIN
+            ))
+        })?;
+        let host = if has_meeting_place() { "" } else { "127.0.0.1" };
+        Ok(Some(format!("{SCHEME}{secrets}@{host}")))
+    }
+
+    /// Fills in the hosts, if the text names none: this machine's address `own`, and then the name
+    /// that the platform has for the service.
+    pub(crate) fn at(mut self, own: impl FnOnce() -> IpAddr) -> Self {
+        if self.seeds.is_empty() {
+            self.seeds.push(SocketAddr::new(own(), Self::PORT).to_string());
+            self.seeds.extend(Platform::detect().name.and_then(|it| parse_seed(&it).ok()));
+        }
+        self
+    }
+
+    /// Returns `true` if the text names no machine other than this one.
+    pub(crate) fn names_no_other_machine(&self) -> bool {
+        let is_loopback = |seed: &String| {
+            seed.starts_with("localhost:")
+                || seed.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
+        };
+        self.test_machine.is_none() && (self.finds_hosts || self.seeds.iter().all(is_loopback))
     }
 
     /// Returns the URL of the test fleet that has started this process. It replaces the game's own
@@ -278,14 +336,15 @@ impl Url {
         if self.store.is_some() || self.test_machine.is_some() {
             return Ok(self.store.as_deref().cloned());
         }
-        let store = store_variable().map(|it| it.parse::<Location>()).transpose();
+        let store = unquoted_variable(STORE_VARIABLE).map(|it| it.parse::<Location>()).transpose();
         store.map_err(|error| Error::Room(format!("{STORE_VARIABLE}: {error}")))
     }
 
     /// Fails if `QUORATE_STORE` is set. A node without a URL must not seem to keep a copy there.
     pub(crate) fn refuse_store_variable() -> Result<(), Error> {
-        let missing = "QUORATE_URL (for one machine: `quorate keygen --url 127.0.0.1`)";
-        store_variable().map_or(Ok(()), |_| Err(Error::Missing { key: STORE_VARIABLE, missing }))
+        let missing = "QUORATE_SECRET or QUORATE_URL (`quorate keygen` makes a secret)";
+        let store = unquoted_variable(STORE_VARIABLE);
+        store.map_or(Ok(()), |_| Err(Error::Missing { key: STORE_VARIABLE, missing }))
     }
 
     /// Applies this URL's settings to `config`.
@@ -331,6 +390,7 @@ impl Url {
             ("lost_majority_after", _) => self.lost_majority_after = time()?,
             ("keep_state", _) => self.keep_state = time()?,
             ("bootstrap_wait", _) => self.bootstrap_wait = time()?,
+            ("trust_dns", _) => self.trusts_dns = boolean()? == Some(true),
             ("copy", _) => self.copy = Some(value.parse().map_err(expected)?),
             ("store", _) => {
                 let store = value.parse::<Location>().map_err(|it| url_error(it.to_string()))?;
@@ -456,6 +516,27 @@ mod tests {
             assert!(node.config().node.seeds.iter().all(|seed| seed == "127.0.0.1:1"));
             node.leave().await;
         }
+    }
+
+    #[test]
+    fn a_secret_alone_stands_for_a_url_whose_hosts_the_platform_gives() {
+        let read = |given: &[(&str, &str)]| {
+            let given = given.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+            let own = || IpAddr::from([10, 0, 0, 1]);
+            variables::Variables::new(given.collect())
+                .with(|| Url::from_env().map(|url| url.unwrap().at(own)))
+        };
+        let generated = (SECRET_VARIABLE, "\"q0R+Zr9/d1Ea8hT3mYx7LwPb5cNuKs2VfJg4iOe6AHk=\"");
+        let alone = read(&[generated]).unwrap();
+        assert_eq!(alone.seeds, ["127.0.0.1:7370"]);
+        let stored = read(&[generated, (STORE_VARIABLE, "s3://b")]).unwrap();
+        assert_eq!((stored.seeds, stored.secret), (vec!["10.0.0.1:7370".to_owned()], alone.secret));
+        let hosted = read(&[(SECRET_VARIABLE, &secret()), ("FLY_APP_NAME", "a")]).unwrap();
+        assert_eq!(hosted.seeds, ["10.0.0.1:7370", "a.internal:7370"]);
+        assert_eq!(hosted.secret, parse_url("a").unwrap().secret);
+        let error = read(&[(SECRET_VARIABLE, "hunter2")]).unwrap_err().to_string();
+        assert!(error.contains("at least 32") && !error.contains("hunter2"), "{error}");
+        assert!(parse_url("/arena?store=s3://b").unwrap().finds_hosts);
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! The loop that keeps a node in a cluster, and decides when it may bootstrap an empty one.
 //!
 //! `cluster` decides everything about existing state. Invariant: a node bootstraps only if no
-//! reachable node knows of a state, every seed has replied or timed out, and unknown members have
-//! had time to dial in.
+//! reachable node knows of a state, every seed has replied or timed out, most seeds are not silent,
+//! and unknown members have had time to dial in.
 
 use std::cmp::Reverse;
 use std::net::SocketAddr;
@@ -11,13 +11,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::facts::{self, START_INDEX, STORED_INDEX};
-use super::merge;
 use super::seeds::{DialOutcome, Origin, SeedTable};
+use super::{merge, names};
 use crate::base::ids::{FormationId, Placement};
 use crate::base::ordered::OrdMap;
 use crate::base::time::{beat, timeouts};
-use crate::cluster::{self, Backup, Candidate, DiscoveryState, Expect};
-use crate::net::gossip::{Member, State, View};
+use crate::cluster::{self, Backup, Candidate, DiscoveryState, DnsView, Expect};
+use crate::net::gossip::{LookupError, Member, State, View};
 use crate::node::life::LifeEvent;
 use crate::node::{Config, Node};
 
@@ -31,6 +31,9 @@ const BUSY_SEED_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(3);
 const DEFER_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(3);
 /// Default for the URL's `bootstrap_wait`: how long an empty node waits for silent DNS addresses.
 const BOOTSTRAP_WAIT: Duration = Duration::from_secs(300);
+/// The same for such an address that refuses packets. Its process may be restarting with a journal,
+/// or be the release before the game used quorate.
+const REFUSAL_WAIT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(3);
 /// A provisional cluster becomes established once most seeds have been members for this long.
 const ESTABLISHED_AFTER: Duration = Duration::from_secs(600);
 
@@ -124,6 +127,38 @@ pub(super) fn has_seed(table: &SeedTable) -> bool {
     let mut seeds = table.contacts.values().filter(|it| matches!(it.origin, Origin::Seed(_)));
     table.is_seed
         || seeds.any(|it| matches!(it.outcome, DialOutcome::ThisNode) || it.outcome.has_answered())
+}
+
+/// Returns the seeds that neither answer nor refuse packets, if they are half of all or more.
+fn silent_half(node: &Node, table: &SeedTable) -> Option<Vec<String>> {
+    // A simulation that does not tell stands for machines without a process.
+    let refuses = |address| table.refuses(address).unwrap_or(node.0.fleet.is_simulated);
+    let seeds =
+        table.seeds().filter(|(it, _, outcome)| **outcome == DialOutcome::NoReply && !refuses(*it));
+    let names = table.unresolved.iter().filter(|(_, it)| matches!(it.0, LookupError::Failed(_)));
+    let names = names.map(|(seed, _)| seed.clone());
+    let silent: Vec<_> = seeds.map(|(address, ..)| address.to_string()).chain(names).collect();
+    let total = table.seeds().count() + table.unresolved.len();
+    (!silent.is_empty() && silent.len() * 2 >= total).then_some(silent)
+}
+
+/// Returns what a recovery may conclude from DNS.
+fn dns_view(node: &Node, table: &SeedTable, others: &[Candidate]) -> DnsView {
+    if !names::trusts_dns(node) {
+        return DnsView::default();
+    }
+    let mut view = node.0.fleet.listing.lock().view(Instant::now(), node.address().ip());
+    let seeds = node.0.config.node.seeds.iter().filter_map(|it| it.parse::<SocketAddr>().ok());
+    let fixed: Vec<_> = seeds.map(|it| it.ip()).collect();
+    view.dropped.retain(|(it, _)| !fixed.contains(it));
+    let may_serve = |(address, _, outcome): &(SocketAddr, &str, &DialOutcome)| match outcome {
+        DialOutcome::ThisNode | DialOutcome::Outside { .. } => false,
+        DialOutcome::Node(id) => others.iter().all(|it| it.node != *id),
+        DialOutcome::NoReply => table.refuses(*address) != Some(true),
+        DialOutcome::Busy | DialOutcome::Light | DialOutcome::Refused(_) => true,
+    };
+    view.silent = table.seeds().filter(may_serve).map(|(address, ..)| address).collect();
+    view
 }
 
 struct JoinLoop<'a> {
@@ -245,6 +280,7 @@ impl JoinLoop<'_> {
             do_seeds_answer: may_resume
                 && table.silent().next().is_none()
                 && table.unresolved.is_empty(),
+            dns: dns_view(node, &table, others),
             stored: stored.collect(),
             has_seen_record: self.has_seen_record,
             waited: machine.filter(|_| !self.has_joined).map_or(Duration::ZERO, |it| it.waited()),
@@ -264,26 +300,59 @@ impl JoinLoop<'_> {
         if node.0.consensus.formation_of_copy().is_some() {
             return (None, self.try_establish(&table, others));
         }
-        let wait =
-            node.0.fleet.machine.as_ref().map(|it| it.bootstrap_wait().unwrap_or(BOOTSTRAP_WAIT));
-        // DNS lists only machines that exist, so a silent one probably runs the fleet.
-        let is_from_dns = |(address, seed): &(SocketAddr, &str)| {
-            seed.parse::<SocketAddr>().is_err() && address.ip() != node.address().ip()
-        };
-        if let Some(wait) =
-            wait.filter(|it| self.started.elapsed() < *it && self.mode != BootstrapMode::Join)
-            && let Some((address, seed)) = table.silent().find(is_from_dns)
-        {
-            let text = format!(
-                "waiting for {address}, which {seed} lists and which may run the fleet: start a node there, or mend the network. An empty cluster begins after {wait:?} (bootstrap_wait in the URL)"
-            );
+        if let Some(text) = self.silent_seeds_wait(&table).or_else(|| self.listed_wait(&table)) {
             return (None, Some(text));
         }
         let needs_seed = self.mode == BootstrapMode::Any && !node.0.config.node.seeds.is_empty();
-        let is_certain = table.silent().next().is_none() && table.unresolved.is_empty();
+        let is_certain = table.silent().next().is_none() && self.missing_names(&table) == 0;
         let origin =
             if is_certain { cluster::Origin::Established } else { cluster::Origin::Provisional };
         ((!needs_seed || has_seed(&table)).then_some(origin), None)
+    }
+
+    fn has_store(&self) -> bool {
+        self.node.0.fleet.machine.as_ref().is_some_and(|it| it.store().0.is_some())
+    }
+
+    /// Returns the number of names that may list machines with the fleet's state.
+    fn missing_names(&self, table: &SeedTable) -> usize {
+        table.unresolved.len() + usize::from(table.awaited.is_some() && !self.has_store())
+    }
+
+    /// Describes the wait for silent seeds that may be serving. A store would tell of their cluster.
+    fn silent_seeds_wait(&self, table: &SeedTable) -> Option<String> {
+        let waited = self.started.elapsed();
+        let is_over = self.node.0.fleet.hosting().bootstrap_wait.is_some_and(|it| waited >= it);
+        // Until then, the seeds are not settled in any case.
+        let is_early = waited < timeouts::MEETING_TIME;
+        if self.mode != BootstrapMode::Any || self.has_store() || is_over || is_early {
+            return None;
+        }
+        let silent =
+            silent_half(self.node, table)?.into_iter().take(5).collect::<Vec<_>>().join(", ");
+        Some(format!(
+            "waiting for {silent}, where the fleet may be serving: start the machines, or mend the network. To begin an empty cluster without them, add bootstrap_wait=10s to the URL"
+        ))
+    }
+
+    /// Describes the wait for an address that DNS lists. Its machine exists, so it probably runs the
+    /// fleet.
+    fn listed_wait(&self, table: &SeedTable) -> Option<String> {
+        let fleet = &self.node.0.fleet;
+        fleet.machine.as_ref().filter(|_| self.mode != BootstrapMode::Join)?;
+        table.silent().find_map(|(address, seed)| {
+            let default = match table.refuses(address) {
+                Some(true) if self.has_store() => Duration::ZERO,
+                Some(true) => REFUSAL_WAIT,
+                Some(false) | None => BOOTSTRAP_WAIT,
+            };
+            let wait = fleet.hosting().bootstrap_wait.unwrap_or(default);
+            let is_listed =
+                seed.parse::<SocketAddr>().is_err() && address.ip() != self.node.address().ip();
+            (is_listed && self.started.elapsed() < wait).then(|| format!(
+                "waiting for {address}, which {seed} lists and which may run the fleet: start a node there, or mend the network. An empty cluster begins after {wait:?} (bootstrap_wait in the URL)"
+            ))
+        })
     }
 
     /// Establishes a provisional cluster once its seeds are members. Until then, returns a warning.
@@ -297,7 +366,7 @@ impl JoinLoop<'_> {
                 || others.iter().any(|it| **outcome == DialOutcome::Node(it.node) && is_member(it))
         });
         let members = members.count();
-        let total = table.seeds().count() + table.unresolved.len();
+        let total = table.seeds().count() + self.missing_names(table);
         let since = self.majority_since.unwrap_or_else(Instant::now);
         self.majority_since = (members > total / 2).then_some(since);
         let can_establish = if members == total {

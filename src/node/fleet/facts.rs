@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::base::ordered::OrdMap;
+use tokio::time::Instant;
+
+use super::{Hosting, names};
 use crate::base::time::{beat, timeouts};
 use crate::cluster::{NodeTraits, SessionTimeout, Turnover, with_hysteresis};
 use crate::net::gossip::{Facts, Member, SEEDLESS, State, View};
@@ -16,6 +18,8 @@ const VOTE: &str = "vote";
 const BOOT: &str = "boot";
 /// See [`NodeTraits::machine`].
 const MACHINE: &str = "machine";
+/// See [`NodeTraits::deployment`].
+const DEPLOYMENT: &str = "deployment";
 /// In milliseconds; see [`NodeTraits::distance`].
 const DISTANCE: &str = "distance";
 /// The last log index stored on a node's machine. Every node that may bootstrap sets this, to zero
@@ -48,6 +52,10 @@ pub(in crate::node) fn initial_facts(
     facts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?))).collect()
 }
 
+pub(in crate::node) fn deployment_fact(hosting: Hosting) -> Option<(String, String)> {
+    Some((DEPLOYMENT.to_owned(), hosting.deployment?.to_string()))
+}
+
 pub(in crate::node) fn fnv1a(text: &str) -> u64 {
     let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
@@ -68,6 +76,7 @@ fn traits(facts: &Facts) -> Option<NodeTraits> {
         may_vote: read(facts, VOTE).unwrap_or(true) || crate::node::drain::is_draining(facts),
         boot: read(facts, BOOT),
         machine: read(facts, MACHINE),
+        deployment: read(facts, DEPLOYMENT),
         distance: Duration::from_millis(read(facts, DISTANCE).unwrap_or(0)),
     })
 }
@@ -76,10 +85,21 @@ pub(super) fn forward_traits(node: &Node, view: &View) {
     let all = view.values().filter_map(|it| Some((it.id, traits(&it.facts)?)));
     node.0.consensus.set_fleet_size(view.values().filter(|it| it.alive).count());
     node.0.consensus.set_traits(all.collect());
-    node.0.consensus.set_turnover(turnover(node, view));
+    forward_turnover(node, view);
 }
 
-fn turnover(node: &Node, view: &View) -> Turnover {
+/// Tells consensus what gossip and DNS say about the nodes that come and go.
+pub(super) fn forward_turnover(node: &Node, view: &View) {
+    let fleet = &node.0.fleet;
+    let sessions = node.0.consensus.sessions();
+    let joined = Vec::from_iter(sessions.borrow().values().map(|it| it.placement.address.ip()));
+    let listed = fleet.contacts.lock().listed.values().flatten().copied().collect();
+    let (watched, starting) = {
+        let mut listing = fleet.listing.lock();
+        listing.meet(&Vec::from_iter(view.values().map(|it| (it.id, it.facts.address.ip()))));
+        joined.into_iter().for_each(|address| listing.record_session(address));
+        (listing.watched(node.address().ip()), listing.starting(Instant::now()))
+    };
     let formation = node.0.consensus.formation().map(|it| it.to_string());
     let is_leaving = |it: &&Member| it.facts.state == State::Leaving;
     let is_fetching = |it: &&Member| {
@@ -92,25 +112,18 @@ fn turnover(node: &Node, view: &View) -> Turnover {
     };
     let members = view.values().filter(|it| it.facts.formation == node.0.consensus.formation());
     let timeouts = members.filter_map(|it| it.facts.others.get(TIMEOUTS));
-    Turnover {
+    node.0.consensus.set_turnover(Turnover {
         fetching: view.values().filter(is_fetching).map(|it| it.id).collect(),
         leaving: view.values().filter(is_leaving).map(|it| it.id).collect(),
         silent: view.values().filter(is_silent).map(|it| it.id).collect(),
         timeouts: timeouts
             .flat_map(|json| serde_json::from_str::<Vec<_>>(json).unwrap_or_default())
             .collect(),
-        has_containers: has_containers(view),
-        listed: node.0.fleet.contacts.lock().listed.values().flatten().copied().collect(),
-    }
-}
-
-fn has_containers(view: &View) -> bool {
-    let mut by_kernel = OrdMap::new();
-    view.values().any(|member| {
-        let ip = member.facts.address.ip();
-        let kernel = read::<u64>(&member.facts, BOOT);
-        kernel.is_some_and(|kernel| *by_kernel.entry(kernel).or_insert(ip) != ip)
-    })
+        listed,
+        starting,
+        trusts_dns: names::trusts_dns(node),
+        watched,
+    });
 }
 
 /// Tells later leaders which sessions this node has timed out, if that differs from `gossiped`.
@@ -146,8 +159,8 @@ pub(super) async fn run(node: &Node) {
             Ok(()) = sessions.changed() => gossip_timeouts(node, &mut timeouts).await,
             _ = ticks.tick() => {
                 gossip_timeouts(node, &mut timeouts).await;
-                // DNS can change while gossip does not.
-                node.0.consensus.set_turnover(turnover(node, &node.0.membership.view()));
+                // Sessions can change while gossip does not.
+                forward_turnover(node, &node.0.membership.view());
                 if let Some(formation) = node.0.consensus.fetched_formation()
                     && fetched.replace(formation) != Some(formation)
                 {

@@ -11,6 +11,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::names;
 use super::seeds::{self, Contact, DialOutcome, Origin, SeedTable};
 use crate::base::ordered::{ColdSort, OrdSet};
 use crate::base::time::{beat, timeouts};
@@ -58,7 +59,7 @@ pub(super) async fn run(node: &Node) {
             tokio::select! {
                 biased;
                 () = wait_until(false) => {}
-                () = seeds::resolve_loop(node) => {}
+                () = names::run(node) => {}
                 () = search(node) => {}
             }
         }

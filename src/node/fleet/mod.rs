@@ -3,14 +3,18 @@
 //!
 //! `cluster` decides which side of a split yields. Invariant: nothing here changes the voters.
 
+mod admission;
 mod bootstrap;
 pub(super) mod capacity;
 mod facts;
+mod listing;
 mod lookup;
 mod merge;
 mod merge_files;
 mod merge_marker;
+mod names;
 mod problems;
+mod refusals;
 mod seeds;
 #[cfg(test)]
 mod tests;
@@ -22,12 +26,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+pub(super) use self::admission::admit;
 pub(super) use self::bootstrap::BootstrapMode;
 use self::capacity::Capacity;
-pub(super) use self::facts::{fnv1a, initial_facts, is_in_memory};
+pub(super) use self::facts::{deployment_fact, fnv1a, initial_facts, is_in_memory};
+use self::listing::Listing;
+pub(super) use self::names::refresh as refresh_names;
 use self::problems::Problems;
 use self::seeds::Contacts;
 use super::{Node, StartError};
@@ -41,6 +49,19 @@ use crate::net::transport::{self, Socket};
 ///
 /// Two seeds may disagree until both see the node. Each return adds a member to everyone's gossip.
 const REJOIN_STAY: Duration = timeouts::MEETING_TIME;
+
+/// What the URL and the platform say about a fleet's machines.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Hosting {
+    /// How long an empty node waits for silent seeds, if the URL says.
+    pub(crate) bootstrap_wait: Option<Duration>,
+    /// Whether the URL leaves the choice of seeds to the node.
+    pub(crate) finds_hosts: bool,
+    /// Whether an address that DNS drops counts as a container that has ended.
+    pub(crate) trusts_dns: bool,
+    /// A hash that the containers of one deploy share.
+    pub(crate) deployment: Option<u64>,
+}
 
 /// A fleet node's interface to the other processes and stored state of its machine.
 pub(crate) trait Machine: fmt::Debug + Send + Sync {
@@ -56,8 +77,7 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Returns how long the processes before this one have waited for a newer copy.
     fn waited(&self) -> Duration;
 
-    /// Returns the URL's `bootstrap_wait`: how long an empty node waits for silent DNS addresses.
-    fn bootstrap_wait(&self) -> Option<Duration>;
+    fn hosting(&self) -> Hosting;
 
     /// Returns the store of the node's settings, and what stands for it in a simulation.
     fn store(&self) -> (Option<Location>, Option<Bucket>);
@@ -74,7 +94,10 @@ pub(super) struct Fleet {
     /// The folder for merge conflicts. `None` in a simulation that has no files or threads.
     pub(super) folder: Option<PathBuf>,
     capacity: watch::Sender<Capacity>,
+    is_simulated: bool,
+    started: Instant,
     contacts: Contacts,
+    listing: Mutex<Listing>,
     problems: Problems,
 }
 
@@ -84,15 +107,23 @@ impl Fleet {
         machine: Option<Arc<dyn Machine>>,
         folder: Option<PathBuf>,
         kernel: Option<u64>,
+        is_simulated: bool,
     ) -> Self {
         let capacity = watch::Sender::new(Capacity { machine: kernel, copy_rate: None });
         Self {
             machine,
             folder,
             capacity,
+            is_simulated,
+            started: Instant::now(),
             contacts: Contacts::default(),
+            listing: Mutex::default(),
             problems: Problems::default(),
         }
+    }
+
+    fn hosting(&self) -> Hosting {
+        self.machine.as_ref().map(|it| it.hosting()).unwrap_or_default()
     }
 }
 
@@ -132,13 +163,17 @@ pub(super) async fn run(node: &Node, mode: BootstrapMode, mut backup: Option<Bac
     tokio::join!(search, problems::run(node));
 }
 
-pub(super) async fn admit(node: &Node) {
-    if let Some(machine) = &node.0.fleet.machine {
-        machine.admit(node).await;
-    }
-}
-
 impl Node {
+    /// Returns `true` if DNS lists a container that is still starting, and no store keeps the state.
+    /// The last node of a fleet waits for such a container before it leaves.
+    #[doc(hidden)]
+    pub fn awaits_successor(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async {
+            names::refresh(self).await;
+            self.0.consensus.has_starting_successor()
+        })
+    }
+
     /// Starts merging a stored copy from a diverged history. Returns `false` if it is unreadable.
     pub(crate) async fn merge_copy(&self, copy: &Record) -> bool {
         let view = self.0.membership.view();

@@ -176,7 +176,11 @@ fn seed_problems(node: &Node) -> Vec<(String, String)> {
     let names = names.map(|(seed, (why, _))| {
         (format!("name {seed}"), format!("seed {seed} cannot be resolved: {why}"))
     });
-    let mut all: Vec<_> = contacts.chain(names).collect();
+    let is_overdue = node.0.fleet.started.elapsed() >= timeouts::WARNING_INTERVAL;
+    let awaited = table.awaited.iter().filter(|_| is_overdue).map(|(seed, why)| {
+        (format!("name {seed}"), format!("seed {seed} cannot be resolved: {why}"))
+    });
+    let mut all: Vec<_> = contacts.chain(names).chain(awaited).collect();
     if !is_member && !all.is_empty() && node.0.config.cluster.is_fleet() && !has_seed(&table) {
         let local = node.address().ip();
         let text = format!(

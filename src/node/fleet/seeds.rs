@@ -7,17 +7,17 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
+use super::{names, refusals};
 use crate::base::ids::NodeId;
 use crate::base::ordered::{OrdMap, OrdSet};
 use crate::base::time::{beat, timeouts};
 use crate::cluster::Directions;
 use crate::data::command::Level;
-use crate::net::gossip::{View, resolve};
+use crate::net::gossip::{LookupError, View};
 use crate::net::transport::{BUSY, Error, LinkInfo, Peer};
 use crate::node::{Node, operator};
 
@@ -73,6 +73,8 @@ pub(super) struct Contact {
     /// When the node started answering dials without being alive in gossip.
     pub(super) no_gossip_since: Option<Instant>,
     pub(super) last_dial: Option<Instant>,
+    /// Whether a seed without a reply refuses packets. `None` if that is not known yet.
+    pub(super) refuses: Option<bool>,
 }
 
 /// The results of resolving and dialling the seeds.
@@ -80,7 +82,9 @@ pub(super) struct Contact {
 pub(super) struct SeedTable {
     pub(super) contacts: OrdMap<SocketAddr, Contact>,
     /// Seeds without a usable address, with the error and the time of the first failure.
-    pub(super) unresolved: OrdMap<String, (String, Instant)>,
+    pub(super) unresolved: OrdMap<String, (LookupError, Instant)>,
+    /// A name that has never existed, and that this node does not wait for.
+    pub(super) awaited: Option<(String, LookupError)>,
     /// The last answer for each DNS name. A failed lookup does not show that a node is gone.
     pub(super) listed: OrdMap<String, Vec<IpAddr>>,
     /// Whether the seeds name this machine.
@@ -109,6 +113,11 @@ impl SeedTable {
             .filter(|(.., outcome)| **outcome != DialOutcome::ThisNode && !outcome.has_answered());
         silent.map(|(address, seed, _)| (address, seed))
     }
+
+    /// Returns whether a machine at `address` refuses packets, because no node runs there.
+    pub(super) fn refuses(&self, address: SocketAddr) -> Option<bool> {
+        self.contacts.get(&address).filter(|it| it.outcome == DialOutcome::NoReply)?.refuses
+    }
 }
 
 #[derive(Debug, Default)]
@@ -122,16 +131,23 @@ impl Contacts {
 
 impl Contact {
     pub(super) fn new(origin: Origin) -> Self {
-        let outcome = DialOutcome::NoReply;
-        let since = Instant::now();
-        Self { origin, outcome, since, has_answered: false, no_gossip_since: None, last_dial: None }
+        Self {
+            origin,
+            outcome: DialOutcome::NoReply,
+            since: Instant::now(),
+            has_answered: false,
+            no_gossip_since: None,
+            last_dial: None,
+            refuses: None,
+        }
     }
 
     pub(super) fn record(&mut self, outcome: DialOutcome) {
         self.last_dial = Some(Instant::now());
         self.has_answered |= outcome.has_answered();
         if self.outcome != outcome {
-            (self.outcome, self.since, self.no_gossip_since) = (outcome, Instant::now(), None);
+            (self.outcome, self.since) = (outcome, Instant::now());
+            (self.no_gossip_since, self.refuses) = (None, None);
         }
     }
 }
@@ -140,80 +156,10 @@ impl Contact {
 /// gossip.
 pub(super) async fn run(node: &Node, stand_by_from: Option<Instant>) {
     tokio::select! {
-        () = resolve_loop(node) => {}
+        () = names::run(node) => {}
+        () = refusals::run(node) => {}
         () = dial_loop(node, stand_by_from) => {}
     }
-}
-
-pub(super) async fn resolve_loop(node: &Node) {
-    let config = &node.0.config;
-    let fleet = &node.0.fleet;
-    let local = node.address();
-    loop {
-        let seeds = &config.node.seeds;
-        let lookups =
-            join_all(seeds.iter().map(|it| resolve(it, config.node.resolver.as_ref()))).await;
-        let neighbours = fleet.machine.iter().flat_map(|machine| machine.neighbours());
-        let holders =
-            if node.0.consensus.has_leader() { Vec::new() } else { node.0.consensus.holders() };
-        let (replicas, light) = node.0.consensus.meeting_points();
-        let mut resolved: OrdMap<_, _> = neighbours
-            .chain(holders)
-            .chain(replicas)
-            .chain(light)
-            .map(|it| (it, Origin::Neighbour))
-            .collect();
-        let count = resolved.len();
-        {
-            let mut table = fleet.contacts.lock();
-            let before = std::mem::take(&mut table.unresolved);
-            table.is_seed = false;
-            for (seed, addresses) in seeds.iter().zip(lookups) {
-                let addresses = addresses.and_then(|all| dialable(all, local, &mut table.is_seed));
-                match addresses {
-                    Ok(all) => {
-                        if seed.parse::<SocketAddr>().is_err() {
-                            table
-                                .listed
-                                .insert(seed.clone(), all.iter().map(SocketAddr::ip).collect());
-                        }
-                        resolved.extend(all.into_iter().map(|it| (it, Origin::Seed(seed.clone()))))
-                    }
-                    Err(why) => {
-                        let since = before.get(seed).map_or_else(Instant::now, |(_, since)| *since);
-                        table.unresolved.insert(seed.clone(), (why, since));
-                    }
-                }
-            }
-            table.resolved = Some(resolved);
-        }
-        let is_alone = node.0.consensus.formation_of_copy().is_none();
-        // Each neighbour costs two file reads, in each process of the machine.
-        let factor =
-            u32::try_from(count / 8 + 1).unwrap_or(1).min(4) * node.0.transport.load().slowdown();
-        beat::next(if is_alone {
-            timeouts::REVIEW_INTERVAL * factor
-        } else {
-            config.membership.resolve_interval
-        })
-        .await;
-    }
-}
-
-/// Keeps the addresses that `local` can dial. Sets `is_seed` if one belongs to this machine.
-fn dialable(
-    mut all: Vec<SocketAddr>,
-    local: SocketAddr,
-    is_seed: &mut bool,
-) -> Result<Vec<SocketAddr>, String> {
-    *is_seed |= all.iter().any(|it| it.ip() == local.ip() || it.ip().is_loopback());
-    all.retain(|it| it.is_ipv4() == local.is_ipv4());
-    if all.is_empty() {
-        return Err(format!("it has no address of the same family as {local}"));
-    }
-    // Some systems give a loopback address for their own host name.
-    all.retain(|it| !it.ip().is_loopback() || local.ip().is_loopback());
-    Ok(all)
 }
 
 async fn dial_loop(node: &Node, stand_by_from: Option<Instant>) {
@@ -361,12 +307,9 @@ mod tests {
         for (reason, is_settled) in [(BUSY, false), ("no answer within 1500 ms", true)] {
             let origin = Origin::Seed(address.to_string());
             let contact = Contact {
-                origin: origin.clone(),
                 outcome: classify(Err(Error::Unreachable { address, reason: reason.to_owned() })),
-                since: Instant::now(),
-                has_answered: false,
-                no_gossip_since: None,
                 last_dial: Some(Instant::now()),
+                ..Contact::new(origin.clone())
             };
             let contacts = [(address, contact)].into();
             let resolved = Some([(address, origin)].into());

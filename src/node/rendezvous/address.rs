@@ -12,11 +12,17 @@ use tokio::time::{Instant, sleep};
 
 use super::Error;
 use crate::base::time::timeouts;
-use crate::net::gossip::resolve_all;
+use crate::disk::object_store::Location;
+use crate::net::gossip::{LookupError, resolve, resolve_all};
 use crate::node::config::Url;
 
 const PORT_ATTEMPTS: u16 = 256;
 const FIRST_WARNING_DELAY: Duration = timeouts::SILENCE_TIMEOUT;
+/// Addresses that are reserved for documentation, so that only a default route leads to them.
+const UNUSED_ADDRESSES: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
+    IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
+];
 
 /// Returns the source address that the OS would use to reach `to`.
 fn source_ip(to: SocketAddr) -> io::Result<IpAddr> {
@@ -47,25 +53,64 @@ pub(super) fn choose(seeds: &[SocketAddr]) -> Result<SocketAddr, String> {
     best.map(|(local, seed)| SocketAddr::new(local, seed.port())).ok_or(failure)
 }
 
-/// Retries [`choose`] until a seed resolves and has a route. A new DNS name may take a while.
-pub(super) async fn find(seeds: &[String]) -> SocketAddr {
-    let mut next_warning = Instant::now() + FIRST_WARNING_DELAY;
+/// Returns this machine's address in its private network, without the help of a seed.
+///
+/// On a hosting platform, the name server is in that network. Elsewhere it is often on loopback, and
+/// the default route decides.
+pub(crate) fn own_ip() -> IpAddr {
+    let settings = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+    let servers = settings.lines().filter_map(|line| line.strip_prefix("nameserver"));
+    let servers = servers.filter_map(|it| it.trim().parse::<IpAddr>().ok());
+    let mut routes =
+        servers.chain(UNUSED_ADDRESSES).filter_map(|it| source_ip((it, 53).into()).ok());
+    routes.find(|it| !it.is_loopback()).unwrap_or(Ipv4Addr::LOCALHOST.into())
+}
+
+/// Returns `url` with its hosts, and this machine's address. Waits for the network and for DNS.
+///
+/// Some platforms list a container only once it is healthy. So a node with a store, which needs no
+/// seed in order to start, does not wait long for a name that does not exist.
+pub(super) async fn find(url: &Url, store: Option<&Location>) -> (Url, SocketAddr) {
+    let started = Instant::now();
+    let mut next_warning = started + FIRST_WARNING_DELAY;
     loop {
-        let (addresses, mut failures) = resolve_all(seeds).await;
-        match choose(&addresses) {
-            Ok(local) => return local,
-            Err(why) if !addresses.is_empty() => failures.push(why),
+        let has_waited = started.elapsed() >= FIRST_WARNING_DELAY;
+        let found = if url.finds_hosts {
+            // A machine with a folder as its store may have no network at all.
+            let is_local = store.is_some_and(|it| it.to_string().starts_with("file:"));
+            let own = Some(own_ip()).filter(|it| !it.is_loopback() || is_local && has_waited);
+            let own = own.map(|ip| SocketAddr::new(ip, Url::PORT));
+            own.ok_or_else(|| "the machine has no route to a network".to_owned())
+        } else {
+            from_seeds(&url.seeds, store.is_some() && has_waited).await
+        };
+        match found {
+            Ok(local) => return (url.clone().at(|| local.ip()), local),
+            Err(why) if Instant::now() >= next_warning => {
+                next_warning = Instant::now() + timeouts::WARNING_INTERVAL;
+                tracing::warn!("this node cannot find its own address, and waits: {why}");
+            }
             Err(_) => {}
-        }
-        if Instant::now() >= next_warning {
-            next_warning = Instant::now() + timeouts::WARNING_INTERVAL;
-            tracing::warn!(
-                "this node cannot find its own address, and waits: {}",
-                failures.join("; ")
-            );
         }
         sleep(timeouts::IDLE_INTERVAL).await;
     }
+}
+
+/// Resolves the seeds for [`choose`]. If `may_be_absent`, a single name need not exist.
+async fn from_seeds(seeds: &[String], may_be_absent: bool) -> Result<SocketAddr, String> {
+    if let [seed] = seeds
+        && may_be_absent
+        && matches!(resolve(seed, None).await, Err(LookupError::Absent(_)))
+        && let Some(own) = Some(own_ip()).filter(|it| !it.is_loopback())
+    {
+        let port = seed.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        return Ok(SocketAddr::new(own, port.unwrap_or(Url::PORT)));
+    }
+    let (addresses, mut failures) = resolve_all(seeds).await;
+    choose(&addresses).map_err(|why| {
+        failures.extend((!addresses.is_empty()).then_some(why));
+        failures.join("; ")
+    })
 }
 
 /// Binds the first free port, counting up from `first`.

@@ -67,6 +67,7 @@ pub async fn examine(url: &Url) -> Result<Vec<Finding>, Error> {
 
 /// Like [`examine`]. If `verifies`, it also reads the whole copy in the fleet's store.
 pub(crate) async fn examine_with(url: &Url, verifies: bool) -> Result<Vec<Finding>, Error> {
+    let url = &url.clone().at(address::own_ip);
     let mut findings = Vec::from_iter(Box::pin(check_store(url, verifies)).await?);
     let mut addresses = Vec::new();
     for (seed, resolved) in

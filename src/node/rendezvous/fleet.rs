@@ -21,12 +21,13 @@ use super::registration::Registration;
 use super::secrets::FleetFolder;
 use super::{Error, address};
 use crate::base::time::timeouts;
-use crate::cluster::{CopyMode, StoreOptions};
+use crate::cluster::{CopyMode, Instance, StoreOptions};
 use crate::disk::locks::Place;
 use crate::disk::object_store::{Bucket, Location};
 use crate::net::transport::Socket;
-use crate::node::config::{NodeConfig, Url};
-use crate::node::{Config, Machine, Node, Parts, copy_variable};
+use crate::node::config::{NodeConfig, Platform, Url};
+use crate::node::fleet::fnv1a;
+use crate::node::{Config, Hosting, Machine, Node, Parts, copy_variable};
 
 /// How often a joining process saves the time that it has waited.
 const WAIT_INTERVAL: Duration = Duration::from_secs(5);
@@ -42,13 +43,15 @@ pub(super) async fn start(
     let store = url.store_or_variable().map_err(crate::node::StartError::Config)?;
     let folder = open_folder(folder, url, &mut config, keep_state).await?;
     let dir = folder.dir.clone();
-    let detected = tokio::select! {
+    let (url, detected) = tokio::select! {
         biased;
-        detected = address::find(&url.seeds) => detected,
+        found = address::find(url, store.as_ref()) => found,
         Some(()) = OptionFuture::from(cancel) => {
             return Err(Error::Stopped("it was shut down while it waited for DNS".to_owned()));
         }
     };
+    let url = &url;
+    url.apply(&mut config);
     let is_configured = config.node.listen != NodeConfig::default().listen;
     let first = if is_configured { config.node.listen } else { detected };
     let (socket, listen) = match address::bind_for_check(url)? {
@@ -105,6 +108,7 @@ pub fn assemble_with_store<'a>(
     bucket: Option<Bucket>,
 ) -> BoxFuture<'a, Result<Node, Error>> {
     Box::pin(async move {
+        let url = &url.clone().at(|| config.node.listen.ip());
         let dir = open_folder(folder, url, &mut config, super::DEFAULT_KEEP_STATE).await?.dir;
         let locks = parts.locks.clone();
         let store = (url.store.as_deref().cloned(), bucket);
@@ -174,7 +178,7 @@ struct FleetMachine {
     copies: StoredCopies,
     /// How long the processes before this one have waited.
     waited: Duration,
-    bootstrap_wait: Option<Duration>,
+    hosting: Hosting,
     journal: OnceLock<Arc<Journal>>,
     store: (Option<Location>, Option<Bucket>),
     store_options: StoreOptions,
@@ -190,14 +194,21 @@ impl FleetMachine {
     ) -> Arc<Self> {
         let copies = StoredCopies::new(dir, locks, url.keep_state.unwrap_or(keep_state));
         let waited = copies.dir.waited(copies.keep_state).unwrap_or_default();
-        Arc::new(Self {
-            copies,
-            waited,
+        let platform = Platform::detect();
+        let deployment = platform.deployment.as_deref().map(fnv1a);
+        let hosting = Hosting {
             bootstrap_wait: url.bootstrap_wait,
-            journal: OnceLock::new(),
-            store,
-            store_options: *url.store_options,
-        })
+            finds_hosts: url.finds_hosts,
+            trusts_dns: url.trusts_dns,
+            deployment,
+        };
+        let instance = Instance { service: platform.service.as_deref().map(fnv1a), deployment };
+        let store_options = StoreOptions {
+            shares_addresses: url.finds_hosts,
+            instance: (url.names_no_other_machine() && !platform.stops_first).then_some(instance),
+            ..*url.store_options
+        };
+        Arc::new(Self { copies, waited, hosting, journal: OnceLock::new(), store, store_options })
     }
 }
 
@@ -230,8 +241,8 @@ impl Machine for FleetMachine {
         self.waited
     }
 
-    fn bootstrap_wait(&self) -> Option<Duration> {
-        self.bootstrap_wait
+    fn hosting(&self) -> Hosting {
+        self.hosting
     }
 
     fn store(&self) -> (Option<Location>, Option<Bucket>) {

@@ -43,6 +43,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
+#[cfg(feature = "admin")]
+pub(crate) use self::address::own_ip;
 use self::cluster_dir::ClusterDir;
 pub use self::doctor::{Finding, Verdict, examine};
 #[cfg(feature = "admin")]

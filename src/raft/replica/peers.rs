@@ -32,6 +32,8 @@ pub(crate) struct NodeTraits {
     pub(crate) boot: Option<u64>,
     /// The same as `boot`, but `None` if the operator has named the node's host.
     pub(crate) machine: Option<u64>,
+    /// A hash that the containers of one deploy share, if their platform names it.
+    pub(crate) deployment: Option<u64>,
     /// The node's median round-trip time to the fleet.
     pub(crate) distance: Duration,
 }

@@ -21,9 +21,14 @@ struct Inner {
     /// The permit id under which this node has seen another tenure begin.
     revoked: Option<u64>,
     is_shut: bool,
+    is_paused: bool,
 }
 
 impl Inner {
+    const fn is_closed(&self) -> bool {
+        self.is_shut || self.is_paused
+    }
+
     fn id(&self) -> Option<u64> {
         self.attachment.as_ref().map(|it| it.permit_id)
     }
@@ -132,8 +137,15 @@ impl Permit {
         self.inner.lock().is_shut = true;
     }
 
+    /// Like [`Self::shut`], but only for the time of a hand-over. After that, only a renewal gives a
+    /// permit, because the successor may have taken the head.
+    pub(crate) fn set_paused(&self, is_paused: bool) {
+        let mut inner = self.inner.lock();
+        (inner.is_paused, inner.granted) = (is_paused, None);
+    }
+
     pub(crate) fn is_shut(&self) -> bool {
-        self.inner.lock().is_shut
+        self.inner.lock().is_closed()
     }
 }
 
@@ -145,7 +157,7 @@ impl Replica {
 
     pub(crate) fn permit_left(&self) -> Duration {
         let inner = self.state.permit.inner.lock();
-        let end = inner.end().filter(|_| !inner.is_shut);
+        let end = inner.end().filter(|_| !inner.is_closed());
         end.unwrap_or_default().saturating_sub(self.clock.elapsed())
     }
 }

@@ -5,7 +5,7 @@
 //! leave can then wait for a node that is stalled or cut off; see `voters/stay.rs`.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -16,7 +16,7 @@ use crate::base::ordered::{ColdSort, OrdMap};
 use crate::data::command::entry::SessionRole;
 use crate::raft::replica::shared::Replica;
 
-/// The least time for which an ended session is remembered.
+/// For how long after its end a session keeps nodes that begin to leave waiting.
 const RETENTION: Duration = Duration::from_secs(600);
 /// How many timeouts a node gossips. One is enough to make the replicas wait.
 const TIMEOUTS_MAX: usize = 8;
@@ -43,26 +43,19 @@ struct LatestSession {
 }
 
 #[derive(Debug, Default)]
-struct Inner {
-    by_address: OrdMap<SocketAddr, LatestSession>,
-    has_containers: bool,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct Departed(Mutex<Inner>);
+pub(crate) struct Departed(Mutex<OrdMap<SocketAddr, LatestSession>>);
 
 impl Departed {
     /// Takes note of the open sessions. Call it after each change of them.
     pub(super) fn observe(&self, replica: &Replica) {
         let open = replica.state.roster.all.borrow().clone();
         let peers = &replica.links.peers;
-        let mut machines = OrdMap::new();
-        let mut inner = self.0.lock();
+        let mut by_address = self.0.lock();
         for (&session, peer) in &open {
             let address = peer.placement.address;
             let is_eligible = replica.state.roster.role(session) != Some(SessionRole::Never)
                 && peers.may_vote(peer.node);
-            let known = inner.by_address.get(&address).filter(|it| it.session == session);
+            let known = by_address.get(&address).filter(|it| it.session == session);
             let latest = LatestSession {
                 session,
                 node: peer.node,
@@ -71,42 +64,34 @@ impl Departed {
                 has_timed_out: known.is_some_and(|it| it.has_timed_out),
                 ended: None,
             };
-            inner.by_address.insert(address, latest);
-            // A node reports its kernel's boot id unless its host is configured.
-            let machine = peers.machine(peer.node).ok_or(peer.placement.host.as_str());
-            inner.has_containers |= machine != Err("")
-                && *machines.entry(machine).or_insert(address.ip()) != address.ip();
+            by_address.insert(address, latest);
         }
-        inner.by_address.retain(|_, latest| {
+        by_address.retain(|_, latest| {
             open.get(&latest.session).is_some_and(|peer| peer.node == latest.node)
                 || latest.ended.get_or_insert_with(Instant::now).elapsed() < RETENTION
         });
     }
 
-    /// Returns `true` if two nodes have had different IP addresses on one machine.
-    pub(crate) fn has_containers(&self) -> bool {
-        self.0.lock().has_containers
-    }
-
     pub(super) fn record_timeout(&self, session: SessionId) {
-        for latest in self.0.lock().by_address.values_mut().filter(|it| it.session == session) {
+        for latest in self.0.lock().values_mut().filter(|it| it.session == session) {
             latest.has_timed_out = true;
         }
     }
 
     pub(crate) fn record_leave(&self, node: NodeId) {
-        for latest in self.0.lock().by_address.values_mut() {
+        for latest in self.0.lock().values_mut() {
             latest.has_announced_leave |= latest.node == node;
         }
     }
 
-    /// Returns the possible successors whose sessions this node has ended for their silence.
-    pub(crate) fn timeouts(&self) -> Vec<SessionTimeout> {
-        let inner = self.0.lock();
-        let mut silent: Vec<_> = inner
-            .by_address
+    /// Returns the possible successors whose sessions this node has ended for their silence, and
+    /// whose addresses are `listed` in DNS.
+    pub(crate) fn timeouts(&self, listed: &[IpAddr]) -> Vec<SessionTimeout> {
+        let now = Instant::now();
+        let by_address = self.0.lock();
+        let mut silent: Vec<_> = by_address
             .iter()
-            .filter(|(_, it)| it.has_timed_out && it.may_succeed())
+            .filter(|(at, it)| it.has_timed_out && it.may_succeed(now) && listed.contains(&at.ip()))
             .collect();
         // The latest ones are the most likely to return.
         silent.cold_sort_by_key(|(_, it)| (it.ended.is_none(), it.ended));
@@ -122,18 +107,21 @@ impl Departed {
         &self,
         in_gossip: &BTreeSet<NodeId>,
         timeouts: &[SessionTimeout],
+        as_of: Instant,
     ) -> Vec<(NodeId, SocketAddr)> {
-        let inner = self.0.lock();
+        let by_address = self.0.lock();
         let mut silent = Vec::new();
-        for (address, latest) in &inner.by_address {
-            if latest.may_succeed() && (latest.has_timed_out || in_gossip.contains(&latest.node)) {
+        for (address, latest) in by_address.iter() {
+            if latest.may_succeed(as_of)
+                && (latest.has_timed_out || in_gossip.contains(&latest.node))
+            {
                 silent.push((latest.node, *address));
             }
         }
         for timeout in timeouts {
             let latest =
-                inner.by_address.get(&timeout.address).filter(|it| it.session >= timeout.session);
-            if latest.is_none_or(|it| it.session == timeout.session && it.may_succeed()) {
+                by_address.get(&timeout.address).filter(|it| it.session >= timeout.session);
+            if latest.is_none_or(|it| it.session == timeout.session && it.may_succeed(as_of)) {
                 silent.push((timeout.node, timeout.address));
             }
         }
@@ -142,7 +130,9 @@ impl Departed {
 }
 
 impl LatestSession {
-    const fn may_succeed(&self) -> bool {
-        self.is_eligible && !self.has_announced_leave
+    /// A machine that has been down for long may stay in DNS for ever, so it does not count.
+    fn may_succeed(&self, as_of: Instant) -> bool {
+        let is_recent = self.ended.is_none_or(|at| as_of - at < RETENTION);
+        self.is_eligible && !self.has_announced_leave && is_recent
     }
 }

@@ -16,6 +16,7 @@ use crate::cluster::recovery::machine::arbiter::can_take_over;
 use crate::cluster::recovery::machine::change::{Change, Move, Start};
 use crate::cluster::recovery::machine::destination::Destination;
 use crate::cluster::recovery::shared::Recovery;
+use crate::cluster::store::hand_over::Stance;
 use crate::data::keyspace::Keyspace;
 use crate::raft::error::Error;
 use crate::raft::replica::engine::EngineKey;
@@ -48,7 +49,8 @@ pub(super) async fn replace(
         return Ok(false);
     }
     let before = replica.links.formation();
-    let has_served = shared.has_leader();
+    // A node that has handed the lease over has stored all its writes for the successor.
+    let has_served = shared.has_leader() && shared.store.stance() != Stance::Aside;
     let stopped = key.stop(replica).await?;
     let changed = match change {
         Change::Found(start) => shared.found(stopped.term, start, basis).await,
@@ -86,11 +88,12 @@ impl Recovery {
     /// Begins a formation. In a takeover, returns `false` if the other voter has claimed first or a
     /// third node votes.
     async fn found(&self, term: u64, start: &Start, mut basis: Basis) -> Result<bool, Error> {
-        if let Some(other) = start.rival {
+        if let Some(other) = start.rival.or(start.removed) {
             // The other voter may be serving reads on a lease from this node. Wait until it
             // expires.
             tokio::time::sleep_until(self.replica.gate.close()).await;
-            if !(self.log_allows_takeover(other).await? && self.claim(other, start.next)) {
+            let is_allowed = self.log_allows_takeover(other).await?;
+            if !(is_allowed && (start.rival.is_none() || self.claim(other, start.next))) {
                 // The engine restarts on the unchanged log.
                 self.replica.links.set_formation(start.before);
                 return Ok(false);
@@ -99,12 +102,26 @@ impl Recovery {
         if let Some(attachment) = &start.attachment {
             basis.attach(attachment);
         }
+        self.remember_bound(start.before, start.next);
+        if start.removed.is_some() {
+            // The other voter has applied nothing but this log, so its journal has nothing to merge.
+            self.apply_rest().await?;
+        }
         self.machine().mark_left(start.before);
         self.start_formation(term, basis, start.next).await?;
         Ok(true)
     }
 
+    /// Remembers this node's bound values, if `before` may go on beside `next`.
+    fn remember_bound(&self, before: FormationId, next: FormationId) {
+        let state = &self.replica.state;
+        if before.branch() != next.branch() && !state.is_light() && self.replica.is_member() {
+            state.pending.branch_off(before, &state.with(|it| it.excerpt(self.replica.node)));
+        }
+    }
+
     async fn abandon(&self, destination: &Destination) -> Result<bool, Error> {
+        self.remember_bound(self.replica.links.formation(), destination.formation);
         self.leave_formation(destination.clone(), 0).await?;
         self.replica.links.set_formation(destination.formation);
         Ok(true)
@@ -119,6 +136,9 @@ impl Recovery {
         let members = Vec::from_iter(leader.clone());
         self.leave_formation(Destination { formation: to.formation, members }, *index).await?;
         replica.state.time.reset();
+        if !replica.state.is_light() {
+            replica.state.pending.return_to(to.formation);
+        }
         // The cluster that this node leaves may be new, and the other one just upgraded.
         self.requests.features.set_since(replica, None);
         self.observers.upstream.forget_known();

@@ -11,6 +11,7 @@ use std::time::Duration;
 use rand::Rng;
 use tokio::time::Instant;
 
+use super::decision::removal::Removal;
 use super::decision::store::Ruling;
 use super::decision::{Plan, Verdict, View, Wait, decide};
 use super::facts::{Candidate, Facts};
@@ -198,6 +199,7 @@ impl Machine {
             dead,
             sessions: if facts.is_member || may_begin_empty { members } else { Vec::new() },
             silent_seeds: self.discovery.silent_seeds.clone(),
+            dns: self.discovery.dns.clone(),
             late,
             is_expired: waited.saturating_add(self.discovery.waited) >= self.discovery.keep_state,
             is_forced: may_force && self.policy.continue_after.is_some_and(|it| silence >= it),
@@ -248,7 +250,8 @@ impl Machine {
                 // The processes of one machine never split by themselves.
                 let may_branch = self.policy.is_fleet || !turn.facts.is_member || has_remote_voter;
                 let is_stable = may_branch && age >= timeouts::MEETING_TIME;
-                if !plan.is_branch || view.is_forced || is_stable {
+                let is_complete = plan.removal == Some(Removal::Complete);
+                if !plan.is_branch || view.is_forced || is_stable || is_complete {
                     self.resume(turn, view, plan);
                 }
             }
@@ -270,6 +273,7 @@ impl Machine {
             false => before.next(draw),
         };
         let reason = match (plan.is_branch, view.is_forced) {
+            _ if plan.removal.is_some() => "DNS has dropped the addresses of the silent voters",
             (false, _) => "the voters were proven dead, and this node had the newest state",
             (true, true) => "no majority was heard, and lost_majority is continue",
             (true, false) => {
@@ -305,8 +309,12 @@ impl Machine {
 fn doubt(view: &View, plan: &Plan) -> Option<&'static str> {
     let copy = &plan.copy;
     let is_reported = copy.possible_loss(&view.records().collect::<Vec<_>>()).is_some();
-    if !plan.is_branch {
+    if !plan.is_branch || plan.removal == Some(Removal::Complete) {
         None
+    } else if plan.removal.is_some() {
+        Some(
+            "the fleet continues without a majority whose containers were removed without notice; their last writes may be lost. Give containers time to stop",
+        )
     } else if copy.is_stored() && !view.is_forced && copy.position.leader.is_some() && !is_reported
     {
         Some(

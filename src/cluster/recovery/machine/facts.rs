@@ -1,11 +1,12 @@
 //! What the machine is told about its node and the fleet.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use crate::base::ids::{FormationId, NodeId, Placement};
 use crate::base::ordered::OrdMap;
+use crate::cluster::store::request::Waiting;
 use crate::raft::replica::history::History;
 
 /// The node at the time of an event.
@@ -56,6 +57,7 @@ pub(crate) struct StoreFacts {
     /// Whether the node's state names one.
     pub(crate) is_attached: bool,
     pub(crate) is_pledged: bool,
+    pub(crate) waiting: Waiting,
     /// Why the store cannot be used.
     pub(crate) failure: Option<String>,
 }
@@ -83,6 +85,17 @@ pub struct Candidate {
     pub is_forming: bool,
 }
 
+/// What the DNS name among the seeds shows. Without `listed`, nothing follows from it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DnsView {
+    /// The addresses that are listed together with this node's, and that one.
+    pub(crate) listed: Vec<IpAddr>,
+    /// The addresses that are no longer listed, each with the time since its listing began.
+    pub(crate) dropped: Vec<(IpAddr, Duration)>,
+    /// The seeds at which a node may run that this one cannot ask.
+    pub(crate) silent: Vec<SocketAddr>,
+}
+
 /// Discovery results from the seeds and from gossip.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DiscoveryState {
@@ -91,6 +104,7 @@ pub(crate) struct DiscoveryState {
     pub(crate) silent_seeds: Vec<SocketAddr>,
     /// Whether every seed resolves, and every address answers without naming a leader.
     pub(crate) do_seeds_answer: bool,
+    pub(crate) dns: DnsView,
     /// Nodes without a cluster whose machines have a record of one, with the gossiped index.
     pub(crate) stored: OrdMap<NodeId, u64>,
     /// Whether any node, this one included, has gossiped a record of a cluster.

@@ -19,6 +19,7 @@ use std::time::Duration;
 use rand::Rng;
 
 use super::change::Start;
+use super::decision::removal::only_other_voter;
 use super::decision::store::Ruling;
 use super::decision::{Peer, Plan, Verdict, View, decide};
 use super::facts::Facts;
@@ -188,6 +189,7 @@ impl Machine {
                     let date = dates.fold(facts.unix_millis, u64::min);
                     founding.start.next = FormationId::founded(date, self.rng.next_u64());
                 }
+                founding.start.removed = plan.removal.and_then(|_| only_other_voter(&plan.copy));
                 Source::of(view, plan, lease.clone())
             }
         };

@@ -117,6 +117,7 @@ mod tests {
                     may_vote: true,
                     boot,
                     machine: None,
+                    deployment: None,
                     distance: Duration::ZERO,
                 }),
             )

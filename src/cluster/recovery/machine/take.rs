@@ -100,6 +100,7 @@ impl Machine {
             is_attached: facts.store.is_attached,
             is_pledged: facts.store.is_pledged,
             do_seeds_answer: self.discovery.do_seeds_answer,
+            waiting: facts.store.waiting,
         }
     }
 

@@ -30,25 +30,44 @@ pub(super) fn goal(view: &View, current: &Nodes, candidates: &Nodes) -> Nodes {
     if view.has_quorum(&goal) { goal } else { current.clone() }
 }
 
-/// With a store and exactly two machines, returns one or two voters of each. Otherwise `None`.
+/// Returns one or two voters of each side, if there are two sides of which either may go on alone.
 ///
-/// Either machine may then take the store's lease and go on alone. If one had a majority, it could
-/// acknowledge a write, such as the grant of a lock, that the other never gets.
+/// If one had a majority, it could acknowledge a write, such as the grant of a lock, that the other
+/// never gets.
 fn even_split(view: &View, current: &Nodes, candidates: &Nodes) -> Option<Nodes> {
-    if !view.has_store || view.target < 2 {
+    if view.target < 2 {
         return None;
     }
     let stays = |id: &&NodeId| view.liveness(**id) <= Liveness::Silent && !view.is_leaving(**id);
-    let host = |id: &NodeId| view.nodes.get(id).map(|node| &node.host);
-    let all = current.iter().filter(stays).chain(candidates).copied();
-    let (here, there): (Nodes, Nodes) = all.partition(|id| host(id) == host(&view.leader));
-    let other = host(there.first()?);
-    if there.iter().any(|id| host(id) != other) {
-        return None;
-    }
+    let staying: Nodes = current.iter().filter(stays).copied().collect();
+    let [here, there] = two_deployments(view, &staying, candidates)
+        .or_else(|| two_machines(view, &staying, candidates))?;
     let size = here.len().min(there.len()).min(2);
     let pick = |side: &Nodes| choose(view, &(side & current), side, size);
     Some(&pick(&here) | &pick(&there)).filter(|goal| view.has_quorum(goal))
+}
+
+/// Returns the nodes of each machine, if there are two, and either can take the store's lease.
+fn two_machines(view: &View, staying: &Nodes, candidates: &Nodes) -> Option<[Nodes; 2]> {
+    let host = |id: &NodeId| view.nodes.get(id).map(|node| &node.host);
+    let (here, there): (Nodes, Nodes) =
+        staying.union(candidates).partition(|id| host(id) == host(&view.leader));
+    let other = host(there.first()?);
+    (view.has_store && there.iter().all(|id| host(id) == other)).then_some([here, there])
+}
+
+/// Returns the nodes of each deployment, if there are two, and DNS would show the end of either.
+///
+/// A deployment with a single node does not count. One vote each would tolerate no other failure.
+fn two_deployments(view: &View, staying: &Nodes, candidates: &Nodes) -> Option<[Nodes; 2]> {
+    let deployment = |id: &NodeId| view.nodes.get(id)?.deployment;
+    let ours = deployment(&view.leader)?;
+    let listed = candidates.iter().filter(|id| deployment(id).is_some());
+    let (here, there): (Nodes, Nodes) =
+        staying.iter().chain(listed).partition(|id| deployment(id) == Some(ours));
+    let other = deployment(there.first()?)?;
+    let are_two = there.iter().all(|id| deployment(id) == Some(other));
+    (are_two && here.len().min(there.len()) >= 2).then_some([here, there])
 }
 
 /// Like [`goal`], but keeps only voters whose liveness is no worse than `at_most`.

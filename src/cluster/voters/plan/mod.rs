@@ -206,7 +206,7 @@ fn step_towards(view: &View, current: &Nodes, goal: Nodes, reason: &str) -> Deci
         return decide(Step::Idle, format!("{reason}, but too few of them answer"));
     }
     // With two voters, either one's crash halts the cluster. So a new node, which may run a bad
-    // release, must first stay up for a while.
+    // release, must first be listed in DNS or stay up for a while.
     let is_unproven = |id| view.nodes.get(id).is_some_and(|node| node.is_unproven);
     let is_second = current.len() == 1 && goal.len() == 2 && !view.is_leaving(view.leader);
     if is_second && added.iter().any(is_unproven) {

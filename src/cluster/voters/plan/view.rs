@@ -26,8 +26,10 @@ pub(crate) struct NodeView {
     /// Time since the node announced its leave.
     pub(crate) leaving: Option<Duration>,
     pub(crate) draining: Option<Duration>,
-    /// Whether the node is new to a single-voter fleet and no lock file would prove its crash.
+    /// Whether the node is new to a single-voter fleet and nothing would prove its crash.
     pub(crate) is_unproven: bool,
+    /// The node's deployment, if its platform names one and DNS would show the node's end.
+    pub(crate) deployment: Option<u64>,
     pub(crate) session: Option<SessionId>,
     /// Whether the node has been up long enough to justify moving a vote to it.
     pub(crate) is_settled: bool,

@@ -13,6 +13,7 @@
 //! to yield by rank, usually because a member has a data folder. A *provisional* one began empty
 //! while a seed was silent.
 
+pub(crate) mod removal;
 pub(crate) mod store;
 #[cfg(test)]
 mod tests;
@@ -22,8 +23,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use self::removal::Removal;
 pub(crate) use self::wait::Wait;
 use super::destination::Destination;
+use super::facts::DnsView;
 use super::report::{Report, is_same_machine};
 use crate::base::ids::{FormationId, NodeId, Placement};
 use crate::base::ordered::OrdMap;
@@ -52,6 +55,7 @@ pub(crate) struct View {
     /// Live nodes that have records of a cluster but did not reply in time.
     pub(crate) late: Vec<Placement>,
     pub(crate) silent_seeds: Vec<SocketAddr>,
+    pub(crate) dns: DnsView,
     /// Whether this node has waited longer than the `keep_state` setting.
     pub(crate) is_expired: bool,
     /// Whether the operator allows continuing without proof.
@@ -79,6 +83,8 @@ pub(crate) struct Plan {
     pub(crate) epoch: u64,
     /// Whether to start a branch, because the history may have continued elsewhere.
     pub(crate) is_branch: bool,
+    /// Set if the plan goes on without holders, because of what DNS shows.
+    pub(crate) removal: Option<Removal>,
 }
 
 /// Returns what this node should do next.
@@ -141,6 +147,7 @@ pub(crate) fn decide_alone(mut records: Vec<Record>) -> Result<Option<Record>, S
         sessions: Vec::new(),
         late: Vec::new(),
         silent_seeds: Vec::new(),
+        dns: DnsView::default(),
         is_expired: true,
         is_forced: false,
     };
@@ -220,19 +227,25 @@ fn decide_for_lineage(
     if !is_in_doubt && copy.is_some() {
         missing.retain(|node, placement| !view.is_displaced(*node, placement));
     }
+    let is_running = !destinations.is_empty() || records.iter().any(|it| view.is_live(it));
+    // After a full stop, a container may return at another address, with its journal.
+    let removal =
+        copy.filter(|_| is_running).and_then(|it| removal::judge(view, it, &frontier, &missing));
     if is_in_doubt && missing.is_empty() {
         missing
             .extend(view.sessions.iter().filter(|it| !view.accounts_for(it, Kind::Log)).cloned());
     }
-    let is_running = !destinations.is_empty() || records.iter().any(|it| view.is_live(it));
-    let wait = if !missing.is_empty() {
+    let wait = if let Some(removal) = &removal {
+        removal.clone().err()
+    } else if !missing.is_empty() {
         Some(Wait::Machines { missing: missing.into_values().collect(), is_running })
     } else if is_in_doubt && !view.is_expired && !view.silent_seeds.is_empty() {
         Some(Wait::Seeds(view.silent_seeds.clone()))
     } else {
         None
     };
-    let is_branch = is_in_doubt || wait.is_some();
+    let removal = removal.and_then(Result::ok);
+    let is_branch = is_in_doubt || wait.is_some() || removal.is_some();
     if is_branch && view.local.report.is_pinned {
         return Some(Verdict::Wait(wait.unwrap_or(Wait::Operator)));
     }
@@ -257,7 +270,7 @@ fn decide_for_lineage(
             is_branch || top.compare(base).is_le(),
             "only the newest copy may continue its branch"
         );
-        Verdict::Resume(Box::new(Plan { copy: copy.clone(), epoch, is_branch }))
+        Verdict::Resume(Box::new(Plan { copy: copy.clone(), epoch, is_branch, removal }))
     })
 }
 

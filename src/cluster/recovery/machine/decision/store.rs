@@ -7,6 +7,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use super::removal::{Removal, only_other_voter};
 use super::{Peer, Plan, Verdict, View, Wait, decide};
 use crate::base::ids::{FormationId, NodeId, Placement};
 use crate::base::time::timeouts;
@@ -14,7 +15,14 @@ use crate::cluster::recovery::machine::destination::Destination;
 use crate::cluster::recovery::machine::take::SKIPPED_EPOCHS;
 use crate::cluster::store::LAPSE_TIME;
 use crate::cluster::store::head::{Head, Hold};
+use crate::cluster::store::request::Waiting;
 use crate::raft::replica::record::{Kind, Record, newest};
+
+/// How much later than other nodes one that stands by, or was refused, takes the head. It has seen
+/// by then whether another node is asking.
+const STANDBY_DELAY: Duration = timeouts::SILENCE_TIMEOUT;
+const TWO_INSTANCES: &str =
+    "If this lasts, two instances run without a private network between them: run only one";
 
 /// The store as seen by a node without a leader.
 #[derive(Clone, Debug)]
@@ -30,6 +38,7 @@ pub(crate) struct StoreView<'a> {
     pub(crate) is_pledged: bool,
     /// Whether every seed resolves, and every address answers without a leader.
     pub(crate) do_seeds_answer: bool,
+    pub(crate) waiting: Waiting,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,7 +92,12 @@ pub(crate) fn decide_with_store(view: &View, store: &StoreView<'_>) -> Ruling {
         "If no other side of the fleet runs, `quorate recover` continues from a machine's copy";
     match &store.head {
         _ if needs_no_take => Ruling::Usual(usual),
-        Ok(Some(head)) => decide_take(view, store, head),
+        Ok(Some(head)) => match &usual {
+            Verdict::Resume(plan) if may_take_early(view, store, head, plan) => {
+                Ruling::Take(Box::new(Plan { is_branch: false, ..(**plan).clone() }))
+            }
+            _ => decide_take(view, store, head),
+        },
         Ok(None) => store.wait(&format!("its object `head` is missing. {hint}")),
         Err(why) if view.records().any(Record::has_state) => store.wait(&format!("{why}. {hint}")),
         Err(why) => store.wait(why),
@@ -107,6 +121,39 @@ fn loses_nothing(view: &View, store: &StoreView<'_>, plan: &Plan) -> bool {
         && !plan.is_branch
         && !is_epoch_of_take(plan.epoch, formation)
         && plan.copy.possible_loss(&records).is_none()
+}
+
+/// Returns `true` if the lease need not lapse, because its other holder cannot serve without this
+/// node. That holds whatever DNS says, which only shows that no stall is being waited out.
+fn may_take_early(view: &View, store: &StoreView<'_>, head: &Head, plan: &Plan) -> bool {
+    plan.removal == Some(Removal::Complete)
+        && only_other_voter(&plan.copy).is_some()
+        && head.hold == Hold::Held
+        && is_complete(view, head, &plan.copy)
+        && plan.copy.compare(&head.chain.record()).is_ge()
+        && view.local.report.ticket.is_some()
+        && !store.is_pledged
+}
+
+/// Returns the wait for a lease that has not lapsed, or that another node should take first.
+fn await_lapse(view: &View, store: &StoreView<'_>, head: &Head) -> Option<Ruling> {
+    let lapse = if head.hold == Hold::Held { LAPSE_TIME } else { Duration::ZERO };
+    let is_early = store.is_pledged || store.unchanged_for < lapse;
+    let is_others_turn = is_early || store.unchanged_for < lapse + STANDBY_DELAY;
+    let why = match store.waiting {
+        Waiting::StandsBy { is_other_asking } if !view.is_forced => {
+            (is_others_turn || is_other_asking).then(|| {
+                format!("this node has handed the lease to a successor, and stands by. {TWO_INSTANCES}")
+            })
+        }
+        Waiting::Asks { is_overdue } => (is_early || is_overdue && is_others_turn).then(|| {
+            format!("this node has asked the instance that holds the lease for it. {TWO_INSTANCES}")
+        }),
+        Waiting::StandsBy { .. } | Waiting::Passive => is_early.then(|| {
+            "its lease has not lapsed. If this lasts, another side of the fleet is serving: mend the network".to_owned()
+        }),
+    };
+    why.map(|why| store.wait(&why))
 }
 
 /// Returns `true` if the head belongs to a running cluster that began empty and will yield to `plan`.
@@ -138,8 +185,8 @@ fn decide_take(view: &View, store: &StoreView<'_>, head: &Head) -> Ruling {
         ));
     }
     let is_held = head.hold == Hold::Held;
-    if store.is_pledged || is_held && store.unchanged_for < LAPSE_TIME {
-        return store.wait("its lease has not lapsed. If this lasts, another side of the fleet is serving: mend the network");
+    if let Some(wait) = await_lapse(view, store, head) {
+        return wait;
     }
     let has_ticket = |peer: &Peer| peer.report.ticket.is_some_and(|it| head.roll.contains(&it));
     let have_replied = view.living.iter().all(|it| view.has_replied(*it));
@@ -180,7 +227,7 @@ fn decide_take(view: &View, store: &StoreView<'_>, head: &Head) -> Ruling {
     }
     let begun = view.records().filter(is_related).filter(|it| it.has_position());
     let epoch = begun.map(|it| it.formation().epoch).fold(head.history.formation.epoch, u64::max);
-    Ruling::Take(Box::new(Plan { copy: copy.clone(), epoch, is_branch: false }))
+    Ruling::Take(Box::new(Plan { copy: copy.clone(), epoch, is_branch: false, removal: None }))
 }
 
 /// Returns `true` if most voters in the log of `peer` may be serving on pledges, out of reach.
@@ -258,13 +305,5 @@ pub(crate) fn is_complete(view: &View, head: &Head, copy: &Record) -> bool {
     if head.hold == Hold::Released {
         return copy.compare(&head.chain.record()).is_ge();
     }
-    // Each majority has a member in any half of the voters.
-    let logs =
-        || view.records().filter(|it| it.kind == Kind::Log && it.formation() == copy.formation());
-    let voters = &copy.position.voters;
-    copy.formation() == head.history.formation
-        && !voters.is_empty()
-        && voters
-            .iter()
-            .all(|set| logs().filter(|it| set.contains(&it.node)).count() * 2 >= set.len())
+    copy.formation() == head.history.formation && view.has_half_of_votes(copy, |_| true)
 }

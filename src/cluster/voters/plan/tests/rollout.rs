@@ -23,6 +23,21 @@ fn an_unproven_node_waits_only_as_second_voter_of_a_staying_leader() {
 }
 
 #[test]
+fn two_deployments_of_several_nodes_get_two_votes_each() {
+    let deploying = |voters: &[u64], all: &[u64]| {
+        let mut view = healthy(voters, all);
+        for number in all {
+            view.nodes.get_mut(&id(*number)).unwrap().deployment = Some(number / 10);
+        }
+        plan(&view).step
+    };
+    assert_eq!(deploying(&[1, 2, 3], &[1, 2, 3, 11, 12]), Step::SetVoters(ids(&[1, 2, 11, 12])));
+    assert_eq!(deploying(&[1, 2, 11, 12], &[1, 2, 11, 12]), Step::Idle);
+    assert!(!matches!(deploying(&[1, 2, 3], &[1, 2, 3, 11]), Step::SetVoters(_)));
+    assert!(!matches!(deploying(&[1, 2, 3], &[1, 2, 3, 11, 12, 21]), Step::SetVoters(_)));
+}
+
+#[test]
 fn drains_count_only_while_another_node_can_take_over() {
     assert_eq!(step(healthy(&[1, 2, 3], &[1, 2, 3]), &[1, 2], &[]), Step::HandOver(id(3)));
     assert_eq!(step(healthy(&[1, 2, 3], &[1, 2, 3]), &[1, 2, 3], &[]), Step::Idle);

@@ -2,6 +2,7 @@
 //!
 //! Node `n` ran on machine `n` and has ended, unless it answers. Node `10 + n` runs there now.
 
+mod removals;
 mod with_store;
 
 use super::*;
@@ -79,6 +80,7 @@ fn view(peers: &[Peer]) -> View {
         sessions: Vec::new(),
         late: Vec::new(),
         silent_seeds: Vec::new(),
+        dns: DnsView::default(),
         is_expired: false,
         is_forced: false,
     }

@@ -9,12 +9,18 @@ use crate::cluster::recovery::machine::decision::View;
 use crate::cluster::recovery::machine::decision::store::{
     Ruling, StoreView, decide_with_store, last_epoch_in_tenure,
 };
-use crate::cluster::store::head::{Chain, Extension, Head, Run};
+use crate::cluster::store::head::{Chain, Extension, Head, Hold, Run};
+use crate::cluster::store::request::Waiting;
 use crate::raft::replica::record::{Kind, Position, Record};
 
 /// Returns `true` if the node takes a lapsed head without a ticket, when all its seeds answer.
 fn takes(view: &View) -> bool {
-    let head = Head::first(Chain {
+    takes_after(view, (Hold::Held, 600), Waiting::Passive)
+}
+
+/// The same for a head that has been unchanged for some seconds.
+pub(super) fn takes_after(view: &View, (hold, seconds): (Hold, u64), waiting: Waiting) -> bool {
+    let chain = Chain {
         key: Vec::new(),
         history: fleet(),
         position: Position::default(),
@@ -23,15 +29,17 @@ fn takes(view: &View) -> bool {
         snapshot_index: 0,
         entries: Vec::new(),
         extension: Extension::default(),
-    });
+    };
+    let head = Head { hold, ..Head::first(chain) };
     let store = StoreView {
         address: "s3://bucket",
         head: Ok(Some(&head)),
         copy: Some(head.chain.record()),
-        unchanged_for: Duration::from_secs(600),
+        unchanged_for: Duration::from_secs(seconds),
         is_attached: true,
         is_pledged: false,
         do_seeds_answer: true,
+        waiting,
     };
     matches!(decide_with_store(view, &store), Ruling::Take(_))
 }
@@ -61,6 +69,25 @@ fn a_node_between_formations_waits_for_its_destination_after_an_outage() {
     assert!(!takes(&alone));
     alone.dead.insert(node_at(4).0);
     assert!(takes(&alone));
+}
+
+#[test]
+fn a_node_that_stands_by_lets_others_take_the_head_first() {
+    let alone = view(&[survivor(4, 10, &[1, 2, 3])]);
+    let asks = |is_overdue| Waiting::Asks { is_overdue };
+    let stands_by = |is_other_asking| Waiting::StandsBy { is_other_asking };
+    for (head, waiting, expected) in [
+        ((Hold::Released, 0), asks(false), true),
+        ((Hold::Released, 4), asks(true), false),
+        ((Hold::Released, 4), stands_by(false), false),
+        ((Hold::Released, 5), stands_by(false), true),
+        ((Hold::Released, 30), stands_by(true), false),
+        ((Hold::Held, 8), asks(false), false),
+        ((Hold::Held, 13), stands_by(false), false),
+        ((Hold::Held, 14), stands_by(false), true),
+    ] {
+        assert_eq!(takes_after(&alone, head, waiting), expected, "{head:?} {waiting:?}");
+    }
 }
 
 #[test]

@@ -1,0 +1,112 @@
+//! What a process on a hosting platform needs: a leave at its exit, and hand-overs through the store.
+//!
+//! Invariant: `leave_now` is the only call of the addon that blocks a JavaScript thread.
+
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use napi::Result;
+use napi_derive::napi;
+use quorate::Node;
+use quorate::node::Stance;
+
+use crate::call_queue::Stage;
+use crate::classes::{NativeNode, or_throw};
+use crate::port::{Kind, Port};
+use crate::runtime::runtime;
+use crate::value::Value;
+
+/// How long an exit waits for the leave. After that it is like a kill.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Tells JavaScript when a hand-over begins, and when the node serves again.
+async fn forward_stances(node: &Node, port: &Port) {
+    let mut stances = node.accept_hand_overs();
+    let mut was_serving = true;
+    loop {
+        let is_serving = *stances.borrow_and_update() == Stance::Serving;
+        if std::mem::replace(&mut was_serving, is_serving) != is_serving {
+            let name = if is_serving { "serving" } else { "handingOver" };
+            port.send(Kind::Event, 0, Value::Array(vec![Value::text(name)]));
+        }
+        if stances.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+#[napi]
+impl NativeNode {
+    fn started(&self) -> Option<Node> {
+        let (Stage::Joining(node) | Stage::Ready(node)) = &*self.stage.borrow() else {
+            return None;
+        };
+        Some(node.clone())
+    }
+
+    /// Leaves the cluster, and blocks until that is done or two seconds have passed.
+    ///
+    /// # Errors
+    /// Fails if the runtime cannot be started.
+    #[napi]
+    pub fn leave_now(&self, has_crashed: bool) -> Result<()> {
+        let Some(node) = self.started() else { return Ok(()) };
+        let left = Arc::clone(&self.left);
+        let (done, wait) = mpsc::channel();
+        or_throw(runtime())?.spawn(async move {
+            if has_crashed {
+                node.note_crash();
+            }
+            left.get_or_init(|| node.leave()).await;
+            drop(done);
+        });
+        if wait.recv_timeout(EXIT_TIMEOUT) == Err::<(), _>(mpsc::RecvTimeoutError::Timeout) {
+            tracing::warn!(
+                "the process exits before its node has handed over; close the server first, and await that"
+            );
+        }
+        Ok(())
+    }
+
+    /// Resolves to `true` if the state needs a container that DNS lists, and that is still starting.
+    ///
+    /// # Errors
+    /// Fails if the runtime cannot be started.
+    #[napi]
+    pub fn awaits_successor(&self, call: u32) -> Result<()> {
+        self.with_node(call, async |node| Value::Boolean(node.awaits_successor().await))
+    }
+
+    /// Makes the node send the events `handingOver` and `serving`, and wait for `hand_over_ready`.
+    ///
+    /// # Errors
+    /// Fails if the runtime cannot be started.
+    #[napi]
+    pub fn accept_hand_overs(&self) -> Result<()> {
+        let port = Arc::clone(&self.port);
+        let mut stage = self.stage.clone();
+        or_throw(runtime())?.spawn(async move {
+            let reached = stage.wait_for(|stage| !matches!(stage, Stage::Starting)).await;
+            let Ok(Stage::Joining(node) | Stage::Ready(node)) = reached.map(|it| it.clone()) else {
+                return;
+            };
+            tokio::select! {
+                () = node.ends() => {}
+                () = forward_stances(&node, &port) => {}
+            }
+        });
+        Ok(())
+    }
+
+    /// Reports that the rooms are saved and the sockets closed.
+    #[napi]
+    pub fn hand_over_ready(&self) {
+        self.started().inspect(|node| node.hand_over_ready());
+    }
+
+    /// Reports that a player has arrived.
+    #[napi]
+    pub fn note_visitor(&self) {
+        self.started().inspect(|node| node.note_visitor());
+    }
+}

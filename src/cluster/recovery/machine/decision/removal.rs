@@ -1,0 +1,94 @@
+//! Ends the wait for holders whose containers the platform has removed from DNS. Pure.
+//!
+//! docs/design/hosts.md has the assumptions. The survivors always begin a branch, so that a wrong
+//! answer of DNS ends in a merge. Invariant: no holder that answers, or is alive in gossip, counts
+//! as removed.
+
+use std::time::Duration;
+
+use super::{Peer, View, Wait};
+use crate::base::ids::{NodeId, Placement};
+use crate::base::ordered::OrdMap;
+use crate::raft::replica::record::{Kind, Record};
+
+/// How old an answer from a cache may be. With half of the votes, the shorter time is enough: a
+/// wrong answer alone cannot make two sides serve then.
+const USUAL_CACHE_TIME: Duration = Duration::from_secs(10);
+const CACHE_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// What the nodes that continue without removed holders have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Removal {
+    /// Half of the votes, and so every acknowledged write.
+    Complete,
+    /// Fewer votes. The removed nodes may have acknowledged later writes.
+    Lossy,
+}
+
+/// Judges the holders that are `missing`, if the history is to continue from `copy`. `frontier` has
+/// the records whose holders may be ahead of it.
+///
+/// Returns `None` if DNS does not account for them, and an error if other nodes must answer first.
+pub(super) fn judge(
+    view: &View,
+    copy: &Record,
+    frontier: &[&Record],
+    missing: &OrdMap<NodeId, Placement>,
+) -> Option<Result<Removal, Wait>> {
+    if missing.is_empty() || view.dns.listed.is_empty() || view.local.report.is_pinned {
+        return None;
+    }
+    let is_voter = |node: &NodeId| copy.position.voters.iter().any(|set| set.contains(node));
+    let is_last = frontier.iter().all(|it| it.has_position() && it.compare(copy).is_le())
+        && view.destinations_beside(copy).is_empty();
+    let is_listed = |peer: &Peer| view.dns.listed.contains(&peer.placement.address.ip());
+    if is_last && view.has_half_of_votes(copy, is_listed) {
+        let mut voters = missing.iter().filter(|(node, _)| is_voter(node));
+        let are_removed = voters.all(|(node, at)| view.is_removed(*node, at, USUAL_CACHE_TIME));
+        return are_removed.then_some(Ok(Removal::Complete));
+    }
+    // The others may be a majority that still serves, so no doubt may be left.
+    let observers = view.sessions.iter().filter(|it| !view.accounts_for(it, Kind::Log));
+    let mut absent = missing.iter().chain(observers.map(|it| (&it.0, &it.1)));
+    if !absent.all(|(node, at)| view.is_removed(*node, at, CACHE_TIME_MAX))
+        || !view.living.iter().all(|node| view.has_replied(*node))
+    {
+        return None;
+    }
+    let silent = &view.dns.silent;
+    Some(if silent.is_empty() { Ok(Removal::Lossy) } else { Err(Wait::Seeds(silent.clone())) })
+}
+
+impl View {
+    /// Returns `true` if DNS has dropped a holder's address, or another container has got it. For
+    /// `cache_time` after a listing, an answer from before it may still arrive.
+    fn is_removed(&self, node: NodeId, placement: &Placement, cache_time: Duration) -> bool {
+        let ip = placement.address.ip();
+        let has_its_address = |peer: &Peer| {
+            peer.placement.address == placement.address && peer.placement.host != placement.host
+        };
+        let is_reused = self.dns.listed.contains(&ip) && self.peers().any(has_its_address);
+        let is_dropped = self.dns.dropped.iter().any(|(it, age)| *it == ip && *age >= cache_time);
+        !self.living.contains(&node) && (is_dropped || is_reused)
+    }
+
+    /// Returns `true` if the running members of the formation of `copy` for which `counts` holds are
+    /// half of each set of voters. Every majority then has a member among them.
+    pub(super) fn has_half_of_votes(&self, copy: &Record, counts: impl Fn(&Peer) -> bool) -> bool {
+        let is_log = |it: &&Record| it.kind == Kind::Log && it.formation() == copy.formation();
+        let logs = self.peers().filter(|it| counts(it)).flat_map(Peer::records).filter(is_log);
+        let members: Vec<_> = logs.map(|it| it.node).collect();
+        let voters = &copy.position.voters;
+        !voters.is_empty()
+            && voters.iter().all(|set| {
+                set.iter().filter(|node| members.contains(node)).count() * 2 >= set.len()
+            })
+    }
+}
+
+/// Returns the only other voter, if no entry can be committed without the node that has `copy`.
+pub(crate) fn only_other_voter(copy: &Record) -> Option<NodeId> {
+    let [voters] = &copy.position.voters[..] else { return None };
+    let is_pair = copy.kind == Kind::Log && voters.len() == 2 && voters.contains(&copy.node);
+    voters.iter().copied().find(|it| *it != copy.node).filter(|_| is_pair)
+}

@@ -1,0 +1,242 @@
+//! Remembers what the DNS name among the seeds has listed, and which addresses it has dropped. Pure.
+//!
+//! docs/design/hosts.md has the rules and their assumptions. Invariant: an address is dropped only
+//! by answers that list this node.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::base::ids::NodeId;
+use crate::base::ordered::{OrdMap, OrdSet};
+use crate::base::time::timeouts;
+use crate::cluster::DnsView;
+
+/// Resolvers cut an answer after eight addresses, so one of that length may omit some.
+const ANSWER_LEN_MAX: usize = 7;
+/// How long an address must be omitted, and the longest gap between the lookups that show it.
+const OMISSION_TIME: Duration = timeouts::MEETING_TIME;
+/// How long a container may take from its listing to its session.
+const START_TIME: Duration = Duration::from_secs(600);
+/// The most addresses to remember after they were last listed.
+const OMITTED_MAX: usize = 256;
+
+/// How this node has seen an address listed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Sighting {
+    #[default]
+    None,
+    /// Before its own address was, as where DNS lists only healthy containers.
+    Early,
+    /// In one answer with its own address.
+    Together,
+}
+
+#[derive(Debug, Default)]
+struct Entry {
+    /// When the present or last listing began. `None` if that was before the first answer.
+    listed_at: Option<Instant>,
+    is_listed: bool,
+    sighting: Sighting,
+    /// Since when each lookup has shown that the address is gone.
+    omitted_since: Option<Instant>,
+    /// Whether a node at the address has had a session during this listing.
+    has_joined: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Listing {
+    entries: OrdMap<IpAddr, Entry>,
+    known_nodes: OrdSet<NodeId>,
+    has_answer: bool,
+    was_listed: bool,
+    /// Whether the last answer was whole, and listed this node.
+    is_conclusive: bool,
+    /// When the last lookup began, if it had such an answer.
+    conclusive_at: Option<Instant>,
+}
+
+impl Listing {
+    /// Records a lookup that began at `now`. `answer` is `None` if the name did not resolve.
+    pub(super) fn record(&mut self, now: Instant, own: IpAddr, answer: Option<&[IpAddr]>) {
+        if self.conclusive_at.take().is_none_or(|last| now - last > OMISSION_TIME) {
+            self.entries.values_mut().for_each(|entry| entry.omitted_since = None);
+        }
+        let Some(answer) = answer else { return };
+        let is_first = !std::mem::replace(&mut self.has_answer, true);
+        let lists_own = answer.contains(&own);
+        self.was_listed |= lists_own;
+        self.is_conclusive = lists_own && answer.len() <= ANSWER_LEN_MAX;
+        self.conclusive_at = self.is_conclusive.then_some(now);
+        for address in answer.iter().filter(|it| **it != own) {
+            self.entries.entry(*address).or_default();
+        }
+        let answer: OrdSet<_> = answer.iter().collect();
+        for (address, entry) in self.entries.iter_mut() {
+            let is_listed = answer.contains(&address);
+            if std::mem::replace(&mut entry.is_listed, is_listed) != is_listed {
+                entry.has_joined = false;
+                entry.listed_at =
+                    if is_listed { (!is_first).then_some(now) } else { entry.listed_at };
+            }
+            entry.sighting = match entry.sighting {
+                _ if is_listed && lists_own => Sighting::Together,
+                _ if is_listed && !self.was_listed => Sighting::Early,
+                // The name may give its addresses in turns.
+                Sighting::Early if self.was_listed && !lists_own => Sighting::None,
+                sighting => sighting,
+            };
+            let is_gone = self.is_conclusive && !is_listed && entry.sighting != Sighting::None;
+            entry.omitted_since = is_gone.then(|| entry.omitted_since.unwrap_or(now));
+        }
+        self.forget_oldest();
+    }
+
+    fn forget_oldest(&mut self) {
+        let omitted = self.entries.iter().filter(|(_, entry)| !entry.is_listed);
+        let omitted: OrdSet<_> = omitted.map(|(address, it)| (it.listed_at, *address)).collect();
+        for (_, address) in omitted.iter().take(omitted.len().saturating_sub(OMITTED_MAX)) {
+            self.entries.remove(address);
+        }
+    }
+
+    /// Records the nodes that gossip knows. What was seen of an address before a new node got it
+    /// says nothing about that node.
+    pub(super) fn meet(&mut self, nodes: &[(NodeId, IpAddr)]) {
+        for (_, address) in nodes.iter().filter(|(node, _)| !self.known_nodes.contains(node)) {
+            if let Some(entry) = self.entries.get_mut(address).filter(|it| !it.is_listed) {
+                (entry.sighting, entry.omitted_since) = (Sighting::None, None);
+            }
+        }
+        self.known_nodes = nodes.iter().map(|(node, _)| *node).collect();
+    }
+
+    /// Records that a node at `address` has a session.
+    pub(super) fn record_session(&mut self, address: IpAddr) {
+        if let Some(entry) = self.entries.get_mut(&address) {
+            entry.has_joined = true;
+        }
+    }
+
+    /// Returns the addresses of containers that are still starting.
+    pub(super) fn starting(&self, now: Instant) -> Vec<IpAddr> {
+        let is_new = |entry: &Entry| entry.listed_at.is_some_and(|at| now - at < START_TIME);
+        let all =
+            self.entries.iter().filter(|(_, it)| it.is_listed && !it.has_joined && is_new(it));
+        all.map(|(address, _)| *address).collect()
+    }
+
+    /// Returns the addresses whose end DNS would show, with `own`. Empty if it would show none.
+    pub(super) fn watched(&self, own: IpAddr) -> Vec<IpAddr> {
+        let others =
+            self.entries.iter().filter(|(_, it)| it.is_listed).map(|(address, _)| *address);
+        others.chain([own]).filter(|_| self.is_conclusive).collect()
+    }
+
+    /// Returns what a recovery may rely on at `now`.
+    pub(super) fn view(&self, now: Instant, own: IpAddr) -> DnsView {
+        let Some(last) = self.conclusive_at.filter(|at| now - *at <= OMISSION_TIME) else {
+            return DnsView::default();
+        };
+        let is_dropped = |it: &Entry| it.omitted_since.is_some_and(|at| last - at >= OMISSION_TIME);
+        let age = |it: &Entry| it.listed_at.map_or(Duration::MAX, |at| last - at);
+        let dropped = self.entries.iter().filter(|(_, entry)| is_dropped(entry));
+        let dropped = dropped.map(|(address, entry)| (*address, age(entry))).collect();
+        DnsView { listed: self.watched(own), dropped, silent: Vec::new() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OWN: u8 = 1;
+
+    fn ip(number: u8) -> IpAddr {
+        IpAddr::from([10, 0, 0, number])
+    }
+
+    /// A listing that gets one lookup each second. An empty answer stands for a failure.
+    struct Lookups {
+        listing: Listing,
+        now: Instant,
+    }
+
+    impl Lookups {
+        fn new() -> Self {
+            Self { listing: Listing::default(), now: Instant::now() }
+        }
+
+        fn repeat(&mut self, times: usize, answer: &[u8]) -> &mut Self {
+            let answer = Vec::from_iter(answer.iter().copied().map(ip));
+            for _ in 0..times {
+                self.now += Duration::from_secs(1);
+                let answer = Some(answer.as_slice()).filter(|it| !it.is_empty());
+                self.listing.record(self.now, ip(OWN), answer);
+            }
+            self
+        }
+
+        fn dropped(&self) -> Vec<IpAddr> {
+            self.listing.view(self.now, ip(OWN)).dropped.into_iter().map(|it| it.0).collect()
+        }
+    }
+
+    #[test]
+    fn an_address_is_dropped_after_two_seconds_of_lookups_without_it() {
+        let mut lookups = Lookups::new();
+        assert!(lookups.repeat(1, &[1, 2]).repeat(2, &[1]).dropped().is_empty());
+        assert_eq!(lookups.repeat(1, &[1]).dropped(), [ip(2)]);
+        lookups.now += Duration::from_secs(3);
+        assert!(lookups.dropped().is_empty(), "the last lookup is too old");
+        assert!(lookups.repeat(2, &[1]).dropped().is_empty(), "there was a gap");
+        assert!(lookups.repeat(1, &[1, 2]).repeat(1, &[1]).dropped().is_empty());
+    }
+
+    #[test]
+    fn a_doubtful_answer_drops_nothing() {
+        for answer in [&[][..], &[3], &[1, 3, 4, 5, 6, 7, 8, 9]] {
+            let dropped = Lookups::new().repeat(1, &[1, 2]).repeat(9, answer).dropped();
+            assert!(dropped.is_empty(), "{answer:?}");
+        }
+    }
+
+    #[test]
+    fn a_name_may_switch_to_this_node_but_not_list_its_addresses_in_turns() {
+        let mut lookups = Lookups::new();
+        assert_eq!(lookups.repeat(1, &[2]).repeat(3, &[1]).dropped(), [ip(2)]);
+        assert!(lookups.repeat(1, &[2]).repeat(9, &[1]).dropped().is_empty());
+    }
+
+    #[test]
+    fn a_dropped_address_comes_with_the_age_of_its_listing() {
+        let mut lookups = Lookups::new();
+        lookups.repeat(1, &[1, 2]).repeat(1, &[1, 2, 3]).repeat(3, &[1]);
+        let dropped = lookups.listing.view(lookups.now, ip(OWN)).dropped;
+        assert_eq!(dropped, [(ip(2), Duration::MAX), (ip(3), Duration::from_secs(3))]);
+    }
+
+    #[test]
+    fn a_new_node_does_not_inherit_the_end_of_its_address() {
+        let mut lookups = Lookups::new();
+        let at_two = |number| [(NodeId::from_random(number), ip(2))];
+        lookups.repeat(1, &[1, 2]).listing.meet(&at_two(1));
+        lookups.repeat(3, &[1]).listing.meet(&at_two(1));
+        assert_eq!(lookups.dropped(), [ip(2)]);
+        lookups.listing.meet(&at_two(2));
+        assert!(lookups.repeat(9, &[1]).dropped().is_empty());
+    }
+
+    #[test]
+    fn a_container_is_starting_from_its_listing_to_its_session() {
+        let mut lookups = Lookups::new();
+        let starting = |it: &Lookups| it.listing.starting(it.now);
+        assert!(starting(lookups.repeat(1, &[1, 2])).is_empty(), "it was there first");
+        assert_eq!(starting(lookups.repeat(1, &[2, 3])), [ip(3)]);
+        lookups.listing.record_session(ip(3));
+        assert!(starting(lookups.repeat(1, &[]).repeat(1, &[3])).is_empty());
+        assert_eq!(starting(lookups.repeat(1, &[1]).repeat(1, &[1, 3])), [ip(3)]);
+        assert!(starting(lookups.repeat(600, &[1, 3])).is_empty());
+    }
+}

@@ -1,0 +1,27 @@
+//! The program's part in a hand-over through the store; see docs/design/hosts.md.
+
+use tokio::sync::watch;
+
+use super::Node;
+pub use crate::cluster::Stance;
+
+impl Node {
+    /// Watches for hand-overs. From now on, each waits up to 15 s for [`Node::hand_over_ready`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn accept_hand_overs(&self) -> watch::Receiver<Stance> {
+        self.0.consensus.accept_hand_overs()
+    }
+
+    /// Reports that the program has saved its rooms and closed its sockets.
+    #[doc(hidden)]
+    pub fn hand_over_ready(&self) {
+        self.0.consensus.end_preparation();
+    }
+
+    /// Reports that a player has arrived, which shows that the platform sends its traffic here.
+    #[doc(hidden)]
+    pub fn note_visitor(&self) {
+        self.0.consensus.record_visitor();
+    }
+}
