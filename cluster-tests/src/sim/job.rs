@@ -79,7 +79,8 @@ pub(super) fn fresh() -> impl Iterator<Item = Job> {
             34..40 => world(60, true, false),
             40..43 => world(20, true, true),
             43..58 => plan(format!("order-{}", seed % orders)),
-            58..84 => plan(format!("seed-{seed}")),
+            58..81 => plan(format!("seed-{seed}")),
+            81..84 => plan(format!("deploys-{seed}")),
             84..99 => plan(format!("store-{seed}")),
             _ => plan(format!("overload-{seed}")),
         }

@@ -65,7 +65,7 @@ pub struct SeedArgs {
     /// Run this scenario file instead of a seed
     #[arg(long, value_name = "FILE", conflicts_with = "seed")]
     scenario: Option<PathBuf>,
-    /// A plan of `sim --restarts` instead: `seed-N`, `order-N`, `overload-N` or a name
+    /// A plan of `sim --restarts` instead: `seed-N`, `order-N`, `overload-N`, `deploys-N` or a name
     #[arg(long, conflicts_with_all = ["seed", "scenario", "fleet"])]
     plan: Option<String>,
 }

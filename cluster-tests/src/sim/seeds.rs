@@ -67,6 +67,9 @@ pub struct SimArgs {
     /// With --restarts: fleets that lack processor time, and are cut, stalled or starved
     #[arg(long, requires = "restarts", conflicts_with_all = ["scenarios", "orders"])]
     overloads: bool,
+    /// With --restarts: deploys in a row, with kills without notice and faults of DNS
+    #[arg(long, requires = "restarts", conflicts_with_all = ["scenarios", "orders", "overloads", "store"])]
+    deploys: bool,
     /// With --restarts: fleets with a store, which has faults too
     #[arg(long, requires = "restarts", conflicts_with_all = ["orders", "overloads"])]
     store: bool,
@@ -136,6 +139,8 @@ impl SimArgs {
             restarts::named_plans(self.light)
         } else if self.overloads {
             restarts::overload_plans(seeds)
+        } else if self.deploys {
+            restarts::deploy_plans(seeds)
         } else if self.orders {
             restarts::order_plans(self.seeds.clone().unwrap_or(0..u64::MAX))
         } else {

@@ -15,9 +15,9 @@ pub(super) enum Excuse {
     /// ended before they could journal it. A node must report that the fleet has gone back.
     DiskFull,
     /// A machine serves an empty state because it cannot distinguish its start from the fleet's
-    /// first. It never stored the fleet's state, and it reached no machine that has it. Its URL
-    /// lists addresses, or a name that lists no such machine. The fleet's state must still win in
-    /// full.
+    /// first. It never stored the fleet's state, it reached no machine that has it, and most of
+    /// its seeds answered or refused its packets. Its URL lists addresses, or a name that lists no
+    /// such machine. The fleet's state must still win in full.
     EmptyMachineAlone,
     /// A write to an isolated empty machine conflicts with the fleet's state, and a file has it.
     /// That covers the counter, the setting, and the deletion of a key. New keys, users, functions
@@ -33,7 +33,8 @@ pub(super) enum Excuse {
     /// The fleet waits for `recover` because a machine has lost its folder while the URL still
     /// lists the address of a removed one. Only the lost folder could show that the removed machine
     /// never came back and took writes, as it does in the plan `silent-seed-has-the-newest-state`.
-    /// The same holds if half of the voters end on full disks. This excuses no loss.
+    /// The same holds if half of the voters end on full disks, and a machine without state waits
+    /// for `bootstrap_wait` beside such addresses. This excuses no loss.
     RemovedSeedStillListed,
     /// A node with a data folder stops after `recover` at another node, because only the operator
     /// may discard a data folder. It is started again with an empty one.
@@ -52,7 +53,7 @@ pub(super) fn for_loss(checker: &Checker, write: &Write) -> Option<Excuse> {
         return (is_out_of_reach && checker.takes.may_have_lost(write.time))
             .then_some(Excuse::NotYetStored);
     }
-    let is_destroyed = write.copies.is_empty() && !has_majority;
+    let is_destroyed = write.copies.is_empty() && !has_majority && !checker.takes.forbids_loss();
     if is_destroyed && write.any_folder_lost {
         Some(Excuse::EveryCopyDestroyed)
     } else if is_destroyed && write.was_disk_full {

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use quorate::host::MemoryHost;
 use quorate::ids::NodeId;
-use quorate::membership::Resolver;
 use quorate::node::config::Url;
 use quorate::storage::Survival;
 use quorate::transport::{Link, MemoryNetwork, Secret};
+use quorate::variables::Variables;
 use quorate::{Config, Node, rendezvous};
 use tokio::sync::watch;
 
@@ -24,6 +24,7 @@ use super::light::RoleLog;
 use super::plan::Plan;
 use super::pods::LOG_BYTES;
 use super::store::Store;
+use super::surroundings;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::rng::Rng;
 use crate::sim::host::{EPOCH, Host};
@@ -48,6 +49,9 @@ pub(super) struct Fleet {
     pub(super) rng: Rng,
     /// The machines that have been started and not removed.
     pub(super) present: watch::Sender<BTreeSet<usize>>,
+    pub(super) surroundings: surroundings::Shared,
+    /// Whether an operator has added `bootstrap_wait` to the URL.
+    pub(super) has_bootstrap_wait: bool,
     /// The machines on one side of the cut.
     pub(super) cut_off: Vec<usize>,
     /// The machines that are down because they left a healthy fleet cleanly.
@@ -72,7 +76,7 @@ pub(super) struct Fleet {
     root: PathBuf,
 }
 
-fn address(process: usize) -> SocketAddr {
+pub(super) fn address(process: usize) -> SocketAddr {
     let byte = |number| u8::try_from(number).unwrap_or(u8::MAX);
     SocketAddr::from(([10, 0, byte(process / SLOTS), 1], 7370 + u16::from(byte(process % SLOTS))))
 }
@@ -93,13 +97,15 @@ impl Fleet {
         let mut invariants = Invariants::new(Config::default().cluster.session_timeout);
         // A machine that has lost its folder may found a cluster of its own.
         invariants.allow_splits();
-        Self {
+        let mut fleet = Self {
             now: Duration::ZERO,
             network,
             hosts: plan.processes().map(host).collect(),
             checker,
             invariants,
             present: watch::Sender::default(),
+            surroundings: watch::Sender::default(),
+            has_bootstrap_wait: false,
             cut_off: Vec::new(),
             left_cleanly: BTreeSet::new(),
             unrecorded_leaves: BTreeSet::new(),
@@ -118,7 +124,9 @@ impl Fleet {
             root: root.to_owned(),
             rng,
             plan,
-        }
+        };
+        fleet.set_cuts();
+        fleet
     }
 
     /// Returns the processes of `machines`, running or not.
@@ -137,10 +145,15 @@ impl Fleet {
     fn url(&self, process: usize) -> Outcome<Url> {
         let servers = (0..self.plan.machines).filter(|it| self.plan.worker != Some(*it));
         let list: Vec<_> = servers.map(|it| address(it * SLOTS).to_string()).collect();
-        let seeds = if self.plan.uses_dns { "fleet.test".to_owned() } else { list.join(",") };
+        let seeds = match &self.plan {
+            Plan { finds_hosts: true, .. } => String::new(),
+            Plan { uses_dns: true, .. } => "fleet.test".to_owned(),
+            _ => list.join(","),
+        };
         let mut options = format!("?copy={}", self.plan.copy_option(process));
         options.extend((self.plan.worker == Some(process / SLOTS)).then_some("&vote=false"));
         options.extend(self.plan.keep_state_secs.map(|secs| format!("&keep_state={secs}s")));
+        options.extend(self.has_bootstrap_wait.then_some("&bootstrap_wait=10s"));
         options.extend(self.plan.has_store.then_some("&store=s3://simulated"));
         let secrets: Vec<_> =
             self.store.secrets.iter().map(|it| Secret::generate([*it; 32]).to_text()).collect();
@@ -152,6 +165,7 @@ impl Fleet {
     pub(super) fn start(&mut self, process: usize) -> Outcome {
         let machine = process / SLOTS;
         let (folder, url) = (self.folder(machine), self.url(process)?);
+        let resolver = self.resolver(machine);
         self.switch_to(process);
         let Some(host) = self.hosts.get_mut(&process).filter(|host| !host.is_alive()) else {
             return Ok(());
@@ -159,16 +173,8 @@ impl Fleet {
         self.present.send_if_modified(|present| present.insert(machine));
         self.left_cleanly.remove(&machine);
         self.unrecorded_leaves.remove(&machine);
-        let (present, worker) = (self.present.subscribe(), self.plan.worker);
         let mut config = Config::default();
-        config.node.resolver = Some(Resolver::new(move |_: &str| {
-            present
-                .borrow()
-                .iter()
-                .filter(|it| worker != Some(**it))
-                .map(|it| address(it * SLOTS))
-                .collect()
-        }));
+        config.node.resolver = Some(resolver);
         (config.node.listen, config.node.advertise) = (host.address, Some(host.address));
         // Pods have only their boot id to show which of them share a machine.
         config.node.host = self.plan.kernels.is_none().then(|| format!("machine-{machine}"));
@@ -180,15 +186,18 @@ impl Fleet {
         let (locks, rng_seed) = (&self.locks[machine], self.rng.bytes());
         let bucket = Some(self.store.bucket(machine));
         let witnesses = self.invariants.witnesses();
+        let deployment = self.plan.deployment_size.map(|size| (machine / size).to_string());
+        let variables = deployment.map(|it| ("QUORATE_DEPLOYMENT".to_owned(), it));
         host.start_with(&self.network, locks, self.now, rng_seed, &witnesses, async |parts| {
-            match rendezvous::assemble_with_store(&folder.join("meet"), &url, config, parts, bucket)
-                .await
-            {
+            let folder = folder.join("meet");
+            let start = rendezvous::assemble_with_store(&folder, &url, config, parts, bucket);
+            match Variables::new(Vec::from_iter(variables)).scope(start).await {
                 Ok(node) => Ok((node, None)),
                 Err(error) => Err(Failure::new(format!("n{process} does not start: {error}"))),
             }
         })?;
         self.count_lost_sessions(process);
+        self.update_refusals();
         Ok(())
     }
 
@@ -208,6 +217,7 @@ impl Fleet {
         self.locks[process / SLOTS].kill(id);
         self.checker.lock().destroy(Holder::Process(process));
         self.lose_unrecorded_leaves(process / SLOTS, id, &voters);
+        self.update_refusals();
         Ok(())
     }
 
@@ -231,6 +241,8 @@ impl Fleet {
             self.checker.lock().record_lost_folder();
         }
         self.present.send_if_modified(|present| is_removed && present.remove(&machine));
+        self.surroundings.send_modify(|it| it.removed.extend(is_removed.then_some(machine)));
+        self.update_refusals();
         let is_durable = self.plan.durable.contains(&machine);
         let excuse = excuses::for_wait(is_removed, is_durable, has_left_cleanly);
         let stale_url = excuses::for_stale_url(self.plan.uses_dns, self.any_removed, !is_removed);
@@ -241,16 +253,25 @@ impl Fleet {
 
     /// Cuts `machines` off from the others, and ends any earlier cut.
     pub(super) fn cut(&mut self, machines: &[usize]) {
-        self.network.heal();
         self.cut_off = machines.to_vec();
         self.checker.lock().takes.was_cut = true;
-        let inside = self.processes(machines);
-        for outer in self.hosts.keys().filter(|it| !inside.contains(it)) {
-            for inner in &inside {
-                self.network.cut(address(*inner), address(*outer));
-                self.network.cut(address(*outer), address(*inner));
+        self.set_cuts();
+    }
+
+    fn set_cuts(&mut self) {
+        self.network.heal();
+        self.checker.lock().takes.was_cut |= self.plan.has_no_network;
+        for from in self.hosts.keys() {
+            for to in self.hosts.keys().filter(|to| self.is_cut(from / SLOTS, *to / SLOTS)) {
+                self.network.cut(address(*from), address(*to));
             }
         }
+        self.update_refusals();
+    }
+
+    pub(super) fn is_cut(&self, from: usize, to: usize) -> bool {
+        from != to && self.plan.has_no_network
+            || self.cut_off.contains(&from) != self.cut_off.contains(&to)
     }
 
     /// Advances the time by one step. Fails on a finding.
@@ -280,8 +301,8 @@ impl Fleet {
             self.watch_disks();
             self.collect_takes();
         }
+        self.record_isolated();
         if self.now.subsec_millis() == 0 {
-            self.record_isolated();
             self.collect_conflicts();
         }
         self.checker.lock().finding.take().map_or(Ok(()), |text| Err(Failure::new(text)))
@@ -303,7 +324,8 @@ impl Fleet {
         self.start(process)
     }
 
-    /// Records the empty machines that reach no running seed of the established fleet.
+    /// Records the empty machines that reach no running seed of the established fleet, while most
+    /// seeds answer or refuse them.
     fn record_isolated(&self) {
         let mut checker = self.checker.lock();
         let machines = || self.running().map(|process| process / SLOTS);
@@ -317,6 +339,7 @@ impl Fleet {
             if !established.is_empty()
                 && !established.contains(&machine)
                 && !machines().any(is_reached)
+                && (self.has_bootstrap_wait || !self.has_silent_half(machine))
             {
                 checker.alone.insert(machine);
             }

@@ -1,13 +1,14 @@
 //! Restarts the machines of a fleet, and checks from the clients' side that the newest state wins.
 //!
 //! `named`, `orders` and `random` make a `plan`, and `steps` performs it on the `machines`.
-//! `light`, `pods` and `disks` add their own plans and steps. The `clients` report to the
+//! `light`, `pods`, `deploys` and `disks` add their own plans and steps. The `clients` report to the
 //! `checker`, which accepts only the `excuses`. The simulator's invariants are checked after each
 //! step, and have no excuses. Invariant: nothing here knows how nodes decide to bootstrap, wait or
 //! yield.
 
 mod checker;
 mod clients;
+mod deploys;
 mod disks;
 mod excuses;
 mod light;
@@ -21,6 +22,7 @@ mod random;
 mod steps;
 mod store;
 mod store_plans;
+mod surroundings;
 
 use std::ops::Range;
 
@@ -61,6 +63,11 @@ pub(super) fn overload_plans(range: Range<u64>) -> Vec<String> {
     range.map(|number| format!("overload-{number}")).collect()
 }
 
+/// Returns the names of the random deploys in `range`.
+pub(super) fn deploy_plans(range: Range<u64>) -> Vec<String> {
+    range.map(|number| format!("deploys-{number}")).collect()
+}
+
 /// Returns the names of the random plans with a store in `range`, or of the named ones.
 pub(super) fn store_plans(range: Option<Range<u64>>) -> Vec<String> {
     match range {
@@ -77,6 +84,9 @@ fn find(name: &str) -> Option<(Plan, Option<u64>)> {
     }
     if let Some(number) = number("store-") {
         return Some((store_plans::generate(number), Some(number)));
+    }
+    if let Some(number) = number("deploys-") {
+        return Some((deploys::generate(number), Some(number)));
     }
     if let Some(number) = number("overload-") {
         return Some((overload::generate(number), Some(number)));

@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use super::deploys::DeployStep;
 use super::light::{Light, RoleStep};
 use super::machines::SLOTS;
 use super::pods::PodStep;
@@ -50,6 +51,8 @@ pub(super) enum Step {
     Role(RoleStep),
     /// Acts on pods, as a supervisor does.
     Pod(PodStep),
+    /// Acts on containers, as a hosting platform does.
+    Deploy(DeployStep),
     /// Acts on the store, or checks a promise of it.
     Store(StoreStep),
     /// Makes every write to the folders of the machines fail.
@@ -71,6 +74,7 @@ pub(super) enum Overload {
 
 /// A fleet and its steps.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
 pub(super) struct Plan {
     /// The number of machines, including those added later.
     pub(super) machines: usize,
@@ -84,6 +88,12 @@ pub(super) struct Plan {
     pub(super) worker: Option<usize>,
     /// Whether the URL has a DNS name. It lists a machine from its first start until its removal.
     pub(super) uses_dns: bool,
+    /// Whether the URL has no hosts.
+    pub(super) finds_hosts: bool,
+    /// Whether no packet ever passes between machines.
+    pub(super) has_no_network: bool,
+    /// How many machines in a row belong to one deployment, if the platform names it.
+    pub(super) deployment_size: Option<usize>,
     /// Whether `recover` is ruled out, even after a machine was lost.
     pub(super) is_unattended: bool,
     /// Whether the URL has `copy=always`, unless the plan has light nodes.
@@ -169,6 +179,7 @@ impl fmt::Display for Plan {
             }
         }
         self.kernels.iter().try_for_each(|count| write!(f, ", pods on {count} kernels"))?;
+        self.deployment_size.iter().try_for_each(|size| write!(f, ", deployments of {size}"))?;
         self.light.iter().try_for_each(|light| write!(f, ", {light:?}"))?;
         f.write_str(":")?;
         self.steps.iter().try_for_each(|step| write!(f, " {step}"))

@@ -122,6 +122,7 @@ impl Fleet {
             }
             Step::Role(step) => self.perform_role_step(*step)?,
             Step::Pod(step) => self.perform_pod_step(step)?,
+            Step::Deploy(step) => self.perform_deploy_step(step)?,
             Step::FillDisks(machines) => self.fill_disks(machines),
             Step::Store(step) => self.perform_store_step(step)?,
             Step::FreeDisks => self.free_disks(),
@@ -161,7 +162,7 @@ impl Fleet {
     }
 
     /// Returns the status of a process if it is ready. Otherwise checks that it gives a reason.
-    fn ready(&self, process: usize) -> Option<Status> {
+    pub(super) fn ready(&self, process: usize) -> Option<Status> {
         let status = self.hosts[&process].status()?;
         let is_ready = status.node.state == State::Ready;
         if !is_ready && status.node.reason.as_ref().is_none_or(String::is_empty) {
@@ -210,7 +211,22 @@ impl Fleet {
             have_left = self.wait_until(timeout, TICK, are_gone)?;
             self.cut(&cut_off);
         }
+        if !have_left && self.lists_absent_machine(processes) {
+            // They wait for that machine, until their supervisor kills them.
+            return processes.iter().try_for_each(|it| self.kill(*it, Survival::Everything));
+        }
         ensure(have_left, || format!("a leave takes over {timeout:?}: {}", self.describe()))
+    }
+
+    /// Returns `true` if DNS lists a machine on which `leavers` reach no process, and that could be
+    /// their successor. With a store, they need none.
+    fn lists_absent_machine(&self, leavers: &[usize]) -> bool {
+        let is_absent = |machine: &usize| {
+            !self.running().any(|it| it / SLOTS == *machine)
+                && !leavers.contains(&(machine * SLOTS))
+                || leavers.iter().any(|it| self.is_cut(it / SLOTS, *machine))
+        };
+        self.plan.uses_dns && !self.plan.has_store && self.present.borrow().iter().any(is_absent)
     }
 
     /// Returns `true` if each of `leavers` that still runs is a replica, and would leave only light
@@ -301,7 +317,7 @@ impl Fleet {
     fn settle(&mut self) -> Outcome {
         if let Some(excuse) = self.may_wait.filter(|_| !self.plan.is_unattended)
             && !self.await_converged(CHANGE_TIMEOUT)?
-            && self.recover()?
+            && (self.recover()? || self.allow_bootstrap()?)
         {
             self.checker.lock().excused.insert(excuse);
         }
@@ -311,6 +327,24 @@ impl Fleet {
         ensure(converged, || {
             format!("not one ready cluster after {timeout:?}{help}: {}", self.describe())
         })
+    }
+
+    /// Restarts the nodes that suggest `bootstrap_wait` with it, if their URL lists a removed machine.
+    fn allow_bootstrap(&mut self) -> Outcome<bool> {
+        let advises = |process: &usize| {
+            let reason = self.hosts[process].status().and_then(|status| status.node.reason);
+            reason.is_some_and(|reason| reason.contains("add bootstrap_wait"))
+        };
+        let waiting: Vec<_> = self.running().filter(advises).collect();
+        if waiting.is_empty() || self.plan.uses_dns || !self.any_removed {
+            return Ok(false);
+        }
+        self.has_bootstrap_wait = true;
+        for process in waiting {
+            self.kill(process, Survival::Everything)?;
+            self.start(process)?;
+        }
+        Ok(true)
     }
 
     /// Runs `recover` on a node that suggests it, preferring the one with the latest write. Returns

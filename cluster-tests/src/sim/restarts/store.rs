@@ -59,7 +59,7 @@ pub(super) enum StoreStep {
     AwaitsReport(&'static str),
     /// From now on, a take may lose only writes that are later than this long ago.
     LosesAtMost(u64),
-    /// From now on, no take may report a loss.
+    /// From now on, no take may report a loss. Without a store, no lost folder excuses one.
     LosesNothing,
     Recover,
 }
@@ -108,6 +108,10 @@ pub(super) struct Takes {
 }
 
 impl Takes {
+    pub(super) fn forbids_loss(&self) -> bool {
+        self.complete_up_to == Duration::MAX
+    }
+
     pub(super) fn may_have_lost(&self, time: Duration) -> bool {
         self.reports.values().any(|lost| lost.contains(&time))
     }
