@@ -6,7 +6,7 @@
 //
 // | folder | owns |
 // |---|---|
-// | `fleet` | seeds, when a node bootstraps, network problems, merging keys after a split |
+// | `fleet` | seeds and their DNS names, when a node bootstraps, network problems, merging keys after a split |
 // | `follow` | the snapshot and changes of a followed key, from this node's copy or its gateway |
 // | `overview` | the status page's data: reports of nodes, rooms, names of processes, recent events, and what light nodes tell their gateway |
 // | `deferred` | counts of clients that stay out of the log until somebody reads them |
@@ -17,6 +17,7 @@
 // | where is | place |
 // |---|---|
 // | `QUORATE_URL` | its text: `src/node/config/url.rs`; address, port and files: `src/node/rendezvous/fleet.rs`; bootstrap: `src/node/fleet/bootstrap.rs` |
+// | a hosting platform | its variables: `src/node/config/platform.rs`; its DNS: `src/node/fleet/listing.rs`; a hand-over through the store: `src/cluster/store/hand_over.rs` |
 // | the tasks of a node, and what their failure does | `src/node/tasks.rs`, `src/cluster/tasks.rs`, `src/base/task/owner.rs` |
 // | a process that drains | `src/node/drain.rs`; signals in Node.js: `bindings/node/lib/shutdown.cjs` |
 // | a second secret in the URL | `src/node/rendezvous/secrets.rs` |

@@ -82,7 +82,14 @@ impl Reader {
 
 impl FleetStore {
     pub(crate) fn waiting(&self) -> Waiting {
-        self.notes.lock().waiting
+        let waiting = self.notes.lock().waiting;
+        // A new node asks as soon as it knows that it reaches no fleet.
+        let will_ask = self.asks_for_lease() && !self.permit().is_attached();
+        if waiting == Waiting::Passive && will_ask {
+            Waiting::Asks { is_overdue: false }
+        } else {
+            waiting
+        }
     }
 }
 

@@ -146,8 +146,11 @@ fn await_lapse(view: &View, store: &StoreView<'_>, head: &Head) -> Option<Ruling
                 format!("this node has handed the lease to a successor, and stands by. {TWO_INSTANCES}")
             })
         }
-        Waiting::Asks { is_overdue } => (is_early || is_overdue && is_others_turn).then(|| {
-            format!("this node has asked the instance that holds the lease for it. {TWO_INSTANCES}")
+        Waiting::Asks { is_overdue: false } => is_early.then(|| {
+            "its lease has not lapsed, and this node asks the instance that holds it to hand over".to_owned()
+        }),
+        Waiting::Asks { is_overdue: true } => is_others_turn.then(|| {
+            format!("its lease has not lapsed, and the instance that holds it does not hand over; its log says why. {TWO_INSTANCES}")
         }),
         Waiting::StandsBy { .. } | Waiting::Passive => is_early.then(|| {
             "its lease has not lapsed. If this lasts, another side of the fleet is serving: mend the network".to_owned()
