@@ -37,11 +37,7 @@ async fn announce(shared: &Recovery) {
     let mut last = None;
     loop {
         beat::next(timeouts::IDLE_INTERVAL).await;
-        if !finds_no_fleet(shared) {
-            continue;
-        }
-        let discovery = shared.machine().discovery.clone();
-        if (discovery.do_seeds_answer || discovery.is_settled && shared.store.asks_for_lease())
+        if finds_no_fleet(shared)
             && let Err(error) = shared.store.announce(&mut last).await
         {
             tracing::debug!(%error, "cannot announce this node in the store");
@@ -49,22 +45,26 @@ async fn announce(shared: &Recovery) {
     }
 }
 
-/// Returns `true` if this node is outside the cluster that holds the lease, and hears no member.
+/// Returns `true` if this node is outside the cluster that holds the lease, and hears no member,
+/// although every address has had time to answer.
 fn finds_no_fleet(shared: &Recovery) -> bool {
     let store = &shared.store;
-    !shared.has_leader()
-        && (!store.permit().is_attached() || store.stance() == Stance::Aside)
+    if shared.has_leader() || store.permit().is_attached() && store.stance() != Stance::Aside {
+        return false;
+    }
+    let discovery = shared.machine().discovery.clone();
+    // A platform's name may list a container that no packet reaches.
+    (discovery.do_seeds_answer || discovery.is_settled && store.shares_addresses())
         && shared.living().iter().all(|it| it.formation.is_none())
 }
 
-/// Asks the holder for the lease, once every address that this node knows has had time to answer.
+/// Asks the holder for the lease, while this node finds no fleet.
 async fn ask(shared: &Recovery) {
     let mut asker = Asker::default();
     while shared.store.asks_for_lease() {
         beat::next(ASK_INTERVAL).await;
-        let is_settled = shared.machine().discovery.is_settled;
         let is_staying = !shared.voters.is_departing();
-        asker.step(&shared.store, is_settled && is_staying && finds_no_fleet(shared)).await;
+        asker.step(&shared.store, is_staying && finds_no_fleet(shared)).await;
     }
 }
 

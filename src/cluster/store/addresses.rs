@@ -17,7 +17,7 @@ const ADDRESSES_MAX: usize = 8;
 /// Keeps the list current, for as long as this node leads.
 pub(super) async fn share(term: &Term) {
     let store = &term.store;
-    if !store.options().shares_addresses {
+    if !store.shares_addresses() {
         return std::future::pending().await;
     }
     let mut written = None;
@@ -45,7 +45,7 @@ impl FleetStore {
     pub(crate) async fn read_addresses(&self, address: &str, found: &Found) {
         let is_held = found.head().is_some_and(|it| it.hold == Hold::Held);
         let mut addresses = Vec::new();
-        if is_held && self.options().shares_addresses {
+        if is_held && self.shares_addresses() {
             let Ok(remote) = self.remote(address) else { return };
             let Ok(read) = remote.read_note::<Vec<SocketAddr>>(NAME).await else { return };
             addresses.extend(read.into_iter().flatten().take(ADDRESSES_MAX));

@@ -171,6 +171,11 @@ impl FleetStore {
         self.options().instance.is_some()
     }
 
+    /// Returns `true` if the nodes find each other through the store.
+    pub(crate) fn shares_addresses(&self) -> bool {
+        self.options().shares_addresses
+    }
+
     pub(super) fn options(&self) -> StoreOptions {
         self.access.get().map(|it| it.0.options).unwrap_or_default()
     }

@@ -289,7 +289,8 @@ impl Url {
             seed.starts_with("localhost:")
                 || seed.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
         };
-        self.test_machine.is_none() && (self.finds_hosts || self.seeds.iter().all(is_loopback))
+        let is_local = matches!(&self.seeds[..], [seed] if is_loopback(seed));
+        self.test_machine.is_none() && (self.finds_hosts || is_local)
     }
 
     /// Returns the URL of the test fleet that has started this process. It replaces the game's own
