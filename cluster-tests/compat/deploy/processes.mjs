@@ -31,9 +31,9 @@ export function launch(machine, command, env) {
   return Object.assign(child, { ended });
 }
 
-/** Sends SIGTERM, and SIGKILL after the grace period. Returns the exit code or the signal. */
-export function terminate(child, seconds) {
-  child.kill("SIGTERM");
+/** Sends the signal, and SIGKILL after the grace period. Returns the exit code or the signal. */
+export function terminate(child, seconds, signal = "SIGTERM") {
+  child.kill(signal);
   const timer = setTimeout(() => child.kill("SIGKILL"), 1000 * seconds);
   return child.ended.finally(() => clearTimeout(timer));
 }

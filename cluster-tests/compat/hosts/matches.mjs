@@ -1,0 +1,58 @@
+// Stock clients of server.mjs. Each plays in a room of its own, whose count shows the moves that a restore has undone.
+import { setTimeout as sleep } from "node:timers/promises";
+import { Client } from "@colyseus/sdk";
+import { heard, until, within } from "../harness.mjs";
+import { ADDRESS, fail } from "./processes.mjs";
+
+const MATCHES = 3;
+export const MOVE_INTERVAL_MS = 100;
+const JOIN_TIMEOUT_MS = 30_000;
+
+export class Matches {
+  /** The last answer in each match. @type {{ at: number, count: number, release: number, host: string }[]} */
+  answers = [];
+  /** The worst of any match: the time between two answers, and the moves undone. */
+  figures = { pauseMs: 0, undone: 0 };
+  hasEnded = false;
+  #client = new Client(ADDRESS);
+
+  async join() {
+    for (let index = 0; index < MATCHES; index++) {
+      const room = await this.#client.create("counter");
+      room.onError(() => {});
+      room.onLeave((code) => {
+        this.hasEnded = true;
+        fail(`the match ${room.roomId} has ended with the code ${code}`);
+      });
+      room.onMessage("added", (answer) => this.#note(index, { ...answer, at: performance.now() }));
+      setInterval(() => room.send("add"), MOVE_INTERVAL_MS);
+      await until(() => this.answers[index]);
+      if (index === MATCHES - 1) await sleep(room.reconnection.minUptime);
+    }
+  }
+
+  #note(index, answer) {
+    const { figures } = this;
+    const last = this.answers[index] ?? { at: answer.at, count: 0 };
+    figures.pauseMs = Math.max(figures.pauseMs, answer.at - last.at);
+    figures.undone = Math.max(figures.undone, last.count + 1 - answer.count);
+    this.answers[index] = answer;
+  }
+
+  /** Waits until each match gets a new answer from this release, or one has ended. @param {number} number */
+  playIn(number) {
+    const now = performance.now();
+    return until(() => this.hasEnded || this.answers.every(({ at, release }) => at > now && release === number));
+  }
+
+  /** Lets a new player join, move and leave. */
+  visit() {
+    const visit = async () => {
+      const room = await this.#client.create("counter");
+      room.send("add");
+      await heard(room, "added");
+      await room.leave();
+    };
+    return within(JOIN_TIMEOUT_MS, visit()).catch((error) => fail(`a new player: ${error.code} ${error.message}`));
+  }
+}

@@ -1,0 +1,204 @@
+// What each host does in a deploy, by its documentation, and what its recipe in docs/hosts sets.
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { load } from "js-yaml";
+
+/**
+ * @typedef {object} Platform
+ * @property {Record<string, string>} settings the variables that the recipe sets
+ * @property {(ids: { release: number, deploy: number, number: number, slot: number }) => object} [variables] the host's own
+ * @property {string} command
+ * @property {number} port
+ * @property {string} [healthPath] without it, an open port is healthy
+ * @property {number} [healthSeconds] the interval of the health check
+ * @property {(4 | 6)[]} families the IP versions of the private network
+ * @property {string} [name] the DNS name of the containers
+ * @property {boolean} [listsOnlyHealthy] whether DNS waits for the health check
+ * @property {"overlap" | "stop-first" | "together"} order when the new container starts, relative to the old one's signal
+ * @property {boolean} [isRolling] whether it replaces one container at a time
+ * @property {boolean} [ignoresFailure] whether it stops the old release although the new one has ended
+ * @property {number} [overlapSeconds] the time between the proxy's switch and the signal
+ * @property {NodeJS.Signals} [signal] SIGTERM by default
+ * @property {number} graceSeconds
+ * @property {"container" | "machine"} [restarts] what it restarts after a crash. Otherwise it starts a new container.
+ * @property {boolean} [updatesInPlace] whether a new release gets the old one's machine
+ * @property {boolean} [sharesKernel]
+ * @property {boolean} [isOneMachine] whether all processes share a machine, on which each listens at a Unix socket
+ * @property {boolean} [isWarned] whether the settings deserve the warning about the next deploy
+ */
+
+/** Returns the code blocks of a recipe as one text. @param {string} name */
+const codeOf = (name) =>
+  [...readFileSync(`${name}.md`, "utf8").matchAll(/^```\w+\n(.*?)^```/gms)].map(([, code]) => code).join("\n");
+
+/** @param {string} code @param {RegExp} pattern */
+const find = (code, pattern) => code.match(pattern)?.[1] ?? assert.fail(`the recipe has no ${pattern}`);
+
+/** Leaves the bucket's credentials out, because a folder stands in for it. @param {string} code */
+const settingsOf = (code) =>
+  Object.fromEntries([...code.matchAll(/\b((?:QUORATE|RAILWAY)_\w+)=([^\s,]+)/g)].map((match) => match.slice(1)));
+
+/** @param {string[]} without the variables to leave out @returns {Platform} */
+function railway(without = []) {
+  const code = codeOf("railway");
+  const settings = settingsOf(code);
+  for (const name of without) delete settings[name];
+  const name = "game.railway.internal";
+  return {
+    settings,
+    variables: ({ deploy, number }) => ({
+      RAILWAY_ENVIRONMENT_ID: "production",
+      RAILWAY_SERVICE_ID: "game",
+      RAILWAY_DEPLOYMENT_ID: `deployment-${deploy}`,
+      RAILWAY_REPLICA_ID: `replica-${number}`,
+      RAILWAY_PRIVATE_DOMAIN: name,
+    }),
+    command: find(code, /Start Command: +(.+)/),
+    port: 8080,
+    healthPath: find(code, /Healthcheck Path: +(\S+)/),
+    families: [4, 6],
+    name,
+    order: "overlap",
+    graceSeconds: Number(settings.RAILWAY_DEPLOYMENT_DRAINING_SECONDS ?? 0),
+    restarts: "container",
+    isWarned: without.length > 0,
+  };
+}
+
+/** @param {boolean} isFree @returns {Platform} */
+function render(isFree) {
+  const [service] = load(codeOf("render")).services;
+  const name = "game-discovery";
+  return {
+    settings: Object.fromEntries(
+      service.envVars.filter(({ key }) => key.startsWith("QUORATE_")).map(({ key, value }) => [key, value]),
+    ),
+    variables: ({ release, number }) => ({
+      RENDER: "true",
+      RENDER_SERVICE_ID: "srv-game",
+      RENDER_INSTANCE_ID: `srv-game-${number}`,
+      RENDER_GIT_COMMIT: `commit-${release}`,
+      RENDER_CPU_COUNT: isFree ? "0.1" : "0.5",
+      RENDER_DISCOVERY_SERVICE: name,
+    }),
+    command: service.startCommand,
+    port: 10000,
+    healthPath: service.healthCheckPath,
+    families: isFree ? [] : [4],
+    name,
+    listsOnlyHealthy: true,
+    order: "overlap",
+    isRolling: true,
+    overlapSeconds: 60,
+    graceSeconds: service.maxShutdownDelaySeconds ?? 30,
+  };
+}
+
+/** @param {string} [strategy] in place of the recipe's @returns {Platform} */
+function fly(strategy) {
+  const code = codeOf("fly");
+  const isRolling = (strategy ?? find(code, /strategy = "(bluegreen|rolling)"/)) === "rolling";
+  return {
+    settings: settingsOf(code),
+    variables: ({ release }) => ({ FLY_APP_NAME: "game", FLY_IMAGE_REF: `registry.fly.io/game:deployment-${release}` }),
+    command: find(code, /\bapp = "(node .+)"/),
+    port: Number(find(code, /internal_port = (\d+)/)),
+    healthPath: find(code, /path = "(.+?)"/),
+    healthSeconds: Number(find(code, /interval = "(\d+)s"/)),
+    families: [6],
+    name: "game.internal",
+    order: isRolling ? "stop-first" : "overlap",
+    isRolling,
+    updatesInPlace: isRolling,
+    signal: "SIGINT",
+    graceSeconds: Number(code.match(/kill_timeout = (\d+)/)?.[1] ?? 5),
+    restarts: "machine",
+  };
+}
+
+/** @returns {Platform} */
+function heroku() {
+  const code = codeOf("heroku");
+  return {
+    settings: settingsOf(code),
+    variables: () => ({ DYNO: "web.1" }),
+    command: find(code, /web: ([^'\n]+)/),
+    port: 41234,
+    families: [],
+    order: "together",
+    graceSeconds: 30,
+  };
+}
+
+/** @returns {Platform} */
+function cloudRun() {
+  const code = codeOf("cloud-run");
+  return {
+    settings: settingsOf(code),
+    variables: ({ release }) => ({ K_SERVICE: "game", K_CONFIGURATION: "game", K_REVISION: `game-${release}` }),
+    command: `${find(code, /--command (\S+)/)} ${find(code, /--args (\S+)/)}`,
+    port: 8080,
+    healthPath: find(code, /httpGet\.path=([^\s,]+)/),
+    healthSeconds: Number(find(code, /periodSeconds=(\d+)/)),
+    families: [],
+    order: "overlap",
+    // An idle instance may stay for this long.
+    overlapSeconds: 900,
+    graceSeconds: 10,
+  };
+}
+
+/** Follows the rollout of `@colyseus/tools`. @returns {Platform} */
+function colyseusCloud() {
+  const code = codeOf("colyseus-cloud");
+  return {
+    settings: settingsOf(code),
+    // Colyseus joins the two names to a public address, which is that of the proxy.
+    variables: ({ slot }) => ({
+      COLYSEUS_CLOUD: "1",
+      SUBDOMAIN: "10",
+      SERVER_NAME: "77.0.254:8080",
+      NODE_APP_INSTANCE: slot,
+    }),
+    command: `node ${find(code, /script: "(.+?)"/)}`,
+    port: 2567,
+    families: [4],
+    order: "overlap",
+    ignoresFailure: true,
+    overlapSeconds: 1.5,
+    signal: "SIGINT",
+    graceSeconds: 1800,
+    restarts: "container",
+    isOneMachine: true,
+  };
+}
+
+/** @returns {Platform} */
+function compose() {
+  const { game } = load(codeOf("compose")).services;
+  return {
+    settings: game.environment,
+    command: game.command,
+    port: Number(game.ports[0].split(":").at(-1)),
+    families: [4],
+    name: "game",
+    order: "stop-first",
+    graceSeconds: parseInt(game.stop_grace_period ?? "10s"),
+    restarts: game.restart ? "container" : assert.fail("the recipe must restart a container that crashes"),
+    sharesKernel: true,
+  };
+}
+
+/** @type {Record<string, () => Platform>} */
+export const PLATFORMS = {
+  railway,
+  "railway-bare": () => railway(["RAILWAY_DEPLOYMENT_DRAINING_SECONDS", "QUORATE_STORE"]),
+  render: () => render(false),
+  "render-free": () => render(true),
+  fly,
+  "fly-rolling": () => fly("rolling"),
+  heroku,
+  "cloud-run": cloudRun,
+  "colyseus-cloud": colyseusCloud,
+  compose,
+};

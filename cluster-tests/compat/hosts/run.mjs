@@ -1,0 +1,105 @@
+// Deploys on one host while matches run, and checks them after each step:
+// `node run.mjs HOST FOLDER INSTANCES DEPLOYS OVERLAP_SECONDS store|none`.
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { mkdirSync } from "node:fs";
+import { loadavg } from "node:os";
+import { setTimeout as sleep } from "node:timers/promises";
+import { finish, step, within } from "../harness.mjs";
+import { Network } from "../machines.mjs";
+import { startEdge } from "./edge.mjs";
+import { Matches, MOVE_INTERVAL_MS } from "./matches.mjs";
+import { PLATFORMS } from "./platforms.mjs";
+import { SECRET, faults } from "./processes.mjs";
+import { Service } from "./service.mjs";
+
+const STEP_TIMEOUT_MS = 120_000;
+const BETWEEN_STEPS_MS = 2000;
+/** The play that a kill may undo: the period of saves, the store's delay, and some slack. */
+const UNDONE_MAX_MS = 5000;
+const ORDER = ["deploy", "killed", "crash", "throws", "deploy", "rollback", "deploy", "deploy", "deploy", "deploy"];
+
+const [host, folder, instances, deploys, overlap, store] = process.argv.slice(2);
+const platform = PLATFORMS[host]();
+const { settings } = platform;
+platform.overlapSeconds = Math.min(platform.overlapSeconds ?? 0, Number(overlap));
+if ("QUORATE_SECRET" in settings) settings.QUORATE_SECRET = SECRET;
+if (store === "none") delete settings.QUORATE_STORE;
+if (settings.QUORATE_STORE) settings.QUORATE_STORE = `file://${folder}/store`;
+
+const network = new Network(folder, platform.families);
+const service = new Service(platform, network);
+const matches = new Matches();
+/** The releases that have served, with the current one last. @type {import("./service.mjs").Release[]} */
+const history = [{ number: 0 }];
+
+async function start() {
+  mkdirSync(`${folder}/store`, { mode: 0o700 });
+  await network.serveDns(platform.name ?? "unused.internal");
+  if (platform.isOneMachine) execFileSync("sh", ["-c", "mount -t tmpfs tmpfs /run && mkdir /run/colyseus"]);
+  await startEdge(() => service.targets);
+  await service.start(history[0], Number(instances));
+  await matches.join();
+}
+
+/** @param {import("./service.mjs").Release} release */
+async function deploy(release) {
+  assert.ok(await service.deploy(release), "the release has ended before it was healthy");
+  history.push(release);
+}
+
+/** Rolls back at once on a host that has stopped the good release. @param {"throws" | "killed"} flaw */
+async function deployBroken(flaw) {
+  assert.ok(!(await service.deploy({ number: service.deploys + 1, flaw })), "the broken release is healthy");
+  await deploy(history.pop());
+}
+
+const isAbrupt = platform.graceSeconds === 0;
+const STEPS = {
+  deploy: { name: "a deploy", kills: isAbrupt, act: () => deploy({ number: service.deploys + 1 }) },
+  rollback: { name: "a rollback", kills: isAbrupt, act: () => deploy(history.at(-2)) },
+  throws: { name: "a release that throws", kills: false, act: () => deployBroken("throws") },
+  killed: { name: "a release that joins and is killed", kills: true, act: () => deployBroken("killed") },
+  crash: { name: "a crash", kills: true, act: () => service.crash(matches.answers[0].host) },
+};
+
+/** Returns the step's figures, or throws its faults. */
+async function play({ act, kills }) {
+  matches.figures = { pauseMs: 0, undone: 0 };
+  await act();
+  await matches.playIn(history.at(-1).number);
+  await sleep(BETWEEN_STEPS_MS);
+  await matches.visit();
+  await matches.playIn(history.at(-1).number);
+  const { pauseMs, undone } = matches.figures;
+  const pause = `pause ${(pauseMs / 1000).toFixed(1)} s (goal ${kills ? 10 : 2} s)`;
+  const figures = `${pause}, ${undone} moves undone, load ${loadavg()[0].toFixed(1)}`;
+  assert.ok(faults.length === 0 && undone <= (kills ? UNDONE_MAX_MS / MOVE_INTERVAL_MS : 0), figures);
+  return figures;
+}
+
+/** Ends the run at a failure, because each step builds on the one before. */
+async function check(name, act) {
+  let hasPassed = false;
+  const run = async () => {
+    const figures = await within(STEP_TIMEOUT_MS, act());
+    hasPassed = true;
+    return figures;
+  };
+  const began = new Date().toISOString().slice(11, 19);
+  await step(`${began} ${name}`, run, 2 * STEP_TIMEOUT_MS);
+  if (hasPassed) return;
+  console.log([...faults, `the logs are in ${folder}`].join("\n"));
+  finish();
+}
+
+await check("the first release", start);
+for (let index = 0; index < Number(deploys); index++) {
+  let kind = ORDER[index % ORDER.length];
+  if (kind === "crash" && instances === "1" && !settings.QUORATE_STORE) {
+    console.log("left out: a crash of the only process, which no match survives without a store");
+    kind = "deploy";
+  }
+  await check(STEPS[kind].name, () => play(STEPS[kind]));
+}
+finish();
