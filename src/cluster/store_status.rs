@@ -69,7 +69,7 @@ impl Consensus {
 
     /// Returns the addresses at which the store says that the fleet runs.
     pub(crate) fn stored_addresses(&self) -> Vec<SocketAddr> {
-        self.shared.store.notes.lock().addresses.clone()
+        self.shared.store.notes.lock().addresses.replicas.clone()
     }
 
     /// Makes a hand-over through the store wait for [`Self::end_preparation`], and watches for one.

@@ -1,6 +1,7 @@
 //! Runs the tasks of the store, and watches its head while this node has no leader.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_util::FutureExt;
 
@@ -63,7 +64,8 @@ async fn ask(shared: &Recovery) {
     let mut asker = Asker::default();
     while shared.store.asks_for_lease() {
         beat::next(ASK_INTERVAL).await;
-        let is_staying = !shared.voters.is_departing();
+        let is_draining = shared.replica.copy.is_draining.load(Ordering::SeqCst);
+        let is_staying = !is_draining && !shared.voters.is_departing();
         asker.step(&shared.store, is_staying && finds_no_fleet(shared)).await;
     }
 }

@@ -153,7 +153,8 @@ pub(crate) async fn run(store: &FleetStore) {
             continue;
         }
         let request = reader.read(store).await.filter(|_| !store.voters.is_departing());
-        let Some(request) = request else { continue };
+        let tenure = store.permit().attachment().map(|it| it.tenure);
+        let Some(request) = request.filter(|it| Some(it.tenure) == tenure) else { continue };
         holder.predecessors.clone_from(&store.notes.lock().predecessors);
         holder.has_players = store.visits.lock().is_recent();
         holder.is_alone = store.is_alone();
@@ -209,11 +210,19 @@ async fn hand_over(store: &FleetStore, reader: &mut Reader, successor: NodeId) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::ids::FormationId;
 
     fn request(host: &str, deployment: Option<u64>, is_return: bool) -> Request {
         let instance = Instance { service: None, deployment };
         let host = host.to_owned();
-        Request { node: NodeId::from_random(1), counter: 1, host, instance, is_return }
+        Request {
+            node: NodeId::from_random(1),
+            counter: 1,
+            tenure: FormationId::NONE,
+            host,
+            instance,
+            is_return,
+        }
     }
 
     fn holder(deployment: Option<u64>) -> Holder {

@@ -14,7 +14,7 @@ use super::head::{Head, Hold};
 use super::options::Instance;
 use super::shared::FleetStore;
 use crate::base::codec;
-use crate::base::ids::NodeId;
+use crate::base::ids::{FormationId, NodeId};
 use crate::base::time::timeouts;
 
 const NAME: &str = "head.asking";
@@ -33,6 +33,8 @@ pub(super) const RETURN_AFTER: Duration = Duration::from_secs(20);
 pub(super) struct Request {
     pub(super) node: NodeId,
     pub(super) counter: u64,
+    /// The tenure whose holder is asked.
+    pub(super) tenure: FormationId,
     pub(super) host: String,
     pub(super) instance: Instance,
     /// Whether the asker has handed the lease over, and players still arrive there.
@@ -113,7 +115,7 @@ impl Asker {
         let asked_for = head
             .as_ref()
             .filter(|_| is_wanted && instance.is_some())
-            .and_then(|it| self.asked_for(it));
+            .and_then(|it| self.asked_for(store, it));
         let waiting = match (instance, head, asked_for) {
             (Some(instance), Some(head), Some(time)) => {
                 self.write(store, &head, instance, is_return).await;
@@ -135,13 +137,17 @@ impl Asker {
     /// Returns for how long this node has asked the tenure of `head`, or `None` if there is no need.
     /// A request that is granted is repeated while this node loads the state, or the holder would
     /// resume.
-    fn asked_for(&mut self, head: &Head) -> Option<Duration> {
+    fn asked_for(&mut self, store: &FleetStore, head: &Head) -> Option<Duration> {
         let epoch = head.tenure.epoch;
         self.began.take_if(|(asked, _)| *asked != epoch);
-        if head.hold == Hold::Held {
+        let asked_for = self.began.map(|(_, at)| at.elapsed());
+        // Until the next step, this node dials the holder's addresses, and may find its fleet.
+        let knows_holder =
+            !store.shares_addresses() || store.notes.lock().addresses.tenure == head.tenure;
+        if head.hold == Hold::Held && knows_holder {
             self.began.get_or_insert_with(|| (epoch, Instant::now()));
         }
-        self.began.map(|(_, at)| at.elapsed())
+        asked_for
     }
 
     async fn write(
@@ -160,8 +166,14 @@ impl Asker {
         }
         self.counter += 1;
         let host = replica.placement.host.clone();
-        let request =
-            Request { node: replica.node, counter: self.counter, host, instance, is_return };
+        let request = Request {
+            node: replica.node,
+            counter: self.counter,
+            tenure: head.tenure,
+            host,
+            instance,
+            is_return,
+        };
         let Some(Ok(remote)) = store.address().map(|it| store.remote(&it)) else { return };
         if let Err(error) = remote.write_note(NAME, &codec::encode(&request)).await {
             tracing::debug!(%error, "cannot ask for the store's lease");

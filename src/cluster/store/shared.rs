@@ -1,7 +1,6 @@
 //! The shared state of the store's tasks, and what operators are told about it.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -9,6 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::addresses::Addresses;
 use super::audit::Damage;
 use super::hand_over::{Stance, Visits};
 use super::head::{Head, Run};
@@ -102,7 +102,7 @@ pub(crate) struct Notes {
     /// Whether the last node has stored its last write.
     pub(super) is_flushed: bool,
     /// The addresses that the holder of the lease has listed.
-    pub(crate) addresses: Vec<SocketAddr>,
+    pub(crate) addresses: Addresses,
     pub(super) waiting: Waiting,
     /// The sequence number of the head when this node last asked for it, or was asked.
     pub(super) rival_at: Option<u64>,
