@@ -52,7 +52,7 @@ impl NativeNode {
     pub fn leave_now(&self, has_crashed: bool) -> Result<()> {
         let Some(node) = self.started() else { return Ok(()) };
         let left = Arc::clone(&self.left);
-        let (done, wait) = mpsc::channel();
+        let (done, wait) = mpsc::sync_channel(0);
         or_throw(runtime())?.spawn(async move {
             if has_crashed {
                 node.note_crash();

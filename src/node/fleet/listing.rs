@@ -85,7 +85,7 @@ impl Listing {
                 _ if is_listed && !self.was_listed => Sighting::Early,
                 // The name may give its addresses in turns.
                 Sighting::Early if self.was_listed && !lists_own => Sighting::None,
-                sighting => sighting,
+                Sighting::None | Sighting::Early | Sighting::Together => entry.sighting,
             };
             let is_gone = self.is_conclusive && !is_listed && entry.sighting != Sighting::None;
             entry.omitted_since = is_gone.then(|| entry.omitted_since.unwrap_or(now));

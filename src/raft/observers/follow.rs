@@ -122,7 +122,12 @@ impl Observers {
         let open: Vec<_> = sessions.borrow().values().map(|peer| peer.node).collect();
         let known: Vec<_> = self.upstream.known_nodes();
         let leader = self.leader().map(|(id, _)| id);
-        let others = known.into_iter().chain(open.clone()).filter(|id| *id != self.replica.node);
+        // The sessions of a former state include the dead, and each of those costs a second.
+        let is_moving = self.replica.state.awaited_snapshot().is_some()
+            && !self.replica.state.is_light()
+            && !known.is_empty();
+        let with_session = open.iter().copied().filter(|_| !is_moving);
+        let others = known.into_iter().chain(with_session).filter(|id| *id != self.replica.node);
         let others: BTreeSet<_> = others.collect();
         let voters = self.replica.voters();
         let peers = &self.replica.links.peers;

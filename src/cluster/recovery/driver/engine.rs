@@ -17,6 +17,7 @@ use crate::cluster::recovery::machine::change::{Change, Move, Start};
 use crate::cluster::recovery::machine::destination::Destination;
 use crate::cluster::recovery::shared::Recovery;
 use crate::cluster::store::hand_over::Stance;
+use crate::data::command::Action;
 use crate::data::keyspace::Keyspace;
 use crate::raft::error::Error;
 use crate::raft::replica::engine::EngineKey;
@@ -29,6 +30,7 @@ use crate::raft::replica::record::{Kind, Position, Record};
 use crate::raft::replica::role::RoleEvent;
 use crate::raft::replica::wire::{Answer, Call, LightCall};
 use crate::raft::replica::witness::Seen;
+use crate::raft::requests::shared::Requests;
 
 const READ_BATCH_LEN: u64 = 1024;
 
@@ -63,9 +65,13 @@ pub(super) async fn replace(
     shared.observers.followers.clear_cache(replica.state.applied_index());
     let is_done = stopped.restart(changed).await?;
     match change {
-        Change::Found(_) if is_done => {
+        Change::Found(start) if is_done => {
             replica.publish_settings();
             shared.elect_alone().await;
+            if !start.ended.is_empty() {
+                let ends = end_sessions(Arc::clone(&shared.requests), start.ended.clone());
+                replica.task("sessions of removed nodes").spawn(ends);
+            }
         }
         Change::Follow(_) => replica.links.host.settle(before),
         Change::Retime => {
@@ -81,6 +87,22 @@ pub(super) async fn replace(
         | Change::Fail(_) => {}
     }
     Ok(is_done)
+}
+
+/// Ends the sessions of `nodes`, so that their rooms are restored at once. If this node does not come
+/// to lead soon, they time out as usual.
+async fn end_sessions(requests: Arc<Requests>, nodes: Vec<NodeId>) {
+    let replica = &requests.replica;
+    let ends = async {
+        while !replica.is_leader() {
+            tokio::time::sleep(timeouts::FAST_POLL_INTERVAL).await;
+        }
+        let sessions = replica.state.sessions().borrow().clone();
+        for (session, _) in sessions.into_iter().filter(|(_, it)| nodes.contains(&it.node)) {
+            requests.propose(Action::Expire { session }).await;
+        }
+    };
+    let _is_late = tokio::time::timeout(timeouts::RESPONSE_TIMEOUT, ends).await.is_err();
 }
 
 // The engine is stopped during each of these, so the old formation cannot commit or elect here.
@@ -124,6 +146,8 @@ impl Recovery {
         self.remember_bound(self.replica.links.formation(), destination.formation);
         self.leave_formation(destination.clone(), 0).await?;
         self.replica.links.set_formation(destination.formation);
+        self.observers.upstream.forget_known();
+        self.observers.upstream.add_known(destination.members.clone());
         Ok(true)
     }
 

@@ -40,6 +40,8 @@ pub(crate) struct Start {
     pub(crate) rival: Option<NodeId>,
     /// The only other voter, if only DNS shows that it has ended.
     pub(crate) removed: Option<NodeId>,
+    /// The nodes with a session that DNS shows to have ended.
+    pub(crate) ended: Vec<NodeId>,
     /// Why it begins. `None` for the first formation of a lineage, which is not announced.
     pub(crate) reason: Option<String>,
     /// The attachment of a loaded state. Without one, it would serve without a permit.

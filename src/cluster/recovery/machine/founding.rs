@@ -190,6 +190,7 @@ impl Machine {
                     founding.start.next = FormationId::founded(date, self.rng.next_u64());
                 }
                 founding.start.removed = plan.removal.and_then(|_| only_other_voter(&plan.copy));
+                founding.start.ended = view.removed_members();
                 Source::of(view, plan, lease.clone())
             }
         };

@@ -60,6 +60,14 @@ pub(super) fn judge(
 }
 
 impl View {
+    /// Returns the members that DNS shows to have ended. A mistake would cost only their sessions.
+    pub(crate) fn removed_members(&self) -> Vec<NodeId> {
+        let is_removed = |(node, placement): &&(NodeId, Placement)| {
+            !self.has_replied(*node) && self.is_removed(*node, placement, Duration::ZERO)
+        };
+        self.sessions.iter().filter(is_removed).map(|(node, _)| *node).collect()
+    }
+
     /// Returns `true` if DNS has dropped a holder's address, or another container has got it. For
     /// `cache_time` after a listing, an answer from before it may still arrive.
     fn is_removed(&self, node: NodeId, placement: &Placement, cache_time: Duration) -> bool {

@@ -92,12 +92,14 @@ pub(crate) fn decide_with_store(view: &View, store: &StoreView<'_>) -> Ruling {
         "If no other side of the fleet runs, `quorate recover` continues from a machine's copy";
     match &store.head {
         _ if needs_no_take => Ruling::Usual(usual),
-        Ok(Some(head)) => match &usual {
-            Verdict::Resume(plan) if may_take_early(view, store, head, plan) => {
-                Ruling::Take(Box::new(Plan { is_branch: false, ..(**plan).clone() }))
+        Ok(Some(head)) => {
+            if let Verdict::Resume(plan) = &usual
+                && may_take_early(view, store, head, plan)
+            {
+                return Ruling::Take(Box::new(Plan { is_branch: false, ..(**plan).clone() }));
             }
-            _ => decide_take(view, store, head),
-        },
+            decide_take(view, store, head)
+        }
         Ok(None) => store.wait(&format!("its object `head` is missing. {hint}")),
         Err(why) if view.records().any(Record::has_state) => store.wait(&format!("{why}. {hint}")),
         Err(why) => store.wait(why),
