@@ -305,3 +305,20 @@ async fn a_replaced_copy_is_only_saved_and_a_failed_save_is_repeated() {
     }
     tokio::join!(winner.leave(), loser.leave());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_bound_value_that_the_winner_has_deleted_stays_deleted() {
+    let mut world = World::new(&[1]);
+    world.config.cluster.lost_majority = LostMajority::Continue;
+    let nodes = world.fleet(&[1, 2, 3]).await;
+    let bind = async |line| nodes[2].bound().command(command(line)).await.unwrap();
+    bind("ZADD queue 1 ann 2 bob").await;
+    world.cut(&[1, 2], &[3]);
+    assert_eq!(exec(&nodes[0], "ZREM queue ann").await, Reply::Integer(1));
+    wait_until("both sides serve", || formations(&nodes).len() == 2 && is_ready(&nodes[2])).await;
+    bind("ZADD queue 3 cy").await;
+    world.network.heal();
+    until_one_cluster(&nodes).await;
+    let queue = Reply::Array(vec![bulk("bob"), bulk("cy")]);
+    until(&nodes[0], "ZRANGE queue 0 -1", &queue).await;
+}
