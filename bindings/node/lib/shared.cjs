@@ -185,16 +185,16 @@ class Shared {
     this.hasBooted ??= false;
     await ready;
     // The wait also ends when `abandonBoot` stops the node.
-    if (shutdown.hasSignal && this.left && !this.hasBooted) throw stopped();
+    if ((shutdown.hasSignal || shutdown.hasCrashed) && this.left && !this.hasBooted) throw stopped();
     this.hasBooted = true;
   }
 
   /**
-   * Leaves if a signal stops Colyseus while it still waits for the node. Such a process has no rooms, and each call of
-   * its shutdown would otherwise wait for its full timeout.
+   * Leaves if a signal or an exception stops Colyseus while it still waits for the node. Such a process has no rooms.
+   * Each call of its shutdown would otherwise wait for its full timeout, and its node might ask for a store's lease.
    */
   abandonBoot() {
-    if (shutdown.hasSignal && this.hasBooted === false) this.leave();
+    if ((shutdown.hasSignal || shutdown.hasCrashed) && this.hasBooted === false) this.leave();
   }
 
   /** After a signal, waits until the process can exit without a leave and lose nothing. The node keeps serving. */

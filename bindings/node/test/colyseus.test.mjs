@@ -1,9 +1,11 @@
 // A Colyseus server from `defineServer` on a hosting platform. `cluster-tests/run compat colyseus` has the longer checks.
 import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { test } from "node:test";
 import { make } from "../lib/colyseus/index.cjs";
 import { place, until } from "./cluster.mjs";
-import { COLYSEUS, play, startGame } from "./colyseus/games.mjs";
+import { COLYSEUS, EXAMPLE, play, startGame } from "./colyseus/games.mjs";
 
 const ALONE = { quorate: { alone: true } };
 const SECRET = "4d".repeat(32);
@@ -61,6 +63,21 @@ test("defineServer keeps a test from the fleet of its variables", COLYSEUS, asyn
   const env = { QUORATE_URL: `quorate://${SECRET}@127.0.0.1:1/real?join_only=true`, QUORATE_RENDEZVOUS: place() };
   const game = await startGame(t, { quorate: { cluster: "game" } }, { ...env, QUORATE_TEST_RUN: "own" });
   assert.match(await game.run(async ({ node }) => (await node.status()).cluster.id), /own/);
+});
+
+test("a server that throws while its node waits for a cluster exits", COLYSEUS, async (t) => {
+  const url = `quorate://${SECRET}@127.0.0.1:1/absent?join_only=true`;
+  const program = `import { defineServer } from "quorate/colyseus";
+    defineServer({ rooms: {}, quorate: { url: "${url}", isolateTests: false } });
+    setTimeout(() => { throw new Error("a bug"); }, 200);`;
+  const env = { ...process.env, QUORATE_RENDEZVOUS: place() };
+  const words = ["--preserve-symlinks", "--input-type=module", "--eval", program];
+  const server = spawn(process.execPath, words, { cwd: EXAMPLE, env, stdio: ["ignore", "ignore", "pipe"] });
+  t.after(() => server.kill("SIGKILL"));
+  let errors = "";
+  server.stderr.on("data", (data) => (errors += data));
+  assert.deepEqual(await once(server, "close", { signal: AbortSignal.timeout(60_000) }), [1, null]);
+  assert.match(errors, /a bug[^]*has left its cluster/);
 });
 
 test("keepPublicAddress keeps it for movable rooms", COLYSEUS, async (t) => {

@@ -264,6 +264,7 @@ class Fleet {
     this.hasCrashed ||= error !== undefined;
     if (this.isLeaving) return;
     this.isLeaving = true;
+    if (this.hasCrashed) this.driver.handle.shared.abandonBoot?.();
     const { drainMs, crashMs, drainMaxMs } = this.settings;
     this.deadline = performance.now() + (this.hasCrashed ? crashMs : drainMs);
     this.#deadlineMax = performance.now() + (this.hasCrashed ? 2 * crashMs : drainMaxMs);

@@ -6,7 +6,7 @@ import { fileURLToPath } from "node:url";
 import { Member, place, until } from "../cluster.mjs";
 
 const GAME = fileURLToPath(new URL("game.mjs", import.meta.url));
-const EXAMPLE = new URL("../../examples/colyseus/", import.meta.url);
+export const EXAMPLE = new URL("../../examples/colyseus/", import.meta.url);
 
 /** The options of a test that needs Colyseus. */
 export const COLYSEUS = {
