@@ -1,6 +1,6 @@
 /*
  * A deploy in which DNS decides who continues: docs/design/hosts.md. Properties: two formations never serve at once; a formation
- * that stays on the branch has every acknowledged write; the fleet serves after a kill, once DNS has caught up and no cut is left.
+ * that reports no loss has every acknowledged write; the fleet serves after a kill, once DNS has caught up and no cut is left.
  *
  * A node is one process in its own container, and never restarts. Raft is abstract: the first formation has one fixed log, which adds
  * the new nodes as learners and gives them equal votes. Each node has a beginning of it. An entry is acknowledged as soon as a
@@ -10,9 +10,12 @@
  * - The URL has one name. An answer is a whole list, or is empty, or the lookup fails. A node may keep an answer for any time,
  *   but never gets an older one after it.
  * - The platform lists an address once, and drops it once, after its container has ended. With LINGERS=1 it may drop a running one.
- *   The properties then hold only until a branch begins.
+ *   The properties then hold only for two nodes, and until a founder reports a loss.
  * - Read leases end within the founder's wait.
- * - A fleet may stay halted if the votes had not begun to move, and the node with the newest copy never saw a missing holder listed.
+ * - All holders have seen each other listed when the votes move. The code waits only for the leader's sighting, and the others look
+ *   twice a second meanwhile.
+ * - A fleet may stay halted if the node with the newest copy never saw a missing founder listed, or a missing holder before the
+ *   votes began to move.
  * Left out: diverging logs, reused addresses, proofs of death, journals, a store, readiness, and yielding.
  */
 
@@ -45,15 +48,11 @@
 #define NO_OWN_CHECK 1   /* a node need not be listed, and neither need its voters */
 #define EMPTY_DROPS 2    /* an empty answer drops every address */
 #define GOES_BACK 3      /* DNS gives an older answer after a newer one */
-#define FEWER_STAY 4     /* fewer than half of the votes stay on the branch */
+#define FEWER_STAY 4     /* fewer than half of the votes report no loss */
 #define ONE_SET 5        /* in a joint change, half of the former voters are enough */
-#define UNLISTED_HALF 6  /* a listed founder counts on voters that are all dropped */
-#define SKIPS_PROMISE 7  /* half of the votes stay on the branch although a removed founder had their promise */
-#define OPEN_STREAM 8    /* a node accepts entries after its promise */
-#define PROMISE_ENDS 9   /* a promise lapses */
-#define NO_LEASE_WAIT 10 /* a founder does not wait for read leases */
-#define EARLY_VOTE 11    /* votes move before the nodes have seen each other listed */
-#define ANY_FOUNDER 12   /* a node promises a founder that it has not seen listed */
+#define SKIPS_PROMISE 6  /* half of the votes report no loss although a removed founder had their promise */
+#define NO_LEASE_WAIT 7  /* a founder does not wait for read leases */
+#define EARLY_VOTE 8     /* votes move before the nodes have seen each other listed */
 
 /* The entries of the log. 0 stands for no copy. */
 #define FIRST 1
@@ -71,21 +70,21 @@ byte epoch[NODES];
 byte promise[NODES];  /* the founders that have its promise */
 byte alive = ALL;
 byte bound;           /* who has stopped voting in the first formation */
-byte founding, branching, waited, founders;
+byte founding, reporting, waited, founders;
 byte leased;          /* who has a read lease in the first formation */
 byte listed, dropped; /* by the platform */
 byte answer[NODES], seen[NODES];
-byte base = LAST;     /* the last entry of a copy that has stayed on the branch */
+byte base = LAST;     /* the last entry of a copy that has continued without a report */
 bool is_excused;
 bool two_sides, lost_write, lasting_halt;
 hidden byte k, m, near, missing, promised, set;
-hidden byte may_found, is_half, is_newest, is_known, is_led, is_unseen, serves;
+hidden byte may_found, is_half, is_newest, is_led, is_unseen, serves;
 
 #define BEFORE(entry) (entry < FINAL -> OLD : EQUAL)
 #define AFTER(entry) (entry < JOINT -> OLD : EQUAL)
 #define IS_QUORUM(nodes, entry) (IS_MAJORITY(nodes, BEFORE(entry)) && IS_MAJORITY(nodes, AFTER(entry)))
 #define IS_HALF(voters) (2 * COUNT(near & voters) >= COUNT(voters) \
-    && ((near & voters & answer[m]) != 0 || FAULT == UNLISTED_HALF || FAULT == NO_OWN_CHECK || FAULT == EMPTY_DROPS))
+    && ((near & voters & answer[m]) != 0 || FAULT == NO_OWN_CHECK || FAULT == EMPTY_DROPS))
 #define VOTES(i) (HAS(alive & ~bound & (BEFORE(at[i]) | AFTER(at[i])), i) && at[i] > 0)
 #define RANK(i) (epoch[i] * 8 + (follows[i] == 0 -> at[i] : follows[i] == i + 1))
 
@@ -106,12 +105,11 @@ inline can_serve() {
 
 /* The decision of node `m`, on the replies of all that it reaches. */
 inline decide() {
-    near = NEAR(m) & alive; promised = 0; is_newest = RANK(m) > 0; is_known = true;
+    near = NEAR(m) & alive; promised = 0; is_newest = RANK(m) > 0;
     missing = (follows[m] > 0 -> 0 : (at[m] < LEARNERS -> OLD : ALL & ~OBSERVERS));
     EACH(k) {
         IF(follows[m] > 0 && follows[k] == follows[m]) missing = missing | BIT(k) END;
         IF(HAS(near, k) && RANK(k) > RANK(m)) is_newest = false END;
-        IF(HAS(near, k) && !HAS(seen[k], m) && FAULT != ANY_FOUNDER) is_known = false END;
         IF(HAS(near, k)) promised = promised | promise[k] END
     }
     missing = (missing | promised) & ~near;
@@ -119,14 +117,14 @@ inline decide() {
     is_half = follows[m] == 0 && ((promised & ~near) == 0 || FAULT == SKIPS_PROMISE) &&
         IS_HALF(BEFORE(at[m])) && (IS_HALF(AFTER(at[m])) || FAULT == ONE_SET);
     is_unseen = (missing & ~seen[m]) != 0;
-    may_found = HAS(alive, m) && is_newest && is_known && !is_led && (near & founding) == 0 && missing != 0 &&
+    may_found = HAS(alive, m) && is_newest && !is_led && (near & founding) == 0 && missing != 0 &&
         !is_unseen && (missing & answer[m]) == 0 &&
         (HAS(answer[m], m) || FAULT == NO_OWN_CHECK && answer[m] != 0 || FAULT == EMPTY_DROPS && answer[m] == 0) &&
         (is_half || (answer[m] & ALL & ~near) == 0)
 }
 
 inline end_founding() {
-    founding = founding & ~BIT(i); branching = branching & ~BIT(i); waited = waited & ~BIT(i)
+    founding = founding & ~BIT(i); reporting = reporting & ~BIT(i); waited = waited & ~BIT(i)
 }
 
 proctype node(byte i) provided (!is_excused) {
@@ -148,7 +146,11 @@ end:
         EACH(k) {
             IF(HAS(EQUAL, k) && at[k] < LEARNERS || (ALL & ~OBSERVERS & ~seen[k]) != 0 && FAULT != EARLY_VOTE) set++ END
         }
-        IF(committed != LEARNERS || set == 0) at[i]++; commit() END }
+        IF(committed != LEARNERS) set = 0 END;
+        /* An entry that another node has can only be appended anew, which takes an election. */
+        near = set; m = i; can_serve();
+        EACH(k) { IF(at[k] > committed && !serves) near++ END }
+        IF(near == 0) at[i]++; commit() END }
     :: d_step { LINGERS && leased == 0 && VOTES(i) -> m = i; can_serve(); IF(serves) leased = BIT(i) END }
 
     /* Gathers the promises, waits for the read leases, and begins the formation or gives up. */
@@ -156,20 +158,20 @@ end:
         m = i; decide();
         IF(may_found)
             founding = founding | BIT(i); bound = bound | near;
-            IF(!is_half && FAULT != FEWER_STAY) branching = branching | BIT(i) END;
+            IF(!is_half && FAULT != FEWER_STAY) reporting = reporting | BIT(i) END;
             EACH(k) { IF(HAS(near, k)) promise[k] = promise[k] | BIT(i) END }
             skip
         END }
     :: d_step { HAS(founding & ~waited, i) -> waited = waited | BIT(i); IF(FAULT != NO_LEASE_WAIT) leased = 0 END }
     :: d_step { HAS(waited, i) ->
         if
-        :: HAS(branching, i) -> is_excused = LINGERS
+        :: HAS(reporting, i) -> is_excused = LINGERS
         :: else -> base = at[i]; lost_write = committed > base || founders != 0; assert(!lost_write)
         fi;
         founders = founders | BIT(i); follows[i] = i + 1; epoch[i]++; promise[i] = 0; end_founding() }
     :: d_step { HAS(founding, i) -> end_founding() }
-    :: d_step { FAULT == PROMISE_ENDS && promise[i] != 0 && !HAS(promise[i], i) && follows[i] == 0 ->
-        promise[i] = 0; bound = bound & ~BIT(i) }
+    /* A node that has promised votes again after a while, but keeps the record of its promise. */
+    :: d_step { HAS(bound, i) && !HAS(promise[i], i) && follows[i] == 0 -> bound = bound & ~BIT(i) }
     od
 }
 
@@ -178,7 +180,7 @@ proctype link(byte i; byte j) provided (!is_excused) {
 end:
     do
     :: d_step { VOTES(i) && HAS(NEAR(i) & alive, j) && at[i] > at[j] &&
-            (!HAS(bound, j) || FAULT == OPEN_STREAM && follows[j] == 0 && !HAS(founding, j)) ->
+            follows[j] == 0 && !HAS(founding, j) ->
         at[j] = at[i]; commit() }
     :: d_step { HAS(alive & founders, i) && HAS(NEAR(i) & alive & ~founders & ~founding, j) && epoch[j] < epoch[i] ->
         follows[j] = i + 1; epoch[j] = epoch[i]; promise[j] = 0; bound = bound | BIT(j); leased = leased & ~BIT(j) }
@@ -213,7 +215,7 @@ end:
         EACH(m) {
             decide();
             lasting_halt = set == alive && HAS(alive, m) && is_newest && (promised & near) == 0 &&
-                !is_led && !may_found && !(is_unseen && at[m] < JOINT);
+                !is_led && !may_found && !(is_unseen && at[m] < JOINT) && ((promised | (follows[m] > 0 -> BIT(follows[m] - 1) : 0)) & ~seen[m]) == 0;
             assert(!lasting_halt)
         }
         skip }

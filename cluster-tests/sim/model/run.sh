@@ -85,21 +85,17 @@ store    two_sides|inexact  FAULT=OPEN_RELEASE LEASE=1 WRITES=1
 store    lost_copy          FAULT=IGNORES_COPY LEASE=1 WRITES=1
 deploy   none               CRASHES=2 CUTS=2 LINGERS=1
 deploy   none               NODES=3 OBSERVERS=4 CRASHES=2 CUTS=1
-deploy   none               NODES=3 OBSERVERS=4 CUTS=1 LINGERS=1 KNOWN=1
 deploy   none               NODES=3 OLD=3 EQUAL=6 CRASHES=2 CUTS=1 KNOWN=1
-deploy   none               NODES=4 OLD=3 EQUAL=15 CUTS=1 SIDE=3 DROPS=3 LINGERS=1 KNOWN=1
+deploy   none               NODES=4 OLD=3 EQUAL=15 CRASHES=2 KNOWN=1
 deploy   two_sides|lost_write FAULT=NO_OWN_CHECK CUTS=1 LINGERS=1
 deploy   two_sides|lost_write FAULT=EMPTY_DROPS CUTS=1
 deploy   two_sides|lost_write FAULT=GOES_BACK CUTS=1 LINGERS=1
 deploy   lost_write         FAULT=FEWER_STAY CRASHES=1
 deploy   lost_write         FAULT=ONE_SET NODES=3 OLD=3 EQUAL=6 CRASHES=2 CUTS=1 KNOWN=1
-deploy   two_sides|lost_write FAULT=UNLISTED_HALF NODES=3 OBSERVERS=4 CUTS=1 LINGERS=1 KNOWN=1
 deploy   lost_write         FAULT=SKIPS_PROMISE NODES=3 OBSERVERS=4 CRASHES=2 KNOWN=1
-deploy   lost_write         FAULT=OPEN_STREAM NODES=4 OLD=3 EQUAL=15 CUTS=1 SIDE=3 DROPS=3 LINGERS=1 KNOWN=1
-deploy   two_sides|lost_write FAULT=PROMISE_ENDS NODES=4 OLD=3 EQUAL=15 CUTS=1 SIDE=3 DROPS=3 LINGERS=1 KNOWN=1
+deploy   two_sides|lost_write NODES=4 OLD=3 EQUAL=15 CUTS=1 SIDE=3 DROPS=3 LINGERS=1 KNOWN=1
 deploy   two_sides          FAULT=NO_LEASE_WAIT CUTS=1 LINGERS=1
 deploy   lasting_halt       FAULT=EARLY_VOTE CRASHES=1
-deploy   lasting_halt       FAULT=ANY_FOUNDER NODES=3 OBSERVERS=4 CRASHES=2
 handover none               CRASHES=2 WRITES=2
 handover none               NODES=3 CRASHES=1 WRITES=0 ASKS_BACK=0
 handover two_sides|lost_write FAULT=BLIND_RESUME
