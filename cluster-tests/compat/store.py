@@ -75,6 +75,8 @@ class Fleet:
             "PATH": os.environ["PATH"],
             "QUORATE_URL": f"quorate://{self.secret}@{','.join(f'127.0.1.{it}' for it in self.seeds)}?{self.options}",
             "QUORATE_STORE": self.store,
+            # No container gets the lease by asking for it. The suite `hosts` has those deploys.
+            "QUORATE_DEPLOYMENT": "one",
             "QUORATE_RENDEZVOUS": f"{self.folder}/disk-{machine}",
             "AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.proxies[machine].listener.getsockname()[1]}",
             "AWS_ACCESS_KEY_ID": KEY,
