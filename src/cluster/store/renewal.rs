@@ -115,6 +115,8 @@ impl Renewal<'_> {
         }
         remote.check(store.replica.random_u64()).await?;
         let is_attached = store.permit().is_attached();
+        // The last node must be able to mend the head after it has shut its permit.
+        let may_mend = store.replica.excludes_others();
         match &found {
             Found::Head(head, _) if self.has_gone_back(head) => {
                 let why = "it has gone back to an earlier state".to_owned();
@@ -139,11 +141,9 @@ impl Renewal<'_> {
                 return refusal("other nodes have taken its lease");
             }
             Found::Unreadable { is_foreign: true, .. } => return refusal(FOREIGN),
-            Found::Unreadable { .. } if store.replica.permit_left().is_zero() => {
-                return refusal(Found::UNREADABLE);
-            }
-            Found::Lost if store.replica.permit_left().is_zero() => return refusal(Found::LOST),
-            Found::Absent if !store.replica.may_serve() => {
+            Found::Unreadable { .. } if !may_mend => return refusal(Found::UNREADABLE),
+            Found::Lost if !may_mend => return refusal(Found::LOST),
+            Found::Absent if is_attached && !may_mend => {
                 return refusal("its object `head` is missing");
             }
             Found::Absent | Found::Lost | Found::Unreadable { .. } if is_attached => {

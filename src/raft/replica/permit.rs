@@ -160,4 +160,10 @@ impl Replica {
         let end = inner.end().filter(|_| !inner.is_closed());
         end.unwrap_or_default().saturating_sub(self.clock.elapsed())
     }
+
+    /// Returns `true` if no other side can serve yet, even if this node has ended its own service.
+    pub(crate) fn excludes_others(&self) -> bool {
+        let inner = self.state.permit.inner.lock();
+        !inner.is_paused && inner.end().is_some_and(|end| end > self.clock.elapsed())
+    }
 }
