@@ -1,6 +1,7 @@
 // Graphs of objects are saved and restored as the contents of a room are, without Colyseus. `SEED=n` repeats one random graph.
 import assert from "node:assert/strict";
 import { EventEmitter } from "node:events";
+import { Session } from "node:inspector";
 import { Socket } from "node:net";
 import { test } from "node:test";
 import { deserialize, setFlagsFromString } from "node:v8";
@@ -172,6 +173,56 @@ test("the process survives a garbage collection right after private fields are r
   const { self } = move(side);
   for (let step = 0; step < 5; step++) await collect();
   assert.equal(self.next(), 2);
+});
+
+test("the private fields of a collection are read together, without a call of an accessor", (t) => {
+  class Body {
+    #place;
+    get #mood() {
+      throw new Error("a save has called an accessor");
+    }
+    put(place) {
+      this.#place = place;
+      return this;
+    }
+    get place() {
+      return this.#place ?? this.#mood;
+    }
+  }
+  class Monster extends Body {
+    #health = 100;
+    #lose(damage) {
+      return (this.#health -= damage);
+    }
+    hit(damage) {
+      return this.#lose(damage);
+    }
+  }
+  class Game {
+    monsters = Array.from({ length: 200 }, () => new Monster().put({ x: 0 }));
+  }
+  const side = create(Game);
+  side.self.monsters.forEach((monster, at) => monster.put({ x: at }).hit(at));
+  save(side);
+  const posts = t.mock.method(Session.prototype, "post");
+  save(side);
+  assert.ok(posts.mock.callCount() < 10, `${posts.mock.callCount()} inspector calls`);
+  assert.deepEqual(
+    move(side).self.monsters.map((monster) => [monster.place.x, monster.hit(0)]),
+    side.self.monsters.map((_, at) => [at, 100 - at]),
+  );
+});
+
+test("an object that lacks the private fields of its class does not hide those of the next", async () => {
+  class Game {
+    purses = [new Purse(), Object.create(Purse.prototype), new Purse()];
+  }
+  const side = create(Game);
+  side.self.purses[2].earn();
+  const { purses } = move(side).self;
+  assert.deepEqual([purses[0].earn(), purses[2].earn()], [1, 2]);
+  // The test runner reports a rejection that the failed read has left unhandled.
+  await new Promise(setImmediate);
 });
 
 test("a long chain needs no deep stack", () => {

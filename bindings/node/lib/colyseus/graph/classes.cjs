@@ -17,7 +17,8 @@ const { digestOf, isNative, textOf } = require("./source.cjs");
 /**
  * @typedef {object} Traits
  * @property {Function[]} chain the class and its parents, as far as they are written in JavaScript
- * @property {string[]} privates
+ * @property {string[]} privates the private fields, methods and accessors
+ * @property {string[]} privateFields only the fields, in the order in which an instance gets them
  * @property {any[]} tables weak collections in which the class keeps fields
  * @property {Map<string, import("./fields.cjs").Field>} fields the fields that a new instance gets
  * @property {Set<string>} written the names in `fields`, and the fields that the game's methods set
@@ -131,10 +132,15 @@ class Classes {
    *
    * @param {object} value
    * @param {Traits} traits
+   * @param {unknown[]} [known] the values of `privateFields`, if the caller has read them
    * @returns {Array<[string, any]>}
    */
-  hiddenFields(value, { privates, tables }) {
-    const fields = privates.length > 0 ? Object.entries(hiddenOf(value, privates)) : [];
+  hiddenFields(value, { privateFields, tables }, known) {
+    /** @type {Array<[string, any]>} */
+    const fields =
+      known || privateFields.length === 0
+        ? privateFields.map((name, at) => [name, known?.[at]])
+        : Object.entries(hiddenOf(value, privateFields));
     for (const table of tables)
       if (table.has(value)) fields.push([String(this.program.names.get(table)), table.get?.(value)]);
     return fields;

@@ -75,11 +75,15 @@ function fieldsOf(chain) {
   /** @type {string[]} */
   const privates = [];
   /** @type {string[]} */
+  const privateFields = [];
+  /** @type {string[]} */
   const variables = [];
   let isUnreadable = false;
   /** @param {Home} home @param {boolean} isMethod whether it is a method of a class that is written as a function */
   const read = (home, isMethod) => {
     const { syntax } = home;
+    // A parent's fields are created first, but it is read last.
+    let fieldCount = 0;
     for (const node of syntax.nodes) {
       const member = memberOf(home, node);
       if (
@@ -87,8 +91,10 @@ function fieldsOf(chain) {
         node.parent?.parent === syntax.root &&
         !node.static &&
         node.key?.type === "PrivateIdentifier"
-      )
+      ) {
         privates.push(String(keyOf(node)));
+        if (node.type === "PropertyDefinition") privateFields.splice(fieldCount++, 0, String(keyOf(node)));
+      }
       const isBuilding =
         !isMethod &&
         (member === syntax.root || member?.kind === "constructor" || member?.type === "PropertyDefinition");
@@ -134,7 +140,7 @@ function fieldsOf(chain) {
     ...(libraries.length > 0 && { libraries: libraries.map(({ name, version }) => [name, version]) }),
     ...(isMinified && { minified: chain.map((home) => home.formOf()).join() }),
   };
-  return { fields, written, used, privates: [...privates], saved, isUnreadable };
+  return { fields, written, used, privates: [...privates], privateFields, saved, isUnreadable };
 }
 
 module.exports = { FRAMEWORK, fieldsOf };

@@ -8,6 +8,7 @@ const { runInThisContext } = require("node:vm");
 
 const GROUP = "quorate";
 const BOX = 'globalThis[Symbol.for("quorate.inspected")]';
+const JOB = `${BOX}.value`;
 
 /** @typedef {{ description: string, object: Record<string, any> }} Scope */
 /** @typedef {{ url: string, hash: string, length: number }} Script `hash` is that of its text. */
@@ -171,6 +172,45 @@ function partsOfBound(callback) {
 }
 
 /**
+ * Runs code that uses private fields outside their class. The code finds `job` as `JOB`. It must have no function and no
+ * block scope. An exception ends it silently, so it has to record its progress in `job`.
+ *
+ * @param {string} expression
+ * @param {object} job
+ */
+function runWithPrivates(expression, job) {
+  canInspect();
+  box.value = job;
+  // Only REPL mode can access a private field from outside its class. In that mode the inspector awaits a promise that
+  // it holds weakly. If the promise is garbage collected first, the inspector responds during the collection, and V8
+  // aborts the process. So keep the promises alive until the next turn.
+  /** @type {unknown[]} */
+  const promises = [];
+  const stop = promiseHooks?.onInit((promise) => promises.push(promise));
+  post("Runtime.evaluate", { expression, replMode: true, silent: true, objectGroup: GROUP });
+  stop?.();
+  setImmediate(() => (promises.length = 0));
+  box.value = undefined;
+}
+
+/**
+ * Reads the private fields of many objects in one call. Returns the values of each object in the order of `names`. The
+ * result ends before the first object that lacks a field, and is empty if the runtime does not allow the access.
+ *
+ * @param {object[]} objects
+ * @param {string[]} names names of fields from this process' own source, with their `#`. An accessor would be called.
+ * @returns {unknown[][]}
+ */
+function getPrivates(objects, names) {
+  /** @type {unknown[][]} */
+  const rows = [];
+  const job = { next: objects[0], add: (/** @type {unknown[]} */ row) => (job.next = objects[rows.push(row)]) };
+  const fields = names.map((name) => `${JOB}.next.${name}`);
+  runWithPrivates(`while (${JOB}.add([${fields}]));`, job);
+  return rows;
+}
+
+/**
  * Sets a private field. Throws if the runtime does not allow it.
  *
  * @param {object} object
@@ -178,29 +218,15 @@ function partsOfBound(callback) {
  * @param {unknown} value
  */
 function setPrivate(object, name, value) {
-  canInspect();
-  const job = (box.value = { object, value, isDone: false });
-  // Only REPL mode can access a private field from outside its class. In that mode the inspector awaits a promise that
-  // it holds weakly. If the promise is garbage collected first, the inspector responds during the collection, and V8
-  // aborts the process. So keep the promises alive until the next turn.
-  /** @type {unknown[]} */
-  const promises = [];
-  const stop = promiseHooks?.onInit((promise) => promises.push(promise));
-  post("Runtime.evaluate", {
-    expression: `${BOX}.value.object.${name} = ${BOX}.value.value, ${BOX}.value.isDone = true`,
-    replMode: true,
-    silent: true,
-    objectGroup: GROUP,
-  });
-  stop?.();
-  setImmediate(() => (promises.length = 0));
-  box.value = undefined;
+  const job = { object, value, isDone: false };
+  runWithPrivates(`${JOB}.object.${name} = ${JOB}.value, ${JOB}.isDone = true`, job);
   if (!job.isDone) throw new Error(`the private field ${name} cannot be set`);
 }
 
 module.exports = {
   canInspect,
   firstScopesOf,
+  getPrivates,
   scopeWith,
   hiddenOf,
   loadedScripts,

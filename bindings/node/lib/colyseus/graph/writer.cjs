@@ -11,6 +11,7 @@ const { types } = require("node:util");
 const { canInspect } = require("./inspect.cjs");
 const { OBJECT, ownKeys } = require("./kinds.cjs");
 const { labelOf } = require("./origin.cjs");
+const { PrivateFields } = require("./private-fields.cjs");
 const { isLogger, isService, isSingleton } = require("./services.cjs");
 const { dataOf, hasIdentity } = require("./values.cjs");
 
@@ -103,6 +104,7 @@ class Writer {
   /** @type {any[]} */
   #keys = [];
   #at = -1;
+  #privateFields = new PrivateFields(this.values);
   /** @type {Map<Info, Layouts & { number: number }>} */
   #seen = new Map();
   /** @type {Array<[number, () => void]>} */
@@ -380,7 +382,7 @@ class Writer {
       );
     }
     return this.classes
-      .hiddenFields(value, info)
+      .hiddenFields(value, info, this.#privateFields.read(this.#at, info.privateFields))
       .filter(([name]) => !isLeftOut(name))
       .map(([name, field]) => [
         name[0] === "#" ? name : this.nameOf(this.classes.program.values.get(name)),
