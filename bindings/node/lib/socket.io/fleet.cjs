@@ -6,6 +6,7 @@
 "use strict";
 
 const { setImmediate: nextTurn, setTimeout: sleep } = require("node:timers/promises");
+const { Aside } = require("../aside.cjs");
 const { QuorateError } = require("../error.cjs");
 const { BOUND, Handle } = require("../handle.cjs");
 const { Absences } = require("./absences.cjs");
@@ -530,14 +531,16 @@ class Fleet {
       this.absences.close();
       const removed = this.writes.put(this.table, () => this.writer.command(["HDEL", this.table, this.uid], BOUND));
       const deadline = performance.now() + CLOSE_MAX_MS;
-      const isBusy = () => this.requests.pending.size > 0 || (this.writes.running ?? this.outbox.running) !== undefined;
+      // After a hand-over, the node answers no call. The successor has the state, without what was bound to this process.
+      const isWriting = () => this.writes.running !== undefined && !Aside.of(this.handle.shared).isPrepared;
+      const isBusy = () => this.requests.pending.size > 0 || isWriting() || this.outbox.running !== undefined;
       while (this.isStarted && !this.isOver && isBusy() && performance.now() < deadline) await sleep(5);
       removed.then(() => this.isOver || this.announce());
       await nextTurn();
       this.channels.flush();
       const unsubscribed = Promise.all([this.channels.close(), this.emitters.close()]);
       if (this.isStarted) await unsubscribed;
-      if (this.outbox.running || (this.writes.running && this.isStarted))
+      if (this.outbox.running || (isWriting() && this.isStarted))
         this.report("the last changes were not written", new QuorateError("TIMEOUT", "the cluster took too long"));
       this.isOver = true;
       this.router?.close();
