@@ -50,6 +50,8 @@ pub(crate) enum Waiting {
     Asks { is_overdue: bool },
     /// It has handed the lease over, and takes it only if no other node does.
     StandsBy { is_other_asking: bool },
+    /// It has seen another service hold the lease, whose next deploy or restart will need it.
+    KeepsOut,
 }
 
 /// Follows the requests of other nodes, which overwrite each other.
@@ -84,7 +86,13 @@ impl Reader {
 
 impl FleetStore {
     pub(crate) fn waiting(&self) -> Waiting {
-        let waiting = self.notes.lock().waiting;
+        let (waiting, is_of_other_service) = {
+            let notes = self.notes.lock();
+            (notes.waiting, notes.other_service.has_held())
+        };
+        if is_of_other_service && !self.permit().is_attached() {
+            return Waiting::KeepsOut;
+        }
         // A new node asks as soon as it knows that it reaches no fleet.
         let will_ask = self.asks_for_lease() && !self.permit().is_attached();
         if waiting == Waiting::Passive && will_ask {

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::addresses::Addresses;
+use super::addresses::{Addresses, OtherService};
 use super::audit::Damage;
 use super::hand_over::{Stance, Visits};
 use super::head::{Head, Run};
@@ -103,6 +103,7 @@ pub(crate) struct Notes {
     pub(super) is_flushed: bool,
     /// The addresses that the holder of the lease has listed.
     pub(crate) addresses: Addresses,
+    pub(super) other_service: OtherService,
     pub(super) waiting: Waiting,
     /// The sequence number of the head when this node last asked for it, or was asked.
     pub(super) rival_at: Option<u64>,

@@ -205,6 +205,7 @@ impl FleetMachine {
         let instance = Instance { service: platform.service.as_deref().map(fnv1a), deployment };
         let store_options = StoreOptions {
             shares_addresses: url.finds_hosts,
+            service: instance.service,
             instance: (url.names_no_other_machine() && !platform.stops_first).then_some(instance),
             ..*url.store_options
         };

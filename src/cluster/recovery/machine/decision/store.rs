@@ -148,13 +148,16 @@ fn await_lapse(view: &View, store: &StoreView<'_>, head: &Head) -> Option<Ruling
                 format!("this node has handed the lease to a successor, and stands by. {TWO_INSTANCES}")
             })
         }
+        Waiting::KeepsOut if !view.is_forced => Some(
+            "another service uses it, so this process does not take its lease. Give each service and each developer a prefix of their own. If that service has ended for good, restart this process".to_owned(),
+        ),
         Waiting::Asks { is_overdue: false } => is_early.then(|| {
             "its lease has not lapsed, and this node asks the instance that holds it to hand over".to_owned()
         }),
         Waiting::Asks { is_overdue: true } => is_others_turn.then(|| {
             format!("its lease has not lapsed, and the instance that holds it does not hand over; its log says why. {TWO_INSTANCES}")
         }),
-        Waiting::StandsBy { .. } | Waiting::Passive => is_early.then(|| {
+        Waiting::StandsBy { .. } | Waiting::KeepsOut | Waiting::Passive => is_early.then(|| {
             "its lease has not lapsed. If this lasts, another side of the fleet is serving: mend the network".to_owned()
         }),
     };
