@@ -34,24 +34,27 @@ pub enum Stance {
     Aside,
 }
 
-/// When players have arrived at this process, since its stance last changed.
+/// When a player has last arrived at this process, since its stance last changed.
 #[derive(Debug, Default)]
-pub(crate) struct Visits(Option<(Instant, Instant)>);
+pub(crate) struct Visits {
+    changed_at: Option<Instant>,
+    last: Option<Instant>,
+}
 
 impl Visits {
     pub(crate) fn record(&mut self) {
-        let now = Instant::now();
-        let first = self.0.filter(|_| self.is_recent()).map_or(now, |(first, _)| first);
-        self.0 = Some((first, now));
+        self.last = Some(Instant::now());
     }
 
     fn is_recent(&self) -> bool {
-        self.0.is_some_and(|(_, last)| last.elapsed() < RETURN_AFTER)
+        self.last.is_some_and(|it| it.elapsed() < RETURN_AFTER)
     }
 
-    /// Returns `true` if players keep arriving, and have done so for `time`.
-    pub(super) fn have_lasted(&self, time: Duration) -> bool {
-        self.is_recent() && self.0.is_some_and(|(first, last)| last - first >= time)
+    /// Returns `true` if the platform still sends players here, `time` after the change. One player
+    /// is enough, or a quiet game would never get its lease back.
+    pub(super) fn have_outlasted(&self, time: Duration) -> bool {
+        let is_late = |(changed_at, last): (Instant, Instant)| last >= changed_at + time;
+        self.is_recent() && self.changed_at.zip(self.last).is_some_and(is_late)
     }
 }
 
@@ -100,7 +103,9 @@ impl Holder {
             Some("only a single process can hand over through the store")
         } else if request.is_return && self.has_players {
             Some("players arrive at both")
-        } else if releases >= ATTEMPTS_MAX || is_predecessor && !request.is_return {
+        } else if releases >= ATTEMPTS_MAX {
+            Some("it has been offered the lease twice before")
+        } else if is_predecessor && !request.is_return {
             Some("it has had the lease before")
         } else {
             None
@@ -115,7 +120,7 @@ impl FleetStore {
 
     fn set_stance(&self, stance: Stance) {
         if self.stance.send_replace(stance) != stance {
-            *self.visits.lock() = Visits::default();
+            *self.visits.lock() = Visits { changed_at: Some(Instant::now()), last: None };
         }
     }
 
@@ -248,6 +253,19 @@ mod tests {
         let mut hosted = holder(None);
         hosted.instance.service = Some(7);
         assert!(!grants(&hosted, request("laptop", None, false)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_single_late_player_shows_that_the_platform_has_not_switched() {
+        let mut visits = Visits { changed_at: Some(Instant::now()), last: None };
+        visits.record();
+        assert!(!visits.have_outlasted(RETURN_AFTER));
+        sleep(RETURN_AFTER * 10).await;
+        assert!(!visits.have_outlasted(RETURN_AFTER));
+        visits.record();
+        assert!(visits.have_outlasted(RETURN_AFTER));
+        sleep(RETURN_AFTER).await;
+        assert!(!visits.have_outlasted(RETURN_AFTER));
     }
 
     #[test]

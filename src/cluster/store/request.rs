@@ -25,8 +25,8 @@ const STALL_TIME: Duration = timeouts::SILENCE_TIMEOUT;
 /// A holder that is going to hand over has done so by then.
 const ANSWER_TIME: Duration = Duration::from_secs(40);
 const ASKERS_MAX: usize = 8;
-/// For how long players must have arrived at a node that stands by, and at the holder not, before
-/// the lease goes back.
+/// The lease goes back if a player arrives at a node that has stood by for this long, and none has
+/// arrived at the holder for as long.
 pub(super) const RETURN_AFTER: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,7 +118,7 @@ impl Asker {
         let head = store.notes.lock().sight.as_ref().and_then(|it| it.found.head().cloned());
         let instance = store.options().instance.filter(|_| is_alone);
         let is_return = store.stance() == Stance::Aside;
-        let is_wanted = !is_return || store.visits.lock().have_lasted(RETURN_AFTER);
+        let is_wanted = !is_return || store.visits.lock().have_outlasted(RETURN_AFTER);
         let is_released = head.as_ref().is_some_and(|it| it.hold == Hold::Released);
         let asked_for = head
             .as_ref()
