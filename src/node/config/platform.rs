@@ -69,7 +69,8 @@ fn fly() -> Option<Platform> {
 
 fn heroku() -> Option<Platform> {
     let dyno = text("DYNO")?;
-    let process_type = dyno.split('.').next().unwrap_or_default();
+    // The type ends at a dot in `web.1`. Names with a random suffix have a hyphen there.
+    let process_type = dyno.split(['.', '-']).next().unwrap_or_default();
     Some(Platform {
         service: Some(format!("Heroku {process_type}")),
         name: None,

@@ -21,6 +21,9 @@ use crate::raft::replica::record::{Kind, Record, newest};
 /// How much later than other nodes one that stands by, or was refused, takes the head. It has seen
 /// by then whether another node is asking.
 const STANDBY_DELAY: Duration = timeouts::SILENCE_TIMEOUT;
+/// How long the lease is left to another service that has stopped. A restart takes less, and a game
+/// that has moved to another host must get the lease in the end.
+const OTHER_SERVICE_DELAY: Duration = Duration::from_secs(180);
 const TWO_INSTANCES: &str =
     "If this lasts, two instances run without a private network between them: run only one";
 
@@ -148,9 +151,9 @@ fn await_lapse(view: &View, store: &StoreView<'_>, head: &Head) -> Option<Ruling
                 format!("this node has handed the lease to a successor, and stands by. {TWO_INSTANCES}")
             })
         }
-        Waiting::KeepsOut if !view.is_forced => Some(
-            "another service uses it, so this process does not take its lease. Give each service and each developer a prefix of their own. If that service has ended for good, restart this process".to_owned(),
-        ),
+        Waiting::KeepsOut if !view.is_forced && store.unchanged_for < OTHER_SERVICE_DELAY => Some(format!(
+            "another service uses it, so this process takes its lease only after {OTHER_SERVICE_DELAY:?} without a renewal. Give each service and each developer a prefix of their own"
+        )),
         Waiting::Asks { is_overdue: false } => is_early.then(|| {
             "its lease has not lapsed, and this node asks the instance that holds it to hand over".to_owned()
         }),
