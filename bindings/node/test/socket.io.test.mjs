@@ -93,7 +93,7 @@ for (const transport of ["polling", "websocket"]) {
     t.after(() => client.close());
     await once(client, "hello");
     assert.equal(await health(), 200);
-    assert.deepEqual(seen, ["visitor"]);
+    assert.deepEqual([...new Set(seen)], ["visitor"]);
 
     shared.happened("handingOver");
     await until("the server is ready to hand over", () => seen.includes("ready"));

@@ -201,7 +201,8 @@ class Fleet {
       this.id = this.presence.handle.status({ withMembers: false }).then((/** @type {any} */ status) => status.node.id);
     this.id.catch(() => {});
     const prepare = (/** @type {AbortSignal} */ cancelled) => outside(() => releaseRooms(this, cancelled));
-    this.#stops.push(this.aside.join({ prepare, resume: () => this.#resume() }));
+    const hasPlayers = () => [...this.matches.values()].some(({ room }) => room.clients.length > 0);
+    this.#stops.push(outside(() => this.aside.join({ prepare, hasPlayers, resume: () => this.#resume() })));
     // The platform may stop the old process as soon as this one listens. That process must see a successor, or it would
     // release rooms that this release may be unable to restore.
     if (this.hasCluster) this.#stops.push(await acceptArrivals(this));

@@ -29,7 +29,10 @@ class Entrance {
       return fleet.isStarted ? "ready" : "joining";
     });
     /** Ends this server's part in hand-overs. */
-    this.close = this.#aside.join({ prepare: (cancelled) => this.#sendClientsAway(cancelled) });
+    this.close = this.#aside.join({
+      prepare: (cancelled) => this.#sendClientsAway(cancelled),
+      hasPlayers: () => this.#engines.some((engine) => engine.clientsCount > 0),
+    });
     fleet.started.then(() => checkDeploy(fleet.handle));
     if (server.engine) this.#watch(server.engine, server.httpServer);
     const { bind } = server;
