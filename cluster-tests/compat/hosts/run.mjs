@@ -68,6 +68,7 @@ async function play({ act, kills }) {
   matches.figures = { pauseMs: 0, undone: 0 };
   await act();
   await matches.playIn(history.at(-1).number);
+  await service.recover();
   await sleep(BETWEEN_STEPS_MS);
   await matches.visit();
   await matches.playIn(history.at(-1).number);

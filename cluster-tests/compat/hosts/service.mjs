@@ -144,6 +144,13 @@ export class Service {
     return true;
   }
 
+  /** Waits until an outage has ended in all containers. Rooms play on during one, but are not saved. */
+  async recover() {
+    const { isOneMachine, port } = this.platform;
+    for (const { machine } of isOneMachine ? [] : this.active)
+      while (!(await isHealthy(`http://${machine.ip}:${port}/__ready`))) await sleep(1000 * PORT_CHECK_SECONDS);
+  }
+
   /** Kills the game on this machine, and waits until the host has brought it back. @param {string} name */
   async crash(name) {
     const { restarts } = this.platform;
