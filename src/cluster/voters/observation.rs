@@ -80,18 +80,11 @@ fn build_view(
     let timers = inner.timers.as_mut()?;
     let leading_for = now.duration_since(timers.since);
     for (id, node) in &mut nodes {
-        let last_ack = metrics.heartbeat.as_ref().and_then(|all| all.get(id)?.as_ref());
-        let last_ack = last_ack.map(|last_ack| last_ack.elapsed());
         // Only Raft acks count for a voter. For other nodes, a session renewal counts too.
         let is_voter = membership.get_node(id).is_some() && !learners.contains(id);
         let renewed = node.session.filter(|_| !is_voter);
         let renewed = renewed.and_then(|session| shared.requests.session_clocks.idle_time(session));
-        let last_contact = last_ack.into_iter().chain(renewed).min();
-        node.silence = match last_contact {
-            Some(ago) if ago < SILENCE_THRESHOLD => ago,
-            Some(ago) => ago.min(leading_for).max(SILENCE_THRESHOLD),
-            None => leading_for.max(SILENCE_THRESHOLD),
-        };
+        node.silence = silence_of(*id, metrics, renewed, leading_for);
         let matched = metrics.replication.as_ref().and_then(|all| *all.get(id)?);
         let last = metrics.last_log_index.unwrap_or(0);
         node.is_caught_up =
@@ -123,11 +116,7 @@ fn build_view(
         node.leaving = leave.map(|(since, _)| now.duration_since(*since));
         node.draining = inner.draining.get(id).map(|since| now.duration_since(*since));
         let placement = membership.get_node(id).filter(|_| *id != replica.node);
-        node.is_proven_dead = placement.is_some_and(|placement| {
-            let is_silent = node.silence >= SILENCE_THRESHOLD;
-            shared.is_gone(*id)
-                || is_silent && is_address_reused(*id, node.session, placement, sessions)
-        });
+        node.is_proven_dead = placement.is_some_and(|it| is_dead(shared, *id, node, it, sessions));
     }
     timers.lagging_since.retain(|id, _| nodes.contains_key(id));
     timers.sessionless_since.retain(|id, _| nodes.contains_key(id));
@@ -144,6 +133,34 @@ fn build_view(
     };
     view.count_drains_as_leaves();
     Some(with_limits(shared, view))
+}
+
+/// Returns for how long the leader has not heard a node. `renewed` is the age of its last renewal.
+fn silence_of(
+    id: NodeId,
+    metrics: &RaftMetrics<Types>,
+    renewed: Option<Duration>,
+    leading_for: Duration,
+) -> Duration {
+    let last_ack = metrics.heartbeat.as_ref().and_then(|all| all.get(&id)?.as_ref());
+    let last_ack = last_ack.map(|last_ack| last_ack.elapsed());
+    match last_ack.into_iter().chain(renewed).min() {
+        Some(ago) if ago < SILENCE_THRESHOLD => ago,
+        Some(ago) => ago.min(leading_for).max(SILENCE_THRESHOLD),
+        None => leading_for.max(SILENCE_THRESHOLD),
+    }
+}
+
+/// Returns `true` if a member's process has provably ended.
+fn is_dead(
+    shared: &Voters,
+    id: NodeId,
+    node: &NodeView,
+    placement: &Placement,
+    sessions: &SessionPeers,
+) -> bool {
+    let is_silent = node.silence >= SILENCE_THRESHOLD;
+    shared.is_gone(id) || is_silent && is_address_reused(id, node.session, placement, sessions)
 }
 
 fn address_of(node: &NodeView, sessions: &SessionPeers) -> Option<IpAddr> {

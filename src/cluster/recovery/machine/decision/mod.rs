@@ -211,12 +211,7 @@ fn decide_for_lineage(
     // If the history continued past `base`, a holder of one of these records took part.
     let frontier: Vec<_> =
         records.iter().copied().filter(|it| view.may_be_ahead(it, base)).collect();
-    let mut missing = OrdMap::new();
-    for record in &frontier {
-        let holders = record.position.holders.iter();
-        let kind = if view.is_live(record) { Kind::Log } else { record.kind };
-        missing.extend(holders.filter(|it| !view.accounts_for(it, kind)).cloned());
-    }
+    let mut missing = missing_holders(view, &frontier);
     let destinations = view.destinations_beside(base);
     let unseen: Vec<_> = destinations.iter().filter(|it| !it.is_described_by(&frontier)).collect();
     let members = unseen.iter().flat_map(|it| &it.members);
@@ -272,6 +267,17 @@ fn decide_for_lineage(
         );
         Verdict::Resume(Box::new(Plan { copy: copy.clone(), epoch, is_branch, removal }))
     })
+}
+
+/// Returns the holders of the `frontier` records that no machine accounts for.
+fn missing_holders(view: &View, frontier: &[&Record]) -> OrdMap<NodeId, Placement> {
+    let mut missing = OrdMap::new();
+    for record in frontier {
+        let holders = record.position.holders.iter();
+        let kind = if view.is_live(record) { Kind::Log } else { record.kind };
+        missing.extend(holders.filter(|it| !view.accounts_for(it, kind)).cloned());
+    }
+    missing
 }
 
 /// Returns `true` if at least half the voters of a `frontier` record have left no record, or could
