@@ -201,7 +201,7 @@ class Fleet {
       this.id = this.presence.handle.status({ withMembers: false }).then((/** @type {any} */ status) => status.node.id);
     this.id.catch(() => {});
     const prepare = (/** @type {AbortSignal} */ cancelled) => outside(() => releaseRooms(this, cancelled));
-    const hasPlayers = () => [...this.matches.values()].some(({ room }) => room.clients.length > 0);
+    const hasPlayers = () => this.matchMaker.stats.local.ccu > 0;
     this.#stops.push(outside(() => this.aside.join({ prepare, hasPlayers, resume: () => this.#resume() })));
     // The platform may stop the old process as soon as this one listens. That process must see a successor, or it would
     // release rooms that this release may be unable to restore.
