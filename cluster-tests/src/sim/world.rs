@@ -51,6 +51,8 @@ pub(super) struct HostState {
     /// Whether the current process has been exposed to a disk fault.
     pub(super) has_disk_fault: bool,
     pub(super) leaving_since: Option<Duration>,
+    /// Whether the only voter that was to stay has been killed during the current leave.
+    has_lost_successor: bool,
     /// Whether the process is restarted after it ends.
     pub(super) should_run: bool,
     /// When the process will ask for a copy.
@@ -272,6 +274,7 @@ impl World {
                 self.log(format!("n{number} has left"));
                 self.hosts[number].kill(&self.network, Survival::Everything);
                 self.states[number].leaving_since = None;
+                self.states[number].has_lost_successor = false;
                 self.forget_unless_durable(number);
             }
             // Allow 40 extra round trips for a leave across regions.
@@ -327,6 +330,7 @@ impl World {
         self.forget_unless_durable(number);
         let state = &mut self.states[number];
         state.leaving_since = None;
+        state.has_lost_successor = false;
         state.start_at = state.should_run.then_some(start_at);
     }
 
@@ -343,13 +347,14 @@ impl World {
             let successors = (0..self.hosts.len()).filter(|n| votes(*n) && stays(*n));
             if votes(leaver) && !stays(leaver) && successors.eq([victim]) {
                 self.states[leaver].leaving_since = Some(self.now);
+                self.states[leaver].has_lost_successor = true;
             }
         }
     }
 
-    /// Returns `true` if a leaving voter has a successor in its formation, but most voters of that
-    /// formation are gone. It cannot tell them from voters that will return and need its vote, so
-    /// it stays until it is killed (`docs/design/membership.md`).
+    /// Returns `true` if a leaving voter has a successor in its formation, or has lost one during
+    /// its leave, and most voters of that formation are gone. It cannot tell them from voters that
+    /// will return and need its vote, so it stays until it is killed (`docs/design/membership.md`).
     fn waits_for_majority(&self, leaver: usize) -> bool {
         let statuses = self.statuses();
         let Some((_, own)) = statuses.iter().find(|(n, _)| *n == leaver) else { return false };
@@ -359,7 +364,8 @@ impl World {
         let votes = |n: usize| self.states[n].id.is_some_and(|id| own.voters.contains(&id));
         votes(leaver)
             && fellows.iter().filter(|n| votes(**n)).count() <= own.voters.len() / 2
-            && fellows.iter().any(|n| self.states[*n].leaving_since.is_none())
+            && (self.states[leaver].has_lost_successor
+                || fellows.iter().any(|n| self.states[*n].leaving_since.is_none()))
     }
 
     /// Empties the disk of a host that has no process.
