@@ -170,6 +170,7 @@ class RoomTypes {
     const hasHooks = usesHooks(type.Class);
     if (!hasHooks) watchReceivers(program, this.internals.core.Room);
     const classes = new Classes(program, roomKinds(this.internals));
+    if (!hasHooks) classes.outside.isOwnId = (key) => this.#isOwnId(key);
     for (const counter of hasHooks ? [] : classes.outside.counters) {
       if (!type.plan.leaveOut.has(counter))
         warnOnce(
@@ -179,6 +180,12 @@ class RoomTypes {
     this.internals.filterEvents(name, (event, room) => this.fleet.passes(event, room));
     this.#indexes.set(name, { Class: type.Class, classes });
     return classes;
+  }
+
+  /** Returns whether a key is the id of a room that saves its entries in module-level maps, or of a player there. @param {any} key */
+  #isOwnId(key) {
+    const matches = [...this.fleet.matches.values()];
+    return matches.some(({ hasHooks, room, seats }) => !hasHooks && (room.roomId === key || seats.all.has(key)));
   }
 
   /** Does all the analysis that a room type needs. A room that arrives would otherwise be paused for it. @param {string} name */

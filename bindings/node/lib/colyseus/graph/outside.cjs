@@ -83,6 +83,8 @@ class Outside {
    * @type {Set<string>}
    */
   counters = new Set();
+  /** Returns whether a key is the id of a movable room in this process, or of one of its players. @type {(key: any) => boolean} */
+  isOwnId = () => false;
   /** The variables that the room's code may change, or whose objects it may change. @type {Root[]} */
   #roots = [];
   /** What each object held when it was first seen. @type {WeakMap<object, Array<[any, any]> | Buffer>} */
@@ -352,6 +354,11 @@ class Outside {
       const stepTo = (/** @type {any} */ key) =>
         isList || types.isMap(object) || /^\d/.test(key) ? `${path}[…]` : `${path}.${key}`;
       const lost = !isBirth && changesBetween(first, now).find(([key, part]) => this.#isLoss(visit, root, key, part));
+      // The room with that id may not have been saved since it got its entry.
+      if (lost && this.registries.has(object) && this.isOwnId(lost[0])) {
+        keyedByIds.add(object);
+        continue;
+      }
       if (lost) found ??= stepTo(lost[0]);
       for (const [key, part] of now) {
         // Skip a modified element of a constant list if a room holds it, because it is saved with that room.
