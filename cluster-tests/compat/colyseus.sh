@@ -3,6 +3,7 @@
 # The words from `moves` on are about rooms that move; --rounds and --rooms size those with many players.
 # `counts` checks that each kind of reader sees the counts of clients that joins have kept out of the log.
 # `edits` moves rooms between edited releases of a game; colyseus/edits.mjs lists its options.
+# `waiting` changes rooms that wait, by every route, and kills their process.
 # `recreate` replaces all processes and folders of a fleet with a store.
 # `upgrade` replaces the processes of a fleet of 0.4.0 while players join, and rolls it back.
 # `oldest` plays on the first version of each line; `tools` tries Vite, devMode, a test, a debugger and the deploy script of PM2.
@@ -10,7 +11,7 @@
 # Invariant: what cannot be installed or started fails; the redis-server beside which things are measured is the test's own.
 options="[--redis] [--line 0.18|0.17|0.16|0.15|CORE+TRANSPORT]... [--rounds N] [--rooms N]
   [port|play|counts|oldest|tools|compare|death|reload|overload|moves|shapes|deploys|stalls|browser|deploy|kill|kill-apart|freeze|cut|cost|saving|recreate|upgrade]...
-  [edits [-- OPTION...]]"
+  [edits [-- OPTION...]] [waiting [-- SEED]]"
 
 words=() lines=() place=embedded rounds=2 rooms= wrapper=()
 while (($#)); do
@@ -21,7 +22,7 @@ while (($#)); do
     --rooms) rooms=${2:?$options} && shift ;;
     port | play | counts | oldest | tools | compare | death | reload | overload) words+=("$1") ;;
     moves | shapes | deploys | stalls | browser | deploy | kill | kill-apart | freeze | cut | cost | saving) words+=("$1") ;;
-    edits | recreate | upgrade) words+=("$1") ;;
+    edits | recreate | upgrade | waiting) words+=("$1") ;;
     --) shift && break ;;
     *) usage "$options" ;;
   esac
@@ -68,6 +69,7 @@ for word in "${words[@]}"; do
       ;;
     counts) for line in "${lines[@]}"; do [[ $place == redis || $line == 0.1[56]* ]] || run "$line" 300 counts.mjs; done ;;
     moves | shapes | deploys | stalls) for line in "${lines[@]}"; do [[ $line == 0.1[56]* ]] || run "$line" 900 "$word.mjs"; done ;;
+    waiting) for line in "${lines[@]}"; do [[ $line == 0.1[56]* ]] || run "$line" $((100 + 120 * rounds)) waiting.mjs "$rounds" "$@"; done ;;
     edits) run "$newest" 3600 edits.mjs "$@" ;;
     recreate) wrapper=(unshare --net --map-root-user env QUORATE_TEST_NETWORK=1) && run "$newest" 300 recreate.mjs ;;
     upgrade)

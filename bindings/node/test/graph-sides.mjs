@@ -1,5 +1,6 @@
 // Creates, saves and restores a game's object as the contents of a room are, without Colyseus.
 import { deserialize, serialize } from "node:v8";
+import { Baseline, scanObjects } from "../lib/colyseus/graph/baseline.cjs";
 import { Classes } from "../lib/colyseus/graph/classes.cjs";
 import { misfits } from "../lib/colyseus/graph/fit.cjs";
 import { Origin } from "../lib/colyseus/graph/origin.cjs";
@@ -43,4 +44,13 @@ export function move(side, Game = side.self.constructor) {
   const found = misfits(reader, reader.read(), true);
   if (found.length > 0) throw new Error(found.map(({ message }) => message).join("; "));
   return next;
+}
+
+/** Returns a function that tells whether the room has changed since this call. */
+export function watch({ classes, origin, host, roots }) {
+  const writer = new Writer(classes, origin, host);
+  writer.write(roots);
+  const scan = (baseline) => scanObjects(baseline, writer);
+  const baseline = new Baseline(scan);
+  return () => !baseline.matches(scan);
 }

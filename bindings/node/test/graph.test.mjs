@@ -4,10 +4,11 @@ import { EventEmitter } from "node:events";
 import { Session } from "node:inspector";
 import { Socket } from "node:net";
 import { test } from "node:test";
+import { isDeepStrictEqual } from "node:util";
 import { deserialize, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { differences } from "../lib/colyseus/graph/compare.cjs";
-import { create, move, save } from "./graph-sides.mjs";
+import { create, move, save, watch } from "./graph-sides.mjs";
 
 const GRAPHS = 300;
 const WEAPONS = [{ id: "bow" }, { id: "axe" }];
@@ -459,4 +460,65 @@ test("objects keep their rows from save to save, and unused rows do not pile up"
     assert.deepEqual(move(side).self.units, units);
   }
   assert.ok(rows().length <= 20);
+});
+
+test("a scan finds each change in a random graph, and none before", () => {
+  let changes = 0;
+  for (const number of process.env.SEED ? [Number(process.env.SEED)] : Array(GRAPHS).keys()) {
+    seed(number);
+    const side = create(Random, ["state"]);
+    side.self.grow(pick(30));
+    const [hasChanged, before] = [watch(side), flatten(side.self)];
+    assert.equal(hasChanged(), false, `SEED=${number}`);
+    side.self.grow(1);
+    // An equal object that replaces another is a change too, so only one direction can be checked here.
+    if (isDeepStrictEqual(flatten(side.self), before)) continue;
+    assert.equal(hasChanged(), true, `SEED=${number}`);
+    changes++;
+  }
+  assert.ok(process.env.SEED || changes > GRAPHS / 2);
+});
+
+test("a scan finds the changes that replace no reference", () => {
+  const deck = [{ rank: 1 }];
+  class Purse {
+    #coins = 0;
+    add() {
+      return ++this.#coins;
+    }
+  }
+  class Game {
+    card = deck[0];
+    purse = new Purse();
+    bytes = Buffer.from([1]);
+    grid = new Float64Array(2);
+    date = new Date(0);
+    spot = { x: 0 };
+    count = this.counter();
+    counter() {
+      let count = 0;
+      return () => count++;
+    }
+    promote() {
+      this.card.rank++;
+    }
+  }
+  const changes = [
+    (game) => game.purse.add(),
+    (game) => game.bytes[0]++,
+    (game) => (game.grid[1] = 0.5),
+    (game) => game.date.setTime(1),
+    (game) => (game.spot.x = -0),
+    (game) => Object.freeze(game.spot),
+    (game) => Object.setPrototypeOf(game.spot, null),
+    (game) => game.count(),
+    (game) => game.promote(),
+  ];
+  for (const change of changes) {
+    const side = create(Game);
+    const hasChanged = watch(side);
+    assert.equal(hasChanged(), false, String(change));
+    change(side.self);
+    assert.equal(hasChanged(), true, String(change));
+  }
 });

@@ -302,17 +302,14 @@ await play("a room that no process can restore is given up", 3, {}, async (fleet
   assert.deepEqual([await listed(fleet), await counted(fleet, "disposed")], [[], ""]);
 });
 
-await play("an unchanged room is not saved again, unless it depends on time", 1, { saveEveryMs: 50 }, async (fleet) => {
+await play("an unchanged room is not saved again, even if its timers run", 1, { saveEveryMs: 50 }, async (fleet) => {
   const [side] = fleet.sides;
   const create = async (name, options) => (await side.ask("create", name, options)).roomId;
-  const quiet = await create("quiet", {});
-  // The second reads its clock.
-  const timed = [await create("quiet", { timeoutMs: 600_000 }), await create("game", { stays: true })];
+  const quiet = await create("quiet", { timeoutMs: 600_000 });
+  const busy = await create("game", { stays: true, tickMs: 20 });
   const savesLater = async () => {
-    for (const roomId of timed) {
-      const before = await side.ask("saves", roomId);
-      await until(async () => (await side.ask("saves", roomId)) > before + 5);
-    }
+    const before = await side.ask("saves", busy);
+    await until(async () => (await side.ask("saves", busy)) > before + 5);
     return side.ask("saves", quiet);
   };
   const first = await savesLater();

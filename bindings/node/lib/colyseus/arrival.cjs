@@ -87,13 +87,14 @@ class Arrival {
    *
    * @param {Buffer} bytes
    * @param {boolean} [isPlanned] whether the room was paused for this save, so that no client has seen newer state
+   * @param {number} [idleMs] for how long the room went on unchanged after the save
    */
-  async restore(bytes, isPlanned) {
+  async restore(bytes, isPlanned, idleMs = 0) {
     const saved = unpack((this.#bytes = bytes));
     if (!saved) throw new Error("its save cannot be read");
     this.#saved = { ...saved, isPlanned: isPlanned ?? saved.isPlanned };
     if (isPlanned) this.match.activity.inbox.clear();
-    const restored = Promise.race([restore(this.match, this.#saved), this.#creation]).then(() => true);
+    const restored = Promise.race([restore(this.match, this.#saved, idleMs), this.#creation]).then(() => true);
     if (!(await within(restored, STEP_MAX_MS))) throw new Error("onRestoreRoom does not end");
   }
 

@@ -6,6 +6,7 @@
 "use strict";
 
 const { birthsOf, pairBirths } = require("./births.cjs");
+const { scanObjects } = require("./graph/baseline.cjs");
 const { differences } = require("./graph/compare.cjs");
 const { Facts } = require("./graph/facts.cjs");
 const { misfits } = require("./graph/fit.cjs");
@@ -51,6 +52,8 @@ class Contents {
    * save.
    */
   gap = 0;
+  /** During a restore: for how long the room had waited since its save. */
+  idleMs = 0;
   /**
    * The objects that are saved by name only, because each instance of the room has its own, such as its clock.
    *
@@ -326,7 +329,21 @@ class Contents {
     writer.keepRows();
     const born = [...this.#born.keys()];
     const contents = { graph, born, births: this.#births, leftOut: [...this.leaveOut], firsts: this.#firsts };
-    return { contents, writer, obstacle: writer.obstacle ?? this.#obstacleBeside(writer.values) };
+    return { contents, writer, obstacle: writer.obstacle ?? this.obstacleBeside(writer.values) };
+  }
+
+  /**
+   * Notes all that `save` has read.
+   *
+   * @param {import("./graph/baseline.cjs").Baseline} baseline
+   * @param {import("./graph/baseline.cjs").Written} written
+   */
+  scan(baseline, written) {
+    for (const [name, value] of this.#roots()) {
+      baseline.note(name);
+      baseline.note(value);
+    }
+    scanObjects(baseline, written);
   }
 
   /**
@@ -335,7 +352,7 @@ class Contents {
    *
    * @param {any[]} objects all objects in the save
    */
-  #obstacleBeside(objects) {
+  obstacleBeside(objects) {
     const { activity, internals } = this.match;
     if (internals.rewoundCount(this.self) > this.#rewound)
       return "its rewind was attached to something after onCreate. Call attachAll there";
@@ -370,13 +387,13 @@ class Contents {
    * Restores a save into the room.
    *
    * @param {SavedContents} saved
-   * @param {{ shape: string, nextId: number, gap: number }} state
+   * @param {{ shape: string, nextId: number, gap: number, idleMs: number }} state
    * @param {(() => Promise<void>) | undefined} replay runs hooks again, whose effects on the room are then undone
    */
-  async restore({ graph, born, firsts }, { shape, nextId, gap }, replay) {
+  async restore({ graph, born, firsts }, { shape, nextId, gap, idleMs }, replay) {
     const { self, match } = this;
     const schemaChanges = new SchemaChanges(match.shape, shape, (name) => this.#isUnused(name, graph));
-    [this.gap, this.schemaChanges] = [gap, schemaChanges];
+    [this.gap, this.idleMs, this.schemaChanges] = [gap, idleMs, schemaChanges];
     const reader = new Reader(this.classes, this.#origin, this, {
       ...graph,
       roots: graph.roots.filter(([name]) => !this.gone.has(name)),

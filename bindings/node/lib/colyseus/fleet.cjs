@@ -28,6 +28,7 @@ const { offerSamples } = require("./rehearse/samples.cjs");
 const { RoomTypes } = require("./room-types.cjs");
 const { Router } = require("./router.cjs");
 const { PREFIX } = require("./saves.cjs");
+const { Schedule } = require("./schedule.cjs");
 const { Singletons } = require("./singletons.cjs");
 const { Survey } = require("./survey.cjs");
 const { Vacancies } = require("./vacancies.cjs");
@@ -99,6 +100,8 @@ class Fleet {
   /** @type {Set<Promise<unknown>>} */
   #underWay = new Set();
   #pace = new Pace();
+  /** @type {Map<number, Schedule>} */
+  #schedules = new Map();
   /** Whether this process plays copies of rooms for `quorate rehearse`. */
   isRehearsing = false;
   isLeaving = false;
@@ -358,6 +361,12 @@ class Fleet {
         await sleep(pause);
       }
     }
+  }
+
+  /** Returns the schedule that all rooms with this `saveEveryMs` share. @param {number} everyMs */
+  scheduleFor(everyMs) {
+    if (!this.#schedules.has(everyMs)) this.#schedules.set(everyMs, new Schedule(this, everyMs));
+    return /** @type {Schedule} */ (this.#schedules.get(everyMs));
   }
 
   /** @param {Match} match */

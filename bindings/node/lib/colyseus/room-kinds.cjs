@@ -194,6 +194,10 @@ const TASK = {
       settings: type === "loop" ? settings : settings.map((one) => writer.put(one, "settings")),
     };
   },
+  scan(/** @type {Task} */ task, baseline) {
+    for (const part of [task.isActive, task.seat, task.callback, ...task.args]) baseline.note(part);
+    baseline.noteData(task.schedule);
+  },
   make({ type, key, settings, needsTwin }, _, reader) {
     const own = type === "loop" ? settings : settings.map((/** @type {unknown} */ one) => reader.get(one));
     return contentsOf(reader).taskFor(type, key, own, needsTwin);
@@ -202,7 +206,7 @@ const TASK = {
     if (call && !contentsOf(reader).gone.has(key))
       [task.callback, ...task.args] = call.map((/** @type {unknown} */ part) => reader.get(part));
     else task.cancel();
-    Object.assign(task, { seat, progress, isRestored: true });
+    Object.assign(task, { seat, progress, isRestored: true }).advance(contentsOf(reader).idleMs);
     const { callback } = task;
     if (typeof callback === "string" && typeof reader.host.self[callback] !== "function")
       task.callback = reader.losses.add(callback, `a timer calls ${callback}(), which this release lacks`);

@@ -1,4 +1,5 @@
-// Saves one room to the cluster, periodically and on demand, so that it can be restored after a crash.
+// Saves one room to the cluster, so that it can be restored after a crash. `schedule.cjs` decides when a periodic save is
+// due.
 //
 // Invariant: the cluster holds either a complete save, or a note: a placeholder that says why the room cannot be
 // restored.
@@ -6,7 +7,8 @@
 
 const { QuorateError } = require("../error.cjs");
 const { outside } = require("./ambient.cjs");
-const { digestWithoutClock, pack } = require("./saves.cjs");
+const { Changes } = require("./changes.cjs");
+const { pack } = require("./saves.cjs");
 const { GAP, Obstacle, capture } = require("./snapshot.cjs");
 const { sleep, timeSlice } = require("./wait.cjs");
 const { messageOf, warn } = require("./warn.cjs");
@@ -19,12 +21,12 @@ const RETRY_MS = 1_000;
  * the players change.
  */
 const STALE_MS = 10_000;
-/** An unchanged room is still saved this often, which limits how far a crash sets its clock back. */
-const UNCHANGED_MAX_MS = 30_000;
+/** In a room that changes all the time, only one of this many saves prepares for the search for changes. */
+const BUSY_SAVES = 4;
 
 class Saver {
-  /** The savers without `saveEveryMs`, which share one timer. @type {Set<Saver>} */
-  static #unscheduled = new Set();
+  /** The savers of all running rooms, which share one timer. @type {Set<Saver>} */
+  static #all = new Set();
   static #isPolling = false;
   /** How many consecutive owners of this room have crashed or failed to restore it. */
   failures = 0;
@@ -40,13 +42,16 @@ class Saver {
   isUnrestorable = false;
   /** Why the last save failed. @type {unknown} */
   error;
+  /** When the room was last captured for a save. */
+  savedAt = 0;
+  /** The latest time at which the room is known to have matched the save that the cluster has. */
+  verifiedAt = 0;
   /** @type {Promise<boolean> | undefined} */
   #saving;
   /** @type {Promise<boolean> | undefined} */
   #next;
-  /** @type {NodeJS.Timeout | undefined} */
-  #timer;
-  #savedAt = 0;
+  /** @type {import("./schedule.cjs").Schedule | undefined} */
+  #schedule;
   #savedId = 0;
   /**
    * The comma-separated session ids in the stored save, or null if only a note is stored.
@@ -56,72 +61,94 @@ class Saver {
   #players;
   /** @type {number | undefined} */
   #blockedAt;
-  /** The save that the cluster is known to have. @type {{ version: string, elapsed: number, at: number } | undefined} */
+  /** The save that the cluster is known to have. @type {{ version: string, changes: Changes } | undefined} */
   #stored;
+  /** How many consecutive rounds of the schedule have saved the room. */
+  #busyRounds = 0;
   #begunAt = performance.now();
 
   /** @param {import("./match.cjs").Match} match */
   constructor(match) {
     this.match = match;
+    if (match.saveEveryMs > 0) this.#schedule = match.fleet.scheduleFor(match.saveEveryMs);
   }
 
   start() {
-    const { saveEveryMs } = this.match;
-    if (saveEveryMs > 0) {
-      this.#timer = outside(() => setInterval(() => this.#look(), Math.min(saveEveryMs, RETRY_MS)).unref());
-    } else {
-      Saver.#unscheduled.add(this);
-      if (!Saver.#isPolling) outside(Saver.#poll);
-    }
+    this.#schedule?.add(this);
+    Saver.#all.add(this);
+    if (!Saver.#isPolling) outside(Saver.#poll);
   }
 
   static async #poll() {
     Saver.#isPolling = true;
-    while (Saver.#unscheduled.size > 0) {
+    while (Saver.#all.size > 0) {
       await sleep(RETRY_MS, undefined, { ref: false });
-      for (const saver of Saver.#unscheduled) {
-        saver.#look();
-        if (saver.#saving) await timeSlice();
-      }
+      for (const saver of Saver.#all) if (saver.#look()) await timeSlice();
     }
     Saver.#isPolling = false;
   }
 
   stop() {
-    clearInterval(this.#timer);
-    Saver.#unscheduled.delete(this);
+    this.#schedule?.delete(this);
+    Saver.#all.delete(this);
+    this.#stored = undefined;
   }
 
-  /** @param {Buffer} bytes @param {number} elapsed the room's clock @param {boolean} maySkip whether to skip an unchanged room */
-  async #store(bytes, elapsed, maySkip) {
-    const { claim, fleet, saveEveryMs, contents, internals, room } = this.match;
-    // Save even an unchanged room after a new claim or a failover. The cluster counts a takeover as successful only
-    // once the new owner saves, and a recovered cluster may have lost the last save.
-    const version = saveEveryMs > 0 ? `${claim?.epoch} ${fleet.failovers} ${digestWithoutClock(bytes)}` : "";
+  get isSaving() {
+    return this.#saving !== undefined;
+  }
+
+  /** Whether the room had a timer or could read its clock, as of its stored save. */
+  get dependsOnTime() {
+    return this.#stored?.changes.dependsOnTime ?? true;
+  }
+
+  /**
+   * Changes when even an unchanged room must be saved again. The cluster counts a takeover as successful only once the
+   * new owner saves, and after a failover it may have lost the last save.
+   */
+  get #version() {
+    const { claim, fleet } = this.match;
+    return `${claim?.epoch} ${fleet.failovers} ${this.#schedule?.heartbeat}`;
+  }
+
+  /** Returns whether the cluster is known to have the room as it is now. */
+  verify() {
     const stored = this.#stored;
-    const at = performance.now();
-    if (maySkip && stored?.version === version && at - stored.at < UNCHANGED_MAX_MS) {
-      const usesClock = contents.classes.program.readsClock || internals.sendsTime(room);
-      if (!usesClock || stored.elapsed === elapsed) return;
-    }
-    this.#stored = undefined;
-    this.isUnrestorable = false;
-    await claim?.save(bytes);
-    this.#stored = { version, elapsed, at };
+    const isCurrent = stored?.version === this.#version && !this.match.claim?.lost.aborted && !stored.changes.exist();
+    if (isCurrent) this.verifiedAt = performance.now();
+    this.#busyRounds = isCurrent ? 0 : this.#busyRounds + 1;
+    return isCurrent;
+  }
+
+  /** Returns the room's save, and what `verify` needs once the cluster has it. */
+  #capture() {
+    const { match } = this;
+    /** @type {import("./graph/baseline.cjs").Written | undefined} */
+    let written;
+    const saved = capture(match, match.hasHooks, (objects) => (written = objects));
+    const owner = { ...match.tenure.owner, heartbeat: this.#schedule?.heartbeat, at: this.savedAt };
+    const bytes = pack(match.markFor(saved), { ...saved, owner });
+    const isBusy = this.#busyRounds > 2 && this.#busyRounds % BUSY_SAVES !== 0;
+    const mayStay = this.#schedule && !isBusy && !match.activity.isPaused && !saved.underWay;
+    const stored = mayStay ? { version: this.#version, changes: new Changes(match, saved, written) } : undefined;
+    return { bytes, nextId: saved.nextId, stored };
   }
 
   /** Writes a save, or a note if the room holds something that cannot move. */
-  async write(maySkip = false) {
+  async write() {
     const { match } = this;
     const players = [...match.seats.all.keys()].join();
     const wasUnrestorable = this.isUnrestorable;
-    this.#savedAt = performance.now();
+    const at = (this.savedAt = performance.now());
+    this.#stored = undefined;
     try {
-      const saved = capture(match);
-      const bytes = pack(match.markFor(saved), { owner: match.tenure.owner, ...saved });
-      [this.#savedId, this.#blockedAt] = [saved.nextId, undefined];
+      const { bytes, nextId, stored } = this.#capture();
+      [this.#savedId, this.#blockedAt] = [nextId, undefined];
       this.hasCaptured = true;
-      await this.#store(bytes, saved.elapsed, maySkip && !this.error);
+      this.isUnrestorable = false;
+      await match.claim?.save(bytes);
+      [this.#stored, this.verifiedAt] = [stored, at];
       [this.#players, this.error] = [players, undefined];
       if (!match.fleet.isLeaving) match.report(undefined);
     } catch (error) {
@@ -151,17 +178,15 @@ class Saver {
    *
    * @returns {Promise<boolean>}
    */
-  save(maySkip = false) {
-    if (!this.#saving)
-      return (this.#saving = outside(() => this.#saveNow(maySkip)).finally(() => (this.#saving = undefined)));
+  save() {
+    if (!this.#saving) return (this.#saving = outside(() => this.#saveNow()).finally(() => (this.#saving = undefined)));
     return (this.#next ??= this.#saving.then(() => {
       this.#next = undefined;
       return this.save();
     }));
   }
 
-  /** @param {boolean} maySkip */
-  async #saveNow(maySkip) {
+  async #saveNow() {
     const { match } = this;
     // Wait for a move in progress. Even without one, the `await` lets the caller's synchronous code finish before the
     // room is captured.
@@ -169,7 +194,7 @@ class Saver {
     if (match.claim?.lost.aborted) await match.owns();
     if (match.stage !== "playing") return match.isHandedOver;
     try {
-      await this.write(maySkip);
+      await this.write();
     } catch (error) {
       if (match.stage === "playing" && !this.error && !match.claim?.lost.aborted)
         warn(`the room ${match.room.roomId} is not saved: ${messageOf(error)}`);
@@ -192,16 +217,17 @@ class Saver {
     throw new QuorateError("LOST", `the room ${match.room.roomId} is ${match.stage}, so this process does not save it`);
   }
 
+  /** Starts a save that is needed apart from the schedule, and returns whether it has. */
   #look() {
     const { match } = this;
     match.checkLoss();
-    const { saveEveryMs } = match;
-    const now = performance.now();
-    const isProven = this.failures > 0 && now - this.#begunAt > PROVEN_MS;
+    const isProven = this.failures > 0 && performance.now() - this.#begunAt > PROVEN_MS;
     if (isProven) this.failures = 0;
-    const isDue = saveEveryMs > 0 && now - this.#savedAt >= saveEveryMs - Math.min(saveEveryMs, RETRY_MS) / 2;
+    const mustRetry = this.error && !(this.#schedule && this.#schedule.everyMs <= RETRY_MS);
     const hasManyIds = match.hasSchema && match.internals.trees.nextId(match.room.state) - this.#savedId > GAP / 2;
-    if (isProven || (!this.#saving && (isDue || hasManyIds || this.error))) this.save(isDue);
+    if (!isProven && (this.#saving || !(hasManyIds || mustRetry))) return false;
+    this.save();
+    return true;
   }
 }
 

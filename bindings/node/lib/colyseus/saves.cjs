@@ -44,11 +44,19 @@ const SUMMARY_LENGTH = 36;
  *   `contents`
  * @property {string} [underWay] an async call that had not ended
  * @property {string} [lacks] why the room cannot be restored; such a save has only a name and options beside this
- * @property {{ copy: string, sign?: import("../life-sign.cjs").Sign }} [owner] the copy of the room that has written the
- *   save and plays on, and the sign of its process; missing in the last save of a move, and up to quorate 0.5
+ * @property {Owner} [owner] missing in the last save of a move, and up to quorate 0.5
  * @property {string} [heir] the process to which the room is being handed
  * @property {string[]} [failedIn] the processes that could not restore it
  * @property {string} [failure] the error from the last failed restore
+ */
+/**
+ * The copy of a room that has written a save, and plays on.
+ *
+ * @typedef {object} Owner
+ * @property {string} copy
+ * @property {import("../life-sign.cjs").Sign} [sign] that of its process
+ * @property {string} [heartbeat] the claim that says for how long the save stays current; see `schedule.cjs`
+ * @property {number} [at] the time of the save on the heartbeat's clock
  */
 /** @typedef {{ family: string, kind: string, hasSeats: boolean }} Summary */
 
@@ -77,9 +85,6 @@ function summaryOf(tail) {
   return family ? { family, kind, hasSeats: seats === "open" } : undefined;
 }
 
-/** Returns a digest of a save without `elapsed` and `clocks`, which must be its last fields. @param {Buffer} bytes */
-const digestWithoutClock = (bytes) => digestOf(bytes.subarray(0, bytes.lastIndexOf("elapsed")));
-
 /**
  * Decodes a save. Returns undefined if the bytes are not a valid save of a room.
  *
@@ -98,7 +103,6 @@ function unpack(bytes) {
 module.exports = {
   PREFIX,
   SUMMARY_LENGTH,
-  digestWithoutClock,
   familyFor,
   hasSeats,
   kindFor,

@@ -30,10 +30,13 @@ const FRAME_MS = 1_000 / 60;
 /** A warning is emitted once consecutive slow saves have exceeded `FRAME_MS` by this much in total. */
 const OVERRUN_MAX_MS = 100;
 const SETTINGS = /** @type {const} */ (["patchRate", "seatReservationTimeout", "maxMessagesPerSecond"]);
+/** The fields of a listing that each owner sets for itself. */
+const OF_OWNER = ["roomId", "processId", "publicAddress", "clients", "locked"];
 const SPLIT = "Split that code into methods, and call them with after() or every()";
 
 /** @typedef {import("./match.cjs").Match} Match */
 /** @typedef {import("./saves.cjs").Saved} Saved */
+/** @typedef {import("./graph/baseline.cjs").Written} Written */
 
 /** The error for a room that cannot move. Its message names the cause. */
 class Obstacle extends QuorateError {
@@ -69,8 +72,8 @@ function noteDuration({ room, saver }, ms, writer) {
   );
 }
 
-/** @param {Match} match */
-function captureContents(match) {
+/** @param {Match} match @param {(written: Written) => void} [onWritten] */
+function captureContents(match, onWritten) {
   if (IS_BUNDLED) throw new Obstacle(`quorate is a part of the game's bundle. ${ADVICE}`);
   const work = workOf(match);
   if (work && match.activity.sleeps().some((ms) => ms >= SHORT_MS))
@@ -83,8 +86,8 @@ function captureContents(match) {
   const bytes = serialize(contents);
   // Cap the elapsed time by the CPU time, because on a busy machine it includes time spent on other processes.
   noteDuration(match, Math.min(performance.now() - begin, process.cpuUsage(usage).user / 1000), writer);
-  const settings = Object.fromEntries(SETTINGS.map((name) => [name, match.room[name]]));
-  return { contents: bytes, settings, underWay: work?.title };
+  onWritten?.({ classes: writer.classes, host: writer.host, values: writer.values, constants: writer.constants });
+  return { contents: bytes, underWay: work?.title };
 }
 
 /** @param {Match} match */
@@ -102,30 +105,42 @@ function captureState(match) {
   };
 }
 
-/** @param {Match} match @param {boolean} isOnlyState @returns {Saved} */
-function capture(match, isOnlyState = match.hasHooks) {
+/** Returns the fields that every save has, except for the clocks and those that never change. @param {Match} match @param {boolean} isOnlyState */
+function captureCommon(match, isOnlyState) {
   const { room, internals } = match;
-  const listing = { ...internals.listing(room) };
-  for (const own of ["roomId", "processId", "publicAddress", "clients", "locked"]) delete listing[own];
+  const listing = Object.entries(internals.listing(room)).filter(([name]) => !OF_OWNER.includes(name));
   if (match.hasSchema && room.state.constructor !== match.shape.classes[0]?.[0])
     throw new Obstacle("this.state is of another class than after onCreate. Set it there, and keep its class");
   return {
-    ...(isOnlyState ? captureState(match) : captureContents(match)),
-    name: room.roomName,
-    options: match.options,
-    family: match.family,
-    kind: match.kind,
-    shape: match.shape.description,
-    isPlanned: false,
+    settings: isOnlyState ? undefined : Object.fromEntries(SETTINGS.map((name) => [name, room[name]])),
     failures: match.saver.failures,
     nextId: match.hasSchema ? internals.trees.nextId(room.state) : 0,
     seats: match.seats.save(isOnlyState),
     isLocked: !match.isLockedToStay && internals.isLockedByGame(room),
     maxClients: room.maxClients,
     autoDispose: room.autoDispose,
-    listing,
-    // These must be the last fields, because `digestWithoutClock` hashes only the bytes before them.
-    elapsed: room.clock.elapsedTime,
+    listing: Object.fromEntries(listing),
+  };
+}
+
+/**
+ * @param {Match} match
+ * @param {boolean} isOnlyState
+ * @param {(written: Written) => void} [onWritten] gets the objects of a room without hooks
+ * @returns {Saved}
+ */
+function capture(match, isOnlyState = match.hasHooks, onWritten = undefined) {
+  const common = captureCommon(match, isOnlyState);
+  return {
+    ...(isOnlyState ? captureState(match) : captureContents(match, onWritten)),
+    name: match.room.roomName,
+    options: match.options,
+    family: match.family,
+    kind: match.kind,
+    shape: match.shape.description,
+    isPlanned: false,
+    ...common,
+    elapsed: match.room.clock.elapsedTime,
     clocks: match.activity.clocks.read(),
   };
 }
@@ -153,8 +168,8 @@ function keepPrimitives({ room, internals }) {
     fields.forEach(([object, key, value]) => typeof object[key] === "object" || Reflect.set(object, key, value));
 }
 
-/** @param {Match} match @param {Saved} saved @param {number} gap */
-function restoreState(match, saved, gap) {
+/** @param {Match} match @param {Saved} saved @param {number} gap @param {number} idleMs */
+function restoreState(match, saved, gap, idleMs) {
   const { room, shape, activity } = match;
   if (!match.hasHooks && !saved.family)
     warnOnce(
@@ -173,7 +188,8 @@ function restoreState(match, saved, gap) {
   for (const [settings, method, args, progress] of saved.timers ?? []) {
     // Reuse the matching timer from `onCreate`, because a field of the room may refer to it.
     const at = own.findIndex((task) => task.callback === method && task.settings[0] === settings[0]);
-    Object.assign(at < 0 ? activity.start("clock timer", settings, method) : own.splice(at, 1)[0], { args, progress });
+    const task = at < 0 ? activity.start("clock timer", settings, method) : own.splice(at, 1)[0];
+    Object.assign(task, { args, progress }).advance(idleMs);
   }
   // An interval that the room has never had is new in this release. Any other timer has fired or was cleared.
   const isNew = (/** @type {import("./tasks.cjs").Task} */ { settings, callback }) =>
@@ -191,8 +207,14 @@ async function runRestoreHook({ room, activity }, saved) {
   activity.pause();
 }
 
-/** Restores a save into a paused room whose `onCreate` has run. @param {Match} match @param {Saved} saved */
-async function restore(match, saved) {
+/**
+ * Restores a save into a paused room whose `onCreate` has run.
+ *
+ * @param {Match} match
+ * @param {Saved} saved
+ * @param {number} idleMs for how long the room went on unchanged after the save
+ */
+async function restore(match, saved, idleMs) {
   const { room, internals, seats } = match;
   const needsHook = saved.hasRestoreHook ?? (saved.cached !== undefined && !room.onCacheRoom);
   if (needsHook && !room.onRestoreRoom)
@@ -201,7 +223,7 @@ async function restore(match, saved) {
     );
   const gap = saved.isPlanned ? 0 : GAP;
   const contents = saved.contents && deserialize(saved.contents);
-  room.clock.elapsedTime = saved.elapsed;
+  room.clock.elapsedTime = saved.elapsed + idleMs;
   if (contents) match.activity.clocks.includeLibraries(contents.graph.classes);
   if (!saved.clocks && match.contents.classes.program.gameHomes.some(({ text }) => READS_CLOCK.test(text)))
     warnOnce(
@@ -212,10 +234,10 @@ async function restore(match, saved) {
   await seats.restore(saved.seats, saved.shape === match.shape.description ? undefined : saved.shape);
   const replay = saved.seats.players.some(({ hook }) => hook) ? () => seats.replay(match.activity) : undefined;
   if (contents) {
-    await match.contents.restore(contents, { shape: String(saved.shape), nextId: saved.nextId, gap }, replay);
+    await match.contents.restore(contents, { shape: String(saved.shape), nextId: saved.nextId, gap, idleMs }, replay);
     for (const name of SETTINGS) if (room[name] !== saved.settings?.[name]) room[name] = saved.settings?.[name];
   } else {
-    restoreState(match, saved, gap);
+    restoreState(match, saved, gap, idleMs);
   }
   await room.setMatchmaking({ locked: saved.isLocked, maxClients: saved.maxClients });
   const listing = internals.listing(room);
@@ -234,4 +256,4 @@ async function restore(match, saved) {
   if (!contents && !replay) await runRestoreHook(match, saved);
 }
 
-module.exports = { GAP, Obstacle, SHORT_MS, SPLIT, capture, restore, workOf };
+module.exports = { GAP, Obstacle, SHORT_MS, SPLIT, capture, captureCommon, captureState, namedTimers, restore, workOf };

@@ -8,6 +8,8 @@ const { excerpt, isNative, textOf } = require("./graph/source.cjs");
 /** The longest delay that Node.js supports. A paused timer is set to this, so that it does not fire. */
 const NEVER_MS = 2 ** 31 - 1;
 const FAST_LOOP_MS = 100;
+/** An interval up to this long may fire without causing a save. After a crash, it may then fire early once. */
+const FAST_INTERVAL_MS = 1_000;
 
 /** The task behind each timer object that a game may hold. @type {WeakMap<object, Task>} */
 const taskOf = new WeakMap();
@@ -89,6 +91,23 @@ class Task {
 
   set progress(_) {}
 
+  /** Whether the task is a timer whose remaining time matters after a crash. */
+  get countsTime() {
+    return false;
+  }
+
+  /**
+   * Like `progress`, but in a form that stays the same while only time passes.
+   *
+   * @returns {unknown}
+   */
+  get schedule() {
+    return undefined;
+  }
+
+  /** Lets time pass for a restored task that is still paused, at most until it is due. @type {(ms: number) => void} */
+  advance() {}
+
   start() {}
 
   pause() {}
@@ -134,6 +153,20 @@ class Ticking extends Task {
 
   set progress({ leftMs }) {
     this.leftMs = leftMs;
+  }
+
+  get countsTime() {
+    return this.periodMs > FAST_LOOP_MS;
+  }
+
+  get schedule() {
+    const isFast = this.timeout._repeat !== null && this.periodMs <= FAST_INTERVAL_MS;
+    return /** @type {unknown} */ (isFast ? undefined : this.dueAt);
+  }
+
+  /** @param {number} ms */
+  advance(ms) {
+    if (this.leftMs !== undefined) this.leftMs -= ms;
   }
 
   beginPeriod() {
@@ -206,14 +239,17 @@ class Loop extends Ticking {
   }
 
   get progress() {
-    // Omit the remaining time of a fast, running loop. It does not matter after a crash, and would make every save
-    // differ from the last.
+    // The remaining time of a fast, running loop does not matter after a crash.
     if (this.leftMs === undefined && this.periodMs <= FAST_LOOP_MS) return { leftMs: 0, steps: this.steps };
     return { ...super.progress, steps: this.steps };
   }
 
   set progress({ leftMs, steps }) {
     [this.leftMs, this.steps] = [leftMs, steps];
+  }
+
+  get schedule() {
+    return [super.schedule, this.steps];
   }
 
   cancel() {
@@ -244,6 +280,25 @@ class ClockTimer extends Task {
 
   set progress({ elapsedTime, time, paused }) {
     Object.assign(this.handle, { elapsedTime, time, paused, args: this.args });
+  }
+
+  get countsTime() {
+    return !this.handle.paused;
+  }
+
+  get schedule() {
+    const { elapsedTime, time, paused } = this.handle;
+    if (paused || !this.isActive) return [time, "still", elapsedTime];
+    if (this.settings[0] === "setInterval" && time <= FAST_INTERVAL_MS) return [time];
+    return [time, Math.round(this.activity.room.clock.elapsedTime - elapsedTime)];
+  }
+
+  /** @param {number} ms */
+  advance(ms) {
+    const { handle } = this;
+    // An overdue interval would fire at every tick until it has caught up.
+    if (!handle.paused && handle.active && handle.elapsedTime < handle.time)
+      handle.elapsedTime = Math.min(handle.elapsedTime + ms, handle.time);
   }
 
   cancel() {

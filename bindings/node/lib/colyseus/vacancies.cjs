@@ -10,6 +10,7 @@
 const { Arrival } = require("./arrival.cjs");
 const { Ring, drawPlace } = require("./line.cjs");
 const { PREFIX, markOf, pack, unpack } = require("./saves.cjs");
+const { idleMsAfter } = require("./schedule.cjs");
 const { backOff, sleep, timeSlice, until } = require("./wait.cjs");
 const { messageOf, warn, warnOnce } = require("./warn.cjs");
 
@@ -192,11 +193,12 @@ class Vacancies {
       100,
       RETRY_MS,
     );
-    if (this.#mayTake) await fleet.track(this.#take(name, roomId, bytes));
+    const idleMs = await idleMsAfter(fleet.node, roomId, saved);
+    if (this.#mayTake) await fleet.track(this.#take(name, roomId, bytes, idleMs));
   }
 
-  /** @param {string} name @param {string} roomId @param {Buffer} expected */
-  async #take(name, roomId, expected) {
+  /** @param {string} name @param {string} roomId @param {Buffer} expected @param {number} idleMs */
+  async #take(name, roomId, expected, idleMs) {
     const { fleet } = this;
     const claim = await fleet.node.claim(name);
     if (!claim) return;
@@ -220,7 +222,7 @@ class Vacancies {
     try {
       await arrival.create(roomId, saved);
       await timeSlice();
-      await arrival.restore(expected);
+      await arrival.restore(expected, undefined, idleMs);
       await arrival.open(claim, failures);
       if (saved.underWay)
         warn(

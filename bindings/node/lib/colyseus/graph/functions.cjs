@@ -344,6 +344,9 @@ const FUNCTION = {
   isFinal: true,
   keys: Object.keys,
   write,
+  scan(callback, baseline, { closures }) {
+    if (!boundOf(callback)) for (const { value } of closures.describe(callback).variables) baseline.note(value);
+  },
   make,
   fill(made, /** @type {Saved} */ saved, reader) {
     for (const part of saved.bound?.slice(1) ?? [saved.self]) reader.get(part);

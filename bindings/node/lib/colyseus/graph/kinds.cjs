@@ -14,6 +14,8 @@ const { hasIdentity } = require("./values.cjs");
  * @property {(value: any) => boolean} test returns whether this serializer applies; cached by prototype
  * @property {(value: any, writer: import("./writer.cjs").Writer) => any} [write] returns the data that is not in
  *   properties, such as a map's entries
+ * @property {(value: any, baseline: import("./baseline.cjs").Baseline, classes: import("./classes.cjs").Classes) => void} [scan]
+ *   notes what can change in the result of `write`; by default, a scan calls `write` itself
  * @property {(data: any, Class: any, reader: import("./reader.cjs").Reader, twin: any) => any} make returns an empty
  *   object
  * @property {(value: any, data: any, reader: import("./reader.cjs").Reader) => void} [clear] empties a twin before
@@ -196,6 +198,8 @@ const KINDS = [
       if (hidden["[[PromiseState]]"] !== "fulfilled") return writer.refuse("is a promise that is not fulfilled");
       return writer.put(hidden["[[PromiseResult]]"], "then()");
     },
+    // A fulfilled promise never changes.
+    scan() {},
     make: (result, _, reader) => Promise.resolve(reader.get(result)),
     contents: (promise) => [[".then()", hiddenOf(promise, ["[[PromiseResult]]"])["[[PromiseResult]]"]]],
   },

@@ -91,6 +91,8 @@ const identityOf = (value) =>
 class Writer {
   /** The object of each row. @type {any[]} */
   values = [];
+  /** The unmodified module-level data that is saved by name, each with the key that holds it. @type {Array<[any, unknown]>} */
+  constants = [];
   /** The first thing that cannot move, with its path and a remedy. @type {string | undefined} */
   obstacle;
   /** @type {Map<any, any[]>} */
@@ -257,8 +259,10 @@ class Writer {
     const { origin, classes } = this;
     const current = this.host.currentOf?.(value) ?? value;
     if (current !== value) return this.put(current, key);
-    if (classes.program.names.has(value) && !classes.outside.isChangedConstant(value, key))
+    if (classes.program.names.has(value) && !classes.outside.isChangedConstant(value, key)) {
+      if (typeof value === "object") this.constants.push([value, key]);
       return ["program", this.nameOf(value)];
+    }
     if (typeof value === "symbol")
       return Symbol.keyFor(value) === undefined
         ? this.refuse(`holds ${String(value)}`, "Use Symbol.for, or a constant of a module")

@@ -1,0 +1,134 @@
+// Runs the periodic saves of the rooms that have the same `saveEveryMs`, in rounds. The saves of a round share log
+// entries, and a room that has not changed is not saved.
+//
+// Time still passes in such a room, and a crash must not set its timers back. So a round also writes one *heartbeat* for
+// all its rooms: the time up to which their saves are known to be current. A restore adds the time between the save and
+// the heartbeat to the room's clock and timers. The heartbeat is a claim's state, so it is kept for as long as the saves.
+//
+// Invariant: a heartbeat never gives a room a later time than the last at which it was found to match its save.
+"use strict";
+
+const { randomBytes } = require("node:crypto");
+const { outside } = require("./ambient.cjs");
+const { timeSlice } = require("./wait.cjs");
+
+const PREFIX = "colyseus:heartbeat:";
+const ID_BYTES = 9;
+/** How long a round works before it lets the game run. */
+const SLICE_MS = 4;
+/** How far a crash may set back the clock of a room that has no timer and does not read it. */
+const CLOCK_LAG_MAX_MS = 30_000;
+
+/** @typedef {import("./saver.cjs").Saver} Saver */
+/**
+ * Times are those of `performance.now()` in the process that has written the saves. `at` applies to each room that is not
+ * in `except`.
+ *
+ * @typedef {{ at: number, except: Array<[roomId: string, at: number]> }} Heartbeat
+ */
+
+const newName = () => PREFIX + randomBytes(ID_BYTES).toString("base64url");
+
+class Schedule {
+  /** The name of the heartbeat's claim, which each save records. It changes when that claim is lost. */
+  heartbeat = newName();
+  /** @type {Set<Saver>} */
+  #savers = new Set();
+  /** @type {NodeJS.Timeout | undefined} */
+  #timer;
+  #isInRound = false;
+  /** @type {Promise<import("../../index.js").Claim | null> | undefined} */
+  #claim;
+  #isWriting = false;
+  #hasFailed = false;
+  #writtenAt = performance.now();
+
+  /** @param {import("./fleet.cjs").Fleet} fleet @param {number} everyMs */
+  constructor(fleet, everyMs) {
+    this.fleet = fleet;
+    this.everyMs = everyMs;
+  }
+
+  /** @param {Saver} saver */
+  add(saver) {
+    this.#savers.add(saver);
+    this.#timer ??= outside(() => setInterval(() => this.#isInRound || this.#runRound(), this.everyMs).unref());
+  }
+
+  /** @param {Saver} saver */
+  delete(saver) {
+    this.#savers.delete(saver);
+    if (this.#savers.size > 0) return;
+    clearInterval(this.#timer);
+    this.#timer = undefined;
+  }
+
+  async #runRound() {
+    this.#isInRound = true;
+    const at = performance.now();
+    // quorate 0.5 ignores heartbeats. Without them, the passing of time is a change.
+    const hasHeartbeat = !this.#hasFailed && !this.fleet.peers.hasOlder;
+    let isHeartbeatDue = this.#hasFailed;
+    let sliceEnd = at + SLICE_MS;
+    for (const saver of this.#savers) {
+      if (saver.isSaving || this.fleet.outage.isCutOff) continue;
+      const { dependsOnTime } = saver;
+      const lagMaxMs = dependsOnTime ? 0 : CLOCK_LAG_MAX_MS;
+      if ((hasHeartbeat || at - saver.savedAt < lagMaxMs) && saver.verify()) {
+        isHeartbeatDue ||= at - this.#writtenAt >= lagMaxMs;
+      } else {
+        this.fleet.driver.handle.batchWithSaves();
+        saver.save();
+        // The room is captured in the next microtask, which must count towards this slice.
+        await undefined;
+      }
+      if (performance.now() >= sliceEnd) sliceEnd = await timeSlice().then(() => performance.now() + SLICE_MS);
+    }
+    this.#isInRound = false;
+    if (isHeartbeatDue && !this.#isWriting && this.#savers.size > 0) this.#writeHeartbeat(at);
+  }
+
+  /** @param {number} at when the round has begun */
+  async #writeHeartbeat(at) {
+    const behind = [...this.#savers].filter((saver) => saver.verifiedAt < at && !saver.isUnrestorable);
+    /** @type {Heartbeat} */
+    const heartbeat = { at, except: behind.map(({ match, verifiedAt }) => [match.room.roomId, verifiedAt]) };
+    this.#isWriting = true;
+    try {
+      const claim = await (this.#claim ??= this.fleet.node.claim(this.heartbeat));
+      if (!claim) throw new Error("an earlier attempt has claimed the name");
+      this.fleet.driver.handle.batchWithSaves();
+      await claim.save(JSON.stringify(heartbeat));
+      [this.#hasFailed, this.#writtenAt] = [false, at];
+    } catch {
+      // The rooms are saved in full until a heartbeat succeeds, and those saves report what is wrong.
+      this.#hasFailed = true;
+      const claim = await this.#claim?.catch(() => null);
+      if (!claim || claim.lost.aborted) [this.heartbeat, this.#claim] = [newName(), undefined];
+    }
+    this.#isWriting = false;
+  }
+}
+
+/**
+ * Returns for how many milliseconds a room went on unchanged after a save, as far as its owner has recorded that.
+ *
+ * @param {import("../../index.js").Node} node
+ * @param {string} roomId
+ * @param {import("./saves.cjs").Saved | undefined} saved
+ */
+async function idleMsAfter(node, roomId, saved) {
+  const { heartbeat: name, at: savedAt = 0 } = saved?.owner ?? {};
+  const bytes = name && (await node.saved(name));
+  if (!bytes) return 0;
+  try {
+    /** @type {Heartbeat} */
+    const { at, except } = JSON.parse(bytes.toString());
+    return Math.max(0, (except.find(([id]) => id === roomId)?.[1] ?? at) - savedAt) || 0;
+  } catch {
+    // Any client of the cluster can claim the name once its owner has ended.
+    return 0;
+  }
+}
+
+module.exports = { Schedule, idleMsAfter };
