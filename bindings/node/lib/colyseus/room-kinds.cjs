@@ -23,8 +23,10 @@ const contentsOf = ({ host }) => /** @type {import("./contents.cjs").Contents} *
  * @param {any} ref
  * @param {{ host: unknown }} writer
  */
-const idInState = (trees, ref, writer) =>
-  trees.all(contentsOf(writer).self.state)[trees.idOf(ref)]?.ref === ref ? trees.idOf(ref) : undefined;
+function idInState(trees, ref, writer) {
+  const id = trees.idOf(ref);
+  return trees.all(contentsOf(writer).self.state)[id]?.ref === ref ? id : undefined;
+}
 
 /** @param {Trees} trees @returns {Kind} */
 function schemaKind(trees) {
@@ -54,11 +56,12 @@ function schemaKind(trees) {
     test: (value) => value instanceof Base,
     keys: (ref) => trees.untypedKeys(ref, Base),
     // All instances of a class share one array of names, so V8's serializer writes it only once.
-    write: (ref, writer) => [
-      idInState(trees, ref, writer),
-      namesOf(ref),
-      ...namesOf(ref).map((name) => writer.put(ref[name], name)),
-    ],
+    write(ref, writer) {
+      const names = namesOf(ref);
+      const data = [idInState(trees, ref, writer), names];
+      for (const name of names) data.push(writer.put(ref[name], name));
+      return data;
+    },
     make: blank(Base),
     clear(ref, [id, names], reader) {
       firsts.set(
@@ -143,13 +146,13 @@ function collectionKind(trees, name) {
     test: (value) => value instanceof Base,
     keys: (ref) => trees.untypedKeys(ref, Base),
     write(ref, writer) {
-      const all = [...entries.call(ref)];
-      return [
-        idInState(trees, ref, writer),
-        all.map(([, child], at) => writer.put(child, at)),
-        push ? [] : all.map(([key]) => key),
-        add && trees.indexed(ref).next,
-      ];
+      const children = [];
+      const keys = [];
+      for (const [key, child] of entries.call(ref)) {
+        children.push(writer.put(child, children.length));
+        if (!push) keys.push(key);
+      }
+      return [idInState(trees, ref, writer), children, keys, add && trees.indexed(ref).next];
     },
     make: blank(Base),
     clear(ref, [id]) {

@@ -13,10 +13,21 @@ const COLLECTIONS = { map: "MapSchema", array: "ArraySchema", set: "SetSchema", 
 /** @typedef {any} Ref A schema object or collection. */
 /** @typedef {{ iterable: boolean, items: number[], visible: number[], tags: Array<[number, number]>, subscribed: number[] }} SavedView */
 
+/** @param {string[]} left @param {string[]} right */
+function areSame(left, right) {
+  if (left.length !== right.length) return false;
+  for (let at = 0; at < left.length; at++) if (left[at] !== right[at]) return false;
+  return true;
+}
+
 class Trees {
   /** @type {WeakMap<object, any[]>} */
   #fields = new WeakMap();
-  /** @type {WeakMap<object, Set<string>>} */
+  /**
+   * For each class: the properties that are not the game's untyped fields, and the last result of `untypedKeys`.
+   *
+   * @type {WeakMap<object, { own: Set<string>, names: string[], keys: string[] }>}
+   */
   #ownKeys = new WeakMap();
 
   /**
@@ -65,20 +76,28 @@ class Trees {
   }
 
   /**
-   * Returns an object's own properties that are neither schema fields nor internals of the library.
+   * Returns an object's own properties that are neither schema fields nor internals of the library. The caller must not
+   * modify the result.
    *
    * @param {Ref} ref
    * @param {any} Base its class in the library
    */
   untypedKeys(ref, Base) {
-    let own = this.#ownKeys.get(ref.constructor);
-    if (!own) {
+    const names = Object.getOwnPropertyNames(ref);
+    let known = this.#ownKeys.get(ref.constructor);
+    if (!known) {
       const typed = this.fieldsOf(ref.constructor).flatMap(({ name }) =>
         this.line === "0.17" ? [name, `_${name}`] : [name],
       );
-      this.#ownKeys.set(ref.constructor, (own = new Set([...Object.getOwnPropertyNames(new Base()), ...typed])));
+      known = { own: new Set([...Object.getOwnPropertyNames(new Base()), ...typed]), names: [], keys: [] };
+      this.#ownKeys.set(ref.constructor, known);
     }
-    return Object.getOwnPropertyNames(ref).filter((key) => !own.has(key) && key[0] !== "~");
+    // Most instances of a class have the same properties as the previous one.
+    if (!areSame(names, known.names)) {
+      const { own } = known;
+      [known.names, known.keys] = [names, names.filter((key) => !own.has(key) && key[0] !== "~")];
+    }
+    return known.keys;
   }
 
   /** Empties an object and takes it out of its state, as if it were new. @param {Ref} ref @param {any} Base its class in the library */

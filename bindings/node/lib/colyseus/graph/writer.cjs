@@ -180,7 +180,7 @@ class Writer {
     const { values, origin } = this;
     const written = this.#graph.rows;
     // Limit the table to twice the number of objects, so that it does not stay sparse after the room shrinks.
-    const rows = Array.from({ length: 2 * written.length }, () => /** @type {any} */ (null));
+    const rows = new Array(2 * written.length).fill(null);
     let free = 0;
     let length = 0;
     const place = (/** @type {number} */ from, /** @type {number} */ to) => {
