@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::machine::decision::{Peer, View};
 use super::machine::facts::Candidate;
@@ -57,11 +57,36 @@ impl Recovery {
             self.complete_legacy(Peer { node, placement, report }, None).await
         };
         let others: Vec<_> = join_all(asked.iter().map(ask)).await.into_iter().flatten().collect();
-        let local = self.local_peer(&suspects).await;
+        let mut local = self.local_peer(&suspects).await;
+        let unproven = suspects.iter().filter(|(node, _)| !local.report.dead.contains(node));
+        let displaced = self.displaced_among(unproven.cloned().collect()).await;
+        local.report.dead.extend(displaced);
         let witnesses = others.iter().chain([&local]).map(|it| it.node);
         let traits = self.traits_of(suspects.iter().map(|(node, _)| *node).chain(witnesses));
         let replies = Replies { asked, suspects, others, local, traits, members: members() };
         self.with_machine(|machine, facts| machine.view(Instant::now(), facts, replies))
+    }
+
+    /// Returns the in-memory `suspects` of this machine whose port another node has.
+    ///
+    /// That node's reply to a probe would prove the same, but a light node gets no probe. This
+    /// matters only if the suspect's boot id is unknown, because it died before it could gossip.
+    async fn displaced_among(&self, mut suspects: Vec<(NodeId, Placement)>) -> Vec<NodeId> {
+        let traits = self.traits_of(suspects.iter().map(|(node, _)| *node));
+        suspects.retain(|(node, placement)| {
+            is_same_machine(&self.replica.placement, placement)
+                && traits.get(node).is_some_and(|it| !it.is_durable && it.boot.is_none())
+        });
+        let check = async |(node, placement): &(NodeId, Placement)| {
+            let reach = self.replica.links.transport.reach(placement.address);
+            let other = timeout(CALL_TIMEOUT, reach).await.ok()?.ok()??.remote;
+            if other.id == *node || other.address != placement.address {
+                return None;
+            }
+            // The link may be left from a process that had the port before the suspect.
+            self.probe((other.id, placement), &[]).await.map(|_| *node)
+        };
+        join_all(suspects.iter().map(check)).await.into_iter().flatten().collect()
     }
 
     fn traits_of(&self, nodes: impl Iterator<Item = NodeId>) -> OrdMap<NodeId, NodeTraits> {
