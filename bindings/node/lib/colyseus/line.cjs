@@ -18,6 +18,7 @@ const { createHash } = require("node:crypto");
  * @property {boolean} isLeaving
  * @property {boolean} [isStandalone]
  * @property {import("../life-sign.cjs").Sign} [sign] missing up to quorate 0.5
+ * @property {boolean} [readsHeartbeats] whether it applies the heartbeats of `schedule.cjs`; missing up to quorate 0.5
  */
 
 /** How many processes are ordered by load. In a fleet up to this size, the order matches that of quorate 0.3. */

@@ -90,6 +90,8 @@ class Processes {
     () => ask(this.fleet.presence.handle.shared, "awaitsSuccessor").catch(() => false),
     () => RETRY_MS,
   );
+  /** Whether the table, when it was last read, had a process that ignores the heartbeats of `schedule.cjs`. */
+  someIgnoreHeartbeats = false;
   /** @type {WeakMap<object, Map<string, Row>>} */
   #others = new WeakMap();
   /** @type {NodeJS.Timeout | undefined} */
@@ -108,7 +110,10 @@ class Processes {
 
   async #readTable() {
     const rows = Object.entries(await this.fleet.node.hgetall(PROCESSES));
-    return new Map(rows.map(([id, row]) => [id, JSON.parse(row)]));
+    /** @type {Map<string, Row>} */
+    const table = new Map(rows.map(([id, row]) => [id, JSON.parse(row)]));
+    this.someIgnoreHeartbeats = [...table.values()].some((row) => !row.readsHeartbeats);
+    return table;
   }
 
   async #findHidden() {
@@ -165,6 +170,7 @@ class Processes {
         isLeaving: fleet.isLeaving,
         isStandalone: !fleet.takesRooms,
         sign: fleet.peers.own,
+        readsHeartbeats: true,
       };
       [this.#announcedRooms, this.#announcedTypes] = [row.rooms, fleet.types.all().length];
       const name = process.env.QUORATE_RELEASE || (row.kinds.length > 0 && row.release?.slice(0, RELEASE_DIGITS));

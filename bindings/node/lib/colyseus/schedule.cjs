@@ -18,6 +18,12 @@ const ID_BYTES = 9;
 const SLICE_MS = 4;
 /** How far a crash may set back the clock of a room that has no timer and does not read it. */
 const CLOCK_LAG_MAX_MS = 30_000;
+/** How long the cluster keeps the save of a room without an owner. */
+const SAVE_KEPT_MS = 3_600_000;
+/** How often the table of processes is read, for each of its rows, to notice a rollback to quorate 0.5. */
+const TABLE_PER_ROW_MS = 2_000;
+/** How long the rooms that are being restored share one read of a heartbeat. */
+const SHARED_READ_MS = 1_000;
 
 /** @typedef {import("./saver.cjs").Saver} Saver */
 /**
@@ -42,6 +48,9 @@ class Schedule {
   #isWriting = false;
   #hasFailed = false;
   #writtenAt = performance.now();
+  #tableDueAt = 0;
+  /** The `verifiedAt` of each room that has stopped without a final save. @type {Map<string, number>} */
+  #stopped = new Map();
 
   /** @param {import("./fleet.cjs").Fleet} fleet @param {number} everyMs */
   constructor(fleet, everyMs) {
@@ -52,12 +61,15 @@ class Schedule {
   /** @param {Saver} saver */
   add(saver) {
     this.#savers.add(saver);
+    this.#stopped.delete(saver.match.room.roomId);
     this.#timer ??= outside(() => setInterval(() => this.#isInRound || this.#runRound(), this.everyMs).unref());
   }
 
   /** @param {Saver} saver */
   delete(saver) {
-    this.#savers.delete(saver);
+    const { stage, isHandedOver, room } = saver.match;
+    if (this.#savers.delete(saver) && stage === "moved" && !isHandedOver)
+      this.#stopped.set(room.roomId, saver.verifiedAt);
     if (this.#savers.size > 0) return;
     clearInterval(this.#timer);
     this.#timer = undefined;
@@ -67,14 +79,14 @@ class Schedule {
     this.#isInRound = true;
     const at = performance.now();
     // quorate 0.5 ignores heartbeats. Without them, the passing of time is a change.
-    const hasHeartbeat = !this.#hasFailed && !this.fleet.peers.hasOlder;
+    const hasHeartbeat = !this.#hasFailed && !this.fleet.processes.someIgnoreHeartbeats;
     let isHeartbeatDue = this.#hasFailed;
     let sliceEnd = at + SLICE_MS;
     for (const saver of this.#savers) {
       if (saver.isSaving || this.fleet.outage.isCutOff) continue;
       const { dependsOnTime } = saver;
       const lagMaxMs = dependsOnTime ? 0 : CLOCK_LAG_MAX_MS;
-      if ((hasHeartbeat || at - saver.savedAt < lagMaxMs) && saver.verify()) {
+      if (saver.verify() && (hasHeartbeat || at - saver.savedAt < lagMaxMs)) {
         isHeartbeatDue ||= at - this.#writtenAt >= lagMaxMs;
       } else {
         this.fleet.driver.handle.batchWithSaves();
@@ -86,13 +98,22 @@ class Schedule {
     }
     this.#isInRound = false;
     if (isHeartbeatDue && !this.#isWriting && this.#savers.size > 0) this.#writeHeartbeat(at);
+    if ((isHeartbeatDue || !hasHeartbeat) && at >= this.#tableDueAt) this.#readTable();
+  }
+
+  async #readTable() {
+    this.#tableDueAt = Infinity;
+    const table = await this.fleet.processes.table().catch(() => undefined);
+    this.#tableDueAt = performance.now() + TABLE_PER_ROW_MS * (table?.size || 1);
   }
 
   /** @param {number} at when the round has begun */
   async #writeHeartbeat(at) {
-    const behind = [...this.#savers].filter((saver) => saver.verifiedAt < at && !saver.isUnrestorable);
+    for (const [roomId, verifiedAt] of this.#stopped) if (at - verifiedAt > SAVE_KEPT_MS) this.#stopped.delete(roomId);
     /** @type {Heartbeat} */
-    const heartbeat = { at, except: behind.map(({ match, verifiedAt }) => [match.room.roomId, verifiedAt]) };
+    const heartbeat = { at, except: [...this.#stopped] };
+    for (const { match, verifiedAt, isUnrestorable } of this.#savers)
+      if (verifiedAt < at && !isUnrestorable) heartbeat.except.push([match.room.roomId, verifiedAt]);
     this.#isWriting = true;
     try {
       const claim = await (this.#claim ??= this.fleet.node.claim(this.heartbeat));
@@ -111,6 +132,29 @@ class Schedule {
 }
 
 /**
+ * Returns a function that gives the time of each room in a heartbeat, or 0 if there is none.
+ *
+ * @param {import("../../index.js").Node} node
+ * @param {string} name
+ * @returns {Promise<(roomId: string) => number>}
+ */
+async function readHeartbeat(node, name) {
+  const bytes = await node.saved(name);
+  try {
+    /** @type {Heartbeat} */
+    const { at, except } = JSON.parse(String(bytes));
+    const times = new Map(except);
+    return (roomId) => times.get(roomId) ?? at;
+  } catch {
+    // The process has written none, or another client of the cluster has claimed the name since.
+    return () => 0;
+  }
+}
+
+/** The recent reads of heartbeats, by name. @type {Map<string, ReturnType<typeof readHeartbeat>>} */
+const reads = new Map();
+
+/**
  * Returns for how many milliseconds a room went on unchanged after a save, as far as its owner has recorded that.
  *
  * @param {import("../../index.js").Node} node
@@ -119,16 +163,13 @@ class Schedule {
  */
 async function idleMsAfter(node, roomId, saved) {
   const { heartbeat: name, at: savedAt = 0 } = saved?.owner ?? {};
-  const bytes = name && (await node.saved(name));
-  if (!bytes) return 0;
-  try {
-    /** @type {Heartbeat} */
-    const { at, except } = JSON.parse(bytes.toString());
-    return Math.max(0, (except.find(([id]) => id === roomId)?.[1] ?? at) - savedAt) || 0;
-  } catch {
-    // Any client of the cluster can claim the name once its owner has ended.
-    return 0;
+  if (!name) return 0;
+  let read = reads.get(name);
+  if (!read) {
+    reads.set(name, (read = readHeartbeat(node, name)));
+    setTimeout(() => reads.delete(name), SHARED_READ_MS).unref();
   }
+  return Math.max(0, (await read)(roomId) - savedAt) || 0;
 }
 
 module.exports = { Schedule, idleMsAfter };
