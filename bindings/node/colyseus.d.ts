@@ -26,6 +26,11 @@ export interface AttachOptions {
    * keep trying that address after a move. Set it if the address outlasts the process, as that of a load balancer does.
    */
   keepPublicAddress?: boolean;
+  /**
+   * Whether a player's socket is passed to the room's process, if both processes share a Linux machine or container.
+   * Default `true`. With `false`, the player's bytes are forwarded, as they are between machines.
+   */
+  passSockets?: boolean;
 }
 
 /**

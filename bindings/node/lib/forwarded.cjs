@@ -2,10 +2,13 @@
 //
 //   forwarder to owner   length of the head (4 bytes), the head as JSON, then the player's bytes
 //   owner to forwarder   the bytes for the player; an end before the first one means "not here"
+//
+// On one machine, the two processes may instead agree to pass the socket itself; see `passing.cjs`.
 "use strict";
 
 const { IncomingMessage } = require("node:http");
 const { frame, read, readFrame } = require("./frames.cjs");
+const { asksForSocket, offerFor, passSocket, watchOwner } = require("./passing.cjs");
 const { join, keep } = require("./stream.cjs");
 
 /** @typedef {import("node:stream").Duplex} Duplex */
@@ -35,9 +38,9 @@ const TUNING = ["setTimeout", "setNoDelay", "setKeepAlive", "ref", "unref"];
 const pick = (object, names) =>
   Object.fromEntries(names.filter((name) => object?.[name] !== undefined).map((name) => [name, object[name]]));
 
-/** @param {IncomingMessage} request */
-const describeRequest = (request) =>
-  Buffer.from(JSON.stringify([pick(request, OF_REQUEST), pick(request.socket, OF_SOCKET)]));
+/** @param {IncomingMessage} request @param {string} [offer] */
+const describeRequest = (request, offer) =>
+  Buffer.from(JSON.stringify([pick(request, OF_REQUEST), pick(request.socket, OF_SOCKET), offer]));
 
 /** Adds the methods of a TCP socket to a byte stream. @param {any} stream */
 function disguise(stream) {
@@ -81,8 +84,8 @@ function restoreRequest(description, request) {
 }
 
 /**
- * Sends an HTTP upgrade request over `stream`, then pipes the player's socket and the stream together. Returns false if
- * either closes before the first response byte, which is how the other process declines the request.
+ * Sends an HTTP upgrade request over `stream`, then pipes the player's socket and the stream together, or passes the
+ * socket. Returns false if either closes before that, which is how the other process declines the request.
  *
  * @param {Duplex} stream
  * @param {IncomingMessage} request
@@ -91,12 +94,23 @@ function restoreRequest(description, request) {
  * @param {object} [options]
  * @param {import("./life-sign.cjs").Sign} [options.sign] that of the other process, to wait for it if it is stopped
  * @param {number} [options.openUntil] if the stream breaks, the socket stays open until this `performance.now()` time
+ * @param {boolean} [options.mayPass] whether to offer the socket itself
+ * @returns {Promise<"piped" | "passed" | false>}
  */
-async function forwardUpgrade(stream, request, socket, head, { sign, openUntil = 0 } = {}) {
-  stream.on("error", () => {}).write(Buffer.concat([frame(describeRequest(request)), head]));
+async function forwardUpgrade(stream, request, socket, head, { sign, openUntil = 0, mayPass = false } = {}) {
+  const offer = mayPass ? offerFor(socket, head) : undefined;
+  stream.on("error", () => {}).write(Buffer.concat([frame(describeRequest(request, offer)), head]));
   const close = () => stream.destroy();
   socket.once("close", close);
-  const first = await read(stream);
+  let first = await read(stream);
+  if (offer && first && asksForSocket(first)) {
+    stream.unshift(first);
+    if (await passSocket(stream, socket)) {
+      watchOwner(stream, socket, sign, openUntil);
+      return "passed";
+    }
+    first = await read(stream);
+  }
   if (!first || socket.destroyed || stream.destroyed) {
     socket.off("close", close);
     stream.destroy();
@@ -115,15 +129,34 @@ async function forwardUpgrade(stream, request, socket, head, { sign, openUntil =
   // open would keep the stream open too.
   stream.on("end", close);
   if (!join(stream, socket)) socket.pipe(stream).pipe(socket);
-  return true;
+  return "piped";
 }
 
-/** Returns the request that `forwardUpgrade` sends, with the stream as its socket. @param {Duplex} stream */
+/**
+ * Returns the request that `forwardUpgrade` sends, with the stream as its socket, and the offer for `takeSocket`.
+ *
+ * @param {Duplex} stream
+ */
 async function receiveUpgrade(stream) {
   const description = await readFrame(stream, HEAD_MAX);
   // A forwarding process with quorate 0.3 does not send the HTTP version, so default to 1.1.
   const defaults = { httpVersion: "1.1", httpVersionMajor: 1, httpVersionMinor: 1, complete: true, upgrade: true };
-  return description && restoreRequest(description, Object.assign(new IncomingMessage(disguise(stream)), defaults));
+  if (!description) return undefined;
+  const request = restoreRequest(description, Object.assign(new IncomingMessage(disguise(stream)), defaults));
+  return { request, offer: /** @type {unknown} */ (JSON.parse(description.toString())[2]) };
 }
 
-module.exports = { HEAD_MAX, describeRequest, disguise, forwardUpgrade, receiveUpgrade, restoreRequest };
+/**
+ * Makes a request from `receiveUpgrade` use a passed socket.
+ *
+ * @param {IncomingMessage} request
+ * @param {import("node:net").Socket} socket
+ */
+function replaceSocket(request, socket) {
+  // The forwarder may have changed the addresses, as a parser of the PROXY protocol does.
+  for (const [name, value] of Object.entries(pick(request.socket, OF_SOCKET)))
+    if (name !== "bytesRead") Object.defineProperty(socket, name, { value, configurable: true, writable: true });
+  Object.assign(request, { socket, client: socket });
+}
+
+module.exports = { HEAD_MAX, describeRequest, disguise, forwardUpgrade, receiveUpgrade, replaceSocket, restoreRequest };

@@ -24,6 +24,13 @@ function plainHandle(socket) {
   return handle?.constructor.name === "TCP" && handle.fd >= 0 ? handle : undefined;
 }
 
+/** Stops Node.js from reading a socket, for good. @param {any} handle the result of `plainHandle` */
+function stopReading(handle) {
+  // This must stay true, or Node.js would start reading again.
+  handle.reading = true;
+  handle.readStop();
+}
+
 class ByteStream extends Duplex {
   #shared;
   #number;
@@ -107,9 +114,7 @@ class ByteStream extends Duplex {
     if (!isJoined) return false;
     shared.responders.delete(stream.#listener);
     stream.#isDue = false;
-    // Stop Node.js from reading the socket. `reading` must stay true, or Node.js would start reading again.
-    handle.reading = true;
-    handle.readStop();
+    stopReading(handle);
     return true;
   }
 
@@ -186,4 +191,12 @@ function listen(shared, service, listener) {
   );
 }
 
-module.exports = { connect, isWaiting: ByteStream.isWaiting, join: ByteStream.join, keep: ByteStream.keep, listen };
+module.exports = {
+  connect,
+  isWaiting: ByteStream.isWaiting,
+  join: ByteStream.join,
+  keep: ByteStream.keep,
+  listen,
+  plainHandle,
+  stopReading,
+};

@@ -17,6 +17,8 @@ mod life_sign;
 mod listen;
 mod log;
 mod options;
+#[cfg(target_os = "linux")]
+pub mod passing;
 mod port;
 mod ports;
 mod project;

@@ -7,7 +7,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 import { Client } from "@colyseus/sdk";
 import { finish, step, until, within } from "./harness.mjs";
-import { Fleet, MIN_UPTIME_MS, Player, complaints } from "./moving-fleet.mjs";
+import { FORWARDING, Fleet, MIN_UPTIME_MS, Player, complaints } from "./moving-fleet.mjs";
 
 const PATIENCE_MS = 90_000;
 const RELEASED = { package: "quorate-released" };
@@ -342,7 +342,7 @@ await play("a singleton that cannot move is created anew", 1, { attach: { drainS
 await play(
   "forwarded players look like direct ones, and stay in a plain room when their forwarder ends",
   3,
-  {},
+  FORWARDING,
   async (fleet, owner, ...forwarders) => {
     const { roomId } = await owner.ask("create", "plain");
     await join(owner.address, roomId);
@@ -362,6 +362,14 @@ await play(
     assert.deepEqual(await owner.ask("hash", "hooks"), {});
   },
 );
+
+await play("players whose socket is passed look like direct ones", 2, {}, async (fleet, owner, entrance) => {
+  const { roomId } = await owner.ask("create", "plain");
+  await join(owner.address, roomId);
+  const direct = await owner.ask("request");
+  await join(entrance.address, roomId);
+  assert.deepEqual(await owner.ask("request"), direct);
+});
 
 await play(
   "with moveEveryMs a room goes back and forth, stays listed, and gets each call once",

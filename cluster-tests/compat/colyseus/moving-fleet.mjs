@@ -16,6 +16,9 @@ import { embedded } from "./place.mjs";
 /** A stock client reconnects only once it has been in its room for 5 s. */
 export const MIN_UPTIME_MS = 5_000;
 
+/** Makes the processes of one machine forward a player's bytes, as those of different machines do. */
+export const FORWARDING = { attach: { passSockets: false } };
+
 const FOLDER = mkdtempSync(join(tmpdir(), "quorate-moving-"));
 process.once("exit", () => rmSync(FOLDER, { recursive: true, force: true }));
 

@@ -147,6 +147,10 @@ class Game extends Room {
 
   ping() {}
 
+  isForwarded(client) {
+    return client.ref._socket.peer !== undefined;
+  }
+
   /** Returns for how long the room's clock has stood still in each move. */
   standstill() {
     return (this.clock.currentTime - this.createdAt - this.clock.elapsedTime) / this.restores;
@@ -217,6 +221,7 @@ const server = new Server({
   transport: new WebSocketTransport(),
   presence,
   driver: new ClusterDriver(presence),
+  publicAddress: place.publicAddress,
 });
 server.define(
   "game",

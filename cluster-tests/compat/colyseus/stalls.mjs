@@ -5,7 +5,7 @@ import { writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "@colyseus/sdk";
 import { finish, step, until, within } from "./harness.mjs";
-import { Fleet, Player } from "./moving-fleet.mjs";
+import { FORWARDING, Fleet, Player } from "./moving-fleet.mjs";
 
 const PATIENCE_MS = 90_000;
 /** Without a life sign, a stopped process cannot be told from one that is cut off. */
@@ -128,27 +128,29 @@ await play(
   },
 );
 
-await play("a player keeps its connection while its forwarder is stopped", 3, {}, async (fleet, enter, a, b) => {
-  const players = await enter(a, [a, b]);
-  await mature(players);
-  const resume = stop(b);
-  await until(async () => !(await isListed(a, b)));
-  await sleep(LONG_MS);
-  resume();
-  await playOn(fleet, a, players);
-  assert.deepEqual(players[1].pauses, []);
-});
+for (const [how, place] of Object.entries({ passed: {}, forwarded: FORWARDING })) {
+  await play(`a ${how} player stays connected while its entrance is stopped`, 3, place, async (fleet, enter, a, b) => {
+    const players = await enter(a, [a, b]);
+    await mature(players);
+    const resume = stop(b);
+    await until(async () => !(await isListed(a, b)));
+    await sleep(LONG_MS);
+    resume();
+    await playOn(fleet, a, players);
+    assert.deepEqual(players[1].pauses, []);
+  });
 
-await play("a forwarded player stays in a plain room of a stopped process", 3, {}, async (fleet, enter, a, b) => {
-  const [player] = await enter(a, [b], "plain");
-  await player.mature();
-  const resume = stop(a);
-  await until(async () => !(await isListed(b, a)));
-  await sleep(LONG_MS);
-  resume();
-  assert.equal((await player.ask()).pid, a.pid);
-  assert.ok(!player.isReturning && player.pauses.length === 0, "the player has reconnected");
-});
+  await play(`a ${how} player stays in a plain room of a stopped process`, 3, place, async (fleet, enter, a, b) => {
+    const [player] = await enter(a, [b], "plain");
+    await player.mature();
+    const resume = stop(a);
+    await until(async () => !(await isListed(b, a)));
+    await sleep(LONG_MS);
+    resume();
+    assert.equal((await player.ask()).pid, a.pid);
+    assert.ok(!player.isReturning && player.pauses.length === 0, "the player has reconnected");
+  });
+}
 
 await play("friends wait for the room of a stopped process, and others do not", 3, {}, async (fleet, _, a, b) => {
   const { roomId } = await a.ask("create", "party", { code: "abc" });

@@ -29,7 +29,15 @@ function defineServer(internals, attach, { quorate = {}, rooms = {}, ...options 
   if (typeof quorate !== "object" || quorate === null) throw wrong("takes an object as 'quorate'");
   // Under Vite, Colyseus ignores the presence and the driver.
   if (stepsAside(core)) return core.defineServer({ ...options, rooms });
-  const { drainSeconds, keepPublicAddress, moveEveryMs, saveEveryMs = SAVE_EVERY_MS, whenCutOff, ...ofNode } = quorate;
+  const {
+    drainSeconds,
+    keepPublicAddress,
+    moveEveryMs,
+    passSockets,
+    saveEveryMs = SAVE_EVERY_MS,
+    whenCutOff,
+    ...ofNode
+  } = quorate;
   for (const name of ["presence", "driver"])
     if (options[name] && !options[name].handle?.shared) throw wrong(`sets up its own ${name}: remove '${name}'`);
   const [unused] = options.presence ? Object.keys(ofNode) : [];
@@ -38,7 +46,7 @@ function defineServer(internals, attach, { quorate = {}, rooms = {}, ...options 
   const presence = options.presence ?? new ClusterPresence(ofNode);
   const driver = options.driver ?? new ClusterDriver(presence);
   const server = core.defineServer({ ...options, rooms, presence, driver });
-  attach(server, { drainSeconds, keepPublicAddress, moveEveryMs, saveEveryMs, whenCutOff });
+  attach(server, { drainSeconds, keepPublicAddress, moveEveryMs, passSockets, saveEveryMs, whenCutOff });
   return server;
 }
 

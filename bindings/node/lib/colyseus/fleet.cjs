@@ -59,6 +59,7 @@ const REROUTE_MS = 3_000;
  * @typedef {object} Settings
  * @property {boolean} playsWhenCutOff
  * @property {boolean} keepsPublicAddress
+ * @property {boolean} passesSockets
  * @property {number} moveEveryMs
  * @property {number} saveEveryMs
  * @property {number} drainMs

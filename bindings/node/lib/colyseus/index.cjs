@@ -43,6 +43,12 @@ function checkList(name, list, type, what) {
     throw wrong(`'${name}' is an array of ${what}`);
 }
 
+/** @param {Record<string, unknown>} options */
+function checkSwitches(options) {
+  for (const [name, value] of Object.entries(options))
+    if (typeof value !== "boolean") throw wrong(`${name} is true or false, not ${value}`);
+}
+
 /** @param {string} call @param {object} room */
 function matchOf(call, room) {
   const match = matches.get(room);
@@ -102,6 +108,7 @@ function make(core, schema, coreVersion) {
       moveEveryMs = 0,
       saveEveryMs = 0,
       keepPublicAddress = false,
+      passSockets = true,
       ...rest
     } = {},
   ) {
@@ -113,8 +120,7 @@ function make(core, schema, coreVersion) {
       throw wrong(`drainSeconds is at least 1, not ${drainSeconds}`);
     checkPeriod("moveEveryMs", moveEveryMs, MOVE_EVERY_MIN_MS);
     checkPeriod("saveEveryMs", saveEveryMs, SAVE_EVERY_MIN_MS);
-    if (typeof keepPublicAddress !== "boolean")
-      throw wrong(`keepPublicAddress is true or false, not ${keepPublicAddress}`);
+    checkSwitches({ keepPublicAddress, passSockets });
     if (stepsAside(core)) return;
     if (!(server instanceof core.Server))
       throw wrong(
@@ -132,6 +138,7 @@ function make(core, schema, coreVersion) {
         {
           playsWhenCutOff: whenCutOff === "play",
           keepsPublicAddress: keepPublicAddress,
+          passesSockets: passSockets,
           moveEveryMs,
           saveEveryMs,
           ...drainTimes(drainSeconds, process.env),
@@ -169,8 +176,7 @@ function make(core, schema, coreVersion) {
     if (saveEveryMs !== undefined) checkPeriod("saveEveryMs", saveEveryMs, SAVE_EVERY_MIN_MS);
     if (!(Number.isFinite(reconnectSeconds) && reconnectSeconds >= 1 && reconnectSeconds <= SECONDS_MAX))
       throw wrong(`reconnectSeconds is from 1 to ${SECONDS_MAX}, not ${reconnectSeconds}`);
-    for (const [name, value] of Object.entries({ holdSeats, singleton }))
-      if (typeof value !== "boolean") throw wrong(`${name} is true or false, not ${value}`);
+    checkSwitches({ holdSeats, singleton });
     checkList("leaveOut", leaveOut, "string", "names of fields");
     checkList("classes", classes, "function", "classes");
     if (migrate !== undefined && typeof migrate !== "function") throw wrong("'migrate' is a function");

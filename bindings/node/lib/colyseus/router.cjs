@@ -1,5 +1,5 @@
 // Routes each player's WebSocket connection to the process that has its room. It intercepts the HTTP server's `upgrade`
-// event and forwards raw bytes, so only the room's process speaks WebSocket.
+// event, and forwards raw bytes or passes the socket, so only the room's process speaks WebSocket.
 //
 // A client is called young for `YOUNG_MS` after it joins. If disconnected in that time, it does not reconnect
 // automatically.
@@ -7,8 +7,9 @@
 // Invariant: a request for a room that is between owners waits, because a client that Colyseus refuses does not retry.
 "use strict";
 
-const { forwardUpgrade, receiveUpgrade } = require("../forwarded.cjs");
-const { isStalled } = require("../life-sign.cjs");
+const { forwardUpgrade, receiveUpgrade, replaceSocket } = require("../forwarded.cjs");
+const { isStalled, readSign } = require("../life-sign.cjs");
+const { takeSocket } = require("../passing.cjs");
 const { Detours } = require("./detours.cjs");
 const { PREFIX } = require("./saves.cjs");
 const { YOUNG_MS } = require("./seats.cjs");
@@ -88,6 +89,8 @@ class Router {
   #waiting = new Map();
   /** The connections that this process forwards, each with the node of its room. @type {Map<Duplex, Forwarded>} */
   #forwarded = new Map();
+  /** This process' idle copies of the sockets that it has passed on. @type {Map<Duplex, Omit<Forwarded, "isUnsure">>} */
+  #passed = new Map();
   /** @type {Function[]} */
   listeners = [];
   /** @type {import("node:http").Server | undefined} */
@@ -108,11 +111,16 @@ class Router {
       if (!wish) return this.#upgrade(request, socket, head);
       this.fleet.aside.noteVisitor();
       socket.on("error", () => socket.destroy());
-      this.#waiting.set(socket, wish);
-      this.#route(wish, request, socket, head)
-        .catch(() => socket.destroy())
-        .finally(() => this.#waiting.delete(socket));
+      this.#accept(wish, request, socket, head);
     });
+  }
+
+  /** @param {Wish} wish @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head */
+  #accept(wish, request, socket, head) {
+    this.#waiting.set(socket, wish);
+    this.#route(wish, request, socket, head)
+      .catch(() => socket.destroy())
+      .finally(() => this.#waiting.delete(socket));
   }
 
   /**
@@ -157,7 +165,22 @@ class Router {
         else await Promise.all(socketsTo(node).map((socket) => fleet.inTurn(1, () => socket.destroy())));
       }),
     );
+    await this.#freeFromStalledOwners();
     await sleep(FLUSH_MS);
+  }
+
+  /** Disconnects the passed players whose owner does not run. Once this process has ended, nothing else could. */
+  async #freeFromStalledOwners() {
+    const { fleet } = this;
+    const free = async (/** @type {string} */ owner) => {
+      const isRunning = async () => (await readSign(fleet.peers.signOf(owner))) === "running";
+      const players = () => [...this.#passed].filter(([, { node }]) => node === owner);
+      const lastFrom = players().reduce((latest, [, { from }]) => Math.max(latest, from), 0);
+      const waitMs = Math.min(Math.max(REROUTE_MS, lastFrom - performance.now()), fleet.deadline - performance.now());
+      if (await until(async () => players().length === 0 || isRunning(), waitMs, LOOK_MAX_MS)) return;
+      for (const [socket] of players()) socket.end();
+    };
+    await Promise.all([...new Set([...this.#passed.values()].map(({ node }) => node))].map(free));
   }
 
   /**
@@ -212,7 +235,12 @@ class Router {
         if (state === "running") break;
         if (!isStalled(state)) return this.#upgrade(request, socket, head);
       }
-      if (place && (await this.#forward(place.node, request, socket, head, matureAt(wish)))) {
+      const outcome = place && (await this.#forward(place.node, request, socket, head, matureAt(wish)));
+      if (outcome === "passed") {
+        this.#passed.set(socket, { node: place.node, from: matureAt(wish) });
+        return void socket.once("close", () => this.#passed.delete(socket));
+      }
+      if (outcome) {
         if (place.isMovable) this.#noteMovable(socket, wish);
         if (!socket.destroyed)
           this.#forwarded.set(
@@ -278,16 +306,14 @@ class Router {
   }
 
   /**
-   * Passes a request to a local room, waiting while that room is moving. Returns false if the room cannot take it here.
-   * If `wish.isUnsure`, also corrects `wish.isYoung`.
+   * Waits while a local room is moving, and then calls `enter` until that returns true. Returns false if the room cannot
+   * take the request here.
    *
    * @param {Wish} wish
-   * @param {IncomingMessage} request
    * @param {Duplex} socket
-   * @param {Buffer} head
+   * @param {(match: import("./match.cjs").Match | undefined) => boolean} enter
    */
-  async #admit(wish, request, socket, head) {
-    const { roomId, sessionId, token } = wish;
+  async #awaitRoom({ roomId, sessionId, token }, socket, enter) {
     const { fleet } = this;
     const end = performance.now() + HOLD_MAX_MS;
     for (; !socket.destroyed && performance.now() < end; await sleep(LOOK_MS)) {
@@ -298,27 +324,41 @@ class Router {
       if (match?.isOpen && !fleet.outage.isCutOff && !match.seats.knows(sessionId, token) && !(await match.isOwner()))
         return false;
       if (match ? !match.isOpen || fleet.outage.isCutOff : !fleet.matchMaker.getLocalRoomById(roomId)) return false;
-      if (match?.frozen) continue;
+      // A new player waits for a move. Its client would be young, which would delay the move by `YOUNG_MS`.
+      if (match?.frozen || (match?.isAboutToMove && !token)) continue;
+      if (enter(match)) return true;
+    }
+    return false;
+  }
+
+  /**
+   * Passes a request to a local room. Returns false if the room cannot take it here. If `wish.isUnsure`, also corrects
+   * `wish.isYoung`.
+   *
+   * @param {Wish} wish
+   * @param {IncomingMessage} request
+   * @param {Duplex} socket
+   * @param {Buffer} head
+   */
+  #admit(wish, request, socket, head) {
+    const { roomId, sessionId, token } = wish;
+    return this.#awaitRoom(wish, socket, (match) => {
       if (match && token) {
         const expected = match.seats.expect(sessionId, token);
-        if (expected === undefined) continue;
+        if (expected === undefined) return false;
         // Colyseus 0.17 invalidates the seat before it rejects a wrong token. Replace the session id then, to protect
         // the real player's seat.
         request.url =
           expected === null
             ? withParameter(request.url, "sessionId", "-")
             : withParameter(request.url, "reconnectionToken", expected);
-      } else if (match?.isAboutToMove) {
-        // Make the new player wait. Its client would be young, which would delay the move by `YOUNG_MS`.
-        continue;
       }
-      const isReload = this.detours.takeReload(fleet.matchMaker.getLocalRoomById(roomId), sessionId);
+      const isReload = this.detours.takeReload(this.fleet.matchMaker.getLocalRoomById(roomId), sessionId);
       if (wish.isUnsure) wish.isYoung = isReload;
       if (match) this.#noteMovable(socket, wish);
       this.#upgrade(request, socket, head);
       return true;
-    }
-    return false;
+    });
   }
 
   /**
@@ -330,14 +370,27 @@ class Router {
   async #forward(node, request, socket, head, from) {
     const stream = await this.fleet.node.connect(node, SERVICE).catch(() => undefined);
     const sign = this.fleet.peers.signOf(node);
-    return stream !== undefined && forwardUpgrade(stream, request, socket, head, { sign, openUntil: from });
+    // Without a sign, this process could not tell whether to disconnect a passed player when the stream breaks.
+    const options = { sign, openUntil: from, mayPass: this.fleet.settings.passesSockets && sign !== undefined };
+    return stream !== undefined && forwardUpgrade(stream, request, socket, head, options);
   }
 
-  /** Takes a connection that another process forwards. @param {Duplex} stream */
+  /** Takes a connection that another process forwards. @param {Duplex & { peer?: string }} stream */
   async #receive(stream) {
-    const request = await receiveUpgrade(stream);
+    const { request, offer } = (await receiveUpgrade(stream)) ?? {};
     const wish = wishOf(request?.url ?? "");
-    if (!request || !wish || !(await this.#admit(wish, request, stream, Buffer.alloc(0)))) return false;
+    if (!request || !wish) return false;
+    if (offer && this.fleet.settings.passesSockets) {
+      // Until the room is ready, the forwarder keeps the socket, so that it can try elsewhere if this process ends.
+      if (!(await this.#awaitRoom(wish, stream, () => true))) return false;
+      const socket = await takeSocket(stream, offer, this.fleet.peers.signOf(stream.peer));
+      if (socket) {
+        replaceSocket(request, socket);
+        this.#accept(wish, request, socket, Buffer.alloc(0));
+        return true;
+      }
+    }
+    if (!(await this.#admit(wish, request, stream, Buffer.alloc(0)))) return false;
     this.detours.add(stream, { ...wish, from: matureAt(wish) });
     return true;
   }

@@ -187,7 +187,7 @@ class Router {
     });
     parser.keepAliveTimeout = 0;
     const upgrade = async (/** @type {Duplex} */ stream) => {
-      const request = await receiveUpgrade(this.#keep(this.#track(stream))).catch(() => undefined);
+      const { request } = (await receiveUpgrade(this.#keep(this.#track(stream))).catch(() => undefined)) ?? {};
       if (request) this.#engineOf(request).upgrade(request, stream, Buffer.alloc(0));
       else stream.destroy();
     };
