@@ -12,8 +12,8 @@ import { Room } from "@colyseus/core";
 import { Client } from "@colyseus/sdk";
 import { attach, movable } from "quorate/colyseus";
 import { finish, step, until, within } from "./harness.mjs";
-import { Fleet, Player, complaints } from "./moving-fleet.mjs";
-import { freePort } from "./launch.mjs";
+import { FORWARDING, Fleet, Player, complaints } from "./moving-fleet.mjs";
+import { freePort, start } from "./launch.mjs";
 import { embedded } from "./place.mjs";
 
 const PATIENCE_MS = 60_000;
@@ -130,7 +130,7 @@ await play("a player that has just joined is not lost, and no acknowledged move 
 await play(
   "any process accepts any player, with its address, and its death loses none",
   3,
-  {},
+  FORWARDING,
   async (fleet, enter, players) => {
     const [owner, forwarder] = fleet.sides;
     const plain = await owner.ask("create", "plain", {});
@@ -150,6 +150,91 @@ await play(
     assert.deepEqual([truth.pid, truth.drops, await counted(fleet, "left")], [owner.pid, 1, ""]);
   },
 );
+
+await play("a player whose socket was passed outlasts the process that accepted it", 3, {}, async (fleet, enter) => {
+  const [owner, ...entrances] = fleet.sides;
+  const { roomId } = await owner.ask("create", "game", { tickMs: 40 });
+  const plain = await owner.ask("create", "plain", {});
+  for (const [entrance, signal] of [
+    [entrances[0], "SIGTERM"],
+    [entrances[1], "SIGKILL"],
+  ]) {
+    const player = await enter(entrance.address, "joinById", roomId, { name: "far" });
+    const other = await enter(entrance.address, "joinById", plain.roomId);
+    await fleet.add();
+    await fleet.whole();
+    entrance.signal(signal);
+    await entrance.ended;
+    const truth = await player.ask("truth", false);
+    assert.match(truth.auth.ip, /127\.0\.0\.1$/);
+    assert.deepEqual([truth.pid, truth.drops, (await other.ask()).pid], [owner.pid, 0, owner.pid]);
+    assert.deepEqual([player.pauses, other.pauses], [[], []]);
+  }
+});
+
+for (const [how, place] of Object.entries({ passed: {}, forwarded: FORWARDING })) {
+  await play(`a ${how} player that has just joined survives its owner's death`, 3, place, async (fleet, enter) => {
+    const [owner, entrance] = fleet.sides;
+    const { roomId } = await owner.ask("create", "game", {});
+    const player = await enter(entrance.address, "joinById", roomId, { name: "new" });
+    owner.kill();
+    await until(() => player.isBack && player.pauses.length > 0);
+    assert.notEqual((await player.agrees()).pid, owner.pid);
+  });
+
+  await play(
+    `a ${how} player leaves an owner that stays frozen`,
+    3,
+    { ...place, ...IMPATIENT },
+    async (fleet, enter) => {
+      const [owner, entrance] = fleet.sides;
+      const { roomId } = await owner.ask("create", "game", {});
+      const player = await enter(entrance.address, "joinById", roomId, { name: "far" });
+      await player.mature();
+      owner.signal("SIGSTOP");
+      await until(() => player.isBack && player.pauses.length > 0);
+      assert.notEqual((await player.agrees()).pid, owner.pid);
+    },
+  );
+}
+
+await play("a stopping process frees the players that it has passed to a frozen owner", 5, {}, async (fleet, enter) => {
+  const [owner, entrance] = fleet.sides;
+  const { roomId } = await owner.ask("create", "game", {});
+  const player = await enter(entrance.address, "joinById", roomId, { name: "far" });
+  await player.mature();
+  owner.signal("SIGSTOP");
+  entrance.signal("SIGTERM");
+  await until(() => !player.isBack);
+});
+
+await play("HAProxy sends each player straight to its room, which can still move", 1, {}, async (fleet, enter) => {
+  const bind = `127.0.0.1:${await freePort()}`;
+  const env = { BIND: bind };
+  const sides = [];
+  for (const name of ["a", "b", "c"]) {
+    const attach = { keepPublicAddress: true, passSockets: false };
+    sides.push(await fleet.add({ publicAddress: `${bind}/${name}`, attach }));
+    env[`GAME_${name.toUpperCase()}`] = new URL(sides.at(-1).address).host;
+  }
+  fleet.sides[0].signal("SIGTERM");
+  await fleet.sides[0].ended;
+  await fleet.whole();
+  const file = `${process.env.QUORATE_TEST_DEPLOY}/haproxy-direct.cfg`;
+  const haproxy = await start("haproxy", ["-W", "-db", "-f", file], /Loading success/, { env });
+  try {
+    const players = [];
+    for (const side of sides) {
+      const { roomId } = await side.ask("create", "game", {});
+      for (const name of ["one", "two"]) players.push(await enter(`ws://${bind}`, "joinById", roomId, { name }));
+    }
+    for (const player of players) assert.equal(await player.ask("isForwarded"), false);
+    await move(fleet, players[0], "SIGTERM");
+    await players[1].agrees();
+  } finally {
+    await haproxy.stop();
+  }
+});
 
 await play(
   "a player that does not come back leaves once, and a wrong token gets no seat",
