@@ -51,7 +51,8 @@ pub(super) struct HostState {
     /// Whether the current process has been exposed to a disk fault.
     pub(super) has_disk_fault: bool,
     pub(super) leaving_since: Option<Duration>,
-    /// Whether the only voter that was to stay has been killed during the current leave.
+    /// Whether the only voter that was to stay has been killed during the current leave, while
+    /// this node had a leader, and without a proof of that death.
     has_lost_successor: bool,
     /// Whether the process is restarted after it ends.
     pub(super) should_run: bool,
@@ -347,7 +348,9 @@ impl World {
             let successors = (0..self.hosts.len()).filter(|n| votes(*n) && stays(*n));
             if votes(leaver) && !stays(leaver) && successors.eq([victim]) {
                 self.states[leaver].leaving_since = Some(self.now);
-                self.states[leaver].has_lost_successor = true;
+                // On one machine, the leaver can prove the death.
+                self.states[leaver].has_lost_successor |=
+                    !self.setup.is_one_machine && status.raft.leader.is_some();
             }
         }
     }

@@ -5,9 +5,10 @@
 //! only if its memory is gone.
 
 use std::net::SocketAddr;
+use std::slice;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use tokio::time::{Instant, timeout};
 
 use super::machine::decision::{Peer, View};
@@ -56,10 +57,10 @@ impl Recovery {
             let report = self.probe((node, &placement), &suspects).await?;
             self.complete_legacy(Peer { node, placement, report }, None).await
         };
-        let others: Vec<_> = join_all(asked.iter().map(ask)).await.into_iter().flatten().collect();
+        let (replies, displaced) =
+            join(join_all(asked.iter().map(ask)), self.displaced_among(&suspects)).await;
+        let others: Vec<_> = replies.into_iter().flatten().collect();
         let mut local = self.local_peer(&suspects).await;
-        let unproven = suspects.iter().filter(|(node, _)| !local.report.dead.contains(node));
-        let displaced = self.displaced_among(unproven.cloned().collect()).await;
         local.report.dead.extend(displaced);
         let witnesses = others.iter().chain([&local]).map(|it| it.node);
         let traits = self.traits_of(suspects.iter().map(|(node, _)| *node).chain(witnesses));
@@ -69,24 +70,25 @@ impl Recovery {
 
     /// Returns the in-memory `suspects` of this machine whose port another node has.
     ///
-    /// That node's reply to a probe would prove the same, but a light node gets no probe. This
-    /// matters only if the suspect's boot id is unknown, because it died before it could gossip.
-    async fn displaced_among(&self, mut suspects: Vec<(NodeId, Placement)>) -> Vec<NodeId> {
+    /// That node's reply to the census would prove the same, but a light node is not asked. This is
+    /// needed only if the suspect's boot id is unknown, as when it died before it could gossip.
+    async fn displaced_among(&self, suspects: &[(NodeId, Placement)]) -> Vec<NodeId> {
+        let (_, mut open) = self.with_machine(|machine, facts| machine.judge(facts, suspects));
         let traits = self.traits_of(suspects.iter().map(|(node, _)| *node));
-        suspects.retain(|(node, placement)| {
+        open.retain(|(node, placement)| {
             is_same_machine(&self.replica.placement, placement)
                 && traits.get(node).is_some_and(|it| !it.is_durable && it.boot.is_none())
+                && !self.sees_dead(*node, placement)
         });
-        let check = async |(node, placement): &(NodeId, Placement)| {
-            let reach = self.replica.links.transport.reach(placement.address);
-            let other = timeout(CALL_TIMEOUT, reach).await.ok()?.ok()??.remote;
-            if other.id == *node || other.address != placement.address {
-                return None;
-            }
-            // The link may be left from a process that had the port before the suspect.
-            self.probe((other.id, placement), &[]).await.map(|_| *node)
+        let check = async |suspect: &(NodeId, Placement)| {
+            let (node, placement) = suspect;
+            let link = self.replica.links.transport.reach(placement.address).await.ok()??;
+            // The link may be left from an earlier process, so only the reply counts.
+            let report = self.probe((link.remote.id, placement), slice::from_ref(suspect)).await?;
+            report.displaced.contains(node).then_some(*node)
         };
-        join_all(suspects.iter().map(check)).await.into_iter().flatten().collect()
+        let results = join_all(open.iter().map(|it| timeout(CALL_TIMEOUT, check(it)))).await;
+        results.into_iter().flatten().flatten().collect()
     }
 
     fn traits_of(&self, nodes: impl Iterator<Item = NodeId>) -> OrdMap<NodeId, NodeTraits> {
@@ -135,7 +137,13 @@ impl Recovery {
         let light_leader = replica.light_leader().filter(|_| !replica.state.is_following());
         let light_leader = light_leader.and_then(|id| Some((id, self.observers.placement_of(id)?)));
         let reads_store = replica.state.is_following() && self.store.notes.lock().sight.is_some();
+        let has_port = |(node, at): &&(NodeId, Placement)| {
+            *node != replica.node
+                && is_same_machine(&replica.placement, at)
+                && at.address == replica.placement.address
+        };
         let found = Report {
+            displaced: about.iter().filter(has_port).take(SUSPECTS_MAX).map(|it| it.0).collect(),
             is_light,
             ticket: reads_store.then(|| self.store.ticket()),
             has_empty_roll: self.store.permit().attachment().is_some_and(|it| it.roll.is_empty()),
