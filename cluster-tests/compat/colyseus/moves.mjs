@@ -487,6 +487,7 @@ await step("mistakes and unknown versions are refused at the start", async () =>
   const require = createRequire(import.meta.url);
   assert.deepEqual(Object.keys(require("quorate/colyseus")), [
     "attach",
+    "defineServer",
     "movable",
     "save",
     "after",
