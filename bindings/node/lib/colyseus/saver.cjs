@@ -21,8 +21,11 @@ const RETRY_MS = 1_000;
  * the players change.
  */
 const STALE_MS = 10_000;
-/** In a room that changes all the time, only one of this many saves prepares for the search for changes. */
-const BUSY_SAVES = 4;
+/**
+ * Preparing the search for changes costs half a save. A room that changes all the time does that ever more rarely, but at
+ * least once in this many rounds.
+ */
+const BUSY_ROUNDS_MAX = 16;
 
 class Saver {
   /** The savers of all running rooms, which share one timer. @type {Set<Saver>} */
@@ -129,7 +132,8 @@ class Saver {
     const saved = capture(match, match.hasHooks, (objects) => (written = objects));
     const owner = { ...match.tenure.owner, heartbeat: this.#schedule?.heartbeat, at: this.savedAt };
     const bytes = pack(match.markFor(saved), { ...saved, owner });
-    const isBusy = this.#busyRounds > 2 && this.#busyRounds % BUSY_SAVES !== 0;
+    const rounds = this.#busyRounds;
+    const isBusy = rounds > 0 && !Number.isInteger(Math.log2(rounds)) && rounds % BUSY_ROUNDS_MAX !== 0;
     const mayStay = this.#schedule && !isBusy && !match.activity.isPaused && !saved.underWay;
     const stored = mayStay ? { version: this.#version, changes: new Changes(match, saved, written) } : undefined;
     return { bytes, nextId: saved.nextId, stored };
