@@ -62,6 +62,10 @@ function schemaKind(trees) {
       for (const name of names) data.push(writer.put(ref[name], name));
       return data;
     },
+    scan(ref, baseline, written) {
+      baseline.note(idInState(trees, ref, written));
+      for (const name of namesOf(ref)) baseline.note(ref[name]);
+    },
     make: blank(Base),
     clear(ref, [id, names], reader) {
       firsts.set(

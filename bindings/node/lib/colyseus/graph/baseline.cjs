@@ -98,7 +98,8 @@ class Baseline {
  * @param {Baseline} baseline
  * @param {Written} written
  */
-function scanObjects(baseline, { classes, host, values, constants }) {
+function scanObjects(baseline, written) {
+  const { classes, host, values, constants } = written;
   const privateFields = new PrivateFields(values);
   /** Takes the place of the writer in `Kind.write`. @type {any} */
   const writer = {
@@ -112,8 +113,8 @@ function scanObjects(baseline, { classes, host, values, constants }) {
     const { kind } = info;
     baseline.note(info);
     baseline.note(Object.isExtensible(value));
-    const data = kind.scan ? kind.scan(value, baseline, classes) : kind.write?.(value, writer);
-    baseline.noteData(data);
+    const data = kind.scan ? kind.scan(value, baseline, written) : kind.write?.(value, writer);
+    if (data !== undefined) baseline.noteData(data);
     const isLeftOut = leftOutOf(host, value, info);
     for (const key of kind.keys?.(value, data) ?? ownKeys(value)) if (!isLeftOut(key)) scanField(baseline, value, key);
     if (info.privateFields.length + info.tables.length === 0) continue;

@@ -344,7 +344,7 @@ const FUNCTION = {
   isFinal: true,
   keys: Object.keys,
   write,
-  scan(callback, baseline, { closures }) {
+  scan(callback, baseline, { classes: { closures } }) {
     if (!boundOf(callback)) for (const { value } of closures.describe(callback).variables) baseline.note(value);
   },
   make,

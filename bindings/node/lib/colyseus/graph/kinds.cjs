@@ -14,7 +14,7 @@ const { hasIdentity } = require("./values.cjs");
  * @property {(value: any) => boolean} test returns whether this serializer applies; cached by prototype
  * @property {(value: any, writer: import("./writer.cjs").Writer) => any} [write] returns the data that is not in
  *   properties, such as a map's entries
- * @property {(value: any, baseline: import("./baseline.cjs").Baseline, classes: import("./classes.cjs").Classes) => void} [scan]
+ * @property {(value: any, baseline: import("./baseline.cjs").Baseline, written: import("./baseline.cjs").Written) => void} [scan]
  *   notes what can change in the result of `write`; by default, a scan calls `write` itself
  * @property {(data: any, Class: any, reader: import("./reader.cjs").Reader, twin: any) => any} make returns an empty
  *   object
