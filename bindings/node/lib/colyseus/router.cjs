@@ -236,11 +236,11 @@ class Router {
         if (!isStalled(state)) return this.#upgrade(request, socket, head);
       }
       const outcome = place && (await this.#forward(place.node, request, socket, head, matureAt(wish)));
-      if (outcome === "passed") {
+      if (place && outcome === "passed") {
         this.#passed.set(socket, { node: place.node, from: matureAt(wish) });
         return void socket.once("close", () => this.#passed.delete(socket));
       }
-      if (outcome) {
+      if (place && outcome) {
         if (place.isMovable) this.#noteMovable(socket, wish);
         if (!socket.destroyed)
           this.#forwarded.set(
