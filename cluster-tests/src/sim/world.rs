@@ -51,7 +51,9 @@ pub(super) struct HostState {
     /// Whether the current process has been exposed to a disk fault.
     pub(super) has_disk_fault: bool,
     pub(super) leaving_since: Option<Duration>,
-    /// Whether the only voter that was to stay has been killed during the current leave, while
+    /// Whether the node has had a leader during the current leave.
+    was_led: bool,
+    /// Whether the only voter that was to stay has been killed during the current leave, after
     /// this node had a leader, and without a proof of that death.
     has_lost_successor: bool,
     /// Whether the process is restarted after it ends.
@@ -60,6 +62,14 @@ pub(super) struct HostState {
     pub(super) pin_at: Option<Duration>,
     /// Whether the process has asked for a copy.
     pub(super) is_pinned: bool,
+}
+
+impl HostState {
+    const fn end_leave(&mut self) {
+        self.leaving_since = None;
+        self.was_led = false;
+        self.has_lost_successor = false;
+    }
 }
 
 /// A cluster on simulated machines.
@@ -274,8 +284,7 @@ impl World {
             if self.hosts[number].has_left() {
                 self.log(format!("n{number} has left"));
                 self.hosts[number].kill(&self.network, Survival::Everything);
-                self.states[number].leaving_since = None;
-                self.states[number].has_lost_successor = false;
+                self.states[number].end_leave();
                 self.forget_unless_durable(number);
             }
             // Allow 40 extra round trips for a leave across regions.
@@ -330,8 +339,7 @@ impl World {
         self.hosts[number].kill(&self.network, survival);
         self.forget_unless_durable(number);
         let state = &mut self.states[number];
-        state.leaving_since = None;
-        state.has_lost_successor = false;
+        state.end_leave();
         state.start_at = state.should_run.then_some(start_at);
     }
 
@@ -349,8 +357,8 @@ impl World {
             if votes(leaver) && !stays(leaver) && successors.eq([victim]) {
                 self.states[leaver].leaving_since = Some(self.now);
                 // On one machine, the leaver can prove the death.
-                self.states[leaver].has_lost_successor |=
-                    !self.setup.is_one_machine && status.raft.leader.is_some();
+                let state = &mut self.states[leaver];
+                state.has_lost_successor |= state.was_led && !self.setup.is_one_machine;
             }
         }
     }
@@ -443,6 +451,8 @@ impl World {
     fn record_roles(&mut self) {
         for (number, status) in self.statuses() {
             self.track_role(number, &status);
+            let state = &mut self.states[number];
+            state.was_led |= state.leaving_since.is_some() && status.raft.leader.is_some();
             let term = status.raft.term;
             if status.raft.role != Role::Leader {
                 continue;
