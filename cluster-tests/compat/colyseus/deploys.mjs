@@ -261,7 +261,7 @@ for (const name of ["plain", "unheld"])
   await play(
     `a player of another SDK stays in a ${name} room when two forwarders end in a row`,
     3,
-    {},
+    FORWARDING,
     async (fleet, owner, first, second) => {
       const { roomId } = await owner.ask("create", name);
       fleet.reroute([first]);
@@ -283,7 +283,7 @@ for (const name of ["waiting", "cards"])
   await play(
     `a page that was reloaded stays in a ${name} room when its forwarder ends`,
     2,
-    {},
+    FORWARDING,
     async (fleet, owner, forwarder) => {
       const before = await join(owner.address, (await owner.ask("create", name)).roomId);
       await turn(before);
