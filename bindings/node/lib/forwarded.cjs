@@ -8,7 +8,7 @@
 
 const { IncomingMessage } = require("node:http");
 const { frame, read, readFrame } = require("./frames.cjs");
-const { asksForSocket, offerFor, passSocket, watchOwner } = require("./passing.cjs");
+const { asksForSocket, canPass, passSocket, watchOwner } = require("./passing.cjs");
 const { join, keep } = require("./stream.cjs");
 
 /** @typedef {import("node:stream").Duplex} Duplex */
@@ -94,11 +94,11 @@ function restoreRequest(description, request) {
  * @param {object} [options]
  * @param {import("./life-sign.cjs").Sign} [options.sign] that of the other process, to wait for it if it is stopped
  * @param {number} [options.openUntil] if the stream breaks, the socket stays open until this `performance.now()` time
- * @param {boolean} [options.mayPass] whether to offer the socket itself
+ * @param {string} [options.machineId] if given, the socket itself is offered to a process with the same id
  * @returns {Promise<"piped" | "passed" | false>}
  */
-async function forwardUpgrade(stream, request, socket, head, { sign, openUntil = 0, mayPass = false } = {}) {
-  const offer = mayPass ? offerFor(socket, head) : undefined;
+async function forwardUpgrade(stream, request, socket, head, { sign, openUntil = 0, machineId } = {}) {
+  const offer = canPass(socket, head) ? machineId : undefined;
   stream.on("error", () => {}).write(Buffer.concat([frame(describeRequest(request, offer)), head]));
   const close = () => stream.destroy();
   socket.once("close", close);
@@ -133,7 +133,7 @@ async function forwardUpgrade(stream, request, socket, head, { sign, openUntil =
 }
 
 /**
- * Returns the request that `forwardUpgrade` sends, with the stream as its socket, and the offer for `takeSocket`.
+ * Returns the request that `forwardUpgrade` sends, with the stream as its socket, and the machine id of its offer.
  *
  * @param {Duplex} stream
  */

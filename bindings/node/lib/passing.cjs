@@ -1,7 +1,7 @@
 // Passes a player's socket to the room's owner, if that runs on the same Linux machine and in the same network namespace.
 // The player's bytes then go through one process only. This happens on the stream of `forwarded.cjs`, after the head:
 //
-//   forwarder to owner   the head, with an *offer*: the id of the forwarder's network namespace
+//   forwarder to owner   the head, with an *offer*: the forwarder's host name and network namespace
 //   owner to forwarder   a frame with the name of an inbox, and a ticket; its first byte is 0, unlike that of a response
 //   forwarder to owner   one byte: 1 if the socket is in the inbox, and 0 if its bytes follow on the stream
 //
@@ -42,11 +42,19 @@ function ownNamespace() {
   }
 }
 
+/**
+ * Returns the id that two processes must share to pass a socket, or undefined if this one cannot. The host name tells the
+ * imitated machines of a test fleet apart.
+ *
+ * @param {string} host that of the node
+ */
+const machineIdFor = (host) => (ownNamespace() ? `${host} ${ownNamespace()}` : undefined);
+
 /** Returns the handle of a socket of which this process has read nothing but the request. @param {Duplex} socket */
 const unreadHandle = (socket) => (socket.readableLength === 0 ? plainHandle(socket) : undefined);
 
-/** Returns the offer for a socket, or undefined if it cannot be passed. @param {Duplex} socket @param {Buffer} head */
-const offerFor = (socket, head) => (head.length === 0 && unreadHandle(socket) && ownNamespace()) || undefined;
+/** Returns whether a socket can be passed. @param {Duplex} socket @param {Buffer} head */
+const canPass = (socket, head) => head.length === 0 && unreadHandle(socket) !== undefined;
 
 /** Returns whether the owner's first bytes ask for the socket. @param {Buffer} first */
 const asksForSocket = (first) => first[0] === 0;
@@ -94,11 +102,9 @@ function watchOwner(stream, socket, sign, openUntil) {
  * the stream has ended.
  *
  * @param {Duplex} stream
- * @param {unknown} offer
  * @param {Sign | undefined} sign that of the forwarder
  */
-async function takeSocket(stream, offer, sign) {
-  if (!offer || offer !== ownNamespace()) return undefined;
+async function takeSocket(stream, sign) {
   const [name, ticket] = ["quorate-", ""].map((prefix) => prefix + randomBytes(SECRET_BYTES).toString("hex"));
   const inbox = native.openSocketInbox(name);
   if (!inbox) return undefined;
@@ -117,4 +123,4 @@ async function takeSocket(stream, offer, sign) {
   return socket;
 }
 
-module.exports = { asksForSocket, offerFor, passSocket, takeSocket, watchOwner };
+module.exports = { asksForSocket, canPass, machineIdFor, passSocket, takeSocket, watchOwner };

@@ -208,6 +208,17 @@ await play("a stopping process frees the players that it has passed to a frozen 
   await until(() => !player.isBack);
 });
 
+await play("no socket is passed between processes with different host names", 1, {}, async (fleet, enter) => {
+  const [owner] = fleet.sides;
+  const entrances = [await fleet.add(), await fleet.add({ host: "other" })];
+  await fleet.whole();
+  const { roomId } = await owner.ask("create", "game", {});
+  const areForwarded = [];
+  for (const { address } of entrances)
+    areForwarded.push(await (await enter(address, "joinById", roomId, { name: "far" })).ask("isForwarded"));
+  assert.deepEqual(areForwarded, [false, true]);
+});
+
 await play("HAProxy sends each player straight to its room, which can still move", 1, {}, async (fleet, enter) => {
   const bind = `127.0.0.1:${await freePort()}`;
   const env = { BIND: bind };

@@ -7,7 +7,7 @@ import { loadavg } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { finish, step, until } from "./harness.mjs";
-import { Fleet, Player, median } from "./moving-fleet.mjs";
+import { FORWARDING, Fleet, Player, median } from "./moving-fleet.mjs";
 import { freePort } from "./launch.mjs";
 
 const rooms = Number(process.argv[2] ?? 1000);
@@ -55,7 +55,7 @@ async function echoes({ room }, count, times = []) {
 await step(
   "forwarding beside nginx",
   async () => {
-    const fleet = await Fleet.start(2);
+    const fleet = await Fleet.start(2, FORWARDING);
     const [owner, forwarder] = fleet.sides;
     const proxy = await nginx(fleet.folder, owner.address);
     const { roomId } = await owner.ask("create", "plain", {});

@@ -101,8 +101,8 @@ export class Fleet {
       bootstrapExpect: 3,
       config,
     };
-    const { hangTimeoutMs } = { ...this.place, ...more };
-    const cluster = { ...(enter ? apart : this.#together.place().cluster), hangTimeoutMs };
+    const { hangTimeoutMs, host } = { ...this.place, ...more };
+    const cluster = { ...(enter ? apart : this.#together.place().cluster), hangTimeoutMs, ...(host && { host }) };
     const side = await start({
       file: "moving-game.mjs",
       enter,

@@ -9,7 +9,7 @@
 
 const { forwardUpgrade, receiveUpgrade, replaceSocket } = require("../forwarded.cjs");
 const { isStalled, readSign } = require("../life-sign.cjs");
-const { takeSocket } = require("../passing.cjs");
+const { machineIdFor, takeSocket } = require("../passing.cjs");
 const { Detours } = require("./detours.cjs");
 const { PREFIX } = require("./saves.cjs");
 const { YOUNG_MS } = require("./seats.cjs");
@@ -91,6 +91,8 @@ class Router {
   #forwarded = new Map();
   /** This process' idle copies of the sockets that it has passed on. @type {Map<Duplex, Omit<Forwarded, "isUnsure">>} */
   #passed = new Map();
+  /** Set if this process passes and takes sockets. @type {string | undefined} */
+  machineId;
   /** @type {Function[]} */
   listeners = [];
   /** @type {import("node:http").Server | undefined} */
@@ -127,7 +129,11 @@ class Router {
    * Starts accepting forwarded connections and reroute requests from other nodes. Resolves to the functions that stop
    * this.
    */
-  listen() {
+  async listen() {
+    if (this.fleet.settings.passesSockets) {
+      const { node, members } = await this.fleet.node.status();
+      this.machineId = machineIdFor(members.find(({ id }) => id === node.id)?.host ?? node.id);
+    }
     const receive = (/** @type {Duplex} */ stream) => {
       stream.on("error", () => {});
       this.#receive(stream).then(
@@ -371,7 +377,7 @@ class Router {
     const stream = await this.fleet.node.connect(node, SERVICE).catch(() => undefined);
     const sign = this.fleet.peers.signOf(node);
     // Without a sign, this process could not tell whether to disconnect a passed player when the stream breaks.
-    const options = { sign, openUntil: from, mayPass: this.fleet.settings.passesSockets && sign !== undefined };
+    const options = { sign, openUntil: from, machineId: sign && this.machineId };
     return stream !== undefined && forwardUpgrade(stream, request, socket, head, options);
   }
 
@@ -380,10 +386,10 @@ class Router {
     const { request, offer } = (await receiveUpgrade(stream)) ?? {};
     const wish = wishOf(request?.url ?? "");
     if (!request || !wish) return false;
-    if (offer && this.fleet.settings.passesSockets) {
+    if (offer && offer === this.machineId) {
       // Until the room is ready, the forwarder keeps the socket, so that it can try elsewhere if this process ends.
       if (!(await this.#awaitRoom(wish, stream, () => true))) return false;
-      const socket = await takeSocket(stream, offer, this.fleet.peers.signOf(stream.peer));
+      const socket = await takeSocket(stream, this.fleet.peers.signOf(stream.peer));
       if (socket) {
         replaceSocket(request, socket);
         this.#accept(wish, request, socket, Buffer.alloc(0));
