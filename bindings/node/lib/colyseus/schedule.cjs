@@ -81,24 +81,38 @@ class Schedule {
     // quorate 0.5 ignores heartbeats. Without them, the passing of time is a change.
     const hasHeartbeat = !this.#hasFailed && !this.fleet.processes.someIgnoreHeartbeats;
     let isHeartbeatDue = this.#hasFailed;
-    let sliceEnd = at + SLICE_MS;
-    for (const saver of this.#savers) {
-      if (saver.isSaving || this.fleet.outage.isCutOff) continue;
-      const { dependsOnTime } = saver;
-      const lagMaxMs = dependsOnTime ? 0 : CLOCK_LAG_MAX_MS;
-      if (saver.verify() && (hasHeartbeat || at - saver.savedAt < lagMaxMs)) {
-        isHeartbeatDue ||= at - this.#writtenAt >= lagMaxMs;
-      } else {
-        this.fleet.driver.handle.batchWithSaves();
-        saver.save();
-        // The room is captured in the next microtask, which must count towards this slice.
-        await undefined;
-      }
-      if (performance.now() >= sliceEnd) sliceEnd = await timeSlice().then(() => performance.now() + SLICE_MS);
-    }
+    /** @type {Saver[]} */
+    const changed = [];
+    await this.#inSlices(this.#savers, (saver) => {
+      const lagMaxMs = saver.dependsOnTime ? 0 : CLOCK_LAG_MAX_MS;
+      if (!saver.verify() || (!hasHeartbeat && at - saver.savedAt >= lagMaxMs)) changed.push(saver);
+      else isHeartbeatDue ||= at - this.#writtenAt >= lagMaxMs;
+    });
+    // The saves come after all the scans, so that those of one slice fill a log entry.
+    await this.#inSlices(changed, (saver) => {
+      this.fleet.driver.handle.batchWithSaves();
+      saver.save();
+    });
     this.#isInRound = false;
     if (isHeartbeatDue && !this.#isWriting && this.#savers.size > 0) this.#writeHeartbeat(at);
     if ((isHeartbeatDue || !hasHeartbeat) && at >= this.#tableDueAt) this.#readTable();
+  }
+
+  /**
+   * Calls `work` for each of `savers` that can save now, and lets the game run between slices of that.
+   *
+   * @param {Iterable<Saver>} savers
+   * @param {(saver: Saver) => void} work
+   */
+  async #inSlices(savers, work) {
+    let sliceEnd = performance.now() + SLICE_MS;
+    for (const saver of savers) {
+      if (saver.isSaving || !this.#savers.has(saver) || this.fleet.outage.isCutOff) continue;
+      work(saver);
+      // A save captures its room in the next microtask, which must count towards this slice.
+      if (saver.isSaving) await undefined;
+      if (performance.now() >= sliceEnd) sliceEnd = await timeSlice().then(() => performance.now() + SLICE_MS);
+    }
   }
 
   async #readTable() {
