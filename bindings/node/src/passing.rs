@@ -54,7 +54,6 @@ pub fn open_socket_inbox(name: String) -> Option<SocketInbox> {
 /// Sends a copy of a descriptor to an inbox. Returns `false`, without any effect, if that fails.
 #[napi]
 #[must_use]
-#[expect(clippy::needless_pass_by_value, reason = "Node-API hands over owned strings")]
 pub fn send_socket(name: String, ticket: String, descriptor: i32) -> bool {
     FileDescriptor::dup(&descriptor).is_ok_and(|copy| send(&name, ticket.as_bytes(), &copy).is_ok())
 }
