@@ -179,7 +179,7 @@ class Router {
   async #freeFromStalledOwners() {
     const { fleet } = this;
     const free = async (/** @type {string} */ owner) => {
-      const isRunning = async () => (await readSign(fleet.peers.signOf(owner))) === "running";
+      const isRunning = async () => ["running", "waking"].includes(await readSign(fleet.peers.signOf(owner)));
       const players = () => [...this.#passed].filter(([, { node }]) => node === owner);
       const lastFrom = players().reduce((latest, [, { from }]) => Math.max(latest, from), 0);
       const waitMs = Math.min(Math.max(REROUTE_MS, lastFrom - performance.now()), fleet.deadline - performance.now());
