@@ -213,12 +213,16 @@ impl Remote {
         name: String,
         bytes: usize,
     ) -> Result<Bytes, Error> {
-        let patient = self.bucket_for(OBJECT_BYTES);
+        let started = Instant::now();
         let mut result = self.bucket_for(bytes).get(&name).await;
         for _ in 0..4 {
             if result.is_err() {
+                // The object may be larger than expected, but only a slow failure suggests that. A
+                // request for a large one that gets no answer is repeated much later.
+                let is_slow = started.elapsed() >= timeouts::CATCH_UP_TIMEOUT;
                 sleep(timeouts::RETRY_INTERVAL).await;
-                result = patient.get(&name).await;
+                result =
+                    self.bucket_for(if is_slow { OBJECT_BYTES } else { bytes }).get(&name).await;
             }
         }
         let missing = || Error::Invalid(format!("object {name} is missing"));
