@@ -187,6 +187,9 @@ async fn carry(
             journal.lock().take(link, &mut frames);
             if frames.is_empty() {
                 link.send_ready.notified().await;
+                // Tokio runs this task right after the first writer. The others that are ready must
+                // go first, or each message becomes a write of its own, which QUIC sends slowly.
+                tokio::task::yield_now().await;
             } else if let Err(error) = sender.send_all(&mut frames).await {
                 return link.interrupt(&error.to_string());
             }
