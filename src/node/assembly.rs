@@ -202,6 +202,7 @@ impl Node {
             abrupt_stop: tokio::sync::OnceCell::new(),
             leave_hook: OnceLock::new(),
             leave_steps: Default::default(),
+            room_turns: Arc::default(),
             stalled_since: Mutex::new(None),
         }));
         spawn_tasks(&node, incoming, backup);

@@ -180,6 +180,7 @@ struct Inner {
     /// An optional hook that preserves the state when this node leaves.
     leave_hook: OnceLock<Box<dyn LeaveHook>>,
     leave_steps: leave_delay::LeaveSteps,
+    room_turns: Arc<tokio::sync::RwLock<()>>,
     stalled_since: stall::StalledSince,
 }
 
@@ -220,6 +221,11 @@ impl Node {
     pub async fn stopped(&self) -> String {
         self.wait_for_life(|life| life.failure().is_some()).await;
         self.life().failure().unwrap_or_default().to_owned()
+    }
+
+    /// Returns the lock by which restored rooms of all kinds take turns.
+    pub(crate) fn room_turns(&self) -> &Arc<tokio::sync::RwLock<()>> {
+        &self.0.room_turns
     }
 
     /// Waits until the node starts leaving or fails. Other nodes should then not join through it.

@@ -1,7 +1,5 @@
 //! Game code that panics, hangs, or leaves a state that cannot be saved.
 
-use quorate::testing::Fleet;
-
 use super::*;
 
 /// A release of [`Echo`] that reads its saves, and panics at each event and when it is dropped.
@@ -38,31 +36,30 @@ impl Serialize for Trap {
     }
 }
 
-async fn check_only_the_room_fails(input: &str, reason: &str) {
+async fn check_only_the_seat_fails(input: &str, reason: &str) {
     let (_network, [node]) = fleet().await;
-    let rooms = open(&node).await;
+    open(&node).await;
     let mut seat = join(&node, "ann").await;
     seat.send(input.into()).await.unwrap();
     seat.send("save".into()).await.unwrap();
     let error = in_time(failure(&mut seat)).await;
     assert!(error.code() == Some("FAILED") && error.to_string().contains(reason), "{error}");
-    eventually(async || rooms.create("1", Echo::default()).await.unwrap()).await;
     assert_eq!(ask(&mut join(&node, "ann").await, "a").await, "a 1");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_in_an_event_ends_the_room() {
-    check_only_the_room_fails("panic", "planted").await;
+async fn a_room_outlives_a_panic_in_an_event() {
+    check_only_the_seat_fails("panic", "planted").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_in_a_save_ends_the_room() {
-    check_only_the_room_fails("trap", "planted").await;
+async fn a_room_outlives_a_panic_in_a_save() {
+    check_only_the_seat_fails("trap", "planted").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_room_does_not_wait_for_a_save_of_nan() {
-    check_only_the_room_fails("spoil", "expected f64").await;
+    check_only_the_seat_fails("spoil", "expected f64").await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,10 +1,17 @@
 //! Rooms and singletons on whole nodes, on an in-memory network under a paused clock.
 #![cfg(test)]
 
+mod bugs;
+mod counter;
 mod faults;
 mod moves;
+mod order;
 mod ownership;
+mod players;
+mod releases;
 mod seats;
+mod seeded;
+mod sockets;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,14 +20,23 @@ use futures_util::future::join_all;
 use quorate::host::Place;
 use quorate::node::Parts;
 use quorate::room::{Context, Event, Room, Rooms, Seat};
+use quorate::testing::Fleet;
 use quorate::time::{Clock, Timestamp};
 use quorate::transport::{Link, MemoryNetwork, Secret, Socket};
-use quorate::{Config, Node, Result};
+use quorate::{Config, Effect, ErrorKind, Node, Result};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 /// How long the input `nap` takes. It is less than the interval of saves.
 const NAP: Duration = Duration::from_millis(500);
+
+const fn ms(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+const fn secs(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
 
 /// Reports each event to all players, and obeys some inputs. It counts the others.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -145,10 +161,10 @@ async fn ask(seat: &mut Seat<Echo>, input: &str) -> String {
 }
 
 /// Skips to the error with which `seat` ends.
-async fn failure(seat: &mut Seat<Echo>) -> quorate::Error {
+async fn failure<R: Room>(seat: &mut Seat<R>) -> quorate::Error {
     loop {
         if let Err(error) = in_time(seat.next()).await.expect("an error") {
-            assert_eq!(seat.next().await, None);
+            assert!(seat.next().await.is_none());
             return error;
         }
     }

@@ -1,7 +1,6 @@
 //! Rooms through deploys, cuts and crashes.
 
 use futures_util::{SinkExt, StreamExt};
-use quorate::ErrorKind;
 
 use super::*;
 
@@ -83,7 +82,7 @@ async fn after_a_crash_only_the_unsaved_inputs_are_handled_again() {
         assert_eq!(hear(&mut stranded).await, expected);
     }
     let error = in_time(stranded.next()).await.unwrap().expect_err("its save has never happened");
-    assert_eq!((error.code(), error.effect()), (Some("NOROOM"), quorate::Effect::Unknown));
+    assert_eq!((error.code(), error.effect()), (Some("NOROOM"), Effect::Unknown));
     eventually(async || new.db().hlen("quorate:hosts:echo").await == Ok(2)).await;
     eventually(async || rooms.list().await.unwrap().is_empty()).await;
 }
@@ -199,7 +198,7 @@ async fn a_host_whose_start_was_cancelled_is_not_waited_for() {
 
 #[tokio::test(start_paused = true)]
 async fn a_room_outlasts_a_stop_of_all_processes() {
-    let mut fleet = quorate::testing::Fleet::start(3).await.unwrap();
+    let mut fleet = Fleet::start(3).await.unwrap();
     let nodes = [0, 1, 2].map(|machine| fleet.node(machine));
     open(&nodes[0]).await;
     host(&nodes[1]).await;

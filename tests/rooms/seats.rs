@@ -1,7 +1,5 @@
 //! How seats and rooms begin and end, and their limits.
 
-use quorate::ErrorKind;
-
 use super::*;
 
 #[tokio::test(start_paused = true)]

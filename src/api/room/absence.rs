@@ -18,12 +18,16 @@ pub(super) fn service(seat: u64) -> Vec<u8> {
     format!("quorate:seat:{seat}").into_bytes()
 }
 
+pub(super) fn is_member(node: &Node, other: NodeId) -> bool {
+    node.consensus().sessions().borrow().values().any(|peer| peer.node == other)
+}
+
 /// Returns once `holder` says that it lacks `seat`, or has been out of the cluster for `timeout`.
 pub(super) async fn await_end(host: Node, holder: NodeId, seat: u64, timeout: Duration) {
     let mut last_seen = Instant::now();
     loop {
         sleep(CHECK_INTERVAL).await;
-        let is_member = host.consensus().sessions().borrow().values().any(|it| it.node == holder);
+        let is_member = is_member(&host, holder);
         if is_member {
             let answer = Box::pin(host.connect(holder, &service(seat))).await;
             if answer.is_err_and(|error| error.is_no_listener()) {

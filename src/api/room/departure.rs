@@ -11,10 +11,12 @@ use futures_util::future::join_all;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::placement::Kind;
+use super::exit::{Move, Reset};
+use super::kind::Kind;
+use super::placement::Offer;
 use super::runner::Mail;
 use crate::api::{Error, ErrorKind, Result};
-use crate::base::ordered::OrdMap;
+use crate::base::ordered::{OrdMap, OrdSet};
 use crate::node::Node;
 
 /// How many rooms move at a time. More would lengthen the pause of each.
@@ -62,10 +64,11 @@ async fn leaderless(node: &Node) {
 
 async fn move_room(kind: &Kind, id: &str, mailbox: &mpsc::Sender<Mail>, turns: &Semaphore) {
     let mut delay = RETRY_MIN;
-    while let Err(error) = Box::pin(try_move(kind, id, mailbox, turns)).await {
+    let reset = |delay| if delay < RETRY_MAX { Reset::UnlessFull } else { Reset::Always };
+    while let Err(error) = Box::pin(try_move(kind, id, mailbox, turns, reset(delay))).await {
         // One failure is normal when several processes leave together.
         if delay > RETRY_MIN {
-            let _has_ended = mailbox.send(Mail::Stuck(error.to_string())).await;
+            let _is_told = mailbox.try_send(Mail::Stuck(error.to_string())).is_ok();
         }
         if timeout(delay, mailbox.closed()).await.is_ok() {
             return;
@@ -79,21 +82,43 @@ async fn try_move(
     id: &str,
     mailbox: &mpsc::Sender<Mail>,
     turns: &Semaphore,
+    reset: Reset,
 ) -> Result<()> {
     let turn = turns.acquire().await;
-    let save = kind.node.saved(&kind.claim_name(id)).await?;
-    let save = save.ok_or_else(|| Error::new(ErrorKind::Unavailable, "it has no save yet"))?;
-    let successor = kind.find_host(id, &save, Some(kind.node.id())).await?;
-    let (sender, failure) = oneshot::channel();
-    let mut outcome = pin!(async {
-        // A room that has ended drops the sender.
-        drop(mailbox.send(Mail::HandOver(successor, sender)).await);
-        failure.await.map_or(Ok(()), Err)
-    });
+    let offer = offer_of(kind, id).await?;
+    let successor = kind.find_host(&offer, &OrdSet::from([kind.node.id()])).await?;
+    let mut outcome = pin!(hand_over(kind, id, mailbox, Move { successor, reset }));
     if let Ok(outcome) = timeout(TURN_MAX, &mut outcome).await {
         return outcome;
     }
     tracing::warn!(room = kind.path(id), "the leave waits for an event or a write of a room");
     drop(turn);
     outcome.await
+}
+
+/// Returns the last save of a running room.
+pub(super) async fn offer_of<'a>(kind: &Kind, id: &'a str) -> Result<Offer<'a>> {
+    let save = kind.node.saved(&kind.claim_name(id)).await?;
+    let save = save.ok_or_else(|| Error::new(ErrorKind::Unavailable, "it has no save yet"))?;
+    Ok(Offer { id, save, is_stored: true })
+}
+
+/// Has a room move. Fails if it stays.
+pub(super) async fn hand_over(
+    kind: &Kind,
+    id: &str,
+    mailbox: &mpsc::Sender<Mail>,
+    order: Move,
+) -> Result<()> {
+    let (sender, failure) = oneshot::channel();
+    let outcome = async {
+        // A room that has ended drops the sender.
+        drop(mailbox.send(Mail::HandOver(order, sender)).await);
+        failure.await.map_or(Ok(()), Err)
+    };
+    // No time limit can cancel an event that blocks its thread.
+    timeout(kind.rules.patience(), outcome).await.unwrap_or_else(|_| {
+        tracing::error!(room = kind.path(id), "a room does not answer, and is left to its save");
+        Ok(())
+    })
 }

@@ -1,20 +1,14 @@
-//! The trait that a game implements, and the adapter that hides its types from the runner.
+//! The trait that a game implements.
 
-use std::any::Any;
-use std::marker::PhantomData;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::future::ready;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::save::Notice;
-use super::stage::{Stage, Step};
-use super::wire::{Ending, check_message};
-use crate::api::{Arg, Error, Json, Result};
-use crate::node::Node;
+use super::context::Context;
+use super::wire::SEATS_MAX;
+use crate::api::{Error, Result};
 
 /// The state and the rules of one kind of room. The value itself is what is saved, as JSON.
 pub trait Room: Serialize + DeserializeOwned + Send + 'static {
@@ -28,6 +22,22 @@ pub trait Room: Serialize + DeserializeOwned + Send + 'static {
     /// How long the room keeps a seat whose process has dropped out of the cluster. A seat whose
     /// process is still in it is kept however slow it is.
     const SEAT_TIMEOUT: Duration = Duration::from_secs(15);
+    /// How long one event may take. A slower one is cancelled, and counts as a panic.
+    const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
+    /// How many players the room takes, including those who may still reconnect. At most 1,024.
+    const MAX_CLIENTS: usize = SEATS_MAX;
+    /// How long a player whose seat has dropped keeps the place. Unless this is zero, the room gets
+    /// [`Event::Dropped`], and then [`Event::Reconnected`] or [`Event::Left`].
+    const RECONNECTION_TIMEOUT: Duration = Duration::ZERO;
+    /// If set, the room gets [`Event::Disposing`] and finishes once it has been without players for
+    /// this long. A new room waits at least 15 s for its first player.
+    const AUTO_DISPOSE: Option<Duration> = None;
+    /// Whether the room goes on while its process cannot reach the cluster. Another process may then
+    /// run a second copy, and that one lasts.
+    const PLAYS_WHEN_CUT_OFF: bool = false;
+    /// The version of the saved data. Rooms go to the hosts with the highest version, and
+    /// [`Room::migrate`] gets each save that has another.
+    const VERSION: u32 = 0;
 
     /// Handles one event. Until this returns, the room gets no other event, sends nothing, and is
     /// neither saved nor moved. The call is cancelled if this process loses the room.
@@ -36,13 +46,42 @@ pub trait Room: Serialize + DeserializeOwned + Send + 'static {
     /// An error is logged. The room goes on, with the changes made up to that point.
     ///
     /// # Panics
-    /// A panic deletes the room, and its seats end with the code `FAILED`. After a panic in
-    /// [`Event::Moved`] or [`Event::Restored`], the save stays and is offered to the hosts again.
+    /// A panic takes the room back to its last save. If a player's input or join has caused it, that
+    /// seat ends with the code `FAILED`. Otherwise the room is offered to the hosts again.
     fn handle(
         &mut self,
         room: &mut Context<Self>,
         event: Event<Self::Input>,
     ) -> impl Future<Output = Result<()>> + Send;
+
+    /// Decides whether `player` may join, or reconnect. [`Context::options`] has what the player
+    /// has sent along. This runs before an older seat of the player is replaced.
+    ///
+    /// # Errors
+    /// The join fails with the code `REFUSED`, followed by the returned reason.
+    fn on_auth(
+        &mut self,
+        room: &mut Context<Self>,
+        player: &str,
+    ) -> impl Future<Output = Result<(), String>> + Send {
+        let _unused = (room, player);
+        ready(Ok(()))
+    }
+
+    /// Converts `saved`, which a release with another [`Room::VERSION`] has written, before it is
+    /// deserialized. This also runs for rooms that are only offered, so it must have no effects.
+    ///
+    /// # Errors
+    /// An error refuses the room. By default, a save of a higher version is refused.
+    fn migrate(saved: &mut serde_json::Value, version: u32) -> Result<()> {
+        let _unchanged = saved;
+        if version > Self::VERSION {
+            let own = Self::VERSION;
+            let text = format!("the save has version {version}, and this release has {own}");
+            return Err(Error::conversion(text));
+        }
+        Ok(())
+    }
 }
 
 /// Something that happens to a room.
@@ -60,179 +99,17 @@ pub enum Event<I> {
     Joined(String),
     /// This player has sent an input.
     Input(String, I),
-    /// This player's seat has ended. One follows each `Joined`, unless the room finishes first.
+    /// This player has left. One follows each `Joined`, unless the room finishes first.
     Left(String),
     /// The timer of this name is due.
     Timer(String),
-}
-
-/// A room's players, timers and listing. All of them move with the room.
-#[derive(Debug)]
-pub struct Context<R> {
-    stage: Stage,
-    room: PhantomData<fn() -> R>,
-}
-
-impl<R: Room> Context<R> {
-    /// Returns the room's id.
-    #[must_use]
-    pub fn id(&self) -> &str {
-        &self.stage.id
-    }
-
-    /// Returns the node on which the room runs now.
-    #[must_use]
-    pub const fn node(&self) -> &Node {
-        &self.stage.node
-    }
-
-    /// Returns the players who have a seat, in the order in which they joined.
-    #[must_use]
-    pub fn players(&self) -> Vec<String> {
-        self.stage.players().map(str::to_owned).collect()
-    }
-
-    /// Sends `output` to `player`, if that player has a seat.
-    ///
-    /// # Errors
-    /// Fails if `output` cannot be written as JSON, or exceeds 256 KiB.
-    pub fn send(&mut self, player: &str, output: &R::Output) -> Result<()> {
-        self.stage.send(Some(player), Json(output).to_bytes()?)
-    }
-
-    /// Sends `output` to all players.
-    ///
-    /// # Errors
-    /// See [`Context::send`].
-    pub fn broadcast(&mut self, output: &R::Output) -> Result<()> {
-        self.stage.send(None, Json(output).to_bytes()?)
-    }
-
-    /// Ends the seat of `player`, who still receives the outputs sent so far.
-    pub fn dismiss(&mut self, player: &str) {
-        self.stage.dismiss(player, Ending::Done);
-    }
-
-    /// Sets the timer `name` to fire once. This replaces a timer of the same name.
-    pub fn after(&mut self, name: &str, delay: Duration) {
-        self.stage.set_timer(name, delay, false);
-    }
-
-    /// Sets the timer `name` to fire repeatedly, at most once a millisecond. Missed ticks are
-    /// skipped.
-    pub fn every(&mut self, name: &str, period: Duration) {
-        self.stage.set_timer(name, period, true);
-    }
-
-    /// Removes the timer `name`, if it is set.
-    pub fn cancel(&mut self, name: &str) {
-        self.stage.cancel_timer(name);
-    }
-
-    /// Sets what the room's [`Listing`](super::Listing) shows from the next save on.
-    ///
-    /// # Errors
-    /// See [`Context::send`].
-    pub fn set_metadata(&mut self, metadata: &impl Serialize) -> Result<()> {
-        self.stage.metadata = check_message(Json(metadata).to_bytes()?)?;
-        Ok(())
-    }
-
-    /// Saves the room after this event. The event's outputs and all later events wait for the
-    /// save, so a crash cannot undo what a player has seen of it.
-    pub const fn save(&mut self) {
-        self.stage.is_held = true;
-    }
-
-    /// Ends the room after this event. Its players receive the outputs sent so far, and then its
-    /// save is deleted.
-    pub fn finish(&mut self) {
-        self.stage.finish(&Ending::Done);
-    }
-}
-
-/// A running [`Room`] of any type.
-pub(super) trait Game: Send {
-    fn stage(&mut self) -> &mut Stage;
-
-    fn state(&self) -> Result<Bytes>;
-
-    fn handle(&mut self, step: Step) -> BoxFuture<'_, Result<()>>;
-}
-
-impl<R: Room> Game for (R, Context<R>) {
-    fn stage(&mut self) -> &mut Stage {
-        &mut self.1.stage
-    }
-
-    fn state(&self) -> Result<Bytes> {
-        contain(|| Json(&self.0).to_bytes())
-    }
-
-    fn handle(&mut self, step: Step) -> BoxFuture<'_, Result<()>> {
-        let (room, context) = self;
-        Box::pin(async move {
-            let event = match step {
-                Step::Notice(Notice::Created) => Event::Created,
-                Step::Notice(Notice::Moved) => Event::Moved,
-                Step::Notice(Notice::Restored) => Event::Restored,
-                Step::Notice(Notice::Left(player)) => Event::Left(player),
-                Step::Joined(player) => Event::Joined(player),
-                Step::Timer(name) => Event::Timer(name),
-                Step::Input(player, json) => match from_json(&json) {
-                    Ok(input) => Event::Input(player, input),
-                    Err(error) => {
-                        context.stage.dismiss(&player, Ending::Unreadable(error.to_string()));
-                        return Err(error);
-                    }
-                },
-            };
-            room.handle(context, event).await
-        })
-    }
-}
-
-type Load = fn(&[u8], Stage) -> Result<Box<dyn Game>>;
-
-/// What a host needs to know of a [`Room`] type.
-#[derive(Clone, Copy)]
-pub(super) struct Rules {
-    /// Fails if the type cannot be read from this JSON.
-    pub(super) check: fn(&[u8]) -> Result<()>,
-    pub(super) load: Load,
-    pub(super) save_interval: Duration,
-    pub(super) seat_timeout: Duration,
-}
-
-impl Rules {
-    pub(super) fn of<R: Room>() -> Self {
-        Self {
-            check: |json| from_json::<R>(json).map(drop),
-            load: |json, stage| {
-                Ok(Box::new((from_json::<R>(json)?, Context::<R> { stage, room: PhantomData })))
-            },
-            save_interval: R::SAVE_INTERVAL,
-            seat_timeout: R::SEAT_TIMEOUT,
-        }
-    }
-}
-
-pub(super) fn from_json<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
-    let name = std::any::type_name::<T>();
-    contain(|| {
-        serde_json::from_slice(json)
-            .map_err(|error| Error::conversion(format!("cannot read {name}: {error}")))
-    })
-}
-
-/// Turns a panic in the game's `Serialize` or `Deserialize` into an error.
-fn contain<T>(convert: impl FnOnce() -> Result<T>) -> Result<T> {
-    catch_unwind(AssertUnwindSafe(convert))
-        .unwrap_or_else(|panic| Err(Error::conversion(describe_panic(&*panic))))
-}
-
-pub(super) fn describe_panic(panic: &(dyn Any + Send)) -> String {
-    let formatted = panic.downcast_ref::<String>().map(String::as_str);
-    let text = formatted.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
-    format!("the game has panicked: {text}")
+    /// This player's seat has ended without a leave. See [`Room::RECONNECTION_TIMEOUT`].
+    Dropped(String),
+    /// This player is back after `Dropped`, and has missed the outputs since then.
+    Reconnected(String),
+    /// [`Rooms::remote_room_call`](super::Rooms::remote_room_call) has sent this. Answer with
+    /// [`Context::reply`].
+    Call(I),
+    /// The last event of a room that [`Room::AUTO_DISPOSE`] ends.
+    Disposing,
 }

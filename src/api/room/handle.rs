@@ -1,21 +1,27 @@
 //! The handle through which a program creates, finds and joins rooms.
 
+use std::any::Any;
 use std::fmt;
+use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use serde::Serialize;
 
-use super::game::{Room, Rules};
+use super::game::Room;
 use super::host::Host;
+use super::kind::Kind;
 use super::listing::{self, Listing};
-use super::placement::Kind;
-use super::relay;
-use super::save::{Notice, Save};
-use super::seat::{Queues, Seat};
-use crate::api::{Arg, Error, ErrorKind, Json, Result};
-use crate::base::codec;
+use super::matchmaking::{self, Create};
+use super::queues::Line;
+use super::rules::{Rules, from_json};
+use super::seat::Seat;
+use super::site::Resources;
+use super::wire::check_message;
+use super::{creation, relay};
+use crate::api::{Arg, Effect, Error, ErrorKind, Json, Result};
 use crate::node::Node;
 
 const NAME_LEN_MAX: usize = 255;
@@ -36,8 +42,21 @@ impl Node {
     /// Fails if this node hosts `kind` already, if the cluster does not reply, or as
     /// [`Rooms::client`] does.
     pub async fn rooms<R: Room>(&self, kind: &str) -> Result<Rooms<R>> {
+        self.rooms_with(kind, ()).await
+    }
+
+    /// Like [`Node::rooms`], and gives the rooms of this process `resources`, such as a database
+    /// pool. They get it from [`Context::resources`](super::Context::resources).
+    ///
+    /// # Errors
+    /// See [`Node::rooms`].
+    pub async fn rooms_with<R: Room>(
+        &self,
+        kind: &str,
+        resources: impl Any + Send + Sync,
+    ) -> Result<Rooms<R>> {
         let rooms = Rooms::client(self, kind)?;
-        host(Arc::clone(&rooms.kind), Rules::of::<R>()).await?;
+        host(Arc::clone(&rooms.kind), Arc::new(resources)).await?;
         Ok(rooms)
     }
 }
@@ -48,13 +67,14 @@ impl<R: Room> Rooms<R> {
     /// # Errors
     /// Fails unless `kind` has 1 to 64 bytes and no `/`.
     pub fn client(node: &Node, kind: &str) -> Result<Self> {
-        Ok(Self { kind: Kind::new(node, kind)?, room: PhantomData })
+        Ok(Self { kind: Kind::new(node, kind, Rules::of::<R>())?, room: PhantomData })
     }
 
     /// Creates a room on a host with few rooms. Returns `false` if `id` is taken.
     ///
     /// # Errors
     /// Fails unless `id` has 1 to 255 bytes, a host can read `room`, and the cluster stores it.
+    /// Fails with the [code](Error::code) `FAILED` if the hosts panic in `Created`.
     ///
     /// # Cancel safety
     /// A cancelled call may still create the room.
@@ -63,20 +83,71 @@ impl<R: Room> Rooms<R> {
         create(&self.kind, id, state).await
     }
 
-    /// Gives `player` a seat in the room `id`, and ends any seat that the player has there.
+    /// Gives `player` a seat in the room `id`, and ends any seat that the player has there,
+    /// after its inputs.
     ///
     /// # Errors
-    /// Fails with the [code](Error::code) `NOROOM` if there is no such room, and `FULL` if it has
-    /// 1,024 seats. Also fails unless both names have 1 to 255 bytes and the room answers in 15 s.
+    /// Fails with the [code](Error::code) `NOROOM` if there is no such room, and with `FULL`, `LOCKED`
+    /// or `REFUSED` if it does not take the player. Also fails unless both names have 1 to 255 bytes
+    /// and the room answers in 15 s.
     ///
     /// # Cancel safety
     /// After a cancelled call, the room may see the player join and leave.
     pub async fn join(&self, id: &str, player: &str) -> Result<Seat<R>> {
-        check_name("room id", id)?;
-        check_name("player name", player)?;
-        let queues = Arc::new(Queues::default());
-        relay::start(&self.kind, id, player, Arc::clone(&queues))?;
-        Seat::when_joined(queues).await
+        self.join_with(id, player, ()).await
+    }
+
+    /// Like [`Rooms::join`], and passes `options` to [`Room::on_auth`] and `Joined`.
+    ///
+    /// # Errors
+    /// See [`Rooms::join`]. Also fails if `options` cannot be written as JSON, or exceed 256 KiB.
+    pub async fn join_with(
+        &self,
+        id: &str,
+        player: &str,
+        options: impl Serialize,
+    ) -> Result<Seat<R>> {
+        let options = Json(options).to_bytes()?;
+        join(&self.kind, id, player, options).await.map(Seat::new)
+    }
+
+    /// Joins the oldest room that was created with an equal `filter`, and is neither full nor
+    /// locked. If there is none, this creates one from `create`. Pass `()` for no options or filter.
+    ///
+    /// # Errors
+    /// See [`Rooms::create`] and [`Rooms::join_with`].
+    ///
+    /// # Cancel safety
+    /// A cancelled call may still create a room, and the room may see the player join and leave.
+    pub async fn join_or_create(
+        &self,
+        player: &str,
+        options: impl Serialize,
+        filter: impl Serialize,
+        mut create: impl FnMut() -> R + Send,
+    ) -> Result<Seat<R>> {
+        let options = Json(options).to_bytes()?;
+        let filter = Json(filter).to_bytes()?;
+        let mut create = || Json(create()).to_bytes();
+        join_or_create(&self.kind, player, options, filter, &mut create).await.map(Seat::new)
+    }
+
+    /// Has the room `id` handle `input` as [`Event::Call`](super::Event::Call), without a seat.
+    /// Returns its last [reply](super::Context::reply), once the room has saved the call.
+    ///
+    /// The call takes effect once, also if the room moves or its host crashes meanwhile.
+    ///
+    /// # Errors
+    /// Fails with the code `FAILED` if the room returns an error or panics, and otherwise as
+    /// [`Rooms::join`] or a [`Seat`] does.
+    ///
+    /// # Cancel safety
+    /// A cancelled call may still take effect.
+    pub async fn remote_room_call(&self, id: &str, input: R::Input) -> Result<Option<R::Output>> {
+        let input = Json(input).to_bytes()?;
+        let reply = call(&self.kind, id, input).await?;
+        let output = reply.map(|json| from_json(&json)).transpose();
+        output.map_err(|error| error.with_effect(Effect::Applied))
     }
 
     /// Returns the running rooms, sorted by id. This reads the rows of all kinds.
@@ -128,38 +199,74 @@ fn check_name(label: &str, name: &str) -> Result<()> {
 
 // These futures are boxed so that they are compiled here, and not in each game.
 
-fn host(kind: Arc<Kind>, rules: Rules) -> BoxFuture<'static, Result<()>> {
-    Box::pin(Host::start(kind, rules))
+fn host(kind: Arc<Kind>, resources: Resources) -> BoxFuture<'static, Result<()>> {
+    Box::pin(Host::start(kind, resources))
 }
 
 fn create<'a>(kind: &'a Kind, id: &'a str, state: Bytes) -> BoxFuture<'a, Result<bool>> {
     Box::pin(async move {
         check_name("room id", id)?;
-        // Claiming a room that is being handed over would take it from its successor.
-        if kind.exists(id).await? {
-            return Ok(false);
+        creation::create(kind, id, state, None).await
+    })
+}
+
+fn join<'a>(
+    kind: &'a Arc<Kind>,
+    id: &'a str,
+    player: &'a str,
+    options: Bytes,
+) -> BoxFuture<'a, Result<Line>> {
+    Box::pin(async move {
+        check_name("room id", id)?;
+        check_name("player name", player)?;
+        relay::join(kind, id, player, check_message(options)?).await
+    })
+}
+
+fn join_or_create<'a>(
+    kind: &'a Arc<Kind>,
+    player: &'a str,
+    options: Bytes,
+    filter: Bytes,
+    create: &'a mut Create<'_>,
+) -> BoxFuture<'a, Result<Line>> {
+    Box::pin(async move {
+        check_name("player name", player)?;
+        let filter = matchmaking::name_filter(&filter)?;
+        matchmaking::join_or_create(kind, player, check_message(options)?, &filter, create).await
+    })
+}
+
+/// A call is a seat without a player, which sends one input and leaves.
+fn call<'a>(
+    kind: &'a Arc<Kind>,
+    id: &'a str,
+    input: Bytes,
+) -> BoxFuture<'a, Result<Option<Bytes>>> {
+    Box::pin(async move {
+        check_name("room id", id)?;
+        let input = check_message(input)?;
+        let line = relay::join(kind, id, "", Bytes::from_static(b"null")).await?;
+        // If the seat has ended already, the loop below finds out why.
+        let _is_queued = line.queues.push_input(input).is_ok();
+        line.queues.leave();
+        let mut reply = None;
+        while let Some(output) = poll_fn(|context| line.queues.poll_output(context)).await {
+            let is_handled = line.queues.saved_inputs() > 0;
+            let effect = |error: Error| match is_handled {
+                true => error.with_effect(Effect::Applied),
+                false => error,
+            };
+            reply = Some(output.map_err(effect)?);
         }
-        let claim = kind.node.claim(&kind.claim_name(id)).await?;
-        let Some(claim) = claim.filter(|claim| claim.saved().is_none()) else { return Ok(false) };
-        let save = codec::encode(&Save::of_new_room(state));
-        let Some(host) = kind.find_host(id, &save, None).await? else {
-            let text = format!("no process hosts rooms of the kind '{}'", kind.name);
-            return Err(Error::new(ErrorKind::Unavailable, text));
-        };
-        claim.release(Some(save)).await?;
-        host.start(&kind.path(id), Notice::Created).await;
-        Ok(true)
+        if line.queues.saved_inputs() == 0 {
+            let text = format!("NOROOM '{}' has finished before the call", kind.path(id));
+            return Err(Error::new(ErrorKind::Refused, text));
+        }
+        Ok(reply)
     })
 }
 
 fn discard<'a>(kind: &'a Kind, id: &'a str) -> BoxFuture<'a, Result<bool>> {
-    Box::pin(async move {
-        // A room is listed throughout a hand-over, although it briefly has no owner.
-        if listing::find(kind, id).await?.is_some() {
-            return Ok(false);
-        }
-        let Some(claim) = kind.node.claim(&kind.claim_name(id)).await? else { return Ok(false) };
-        claim.finish().await?;
-        Ok(claim.saved().is_some())
-    })
+    Box::pin(creation::discard(kind, id))
 }

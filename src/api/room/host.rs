@@ -3,41 +3,41 @@
 //! Invariant: a room is in the table from the offer on. So seats can queue for it while it is
 //! claimed, and a process that leaves also hands over the rooms that are just arriving.
 
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-use super::game::Rules;
-use super::placement::Kind;
+use super::kind::Kind;
+use super::placement::Release;
 use super::runner::{Mail, Runner};
 use super::save::Save;
+use super::site::{Resources, Site};
 use super::stage::RoomClock;
-use super::wire::{Answer, Request, Wire};
-use super::{departure, recovery};
-use crate::api::{Error, ErrorKind, Result};
+use super::wire::{Answer, Request, Ticket, Wire};
+use super::{balance, departure, fields, recovery};
+use crate::api::{Error, ErrorKind, Json, Result};
 use crate::base::ordered::OrdMap;
+use crate::net::tunnel::Listener;
 use crate::node::LeaveStep;
 
 const MAILBOX_LEN: usize = 64;
 /// How long a seat queues at a full mailbox before it must try again. Without this, the streams of
 /// abandoned joins would pile up at a room that is stuck in an event.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(5);
-/// The least time between two writes of the number of rooms.
+/// How long an offer waits for a room of the same id that is just ending here.
+const END_TIMEOUT: Duration = Duration::from_millis(200);
+/// The least time between two writes of the host's rows.
 const ADVERTISE_INTERVAL: Duration = Duration::from_millis(20);
 /// How often a host checks that its row has not been deleted.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Host {
-    kind: Arc<Kind>,
-    rules: Rules,
+    site: Arc<Site>,
     table: Mutex<Table>,
-    changed: Notify,
 }
 
 #[derive(Default)]
@@ -46,74 +46,95 @@ struct Table {
     is_closed: bool,
 }
 
-/// A room's entry in the table, which is removed on drop.
+/// A room's entry in the table, which is removed on drop. Only then does its mailbox close.
 struct Place<'a> {
     host: &'a Host,
     id: &'a str,
+    mailbox: mpsc::Receiver<Mail>,
 }
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
         self.host.table.lock().rooms.remove(self.id);
-        self.host.changed.notify_one();
+        self.host.site.changed.notify_one();
     }
 }
 
 impl Host {
     /// Hosts rooms of `kind` until the node leaves.
-    pub(super) async fn start(kind: Arc<Kind>, rules: Rules) -> Result<()> {
+    pub(super) async fn start(kind: Arc<Kind>, resources: Resources) -> Result<()> {
         let node = kind.node.clone();
         let mut leave = node.delay_leave(LeaveStep::Rooms);
-        let mut listener = node.listen(kind.hosts.as_bytes())?;
+        let listener = node.listen(kind.releases.as_bytes())?;
+        let legacy_listener = node.listen(kind.hosts.as_bytes())?;
+        let started = RoomClock::read(&node).await.now();
+        let site = Arc::new(Site::new(Arc::clone(&kind), resources, started));
+        let host = Arc::new(Self { site, table: Mutex::default() });
+        let release = host.release();
+        node.db().bound().hset(&kind.releases, node.id(), Json(release)).await?;
         node.db().bound().hset(&kind.hosts, node.id(), 0_usize).await?;
         recovery::start(&kind)?;
-        let host = Arc::new(Self { kind, rules, table: Mutex::default(), changed: Notify::new() });
-        node.spawn_until_end("number of rooms", Arc::clone(&host).advertise());
-        let acceptor = Arc::clone(&host);
-        node.spawn("rooms", async move {
-            while let Some(stream) = listener.accept().await {
-                // The game's `Drop` runs in this task, and must not fail the node.
-                let serve =
-                    AssertUnwindSafe(Arc::clone(&acceptor).serve(Wire::new(stream)).boxed());
-                acceptor.kind.node.spawn("room", async move {
-                    if serve.catch_unwind().await.is_err() {
-                        tracing::error!("a room has panicked outside of an event");
-                    }
-                });
-            }
-        });
+        node.spawn_until_end("number of rooms", Arc::clone(&host).advertise(release));
+        node.spawn_until_end("balance of rooms", balance::run(Arc::clone(&host)));
+        node.spawn_until_end("pause of rooms", Arc::clone(&host.site).watch_leader());
+        node.spawn("rooms", Arc::clone(&host).accept(listener, false));
+        node.spawn("rooms", Arc::clone(&host).accept(legacy_listener, true));
         node.spawn_until_end("departure of rooms", async move {
             leave.begun().await;
             host.table.lock().is_closed = true;
-            host.changed.notify_one();
-            departure::run(&host.kind, host.rooms()).await;
+            host.site.changed.notify_one();
+            departure::run(host.kind(), host.rooms()).await;
         });
         Ok(())
     }
 
-    fn rooms(&self) -> OrdMap<String, mpsc::Sender<Mail>> {
+    pub(super) fn kind(&self) -> &Kind {
+        &self.site.kind
+    }
+
+    pub(super) fn rooms(&self) -> OrdMap<String, mpsc::Sender<Mail>> {
         self.table.lock().rooms.clone()
     }
 
-    fn load(&self) -> usize {
+    pub(super) fn load(&self) -> usize {
         self.table.lock().rooms.len()
     }
 
-    /// Keeps this host's row up to date, and removes it when the host takes no more rooms.
-    async fn advertise(self: Arc<Self>) {
-        let Kind { node, hosts, .. } = &*self.kind;
+    pub(super) fn is_closed(&self) -> bool {
+        self.table.lock().is_closed
+    }
+
+    fn mailbox(&self, id: &str) -> Option<mpsc::Sender<Mail>> {
+        self.table.lock().rooms.get(id).cloned()
+    }
+
+    fn release(&self) -> Release {
+        let rules = &self.kind().rules;
+        Release { id: rules.release, version: rules.version, is_failing: self.site.is_failing() }
+    }
+
+    /// Keeps this host's rows up to date, and removes them when the host takes no more rooms.
+    async fn advertise(self: Arc<Self>, release: Release) {
+        let Kind { node, hosts, releases, .. } = self.kind();
         let db = node.db().bound();
+        let mut published = Some(release);
         loop {
-            let is_idle = timeout(REPAIR_INTERVAL, self.changed.notified()).await.is_err();
-            if self.table.lock().is_closed {
+            let is_idle = timeout(REPAIR_INTERVAL, self.site.changed.notified()).await.is_err();
+            if self.is_closed() {
                 break;
+            }
+            let release = self.release();
+            if published != Some(release) {
+                published = db.hset(releases, node.id(), Json(release)).await.ok().map(|_| release);
             }
             if is_idle && db.hget(hosts, node.id()).await == Ok(Some(self.load())) {
                 continue;
             }
             match db.hset(hosts, node.id(), self.load()).await {
-                // The row was missing, so the listing probably is too.
+                // The row was missing, so the other rows probably are too.
                 Ok(true) => {
+                    published = None;
+                    self.site.changed.notify_one();
                     for mailbox in self.rooms().into_values() {
                         let relist = async move { drop(mailbox.send(Mail::Relist).await) };
                         node.spawn("relisting of a room", relist);
@@ -129,64 +150,122 @@ impl Host {
         }
     }
 
+    async fn accept(self: Arc<Self>, mut listener: Listener, is_legacy: bool) {
+        while let Some(stream) = listener.accept().await {
+            self.kind().node.spawn("room", Arc::clone(&self).serve(Wire::new(stream, is_legacy)));
+        }
+    }
+
     async fn serve(self: Arc<Self>, mut wire: Wire) {
         match wire.receive().await {
-            Some(Request::Attach(ticket)) => {
-                let mailbox = self.table.lock().rooms.get(&ticket.room).cloned();
-                // If the room is not here, the stream closes and the seat looks for it again.
-                if let Some(mailbox) = mailbox {
-                    drop(timeout(ATTACH_TIMEOUT, mailbox.send(Mail::Attach(ticket, wire))).await);
-                }
-            }
+            Some(Request::Attach(ticket)) => self.attach(ticket, None, wire).await,
+            Some(Request::Join(ticket, options)) => self.attach(ticket, Some(options), wire).await,
             Some(Request::Offer { room, save }) => {
-                let (sender, mailbox) = mpsc::channel(MAILBOX_LEN);
-                match self.admit(&room, save, sender, &mut wire).await {
-                    Ok((_place, runner)) => {
-                        wire.close_with(&Answer::Ok(self.load()));
-                        runner.run(mailbox).await;
-                    }
-                    Err(error) => wire.close_with(&Answer::Err(error.to_string())),
-                }
+                Box::pin(self.run_room(&room, Some(save), false, wire)).await;
             }
+            Some(Request::Propose { room, save, needs_all_fields }) => {
+                Box::pin(self.run_room(&room, save, needs_all_fields, wire)).await;
+            }
+            Some(Request::Vacate(room)) => wire.close_with(&self.vacate(&room).await),
             Some(Request::Take(_)) | None => {}
         }
     }
 
-    /// Answers offers of a room until it is told to take it.
-    async fn admit<'a>(
-        &'a self,
-        id: &'a str,
-        save: Bytes,
-        mailbox: mpsc::Sender<Mail>,
-        wire: &mut Wire,
-    ) -> Result<(Place<'a>, Runner)> {
-        let check = |save: Bytes| (self.rules.check)(&Save::decode(&save)?.state);
-        check(save)?;
-        let place = self.reserve(id, mailbox)?;
-        let clock = RoomClock::read(&self.kind.node).await;
-        let arrival = loop {
+    async fn attach(&self, ticket: Ticket, options: Option<Bytes>, wire: Wire) {
+        // If the room is not here, the stream closes and the seat looks for it again.
+        if let Some(mailbox) = self.mailbox(&ticket.room) {
+            drop(timeout(ATTACH_TIMEOUT, mailbox.send(Mail::Attach(ticket, options, wire))).await);
+        }
+    }
+
+    async fn vacate(&self, id: &str) -> Answer {
+        let mailbox = self.mailbox(id).ok_or("the room is not here")?;
+        let (sender, refusal) = oneshot::channel();
+        mailbox.send(Mail::Vacate(sender)).await.map_err(|error| error.to_string())?;
+        if refusal.await.is_ok() {
+            return Err("the room has not finished".to_owned());
+        }
+        mailbox.closed().await;
+        Ok(self.load())
+    }
+
+    /// Answers an offer, and runs the room if it is told to take it.
+    async fn run_room(
+        &self,
+        id: &str,
+        save: Option<Bytes>,
+        needs_all_fields: bool,
+        mut wire: Wire,
+    ) {
+        let admit = async {
+            self.check(id, save, needs_all_fields).await?;
+            let place = self.reserve(id).await?;
+            Result::<_>::Ok((self.take(id, &mut wire).await?, place))
+        };
+        let (runner, mut place) = match admit.await {
+            Ok(admitted) => admitted,
+            Err(error) => return wire.close_with(&Answer::Err(error.to_string())),
+        };
+        wire.close_with(&Answer::Ok(self.load()));
+        let finished = runner.run(&mut place.mailbox).await;
+        drop(place);
+        if let Some(finished) = finished {
+            finished.see_off().await;
+        }
+    }
+
+    /// Fails unless this host can run `save`, or else the room's save in the cluster.
+    async fn check(&self, id: &str, save: Option<Bytes>, needs_all_fields: bool) -> Result<()> {
+        let kind = self.kind();
+        let refused = |text| Error::new(ErrorKind::Refused, text);
+        let save =
+            if save.is_some() { save } else { kind.node.saved(&kind.claim_name(id)).await? };
+        let save = Save::decode(&save.ok_or_else(|| refused("the room is gone".to_owned()))?)?;
+        save.annex.history.check(kind.rules.release, self.site.started)?;
+        let unknown = fields::fit(&kind.rules, &save)?.unknown;
+        // What the last host did not know either, or a new version has removed, is no reason.
+        let is_known = unknown.len() <= save.annex.unknown.len();
+        if needs_all_fields && !is_known && kind.rules.version <= save.annex.version {
+            let fields = fields::describe(&unknown);
+            return Err(refused(format!("node {} does not know {fields}", kind.node.id())));
+        }
+        Ok(())
+    }
+
+    /// Answers further offers of a room until it is told to take it.
+    async fn take(&self, id: &str, wire: &mut Wire) -> Result<Runner> {
+        let clock = RoomClock::read(&self.kind().node).await;
+        loop {
             wire.push(&Answer::Ok(self.load()));
             match wire.receive().await {
-                Some(Request::Offer { save, .. }) => check(save)?,
-                Some(Request::Take(arrival)) => break arrival,
-                Some(Request::Attach(_)) | None => {
+                Some(Request::Offer { save, .. }) => self.check(id, Some(save), false).await?,
+                Some(Request::Propose { save, needs_all_fields, .. }) => {
+                    self.check(id, save, needs_all_fields).await?;
+                }
+                Some(Request::Take(arrival)) => {
+                    let site = Arc::clone(&self.site);
+                    return Box::pin(Runner::take(site, id, clock, arrival)).await;
+                }
+                Some(Request::Attach(_) | Request::Join(..) | Request::Vacate(_)) | None => {
                     return Err(Error::new(ErrorKind::Refused, "the offer was withdrawn"));
                 }
             }
-        };
-        let take = Runner::take(Arc::clone(&self.kind), self.rules, id, clock, arrival);
-        Ok((place, Box::pin(take).await?))
+        }
     }
 
-    fn reserve<'a>(&'a self, id: &'a str, mailbox: mpsc::Sender<Mail>) -> Result<Place<'a>> {
+    async fn reserve<'a>(&'a self, id: &'a str) -> Result<Place<'a>> {
+        if let Some(mailbox) = self.mailbox(id) {
+            let _has_ended = timeout(END_TIMEOUT, mailbox.closed()).await.is_ok();
+        }
         let mut table = self.table.lock();
         if table.is_closed || table.rooms.contains_key(id) {
             let reason = if table.is_closed { "is leaving" } else { "still has the room" };
-            let text = format!("node {} {reason}", self.kind.node.id());
+            let text = format!("node {} {reason}", self.kind().node.id());
             return Err(Error::new(ErrorKind::Refused, text));
         }
-        table.rooms.insert(id.to_owned(), mailbox);
-        self.changed.notify_one();
-        Ok(Place { host: self, id })
+        let (sender, mailbox) = mpsc::channel(MAILBOX_LEN);
+        table.rooms.insert(id.to_owned(), sender);
+        self.site.changed.notify_one();
+        Ok(Place { host: self, id, mailbox })
     }
 }

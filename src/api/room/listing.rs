@@ -11,10 +11,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::time::sleep;
 
-use super::game::from_json;
-use super::placement::Kind;
+use super::kind::Kind;
+use super::matchmaking;
+use super::rules::from_json;
 use super::stage::Stage;
-use crate::api::{Arg, Call, Json, Result};
+use super::wire::SEATS_MAX;
+use crate::api::{Arg, Json, Result};
 use crate::base::ids::NodeId;
 use crate::base::ordered::OrdMap;
 use crate::node::Node;
@@ -39,6 +41,10 @@ struct Row {
     name: String,
     node: NodeId,
     clients: usize,
+    #[serde(default)]
+    max_clients: Option<usize>,
+    #[serde(default)]
+    locked: bool,
     metadata: Box<RawValue>,
     quorate_obstacle: Option<String>,
 }
@@ -62,6 +68,12 @@ impl Listing {
         self.0.clients
     }
 
+    /// Returns `true` if the room has called [`Context::lock`](super::Context::lock).
+    #[must_use]
+    pub const fn is_locked(&self) -> bool {
+        self.0.locked
+    }
+
     /// Returns what the room has passed to [`Context::set_metadata`](super::Context::set_metadata).
     ///
     /// # Errors
@@ -75,32 +87,65 @@ impl Listing {
     pub fn obstacle(&self) -> Option<&str> {
         self.0.quorate_obstacle.as_deref()
     }
+}
 
-    pub(super) fn row(
-        kind: &str,
-        stage: &Stage,
-        epoch: u64,
-        obstacle: Option<String>,
-    ) -> Result<Bytes> {
+/// What the cluster shows of one room.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    /// Is `None` for a room that has ended.
+    row: Option<Bytes>,
+    filter: Option<String>,
+    /// Whether `join_or_create` finds it.
+    is_open: bool,
+}
+
+impl Entry {
+    pub(super) fn of(stage: &Stage, obstacle: Option<String>) -> Result<Self> {
+        if stage.is_finished {
+            return Ok(Self::absent(stage));
+        }
         let row = Row {
-            epoch,
+            epoch: stage.last_output.0,
             room_id: stage.id.clone(),
-            name: kind.to_owned(),
+            name: stage.site.kind.name.clone(),
             node: stage.node.id(),
             clients: stage.players().count(),
+            max_clients: Some(stage.rules().max_clients).filter(|max| *max < SEATS_MAX),
+            locked: stage.annex.is_locked,
             metadata: from_json(&stage.metadata)?,
             quorate_obstacle: obstacle,
         };
-        Json(row).to_bytes()
+        let row = Some(Json(row).to_bytes()?);
+        Ok(Self { row, filter: stage.annex.filter.clone(), is_open: stage.refusal().is_none() })
     }
-}
 
-pub(super) fn put(node: &Node, path: &str, row: &Bytes) -> Call<bool> {
-    node.db().bound().hset(KEY, path, row)
-}
+    pub(super) fn absent(stage: &Stage) -> Self {
+        Self { row: None, filter: stage.annex.filter.clone(), is_open: false }
+    }
 
-pub(super) fn remove(node: &Node, path: &str) -> Call<u64> {
-    node.db().hdel(KEY, path)
+    /// Writes what differs from `before`, or everything if that is unknown.
+    pub(super) async fn write(&self, kind: &Kind, id: &str, before: Option<&Self>) -> Result<()> {
+        let db = kind.node.db().bound();
+        let row = async {
+            match &self.row {
+                row if before.is_some_and(|it| it.row == *row) => Ok(()),
+                Some(row) => db.hset(KEY, kind.path(id), row).await.map(drop),
+                None => db.hdel(KEY, kind.path(id)).await.map(drop),
+            }
+        };
+        // A player whose join has failed may have removed the field, so each change restores it.
+        let is_outdated =
+            |it: &Self| it.is_open != self.is_open || it.is_open && it.row != self.row;
+        let opening = async {
+            match &self.filter {
+                Some(filter) if before.is_none_or(is_outdated) => {
+                    matchmaking::publish(kind, filter, id, self.is_open).await
+                }
+                _ => Ok(()),
+            }
+        };
+        tokio::try_join!(row, opening).map(drop)
+    }
 }
 
 /// Removes a room's row in the background, unless a later owner has replaced it.

@@ -1,33 +1,55 @@
-//! Game rooms that run on any process of the fleet, and outlive deploys and crashes.
+//! Game rooms that run on any process of the fleet, and outlive deploys, crashes and their own bugs.
 //!
 //! A game implements [`Room`], and each process calls [`Node::rooms`](crate::node::Node::rooms).
 //! Players reach a room through a [`Seat`]. In the repository, `docs/rust-rooms.md` is the guide.
 
 // A room is a claim, a seat is a byte stream to its owner, and the listing is a bound hash. Only
-// `game`, `handle` and `seat` know the game's types, so the rest is compiled once.
+// `game`, `context`, `rules`, `handle` and `seat` know the game's types, so the rest is compiled once.
 //
-//   Seat ─► relay ─► wire ─► host ─► runner ─► occupant ─► stage ─► Room::handle
+//   socket ─► Seat ─► relay ─► wire ─► host ─► runner ─► occupant ─► schedule ─► Room::handle
 //
-// `placement` chooses a host: for new rooms (`handle`), in a deploy (`departure`), and after a
-// crash (`recovery`).
+// `placement` chooses a host: for new rooms (`creation`), in a deploy (`departure`), after a crash
+// (`recovery`), and to spread them (`balance`). `failure` contains a game's panics, `trial` what
+// ends its process, and `fields` its changes from one release to the next.
 
 mod absence;
+mod admission;
+mod balance;
+mod catch_up;
+mod context;
+mod creation;
 mod departure;
+mod exit;
+mod failure;
+mod fields;
 mod game;
 mod handle;
 mod host;
+mod kind;
 mod listing;
+mod matchmaking;
 mod occupant;
+mod patience;
 mod placement;
+mod queues;
 mod recovery;
 mod relay;
+mod roster;
+mod rules;
 mod runner;
 mod save;
+mod saver;
+mod schedule;
 mod seat;
+mod site;
+mod socket;
 mod stage;
+mod trial;
 mod wire;
 
-pub use self::game::{Context, Event, Room};
+pub use self::context::Context;
+pub use self::game::{Event, Room};
 pub use self::handle::Rooms;
 pub use self::listing::Listing;
 pub use self::seat::Seat;
+pub use self::socket::{CLIENT_JS, serve};

@@ -11,8 +11,9 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use super::absence;
+use super::roster::Roster;
 use super::save::{Progress, SavedSeat};
-use super::wire::{BACKLOG_MAX, FromSeat, OutputId, ToSeat, Wire, cost};
+use super::wire::{BACKLOG_MAX, Ending, FromSeat, MESSAGE_MAX, OutputId, ToSeat, Wire, cost};
 use crate::base::ids::NodeId;
 use crate::base::ordered::OrdMap;
 use crate::node::Node;
@@ -20,25 +21,50 @@ use crate::node::Node;
 /// A seat's inputs wait while this much output is unconfirmed. Otherwise a burst of inputs could
 /// cause outputs faster than they can be sent.
 const CONGESTED: usize = 64 * 1024;
+/// How long the room waits for the inputs of a seat that has lost its stream, if its process is
+/// still in the cluster. That needs a broken link between just these two.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
+/// A seat of release 0.5.0 does not say when it has sent its inputs again.
+const LEGACY_RESEND_TIME: Duration = Duration::from_millis(250);
+/// How long a replaced seat has to send its last inputs.
+const REPLACE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Occupant {
     pub(super) seat: u64,
+    /// Is empty for a call.
     pub(super) player: String,
+    pub(super) options: Option<Bytes>,
+    /// Whether `on_auth` has accepted the player.
+    pub(super) is_authorized: bool,
+    /// Whether this seat replaces another, and so needs no free place.
+    pub(super) had_place: bool,
     /// Whether the game has been told of this seat.
     pub(super) has_joined: bool,
+    /// The number of inputs from the player's earlier seats.
+    pub(super) earlier_inputs: u64,
+    /// Whether the first inputs are yet to come, which a returning client has sent before.
+    pub(super) has_backlog: bool,
     /// Whether the seat has said that it will not connect again.
     is_gone: bool,
     /// The node that holds the other end.
     node: NodeId,
     /// While there is no connection, the task that finds out whether the seat has ended.
     absence: JoinSet<()>,
+    /// Until when deadlines wait for the inputs that the seat may send again.
+    awaited_until: Option<Duration>,
+    /// Once the player has joined again, when this seat ends at the latest.
+    replaced_at: Option<Duration>,
     pub(super) progress: Progress,
     /// The progress in the latest save that was begun, and in the latest that succeeded.
     saving: Option<Progress>,
     saved: Option<Progress>,
     outputs: VecDeque<(OutputId, Bytes)>,
     output_cost: usize,
+    /// The cost of the present event's outputs.
+    pub(super) burst: usize,
+    /// The largest burst so far. A player who has had no time to read it is not slow.
+    allowance: usize,
     connection: Option<Connection>,
 }
 
@@ -46,30 +72,59 @@ pub(super) struct Occupant {
 #[derive(Debug)]
 struct Connection {
     wire: Wire,
-    inputs: VecDeque<Bytes>,
+    inputs: VecDeque<Input>,
     input_cost: usize,
-    is_leaving: bool,
+    farewell: Option<Farewell>,
     written: OutputId,
     /// What the seat has been told is saved. `None` before the welcome.
     told: Option<Progress>,
+    told_allowance: usize,
+    is_told_of_successor: bool,
+}
+
+#[derive(Debug)]
+struct Input {
+    json: Bytes,
+    /// When it arrived, or would have but for a move or a crash.
+    arrival: Duration,
+    is_resent: bool,
+}
+
+/// How a seat that sends no more inputs is to end.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Farewell {
+    Leave,
+    /// The player may reconnect.
+    Drop,
 }
 
 impl Occupant {
-    pub(super) fn new(seat: u64, player: String) -> Self {
-        Self { seat, player, ..Self::default() }
+    pub(super) fn new(seat: u64, player: String, options: Option<Bytes>) -> Self {
+        Self { seat, player, options, ..Self::default() }
     }
 
-    pub(super) fn restore(saved: SavedSeat, all: &OrdMap<OutputId, Bytes>) -> Self {
+    pub(super) fn restore(
+        saved: SavedSeat,
+        all: &OrdMap<OutputId, Bytes>,
+        roster: &Roster,
+        now: Duration,
+    ) -> Self {
         let outputs: VecDeque<_> =
             saved.outputs.iter().filter_map(|id| Some((*id, all.get(id)?.clone()))).collect();
+        let output_cost = outputs.iter().map(|(_, output)| cost(output)).sum();
+        // The roster already counts the inputs of a seat that has ended.
+        let counted = if saved.progress.ending.is_some() { saved.progress.handled } else { 0 };
         Self {
             has_joined: true,
+            earlier_inputs: roster.inputs(&saved.player).saturating_sub(counted),
             node: saved.node,
+            awaited_until: Some(now + RETURN_TIMEOUT),
             saved: Some(saved.progress.clone()),
             progress: saved.progress,
-            output_cost: outputs.iter().map(|(_, output)| cost(output)).sum(),
+            output_cost,
+            allowance: output_cost,
             outputs,
-            ..Self::new(saved.seat, saved.player)
+            ..Self::new(saved.seat, saved.player, None)
         }
     }
 
@@ -89,8 +144,56 @@ impl Occupant {
         self.saved = self.saving.take();
     }
 
+    /// Returns `true` if the seat has yet to hear that it has joined or ended.
+    pub(super) fn waits_for_save(&self) -> bool {
+        self.has_joined && self.saved.as_ref().is_none_or(|it| it.ending != self.progress.ending)
+    }
+
+    /// Lets the seat hear its whole progress, in a room that has been deleted.
+    pub(super) fn confirm_all(&mut self) {
+        self.saved = Some(self.progress.clone());
+    }
+
     pub(super) const fn is_seated(&self) -> bool {
         self.has_joined && self.progress.ending.is_none()
+    }
+
+    pub(super) const fn is_player(&self) -> bool {
+        self.is_seated() && !self.player.is_empty()
+    }
+
+    pub(super) const fn is_connected(&self) -> bool {
+        self.connection.is_some()
+    }
+
+    /// Returns `true` if the seat is expected to send inputs again.
+    pub(super) const fn is_awaited(&self) -> bool {
+        self.is_seated() && self.awaited_until.is_some()
+    }
+
+    /// Stops waiting for a seat whose process has left the cluster, or whose time is up.
+    pub(super) fn check_return(&mut self, host: &Node, now: Duration) {
+        if self
+            .awaited_until
+            .is_some_and(|until| until <= now || !absence::is_member(host, self.node))
+        {
+            self.awaited_until = None;
+        }
+    }
+
+    pub(super) fn restart_wait(&mut self, now: Duration) {
+        if self.awaited_until.is_some() && self.connection.is_none() {
+            self.awaited_until = Some(now + RETURN_TIMEOUT);
+        }
+    }
+
+    /// Asks the seat for its last inputs, because its player has joined again.
+    pub(super) fn replace(&mut self, now: Duration) {
+        self.replaced_at = Some(now + REPLACE_TIMEOUT);
+    }
+
+    pub(super) const fn is_replaced(&self) -> bool {
+        self.is_seated() && self.replaced_at.is_some()
     }
 
     /// Is ready once it is known that the seat will not connect again.
@@ -113,18 +216,29 @@ impl Occupant {
         self.absence.poll_join_next(context).map(drop)
     }
 
-    pub(super) fn attach(&mut self, wire: Wire, received: OutputId) {
+    pub(super) fn attach(&mut self, wire: Wire, received: OutputId, now: Duration) {
         self.confirm_outputs(received);
         self.absence = JoinSet::new();
         self.node = wire.peer();
+        let wait = if wire.is_legacy { LEGACY_RESEND_TIME } else { RETURN_TIMEOUT };
+        self.awaited_until = self.has_joined.then(|| now + wait);
         self.connection = Some(Connection {
             wire,
             inputs: VecDeque::new(),
             input_cost: 0,
-            is_leaving: false,
+            farewell: None,
             written: received,
             told: None,
+            told_allowance: MESSAGE_MAX,
+            is_told_of_successor: false,
         });
+    }
+
+    /// Ends the seat at once. The room's save must not say otherwise.
+    pub(super) fn refuse(self, ending: Ending) {
+        let Some(Connection { wire, .. }) = self.connection else { return };
+        let ending = if wire.is_legacy { ending.for_legacy_seat() } else { ending };
+        wire.close_with(&ToSeat::End(ending));
     }
 
     /// Points the seat to the room's next owner. A seat that misses this looks the owner up.
@@ -137,8 +251,10 @@ impl Occupant {
     /// Queues an output. Returns `false`, and drops all of them, if the seat is too far behind.
     pub(super) fn push_output(&mut self, id: OutputId, output: Bytes) -> bool {
         self.output_cost += cost(&output);
+        self.burst += cost(&output);
+        self.allowance = self.allowance.max(self.burst);
         self.outputs.push_back((id, output));
-        let fits = self.output_cost <= BACKLOG_MAX;
+        let fits = self.output_cost <= BACKLOG_MAX + self.allowance;
         if !fits {
             self.confirm_outputs(id);
         }
@@ -151,50 +267,98 @@ impl Occupant {
         }
     }
 
-    /// Returns `true` if an input, or the wish to leave, can be handled now.
-    pub(super) fn has_request(&self) -> bool {
-        self.is_seated()
-            && self.output_cost < CONGESTED
-            && self.connection.as_ref().is_some_and(|it| it.is_leaving || !it.inputs.is_empty())
+    fn first_input(&self) -> Option<&Input> {
+        self.connection.as_ref().filter(|_| self.is_seated())?.inputs.front()
+    }
+
+    pub(super) fn first_arrival(&self) -> Option<Duration> {
+        self.first_input().map(|input| input.arrival)
+    }
+
+    pub(super) fn has_resent_input(&self) -> bool {
+        self.first_input().is_some_and(|input| input.is_resent)
+    }
+
+    /// Returns how the seat is to end after the inputs that have arrived, if no more will.
+    pub(super) fn farewell(&self, now: Duration) -> Option<Farewell> {
+        let said = self.connection.as_ref().and_then(|connection| connection.farewell);
+        let will_answer = self.connection.as_ref().is_some_and(|it| !it.wire.is_legacy);
+        let is_over = |at| at <= now || !will_answer && !self.is_awaited();
+        said.or_else(|| self.replaced_at.is_some_and(is_over).then_some(Farewell::Drop))
+    }
+
+    /// Returns `true` if an input, or the end of the seat, can be handled now.
+    pub(super) fn has_request(&self, now: Duration) -> bool {
+        // A room that catches up holds its outputs back.
+        let congested =
+            if self.has_resent_input() { BACKLOG_MAX / 2 + self.allowance } else { CONGESTED };
+        match self.first_input() {
+            Some(_) => self.output_cost < congested,
+            None => self.is_seated() && self.farewell(now).is_some(),
+        }
     }
 
     pub(super) fn take_input(&mut self) -> Option<Bytes> {
         let connection = self.connection.as_mut()?;
-        let input = connection.inputs.pop_front()?;
+        let input = connection.inputs.pop_front()?.json;
         connection.input_cost -= cost(&input);
         self.progress.handled += 1;
         Some(input)
     }
 
-    /// Reads what has arrived, and writes what is due unless the room `is_held`.
-    pub(super) fn exchange(&mut self, context: &mut Context<'_>, is_held: bool) {
-        if !is_held {
-            self.write();
-        }
+    /// Reads what has come from the seat since `arrival`.
+    pub(super) fn read(&mut self, context: &mut Context<'_>, arrival: Duration, now: Duration) {
         while let Some(connection) = &mut self.connection {
             connection.wire.flush(context);
             let Poll::Ready(message) = connection.wire.poll_receive(context) else { return };
+            // A seat stops sending at this limit, so only a faulty one is disconnected.
+            let has_space = connection.input_cost < BACKLOG_MAX;
             match message {
-                // A seat stops sending at this limit, so only a faulty one is disconnected.
-                Some(FromSeat::Input(input)) if connection.input_cost < BACKLOG_MAX => {
-                    connection.input_cost += cost(&input);
-                    connection.inputs.push_back(input);
+                Some(FromSeat::Input(json)) if has_space => {
+                    let is_resent = connection.wire.is_legacy && self.awaited_until.is_some();
+                    let arrival = if is_resent { Duration::ZERO } else { arrival };
+                    connection.push(Input { json, arrival, is_resent });
                 }
+                Some(FromSeat::Resent(age, json)) if has_space => {
+                    let arrival = now.saturating_sub(age);
+                    connection.push(Input { json, arrival, is_resent: true });
+                }
+                Some(FromSeat::CaughtUp) => self.awaited_until = None,
                 Some(FromSeat::Received(id)) => self.confirm_outputs(id),
-                Some(FromSeat::Leave) => connection.is_leaving = true,
+                Some(FromSeat::Leave) => connection.farewell = Some(Farewell::Leave),
+                Some(FromSeat::Drop) => connection.farewell = Some(Farewell::Drop),
                 Some(FromSeat::Gone) => self.is_gone = true,
-                Some(FromSeat::Input(_)) | None => self.connection = None,
+                Some(FromSeat::Input(_) | FromSeat::Resent(..)) | None => {
+                    self.connection = None;
+                    self.awaited_until = Some(now + RETURN_TIMEOUT);
+                }
             }
         }
     }
 
+    /// Writes what is due.
+    pub(super) fn flush(&mut self, context: &mut Context<'_>) {
+        self.write();
+        if let Some(connection) = &mut self.connection {
+            connection.wire.flush(context);
+        }
+    }
+
     fn write(&mut self) {
-        let Some(Connection { wire, written, told, .. }) = &mut self.connection else { return };
+        let Some(connection) = &mut self.connection else { return };
+        let Connection { wire, written, told, told_allowance, is_told_of_successor, .. } =
+            connection;
         let Some(saved) = &self.saved else { return };
         let told = told.get_or_insert_with(|| {
-            wire.push(&ToSeat::Welcome(self.progress.handled));
+            let handled = self.progress.handled;
+            let admitted = ToSeat::Admitted { handled, earlier: self.earlier_inputs };
+            wire.push(&if wire.is_legacy { ToSeat::Welcome(handled) } else { admitted });
             Progress::default()
         });
+        if !wire.is_legacy && self.allowance > *told_allowance {
+            *told_allowance = self.allowance;
+            wire.push(&ToSeat::Allowance(self.allowance));
+        }
         let first = self.outputs.partition_point(|(id, _)| *id <= *written);
         for (id, output) in self.outputs.range(first..) {
             wire.push(&ToSeat::Output(*id, output.clone()));
@@ -203,9 +367,20 @@ impl Occupant {
         if told.handled < saved.handled {
             wire.push(&ToSeat::Saved(saved.handled));
         }
+        if !wire.is_legacy && self.replaced_at.is_some() && !*is_told_of_successor {
+            *is_told_of_successor = true;
+            wire.push(&ToSeat::Replaced);
+        }
         if let (None, Some(ending)) = (&told.ending, &saved.ending) {
             wire.push(&ToSeat::End(ending.clone()));
         }
         told.clone_from(saved);
+    }
+}
+
+impl Connection {
+    fn push(&mut self, input: Input) {
+        self.input_cost += cost(&input.json);
+        self.inputs.push_back(input);
     }
 }

@@ -1,108 +1,135 @@
-//! The names under which a kind of room is stored, and the choice of a host for a room.
+//! The choice of a host for a room.
 //!
-//! Each host keeps its number of rooms in a bound hash. Invariant: a room is given only to a host
-//! that has read its save.
+//! Each host keeps its number of rooms and its release in two bound hashes. Invariant: a room is
+//! given only to a host that has read its save, or runs the release that has.
 
+use std::cmp::Reverse;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
+use super::kind::Kind;
+use super::rules::from_json;
 use super::save::Notice;
 use super::wire::{Answer, Request, Wire};
 use crate::api::{Error, ErrorKind, Result};
 use crate::base::ids::NodeId;
 use crate::base::ordered::{OrdMap, OrdSet};
-use crate::node::Node;
-use crate::node::overview::ROOM_PREFIX;
 
-const KIND_LEN_MAX: usize = 64;
-/// How long the hosts' numbers of rooms are used before they are read again.
-const LOADS_MAX_AGE: Duration = Duration::from_millis(250);
+/// How long what is known of the hosts is used before it is read again.
+const HOSTS_MAX_AGE: Duration = Duration::from_millis(250);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// A host has a second more to answer for each of this many bytes in the save.
+const BYTES_PER_SECOND: usize = 100_000;
+/// A larger save would take several round trips, so the host reads it from the cluster.
+const INLINE_MAX: usize = 48 * 1024;
 
-/// One kind of room, as one node sees it.
-#[derive(Debug)]
-pub(super) struct Kind {
-    pub(super) node: Node,
-    pub(super) name: String,
-    /// The name of the hash of hosts, and of the service on which each of them listens.
-    pub(super) hosts: String,
-    loads: Mutex<Loads>,
+/// A host's row in the hash of releases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Release {
+    pub(super) id: u64,
+    pub(super) version: u32,
+    /// Whether the game has lately panicked there.
+    pub(super) is_failing: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct KnownHost {
+    /// Includes the rooms placed from here since the read, so that a burst is spread too.
+    pub(super) rooms: usize,
+    /// Is `None` for quorate 0.5.0.
+    pub(super) release: Option<Release>,
 }
 
 #[derive(Debug, Default)]
-struct Loads {
-    /// Includes the rooms placed from here since the read, so that a burst is spread too.
-    rooms: OrdMap<NodeId, usize>,
+pub(super) struct Hosts {
+    rows: OrdMap<NodeId, KnownHost>,
     read_at: Option<Instant>,
 }
 
+/// A room that needs a host.
+pub(super) struct Offer<'a> {
+    pub(super) id: &'a str,
+    pub(super) save: Bytes,
+    /// Whether the cluster has `save`, or a later one.
+    pub(super) is_stored: bool,
+}
+
+impl Offer<'_> {
+    pub(super) const fn is_large(&self) -> bool {
+        self.save.len() > INLINE_MAX
+    }
+}
+
 impl Kind {
-    pub(super) fn new(node: &Node, name: &str) -> Result<Arc<Self>> {
-        if !(1..=KIND_LEN_MAX).contains(&name.len()) || name.contains('/') {
-            let text = format!("the kind '{name}' must have 1 to {KIND_LEN_MAX} bytes and no '/'");
-            return Err(Error::new(ErrorKind::Invalid, text));
-        }
-        let hosts = format!("quorate:hosts:{name}");
-        let loads = Mutex::default();
-        Ok(Arc::new(Self { node: node.clone(), name: name.to_owned(), hosts, loads }))
+    pub(super) async fn read_hosts(&self) -> Result<OrdMap<NodeId, KnownHost>> {
+        let db = self.node.db();
+        let (loads, releases) = tokio::try_join!(
+            db.hgetall::<Vec<(String, usize)>>(&self.hosts).into_future(),
+            db.hgetall::<Vec<(String, Bytes)>>(&self.releases).into_future(),
+        )?;
+        let releases = OrdMap::from_iter(releases);
+        let known = loads.into_iter().filter_map(|(host, rooms)| {
+            let release = releases.get(&host).and_then(|json| from_json(json).ok());
+            Some((host.parse().ok()?, KnownHost { rooms, release }))
+        });
+        Ok(known.collect())
     }
 
-    pub(super) fn path(&self, id: &str) -> String {
-        format!("{}/{id}", self.name)
-    }
-
-    pub(super) fn claim_name(&self, id: &str) -> Bytes {
-        format!("{ROOM_PREFIX}{}", self.path(id)).into()
-    }
-
-    /// Returns `true` if the room has a save, without fetching it.
-    pub(super) async fn exists(&self, id: &str) -> Result<bool> {
-        let found = self.node.survey_claims(vec![self.claim_name(id)], 0).await?;
-        Ok(matches!(found[..], [(_, Some(_))]))
-    }
-
-    pub(super) async fn connect(&self, host: NodeId) -> Result<Wire> {
-        Ok(Wire::new(self.node.connect(host, self.hosts.as_bytes()).await?))
-    }
-
-    /// Finds the host with the fewest rooms that accepts `save`. Returns `None` if there is no
-    /// host other than `except`, and the last refusal if all refuse.
+    /// Finds the best host that accepts `offer`. Returns `None` if there is no host outside of
+    /// `except`, and the last refusal if all refuse.
+    ///
+    /// A host that does not know all fields of the state comes only after all others have refused.
     pub(super) async fn find_host(
         &self,
-        id: &str,
-        save: &Bytes,
-        except: Option<NodeId>,
+        offer: &Offer<'_>,
+        except: &OrdSet<NodeId>,
     ) -> Result<Option<Successor>> {
         let started = Instant::now();
-        let mut tried = OrdSet::from_iter(except);
+        let mut silent = except.clone();
         let mut outcome = Ok(None);
-        while let Some(host) = self.pick(id, &tried, started).await? {
-            tried.insert(host);
-            let stream = match self.node.connect(host, self.hosts.as_bytes()).await {
-                // A host whose start has failed or was cancelled may have left its row behind.
-                Err(error) if error.is_no_listener() => continue,
-                stream => stream,
-            };
-            let offer = async {
-                let mut successor = Successor(Wire::new(stream?));
-                successor.offer(id, save.clone()).await.map(|rooms| (successor, rooms))
-            };
-            match offer.await {
-                Ok((successor, rooms)) => {
-                    if let Some(known) = self.loads.lock().await.rooms.get_mut(&host) {
-                        *known = rooms.max(*known);
+        for needs_all_fields in [true, false] {
+            let mut tried = silent.clone();
+            while let Some((host, known)) = self.pick(offer.id, &tried, started).await? {
+                tried.insert(host);
+                match self.propose(host, known.release, offer, needs_all_fields).await {
+                    Ok(None) => {}
+                    Err(error) => {
+                        if error.kind() == ErrorKind::Unavailable {
+                            silent.insert(host);
+                        }
+                        outcome = Err(error);
                     }
-                    return Ok(Some(successor));
+                    found => return found,
                 }
-                Err(error) => outcome = Err(error),
             }
         }
         outcome
+    }
+
+    /// Offers a room to one host. Returns `None` if that is no host.
+    pub(super) async fn propose(
+        &self,
+        host: NodeId,
+        release: Option<Release>,
+        offer: &Offer<'_>,
+        needs_all_fields: bool,
+    ) -> Result<Option<Successor>> {
+        let wire = match self.connect(host).await {
+            // A host whose start has failed or was cancelled may have left its row behind.
+            Err(error) if error.is_no_listener() => return Ok(None),
+            wire => wire?,
+        };
+        let mut successor = Successor { wire, release, needs_all_fields, size: 0 };
+        let rooms = successor.offer(offer).await?;
+        if let Some(known) = self.known_hosts.lock().await.rows.get_mut(&host) {
+            known.rooms = rooms.max(known.rooms);
+        }
+        Ok(Some(successor))
     }
 
     /// Picks the next host to ask. Only a read after `since` can show that there is none.
@@ -111,53 +138,84 @@ impl Kind {
         id: &str,
         tried: &OrdSet<NodeId>,
         since: Instant,
-    ) -> Result<Option<NodeId>> {
-        let mut loads = self.loads.lock().await;
-        let has_choice = loads.rooms.keys().any(|host| !tried.contains(host));
-        let is_usable = |at: Instant| at > since || has_choice && at.elapsed() < LOADS_MAX_AGE;
-        if !loads.read_at.is_some_and(is_usable) {
+    ) -> Result<Option<(NodeId, KnownHost)>> {
+        let mut hosts = self.known_hosts.lock().await;
+        let has_choice = hosts.rows.keys().any(|host| !tried.contains(host));
+        let is_usable = |at: Instant| at > since || has_choice && at.elapsed() < HOSTS_MAX_AGE;
+        if !hosts.read_at.is_some_and(is_usable) {
             let read_at = Some(Instant::now());
-            let rows: Vec<(String, usize)> = self.node.db().hgetall(&self.hosts).await?;
-            let rooms = rows.iter().filter_map(|(host, rooms)| Some((host.parse().ok()?, *rooms)));
-            *loads = Loads { rooms: rooms.collect(), read_at };
+            *hosts = Hosts { rows: self.read_hosts().await?, read_at };
         }
         // Ties are broken by the room, so that processes do not all pick the same host.
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        let untried = loads.rooms.iter_mut().filter(|(host, _)| !tried.contains(*host));
-        let best = untried.min_by_key(|(host, rooms)| (**rooms, hasher.hash_one((id, **host))));
-        Ok(best.map(|(host, rooms)| {
-            *rooms = rooms.saturating_add(1);
-            *host
+        let untried = hosts.rows.iter_mut().filter(|(host, _)| !tried.contains(*host));
+        let best = untried.min_by_key(|(host, known)| {
+            let is_failing = known.release.is_some_and(|it| it.is_failing);
+            let version = known.release.map(|it| it.version);
+            (is_failing, Reverse(version), known.rooms, hasher.hash_one((id, **host)))
+        });
+        Ok(best.map(|(host, known)| {
+            known.rooms = known.rooms.saturating_add(1);
+            (*host, *known)
         }))
     }
 }
 
 /// A host that keeps a place for a room until this is dropped.
-pub(super) struct Successor(Wire);
+pub(super) struct Successor {
+    wire: Wire,
+    release: Option<Release>,
+    needs_all_fields: bool,
+    /// The size of the offered save.
+    size: usize,
+}
 
 impl Successor {
     pub(super) fn node(&self) -> NodeId {
-        self.0.peer()
+        self.wire.peer()
     }
 
-    /// Fails unless the host can read `save`. Returns its number of rooms.
-    pub(super) async fn offer(&mut self, id: &str, save: Bytes) -> Result<usize> {
-        self.ask(Request::Offer { room: id.to_owned(), save }).await
+    pub(super) fn runs(&self, release: u64) -> bool {
+        self.release.is_some_and(|it| it.id == release)
+    }
+
+    /// Fails unless the host can read the save. Returns its number of rooms.
+    pub(super) async fn offer(&mut self, offer: &Offer<'_>) -> Result<usize> {
+        let room = offer.id.to_owned();
+        let needs_all_fields = self.needs_all_fields;
+        self.size = offer.save.len();
+        if !self.wire.is_legacy {
+            let save = (!offer.is_stored || !offer.is_large()).then(|| offer.save.clone());
+            return self.ask(Request::Propose { room, save, needs_all_fields }).await;
+        }
+        if needs_all_fields {
+            let node = self.node();
+            let text = format!("node {node} runs quorate 0.5.0, which checks no fields");
+            return Err(Error::new(ErrorKind::Refused, text));
+        }
+        self.ask(Request::Offer { room, save: offer.save.clone() }).await
     }
 
     /// Has the host claim and run the room. If that fails, `recovery.rs` finds it another host.
-    pub(super) async fn start(mut self, path: &str, arrival: Notice) {
-        if let Err(error) = self.ask(Request::Take(arrival)).await {
+    pub(super) async fn start(mut self, path: &str, arrival: Notice) -> Result<()> {
+        let answer = self.ask(Request::Take(arrival)).await;
+        answer.map(drop).inspect_err(|error| {
             tracing::info!(room = path, %error, "the chosen process has not started a room");
-        }
+        })
     }
 
     async fn ask(&mut self, request: Request) -> Result<usize> {
-        self.0.push(&request);
-        let Ok(Some(answer)) = timeout(ANSWER_TIMEOUT, self.0.receive::<Answer>()).await else {
-            let text = format!("node {} does not answer", self.node());
-            return Err(Error::new(ErrorKind::Unavailable, text));
-        };
-        answer.map_err(|reason| Error::new(ErrorKind::Refused, reason))
+        let time = ANSWER_TIMEOUT + Duration::from_secs((self.size / BYTES_PER_SECOND) as u64);
+        ask(&mut self.wire, request, time).await
     }
+}
+
+/// Sends `request` to a host, and waits `time` for its answer.
+pub(super) async fn ask(wire: &mut Wire, request: Request, time: Duration) -> Result<usize> {
+    wire.push(&request);
+    let Ok(Some(answer)) = timeout(time, wire.receive::<Answer>()).await else {
+        let text = format!("node {} does not answer", wire.peer());
+        return Err(Error::new(ErrorKind::Unavailable, text));
+    };
+    answer.map_err(|reason| Error::new(ErrorKind::Refused, reason))
 }

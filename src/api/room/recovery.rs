@@ -11,10 +11,11 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-use super::placement::Kind;
+use super::kind::Kind;
+use super::placement::Offer;
 use super::save::{Notice, Save};
 use crate::api::Result;
-use crate::base::ordered::OrdMap;
+use crate::base::ordered::{OrdMap, OrdSet};
 
 const RESTORES_MAX: usize = 32;
 const RETRY_MIN: Duration = Duration::from_millis(100);
@@ -86,8 +87,9 @@ async fn try_restore(kind: &Kind, id: &str, awaits_successor: bool) -> Result<bo
     if awaits_successor && Save::decode(&save).is_ok_and(|save| save.has_successor) {
         return Ok(false);
     }
-    if let Some(host) = kind.find_host(id, &save, None).await? {
-        host.start(&kind.path(id), Notice::Restored).await;
+    let offer = Offer { id, save, is_stored: true };
+    if let Some(host) = kind.find_host(&offer, &OrdSet::new()).await? {
+        let _is_tried_again = host.start(&kind.path(id), Notice::Restored).await.is_err();
     }
     Ok(false)
 }

@@ -1,18 +1,29 @@
 //! What a room stores in its claim.
 //!
 //! Invariant: this is a stored format, so variants and fields keep their order. A release that
-//! cannot decode a save refuses the room.
+//! cannot decode a save refuses the room. New data therefore goes into the [`Annex`].
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::failure::History;
+use super::fields::Field;
+use super::roster::Roster;
+use super::rules::{Rules, from_json};
 use super::wire::{Ending, OutputId};
-use crate::api::{Error, Result};
+use crate::api::{Arg, Error, Json, Result};
 use crate::base::codec;
 use crate::base::ids::NodeId;
 use crate::base::ordered::OrdMap;
+
+/// The annex is stored as an output with this id. No seat refers to it, so release 0.5.0 skips it.
+const ANNEX_ID: OutputId = (0, 0);
+/// A state with a version is stored in the same way, so that 0.5.0 refuses it.
+const STATE_ID: OutputId = (0, 1);
+/// An open call is stored with this failure, because 0.5.0 would take it for a player.
+const OPEN_CALL: &str = "its host runs quorate 0.5.0, which knows no calls";
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Save {
@@ -27,6 +38,36 @@ pub(super) struct Save {
     pub(super) seats: Vec<SavedSeat>,
     /// The outputs that some seat has not confirmed. A broadcast is stored once.
     pub(super) outputs: OrdMap<OutputId, Bytes>,
+    #[serde(skip)]
+    pub(super) annex: Annex,
+}
+
+/// The part of a save that is stored as JSON, so that later releases can add to it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Annex {
+    /// The release that has written the state, and its `Room::VERSION`.
+    pub(super) release: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) version: u32,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) unknown: Vec<Field>,
+    /// The hash of the filter by which `join_or_create` finds the room.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) filter: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_locked: bool,
+    /// When the room is disposed of, unless a player joins.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) dispose_at: Option<Duration>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) roster: Roster,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) history: History,
+}
+
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// An event that the game has yet to handle.
@@ -35,6 +76,7 @@ pub(super) enum Notice {
     Created,
     Moved,
     Restored,
+    /// The player's seat has ended. The roster knows whether the player may reconnect.
     Left(String),
 }
 
@@ -48,6 +90,7 @@ pub(super) struct Timer {
 #[derive(Serialize, Deserialize)]
 pub(super) struct SavedSeat {
     pub(super) seat: u64,
+    /// Is empty for a call.
     pub(super) player: String,
     pub(super) node: NodeId,
     pub(super) progress: Progress,
@@ -63,14 +106,71 @@ pub(super) struct Progress {
 }
 
 impl Save {
-    pub(super) fn of_new_room(state: Bytes) -> Self {
-        let metadata = Bytes::from_static(b"null");
-        let notices = vec![Notice::Created];
-        Self { has_successor: true, state, metadata, notices, ..Self::default() }
+    pub(super) fn of_new_room(rules: &Rules, state: Bytes, filter: Option<String>) -> Self {
+        let Rules { release, version, .. } = *rules;
+        Self {
+            has_successor: true,
+            state,
+            metadata: Bytes::from_static(b"null"),
+            notices: vec![Notice::Created],
+            annex: Annex { release, version, filter, ..Annex::default() },
+            ..Self::default()
+        }
+    }
+
+    /// Returns `true` if the game has not handled `Created` yet.
+    pub(super) fn is_new(&self) -> bool {
+        self.notices.contains(&Notice::Created)
+    }
+
+    pub(super) fn encode(mut self) -> Bytes {
+        let annex = Json(&self.annex).to_bytes().expect("an annex is plain data");
+        self.outputs.insert(ANNEX_ID, annex);
+        if self.annex.version > 0 {
+            self.outputs.insert(STATE_ID, std::mem::take(&mut self.state));
+        }
+        for seat in self.seats.iter_mut().filter(|seat| seat.player.is_empty()) {
+            seat.progress.ending.get_or_insert_with(|| Ending::Failed(OPEN_CALL.to_owned()));
+        }
+        codec::encode(&self)
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self> {
-        codec::decode(bytes)
-            .map_err(|error| Error::conversion(format!("the save has an unknown format: {error}")))
+        let mut save: Self = codec::decode(bytes).map_err(|error| {
+            Error::conversion(format!("the save has an unknown format: {error}"))
+        })?;
+        if let Some(annex) = save.outputs.remove(&ANNEX_ID) {
+            save.annex = from_json(&annex)?;
+            for seat in save.seats.iter_mut().filter(|seat| seat.player.is_empty()) {
+                seat.progress
+                    .ending
+                    .take_if(|it| matches!(it, Ending::Failed(why) if why == OPEN_CALL));
+            }
+        }
+        if let Some(state) = save.outputs.remove(&STATE_ID) {
+            save.state = state;
+        }
+        Ok(save)
+    }
+
+    /// Ends the seats that `is_hit` selects with the code `FAILED`, in a room that is not running.
+    pub(super) fn fail_seats(
+        &mut self,
+        is_hit: impl Fn(u64) -> bool,
+        reason: &str,
+        now: Duration,
+        reconnection_timeout: Duration,
+    ) {
+        for seat in self.seats.iter_mut().filter(|it| it.progress.ending.is_none()) {
+            if !is_hit(seat.seat) {
+                continue;
+            }
+            seat.progress.ending = Some(Ending::Failed(reason.to_owned()));
+            if !seat.player.is_empty() {
+                let handled = seat.progress.handled;
+                self.annex.roster.unseat(&seat.player, handled, now, reconnection_timeout);
+                self.notices.push(Notice::Left(seat.player.clone()));
+            }
+        }
     }
 }

@@ -1,9 +1,9 @@
 //! Everything in a running room except the game's own value: seats, timers and pending events.
 //!
-//! It decides which event comes next. Invariant: seats and timers take turns, so neither a busy
-//! player nor a fast timer starves the others.
+//! `schedule.rs` decides which event comes next, and `admission.rs` who gets a seat.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
@@ -11,23 +11,16 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::occupant::Occupant;
-use super::save::{Notice, Save, Timer};
-use super::wire::{
-    BACKLOG_MAX, Ending, OutputId, SEATS_MAX, Ticket, ToSeat, Wire, check_message, cost,
-};
-use crate::api::Result;
+use super::rules::Rules;
+use super::save::{Annex, Notice, Save, Timer};
+use super::schedule::Schedule;
+use super::site::Site;
+use super::wire::{BACKLOG_MAX, BURST_MAX, Ending, OutputId, check_message, cost};
+use crate::api::{Error, ErrorKind, Result};
 use crate::base::ordered::OrdMap;
 use crate::node::Node;
 
 const PERIOD_MIN: Duration = Duration::from_millis(1);
-
-/// An event whose input is still JSON.
-pub(super) enum Step {
-    Notice(Notice),
-    Joined(String),
-    Input(String, Bytes),
-    Timer(String),
-}
 
 /// The cluster's Unix time, read once and continued by the monotonic clock.
 #[derive(Clone, Copy, Debug)]
@@ -52,50 +45,87 @@ impl RoomClock {
     }
 }
 
+#[derive(Clone, Copy)]
+pub(super) enum Audience<'a> {
+    All,
+    Player(&'a str),
+    /// The seat that has caused the present event.
+    Sender,
+}
+
+/// The seat that has caused an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Sender {
+    pub(super) seat: u64,
+    /// How many of its inputs came before, or `None` for its join.
+    pub(super) input: Option<u64>,
+}
+
 #[derive(Debug)]
 pub(super) struct Stage {
+    pub(super) site: Arc<Site>,
     pub(super) node: Node,
     pub(super) id: String,
     pub(super) clock: RoomClock,
     pub(super) metadata: Bytes,
     pub(super) seats: Vec<Occupant>,
+    pub(super) notices: VecDeque<Notice>,
+    pub(super) timers: OrdMap<String, Timer>,
+    pub(super) annex: Annex,
+    pub(super) schedule: Schedule,
+    pub(super) sender: Option<Sender>,
+    /// The options of the player who is joining.
+    pub(super) options: Option<Bytes>,
+    /// The events at which the game has panicked, and why. A seat ends when it gets there again.
+    pub(super) barred: VecDeque<(Sender, String)>,
+    pub(super) last_output: OutputId,
     /// Whether events and outputs wait for a save that the game has asked for.
     pub(super) is_held: bool,
     pub(super) is_finished: bool,
-    /// Whether a seat has joined or ended since the last save began.
-    has_seat_change: bool,
-    unsaved_input_cost: usize,
-    notices: VecDeque<Notice>,
-    timers: OrdMap<String, Timer>,
-    last_output: OutputId,
-    /// The index of the seat that had the last turn. The timers come after the last seat.
-    turn: usize,
+    /// Whether a seat has joined or ended, or the lock has changed, since the last save began.
+    pub(super) has_seat_change: bool,
+    pub(super) unsaved_input_cost: usize,
+    /// Whether the present event has sent something.
+    has_output: bool,
 }
 
 impl Stage {
+    /// The room's outputs will be numbered from `last_output` on.
     pub(super) fn restore(
-        node: Node,
+        site: Arc<Site>,
         id: String,
         clock: RoomClock,
-        epoch: u64,
+        last_output: OutputId,
         save: Save,
     ) -> Self {
-        let restore = |seat| Occupant::restore(seat, &save.outputs);
+        let now = clock.now();
+        let roster = &save.annex.roster;
+        let restore = |seat| Occupant::restore(seat, &save.outputs, roster, now);
         Self {
-            node,
+            node: site.kind.node.clone(),
+            site,
             id,
             clock,
             seats: save.seats.into_iter().map(restore).collect(),
             metadata: save.metadata,
+            notices: save.notices.into(),
+            timers: save.timers,
+            annex: save.annex,
+            schedule: Schedule::new(now),
+            sender: None,
+            options: None,
+            barred: VecDeque::new(),
+            last_output,
             is_held: false,
             is_finished: save.is_finished,
             has_seat_change: false,
             unsaved_input_cost: 0,
-            notices: save.notices.into(),
-            timers: save.timers,
-            last_output: (epoch, 0),
-            turn: 0,
+            has_output: false,
         }
+    }
+
+    pub(super) fn rules(&self) -> &Rules {
+        &self.site.kind.rules
     }
 
     /// Returns `true` if the game or a seat waits for a save, or soon will for lack of space.
@@ -103,13 +133,13 @@ impl Stage {
         self.is_held || self.has_seat_change || self.unsaved_input_cost > BACKLOG_MAX / 2
     }
 
-    pub(super) fn begin_save(&mut self, state: Bytes, has_successor: bool) -> Save {
+    pub(super) fn begin_save(&mut self, state: Bytes) -> Save {
         self.has_seat_change = false;
         self.unsaved_input_cost = 0;
         let mut outputs = OrdMap::new();
         let joined = self.seats.iter_mut().filter(|seat| seat.has_joined);
         Save {
-            has_successor,
+            has_successor: false,
             is_finished: self.is_finished,
             state,
             metadata: self.metadata.clone(),
@@ -117,39 +147,95 @@ impl Stage {
             timers: self.timers.clone(),
             seats: joined.map(|seat| seat.begin_save(&mut outputs)).collect(),
             outputs,
+            annex: self.annex.clone(),
         }
     }
 
     pub(super) fn players(&self) -> impl Iterator<Item = &str> {
-        self.seats.iter().filter(|seat| seat.is_seated()).map(|seat| seat.player.as_str())
+        self.seats.iter().filter(|seat| seat.is_player()).map(|seat| seat.player.as_str())
     }
 
-    /// Queues an output for one player, or for all.
-    pub(super) fn send(&mut self, player: Option<&str>, json: Bytes) -> Result<()> {
+    pub(super) fn seat_of(&self, player: &str) -> Option<usize> {
+        self.seats.iter().position(|seat| seat.is_player() && seat.player == player)
+    }
+
+    pub(super) fn seat_of_sender(&self) -> Option<usize> {
+        let sender = self.sender?;
+        self.seats.iter().position(|seat| seat.seat == sender.seat)
+    }
+
+    pub(super) fn send(&mut self, audience: Audience<'_>, json: Bytes) -> Result<()> {
         let output = check_message(json)?;
+        let sender = self.sender.map(|sender| sender.seat);
+        let is_addressed = |seat: &Occupant| match audience {
+            Audience::All => seat.is_player(),
+            Audience::Player(player) => seat.is_player() && seat.player == player,
+            Audience::Sender => seat.is_seated() && Some(seat.seat) == sender,
+        };
+        if self.seats.iter().any(|it| it.burst + cost(&output) > BURST_MAX && is_addressed(it)) {
+            let text = format!("one event can send a player at most {BURST_MAX} bytes");
+            return Err(Error::new(ErrorKind::Invalid, text));
+        }
         self.last_output.1 += 1;
+        self.has_output = true;
         for index in 0..self.seats.len() {
             let seat = &mut self.seats[index];
-            let is_addressed = seat.is_seated() && player.is_none_or(|it| it == seat.player);
-            if is_addressed && !seat.push_output(self.last_output, output.clone()) {
-                self.end_seat(index, Ending::TooSlow);
+            if is_addressed(seat) && !seat.push_output(self.last_output, output.clone()) {
+                self.drop_seat(index, Ending::TooSlow);
             }
         }
         Ok(())
     }
 
-    pub(super) fn dismiss(&mut self, player: &str, ending: Ending) {
-        if let Some(index) = self.seats.iter().position(|it| it.is_seated() && it.player == player)
-        {
-            self.end_seat(index, ending);
+    /// Concludes an event. Returns `true` if it has sent something.
+    pub(super) fn end_event(&mut self) -> bool {
+        self.sender = None;
+        self.options = None;
+        if self.has_output {
+            self.seats.iter_mut().for_each(|seat| seat.burst = 0);
+        }
+        std::mem::take(&mut self.has_output)
+    }
+
+    /// Writes the outputs to the seats' streams, unless they wait for a save.
+    pub(super) fn flush(&mut self, context: &mut Context<'_>) {
+        if !self.is_held {
+            self.seats.iter_mut().for_each(|seat| seat.flush(context));
         }
     }
 
-    fn end_seat(&mut self, index: usize, ending: Ending) {
+    pub(super) fn dismiss(&mut self, player: &str) {
+        if let Some(index) = self.seat_of(player) {
+            self.end_seat(index, Ending::Done, Duration::ZERO);
+        } else if self.annex.roster.keeps_place(player) {
+            self.has_seat_change = true;
+            if self.annex.roster.free_place(player) {
+                self.notices.push_back(Notice::Left(player.to_owned()));
+            }
+        }
+    }
+
+    /// Ends the seat that has caused the present event.
+    pub(super) fn end_sender(&mut self, ending: Ending) {
+        if let Some(index) = self.seat_of_sender() {
+            self.drop_seat(index, ending);
+        }
+    }
+
+    /// Ends a seat whose player may reconnect.
+    pub(super) fn drop_seat(&mut self, index: usize, ending: Ending) {
+        self.end_seat(index, ending, self.rules().reconnection_timeout);
+    }
+
+    /// Ends a seat, and keeps its player's place for `keep`.
+    pub(super) fn end_seat(&mut self, index: usize, ending: Ending, keep: Duration) {
         let seat = &mut self.seats[index];
+        if seat.is_player() {
+            self.annex.roster.unseat(&seat.player, seat.progress.handled, self.clock.now(), keep);
+            self.notices.push_back(Notice::Left(seat.player.clone()));
+        }
         if seat.is_seated() {
             seat.progress.ending = Some(ending);
-            self.notices.push_back(Notice::Left(seat.player.clone()));
             self.has_seat_change = true;
         }
     }
@@ -158,9 +244,14 @@ impl Stage {
         self.is_finished = true;
         self.is_held = true;
         self.seats.retain(|seat| seat.has_joined);
-        for index in 0..self.seats.len() {
-            self.end_seat(index, ending.clone());
+        for seat in self.seats.iter_mut().filter(|seat| seat.is_seated()) {
+            seat.progress.ending = Some(ending.clone());
         }
+    }
+
+    pub(super) const fn set_locked(&mut self, is_locked: bool) {
+        self.has_seat_change |= self.annex.is_locked != is_locked;
+        self.annex.is_locked = is_locked;
     }
 
     pub(super) fn set_timer(&mut self, name: &str, delay: Duration, repeats: bool) {
@@ -169,117 +260,29 @@ impl Stage {
         self.timers.insert(name.to_owned(), Timer { due, period });
     }
 
-    pub(super) fn cancel_timer(&mut self, name: &str) {
-        self.timers.remove(name);
-    }
-
-    /// Connects a seat that is new or returns, or tells it why not.
-    pub(super) fn attach(&mut self, ticket: Ticket, wire: Wire) {
-        let refusal = if ticket.received > self.last_output {
-            Ending::Diverged
-        } else if let Some(seat) = self.seats.iter_mut().find(|it| it.seat == ticket.seat) {
-            return seat.attach(wire, ticket.received);
-        } else if ticket.is_returning {
-            Ending::Forgotten
-        } else if self.is_finished {
-            Ending::NoRoom
-        } else if self.seats.len() >= SEATS_MAX {
-            Ending::Full
-        } else {
-            let mut seat = Occupant::new(ticket.seat, ticket.player);
-            seat.attach(wire, ticket.received);
-            return self.seats.push(seat);
-        };
-        wire.close_with(&ToSeat::End(refusal));
-    }
-
-    /// Serves the seats' streams, and removes the seats that are gone. Returns when there is next
-    /// something to do, if no message arrives before.
-    pub(super) fn exchange(
-        &mut self,
-        context: &mut Context<'_>,
-        seat_timeout: Duration,
-    ) -> Option<Duration> {
+    /// Serves the seats' streams, and removes the seats that are gone.
+    pub(super) fn exchange(&mut self, context: &mut Context<'_>) {
         let now = self.clock.now();
+        // What arrives now has waited since the last read at most.
+        let arrival = std::mem::replace(&mut self.schedule.read_at, now);
+        let seat_timeout = self.rules().seat_timeout;
+        self.flush(context);
         for index in (0..self.seats.len()).rev() {
             let seat = &mut self.seats[index];
-            seat.exchange(context, self.is_held);
+            seat.read(context, arrival, now);
+            seat.check_return(&self.node, now);
             if seat.poll_gone(context, &self.node, seat_timeout).is_ready() {
-                self.end_seat(index, Ending::Forgotten);
+                self.drop_seat(index, Ending::Forgotten);
                 self.seats.remove(index);
             }
         }
-        if self.is_held || self.is_finished {
-            None
-        } else if !self.notices.is_empty()
-            || self.seats.iter().any(|seat| !seat.has_joined || seat.has_request())
-        {
-            Some(now)
-        } else {
-            self.timers.values().map(|timer| timer.due).min()
-        }
     }
 
-    /// Takes the next event, which the caller must pass to the game before it saves.
-    pub(super) fn next_step(&mut self) -> Option<Step> {
-        if self.is_held || self.is_finished {
-            return None;
-        }
-        for _ in 0..=self.seats.len() {
-            if !self.notices.is_empty() {
-                break;
-            }
-            self.turn = (self.turn + 1) % (self.seats.len() + 1);
-            let is_timers_turn = self.turn == self.seats.len();
-            let step = if is_timers_turn { self.fire_timer() } else { self.serve_seat(self.turn) };
-            if step.is_some() {
-                return step;
-            }
-        }
-        self.notices.pop_front().map(Step::Notice)
-    }
-
-    fn serve_seat(&mut self, index: usize) -> Option<Step> {
-        let seat = &mut self.seats[index];
-        if !seat.has_joined {
-            return self.admit_first();
-        }
-        if !seat.has_request() {
-            return None;
-        }
-        let Some(input) = seat.take_input() else {
-            self.end_seat(index, Ending::Done);
-            return None;
-        };
-        self.unsaved_input_cost += cost(&input);
-        Some(Step::Input(seat.player.clone(), input))
-    }
-
-    /// Admits the seat that has waited longest. If its player has another seat, that one ends
-    /// first, and this one waits until the game has been told.
-    fn admit_first(&mut self) -> Option<Step> {
-        let index = self.seats.iter().position(|seat| !seat.has_joined)?;
-        let player = self.seats[index].player.clone();
-        self.dismiss(&player, Ending::Replaced);
-        if !self.notices.is_empty() {
-            return None;
-        }
-        self.seats[index].has_joined = true;
-        self.has_seat_change = true;
-        Some(Step::Joined(player))
-    }
-
-    fn fire_timer(&mut self) -> Option<Step> {
+    /// Gives the seats and the dropped players their full time to return, counted from now.
+    pub(super) fn restart_waits(&mut self) {
         let now = self.clock.now();
-        let due = self.timers.iter_mut().filter(|(_, timer)| timer.due <= now);
-        let (name, timer) = due.min_by_key(|(_, timer)| timer.due)?;
-        let name = name.clone();
-        if let Some(period) = timer.period {
-            let next = timer.due.saturating_add(period);
-            timer.due = if next > now { next } else { now.saturating_add(period) };
-        } else {
-            self.timers.remove(&name);
-        }
-        Some(Step::Timer(name))
+        let until = now.saturating_add(self.rules().reconnection_timeout);
+        self.annex.roster.extend_places(until);
+        self.seats.iter_mut().for_each(|seat| seat.restart_wait(now));
     }
 }

@@ -1,11 +1,14 @@
 //! The messages on a byte stream to a host, and their framing.
 //!
-//! Invariant: variants and fields keep their order, because two releases talk during a deploy.
+//! Invariant: variants and fields keep their order, because two releases talk during a deploy. A
+//! [legacy](Wire::is_legacy) peer gets none of the variants that release 0.5.0 lacks.
 
+use std::fmt::Display;
 use std::future::poll_fn;
 use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::de::DeserializeOwned;
@@ -21,7 +24,11 @@ use crate::net::tunnel::ByteStream;
 pub(super) const MESSAGE_MAX: usize = 256 * 1024;
 /// The limit on the [`cost`] of each queue of a seat.
 pub(super) const BACKLOG_MAX: usize = 1024 * 1024;
+/// The limit on the [`cost`] of what one event sends to one seat.
+pub(super) const BURST_MAX: usize = 4 * 1024 * 1024;
 pub(super) const SEATS_MAX: usize = 1024;
+/// The reason for a failure is saved once for each seat.
+const REASON_CHARS_MAX: usize = 300;
 const HEADER_LEN: usize = 4;
 
 /// Returns about how much memory a queued message takes.
@@ -38,12 +45,16 @@ pub(super) fn check_message(json: Bytes) -> Result<Bytes> {
     Ok(json)
 }
 
+pub(super) fn shorten(reason: impl Display) -> String {
+    reason.to_string().chars().take(REASON_CHARS_MAX).collect()
+}
+
 /// Numbers an output: the epoch of the claim under which it was sent, and a counter.
 ///
 /// A counter alone would go back with a crash. New outputs would then pass for received ones.
 pub(super) type OutputId = (u64, u64);
 
-/// A request to a host. One of the first two begins each stream.
+/// A request to a host. Each but `Take` can begin a stream.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
     /// [`FromSeat`] and [`ToSeat`] follow.
@@ -52,6 +63,13 @@ pub(super) enum Request {
     Offer { room: String, save: Bytes },
     /// Tells the host to claim the offered room, and why it comes. Gets an [`Answer`].
     Take(Notice),
+    /// Like `Attach`, with the player's options. Release 0.5.0 lacks this and the following.
+    Join(Ticket, Bytes),
+    /// Like `Offer`. Without `save`, the host reads the one in the cluster. With `needs_all_fields`,
+    /// it refuses a state of which it does not know every field.
+    Propose { room: String, save: Option<Bytes>, needs_all_fields: bool },
+    /// Asks the host to delete this room now, if it has finished. Gets an [`Answer`].
+    Vacate(String),
 }
 
 /// The number of rooms on the host, or why it refuses.
@@ -61,6 +79,7 @@ pub(super) type Answer = Result<usize, String>;
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Ticket {
     pub(super) room: String,
+    /// Is empty for a call.
     pub(super) player: String,
     /// A random number that tells the seats of one player apart.
     pub(super) seat: u64,
@@ -77,6 +96,13 @@ pub(super) enum FromSeat {
     Leave,
     /// The seat will not connect again, so the room can forget it.
     Gone,
+    /// An input that was queued this long ago, before the stream began. Release 0.5.0 lacks this and
+    /// the following.
+    Resent(Duration, Bytes),
+    /// No more `Resent` follows.
+    CaughtUp,
+    /// Like `Leave`, but the player may reconnect.
+    Drop,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -88,6 +114,16 @@ pub(super) enum ToSeat {
     Saved(u64),
     Moved(NodeId),
     End(Ending),
+    /// Like `Welcome`, with the number of inputs from the player's earlier seats. Release 0.5.0 lacks
+    /// this and the following.
+    Admitted {
+        handled: u64,
+        earlier: u64,
+    },
+    /// One event has sent this much, so the player may be behind by that much more.
+    Allowance(usize),
+    /// The player has joined again. The seat is to send its last inputs, and then `Drop`.
+    Replaced,
 }
 
 /// Why a seat has ended.
@@ -106,19 +142,33 @@ pub(super) enum Ending {
     Unreadable(String),
     /// The game has panicked, or its state cannot be saved.
     Failed(String),
+    /// Release 0.5.0 lacks this and the following. They refuse a join, so no save has them.
+    Refused(String),
+    Locked,
+}
+
+impl Ending {
+    pub(super) fn for_legacy_seat(self) -> Self {
+        if let Self::Refused(reason) = &self {
+            return Self::Failed(format!("the join is refused: {reason}"));
+        }
+        if self == Self::Locked { Self::Full } else { self }
+    }
 }
 
 /// A byte stream that carries messages, each behind its length.
 #[derive(Debug)]
 pub(super) struct Wire {
+    /// Whether the peer runs release 0.5.0.
+    pub(super) is_legacy: bool,
     stream: ByteStream,
     incoming: BytesMut,
     outgoing: BytesMut,
 }
 
 impl Wire {
-    pub(super) fn new(stream: ByteStream) -> Self {
-        Self { stream, incoming: BytesMut::new(), outgoing: BytesMut::new() }
+    pub(super) fn new(stream: ByteStream, is_legacy: bool) -> Self {
+        Self { is_legacy, stream, incoming: BytesMut::new(), outgoing: BytesMut::new() }
     }
 
     pub(super) fn peer(&self) -> NodeId {
@@ -192,7 +242,7 @@ impl Wire {
         }
     }
 
-    fn report(&self, error: &dyn std::fmt::Display) {
+    fn report(&self, error: &dyn Display) {
         tracing::warn!(node = %self.peer(), %error, "a message about a room cannot be read");
     }
 }

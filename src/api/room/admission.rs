@@ -1,0 +1,116 @@
+//! Who gets a seat in a room.
+//!
+//! Invariant: a player has at most one seat. A new one waits until the room has handled the inputs
+//! of the old one, and the game has been told of its end.
+
+use bytes::Bytes;
+
+use super::occupant::Occupant;
+use super::schedule::Step;
+use super::stage::{Sender, Stage};
+use super::wire::{Ending, SEATS_MAX, Ticket, ToSeat, Wire, shorten};
+
+impl Stage {
+    /// Connects a seat that is new or returns, or tells it why not. A seat of release 0.5.0 has no
+    /// `options`.
+    pub(super) fn attach(&mut self, ticket: Ticket, options: Option<Bytes>, wire: Wire) {
+        let now = self.clock.now();
+        let join = Sender { seat: ticket.seat, input: None };
+        let refusal = if ticket.received > self.last_output {
+            Ending::Diverged
+        } else if let Some(seat) = self.seats.iter_mut().find(|it| it.seat == ticket.seat) {
+            return seat.attach(wire, ticket.received, now);
+        } else if ticket.is_returning {
+            Ending::Forgotten
+        } else if self.is_finished {
+            Ending::NoRoom
+        } else if let Some(reason) = self.reason_to_bar(join) {
+            Ending::Failed(reason)
+        } else if self.seats.len() >= SEATS_MAX {
+            Ending::Full
+        } else {
+            let mut seat = Occupant::new(ticket.seat, ticket.player, options);
+            seat.attach(wire, ticket.received, now);
+            return self.seats.push(seat);
+        };
+        wire.close_with(&ToSeat::End(refusal));
+    }
+
+    pub(super) fn reason_to_bar(&self, sender: Sender) -> Option<String> {
+        self.barred.iter().find(|(barred, _)| *barred == sender).map(|(_, reason)| reason.clone())
+    }
+
+    /// Returns the number of players, including those whose place is kept.
+    pub(super) fn clients(&self) -> usize {
+        self.players().count() + self.annex.roster.kept_places()
+    }
+
+    /// Returns why a new player cannot join, if so.
+    pub(super) fn refusal(&self) -> Option<Ending> {
+        if self.clients() >= self.rules().max_clients {
+            return Some(Ending::Full);
+        }
+        self.annex.is_locked.then_some(Ending::Locked)
+    }
+
+    /// Returns the seat that has waited longest to join, and can take its next step.
+    pub(super) fn next_candidate(&self) -> Option<usize> {
+        self.seats.iter().position(|seat| {
+            let waits_for_old_seat =
+                || self.seat_of(&seat.player).is_some_and(|old| self.seats[old].is_replaced());
+            !(seat.has_joined || seat.is_authorized && waits_for_old_seat())
+        })
+    }
+
+    /// Takes the next step of a join, which may be an event for the game.
+    pub(super) fn admit(&mut self, index: usize) -> Option<Step> {
+        let player = self.seats[index].player.clone();
+        if player.is_empty() {
+            self.seats[index].has_joined = true;
+            self.has_seat_change = true;
+            return None;
+        }
+        let old = self.seat_of(&player);
+        let has_place = old.is_some() || self.annex.roster.keeps_place(&player);
+        if !has_place
+            && !self.seats[index].had_place
+            && let Some(ending) = self.refusal()
+        {
+            self.seats.remove(index).refuse(ending);
+            return None;
+        }
+        let seat = &mut self.seats[index];
+        if seat.is_authorized
+            && let Some(old) = old
+        {
+            seat.had_place = true;
+            self.seats[old].replace(self.clock.now());
+            return None;
+        }
+        self.sender = Some(Sender { seat: seat.seat, input: None });
+        self.options.clone_from(&seat.options);
+        if !seat.is_authorized {
+            return Some(Step::Auth(player));
+        }
+        // The seats of players stay in the order in which they joined.
+        let mut seat = self.seats.remove(index);
+        seat.has_joined = true;
+        seat.options = None;
+        seat.earlier_inputs = self.annex.roster.inputs(&player);
+        let was_kept = self.annex.roster.seat(&player);
+        seat.has_backlog = was_kept || seat.had_place || seat.earlier_inputs > 0;
+        self.seats.push(seat);
+        self.has_seat_change = true;
+        self.annex.dispose_at = None;
+        Some(if was_kept { Step::Reconnected(player) } else { Step::Joined(player) })
+    }
+
+    /// Takes the game's answer to [`Step::Auth`].
+    pub(super) fn conclude_auth(&mut self, verdict: Result<(), String>) {
+        let Some(index) = self.seat_of_sender() else { return };
+        match verdict {
+            Ok(()) => self.seats[index].is_authorized = true,
+            Err(reason) => self.seats.remove(index).refuse(Ending::Refused(shorten(reason))),
+        }
+    }
+}

@@ -1,0 +1,182 @@
+// The client of a room in Rust, for browsers and Node.js 22. `quorate::room::serve` is the other end.
+// Invariant: an input is kept until the room has saved it, and is sent again through the next socket.
+
+const RETRY_MS = 300;
+/** The server sends something every 5 s, once the join has succeeded. */
+const SILENCE_MAX_MS = 12_000;
+const JOIN_MAX_MS = 40_000;
+const INPUT_MAX_BYTES = 256 * 1024;
+/** A join or an input during which this many sockets broke may be what kills the servers, and is given up. */
+const BREAKS_MAX = 3;
+/** Before their last try, clients wait for different times, so that one fatal input does not end them all. */
+const LAST_TRY_WITHIN_MS = 5000;
+
+/**
+ * @typedef {{ code: string | null, error: string | null, retry: boolean }} End
+ * @typedef {Error & { code: string }} RoomError
+ * @typedef {{ joined?: { roomId: string, saved: number }, output?: unknown, saved?: number, end?: End }} Message
+ */
+
+/**
+ * @template Output
+ * @typedef {object} Options
+ * @property {(output: Output) => void} onOutput
+ * @property {(roomId: string) => void} [onJoin] Is called again after each reconnection.
+ * @property {() => void} [onDrop] The socket has closed, and the client is reconnecting.
+ * @property {(error: RoomError) => void} [onError] The room has skipped an input. The default logs it.
+ * @property {(error?: RoomError) => void} [onLeave] The last call.
+ * @property {number} [timeoutMs] How long to try to connect. The default is five minutes.
+ */
+
+/**
+ * @param {Pick<End, "code" | "error">} end
+ * @returns {RoomError}
+ */
+const errorOf = ({ code, error }) => Object.assign(new Error(error ?? ""), { code: code ?? "INVALID" });
+
+/**
+ * Opens a WebSocket to `url`, and reconnects until the room ends the seat. Once the room is known, its id is added to
+ * the URL as the parameter `room`.
+ * @template Input, Output
+ * @param {string | URL} url
+ * @param {Options<Output>} options
+ * @returns {{ send: (input: Input) => void, leave: () => void }}
+ */
+export function connect(url, { onOutput, onJoin, onDrop, onError = console.error, onLeave, timeoutMs = 300_000 }) {
+  const target = new URL(url, globalThis.location?.href);
+  target.protocol = target.protocol.replace("http", "ws");
+  /** @type {{ text: string, isSent: boolean, breaks: number }[]} */
+  const unsaved = [];
+  /** How many inputs of this player the room has saved. */
+  let saved = 0;
+  /** @type {WebSocket} */
+  let socket;
+  let isJoined = false;
+  /** Whether inputs are sent now. */
+  let isSending = false;
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  let lastTry;
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  let silence;
+  /** How many sockets in a row have broken during the join. */
+  let joinBreaks = 0;
+  let isLeaving = false;
+  let hasEnded = false;
+  let droppedAt = Date.now();
+
+  function open() {
+    let isOpen = false;
+    socket = new WebSocket(target);
+    socket.onopen = () => (isOpen = true);
+    socket.onmessage = (event) => {
+      expectWithin(SILENCE_MAX_MS);
+      receive(JSON.parse(event.data));
+    };
+    // Node.js 22 reports a refused connection only as an error.
+    socket.onclose = socket.onerror = () => {
+      if (isSending) for (const input of unsaved) input.breaks += 1;
+      if (isOpen && !isJoined) joinBreaks += 1;
+      reconnect("the connection has failed");
+    };
+    expectWithin(JOIN_MAX_MS);
+  }
+
+  /** @param {number} ms */
+  function expectWithin(ms) {
+    clearTimeout(silence);
+    silence = setTimeout(reconnect, ms, "the server is silent");
+  }
+
+  function close() {
+    socket.onmessage = socket.onclose = socket.onerror = null;
+    socket.close();
+    clearTimeout(silence);
+    clearTimeout(lastTry);
+    isJoined = isSending = false;
+  }
+
+  /** @param {Pick<End, "code" | "error">} end */
+  function stop(end) {
+    close();
+    hasEnded = true;
+    onLeave?.(end.error === null ? undefined : errorOf(end));
+  }
+
+  /** @param {string} reason */
+  function reconnect(reason) {
+    const wasJoined = isJoined;
+    if (wasJoined) droppedAt = Date.now();
+    if (Math.max(joinBreaks, unsaved[0]?.breaks ?? 0) >= BREAKS_MAX)
+      return stop({ code: "BROKEN", error: `${BREAKS_MAX} connections have broken during the same join or input` });
+    if (Date.now() - droppedAt > timeoutMs) return stop({ code: "TIMEOUT", error: reason });
+    close();
+    setTimeout(open, RETRY_MS / 2 + Math.random() * (joinBreaks > 0 ? LAST_TRY_WITHIN_MS : RETRY_MS));
+    if (wasJoined) onDrop?.();
+  }
+
+  /** @param {End} end */
+  function conclude(end) {
+    if (!end.retry) return stop(end);
+    reconnect(end.error ?? "");
+    if (end.code === "UNREADABLE") onError(errorOf(end));
+  }
+
+  /** @param {Message} message */
+  function receive(message) {
+    if (message.joined) resume(message.joined);
+    else if (message.saved !== undefined) confirm(message.saved);
+    else if (message.end) conclude(message.end);
+    else if ("output" in message) onOutput(/** @type {Output} */ (message.output));
+  }
+
+  /** @param {number} count */
+  function confirm(count) {
+    unsaved.splice(0, count - saved);
+    saved = count;
+  }
+
+  /** @param {{ roomId: string, saved: number }} joined */
+  function resume(joined) {
+    const sent = unsaved.filter((input) => input.isSent).length;
+    if (sent === 0) saved = joined.saved;
+    if (joined.saved < saved || joined.saved > saved + sent)
+      return stop({ code: "LOST", error: `the room cannot tell whether the last ${sent} inputs have arrived` });
+    confirm(joined.saved);
+    target.searchParams.set("room", joined.roomId);
+    isJoined = true;
+    joinBreaks = 0;
+    if (unsaved[0]?.breaks === BREAKS_MAX - 1) lastTry = setTimeout(catchUp, LAST_TRY_WITHIN_MS * Math.random());
+    else catchUp();
+    onJoin?.(joined.roomId);
+  }
+
+  function catchUp() {
+    isSending = true;
+    unsaved.forEach(transmit);
+    if (isLeaving) socket.send('"leave"');
+  }
+
+  /** @param {(typeof unsaved)[number]} input */
+  function transmit(input) {
+    input.isSent = true;
+    socket.send(input.text);
+  }
+
+  open();
+  return {
+    /** Sends `input` now, or after the reconnection. */
+    send(input) {
+      if (isLeaving || hasEnded) throw new Error("the seat has ended");
+      const queued = { text: JSON.stringify({ input: input ?? null }), isSent: false, breaks: 0 };
+      if (new TextEncoder().encode(queued.text).length > INPUT_MAX_BYTES)
+        throw new RangeError(`an input can have at most ${INPUT_MAX_BYTES} bytes`);
+      unsaved.push(queued);
+      if (isSending) transmit(queued);
+    },
+    /** Leaves the room, after the inputs sent so far. */
+    leave() {
+      if (isSending && !isLeaving) socket.send('"leave"');
+      isLeaving = true;
+    },
+  };
+}

@@ -1,0 +1,154 @@
+//! What a room can do during an event.
+
+use std::any::{Any, type_name};
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::game::Room;
+use super::rules::from_json;
+use super::stage::{Audience, Stage};
+use super::wire::{Ending, check_message};
+use crate::api::{Arg, Error, ErrorKind, Json, Result};
+use crate::node::Node;
+
+/// A room's players, timers and listing. All of them move with the room.
+#[derive(Debug)]
+pub struct Context<R> {
+    pub(super) stage: Stage,
+    room: PhantomData<fn() -> R>,
+}
+
+impl<R: Room> Context<R> {
+    pub(super) const fn new(stage: Stage) -> Self {
+        Self { stage, room: PhantomData }
+    }
+
+    /// Returns the room's id.
+    #[must_use]
+    pub fn id(&self) -> &str {
+        &self.stage.id
+    }
+
+    /// Returns the node on which the room runs now.
+    #[must_use]
+    pub const fn node(&self) -> &Node {
+        &self.stage.node
+    }
+
+    /// Returns a fencing token, which grows each time that a process takes the room. Pass it to a
+    /// database, so that it can reject the writes of a former host.
+    #[must_use]
+    pub const fn epoch(&self) -> u64 {
+        self.stage.last_output.0
+    }
+
+    /// Returns what this process has passed to [`Node::rooms_with`].
+    ///
+    /// # Errors
+    /// Fails if that is no `T`.
+    pub fn resources<T: Any + Send + Sync>(&self) -> Result<Arc<T>> {
+        Arc::clone(&self.stage.site.resources).downcast().map_err(|_| {
+            let text = format!("this host has not passed a {} to rooms_with", type_name::<T>());
+            Error::new(ErrorKind::Invalid, text)
+        })
+    }
+
+    /// Returns the options of the player who joins, in [`Room::on_auth`], `Joined` and
+    /// `Reconnected`. In other events, and for a join without options, they are `null`.
+    ///
+    /// # Errors
+    /// Fails if they are no `T`.
+    pub fn options<T: DeserializeOwned>(&self) -> Result<T> {
+        from_json(self.stage.options.as_deref().unwrap_or(b"null"))
+    }
+
+    /// Returns the players who have a seat, in the order in which they joined.
+    #[must_use]
+    pub fn players(&self) -> Vec<String> {
+        self.stage.players().map(str::to_owned).collect()
+    }
+
+    /// Sends `output` to `player`, if that player has a seat.
+    ///
+    /// # Errors
+    /// Fails if `output` cannot be written as JSON or exceeds 256 KiB, or if this event would send
+    /// more than 4 MiB to the player.
+    pub fn send(&mut self, player: &str, output: &R::Output) -> Result<()> {
+        self.stage.send(Audience::Player(player), Json(output).to_bytes()?)
+    }
+
+    /// Sends `output` to all players.
+    ///
+    /// # Errors
+    /// See [`Context::send`].
+    pub fn broadcast(&mut self, output: &R::Output) -> Result<()> {
+        self.stage.send(Audience::All, Json(output).to_bytes()?)
+    }
+
+    /// Sends `output` to the sender of the call or the input that is being handled. Does nothing in
+    /// an event without a sender.
+    ///
+    /// # Errors
+    /// See [`Context::send`].
+    pub fn reply(&mut self, output: &R::Output) -> Result<()> {
+        self.stage.send(Audience::Sender, Json(output).to_bytes()?)
+    }
+
+    /// Ends the seat of `player`, who still receives the outputs sent so far. A player who has
+    /// dropped loses the place.
+    pub fn dismiss(&mut self, player: &str) {
+        self.stage.dismiss(player);
+    }
+
+    /// Refuses further players with the code `LOCKED`, and hides the room from
+    /// [`Rooms::join_or_create`](super::Rooms::join_or_create). Players can still reconnect.
+    pub const fn lock(&mut self) {
+        self.stage.set_locked(true);
+    }
+
+    /// Undoes [`Context::lock`].
+    pub const fn unlock(&mut self) {
+        self.stage.set_locked(false);
+    }
+
+    /// Sets the timer `name` to fire once. This replaces a timer of the same name.
+    pub fn after(&mut self, name: &str, delay: Duration) {
+        self.stage.set_timer(name, delay, false);
+    }
+
+    /// Sets the timer `name` to fire repeatedly, at most once a millisecond. Missed ticks are
+    /// skipped.
+    pub fn every(&mut self, name: &str, period: Duration) {
+        self.stage.set_timer(name, period, true);
+    }
+
+    /// Removes the timer `name`, if it is set.
+    pub fn cancel(&mut self, name: &str) {
+        self.stage.timers.remove(name);
+    }
+
+    /// Sets what the room's [`Listing`](super::Listing) shows from the next save on.
+    ///
+    /// # Errors
+    /// Fails if `metadata` cannot be written as JSON, or exceeds 256 KiB.
+    pub fn set_metadata(&mut self, metadata: &impl Serialize) -> Result<()> {
+        self.stage.metadata = check_message(Json(metadata).to_bytes()?)?;
+        Ok(())
+    }
+
+    /// Saves the room after this event. The event's outputs and all later events wait for the
+    /// save, so a crash cannot undo what a player has seen of it.
+    pub const fn save(&mut self) {
+        self.stage.is_held = true;
+    }
+
+    /// Ends the room after this event. Its players receive the outputs sent so far, and then its
+    /// save is deleted.
+    pub fn finish(&mut self) {
+        self.stage.finish(&Ending::Done);
+    }
+}

@@ -1,0 +1,177 @@
+//! Fits a saved state to this release, and keeps the fields that it does not know.
+//!
+//! serde skips an unknown field, so the next save would drop it. Such fields are set aside in the
+//! save instead, and put back for a release that reads them. Invariant: a field is never put back
+//! into another object than the one that it came from. The room is always the same, but a path in it
+//! can come to mean another player or round. So a nested field lasts only while its object is unchanged.
+
+use bytes::Bytes;
+use indexmap::IndexMap;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::rules::{Rules, from_json};
+use super::save::Save;
+use crate::api::{Arg, Json, Result};
+use crate::base::ordered::{OrdMap, OrdSet};
+
+/// How often a state is read again to learn whether a field is skipped.
+const PROBES_MAX: usize = 64;
+/// How many fields a message names.
+const NAMES_MAX: usize = 5;
+/// A text that no game's state contains.
+const PROBE: &str = "quorate:probe:5f0c9d2e";
+
+/// JSON that keeps the order of its fields.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Tree {
+    Object(IndexMap<String, Self>),
+    Array(Vec<Self>),
+    Leaf(serde_json::Value),
+}
+
+/// A field that the release which runs the room does not know.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Field {
+    /// The keys and indexes that lead to its object.
+    path: Vec<String>,
+    name: String,
+    value: Tree,
+    /// The hash of its object, unless that is the room.
+    object: Option<u64>,
+}
+
+/// A state that this release can read.
+pub(super) struct Fitted {
+    pub(super) state: Bytes,
+    pub(super) unknown: Vec<Field>,
+}
+
+impl Tree {
+    fn hash(&self) -> u64 {
+        // A hash map writes its keys in a new order in each process.
+        let mut value = serde_json::to_value(self).unwrap_or_default();
+        value.sort_all_objects();
+        xxh3_64(value.to_string().as_bytes())
+    }
+
+    fn find(&mut self, path: &[String]) -> Option<&mut Self> {
+        path.iter().try_fold(self, |tree, step| match tree {
+            Self::Object(fields) => fields.get_mut(step),
+            Self::Array(items) => items.get_mut(step.parse::<usize>().ok()?),
+            Self::Leaf(_) => None,
+        })
+    }
+
+    fn insert(&mut self, field: &Field, value: Self) {
+        if let Some(Self::Object(fields)) = self.find(&field.path) {
+            fields.insert(field.name.clone(), value);
+        }
+    }
+
+    fn has_place_for(&mut self, field: &Field) -> bool {
+        self.find(&field.path).is_some_and(|object| {
+            matches!(object, Self::Object(fields) if !fields.contains_key(&field.name))
+                && field.object.is_none_or(|hash| hash == object.hash())
+        })
+    }
+}
+
+/// Fails if this release cannot read `save`.
+pub(super) fn fit(rules: &Rules, save: &Save) -> Result<Fitted> {
+    let annex = &save.annex;
+    if annex.release == rules.release {
+        (rules.check)(&save.state)?;
+        let unknown = annex.unknown.clone();
+        return Ok(Fitted { state: save.state.clone(), unknown });
+    }
+    if !annex.unknown.is_empty() {
+        let mut tree: Tree = from_json(&save.state)?;
+        let kept: Vec<_> = annex.unknown.iter().filter(|it| tree.has_place_for(it)).collect();
+        kept.iter().for_each(|field| tree.insert(field, field.value.clone()));
+        if let Ok(fitted) = read(rules, Json(tree).to_bytes()?, annex.version) {
+            return Ok(fitted);
+        }
+    }
+    // This release may refuse unknown fields, or have used one of their names for something else.
+    let mut fitted = read(rules, save.state.clone(), annex.version)?;
+    fitted.unknown.extend(annex.unknown.iter().cloned());
+    Ok(fitted)
+}
+
+/// Removes and returns the fields of `unknown` whose object has changed in `state`.
+pub(super) fn take_outdated(unknown: &mut Vec<Field>, state: &[u8]) -> Result<Vec<Field>> {
+    if unknown.iter().all(|field| field.object.is_none()) {
+        return Ok(Vec::new());
+    }
+    let mut tree: Tree = from_json(state)?;
+    Ok(unknown.extract_if(.., |field| !tree.has_place_for(field)).collect())
+}
+
+/// Names some of `fields`, for a message.
+pub(super) fn describe(fields: &[Field]) -> String {
+    let names: OrdSet<_> = fields.iter().map(|field| field.name.as_str()).collect();
+    let first: Vec<_> = names.iter().take(NAMES_MAX).map(|name| format!("`{name}`")).collect();
+    first.join(", ") + if names.len() > NAMES_MAX { " and more" } else { "" }
+}
+
+fn read(rules: &Rules, mut state: Bytes, version: u32) -> Result<Fitted> {
+    if version != rules.version {
+        state = (rules.migrate)(&state, version)?;
+    }
+    let rewritten = (rules.rewrite)(&state)?;
+    let mut unknown = Vec::new();
+    if rewritten != state {
+        let saved: Tree = from_json(&state)?;
+        find_missing(&saved, &from_json(&rewritten)?, &mut Vec::new(), &mut unknown);
+        let mut verdicts = OrdMap::new();
+        unknown.retain(|field| {
+            let may_probe = verdicts.len() < PROBES_MAX;
+            let verdict = verdicts.entry((field.path.len(), field.name.clone()));
+            *verdict.or_insert_with(|| !may_probe || is_skipped(rules, &saved, field))
+        });
+    }
+    Ok(Fitted { state, unknown })
+}
+
+/// Collects the fields that `saved` has, and `rewritten` lacks.
+fn find_missing(saved: &Tree, rewritten: &Tree, path: &mut Vec<String>, missing: &mut Vec<Field>) {
+    match (saved, rewritten) {
+        (Tree::Array(saved), Tree::Array(rewritten)) => {
+            for (index, (saved, rewritten)) in saved.iter().zip(rewritten).enumerate() {
+                path.push(index.to_string());
+                find_missing(saved, rewritten, path, missing);
+                path.pop();
+            }
+        }
+        (Tree::Object(fields), Tree::Object(written)) => {
+            for (name, value) in fields {
+                if let Some(written) = written.get(name) {
+                    path.push(name.clone());
+                    find_missing(value, written, path, missing);
+                    path.pop();
+                    continue;
+                }
+                // A hash set writes its items in a new order. No object then matches the hash.
+                let is_same = fields.iter().all(|(name, value)| {
+                    !matches!(value, Tree::Leaf(_))
+                        || written.get(name).is_none_or(|it| it == value)
+                });
+                let object = (!path.is_empty()).then(|| if is_same { rewritten.hash() } else { 0 });
+                let value = value.clone();
+                missing.push(Field { path: path.clone(), name: name.clone(), value, object });
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Returns `true` if the value of `field` makes no difference to this release. A field that is
+/// missing after a rewrite may also have been read under an alias, or left out as empty.
+fn is_skipped(rules: &Rules, saved: &Tree, field: &Field) -> bool {
+    let mut probed = saved.clone();
+    probed.insert(field, Tree::Leaf(PROBE.into()));
+    let rewritten = Json(probed).to_bytes().and_then(|json| (rules.rewrite)(&json));
+    rewritten.is_ok_and(|json| memchr::memmem::find(&json, PROBE.as_bytes()).is_none())
+}

@@ -1,0 +1,69 @@
+//! One kind of room as one node sees it, and the names under which it is stored.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::Mutex;
+
+use super::placement::Hosts;
+use super::rules::Rules;
+use super::wire::Wire;
+use crate::api::{Error, ErrorKind, Result};
+use crate::base::ids::NodeId;
+use crate::net::tunnel;
+use crate::node::Node;
+use crate::node::overview::ROOM_PREFIX;
+
+const KIND_LEN_MAX: usize = 64;
+
+#[derive(Debug)]
+pub(super) struct Kind {
+    pub(super) node: Node,
+    pub(super) name: String,
+    pub(super) rules: Rules,
+    /// The name of the hash with each host's number of rooms, and of the service that release 0.5.0
+    /// knows.
+    pub(super) hosts: String,
+    /// The name of the hash with each host's release, and of the service of later releases.
+    pub(super) releases: String,
+    pub(super) known_hosts: Mutex<Hosts>,
+}
+
+impl Kind {
+    pub(super) fn new(node: &Node, name: &str, rules: Rules) -> Result<Arc<Self>> {
+        if !(1..=KIND_LEN_MAX).contains(&name.len()) || name.contains('/') {
+            let text = format!("the kind '{name}' must have 1 to {KIND_LEN_MAX} bytes and no '/'");
+            return Err(Error::new(ErrorKind::Invalid, text));
+        }
+        Ok(Arc::new(Self {
+            node: node.clone(),
+            name: name.to_owned(),
+            rules,
+            hosts: format!("quorate:hosts:{name}"),
+            releases: format!("quorate:releases:{name}"),
+            known_hosts: Mutex::default(),
+        }))
+    }
+
+    pub(super) fn path(&self, id: &str) -> String {
+        format!("{}/{id}", self.name)
+    }
+
+    pub(super) fn claim_name(&self, id: &str) -> Bytes {
+        format!("{ROOM_PREFIX}{}", self.path(id)).into()
+    }
+
+    /// Returns `true` if the room has a save, without fetching it.
+    pub(super) async fn exists(&self, id: &str) -> Result<bool> {
+        let found = self.node.survey_claims(vec![self.claim_name(id)], 0).await?;
+        Ok(matches!(found[..], [(_, Some(_))]))
+    }
+
+    pub(super) async fn connect(&self, host: NodeId) -> Result<Wire, tunnel::Error> {
+        match self.node.connect(host, self.releases.as_bytes()).await {
+            Err(error) if error.is_no_listener() => {}
+            stream => return Ok(Wire::new(stream?, false)),
+        }
+        Ok(Wire::new(self.node.connect(host, self.hosts.as_bytes()).await?, true))
+    }
+}

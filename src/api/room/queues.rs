@@ -1,0 +1,138 @@
+//! The queues that a seat shares with its task in `relay.rs`.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::wire::{BACKLOG_MAX, check_message, cost};
+use crate::api::{Error, ErrorKind, Result};
+
+/// A seat without the game's types. Dropping it ends the seat, after the inputs sent so far.
+#[derive(Debug)]
+pub(super) struct Line {
+    pub(super) room: String,
+    pub(super) queues: Arc<Queues>,
+}
+
+impl Line {
+    pub(super) fn new(room: &str) -> Self {
+        Self { room: room.to_owned(), queues: Arc::default() }
+    }
+}
+
+impl Drop for Line {
+    fn drop(&mut self) {
+        self.queues.state.lock().is_dropped = true;
+        self.queues.close();
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Queues {
+    pub(super) state: Mutex<QueueState>,
+    pub(super) reader: AtomicWaker,
+    pub(super) writer: AtomicWaker,
+    pub(super) relay: AtomicWaker,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct QueueState {
+    /// The inputs that are not in the room's save, whether they have been sent or not, and when
+    /// each was queued.
+    pub(super) inputs: VecDeque<(Bytes, Instant)>,
+    pub(super) input_cost: usize,
+    /// The number of inputs in the room's save, which have left the queue.
+    pub(super) saved: u64,
+    /// The number of inputs from the player's earlier seats. `None` until the seat has joined.
+    pub(super) earlier: Option<u64>,
+    pub(super) outputs: VecDeque<Bytes>,
+    pub(super) output_cost: usize,
+    pub(super) is_connected: bool,
+    /// Counts the room's messages.
+    pub(super) heard: u64,
+    /// Why no host runs the room, if that is known.
+    pub(super) obstacle: Option<String>,
+    /// Whether no more inputs are accepted, and whether that is because the player leaves.
+    pub(super) is_closed: bool,
+    pub(super) is_leaving: bool,
+    pub(super) is_dropped: bool,
+    end: Option<Result<()>>,
+    is_end_read: bool,
+}
+
+impl Queues {
+    /// Accepts no more inputs, and has the relay end the seat.
+    pub(super) fn close(&self) {
+        self.state.lock().is_closed = true;
+        self.relay.wake();
+    }
+
+    /// Like [`Queues::close`], but the player gives up the place.
+    pub(super) fn leave(&self) {
+        self.state.lock().is_leaving = true;
+        self.close();
+    }
+
+    pub(super) fn end(&self, outcome: Result<()>) {
+        self.state.lock().end = Some(outcome);
+        self.reader.wake();
+        self.writer.wake();
+    }
+
+    pub(super) fn saved_inputs(&self) -> u64 {
+        let state = self.state.lock();
+        state.earlier.unwrap_or(0).saturating_add(state.saved)
+    }
+
+    pub(super) fn poll_joined(&self, context: &Context<'_>) -> Poll<Result<()>> {
+        self.writer.register(context.waker());
+        let state = self.state.lock();
+        let outcome = if state.earlier.is_some() { Some(Ok(())) } else { state.end.clone() };
+        outcome.map_or(Poll::Pending, Poll::Ready)
+    }
+
+    pub(super) fn poll_space(&self, context: &Context<'_>) -> Poll<()> {
+        self.writer.register(context.waker());
+        let state = self.state.lock();
+        let must_wait = state.input_cost >= BACKLOG_MAX && state.end.is_none();
+        if must_wait { Poll::Pending } else { Poll::Ready(()) }
+    }
+
+    pub(super) fn push_input(&self, json: Bytes) -> Result<()> {
+        let input = check_message(json)?;
+        let mut state = self.state.lock();
+        if state.is_closed || state.end.is_some() {
+            let reason = state.end.clone().and_then(Result::err);
+            let reason = reason.map(|error| format!(": {error}")).unwrap_or_default();
+            return Err(Error::new(ErrorKind::Refused, format!("the seat has ended{reason}")));
+        }
+        state.input_cost += cost(&input);
+        state.inputs.push_back((input, Instant::now()));
+        drop(state);
+        self.relay.wake();
+        Ok(())
+    }
+
+    pub(super) fn poll_output(&self, context: &Context<'_>) -> Poll<Option<Result<Bytes>>> {
+        self.reader.register(context.waker());
+        let mut state = self.state.lock();
+        if let Some(output) = state.outputs.pop_front() {
+            state.output_cost -= cost(&output);
+            return Poll::Ready(Some(Ok(output)));
+        }
+        let Some(end) = state.end.clone() else { return Poll::Pending };
+        let was_read = std::mem::replace(&mut state.is_end_read, true);
+        Poll::Ready(end.err().filter(|_| !was_read).map(Err))
+    }
+
+    pub(super) fn poll_leave(&self, context: &Context<'_>) -> Poll<Result<()>> {
+        self.writer.register(context.waker());
+        self.leave();
+        self.state.lock().end.clone().map_or(Poll::Pending, Poll::Ready)
+    }
+}

@@ -1,0 +1,217 @@
+//! Writes a room's save and its listing, while the room plays on.
+//!
+//! Invariants: one write is under way at a time. A state that cannot be read back replaces no save.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use tokio::task::JoinHandle;
+
+use super::failure::{History, PROBATION};
+use super::fields;
+use super::kind::Kind;
+use super::listing::Entry;
+use super::occupant::Occupant;
+use super::rules::Game;
+use super::save::Save;
+use super::stage::Stage;
+use crate::api::{Error, ErrorKind, Result};
+use crate::node::Claim;
+
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How long a room waits for a save that a full cluster refuses.
+const FULL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The outcome of writing a room's save and its listing.
+struct Written {
+    /// The encoded save, if one was due.
+    saved: Option<Result<Bytes>>,
+    /// Whether the save began after the game asked for one.
+    ends_hold: bool,
+    /// Whether the game or a seat waits for the save.
+    is_awaited: bool,
+    /// The cost of the inputs that it has for the first time.
+    input_cost: usize,
+    listed: Result<Entry>,
+}
+
+pub(super) struct Saver {
+    kind: Arc<Kind>,
+    claim: Arc<Claim>,
+    /// The last save that has succeeded, to which a failure takes the room back.
+    pub(super) stored: Bytes,
+    arrived_at: Duration,
+    /// When the next save is due, if anything is unsaved.
+    pub(super) save_at: Option<Duration>,
+    /// After a failure, no write begins before this time.
+    retry_at: Duration,
+    write: Option<JoinHandle<Written>>,
+    /// What is listed, or `None` if that must be written.
+    pub(super) listed: Option<Entry>,
+    save_failure: Option<Error>,
+    /// When the room stops waiting for a save that is refused.
+    gives_up_at: Option<Duration>,
+    pub(super) move_failure: Option<String>,
+}
+
+impl Saver {
+    pub(super) fn new(kind: Arc<Kind>, claim: Arc<Claim>, stored: Bytes, now: Duration) -> Self {
+        Self {
+            kind,
+            claim,
+            stored,
+            arrived_at: now,
+            save_at: None,
+            retry_at: Duration::ZERO,
+            write: None,
+            listed: None,
+            save_failure: None,
+            gives_up_at: None,
+            move_failure: None,
+        }
+    }
+
+    pub(super) fn next_write(&self, stage: &Stage) -> Option<Duration> {
+        let is_urgent = self.listed.is_none() || stage.needs_save();
+        let due = if is_urgent { Duration::ZERO } else { self.save_at? };
+        self.write.is_none().then_some(due.max(self.retry_at))
+    }
+
+    /// Returns why the room cannot go on, if it waits for a save that will not succeed.
+    pub(super) fn dead_end(&self, stage: &Stage) -> Option<&Error> {
+        let is_over =
+            self.gives_up_at.is_some_and(|at| stage.is_finished || at <= stage.clock.now());
+        self.save_failure.as_ref().filter(|_| is_over && stage.needs_save() && self.write.is_none())
+    }
+
+    pub(super) fn snapshot(&self, game: &mut dyn Game) -> Result<Save> {
+        let rules = &self.kind.rules;
+        // A room whose state cannot be saved must still be able to finish.
+        if game.stage().is_finished {
+            let stored = Save::decode(&self.stored)?;
+            let mut save = game.stage().begin_save(stored.state);
+            save.annex = stored.annex;
+            save.annex.history = History::default();
+            return Ok(save);
+        }
+        let state = game.state()?;
+        // JSON writes some values that it cannot read, such as NaN.
+        (rules.check)(&state).map_err(|error| {
+            Error::conversion(format!(
+                "its JSON, which has null for NaN, does not read back: {error}"
+            ))
+        })?;
+        let stage = game.stage();
+        let lost = fields::take_outdated(&mut stage.annex.unknown, &state)?;
+        if !lost.is_empty() {
+            let room = self.kind.path(&stage.id);
+            let fields = fields::describe(&lost);
+            tracing::warn!(
+                room,
+                fields,
+                "unknown fields are dropped, because their object has changed"
+            );
+        }
+        let now = stage.clock.now();
+        if now > self.arrived_at + PROBATION {
+            stage.annex.history.forget(now);
+        }
+        Ok(stage.begin_save(state))
+    }
+
+    /// Starts to write the save and the listing, as far as they are due.
+    pub(super) fn begin_write(&mut self, game: &mut dyn Game) {
+        let stage = game.stage();
+        let now = stage.clock.now();
+        if self.next_write(stage).is_none_or(|time| time > now) {
+            return;
+        }
+        let failure =
+            self.save_failure.as_ref().map(|error| format!("it cannot be saved: {error}"));
+        let entry = Entry::of(stage, failure.or_else(|| self.move_failure.clone()));
+        let id = stage.id.clone();
+        let ends_hold = stage.is_held;
+        let is_awaited = stage.needs_save();
+        let input_cost = stage.unsaved_input_cost;
+        let mut snapshot = None;
+        if stage.needs_save() || self.save_at.is_some_and(|time| time <= now) {
+            self.save_at = None;
+            snapshot = Some(self.snapshot(game).map(Save::encode));
+        }
+        let before = self.listed.clone();
+        let claim = Arc::clone(&self.claim);
+        let kind = Arc::clone(&self.kind);
+        self.write = Some(self.kind.node.task("save of a room").spawn(async move {
+            let saved = match snapshot {
+                Some(Ok(save)) => {
+                    Some(claim.save(save.clone()).await.map(|()| save).map_err(Error::from))
+                }
+                unsaved => unsaved,
+            };
+            let listed = match entry {
+                Ok(entry) if !claim.is_lost() => {
+                    entry.write(&kind, &id, before.as_ref()).await.map(|()| entry)
+                }
+                entry => entry,
+            };
+            Written { saved, ends_hold, is_awaited, input_cost, listed }
+        }));
+    }
+
+    /// Is ready when no write is under way.
+    pub(super) fn poll_write(&mut self, context: &mut Context<'_>, stage: &mut Stage) -> Poll<()> {
+        let Some(write) = &mut self.write else { return Poll::Ready(()) };
+        let written = std::task::ready!(write.poll_unpin(context));
+        self.write = None;
+        // The task is cancelled only when the runtime shuts down.
+        if let Ok(written) = written {
+            self.end_write(written, stage);
+        }
+        Poll::Ready(())
+    }
+
+    fn end_write(&mut self, written: Written, stage: &mut Stage) {
+        let Written { saved, ends_hold, is_awaited, input_cost, listed } = written;
+        let now = stage.clock.now();
+        let room = || self.kind.path(&stage.id);
+        if let Err(error) = &listed {
+            tracing::warn!(room = room(), %error, "a room is not listed");
+            self.retry_at = now + RETRY_DELAY;
+        }
+        self.listed = listed.ok();
+        match saved {
+            Some(Ok(save)) => {
+                self.stored = save;
+                stage.seats.iter_mut().for_each(Occupant::confirm_save);
+                stage.is_held &= !ends_hold;
+                self.gives_up_at = None;
+                if self.save_failure.take().is_some() {
+                    self.listed = None;
+                }
+            }
+            Some(Err(error)) => {
+                if self.save_failure.is_none() {
+                    tracing::warn!(room = room(), %error, "a room is not saved");
+                }
+                // A later event may repair the state, but a room that waits for a save gets none.
+                self.gives_up_at = match (error.kind(), error.code()) {
+                    _ if !is_awaited => None,
+                    (ErrorKind::Refused, Some("OOM")) => {
+                        self.gives_up_at.or(Some(now + FULL_TIMEOUT))
+                    }
+                    (ErrorKind::Refused | ErrorKind::Conversion, _) => Some(now),
+                    _ => None,
+                };
+                stage.has_seat_change |= stage.seats.iter().any(Occupant::waits_for_save);
+                stage.unsaved_input_cost = stage.unsaved_input_cost.max(input_cost);
+                self.save_failure = Some(error);
+                self.retry_at = now + RETRY_DELAY;
+                self.save_at = Some(self.retry_at);
+            }
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Connects a browser's WebSocket to a seat. `client.js` is the other end.
+//!
+//! Invariant: the client learns how many of its inputs the room has saved, at the start and as that
+//! grows. It sends the rest again through its next socket, so each takes effect once.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{Sink, SinkExt, Stream, StreamExt};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use tokio::time::timeout;
+
+use super::queues::Line;
+use super::rules::from_json;
+use super::seat::Seat;
+use super::wire::check_message;
+use crate::api::{Error, ErrorKind, Result};
+
+/// The source of a JavaScript module for browsers and Node.js, which talks to [`serve`].
+pub const CLIENT_JS: &str = include_str!("client.js");
+
+/// A socket that takes no message for this long is given up.
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+/// The client hears something at least this often, so that it notices a frozen process.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum FromClient {
+    Input(Box<RawValue>),
+    Leave,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+enum ToClient<'a> {
+    Joined { room_id: &'a str, saved: u64 },
+    Output(Box<RawValue>),
+    Saved(u64),
+    End { code: Option<&'a str>, error: Option<String>, retry: bool },
+}
+
+type Incoming<'a> = Pin<&'a mut (dyn Stream<Item = Option<String>> + Send)>;
+type Outgoing<'a> = Pin<&'a mut (dyn Sink<String, Error = ()> + Send)>;
+
+enum Next {
+    Saved(u64),
+    Output(Option<Result<Bytes>>),
+    /// Is `None` if the socket has closed or broken.
+    Message(Option<String>),
+}
+
+/// Passes messages between a seat and a socket of text messages, until one of them ends. If the join
+/// has failed, the client is told why.
+///
+/// The other end is [`CLIENT_JS`], which reconnects when this process ends, and loses no input. A
+/// socket that closes drops the seat.
+///
+/// # Errors
+/// Returns the error of the join or of the seat, or fails if the client breaks the protocol or reads
+/// nothing for 30 s.
+pub async fn serve<R, E>(
+    joined: Result<Seat<R>>,
+    socket: impl Stream<Item = Result<String, E>> + Sink<String> + Send,
+) -> Result<()> {
+    let (outgoing, incoming) = socket.split();
+    let incoming = pin!(incoming.map(Result::ok));
+    let outgoing = pin!(outgoing.sink_map_err(drop));
+    run(joined.map(|seat| seat.line), incoming, outgoing).await
+}
+
+fn run<'a>(
+    joined: Result<Line>,
+    incoming: Incoming<'a>,
+    mut outgoing: Outgoing<'a>,
+) -> BoxFuture<'a, Result<()>> {
+    Box::pin(async move {
+        let outcome = match joined {
+            Ok(line) => match pass(&line, incoming, &mut outgoing).await {
+                Some(outcome) => outcome,
+                None => return Ok(()),
+            },
+            Err(error) => Err(error),
+        };
+        let error = outcome.as_ref().err();
+        let retry = error.is_some_and(|error| {
+            use ErrorKind::{MessagesLost, Stopped, Unavailable};
+            // An unreadable input counts as handled, so the client goes on with the next.
+            matches!(error.kind(), MessagesLost | Stopped | Unavailable)
+                || error.code() == Some("UNREADABLE")
+        });
+        let code = error.and_then(Error::code);
+        let end = ToClient::End { code, error: error.map(Error::to_string), retry };
+        if send(&mut outgoing, &end).await.is_some() {
+            let _is_closed = timeout(SEND_TIMEOUT, outgoing.close()).await.is_ok();
+        }
+        outcome
+    })
+}
+
+/// Returns how the seat has ended, or `None` if the socket has.
+async fn pass(
+    line: &Line,
+    mut incoming: Incoming<'_>,
+    outgoing: &mut Outgoing<'_>,
+) -> Option<Result<()>> {
+    let queues = &line.queues;
+    let mut told = queues.saved_inputs();
+    send(outgoing, &ToClient::Joined { room_id: &line.room, saved: told }).await?;
+    let mut reads_first = false;
+    loop {
+        // The directions take turns, so that neither starves the other.
+        reads_first = !reads_first;
+        let next = poll_fn(|context| {
+            let has_space = queues.poll_space(context).is_ready();
+            let saved = queues.saved_inputs();
+            if saved > told {
+                return Poll::Ready(Next::Saved(saved));
+            }
+            for reads in [reads_first, !reads_first] {
+                let next = match reads {
+                    true if has_space => {
+                        incoming.poll_next_unpin(context).map(|it| Next::Message(it.flatten()))
+                    }
+                    true => Poll::Pending,
+                    false => queues.poll_output(context).map(Next::Output),
+                };
+                if next.is_ready() {
+                    return next;
+                }
+            }
+            Poll::Pending
+        });
+        match timeout(HEARTBEAT_INTERVAL, next).await.unwrap_or(Next::Saved(told)) {
+            Next::Saved(saved) => {
+                told = saved;
+                send(outgoing, &ToClient::Saved(saved)).await?;
+            }
+            Next::Output(None) => return Some(Ok(())),
+            Next::Output(Some(output)) => match output.and_then(|json| from_json(&json)) {
+                Ok(json) => send(outgoing, &ToClient::Output(json)).await?,
+                Err(error) => return Some(Err(error)),
+            },
+            Next::Message(text) => {
+                if let Err(error) = receive(line, &text?) {
+                    return Some(Err(error));
+                }
+            }
+        }
+    }
+}
+
+fn receive(line: &Line, text: &str) -> Result<()> {
+    match from_json(text.as_bytes())? {
+        FromClient::Leave => line.queues.leave(),
+        FromClient::Input(json) => {
+            let input = check_message(Bytes::copy_from_slice(json.get().as_bytes()))?;
+            // A seat that is ending refuses it. The client then sends it again to the next one.
+            let _is_queued = line.queues.push_input(input).is_ok();
+        }
+    }
+    Ok(())
+}
+
+/// Returns `None` if the socket is broken or stuck.
+async fn send(outgoing: &mut Outgoing<'_>, message: &ToClient<'_>) -> Option<()> {
+    let text = serde_json::to_string(message).ok()?;
+    timeout(SEND_TIMEOUT, outgoing.send(text)).await.ok()?.ok()
+}
