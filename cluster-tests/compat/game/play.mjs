@@ -59,6 +59,8 @@ const board = (player) =>
     columns.map((column) => [...column.children].map((cell) => cell.className[0]).join("")).join("|"),
   );
 
+const roomOf = async (player) => (await says(player.page, "#where", "runs on node")).split(" ")[1];
+
 async function drop(player, column) {
   await says(player.page, "#status", "Your turn");
   await player.page.click(`#board button:nth-child(${column})`);
@@ -89,12 +91,30 @@ async function endOwner(players, signal) {
   assert.deepEqual([await board(moved), await board(stays), stays.sockets], [before, before, sockets]);
 }
 
-/** The page of the cluster must list both rooms, and count the players. */
-async function checkClusterPage() {
+/** Plays a round in which each player's process ends with that player's move unread. The moves must count. */
+async function moveIntoTheVoid(red, yellow) {
+  for (const [player, column, signal] of [
+    [red, 1, "SIGKILL"],
+    [yellow, 2, "SIGTERM"],
+  ]) {
+    const old = player.server;
+    await says(player.page, "#status", "Your turn");
+    player.server = await start();
+    old.child.kill("SIGSTOP");
+    await drop(player, column);
+    old.child.kill(signal);
+    old.child.kill("SIGCONT");
+    await old.ended;
+    await says(player.page, "#status", "is thinking");
+  }
+}
+
+/** The page of the cluster must list the room, and count the players. */
+async function checkClusterPage(room) {
   const page = await browsers[0].newPage();
   await page.goto(`http://${clusterPage}`);
-  assert.match(await says(page, "#rooms-kinds", "match", "lobby"), /match\s+1\s+2/);
-  assert.ok((await page.evaluate(async () => (await fetch("/page/key/1")).json())).room);
+  assert.match(await says(page, "#rooms-kinds", "match"), /match\s+1\s+2/);
+  assert.ok((await page.evaluate(async (id) => (await fetch(`/page/key/${id}`)).json(), room)).room);
   if (pictures) await page.screenshot({ path: join(pictures, "cluster.png"), fullPage: true });
   await page.close();
 }
@@ -104,16 +124,17 @@ try {
   const ann = await enter("<b>ann</b>", first);
   await says(ann.page, "#status", "Waiting");
   const players = [ann, await enter("bob", second)];
-  await Promise.all(players.map((player) => says(player.page, "#where", "Room 1 runs")));
-  const isAnnRed = (await says(ann.page, "#status")).includes("Your turn");
-  const [red, yellow] = isAnnRed ? players : [players[1], ann];
+  await says(players[1].page, "#status", "is thinking");
+  await says(ann.page, "#status", "Your turn");
+  const firstRoom = await roomOf(ann);
+  const [red, yellow] = players;
 
   await round(red, yellow);
   await endOwner(players, "SIGTERM");
   await round(red, yellow);
-  await checkClusterPage();
+  await checkClusterPage(firstRoom);
   await endOwner(players, "SIGKILL");
-  await round(red, yellow);
+  await moveIntoTheVoid(red, yellow);
   await red.page.reload();
   await drop(red, 1);
   await says(red.page, "#status", "You win.");
@@ -124,14 +145,17 @@ try {
     if (pictures) await player.page.screenshot({ path: join(pictures, `${player === red ? "red" : "yellow"}.png`) });
   }
 
-  // The finished room moves too. Its win still counts once, and the lobby still pairs.
+  // The finished room moves too. Its win still counts once, and players are still paired.
   for (const player of players) {
     player.server.child.kill("SIGTERM");
     await player.server.ended;
     player.server = await start();
   }
   for (const player of players) await player.page.click("#join button");
-  await Promise.all(players.map((player) => says(player.page, "#where", "Room 2 runs")));
+  await Promise.any(players.map((player) => says(player.page, "#status", "Your turn")));
+  await Promise.any(players.map((player) => says(player.page, "#status", "is thinking")));
+  assert.notEqual(await roomOf(red), firstRoom);
+  assert.equal(await roomOf(red), await roomOf(yellow));
   for (const player of players) {
     await player.page.reload();
     assert.equal(await says(player.page, "#leaderboard", red.name), `${red.name}: 1`);

@@ -2,7 +2,6 @@
 
 mod game;
 mod leaderboard;
-mod lobby;
 mod room;
 mod web;
 
@@ -12,7 +11,6 @@ use tokio::net::TcpListener;
 #[cfg(unix)]
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::lobby::Lobby;
 use crate::web::App;
 
 const USAGE: &str = "usage: four-in-a-row GAME_IP:PORT [CLUSTER_PAGE_IP:PORT]";
@@ -32,10 +30,7 @@ async fn main() -> anyhow::Result<()> {
         builder = builder.http(page);
     }
     let node = builder.start().await?;
-    let matches = node.rooms(room::KIND).await?;
-    let lobbies = node.rooms(lobby::NAME).await?;
-    lobbies.create(lobby::NAME, Lobby::default()).await?;
-    let app = App { db: node.db(), lobbies, matches };
+    let app = App { db: node.db(), matches: node.rooms(room::KIND).await? };
 
     #[cfg(unix)]
     let mut terminate = signal(SignalKind::terminate())?;

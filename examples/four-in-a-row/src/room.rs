@@ -1,4 +1,4 @@
-//! One match. Its players join under their secret tokens.
+//! One match. Its players join under their secret tokens, with their names as options.
 //!
 //! Invariant: a move is saved before a player sees it, so a crash loses no visible move.
 
@@ -15,44 +15,55 @@ pub const KIND: &str = "match";
 /// The time for a move, and how long a finished match can still be seen.
 const TURN_TIME: Duration = Duration::from_secs(60);
 
-/// A message to the browser.
+/// What a browser shows.
 #[derive(Serialize, Deserialize)]
-#[serde(tag = "type", rename_all = "lowercase")]
-pub enum Update {
-    Matched {
-        room: String,
-    },
-    State {
-        board: Box<Board>,
-        names: [String; 2],
-        seat: Seat,
-        host: String,
-    },
-    /// The room does not exist, or has no seat for this player.
-    Gone,
+pub struct View {
+    board: Board,
+    /// Has one name until the opponent has come.
+    names: Vec<String>,
+    seat: Seat,
+    host: String,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct Match {
-    players: [Player; 2],
+    players: Vec<Player>,
     board: Board,
 }
 
 impl Room for Match {
     type Input = Move;
-    type Output = Update;
+    type Output = View;
+
+    const MAX_CLIENTS: usize = 2;
+    const RECONNECTION_TIMEOUT: Duration = TURN_TIME;
+    const AUTO_DISPOSE: Option<Duration> = Some(TURN_TIME);
+
+    async fn on_auth(&mut self, room: &mut Context<Self>, _: &str) -> Result<(), String> {
+        let name: String = room.options().unwrap_or_default();
+        let fits = (1..=20).contains(&name.chars().count());
+        if fits { Ok(()) } else { Err("a name has 1 to 20 characters".to_owned()) }
+    }
 
     async fn handle(&mut self, room: &mut Context<Self>, event: Event<Move>) -> Result<()> {
         match event {
-            Event::Created => room.after("turn", TURN_TIME),
-            Event::Joined(token) if self.seat_of(&token).is_none() => {
-                room.send(&token, &Update::Gone)?;
+            Event::Joined(token) => {
+                self.players.push(Player { name: room.options()?, token });
+                if self.has_begun() {
+                    room.lock();
+                    room.after("turn", TURN_TIME);
+                }
+                self.show(room)?;
+            }
+            // Nobody is to be matched with a player who may not return.
+            Event::Dropped(token) | Event::Left(token) if !self.has_begun() => {
+                self.players.clear();
                 room.dismiss(&token);
             }
-            Event::Joined(_) | Event::Moved | Event::Restored => self.show(room)?,
-            Event::Input(token, chosen) => {
-                let is_legal = self.seat_of(&token).is_some_and(|it| self.board.play(it, chosen));
-                if is_legal {
+            Event::Reconnected(_) | Event::Moved | Event::Restored => self.show(room)?,
+            Event::Input(token, chosen) if self.has_begun() => {
+                let seat = self.players.iter().position(|player| player.token == token);
+                if seat.is_some_and(|seat| self.board.play(seat, chosen)) {
                     self.end_turn(room)?;
                 }
             }
@@ -69,12 +80,8 @@ impl Room for Match {
 }
 
 impl Match {
-    pub fn new(players: [Player; 2]) -> Self {
-        Self { players, board: Board::default() }
-    }
-
-    fn seat_of(&self, token: &str) -> Option<Seat> {
-        self.players.iter().position(|player| player.token == token)
+    fn has_begun(&self) -> bool {
+        self.players.len() == Self::MAX_CLIENTS
     }
 
     fn end_turn(&self, room: &mut Context<Self>) -> Result<()> {
@@ -97,10 +104,9 @@ impl Match {
 
     fn show(&self, room: &mut Context<Self>) -> Result<()> {
         for (seat, player) in self.players.iter().enumerate() {
-            let board = self.board.clone().into();
-            let names = self.players.clone().map(|player| player.name);
+            let names = self.players.iter().map(|player| player.name.clone()).collect();
             let host = room.node().id().to_string();
-            room.send(&player.token, &Update::State { board, names, seat, host })?;
+            room.send(&player.token, &View { board: self.board.clone(), names, seat, host })?;
         }
         Ok(())
     }

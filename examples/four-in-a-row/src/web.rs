@@ -1,8 +1,9 @@
-//! The HTTP routes: the page, the leaderboard, and WebSockets to the lobby and the rooms.
+//! The HTTP routes: the page, the leaderboard, and WebSockets to the rooms.
 //!
 //! Any process accepts any player. Invariant: a WebSocket stays open while its room moves.
 
-use anyhow::{Result, bail};
+use std::future::ready;
+
 use axum::Router;
 use axum::extract::ws::{Message, WebSocket};
 use axum::extract::{Query, State, WebSocketUpgrade};
@@ -10,21 +11,19 @@ use axum::http::{StatusCode, header};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
-use futures_util::StreamExt;
+use futures_util::{SinkExt, StreamExt, TryStreamExt};
 use quorate::Db;
-use quorate::room::{Room, Rooms, Seat};
+use quorate::room::{CLIENT_JS, Rooms};
 use serde::Deserialize;
 
 use crate::leaderboard;
-use crate::lobby::{self, Lobby};
-use crate::room::{Match, Update};
+use crate::room::Match;
 
 const MESSAGE_MAX: usize = 4096;
 
 #[derive(Clone)]
 pub struct App {
     pub db: Db,
-    pub lobbies: Rooms<Lobby>,
     pub matches: Rooms<Match>,
 }
 
@@ -32,15 +31,16 @@ pub struct App {
 struct PlayQuery {
     name: String,
     token: String,
-    /// If `None`, the player joins the lobby.
-    room: Option<u64>,
+    /// If `None`, the player looks for a match.
+    room: Option<String>,
 }
 
 pub fn routes(app: App) -> Router {
-    let script = ([(header::CONTENT_TYPE, "text/javascript")], include_str!("../web/game.js"));
+    let script = |source| get(([(header::CONTENT_TYPE, "text/javascript")], source));
     Router::new()
         .route("/", get(Html(include_str!("../web/index.html"))))
-        .route("/game.js", get(script))
+        .route("/game.js", script(include_str!("../web/game.js")))
+        .route("/quorate.js", script(CLIENT_JS))
         .route("/leaderboard", get(follow_leaderboard))
         .route("/play", get(play))
         .with_state(app)
@@ -59,51 +59,26 @@ async fn play(
     Query(query): Query<PlayQuery>,
     upgrade: WebSocketUpgrade,
 ) -> Response {
-    if !(1..=20).contains(&query.name.chars().count()) || !(16..=64).contains(&query.token.len()) {
-        let rule = "a name has 1 to 20 characters, and a token 16 to 64 bytes";
-        return (StatusCode::BAD_REQUEST, rule).into_response();
+    if !(16..=64).contains(&query.token.len()) {
+        return (StatusCode::BAD_REQUEST, "a token has 16 to 64 bytes").into_response();
     }
     let upgrade = upgrade.max_message_size(MESSAGE_MAX).max_frame_size(MESSAGE_MAX);
-    upgrade.on_upgrade(async move |mut socket| {
-        if let Err(error) = visit(&app, query, &mut socket).await {
-            tracing::info!(%error, "a WebSocket ends");
-        }
-    })
+    upgrade.on_upgrade(move |socket| visit(app, query, socket))
 }
 
-async fn visit(app: &App, query: PlayQuery, socket: &mut WebSocket) -> Result<()> {
-    let Some(room) = query.room else {
-        let mut seat = app.lobbies.join(lobby::NAME, &query.token).await?;
-        seat.send(query.name).await?;
-        return connect(seat, socket, |_| bail!("the lobby takes no messages")).await;
+async fn visit(app: App, PlayQuery { name, token, room }: PlayQuery, socket: WebSocket) {
+    let seat = match room {
+        Some(room) => app.matches.join_with(&room, &token, name).await,
+        None => app.matches.join_or_create(&token, name, (), Match::default).await,
     };
-    match app.matches.join(&room.to_string(), &query.token).await {
-        Err(error) if error.code() == Some("NOROOM") => send(socket, &Update::Gone).await,
-        seat => connect(seat?, socket, |text| Ok(serde_json::from_str(text)?)).await,
+    let text_of = |message| match message {
+        Message::Text(text) => Some(text.to_string()),
+        _ => None,
+    };
+    let socket = socket
+        .with(|text: String| ready(Ok::<_, axum::Error>(Message::text(text))))
+        .try_filter_map(|message| ready(Ok(text_of(message))));
+    if let Err(error) = quorate::room::serve(seat, socket).await {
+        tracing::info!(%error, "a WebSocket ends");
     }
-}
-
-/// Passes messages between a seat and a browser until one of them ends.
-async fn connect<R: Room<Output = Update>>(
-    mut seat: Seat<R>,
-    socket: &mut WebSocket,
-    parse: fn(&str) -> Result<R::Input>,
-) -> Result<()> {
-    loop {
-        tokio::select! {
-            update = seat.next() => match update {
-                Some(update) => send(socket, &update?).await?,
-                None => return Ok(()),
-            },
-            message = socket.recv() => match message.transpose()? {
-                Some(Message::Text(text)) => seat.send(parse(&text)?).await?,
-                Some(Message::Ping(_) | Message::Pong(_)) => {}
-                Some(Message::Binary(_) | Message::Close(_)) | None => return Ok(()),
-            },
-        }
-    }
-}
-
-async fn send(socket: &mut WebSocket, update: &Update) -> Result<()> {
-    Ok(socket.send(Message::text(serde_json::to_string(update)?)).await?)
 }

@@ -1,10 +1,11 @@
-// The browser's side of the game: it draws the board, sends moves, and connects again when its process ends.
-// It does not know the rules. Invariant: a move is sent again until a board has it, and names are shown as text.
+// The browser's side of the game: it draws the board, and sends moves. quorate's client reconnects by itself.
+// It does not know the rules. Invariant: names are shown as text.
+
+import { connect } from "./quorate.js";
 
 /**
  * @typedef {{ columns: number[][], turn: number, is_over: boolean, winner: number | null }} Board
- * @typedef {{ type: "state", board: Board, names: string[], seat: number, host: string }} State
- * @typedef {State | { type: "matched", room: string } | { type: "gone" }} Update
+ * @typedef {{ board: Board, names: string[], seat: number, host: string }} View
  * @typedef {{ name: string, token: string, room?: string }} Visit
  */
 
@@ -15,10 +16,8 @@ const RETRY_MS = 300;
 const element = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
 const nameInput = /** @type {HTMLInputElement} */ (element("name"));
 
-/** @type {WebSocket | undefined} */
-let socket;
-/** @type {{ turn: number, column: number } | undefined} */
-let lastMove;
+/** @type {ReturnType<typeof connect> | undefined} */
+let room;
 let turn = 0;
 
 const columns = Array.from({ length: 7 }, (_, column) => {
@@ -26,78 +25,75 @@ const columns = Array.from({ length: 7 }, (_, column) => {
   button.ariaLabel = `Column ${column + 1}`;
   button.disabled = true;
   button.append(...Array.from({ length: 6 }, () => document.createElement("span")));
-  button.onclick = () => {
-    lastMove = { turn, column };
-    sendMove();
-  };
+  button.onclick = () => room?.send({ turn, column });
   return button;
 });
 element("board").append(...columns);
-
-function sendMove() {
-  if (lastMove?.turn === turn && socket?.readyState === WebSocket.OPEN) socket.send(JSON.stringify(lastMove));
-}
 
 /** @param {string} text */
 function say(text) {
   element("status").textContent = text;
 }
 
-/** @param {State} state */
+/** @param {View} view */
 function draw({ board, names, seat }) {
-  const isMine = !board.is_over && board.turn % 2 === seat;
+  const hasBegun = names.length === 2;
+  const isMine = hasBegun && !board.is_over && board.turn % 2 === seat;
   for (const [column, button] of columns.entries()) {
     const pieces = board.columns[column];
     button.disabled = !isMine || pieces.length === button.children.length;
     for (const [row, cell] of Array.from(button.children).entries()) cell.className = COLORS[pieces[row]] ?? "";
   }
-  if (!board.is_over)
+  if (!hasBegun) say("Waiting for an opponent.");
+  else if (!board.is_over)
     say(isMine ? `Your turn against ${names[1 - seat]}. You are ${COLORS[seat]}.` : `${names[1 - seat]} is thinking.`);
   else if (board.winner === null) say("A draw.");
   else say(board.winner === seat ? "You win." : `${names[board.winner]} wins.`);
 }
 
-/**
- * Goes to the lobby or to a room, or ends the visit. The visit is stored, so that a reload returns to it.
- * @param {Visit} [visit]
- */
-function go(visit) {
-  if (socket) socket.onclose = socket.onmessage = null;
-  socket?.close();
-  element("join").hidden = visit !== undefined;
-  if (!visit) return sessionStorage.removeItem("visit");
-  sessionStorage.setItem("visit", JSON.stringify(visit));
-  if (!visit.room) say("Waiting for an opponent.");
-  socket = new WebSocket(`${location.origin.replace("http", "ws")}/play?${new URLSearchParams(visit)}`);
-  socket.onmessage = (event) => receive(visit, JSON.parse(event.data));
-  socket.onclose = () => {
-    element("where").textContent = "Connecting again.";
-    setTimeout(go, RETRY_MS, visit);
-  };
+/** Ends the visit, and offers another match. */
+function leave() {
+  room?.leave();
+  room = undefined;
+  sessionStorage.removeItem("visit");
+  element("join").hidden = false;
 }
 
 /**
+ * Joins a match. The visit is stored, so that a reload returns to it.
  * @param {Visit} visit
- * @param {Update} update
  */
-function receive(visit, update) {
-  if (update.type === "matched") return go({ ...visit, room: update.room });
-  if (update.type === "gone") {
-    for (const button of columns) button.disabled = true;
-    say("This match has ended.");
-    return go();
-  }
-  turn = update.board.turn;
-  draw(update);
-  element("where").textContent = `Room ${visit.room} runs on node ${update.host}.`;
-  if (update.board.is_over) go();
-  else sendMove();
+function join(visit) {
+  element("join").hidden = true;
+  const joined = connect(`/play?${new URLSearchParams(visit)}`, {
+    onJoin(id) {
+      visit.room = id;
+      sessionStorage.setItem("visit", JSON.stringify(visit));
+    },
+    /** @param {View} view */
+    onOutput(view) {
+      if (room !== joined) return;
+      turn = view.board.turn;
+      draw(view);
+      element("where").textContent = `Room ${visit.room} runs on node ${view.host}.`;
+      if (view.board.is_over) leave();
+    },
+    onDrop() {
+      element("where").textContent = "Connecting again.";
+    },
+    onLeave(error) {
+      if (room !== joined) return;
+      for (const button of columns) button.disabled = true;
+      say(error?.code === "REFUSED" ? error.message : "This match has ended.");
+      leave();
+    },
+  });
+  room = joined;
 }
 
 element("join").onsubmit = (event) => {
   event.preventDefault();
-  lastMove = undefined;
-  go({ name: nameInput.value, token: crypto.getRandomValues(new Uint32Array(4)).join("-").padEnd(16, "-") });
+  join({ name: nameInput.value, token: crypto.getRandomValues(new Uint32Array(4)).join("-").padEnd(16, "-") });
 };
 
 /** The browser gives up on an event stream that got an HTTP error, as from a load balancer during a deploy. */
@@ -120,6 +116,4 @@ followLeaderboard();
 /** @type {Visit | undefined} */
 const stored = JSON.parse(sessionStorage.getItem("visit") ?? "null") ?? undefined;
 nameInput.value = stored?.name ?? nameInput.value;
-go(stored);
-
-export {};
+if (stored) join(stored);
