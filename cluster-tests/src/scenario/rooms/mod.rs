@@ -38,6 +38,12 @@ pub struct RoomsArgs {
     /// For how many seconds the processor time is measured
     #[arg(long, default_value_t = 10)]
     time: u64,
+    /// Another build of this program, which runs the hosts before the deploy
+    #[arg(long)]
+    old_hosts: Option<PathBuf>,
+    /// The same for the hosts after the deploy, as in a rollback
+    #[arg(long)]
+    new_hosts: Option<PathBuf>,
     /// Be one of the hosts, which meet in this folder
     #[arg(long, hide = true)]
     host_in: Option<PathBuf>,
@@ -65,8 +71,8 @@ async fn host(folder: &Path) -> Outcome {
     Ok(())
 }
 
-async fn start_host(folder: &Path, name: &str) -> Outcome<Process> {
-    let mut command = Command::new(std::env::current_exe()?);
+async fn start_host(folder: &Path, name: &str, program: Option<&Path>) -> Outcome<Process> {
+    let mut command = Command::new(program.unwrap_or(&std::env::current_exe()?));
     command.args(["scenario", "rooms", "--host-in"]).arg(folder);
     let process = Process::start(name, command, folder)?;
     let is_ready = || async { ensure(process.output().contains("ready"), || process.log_tail()) };
@@ -85,7 +91,9 @@ pub async fn run(args: &RoomsArgs) -> Outcome {
     let folder = tempfile::tempdir()?;
     let mut hosts = Vec::new();
     for number in 0..args.hosts {
-        hosts.push(start_host(folder.path(), &format!("old-{number}")).await?);
+        hosts.push(
+            start_host(folder.path(), &format!("old-{number}"), args.old_hosts.as_deref()).await?,
+        );
     }
     let node = start_node(folder.path()).await?;
     let outcome = Box::pin(play(args, &node, folder.path(), &mut hosts)).await;
@@ -102,7 +110,7 @@ async fn play(args: &RoomsArgs, node: &Node, folder: &Path, hosts: &mut Vec<Proc
 
     let mut leaves = Vec::new();
     for number in 0..args.hosts {
-        hosts.push(start_host(folder, &format!("new-{number}")).await?);
+        hosts.push(start_host(folder, &format!("new-{number}"), args.new_hosts.as_deref()).await?);
         let start = Instant::now();
         node.db().publish(format!("leave:{}", hosts[0].pid()), "").await.map_err(failure)?;
         let status = hosts[0].wait(DEADLINE).await?;
