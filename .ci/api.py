@@ -61,6 +61,12 @@ def can_grow(index, item):
     return "enum" not in item["inner"] and not all(is_public(index, field) for field in fields_of(item))
 
 
+def has_default(member):
+    """Returns whether an implementation of a trait may leave a method or a constant out."""
+    inner = member["inner"]
+    return bool(inner.get("function", {}).get("has_body") or inner.get("assoc_const", {}).get("value"))
+
+
 def promises(index, path, item):
     """Yields a line for each property of an item that a program can depend on, except the types in it."""
     [(kind, inner)] = item["inner"].items()
@@ -70,7 +76,7 @@ def promises(index, path, item):
         yield f"{path} takes {len(inner['sig']['inputs'])} arguments"
     elif kind == "trait":
         members += inner["items"]
-        required = [one for one in members if not index[str(one)]["inner"].get("function", {}).get("has_body")]
+        required = [one for one in members if not has_default(index[str(one)])]
         yield f"{path} requires only {sorted(index[str(one)]['name'] for one in required)}"
     elif kind in ("struct", "enum", "variant"):
         members += inner["variants"] if kind == "enum" else fields_of(item)
