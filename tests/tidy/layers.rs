@@ -65,7 +65,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("napi", &["bindings/node"]),
     ("mlua", &["data/lua"]),
     ("sha1_smol", &["data/command"]),
-    ("xxhash_rust", &["data/command", "data/keyspace", "api/room"]),
+    ("xxhash_rust", &["data/command", "data/keyspace", "api"]),
     ("crc", &["data/rdb"]),
     ("crc32c", &["disk/log"]),
     ("axum", &["server/http"]),
