@@ -24,12 +24,12 @@ async fn supervise(fleet: &mut Fleet, abort: &Abort, deaths: &mut Deaths) -> usi
     count
 }
 
-type Deaths = mpsc::UnboundedReceiver<quorate::ids::NodeId>;
+type Deaths = mpsc::Receiver<quorate::ids::NodeId>;
 
 /// Returns a fleet whose machine 0 runs six rooms, and a seat on machine 4 in each.
 async fn mortal_fleet() -> (Fleet, Abort, Deaths, Vec<Seat<Good>>) {
     let fleet = Fleet::start(5).await.unwrap();
-    let (sender, deaths) = mpsc::unbounded_channel();
+    let (sender, deaths) = mpsc::channel(1024);
     let abort = Abort(sender);
     fleet.node(0).rooms_with::<Good>(KIND, abort.clone()).await.unwrap();
     let seats = fill(&fleet, 4, 6).await;

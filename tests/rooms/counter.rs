@@ -11,7 +11,7 @@ pub(super) const FAILS_IN_TICK: u8 = 2;
 
 /// A resource through which a room has the test kill its node, as a stack overflow would.
 #[derive(Clone)]
-pub(super) struct Abort(pub(super) mpsc::UnboundedSender<NodeId>);
+pub(super) struct Abort(pub(super) mpsc::Sender<NodeId>);
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum Order {
@@ -138,7 +138,7 @@ impl<const FAULT: u8> Counter<FAULT> {
 }
 
 async fn abort<R: Room>(room: &mut Context<R>) -> Result<()> {
-    room.resources::<Abort>()?.0.send(room.node().id()).unwrap();
+    room.resources::<Abort>()?.0.try_send(room.node().id()).unwrap();
     std::future::pending().await
 }
 

@@ -10,7 +10,7 @@ use super::*;
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Table;
 
-type Log = mpsc::UnboundedSender<String>;
+type Log = mpsc::Sender<String>;
 
 impl Room for Table {
     type Input = String;
@@ -27,7 +27,8 @@ impl Room for Table {
     }
 
     async fn handle(&mut self, room: &mut Context<Self>, event: Event<String>) -> Result<()> {
-        let _is_read = room.resources::<Log>()?.send(format!("{event:?}").replace('"', "")).is_ok();
+        let _is_read =
+            room.resources::<Log>()?.try_send(format!("{event:?}").replace('"', "")).is_ok();
         let Event::Call(order) = event else { return Ok(()) };
         match order.as_str() {
             "lock" => room.lock(),
@@ -38,15 +39,15 @@ impl Room for Table {
     }
 }
 
-async fn tables(fleet: &Fleet) -> (Rooms<Table>, mpsc::UnboundedReceiver<String>) {
-    let (log, events) = mpsc::unbounded_channel::<String>();
+async fn tables(fleet: &Fleet) -> (Rooms<Table>, mpsc::Receiver<String>) {
+    let (log, events) = mpsc::channel::<String>(1024);
     for machine in [0, 1] {
         fleet.node(machine).rooms_with::<Table>("table", log.clone()).await.unwrap();
     }
     (Rooms::client(&fleet.node(2), "table").unwrap(), events)
 }
 
-async fn expect(events: &mut mpsc::UnboundedReceiver<String>, expected: &str) {
+async fn expect(events: &mut mpsc::Receiver<String>, expected: &str) {
     for event in expected.split(' ') {
         assert_eq!(in_time(events.recv()).await.unwrap(), event);
     }

@@ -12,15 +12,15 @@ use super::{Fleet, in_time, ms, sleep};
 
 /// One end of a socket in memory.
 struct Socket {
-    sender: mpsc::UnboundedSender<String>,
-    receiver: mpsc::UnboundedReceiver<String>,
+    sender: mpsc::Sender<String>,
+    receiver: mpsc::Receiver<String>,
 }
 
 impl Socket {
     /// Has `machine` serve a seat in the room `id`, and returns the client's end.
     fn connect(fleet: &mut Fleet, machine: usize, id: &'static str) -> Self {
-        let (sender, incoming) = mpsc::unbounded_channel();
-        let (outgoing, receiver) = mpsc::unbounded_channel();
+        let (sender, incoming) = mpsc::channel(1024);
+        let (outgoing, receiver) = mpsc::channel(1024);
         let server = Self { sender: outgoing, receiver: incoming };
         let rooms = client(fleet, machine);
         fleet.spawn(machine, |_| async move {
@@ -30,7 +30,7 @@ impl Socket {
     }
 
     fn send(&self, message: &Value) {
-        let _is_open = self.sender.send(message.to_string()).is_ok();
+        let _is_open = self.sender.try_send(message.to_string()).is_ok();
     }
 
     /// Skips to the next message of this type.
@@ -60,7 +60,7 @@ impl Sink<String> for Socket {
     }
 
     fn start_send(self: Pin<&mut Self>, text: String) -> Result<(), ()> {
-        self.sender.send(text).map_err(drop)
+        self.sender.try_send(text).map_err(drop)
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Result<(), ()>> {
