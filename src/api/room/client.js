@@ -6,6 +6,7 @@ const RETRY_MS = 300;
 const SILENCE_MAX_MS = 12_000;
 const JOIN_MAX_MS = 40_000;
 const INPUT_MAX_BYTES = 256 * 1024;
+const UNSAVED_MAX_BYTES = 4 * 1024 * 1024;
 /** A join or an input during which this many sockets broke may be what kills the servers, and is given up. */
 const BREAKS_MAX = 3;
 /** Before their last try, clients wait for different times, so that one fatal input does not end them all. */
@@ -45,8 +46,9 @@ const errorOf = ({ code, error }) => Object.assign(new Error(error ?? ""), { cod
 export function connect(url, { onOutput, onJoin, onDrop, onError = console.error, onLeave, timeoutMs = 300_000 }) {
   const target = new URL(url, globalThis.location?.href);
   target.protocol = target.protocol.replace("http", "ws");
-  /** @type {{ text: string, isSent: boolean, breaks: number }[]} */
+  /** @type {{ text: string, size: number, isSent: boolean, breaks: number }[]} */
   const unsaved = [];
+  let unsavedBytes = 0;
   /** How many inputs of this player the room has saved. */
   let saved = 0;
   /** @type {WebSocket} */
@@ -131,7 +133,7 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
 
   /** @param {number} count */
   function confirm(count) {
-    unsaved.splice(0, count - saved);
+    for (const input of unsaved.splice(0, count - saved)) unsavedBytes -= input.size;
     saved = count;
   }
 
@@ -167,9 +169,13 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
     /** Sends `input` now, or after the reconnection. */
     send(input) {
       if (isLeaving || hasEnded) throw new Error("the seat has ended");
-      const queued = { text: JSON.stringify({ input: input ?? null }), isSent: false, breaks: 0 };
-      if (new TextEncoder().encode(queued.text).length > INPUT_MAX_BYTES)
-        throw new RangeError(`an input can have at most ${INPUT_MAX_BYTES} bytes`);
+      const text = JSON.stringify({ input: input ?? null });
+      const size = new TextEncoder().encode(text).length;
+      if (size > INPUT_MAX_BYTES) throw new RangeError(`an input can have at most ${INPUT_MAX_BYTES} bytes`);
+      if (unsavedBytes + size > UNSAVED_MAX_BYTES)
+        throw new RangeError(`at most ${UNSAVED_MAX_BYTES} bytes of inputs can wait for the room; send fewer`);
+      const queued = { text, size, isSent: false, breaks: 0 };
+      unsavedBytes += size;
       unsaved.push(queued);
       if (isSending) transmit(queued);
     },
