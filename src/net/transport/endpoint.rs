@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::connection_ids::DistinctIds;
 use super::runtime::QuicRuntime;
 use super::tls::{Tls, derive};
-use super::{Config, Error, Parts, liveness};
+use super::{Config, Error, Parts, acks, liveness};
 use crate::base::time::{Moment, monotonic_moment};
 
 /// Maximum loopback packet size. quinn sends ten packets per system call, limited to 64 KiB.
@@ -188,6 +188,7 @@ fn transport_config(config: &Config) -> Result<TransportConfig, Error> {
         .send_window(config.send_window.as_u64())
         .datagram_receive_buffer_size(Some(buffer))
         .datagram_send_buffer_size(buffer);
+    acks::configure(&mut transport);
     Ok(transport)
 }
 

@@ -13,6 +13,7 @@
 //! ```
 
 mod accept;
+mod acks;
 mod calls;
 mod capabilities;
 mod close;

@@ -2,6 +2,7 @@
 //!
 //! Only the loopback test uses real time.
 
+mod acks;
 mod calls;
 pub(super) mod certificates;
 mod datagrams;
