@@ -29,6 +29,7 @@ impl Room for Table {
     async fn handle(&mut self, room: &mut Context<Self>, event: Event<String>) -> Result<()> {
         let _is_read =
             room.resources::<Log>()?.try_send(format!("{event:?}").replace('"', "")).is_ok();
+        assert!(!matches!(&event, Event::Left(player) if player == "cursed"), "planted");
         let Event::Call(order) = event else { return Ok(()) };
         match order.as_str() {
             "lock" => room.lock(),
@@ -105,6 +106,21 @@ async fn a_refused_join_says_why_and_replaces_nobody() {
         "Created Joined(ann) Restored Joined(bob) Left(bob) Call(lock) Left(ann) Disposing";
     expect(&mut events, expected).await;
     eventually(async || rooms.list().await.unwrap().is_empty()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_at_the_end_of_a_kept_place_stops_a_busy_room() {
+    let fleet = Fleet::start(3).await.unwrap();
+    let (rooms, _events) = tables(&fleet).await;
+    rooms.create("1", Table).await.unwrap();
+    let mut ann = rooms.join("1", "ann").await.unwrap();
+    drop(rooms.join("1", "cursed").await.unwrap());
+    let play = async {
+        while ann.send("move".into()).await.is_ok() {
+            sleep(secs(1)).await;
+        }
+    };
+    timeout(secs(120), play).await.expect("the room is rolled back without end");
 }
 
 #[tokio::test(start_paused = true)]

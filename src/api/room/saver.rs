@@ -116,7 +116,10 @@ impl Saver {
             );
         }
         let now = stage.clock.now();
-        if now > self.arrived_at + PROBATION {
+        // A restore extends the kept places, so a panic at the end of one comes again that late.
+        let has_places = stage.annex.roster.kept_places() > 0;
+        let wait = if has_places { self.kind.rules.reconnection_timeout } else { Duration::ZERO };
+        if now > (self.arrived_at + PROBATION).saturating_add(wait) {
             stage.annex.history.forget(now);
         }
         Ok(stage.begin_save(state))
