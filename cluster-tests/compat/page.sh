@@ -16,6 +16,7 @@ done
 install_node "$target/page" "$here/compat/page/package.json" "$here"/compat/{launch,page/*}.mjs
 cd "$target/page" || exit 1
 [[ -z $scenes ]] || exec timeout 900 node scenes.mjs "$scenes"
+PAGE_FOLDER=$here/../src/server/http/page node successors.test.mjs || exit 1
 timeout 200 node thousand.mjs "$here/../src/server/http/page" "${shots[@]}" || exit 1
 timeout 400 "$tools" with --nodes 3 --config "$here/compat/page/cluster.toml" -- node questions.mjs "${shots[@]}" || exit 1
 

@@ -137,11 +137,11 @@ impl Node {
                 trouble(format!("{} stalled or was cut off, and lost its session", own_name()));
             }
             Event::SessionRenewed { restored, lost, .. } => {
-                let lost = lost.len();
-                trouble(format!(
-                    "{} is back: {restored} bound entries restored, {lost} lost",
-                    own_name()
-                ));
+                let text = format!("{} is back: {restored} bound entries restored", own_name());
+                trouble(match lost.len() {
+                    0 => text,
+                    count => format!("{text}, and {count} replaced by other processes meanwhile"),
+                });
             }
             Event::BoundTaken { .. } | Event::NotificationsLost { .. } | Event::Missed { .. } => {}
         }

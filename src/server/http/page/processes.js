@@ -5,6 +5,8 @@
 export const CRASH_SHOWN_MS = 10 * 60_000;
 /** The end of a session without a known cause may still turn out to be a clean leave within this time. */
 const UNSURE_MS = 2000;
+/** A platform may start the successor of a process this long before it kills that process. */
+const OVERLAP_MS = 2 * 60_000;
 
 /**
  * @typedef {"starting" | "running" | "stalled" | "leaving" | "left" | "silent" | "died" | "gone"} State
@@ -33,7 +35,8 @@ export const nameOf = ({ processes, status }, id) =>
 export const named = (text, view) => text.replace(/\b[0-9a-f]{13,}\b/g, (id) => nameOf(view, id));
 
 /**
- * Adds what light nodes have told their gateways to `view`. Those that crashed are known only from the events.
+ * Adds what light nodes have told their gateways to `view`. Those that crashed are known only from the events, as are
+ * the processes that crashed before the one that serves the page had started.
  *
  * @param {View} view
  * @param {Record<string, Profile>} profiles
@@ -41,7 +44,7 @@ export const named = (text, view) => text.replace(/\b[0-9a-f]{13,}\b/g, (id) => 
  */
 export function addProfiles({ status, processes }, profiles, events) {
   const members = new Map(status.members.map((member) => [member.id, member]));
-  const crashed = new Set(events.filter(({ kind }) => kind === "died" || kind === "gone").map(({ node }) => node));
+  const crashes = events.filter(({ kind }) => kind === "died" || kind === "gone");
   for (const [id, { name, pid, version, is_stalled: isStalled, is_leaving: isLeaving }] of Object.entries(profiles)) {
     const member = members.get(id);
     if (member?.copy && member.session) continue;
@@ -50,9 +53,9 @@ export function addProfiles({ status, processes }, profiles, events) {
     processes[id] = { name, pid, life: life === "running" ? reported : life };
     if (member) Object.assign(member, { version });
   }
-  for (const id of crashed) {
+  for (const [id, text] of new Map(crashes.map(({ node, text }) => [node, text]))) {
     if (!id || members.has(id)) continue;
-    const { name = id, host = "", zone, address } = profiles[id] ?? {};
+    const { name = text.replace(/ (died|stopped answering .*)$/, ""), host = "", zone, address } = profiles[id] ?? {};
     processes[id] ??= { name, pid: null, life: "left" };
     status.members.push({ id, name, host, zone, address, alive: false, session: null, copy: !profiles[id] });
   }
@@ -71,7 +74,36 @@ function stateOf(member, view, isSilent) {
 }
 
 /**
- * The processes that are in the cluster, still have a vote, or crashed of late and have no successor of the same name.
+ * Returns the crashed processes that have no successor. That is a process with the same name on the same host. Where the
+ * name or the host is unknown, it can also be any process that has started for it.
+ *
+ * @param {Process[]} crashed the earliest first
+ * @param {Process[]} current
+ * @param {Happening[]} events the latest first
+ */
+function withoutSuccessor(crashed, current, events) {
+  const joins = new Map(events.filter(({ kind }) => kind === "joined").map(({ node, at_ms: when }) => [node, when]));
+  /** @param {Process} process */
+  const joinedAt = ({ id }) => joins.get(id) ?? -Infinity;
+  /** A process without a name is called after its host. @param {Process} process */
+  const isNamed = ({ title, host }) => title !== host;
+  /** @param {Process} old @param {Process} next */
+  const isNamesake = (old, next) => isNamed(old) && isNamed(next) && old.title === next.title && [next.host, ""].includes(old.host);
+  const newcomers = current.filter((next) => !crashed.some((old) => isNamesake(old, next)));
+  newcomers.sort((a, b) => joinedAt(a) - joinedAt(b) || 0);
+  return crashed.filter((old, at) => {
+    if ([...current, ...crashed.slice(at + 1)].some((next) => isNamesake(old, next))) return false;
+    if (old.endedAt === undefined || (isNamed(old) && old.host)) return true;
+    // The processes that have started together with it are not its successors.
+    const since = joinedAt(old) < old.endedAt - 2 * OVERLAP_MS ? old.endedAt - OVERLAP_MS : old.endedAt - UNSURE_MS;
+    const index = newcomers.findIndex((next) => joinedAt(next) > Math.max(since, joinedAt(old)));
+    if (index >= 0) newcomers.splice(index, 1);
+    return index < 0;
+  });
+}
+
+/**
+ * The processes that are in the cluster, still have a vote, or crashed of late and have no successor.
  *
  * @param {View} view
  * @param {Happening[]} events the latest first
@@ -86,20 +118,13 @@ export function processesOf(view, events, isSilent, now) {
     const end = last?.kind === "joined" ? undefined : last;
     if (end && isUnsure(end, now)) return [];
     const state = /** @type {State} */ (end?.kind ?? stateOf(member, view, isSilent(member.id)));
-    return [{ ...member, name, title: name.replace(` (pid ${pid})`, ""), pid, state, endedAt: end?.at_ms }];
+    return [{ ...member, name, title: name.replace(pid ? ` (pid ${pid})` : / \(pid \d+\)$/, ""), pid, state, endedAt: end?.at_ms }];
   });
   const crashed = all.filter((process) => hasCrashed(process) && now - (process.endedAt ?? now) < CRASH_SHOWN_MS);
   crashed.sort((a, b) => (a.endedAt ?? now) - (b.endedAt ?? now));
   /** @param {Process} process */
   const isCurrent = (process) =>
     isUp(process) || process.session || (process.state !== "left" && view.status.voters.includes(process.id));
-  // The host alone does not tell one process from another.
-  /** @param {Process} process */
-  const place = (process) => (process.title === process.host ? process.id : `${process.host} ${process.title}`);
   const current = all.filter(isCurrent);
-  const taken = new Set(current.map(place));
-  const missed = new Map(
-    crashed.filter((process) => !taken.has(place(process))).map((process) => [place(process), process]),
-  );
-  return { shown: [...current, ...missed.values()], crashed };
+  return { shown: [...current, ...withoutSuccessor(crashed.filter((process) => !isCurrent(process)), current, events)], crashed };
 }
