@@ -33,7 +33,7 @@
 //! | test a game under cuts and crashes | [`testing`] |
 //! | list rooms as Colyseus does | [`presence`] |
 //!
-//! In the repository, `docs/rust.md` is the guide, `config/node.toml` explains each key of
+//! In the repository, `docs/rust/README.md` is the guide, `config/node.toml` explains each key of
 //! [`Config`], and `examples/four-in-a-row` is a whole game.
 
 #[cfg(feature = "admin")]
@@ -93,22 +93,22 @@ pub use self::node::{Config, Node};
 mod manual {
     #[doc = include_str!("../README.md")]
     struct Readme;
-    #[doc = include_str!("../docs/one-machine.md")]
+    #[doc = include_str!("../docs/hosting/one-machine.md")]
     struct OneMachine;
-    #[doc = include_str!("../docs/rust.md")]
+    #[doc = include_str!("../docs/rust/README.md")]
     struct Rust;
-    #[doc = include_str!("../docs/rust-rooms.md")]
+    #[doc = include_str!("../docs/rust/rooms.md")]
     struct RustRooms;
-    #[doc = include_str!("../docs/presence.md")]
+    #[doc = include_str!("../docs/rust/presence.md")]
     struct Presence;
-    #[doc = include_str!("../docs/testing-your-game.md")]
+    #[doc = include_str!("../docs/guides/testing-your-game.md")]
     struct TestingYourGame;
-    #[doc = include_str!("../docs/bound-state.md")]
+    #[doc = include_str!("../docs/guides/bound-state.md")]
     struct BoundState;
-    #[doc = include_str!("../docs/following.md")]
+    #[doc = include_str!("../docs/guides/following.md")]
     struct Following;
-    #[doc = include_str!("../docs/messages.md")]
+    #[doc = include_str!("../docs/guides/messages.md")]
     struct Messages;
-    #[doc = include_str!("../docs/claims.md")]
+    #[doc = include_str!("../docs/guides/claims.md")]
     struct Claims;
 }

@@ -3,7 +3,7 @@
 script=test
 if [[ ${1-} == record ]]; then
   script=record
-  set -- "${2:-$root/docs/demo.gif}" "${@:3}"
+  set -- "${2:-$root/docs/images/demo.gif}" "${@:3}"
 fi
 (($# <= 1)) || usage "[FOLDER | record [FILE.gif]]"
 use_addon

@@ -41,7 +41,7 @@ for ((round = 1; round <= rounds; round++)); do
   for mode in sentinel cluster; do
     for name in ioredis5 ioredis6 redis5 redis6 redis-py8; do
       if ((${#words[@]})) && [[ " ${words[*]} " != *" $name "* ]]; then continue; fi
-      # node-redis 5 learns of other nodes in a cluster by MOVED alone, which no node sends: see docs/clients.md.
+      # node-redis 5 learns of other nodes in a cluster by MOVED alone, which no node sends: see docs/redis/clients.md.
       if [[ $name == redis5 && $mode == cluster ]]; then continue; fi
       command=(node failover.mjs "$name" "$mode")
       [[ $name == redis-py8 ]] && command=(env PYTHONPATH="$cache/py8" python3 "$here/compat/clients/failover.py" "$mode")

@@ -1,4 +1,4 @@
-"""Compares a cluster with a real Redis on random commands. The differences that it allows are those of docs/redis-commands.md."""
+"""Compares a cluster with a real Redis on random commands. The differences that it allows are those of docs/redis/commands.md."""
 
 import argparse
 import itertools

@@ -17,7 +17,7 @@
 //! ```
 //!
 //! Under `#[tokio::test(start_paused = true)]`, which needs Tokio's feature `test-util`, the clock
-//! skips each wait. `docs/testing-your-game.md` in the repository is the guide.
+//! skips each wait. `docs/guides/testing-your-game.md` in the repository is the guide.
 
 use std::net::SocketAddr;
 use std::time::Duration;

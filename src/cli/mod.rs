@@ -27,11 +27,11 @@ mod tests {
         for (group, names) in groups {
             table.push_str(&format!("| {group} | {} |\n", names.join(" ")));
         }
-        let page = include_str!("../../docs/redis-commands.md");
+        let page = include_str!("../../docs/redis/commands.md");
         let listed = page.split("<!-- commands -->\n").nth(1).unwrap_or_default();
         assert!(
             listed == table,
-            "docs/redis-commands.md lists\n{listed}\nand the table of commands has\n{table}"
+            "docs/redis/commands.md lists\n{listed}\nand the table of commands has\n{table}"
         );
     }
 }

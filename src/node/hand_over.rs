@@ -1,4 +1,4 @@
-//! The program's part in a hand-over through the store; see docs/design/hosts.md.
+//! The program's part in a hand-over through the store; see docs/internals/hosts.md.
 
 use tokio::sync::watch;
 

@@ -1,4 +1,4 @@
-// The program's part in a hand-over through the store (`docs/design/hosts.md`). A process is *aside* from when its node
+// The program's part in a hand-over through the store (`docs/internals/hosts.md`). A process is *aside* from when its node
 // announces that the lease goes to an unreachable successor, until the node serves again.
 //
 // Invariant: the node hears that the program is ready only for the hand-over that is still under way.

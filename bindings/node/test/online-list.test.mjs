@@ -1,4 +1,4 @@
-// The list of online players of docs/following.md, with the guide's own code on three machines.
+// The list of online players of docs/guides/following.md, with the guide's own code on three machines.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
@@ -7,7 +7,7 @@ import { fileURLToPath } from "node:url";
 import { Fleet } from "quorate/testing";
 import { io } from "socket.io-client";
 
-const page = readFileSync(new URL("../../../docs/following.md", import.meta.url), "utf8");
+const page = readFileSync(new URL("../../../docs/guides/following.md", import.meta.url), "utf8");
 const section = page.slice(page.indexOf("## A list of online players"));
 const [SERVER, CLIENT] = [...section.matchAll(/```js\n(.*?)```/gs)].map(([, code]) => code);
 const GAME = `

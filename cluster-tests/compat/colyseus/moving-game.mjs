@@ -1,6 +1,6 @@
 // One game process whose rooms move, with something of everything in their state.
 // It writes a line to `place.journal` for each claim and each acknowledged save.
-// Invariant: the game uses only what docs/moving-rooms.md describes.
+// Invariant: the game uses only what docs/guides/moving-rooms.md describes.
 import { appendFileSync, existsSync } from "node:fs";
 import { Room, Server, matchMaker } from "@colyseus/core";
 import { ArraySchema, MapSchema, Schema, SetSchema, StateView, type, view } from "@colyseus/schema";

@@ -1,4 +1,4 @@
-// What each host does in a deploy, by its documentation, and what its recipe in docs/hosts sets.
+// What each host does in a deploy, by its documentation, and what its recipe in docs/hosting sets.
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { load } from "js-yaml";

@@ -1,4 +1,4 @@
-// Follows docs/tutorial.md on one machine: its files and commands are read from the page, with other ports.
+// Follows docs/guides/tutorial.md on one machine: its files and commands are read from the page, with other ports.
 import assert from "node:assert/strict";
 import { execSync, fork, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -11,7 +11,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { freePort } from "../launch.mjs";
 
 const [port, http, udp] = [await freePort(), await freePort(), await freePort()];
-const page = readFileSync(new URL("../../../docs/tutorial.md", import.meta.url), "utf8")
+const page = readFileSync(new URL("../../../docs/guides/tutorial.md", import.meta.url), "utf8")
   .replaceAll("2567", port)
   .replaceAll("7380", http);
 const blocks = (language) =>

@@ -1,5 +1,5 @@
 /*
- * A deploy in which DNS decides who continues: docs/design/hosts.md. Properties: two formations never serve at once; a formation
+ * A deploy in which DNS decides who continues: docs/internals/hosts.md. Properties: two formations never serve at once; a formation
  * that reports no loss has every acknowledged write; the fleet serves after a kill, once DNS has caught up and no cut is left.
  *
  * A node is one process in its own container, and never restarts. Raft is abstract: the first formation has one fixed log, which adds

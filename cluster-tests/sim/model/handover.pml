@@ -1,5 +1,5 @@
 /*
- * A hand-over through the store: docs/design/hosts.md. Properties: a node serves only while the head is its own; a released head has
+ * A hand-over through the store: docs/internals/hosts.md. Properties: a node serves only while the head is its own; a released head has
  * every acknowledged write; a holder closes its sockets at most once for each other node, which bounds the changes of hands. Once the
  * faults have ended, a node serves, and a successor that starts only then gets the lease.
  *

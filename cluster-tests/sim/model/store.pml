@@ -1,5 +1,5 @@
 /*
- * The head of a store as a lease and as a fence: docs/design/store.md. Properties: no tenure serves once a later one has begun; the
+ * The head of a store as a lease and as a fence: docs/internals/store.md. Properties: no tenure serves once a later one has begun; the
  * stored copy never goes back; only a take changes the head's tenure; a released head has every write of its tenure, and
  * its objects were intact after the last write.
  *

@@ -1,7 +1,7 @@
 //! Game rooms that run on any process of the fleet, and outlive deploys, crashes and their own bugs.
 //!
 //! A game implements [`Room`], and each process calls [`Node::rooms`](crate::node::Node::rooms).
-//! Players reach a room through a [`Seat`]. In the repository, `docs/rust-rooms.md` is the guide.
+//! Players reach a room through a [`Seat`]. In the repository, `docs/rust/rooms.md` is the guide.
 
 // A room is a claim, a seat is a byte stream to its owner, and the listing is a bound hash. Only
 // `game`, `context`, `rules`, `handle` and `seat` know the game's types, so the rest is compiled once.

@@ -1,6 +1,6 @@
 //! Hands the lease to a successor that asks for it through the store, and resumes if that fails.
 //!
-//! docs/design/hosts.md has the steps. The release is that of a last node; see `renewal.rs`.
+//! docs/internals/hosts.md has the steps. The release is that of a last node; see `renewal.rs`.
 //! Invariant: after a release, this node serves only on the permit of a new renewal or take.
 
 use std::time::Duration;

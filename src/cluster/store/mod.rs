@@ -1,6 +1,6 @@
 //! The fleet's copy in an object store, and the lease that says which side may serve.
 //!
-//! The released type `Store` is the data folder instead. docs/design/store.md has the
+//! The released type `Store` is the data folder instead. docs/internals/store.md has the
 //! rules and terms, and `recovery/machine/take.rs` continues from the copy. Invariant: a node without the
 //! setting, in a cluster without an attachment, runs no timer and sends no message for any of this.
 

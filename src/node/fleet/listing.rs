@@ -1,6 +1,6 @@
 //! Remembers what the DNS name among the seeds has listed, and which addresses it has dropped. Pure.
 //!
-//! docs/design/hosts.md has the rules and their assumptions. Invariant: an address is dropped only
+//! docs/internals/hosts.md has the rules and their assumptions. Invariant: an address is dropped only
 //! by answers that list this node.
 
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! The record of a cluster's store in its replicated state; see docs/design/store.md.
+//! The record of a cluster's store in its replicated state; see docs/internals/store.md.
 
 use serde::{Deserialize, Serialize};
 

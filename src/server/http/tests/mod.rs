@@ -258,9 +258,9 @@ fn the_manual_lists_exactly_the_metrics_of_a_node() {
     let text = all_metrics();
     let served = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     let served: Vec<_> = served.collect();
-    let listed: Vec<_> = include_str!("../../../../docs/metrics.md").split('`').collect();
+    let listed: Vec<_> = include_str!("../../../../docs/reference/metrics.md").split('`').collect();
     for name in &served {
-        assert!(listed.contains(name), "docs/metrics.md lacks {name}");
+        assert!(listed.contains(name), "docs/reference/metrics.md lacks {name}");
     }
     for name in listed.iter().filter(|word| word.starts_with("quorate_")) {
         assert!(served.contains(name), "no node serves {name}");

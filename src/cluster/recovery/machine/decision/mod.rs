@@ -1,6 +1,6 @@
 //! Decides whether a node serves, waits, joins a cluster, or continues from a copy. Pure.
 //!
-//! `census` gathers the view and acts on the verdict. docs/design/fleets.md explains the rule.
+//! `census` gathers the view and acts on the verdict. docs/internals/fleets.md explains the rule.
 //! Invariant: a history continues on its branch only from its newest copy, and only when every
 //! machine that may have a newer one has answered.
 //!

@@ -1,6 +1,6 @@
 //! Ends the wait for holders whose containers the platform has removed from DNS. Pure.
 //!
-//! docs/design/hosts.md has the assumptions. The survivors always begin a branch, so that a wrong
+//! docs/internals/hosts.md has the assumptions. The survivors always begin a branch, so that a wrong
 //! answer of DNS ends in a merge. Invariant: no holder that answers, or is alive in gossip, counts
 //! as removed.
 

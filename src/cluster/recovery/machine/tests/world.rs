@@ -465,7 +465,7 @@ impl World {
         {
             let their_formation = other.history.formation;
             let is_related = their_formation.branch() == founder.history.formation.branch();
-            // The race that docs/design/failures.md describes under "Two founders at once".
+            // The race that docs/internals/failures.md describes under "Two founders at once".
             let is_twin = self.keeps_journals
                 && their_formation.branch() == formation.branch()
                 && their_formation.epoch == formation.epoch;
