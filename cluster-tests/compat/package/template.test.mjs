@@ -1,6 +1,6 @@
-// A TypeScript project with the layout, packages and scripts of Colyseus' template, set up by our README alone.
+// A TypeScript project with the layout, packages and scripts of Colyseus' template, set up by docs/reference/colyseus.md alone.
 // It covers a developer's first day: two terminals, tests, a hang, a second game.
-// Invariant: `src/app.config.ts` is the README's block, unchanged.
+// Invariant: `src/app.config.ts` is that page's block, unchanged.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
@@ -17,7 +17,7 @@ const { Client } = require("@colyseus/sdk");
 const { ClusterDriver, ClusterPresence } = require("quorate");
 
 const CONFIG = /```ts\n(\/\/ src\/app\.config\.ts\n[^]*?)```/.exec(
-  readFileSync("node_modules/quorate/README.md", "utf8"),
+  readFileSync(new URL("../../../docs/reference/colyseus.md", import.meta.url), "utf8"),
 )[1];
 
 /** Runs a server on a free port; returns its terminal and a client. */
@@ -33,7 +33,7 @@ async function serve(start, command) {
   return { terminal, port, client: new Client(`ws://localhost:${port}`) };
 }
 
-test("the README's set-up", async (t) => {
+test("the manual's set-up", async (t) => {
   const { folder, meeting, start, run } = terminals(t);
   writeFileSync("src/app.config.ts", CONFIG);
   const [one, two] = [await serve(start, "npm start"), await serve(start, "npm start")];

@@ -17,7 +17,7 @@
 //! | how a cluster begins, and how a node joins | `formation.rs` |
 //! | `quorate recover` | `manual_recovery.rs` |
 //!
-//! The glossary in docs/README.md defines the other terms.
+//! The glossary in docs/internals/glossary.md defines the other terms.
 
 pub(super) mod answers;
 pub(super) mod bootstrap_promise;
