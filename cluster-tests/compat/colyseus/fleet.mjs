@@ -238,7 +238,7 @@ async function staysHalted() {
   for (const { node } of await statuses()) assert.match(`${node.state}: ${node.reason}`, /^halted: .*recover/s);
 }
 
-/** The remedy of docs/hosting/fleet.md. */
+/** The remedy of docs/hosting/recovery.md. */
 async function recover() {
   const [machine] = machines();
   const env = { PATH: process.env.PATH, TMPDIR: machine.temporary, QUORATE_URL: url };
