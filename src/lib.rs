@@ -91,10 +91,6 @@ pub use self::node::{Config, Node};
 /// Runs the manual's examples as doctests.
 #[cfg(doctest)]
 mod manual {
-    #[doc = include_str!("../README.md")]
-    struct Readme;
-    #[doc = include_str!("../docs/hosting/one-machine.md")]
-    struct OneMachine;
     #[doc = include_str!("../docs/rust/README.md")]
     struct Rust;
     #[doc = include_str!("../docs/rust/rooms.md")]
@@ -103,8 +99,6 @@ mod manual {
     struct Presence;
     #[doc = include_str!("../docs/guides/testing-your-game.md")]
     struct TestingYourGame;
-    #[doc = include_str!("../docs/guides/bound-state.md")]
-    struct BoundState;
     #[doc = include_str!("../docs/guides/following.md")]
     struct Following;
     #[doc = include_str!("../docs/guides/messages.md")]

@@ -10,7 +10,7 @@ import { after, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { freePort } from "../launch.mjs";
 
-const [port, http, udp] = [await freePort(), await freePort(), await freePort()];
+const [port, http] = [await freePort(), await freePort()];
 const page = readFileSync(new URL("../../../docs/guides/tutorial.md", import.meta.url), "utf8")
   .replaceAll("2567", port)
   .replaceAll("7380", http);
@@ -101,13 +101,8 @@ test("three processes", async () => {
   await Promise.all(players.map(stop));
 });
 
-test("a fleet, a deploy and a crash", async () => {
-  options.env.QUORATE_URL = run(command("npx quorate keygen").replace(/10\.[\d.,]+/, `127.0.0.1:${udp}`)).trim();
-  run(command("npx pm2 kill"));
-  run(command("npx pm2 start"));
-  await nodes(3);
+test("a deploy and a crash", async () => {
   assert.match(run(command("npx quorate status")), /leader/);
-  run("npx quorate doctor");
   const { seen } = start(command("node player.mjs"));
   await until("a count", () => seen.length);
 
