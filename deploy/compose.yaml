@@ -23,7 +23,7 @@ services:
     # The stop_grace_period above. A match that cannot move plays on for most of it.
     environment: { QUORATE_GRACE_SECONDS: "30" }
     healthcheck:
-      test: [CMD, node, -e, "fetch('http://127.0.0.1:2567/readyz').then((reply) => process.exit(reply.ok ? 0 : 1))"]
+      test: [CMD, node, -e, "fetch('http://127.0.0.1:2567/__ready').then((reply) => process.exit(reply.ok ? 0 : 1))"]
       interval: 5s
       timeout: 3s
       start_period: 60s

@@ -59,7 +59,7 @@ Resources:
       TargetType: ip
       Protocol: HTTP
       Port: 2567
-      # Not /readyz: ECS replaces a task that fails this check, and tasks that wait for a majority hold the state.
+      # Not /__ready: ECS replaces a task that fails this check, and tasks that wait for a majority hold the state.
       HealthCheckPath: /__healthcheck
       HealthCheckIntervalSeconds: 5
       HealthCheckTimeoutSeconds: 4

@@ -1,14 +1,11 @@
 // A small Colyseus game, in which the players of a room count together. Its processes find each other by QUORATE_URL.
 // Any of them accepts any player, and a room moves when its process ends.
 //   npm install --no-save ../../bindings/node/npm/quorate-[0-9]*.tgz && node game.mjs      (after `npm run pack` in bindings/node)
-import { Room, Server } from "@colyseus/core";
+import { defineRoom, Room } from "@colyseus/core";
 import { schema, t } from "@colyseus/schema";
 import { WebSocketTransport } from "@colyseus/ws-transport";
-import { ClusterDriver, ClusterPresence, Node } from "quorate";
-import { attach, movable } from "quorate/colyseus";
+import { defineServer, movable } from "quorate/colyseus";
 
-// A container cannot see its real machine. With that name, votes and copies are spread over machines.
-const presence = new ClusterPresence({ host: process.env.MACHINE });
 const State = schema({ count: t.number() }, "State");
 
 class Counter extends Room {
@@ -19,28 +16,22 @@ class Counter extends Room {
     this.onMessage("add", async (client) => {
       this.state.count++;
       // A write fails while the fleet has no majority. An uncaught error would end the process.
-      const total = await presence.incr("total").catch(() => null);
+      const total = await this.presence.incr("total").catch(() => null);
       client.send("added", { total });
     });
   }
 }
 
-let isInContact = true;
-new Node(presence).on("halted", () => (isInContact = false)).on("resumed", () => (isInContact = true));
-
 const transport = new WebSocketTransport();
 // A TCP balancer cannot move a connection that is kept alive, so its next join could reach a process that is stopping.
 transport.server.maxRequestsPerSocket = 1;
 
-const server = new Server({
+const server = defineServer({
   transport,
-  presence,
-  driver: new ClusterDriver(presence),
-  // For the balancer. A check that restarts processes must use /__healthcheck of Colyseus, which ignores the cluster.
-  express: (app) => void app.get("/readyz", (_request, response) => response.sendStatus(isInContact ? 200 : 503)),
+  rooms: { counter: defineRoom(movable(Counter, { state: State })) },
+  // A container cannot see its real machine. With that name, votes and copies are spread over machines.
+  quorate: { host: process.env.MACHINE },
 });
-server.define("counter", movable(Counter, { state: State, saveEveryMs: 1000 }));
-attach(server);
 // The port opens once the process has joined the fleet.
 await server.listen(Number(process.env.PORT ?? 2567));
 process.send?.("ready");

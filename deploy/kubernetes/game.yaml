@@ -78,7 +78,7 @@ spec:
           ports:
             - { name: game, containerPort: 2567 }
             - { name: cluster, containerPort: 7370, protocol: UDP }
-          readinessProbe: { httpGet: { path: /readyz, port: game }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3 }
+          readinessProbe: { httpGet: { path: /__ready, port: game }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3 }
           # These two ignore the cluster: pods that wait for a majority hold the state, and must not be restarted.
           startupProbe: { httpGet: { path: /__healthcheck, port: game }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 150 }
           livenessProbe: { httpGet: { path: /__healthcheck, port: game }, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 4 }

@@ -24,7 +24,7 @@ export function boot(network, count, start) {
 
 export async function balance(network, env) {
   startBalancer(network, "haproxy.cfg", env);
-  await until(() => isHealthy(`${ADDRESS}/readyz`));
+  await until(() => isHealthy(`${ADDRESS}/__ready`));
 }
 
 export async function pm2(network) {

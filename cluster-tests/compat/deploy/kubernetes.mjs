@@ -178,7 +178,7 @@ export async function kubernetes(network, { players, peak }) {
   startService(network);
   const game = new Deployment(network);
   await game.apply({});
-  await until(() => isHealthy(`${ADDRESS}/readyz`));
+  await until(() => isHealthy(`${ADDRESS}/__ready`));
   return {
     async "a rolling update"() {
       await game.apply({ release: { file: GAME, crashes: 0 } });

@@ -47,7 +47,7 @@ export async function soak(network, { minutes }) {
     );
     await until(() => {
       assert.equal(child.exitCode ?? child.signalCode, null, `${machine.name} ended before it was ready`);
-      return isHealthy(`http://${machine.ip}:2567/readyz`);
+      return isHealthy(`http://${machine.ip}:2567/__ready`);
     });
     return { machine, child, samples };
   };
