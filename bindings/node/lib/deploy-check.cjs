@@ -65,7 +65,7 @@ function deployWarning(env, setup) {
 async function checkDeploy(handle) {
   const { env } = process;
   const { native, options } = handle.shared;
-  const { alone, dataDir = env.QUORATE_DATA_DIR } = JSON.parse(options);
+  const { alone, dataDir } = JSON.parse(options);
   if (native.isShared === undefined || alone || testRun() || env.QUORATE_TEST_FLEET || env.QUORATE_TRIAL) return;
   if (Reflect.get(globalThis, HAS_CHECKED)) return;
   Reflect.set(globalThis, HAS_CHECKED, true);
