@@ -15,6 +15,7 @@ const { Node } = require("../node.cjs");
 const { outside, watchPresence, watchProcess } = require("./ambient.cjs");
 const { redirectJoins, releaseRooms } = require("./aside.cjs");
 const { acceptArrivals } = require("./dialogue.cjs");
+const { listScripts } = require("./graph/inspect.cjs");
 const { guardJoins } = require("./joins.cjs");
 const { stopListening } = require("./listener.cjs");
 const { Listings } = require("./listings.cjs");
@@ -182,6 +183,13 @@ class Fleet {
     redirectJoins(this, http);
     const state = () => (this.isLeaving ? "leaving" : this.starting ? "joining" : "ready");
     new Health(this.presence.handle, state).serveOn(http);
+    // The slowest step of the analysis comes before the port opens. The rest reads module variables, which a game may
+    // still set right after `listen`.
+    const { listen } = http;
+    http.listen = (/** @type {any[]} */ ...words) => {
+      if (this.takesRooms && this.types.all().length > 0) listScripts();
+      return Reflect.apply(listen, http, words);
+    };
     http.on("listening", () => {
       checkDeploy(this.presence.handle);
       this.starting = this.#serve()

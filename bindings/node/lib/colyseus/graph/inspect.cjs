@@ -146,11 +146,16 @@ function withDebugger(work) {
   return result;
 }
 
+/** Lists the scripts that are loaded now. The first call is slow, because V8 hashes the text of each. */
+function listScripts() {
+  if (canInspect()) withDebugger(() => {});
+}
+
 /** @param {string} scriptId */
 function scriptOf(scriptId) {
   if (!loadedScripts.has(scriptId)) {
     loadedScripts.set(scriptId, { url: "", hash: "", length: 0 });
-    if (scriptId) withDebugger(() => {});
+    if (scriptId) listScripts();
   }
   return /** @type {Script} */ (loadedScripts.get(scriptId));
 }
@@ -229,6 +234,7 @@ module.exports = {
   getPrivates,
   scopeWith,
   hiddenOf,
+  listScripts,
   loadedScripts,
   partsOfBound,
   scopesOf,
