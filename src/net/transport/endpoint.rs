@@ -4,12 +4,14 @@
 //! unauthenticated peer can fill.
 
 use std::fmt;
-use std::net::{SocketAddr, UdpSocket};
+use std::io;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytesize::ByteSize;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
+use quinn::udp::{Transmit, UdpSocketState};
 use quinn::{
     AsyncUdpSocket, ClientConfig, Endpoint, EndpointConfig, IdleTimeout, ServerConfig, TimeSource,
     TransportConfig, VarInt,
@@ -102,7 +104,8 @@ pub(super) fn build(
     endpoint_config.cid_generator(move || Box::new(DistinctIds::new(ids)));
     endpoint_config.rng_seed(Some(keys.rng_seed));
     let mut transport = transport_config(config)?;
-    if advertised.ip().is_loopback() && matches!(parts.socket, Socket::Real(_)) {
+    let is_on_loopback = advertised.ip().is_loopback() && matches!(parts.socket, Socket::Real(_));
+    if is_on_loopback && send_to_self(advertised.ip(), LOOPBACK_PACKET_MAX).is_ok() {
         let result = endpoint_config.max_udp_payload_size(LOOPBACK_PACKET_MAX);
         result.map_err(|e| Error::fatal(format!("unusable size of packets: {e}")))?;
         let mut discovery = quinn::MtuDiscoveryConfig::default();
@@ -168,6 +171,20 @@ fn window(key: &str, size: ByteSize) -> Result<VarInt, Error> {
     let max = VarInt::MAX.into_inner();
     VarInt::from_u64(size.as_u64())
         .map_err(|_| Error::fatal(format!("{key} of {} bytes exceeds {max}", size.as_u64())))
+}
+
+/// Fails if a packet of `size` bytes exceeds the MTU of the loopback interface, which some systems
+/// lower. QUIC may never notice that: the small packets of the same system call are lost too.
+fn send_to_self(ip: IpAddr, size: u16) -> io::Result<()> {
+    let socket = UdpSocket::bind((ip, 0))?;
+    let packet = Transmit {
+        destination: socket.local_addr()?,
+        ecn: None,
+        contents: &vec![0; size.into()],
+        segment_size: None,
+        src_ip: None,
+    };
+    UdpSocketState::new((&socket).into())?.try_send((&socket).into(), &packet)
 }
 
 fn transport_config(config: &Config) -> Result<TransportConfig, Error> {
