@@ -111,10 +111,15 @@ const roomSize = async (target, room) => adapterOf(target).size(room);
 /** @param {unknown} target */
 const allRooms = async (target) => adapterOf(target).allRooms();
 
-/** @param {unknown} server */
-function attach(server) {
+/** @param {unknown} server @param {{ passSockets?: boolean }} [options] */
+function attach(server, options) {
+  // `servers.forEach(attach)` passes an index.
+  const { passSockets = true, ...rest } = typeof options === "object" && options !== null ? options : {};
+  const [unknown] = Object.keys(rest);
+  if (unknown) throw new QuorateError("CONFIG", `attach() has no option ${unknown}; it has passSockets`);
+  if (typeof passSockets !== "boolean") throw new QuorateError("CONFIG", "passSockets must be true or false");
   const { fleet, nsp } = adapterOf(server);
-  if (fleet.hasCluster) fleet.router ??= new Router(fleet, nsp.server);
+  if (fleet.hasCluster) fleet.router ??= new Router(fleet, nsp.server, passSockets);
   fleet.entrance ??= new Entrance(fleet, nsp.server);
 }
 

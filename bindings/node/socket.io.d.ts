@@ -32,6 +32,15 @@ export declare function createAdapter(
  * Call it in every process, after `io.adapter`. Throws a `TypeError` if the server has another adapter or uses uWebSockets.js.
  */
 export declare function attach(server: Server<any, any, any, any>): void;
+export declare function attach(server: Server<any, any, any, any>, options: AttachOptions): void;
+
+export interface AttachOptions {
+  /**
+   * Whether a WebSocket for another process of the same Linux machine is passed to it, instead of being forwarded byte
+   * by byte. Default true.
+   */
+  passSockets?: boolean;
+}
 
 /** A server stands for its main namespace. */
 type Target = Server<any, any, any, any> | Namespace<any, any, any, any>;

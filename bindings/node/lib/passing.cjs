@@ -1,4 +1,4 @@
-// Passes a player's socket to the room's owner, if that runs on the same Linux machine and in the same network namespace.
+// Passes a player's socket to the owner of its room or session, if that runs on the same Linux machine and in the same network namespace.
 // The player's bytes then go through one process only. This happens on the stream of `forwarded.cjs`, after the head:
 //
 //   forwarder to owner   the head, with an *offer*: the forwarder's host name and network namespace
@@ -46,9 +46,13 @@ function ownNamespace() {
  * Returns the id that two processes must share to pass a socket, or undefined if this one cannot. The host name tells the
  * imitated machines of a test fleet apart.
  *
- * @param {string} host that of the node
+ * @param {{ status: () => Promise<import("./status.js").Status> }} own this process' node
  */
-const machineIdFor = (host) => (ownNamespace() ? `${host} ${ownNamespace()}` : undefined);
+async function machineIdOf(own) {
+  if (!ownNamespace()) return undefined;
+  const { node, members } = await own.status();
+  return `${members.find(({ id }) => id === node.id)?.host ?? node.id} ${ownNamespace()}`;
+}
 
 /** Returns the handle of a socket of which this process has read nothing but the request. @param {Duplex} socket */
 const unreadHandle = (socket) => (socket.readableLength === 0 ? plainHandle(socket) : undefined);
@@ -123,4 +127,4 @@ async function takeSocket(stream, sign) {
   return socket;
 }
 
-module.exports = { asksForSocket, canPass, machineIdFor, passSocket, takeSocket, watchOwner };
+module.exports = { asksForSocket, canPass, machineIdOf, passSocket, takeSocket, watchOwner };

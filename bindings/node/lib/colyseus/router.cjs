@@ -9,7 +9,7 @@
 
 const { forwardUpgrade, receiveUpgrade, replaceSocket } = require("../forwarded.cjs");
 const { isStalled, readSign } = require("../life-sign.cjs");
-const { machineIdFor, takeSocket } = require("../passing.cjs");
+const { machineIdOf, takeSocket } = require("../passing.cjs");
 const { Detours } = require("./detours.cjs");
 const { PREFIX } = require("./saves.cjs");
 const { YOUNG_MS } = require("./seats.cjs");
@@ -130,10 +130,7 @@ class Router {
    * this.
    */
   async listen() {
-    if (this.fleet.settings.passesSockets) {
-      const { node, members } = await this.fleet.node.status();
-      this.machineId = machineIdFor(members.find(({ id }) => id === node.id)?.host ?? node.id);
-    }
+    if (this.fleet.settings.passesSockets) this.machineId = await machineIdOf(this.fleet.node);
     const receive = (/** @type {Duplex} */ stream) => {
       stream.on("error", () => {});
       this.#receive(stream).then(

@@ -1,9 +1,9 @@
 // Forwards each client request to the process that owns its Engine.IO session, so that the load balancer need not be
 // sticky.
 //
-// Each WebSocket gets its own byte stream between the nodes. Long polling uses HTTP over pooled streams, which saves
-// the round trip of opening one. If the owner is unreachable, the local engine rejects the unknown session, and the
-// client reconnects.
+// Each WebSocket gets its own byte stream between the nodes; on one machine, its socket is passed instead. Long polling
+// uses HTTP over pooled streams, which saves the round trip of opening one. If the owner is unreachable, the local engine
+// rejects the unknown session, and the client reconnects.
 //
 // Invariants: a session id contains the ids of its node and server, so routing needs no lookup. A request is forwarded
 // at most once.
@@ -17,8 +17,10 @@ const {
   disguise,
   forwardUpgrade,
   receiveUpgrade,
+  replaceSocket,
   restoreRequest,
 } = require("../forwarded.cjs");
+const { machineIdOf, takeSocket } = require("../passing.cjs");
 const { connect, keep, listen } = require("../stream.cjs");
 
 /**
@@ -58,10 +60,15 @@ class Router {
   #engines = [];
   /** @type {Promise<void> | undefined} */
   #listening;
+  /** Resolves to undefined unless this process passes and takes sockets. @type {Promise<string | undefined>} */
+  #machineId;
 
-  /** @param {import("./fleet.cjs").Fleet} fleet @param {any} server */
-  constructor(fleet, server) {
+  /** @param {import("./fleet.cjs").Fleet} fleet @param {any} server @param {boolean} passesSockets */
+  constructor(fleet, server, passesSockets) {
     this.fleet = fleet;
+    this.#machineId = fleet.started
+      .then(() => (passesSockets ? machineIdOf(fleet.handle) : undefined))
+      .catch(() => undefined);
     Object.assign(this.#agent, {
       createConnection: (
         /** @type {{ host: string }} */ { host },
@@ -115,13 +122,26 @@ class Router {
       const owner = this.#ownerOf(request);
       if (!owner) return upgrade(request, socket, head);
       socket.on("error", () => socket.destroy());
-      this.#connect(owner, "upgrade")
-        .then(
-          (stream) => forwardUpgrade(stream, request, socket, head, { sign: this.#signOf(stream) }),
-          () => false,
-        )
-        .then((isTaken) => isTaken || upgrade(request, socket, head));
+      this.#forwardUpgrade(owner, request, socket, head).then((isTaken) => isTaken || upgrade(request, socket, head));
     };
+  }
+
+  /** @param {string} owner @param {http.IncomingMessage} request @param {Duplex} socket @param {Buffer} head */
+  async #forwardUpgrade(owner, request, socket, head) {
+    const stream = await this.#connect(owner, "upgrade").catch(() => undefined);
+    if (!stream) return false;
+    const sign = this.#signOf(stream);
+    // Without a sign, this process could not tell whether to disconnect a passed client when the stream breaks.
+    return forwardUpgrade(stream, request, socket, head, { sign, machineId: sign && (await this.#machineId) });
+  }
+
+  /** @param {Duplex} stream */
+  async #receiveUpgrade(stream) {
+    const { request, offer } = (await receiveUpgrade(this.#keep(this.#track(stream)))) ?? {};
+    const socket = offer && offer === (await this.#machineId) && (await takeSocket(stream, this.#signOf(stream)));
+    if (!request || (!socket && stream.destroyed)) return void stream.destroy();
+    if (socket) replaceSocket(request, socket);
+    this.#engineOf(request).upgrade(request, socket || stream, Buffer.alloc(0));
   }
 
   /**
@@ -186,16 +206,11 @@ class Router {
       this.#engineOf(request).serve(request, response);
     });
     parser.keepAliveTimeout = 0;
-    const upgrade = async (/** @type {Duplex} */ stream) => {
-      const { request } = (await receiveUpgrade(this.#keep(this.#track(stream))).catch(() => undefined)) ?? {};
-      if (request) this.#engineOf(request).upgrade(request, stream, Buffer.alloc(0));
-      else stream.destroy();
-    };
     this.#stops = await Promise.all([
       listen(handle.shared, `socket.io:poll:${uid}`, (stream) =>
         parser.emit("connection", disguise(this.#keep(this.#track(stream)))),
       ),
-      listen(handle.shared, `socket.io:upgrade:${uid}`, upgrade),
+      listen(handle.shared, `socket.io:upgrade:${uid}`, (stream) => this.#receiveUpgrade(stream).catch(() => stream.destroy())),
     ]);
     this.#name = this.fleet.own.node + uid;
     if (this.#isClosed) this.close();
@@ -233,7 +248,7 @@ class Router {
     else onward.end();
   }
 
-  /** Ends all forwarding from and to this server. The clients concerned reconnect. */
+  /** Ends all forwarding from and to this server. The clients concerned reconnect, unless their socket was passed. */
   close() {
     this.#isClosed = true;
     clearInterval(this.#sweeper);

@@ -18,7 +18,7 @@ async function forwarded(servers, owner, others, transports) {
 }
 
 test("forwarding on three processes", async (t) => {
-  const servers = await start(t, 3, { isAttached: true, server: { cors: { origin: true } } });
+  const servers = await start(t, 3, { isAttached: true, passSockets: false, server: { cors: { origin: true } } });
   const [owner, ...others] = servers;
 
   for (const transports of KINDS) {
@@ -87,6 +87,27 @@ test("forwarding on three processes", async (t) => {
     assert.equal(await others[1].ended, 0);
     await until("its clients are told", () => clients.every(({ connected }) => !connected));
   });
+});
+
+test("a passed WebSocket outlasts the process that has accepted it", { skip: process.platform !== "linux" }, async (t) => {
+  const servers = await start(t, 3, { isAttached: true });
+  const [owner, ...others] = servers;
+  const clients = await Promise.all(others.map((other) => forwarded(servers, owner, [other], KINDS[1])));
+  const sockets = await owner.run(({ io }) =>
+    Object.values(io.engine.clients).map(({ transport }) => transport.socket._socket.constructor.name),
+  );
+  assert.deepEqual(sockets, ["Socket", "Socket"]);
+  const value = Buffer.alloc(300_000, 7);
+  await others[0].kill();
+  await others[1].run(async (context) => {
+    context.isClosing = true;
+    await Promise.all([context.io.close(), context.io.of("/").adapter.close()]);
+    setImmediate(() => process.disconnect());
+  });
+  assert.equal(await others[1].ended, 0);
+  for (const client of clients) assert.deepEqual(await client.emitWithAck("echo", value), value);
+  for (const client of clients) client.disconnect();
+  await until("the owner sees the ends", () => owner.run(({ io }) => io.engine.clientsCount === 0));
 });
 
 for (const [place, isApart] of [

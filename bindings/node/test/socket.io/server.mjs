@@ -6,7 +6,7 @@ import { ClusterPresence, Node } from "quorate";
 import { allRooms, attach, createAdapter, roomMembers, roomSize } from "quorate/socket.io";
 import { Server } from "socket.io";
 
-const { adapter, redis, node: options, settings, server, isAttached } = JSON.parse(process.argv[2]);
+const { adapter, redis, node: options, settings, server, isAttached, passSockets } = JSON.parse(process.argv[2]);
 const http = createServer();
 const io = new Server(http, server);
 const node = adapter === "quorate" && options ? new Node(options) : undefined;
@@ -18,7 +18,7 @@ const context = { io, node, fs, store, emitter, allRooms, createAdapter, roomMem
 
 if (adapter === "quorate") {
   io.adapter(createAdapter(node, settings));
-  if (isAttached) attach(io);
+  if (isAttached) attach(io, { passSockets });
 } else {
   const [{ createClient }, adapters] = await Promise.all([import("redis"), import("@socket.io/redis-adapter")]);
   const clients = await Promise.all(
