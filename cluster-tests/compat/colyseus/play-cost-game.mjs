@@ -95,13 +95,13 @@ class Table extends Room {
   }
 }
 
-const moving = place.cluster && (await import("quorate/colyseus"));
+const moving = place.package && (await import(`${place.package}/colyseus`));
 const { presence, driver } = await services(place);
 const server = new Server({ greet: false, transport: new WebSocketTransport(), presence, driver });
 for (const [name, Game] of Object.entries({ arena: Arena, tables: Table }))
-  if (name === place.game) server.define(name, moving ? moving.movable(Game) : Game);
-moving?.attach(server, { saveEveryMs: 1_000, passSockets: place.passSockets });
-await server.listen(0, "127.0.0.1");
+  if (name === place.game) server.define(name, moving ? moving.movable(Game, { saveEveryMs: 1_000 }) : Game);
+moving?.attach(server);
+await server.listen(0, place.ip);
 
 const roomIds = [];
 const methods = {
@@ -126,4 +126,4 @@ const methods = {
 };
 process.on("message", async ({ id, method, args }) => process.send({ id, result: await methods[method](...args) }));
 process.on("disconnect", () => process.exit(1));
-process.send({ ready: `ws://127.0.0.1:${server.transport.server.address().port}`, processId: matchMaker.processId });
+process.send({ ready: `ws://${place.ip}:${server.transport.server.address().port}`, processId: matchMaker.processId });
