@@ -21,6 +21,7 @@ const { values: flags } = parseArgs({
     gate: { type: "boolean" },
     list: { type: "boolean" },
     "no-sticky": { type: "boolean" },
+    "pass-sockets": { type: "boolean" },
   },
 });
 const only = new RegExp(flags.only);
@@ -41,8 +42,8 @@ async function playInTurn(trial, side) {
   const delayMs = Math.max(0, nextStartAt - performance.now());
   nextStartAt = performance.now() + delayMs + START_INTERVAL_MS;
   await sleep(delayMs);
-  const isSticky = side === "redis" || !flags["no-sticky"];
-  return play(trial, side, { isSticky }).catch((error) => ({ log: error.stack, error: "the fleet did not close" }));
+  const options = { isSticky: side === "redis" || !flags["no-sticky"], passesSockets: flags["pass-sockets"] };
+  return play(trial, side, options).catch((error) => ({ log: error.stack, error: "the fleet did not close" }));
 }
 
 /** Writes one file with what the players saw on both sides, and with the logs of both fleets. */

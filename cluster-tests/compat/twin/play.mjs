@@ -143,8 +143,8 @@ async function playEvent(trial, site, games) {
 }
 
 /** Resolves to the fleet's `log`, with the `slowdown` and the `results` by game, or with an `error` in the run. */
-export async function play(trial, side, { isSticky }) {
-  const site = new Site(trial, side);
+export async function play(trial, side, { isSticky, passesSockets }) {
+  const site = new Site(trial, side, passesSockets);
   const games = trial.games.map((name) => new Game(name, site, { isSticky }));
   try {
     await site.start();

@@ -25,8 +25,8 @@ export const KNOWN = [
   },
   {
     rows: /^Colyseus: SIGKILL, .*2 processes/,
-    kind: "open",
-    reason: "a process that is killed takes the majority along, until its machine proves its death",
+    kind: "longer wait",
+    reason: "the survivor cannot tell a kill from a cut, so it confirms no join until the victim's machine proves the death",
   },
   {
     rows: /^Socket.IO: (exception|SIGTERM|SIGINT|SIGKILL), .*[23] processes/,

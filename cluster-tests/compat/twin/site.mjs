@@ -41,8 +41,10 @@ export class Site {
   redis;
   #trial;
   #isSetUp = false;
+  #passesSockets;
 
-  constructor(trial, side) {
+  constructor(trial, side, passesSockets) {
+    this.#passesSockets = passesSockets && side !== "redis";
     this.#trial = trial;
     if (side === "redis") this.redis = new Redis();
     const count = trial.size + (trial.hasStart ? 1 : 0);
@@ -69,7 +71,7 @@ export class Site {
     this.fleet = await Fleet.start(["env", addon, process.execPath, "server.mjs"], {
       machines: this.machines.length,
       cwd: import.meta.dirname,
-      env: { TWIN_CONTROL_PORT: String(controlPort) },
+      env: { TWIN_CONTROL_PORT: String(controlPort), ...(this.#passesSockets && { TWIN_PASS_SOCKETS: "1" }) },
       waitForNodes: !this.redis,
       waitForPort: false,
     });
