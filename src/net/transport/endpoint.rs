@@ -133,7 +133,7 @@ pub(super) fn build(
     Ok((endpoint, advertised, configs))
 }
 
-fn register_socket(socket: UdpSocket) -> std::io::Result<Arc<dyn AsyncUdpSocket>> {
+fn register_socket(socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
     #[cfg(target_os = "linux")]
     return Ok(Arc::new(super::socket::ReadPolledSocket::new(socket)?));
     #[cfg(not(target_os = "linux"))]
