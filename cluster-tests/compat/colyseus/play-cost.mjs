@@ -38,6 +38,7 @@ const WARM_UP_MS = 3_000;
 const MEASURE_MS = 8_000;
 /** A side whose answers take longer has not kept pace, so its figures are too low. */
 const ANSWER_MAX_MS = 20;
+const JOIN_MAX_MS = 100;
 const CLOCK_TICK_MS = 10;
 // Bytes of Colyseus' protocol. An input is the MessagePack of its type, and of an array of three small numbers.
 const JOIN_ROOM = 10;
@@ -200,7 +201,8 @@ async function compare(game, rounds) {
   for (const [name, all] of Object.entries(results)) {
     const ratios = all.map(({ cpuMs }, round) => (cpuMs / results.Redis[round].cpuMs).toFixed(2));
     const medians = ["cpuMs", "mib", "entries", "packets", "answerMs"].map((key) => median(all.map((one) => one[key])));
-    const remark = all.some(({ answerMs }) => answerMs > ANSWER_MAX_MS) ? " (has not kept pace)" : "";
+    const maxMs = game.hasVisitors ? JOIN_MAX_MS : ANSWER_MAX_MS;
+    const remark = all.some(({ answerMs }) => answerMs > maxMs) ? " (has not kept pace)" : "";
     console.log(
       `| ${name}${remark} | ${ratios.join(", ")} | ${medians.map((one) => +one.toPrecision(3)).join(" | ")} |`,
     );
