@@ -84,6 +84,19 @@ function restoreRequest(description, request) {
 }
 
 /**
+ * Marks the socket of an upgrade as taken. Engine.IO ends the socket of any other server's upgrade if this process has
+ * written nothing to it within a second, which is true of one that waits or was passed on.
+ *
+ * @param {Duplex} socket
+ */
+function markAsTaken(socket) {
+  const get = () => Math.max(1, Reflect.get(Object.getPrototypeOf(socket), "bytesWritten", socket) ?? 0);
+  Object.defineProperty(socket, "bytesWritten", { get, configurable: true });
+  // A WebSocket server clears the HTTP server's timeout too. The addon could not take a socket that has one.
+  /** @type {import("node:net").Socket} */ (socket).setTimeout?.(0);
+}
+
+/**
  * Sends an HTTP upgrade request over `stream`, then pipes the player's socket and the stream together, or passes the
  * socket. Returns false if either closes before that, which is how the other process declines the request.
  *
@@ -159,4 +172,13 @@ function replaceSocket(request, socket) {
   Object.assign(request, { socket, client: socket });
 }
 
-module.exports = { HEAD_MAX, describeRequest, disguise, forwardUpgrade, receiveUpgrade, replaceSocket, restoreRequest };
+module.exports = {
+  HEAD_MAX,
+  describeRequest,
+  disguise,
+  forwardUpgrade,
+  markAsTaken,
+  receiveUpgrade,
+  replaceSocket,
+  restoreRequest,
+};

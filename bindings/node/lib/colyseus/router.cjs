@@ -7,7 +7,7 @@
 // Invariant: a request for a room that is between owners waits, because a client that Colyseus refuses does not retry.
 "use strict";
 
-const { forwardUpgrade, receiveUpgrade, replaceSocket } = require("../forwarded.cjs");
+const { forwardUpgrade, markAsTaken, receiveUpgrade, replaceSocket } = require("../forwarded.cjs");
 const { isStalled, readSign } = require("../life-sign.cjs");
 const { machineIdOf, takeSocket } = require("../passing.cjs");
 const { Detours } = require("./detours.cjs");
@@ -112,6 +112,7 @@ class Router {
       const wish = wishOf(request.url ?? "");
       if (!wish) return this.#upgrade(request, socket, head);
       this.fleet.aside.noteVisitor();
+      markAsTaken(socket);
       socket.on("error", () => socket.destroy());
       this.#accept(wish, request, socket, head);
     });

@@ -16,6 +16,7 @@ const {
   describeRequest,
   disguise,
   forwardUpgrade,
+  markAsTaken,
   receiveUpgrade,
   replaceSocket,
   restoreRequest,
@@ -128,6 +129,7 @@ class Router {
 
   /** @param {string} owner @param {http.IncomingMessage} request @param {Duplex} socket @param {Buffer} head */
   async #forwardUpgrade(owner, request, socket, head) {
+    markAsTaken(socket);
     const stream = await this.#connect(owner, "upgrade").catch(() => undefined);
     if (!stream) return false;
     const sign = this.#signOf(stream);

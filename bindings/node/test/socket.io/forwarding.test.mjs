@@ -110,6 +110,20 @@ test("a passed WebSocket outlasts the process that has accepted it", { skip: pro
   await until("the owner sees the ends", () => owner.run(({ io }) => io.engine.clientsCount === 0));
 });
 
+test("a WebSocket is passed beside another server and a timeout", { skip: process.platform !== "linux" }, async (t) => {
+  const servers = await start(t, 2, { isAttached: true });
+  const [owner, other] = servers;
+  await other.run(({ io, http, seen }) => {
+    http.setTimeout(60_000);
+    new io.constructor(http, { path: "/admin", destroyUpgradeTimeout: 200 });
+    http.on("upgrade", () => setTimeout(() => seen.push("the other server has given up"), 200));
+  });
+  const client = await forwarded(servers, owner, [other], KINDS[1]);
+  await until("the other server has given up", () => other.run(({ seen }) => seen.length > 0));
+  await other.kill();
+  assert.equal(await client.timeout(10_000).emitWithAck("echo", "still here"), "still here");
+});
+
 for (const [place, isApart] of [
   ["one host", false],
   ["three hosts", true],
