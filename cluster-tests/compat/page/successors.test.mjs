@@ -8,8 +8,8 @@ const { addProfiles, processesOf } = await import(`data:text/javascript;base64,$
 const NOW = 10_000_000;
 
 /**
- * Returns the names in the table. A process is `{ name, host, joined, died }`, with times in seconds before now. The node
- * that serves the page has never met one without a `host`.
+ * Returns the names in the table. A process is `{ name, host, joined, died }`, with times in seconds before now, or 0 for
+ * no event. The node that serves the page has never met one without a `host`.
  */
 function shown(...all) {
   const view = { status: { members: [], voters: [] }, nodes: [], processes: {} };
@@ -40,12 +40,15 @@ test("a process that has crashed twice has one row", () => {
 test("a new container replaces one that has crashed before it, or was killed after it", () => {
   assert.deepEqual(shown({ host: "a", died: 20 }, { host: "a", joined: 15 }), ["a (pid 2)"]);
   assert.deepEqual(shown({ host: "a", died: 20 }, { host: "b", joined: 30 }), ["b (pid 2)"]);
+  assert.deepEqual(shown({ host: "a", joined: 0, died: 20 }, { host: "b", joined: 30 }), ["b (pid 2)"]);
   assert.deepEqual(shown({ name: "a", died: 20 }, { host: "b", joined: 15 }), ["b (pid 2)"]);
 });
 
 test("a crash without a successor stays", () => {
   assert.equal(shown({ host: "a", died: 20 }, { host: "b" }).length, 2);
   assert.equal(shown({ host: "a", joined: 60, died: 20 }, { host: "b", joined: 59 }).length, 2);
+  assert.equal(shown({ host: "a", joined: 0, died: 20 }, { host: "a", joined: 30 }).length, 2);
+  assert.equal(shown({ host: "a", joined: 0, died: 20 }, { host: "b", joined: 30 }, { host: "c", joined: 29 }).length, 3);
   assert.equal(shown({ name: "one", host: "a", died: 20 }, { name: "two", host: "a", joined: 10 }).length, 2);
   assert.equal(shown({ host: "a", died: 21 }, { host: "b", died: 20 }, { host: "c", joined: 10 }).length, 2);
   assert.deepEqual(shown({ name: "game-1", died: 20 }), ["game-1 (pid 1)"]);

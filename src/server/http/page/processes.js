@@ -94,9 +94,12 @@ function withoutSuccessor(crashed, current, events) {
   return crashed.filter((old, at) => {
     if ([...current, ...crashed.slice(at + 1)].some((next) => isNamesake(old, next))) return false;
     if (old.endedAt === undefined || (isNamed(old) && old.host)) return true;
-    // The processes that have started together with it are not its successors.
-    const since = joinedAt(old) < old.endedAt - 2 * OVERLAP_MS ? old.endedAt - OVERLAP_MS : old.endedAt - UNSURE_MS;
-    const index = newcomers.findIndex((next) => joinedAt(next) > Math.max(since, joinedAt(old)));
+    // The processes that have started together with it are not its successors. The first process has no event of its join.
+    const isOld = joins.has(old.id) ? joinedAt(old) < old.endedAt - 2 * OVERLAP_MS : crashed.length >= current.length;
+    const { endedAt } = old;
+    /** @param {Process} next */
+    const leadMs = (next) => (isOld && next.host !== old.host ? OVERLAP_MS : UNSURE_MS);
+    const index = newcomers.findIndex((next) => joinedAt(next) > Math.max(endedAt - leadMs(next), joinedAt(old)));
     if (index >= 0) newcomers.splice(index, 1);
     return index < 0;
   });
