@@ -22,6 +22,10 @@ const PROGRAM = `
 
 test("large values cross a loopback interface with a small MTU", { skip }, () => {
   const words = [...SMALL_MTU, process.execPath, "--input-type=module", "--eval", PROGRAM];
-  const { stdout, stderr } = spawnSync("unshare", words, { cwd: new URL("..", import.meta.url), encoding: "utf8", timeout: 60_000 });
+  const { stdout, stderr } = spawnSync("unshare", words, {
+    cwd: new URL("..", import.meta.url),
+    encoding: "utf8",
+    timeout: 60_000,
+  });
   assert.equal(stdout, "6800\n13200\n", stderr);
 });

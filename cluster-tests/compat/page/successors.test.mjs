@@ -48,7 +48,10 @@ test("a crash without a successor stays", () => {
   assert.equal(shown({ host: "a", died: 20 }, { host: "b" }).length, 2);
   assert.equal(shown({ host: "a", joined: 60, died: 20 }, { host: "b", joined: 59 }).length, 2);
   assert.equal(shown({ host: "a", joined: 0, died: 20 }, { host: "a", joined: 30 }).length, 2);
-  assert.equal(shown({ host: "a", joined: 0, died: 20 }, { host: "b", joined: 30 }, { host: "c", joined: 29 }).length, 3);
+  assert.equal(
+    shown({ host: "a", joined: 0, died: 20 }, { host: "b", joined: 30 }, { host: "c", joined: 29 }).length,
+    3,
+  );
   assert.equal(shown({ name: "one", host: "a", died: 20 }, { name: "two", host: "a", joined: 10 }).length, 2);
   assert.equal(shown({ host: "a", died: 21 }, { host: "b", died: 20 }, { host: "c", joined: 10 }).length, 2);
   assert.deepEqual(shown({ name: "game-1", died: 20 }), ["game-1 (pid 1)"]);

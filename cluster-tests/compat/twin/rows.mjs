@@ -26,7 +26,8 @@ export const KNOWN = [
   {
     rows: /^Colyseus: SIGKILL, .*2 processes/,
     kind: "longer wait",
-    reason: "the survivor cannot tell a kill from a cut, so it confirms no join until the victim's machine proves the death",
+    reason:
+      "the survivor cannot tell a kill from a cut, so it confirms no join until the victim's machine proves the death",
   },
   {
     rows: /^Socket.IO: (exception|SIGTERM|SIGINT|SIGKILL), .*[23] processes/,

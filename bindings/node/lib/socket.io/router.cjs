@@ -212,7 +212,9 @@ class Router {
       listen(handle.shared, `socket.io:poll:${uid}`, (stream) =>
         parser.emit("connection", disguise(this.#keep(this.#track(stream)))),
       ),
-      listen(handle.shared, `socket.io:upgrade:${uid}`, (stream) => this.#receiveUpgrade(stream).catch(() => stream.destroy())),
+      listen(handle.shared, `socket.io:upgrade:${uid}`, (stream) =>
+        this.#receiveUpgrade(stream).catch(() => stream.destroy()),
+      ),
     ]);
     this.#name = this.fleet.own.node + uid;
     if (this.#isClosed) this.close();

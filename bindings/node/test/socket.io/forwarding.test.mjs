@@ -89,26 +89,30 @@ test("forwarding on three processes", async (t) => {
   });
 });
 
-test("a passed WebSocket outlasts the process that has accepted it", { skip: process.platform !== "linux" }, async (t) => {
-  const servers = await start(t, 3, { isAttached: true });
-  const [owner, ...others] = servers;
-  const clients = await Promise.all(others.map((other) => forwarded(servers, owner, [other], KINDS[1])));
-  const sockets = await owner.run(({ io }) =>
-    Object.values(io.engine.clients).map(({ transport }) => transport.socket._socket.constructor.name),
-  );
-  assert.deepEqual(sockets, ["Socket", "Socket"]);
-  const value = Buffer.alloc(300_000, 7);
-  await others[0].kill();
-  await others[1].run(async (context) => {
-    context.isClosing = true;
-    await Promise.all([context.io.close(), context.io.of("/").adapter.close()]);
-    setImmediate(() => process.disconnect());
-  });
-  assert.equal(await others[1].ended, 0);
-  for (const client of clients) assert.deepEqual(await client.emitWithAck("echo", value), value);
-  for (const client of clients) client.disconnect();
-  await until("the owner sees the ends", () => owner.run(({ io }) => io.engine.clientsCount === 0));
-});
+test(
+  "a passed WebSocket outlasts the process that has accepted it",
+  { skip: process.platform !== "linux" },
+  async (t) => {
+    const servers = await start(t, 3, { isAttached: true });
+    const [owner, ...others] = servers;
+    const clients = await Promise.all(others.map((other) => forwarded(servers, owner, [other], KINDS[1])));
+    const sockets = await owner.run(({ io }) =>
+      Object.values(io.engine.clients).map(({ transport }) => transport.socket._socket.constructor.name),
+    );
+    assert.deepEqual(sockets, ["Socket", "Socket"]);
+    const value = Buffer.alloc(300_000, 7);
+    await others[0].kill();
+    await others[1].run(async (context) => {
+      context.isClosing = true;
+      await Promise.all([context.io.close(), context.io.of("/").adapter.close()]);
+      setImmediate(() => process.disconnect());
+    });
+    assert.equal(await others[1].ended, 0);
+    for (const client of clients) assert.deepEqual(await client.emitWithAck("echo", value), value);
+    for (const client of clients) client.disconnect();
+    await until("the owner sees the ends", () => owner.run(({ io }) => io.engine.clientsCount === 0));
+  },
+);
 
 test("a WebSocket is passed beside another server and a timeout", { skip: process.platform !== "linux" }, async (t) => {
   const servers = await start(t, 2, { isAttached: true });

@@ -14,7 +14,20 @@ const node = adapter === "quorate" && options ? new Node(options) : undefined;
 const store = async () => new (await import("ioredis")).Redis((node ?? new ClusterPresence()).ports.ioredis());
 const emitter = async () => new (await import("@socket.io/redis-emitter")).Emitter(await store());
 /** The first argument of a test's functions. `seen` is theirs to fill. */
-const context = { io, http, node, fs, store, emitter, allRooms, createAdapter, roomMembers, roomSize, seen: [], errors: [] };
+const context = {
+  io,
+  http,
+  node,
+  fs,
+  store,
+  emitter,
+  allRooms,
+  createAdapter,
+  roomMembers,
+  roomSize,
+  seen: [],
+  errors: [],
+};
 
 if (adapter === "quorate") {
   io.adapter(createAdapter(node, settings));

@@ -88,7 +88,8 @@ function withoutSuccessor(crashed, current, events) {
   /** A process without a name is called after its host. @param {Process} process */
   const isNamed = ({ title, host }) => title !== host;
   /** @param {Process} old @param {Process} next */
-  const isNamesake = (old, next) => isNamed(old) && isNamed(next) && old.title === next.title && [next.host, ""].includes(old.host);
+  const isNamesake = (old, next) =>
+    isNamed(old) && isNamed(next) && old.title === next.title && [next.host, ""].includes(old.host);
   const newcomers = current.filter((next) => !crashed.some((old) => isNamesake(old, next)));
   newcomers.sort((a, b) => joinedAt(a) - joinedAt(b) || 0);
   return crashed.filter((old, at) => {
@@ -121,7 +122,16 @@ export function processesOf(view, events, isSilent, now) {
     const end = last?.kind === "joined" ? undefined : last;
     if (end && isUnsure(end, now)) return [];
     const state = /** @type {State} */ (end?.kind ?? stateOf(member, view, isSilent(member.id)));
-    return [{ ...member, name, title: name.replace(pid ? ` (pid ${pid})` : / \(pid \d+\)$/, ""), pid, state, endedAt: end?.at_ms }];
+    return [
+      {
+        ...member,
+        name,
+        title: name.replace(pid ? ` (pid ${pid})` : / \(pid \d+\)$/, ""),
+        pid,
+        state,
+        endedAt: end?.at_ms,
+      },
+    ];
   });
   const crashed = all.filter((process) => hasCrashed(process) && now - (process.endedAt ?? now) < CRASH_SHOWN_MS);
   crashed.sort((a, b) => (a.endedAt ?? now) - (b.endedAt ?? now));
@@ -129,5 +139,15 @@ export function processesOf(view, events, isSilent, now) {
   const isCurrent = (process) =>
     isUp(process) || process.session || (process.state !== "left" && view.status.voters.includes(process.id));
   const current = all.filter(isCurrent);
-  return { shown: [...current, ...withoutSuccessor(crashed.filter((process) => !isCurrent(process)), current, events)], crashed };
+  return {
+    shown: [
+      ...current,
+      ...withoutSuccessor(
+        crashed.filter((process) => !isCurrent(process)),
+        current,
+        events,
+      ),
+    ],
+    crashed,
+  };
 }
