@@ -140,10 +140,11 @@ class Router {
   /** @param {Duplex} stream */
   async #receiveUpgrade(stream) {
     const { request, offer } = (await receiveUpgrade(this.#keep(this.#track(stream)))) ?? {};
-    const socket = offer && offer === (await this.#machineId) && (await takeSocket(stream, this.#signOf(stream)));
+    const isOffered = Boolean(offer) && offer === (await this.#machineId);
+    const socket = isOffered ? await takeSocket(stream, this.#signOf(stream)) : undefined;
     if (!request || (!socket && stream.destroyed)) return void stream.destroy();
     if (socket) replaceSocket(request, socket);
-    this.#engineOf(request).upgrade(request, socket || stream, Buffer.alloc(0));
+    this.#engineOf(request).upgrade(request, socket ?? stream, Buffer.alloc(0));
   }
 
   /**
