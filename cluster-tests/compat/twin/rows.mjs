@@ -42,7 +42,7 @@ export const KNOWN = [
 ];
 
 /** The rows of `--gate`. */
-export const GATE = /block all 3 s, 2 processes|block one 3 s, 3 processes|Colyseus: SIGTERM, 3 processes/;
+export const GATE = /Colyseus: (block all 3 s, 2|SIGTERM, 3) processes|Socket.IO: block one 3 s, 3 processes/;
 
 const GAMES = { colyseus: "Colyseus", socketio: "Socket.IO" };
 
