@@ -83,6 +83,9 @@ function restoreRequest(description, request) {
   return Object.assign(request, { headersDistinct });
 }
 
+/** @type {WeakSet<Duplex>} */
+const marked = new WeakSet();
+
 /**
  * Marks the socket of an upgrade as taken. Engine.IO ends the socket of any other server's upgrade if this process has
  * written nothing to it within a second, which is true of one that waits or was passed on.
@@ -92,8 +95,14 @@ function restoreRequest(description, request) {
 function markAsTaken(socket) {
   const get = () => Math.max(1, Reflect.get(Object.getPrototypeOf(socket), "bytesWritten", socket) ?? 0);
   Object.defineProperty(socket, "bytesWritten", { get, configurable: true });
+  marked.add(socket);
   // A WebSocket server clears the HTTP server's timeout too. The addon could not take a socket that has one.
   /** @type {import("node:net").Socket} */ (socket).setTimeout?.(0);
+}
+
+/** Undoes `markAsTaken` for a socket that this process serves after all. @param {Duplex} socket */
+function unmark(socket) {
+  if (marked.delete(socket)) Reflect.deleteProperty(socket, "bytesWritten");
 }
 
 /**
@@ -181,4 +190,5 @@ module.exports = {
   receiveUpgrade,
   replaceSocket,
   restoreRequest,
+  unmark,
 };

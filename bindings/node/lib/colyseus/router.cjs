@@ -7,7 +7,7 @@
 // Invariant: a request for a room that is between owners waits, because a client that Colyseus refuses does not retry.
 "use strict";
 
-const { forwardUpgrade, markAsTaken, receiveUpgrade, replaceSocket } = require("../forwarded.cjs");
+const { forwardUpgrade, markAsTaken, receiveUpgrade, replaceSocket, unmark } = require("../forwarded.cjs");
 const { isStalled, readSign } = require("../life-sign.cjs");
 const { machineIdOf, takeSocket } = require("../passing.cjs");
 const { Detours } = require("./detours.cjs");
@@ -212,6 +212,7 @@ class Router {
 
   /** Hands a request to Colyseus. @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head */
   #upgrade(request, socket, head) {
+    unmark(socket);
     for (const listener of this.listeners) listener.call(this.http, request, socket, head);
   }
 

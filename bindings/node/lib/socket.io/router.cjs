@@ -20,6 +20,7 @@ const {
   receiveUpgrade,
   replaceSocket,
   restoreRequest,
+  unmark,
 } = require("../forwarded.cjs");
 const { machineIdOf, takeSocket } = require("../passing.cjs");
 const { connect, keep, listen } = require("../stream.cjs");
@@ -123,7 +124,11 @@ class Router {
       const owner = this.#ownerOf(request);
       if (!owner) return upgrade(request, socket, head);
       socket.on("error", () => socket.destroy());
-      this.#forwardUpgrade(owner, request, socket, head).then((isTaken) => isTaken || upgrade(request, socket, head));
+      this.#forwardUpgrade(owner, request, socket, head).then((isTaken) => {
+        if (isTaken) return;
+        unmark(socket);
+        upgrade(request, socket, head);
+      });
     };
   }
 
