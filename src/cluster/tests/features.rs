@@ -3,7 +3,6 @@
 use super::lease::{group, leads};
 use super::*;
 use crate::base::codec;
-use crate::base::tier;
 use crate::data::command::settings::{Setting, Settings};
 use crate::net::transport::Class;
 use crate::raft::replica::wire::BatchRejection;
@@ -100,12 +99,12 @@ async fn a_new_command_is_refused_while_any_member_is_too_old_and_other_writes_g
     let new = supporting(Level::NEWEST);
     // The old node is the leader, a voter or an observer.
     let capped = LocalSettings { allowed: Level::V0_2, ..new };
-    for (members, expected) in tier::variants([
+    for (members, expected) in [
         (vec![old, new, new], "node-1 is too old"),
         (vec![capped, old, new], "node-2 is too old"),
         (vec![capped, new, new, old], "node-4 is too old (quorate 0.2.0)"),
         (vec![capped, new, new], "node-1 has cluster.feature_level_max = 2"),
-    ]) {
+    ] {
         let network = MemoryNetwork::new(1);
         let nodes = fleet(&network, &members).await;
         let requests = ["INCR n", "QUORATE.SET voters_target 5", "INCR n"].map(request);

@@ -8,7 +8,6 @@ use tokio::time::Instant;
 
 use super::recovery::{World, epoch, gossip_until};
 use super::*;
-use crate::base::tier;
 use crate::cluster::recovery::machine::Event;
 use crate::cluster::recovery::machine::change::{Change, Start};
 use crate::disk::locks::Place;
@@ -105,7 +104,7 @@ async fn a_loser_that_is_cut_off_before_the_snapshot_waits_until_the_winner_is_d
 
 #[tokio::test(start_paused = true)]
 async fn takeover_works_after_three_voters_shrink_to_two() {
-    for victim in tier::variants([0, 1, 2]) {
+    for victim in 0..3 {
         let world = World::new();
         let mut nodes = world.nodes(3).await;
         write(&nodes[victim], "f", "v").await.unwrap();

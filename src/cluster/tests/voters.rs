@@ -13,7 +13,6 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::*;
-use crate::base::tier;
 use crate::disk::locks::Place;
 use crate::net::transport::MemoryNetwork;
 use crate::raft::replica::raft::Membership;
@@ -367,14 +366,14 @@ async fn leave_under_load(spares: usize, pick: impl Fn(&Fleet) -> usize) {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_leaves_under_load_without_a_failed_write() {
-    for spares in tier::variants([0, 1]) {
+    for spares in [0, 1] {
         leave_under_load(spares, |fleet| fleet.index_of(fleet.leader().candidate.node)).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_voter_leaves_under_load_without_a_failed_write() {
-    for spares in tier::variants([0, 1]) {
+    for spares in [0, 1] {
         leave_under_load(spares, |fleet| {
             let leader = fleet.leader().candidate.node;
             fleet.index_of(*fleet.voters().iter().find(|id| **id != leader).unwrap())
@@ -452,8 +451,8 @@ async fn all_voters_leave(stagger: Duration, is_leader_first: bool) {
 
 #[tokio::test(start_paused = true)]
 async fn observers_take_over_when_all_voters_leave_at_once() {
-    for stagger in tier::variants([0, 5, 50]) {
-        for is_leader_first in tier::variants([false, true]) {
+    for stagger in [0, 5, 50] {
+        for is_leader_first in [false, true] {
             all_voters_leave(Duration::from_millis(stagger), is_leader_first).await;
         }
     }

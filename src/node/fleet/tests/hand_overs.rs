@@ -7,7 +7,6 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::*;
-use crate::base::tier;
 use crate::cluster::{KeptState, RecoveryMode};
 
 const KEYS: i64 = 30;
@@ -63,7 +62,7 @@ async fn replicas_stay_for_as_long_as_a_successor_receives_the_state() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cut_during_the_hand_over_does_not_end_it() {
-    for is_leader_cut in tier::variants([false, true]) {
+    for is_leader_cut in [false, true] {
         let mut world = World::new(&[1]);
         let (replicas, light) = filled_fleet(&mut world, 1, 30_000).await;
         throttle(&world, &[4], 100_000);
@@ -101,7 +100,7 @@ async fn replicas_wait_for_a_new_node_that_has_no_session_yet() {
 
 #[tokio::test(start_paused = true)]
 async fn a_whole_fleet_stops_although_its_successors_leave_later() {
-    for delay in tier::variants([0, 50, 3_000].map(Duration::from_millis)) {
+    for delay in [0, 50, 3_000].map(Duration::from_millis) {
         let mut world = World::new(&[1]);
         let (replicas, light) = filled_fleet(&mut world, 2, 30_000).await;
         throttle(&world, &[4, 5], 100_000);

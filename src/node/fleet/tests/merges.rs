@@ -5,7 +5,6 @@ use futures_util::FutureExt;
 
 use super::*;
 use crate::base::ordered::OrdMap;
-use crate::base::tier;
 use crate::cluster::DivergedState;
 use crate::data::command::function::{FunctionCommand, Policy};
 use crate::data::command::settings::Setting;
@@ -194,7 +193,7 @@ fn watch_for_opening(node: &Node) -> tokio::task::JoinHandle<bool> {
 #[tokio::test(start_paused = true)]
 async fn the_port_of_a_node_that_yields_to_an_open_cluster_stays_closed() {
     // A merge carries a new password over. An old one that the winner has removed, it does not.
-    for winner_changes in tier::variants([false, true]) {
+    for winner_changes in [false, true] {
         let mut world = World::new(&[1, 2, 3]);
         world.config.cluster.lost_majority = LostMajority::Continue;
         let nodes = world.fleet(&[1, 2, 3]).await;

@@ -11,7 +11,6 @@ use proptest::test_runner::{Config as Cases, RngAlgorithm, TestRng, TestRunner};
 
 use self::model::{Coverage, Status};
 use self::world::World;
-use crate::base::tier;
 use crate::net::pubsub::interest::*;
 
 const NODES: usize = 3;
@@ -141,11 +140,6 @@ fn limits(prunes: usize, bytes: u64) -> Limits {
 
 #[test]
 fn subscriber_gets_every_message_or_a_loss_report() {
-    if tier::is_quick() {
-        // Too few cases to reach each rare event often.
-        run_cases(limits(100, 1_000), true, 500);
-        return;
-    }
     let coverage = run_cases(limits(100, 1_000), true, 2_500);
     let rare =
         [&coverage.aborted_grafts, &coverage.acknowledged, &coverage.waits, &coverage.loss_reports];
@@ -156,7 +150,7 @@ fn subscriber_gets_every_message_or_a_loss_report() {
 
 #[test]
 fn invariant_holds_with_tiny_tables() {
-    for (prunes, bytes) in tier::variants([(2, 1_000), (100, 4), (1, 2), (0, 0)]) {
+    for (prunes, bytes) in [(2, 1_000), (100, 4), (1, 2), (0, 0)] {
         let coverage = run_cases(limits(prunes, bytes), true, 300);
         assert!(prunes == 0 || coverage.evictions.get() > 5, "{coverage:?}");
     }
