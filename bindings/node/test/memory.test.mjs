@@ -57,8 +57,10 @@ test("full processes with 400 MB each survive, restart, and take in a new one", 
     await Promise.all(all.map((member) => member.kill()));
     rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
   });
+  // Only the full tier fills the default limit, which takes a minute in a debug build.
+  const options = process.env.QUICK_TESTS === "1" ? { config: '[cluster]\nstate_max = "16 MiB"' } : {};
   const start = async (count) => {
-    const members = await meeting(t, folder, Array(count).fill({}), dataMax);
+    const members = await meeting(t, folder, Array(count).fill(options), dataMax);
     all.push(...members);
     return members;
   };
