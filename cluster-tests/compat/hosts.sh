@@ -1,17 +1,18 @@
 # Plays a game through deploys on an imitation of each host, with the settings of its recipe in docs/hosting.
 # --overlap limits the seconds for which a host keeps an old container beside the new one. --no-store drops QUORATE_STORE.
+# --megabytes adds that much other data to the state, and reads it back after each step.
 # Without --instances, each host runs with one, and with three if it has a private network.
 # --jobs is the number of hosts at a time with one instance. With three, a deploy has six processes, so each host runs alone.
 # Invariant: a run changes no network of this machine. The logs stay in target/hosts.
 networked="railway railway-bare render fly fly-rolling compose"
 all="$networked render-free heroku cloud-run colyseus-cloud"
-options="[--instances 1|3] [--deploys N] [--overlap SECONDS] [--jobs N] [--no-store] [${all// /|}]..."
+options="[--instances 1|3] [--deploys N] [--overlap SECONDS] [--jobs N] [--megabytes N] [--no-store] [${all// /|}]..."
 
-instances="1 3" deploys=10 overlap=3 jobs=3 store=store hosts=()
+instances="1 3" deploys=10 overlap=3 jobs=3 megabytes=0 store=store hosts=()
 while (($#)); do
   case $1 in
     --instances) [[ ${2:-} == [13] ]] || usage "$options"; instances=$2 && shift ;;
-    --deploys | --overlap | --jobs) [[ ${2:-} =~ ^[1-9][0-9]*$ ]] || usage "$options"; declare "${1#--}=$2" && shift ;;
+    --deploys | --overlap | --jobs | --megabytes) [[ ${2:-} =~ ^[1-9][0-9]*$ ]] || usage "$options"; declare "${1#--}=$2" && shift ;;
     --no-store) store=none ;;
     *) [[ " $all " == *" $1 "* ]] || usage "$options"; hosts+=("$1") ;;
   esac
@@ -37,7 +38,7 @@ play() { # play HOST INSTANCES
   local folder=$target/hosts/$1-$2 code
   rm -rf "$folder" && mkdir -p "$folder" || return
   # The WebSocket of Node.js 22 does not report a refused connection as browsers do, so the client would stop retrying.
-  "${apart[@]}" node --no-experimental-websocket run.mjs "$1" "$folder" "$2" "$deploys" "$overlap" "$store" >"$folder/result" 2>&1
+  "${apart[@]}" node --no-experimental-websocket run.mjs "$1" "$folder" "$2" "$deploys" "$overlap" "$store" "$megabytes" >"$folder/result" 2>&1
   code=$?
   printf '== %s --instances %s\n%s\n' "$1" "$2" "$(<"$folder/result")"
   ((code == 0)) && touch "$folder/passed"

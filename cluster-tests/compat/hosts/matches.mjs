@@ -45,6 +45,14 @@ export class Matches {
     return until(() => this.hasEnded || this.answers.every(({ at, release }) => at > now && release === number));
   }
 
+  /** Sends a message to a new room, and returns its answer. @param {"fill" | "weigh"} type @param {number} megabytes */
+  async ask(type, megabytes) {
+    const room = await this.#client.create("counter");
+    const answer = new Promise((resolve) => room.onMessage(type, resolve));
+    room.send(type, megabytes);
+    return answer.finally(() => room.leave());
+  }
+
   /** Lets a new player join, move and leave. */
   visit() {
     const visit = async () => {

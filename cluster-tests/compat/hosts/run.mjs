@@ -1,5 +1,5 @@
 // Deploys on one host while matches run, and checks them after each step:
-// `node run.mjs HOST FOLDER INSTANCES DEPLOYS OVERLAP_SECONDS store|none`.
+// `node run.mjs HOST FOLDER INSTANCES DEPLOYS OVERLAP_SECONDS store|none MEGABYTES`.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { mkdirSync } from "node:fs";
@@ -19,7 +19,7 @@ const BETWEEN_STEPS_MS = 2000;
 const UNDONE_MAX_MS = 5000;
 const ORDER = ["deploy", "killed", "crash", "throws", "deploy", "rollback", "deploy", "deploy", "deploy", "deploy"];
 
-const [host, folder, instances, deploys, overlap, store] = process.argv.slice(2);
+const [host, folder, instances, deploys, overlap, store, megabytes] = process.argv.slice(2);
 const platform = PLATFORMS[host]();
 const { settings } = platform;
 platform.overlapSeconds = Math.min(platform.overlapSeconds ?? 0, Number(overlap));
@@ -39,6 +39,7 @@ async function start() {
   if (platform.isOneMachine) execFileSync("sh", ["-c", "mount -t tmpfs tmpfs /run && mkdir /run/colyseus"]);
   await startEdge(() => service.targets);
   await service.start(history[0], Number(instances));
+  await matches.ask("fill", Number(megabytes));
   await matches.join();
 }
 
@@ -75,6 +76,7 @@ async function play({ act, kills }) {
   const { pauseMs, undone } = matches.figures;
   const pause = `pause ${(pauseMs / 1000).toFixed(1)} s (goal ${kills ? 10 : 2} s)`;
   const figures = `${pause}, ${undone} moves undone, load ${loadavg()[0].toFixed(1)}`;
+  assert.equal(await matches.ask("weigh", Number(megabytes)), Number(megabytes), "megabytes of other data");
   assert.ok(faults.length === 0 && undone <= (kills ? UNDONE_MAX_MS / MOVE_INTERVAL_MS : 0), figures);
   return figures;
 }
