@@ -35,6 +35,11 @@ export const KNOWN = [
     reason: "a request waits until the process has closed its life sign, whereas Redis sees a closed connection",
   },
   {
+    rows: /^Socket.IO: (exception|exit|SIGTERM|SIGKILL), with a start, 1 process/,
+    kind: "longer wait",
+    reason: "the new process admits no player until the machine that has the only copy of the state is back",
+  },
+  {
     rows: /^Colyseus: (cut|exit|SIGKILL)\b.*[23] processes/,
     kind: "lost inputs",
     reason: "a forwarded player reconnects when its forwarder dies or is cut off, and the client repeats no input",
