@@ -2,6 +2,7 @@
 //!
 //! Every acknowledged write must survive every restart.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,14 @@ use crate::disk::log::{Disk, SimDisk, Survival};
 use crate::net::pubsub::Kind;
 use crate::net::transport::{MemoryNetwork, Socket};
 use crate::node::*;
+
+/// Returns another seed for each start of a test. With the seed of its previous process, a node
+/// would draw the same nonce, and so continue that process's session.
+fn next_rng_seed() -> [u8; 32] {
+    thread_local!(static STARTS: Cell<u8> = const { Cell::new(0) });
+    STARTS.set(STARTS.get().wrapping_add(1));
+    [STARTS.get(); 32]
+}
 
 /// One run of a cluster. Node `n` of round `r` uses address `10 * r + n`.
 struct Round(u8);
@@ -37,8 +46,8 @@ impl Round {
         let clock = Clock::simulated(Timestamp::from_millis(1_000_000 * u64::from(self.0 + 1)));
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
         let locks = crate::disk::locks::Place::Nowhere;
-        let parts =
-            Parts { socket, clock, rng_seed: [host; 32], locks, disk: Some(disk), witness: None };
+        let rng_seed = next_rng_seed();
+        let parts = Parts { socket, clock, rng_seed, locks, disk: Some(disk), witness: None };
         Node::assemble(config, parts).await
     }
 
@@ -201,10 +210,12 @@ async fn a_restarted_node_can_publish_even_if_its_clock_did_not_advance() {
     let publish =
         async |node: &Node| node.publish(Kind::Channel, b"news", "x".into()).unwrap().await;
     assert_eq!(publish(&nodes[2]).await, 1);
+    let session = nodes[2].consensus().session();
     network.remove(address(3));
     let disk = disks[2].power_cut(Survival::Everything);
     let restarted = Round(0).start(&network, 3, 3, &disk).await.unwrap();
     timeout(TEST_TIMEOUT, restarted.ready()).await.expect("ready in time");
+    assert!(restarted.consensus().session() > session, "it has opened a session of its own");
     assert_eq!(publish(&restarted).await, 1);
 }
 
