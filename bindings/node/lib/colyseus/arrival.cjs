@@ -143,14 +143,16 @@ class Arrival {
    *
    * @param {import("./inbox.cjs").Tail} [tail]
    */
-  finish(tail) {
+  finish(tail = this.#saved.tail) {
     const { match } = this;
-    if (tail) match.activity.inbox.prepend(tail);
+    this.#saved.tail = undefined;
+    if (tail) {
+      match.leaves.inherit(tail.leaves ?? []);
+      match.activity.inbox.prepend(tail);
+    }
     if (this.#isFinished) return;
     this.#isFinished = true;
-    until(() => match.seats.standIns.absent.size === 0, RETURN_MS).then(
-      () => match.isEnding || match.activity.resume(),
-    );
+    until(() => !match.seats.standIns.isAwaiting, RETURN_MS).then(() => match.isEnding || match.activity.resume());
   }
 
   /** Discards the copy of the room. If it is already open, lets it resume instead. */

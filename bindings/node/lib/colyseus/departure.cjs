@@ -9,10 +9,10 @@
 
 const { Arrival, BUSY } = require("./arrival.cjs");
 const { isMatching } = require("./built-in.cjs");
-const { PREFIX, pack } = require("./saves.cjs");
+const { CLOSED, MAY_RECONNECT } = require("./player-socket.cjs");
+const { PREFIX, pack, unpack } = require("./saves.cjs");
 const { YOUNG_MS } = require("./seats.cjs");
 const { Obstacle, SHORT_MS, SPLIT, capture, workOf } = require("./snapshot.cjs");
-const { MAY_RECONNECT } = require("./stand-ins.cjs");
 const { signal, until } = require("./wait.cjs");
 
 /** How long a hand-over waits for joins, leaves and async calls to end. */
@@ -23,7 +23,6 @@ const HURRIED_MS = 500;
  * those messages.
  */
 const CLOSE_MS = 1_500;
-const CLOSED = 3;
 
 /** @typedef {import("./match.cjs").Match} Match */
 
@@ -64,8 +63,8 @@ class Departure {
   }
 
   get #isBusy() {
-    const { room, internals, seats, leaving } = this.match;
-    return internals.isJoining(room) || seats.isChanging || [...leaving.keys()].some((client) => !seats.isKept(client));
+    const { room, internals, seats, leaves } = this.match;
+    return internals.isJoining(room) || seats.isChanging || leaves.isBusy;
   }
 
   /**
@@ -115,14 +114,14 @@ class Departure {
   /**
    * Closes the players' sockets with a code that makes them reconnect. Returns the messages buffered since the pause.
    */
-  async #disconnect() {
-    const { room, seats, activity } = this.match;
+  async #disconnect(waitMs = CLOSE_MS) {
+    const { room, seats, activity, leaves } = this.match;
     const sockets = [...room.clients]
       .filter((client) => !seats.standIns.waitingFor(client.reconnectionToken))
       .map((client) => client.ref);
     for (const socket of sockets) socket.close(MAY_RECONNECT);
-    await until(() => sockets.every((socket) => socket.readyState === CLOSED), CLOSE_MS, 5);
-    return activity.inbox.tail();
+    await until(() => sockets.every((socket) => socket.readyState === CLOSED), waitMs, 5);
+    return { ...activity.inbox.tail(), leaves: leaves.untold() };
   }
 
   get #about() {
@@ -238,8 +237,11 @@ class Departure {
       if (!(await match.saver.save())) throw match.saver.error ?? new Error(BUSY);
       const saved = await this.#freeze(isForOlder || undefined);
       checkOlder();
-      const bytes = pack(match.markFor(saved), { ...saved, isPlanned: !fleet.hasCrashed });
+      // Serialize the room before the wait, in which code outside it could still change it.
+      const frozen = unpack(pack(match.family, saved));
       match.isHandedOver = true;
+      const tail = await this.#disconnect(Math.min(CLOSE_MS, fleet.deadline - performance.now()));
+      const bytes = pack(match.markFor(saved), { ...frozen, tail, isPlanned: !fleet.hasCrashed });
       await fleet.track(match.stop().then(() => fleet.release(/** @type {any} */ (match.claim), bytes)));
     });
   }

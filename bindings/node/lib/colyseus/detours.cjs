@@ -103,13 +103,13 @@ class Detours {
     stream.once("close", () => this.#streams.delete(stream));
     keep(stream, this.fleet.peers.signOf(stream.peer));
     this.#timer ??= outside(() => setInterval(() => this.#excusePings(), EXCUSE_MS).unref());
-    // A reset means that the forwarding process is gone, not the player, so keep the player in the room. A room with
-    // `holdSeats` already keeps the seat.
+    // A reset means that the forwarding process is gone, not the player, so keep the player in the room. A game that
+    // has its seats held after `onDrop` expects that call instead.
     stream.prependOnceListener(
       "error",
       (/** @type {any} */ { code }) =>
         code === "ECONNRESET" &&
-        !this.fleet.matches.get(player.roomId)?.plan.holdsSeats &&
+        this.fleet.matches.get(player.roomId)?.held.way !== "told" &&
         this.#reroute(stream, false),
     );
   }
@@ -139,7 +139,9 @@ class Detours {
     const room = matchMaker.getLocalRoomById(player.roomId);
     const client = internals.clientOn(room, player.sessionId, stream);
     if (!client) return false;
-    StandIns.of(this.fleet, room).reroute(client, isReachable);
+    // Messages may have been lost with the stream, so a game with `holdSeats` gets `onReconnect` to repeat them.
+    const isQuiet = isReachable || !matches.get(player.roomId)?.plan.holdsSeats;
+    StandIns.of(this.fleet, room).reroute(client, isReachable, isQuiet);
     // `StandIns` has wrapped `checkReconnectionToken`, and bypasses the inner method for its own tokens. Wrap it again
     // to see those too.
     this.#watchReloads(room);

@@ -132,7 +132,14 @@ class Fleet {
       throw refuse("that does not listen yet: call it before listen()");
     this.internals = internals;
     this.matchMaker = internals.core.matchMaker;
-    this.joins = guardJoins(this.matchMaker.controller, () => this.outage.isHalted && !this.isLeaving);
+    this.joins = guardJoins(
+      this.matchMaker.controller,
+      () => this.outage.isHalted && !this.isLeaving,
+      (name, options) =>
+        this.listings
+          .unlockOnly(name, this.matchMaker.getHandler(name).getFilterOptions(options ?? {}))
+          .catch(() => false),
+    );
     this.server = server;
     this.settings = settings;
     this.exported = exported;

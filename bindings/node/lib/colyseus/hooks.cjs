@@ -1,47 +1,86 @@
 // Wraps the lifecycle hooks of a movable room, to track its players and save it when they change. The wrappers are own
-// properties of the room, so they also cover hooks from subclasses and class fields.
+// properties of the room, so they also cover hooks from subclasses and class fields. `leaves.cjs` wraps `onDrop` and
+// `onLeave`.
 //
-// Invariant: each player that leaves is reported to the game once, and a move does not count as leaving.
+// Invariant: a wrapper puts no wait between two steps that Colyseus takes together.
 "use strict";
 
 const { scopes } = require("./ambient.cjs");
 const { drain } = require("./drain.cjs");
+const { identityOf } = require("./held-seats.cjs");
 const { OlderClient } = require("./older-client.cjs");
-const { until, within } = require("./wait.cjs");
+const { OPEN, delayConfirmation } = require("./player-socket.cjs");
+const { within } = require("./wait.cjs");
 const { messageOf, warn } = require("./warn.cjs");
 
-/** How long a player that reconnects waits for the save of its new token. */
-const TOKEN_MAX_MS = 1_000;
+/** How long a reloaded page waits for the save that says that it has the current schema. */
+const RELOAD_MAX_MS = 1_000;
 
 /** @typedef {import("./internals.cjs").Room} Room */
 /** @typedef {import("./internals.cjs").Client} Client */
 /** @typedef {import("./match.cjs").Match} Match */
 
+/**
+ * Runs a new player's join. If the game refuses the player while seats are held, it runs again without those.
+ *
+ * @param {Match} match
+ * @param {Client} client
+ * @param {(client: Client) => unknown} join
+ */
+async function admit(match, client, join) {
+  const { room, internals, seats, held } = match;
+  const reservation = internals.reservationOf(room, client.sessionId);
+  // Save before the client receives its reconnection token, so that the token works after a crash.
+  const save = () => seats.saveNextToken(client.sessionId).then(() => (match.joinedAt = performance.now()));
+  const release = delayConfirmation(internals, client, save);
+  try {
+    await join(client);
+  } catch (error) {
+    release();
+    const isRefused = reservation && (client.readyState === OPEN || client.ref.closing);
+    if (!isRefused || !(await held.yieldAll()) || client.readyState !== OPEN) throw error;
+    if (match.frozen || !(await internals.reserve(room, reservation))) throw error;
+    return admit(match, internals.anew(client), join);
+  }
+  if (client.ref.closing) held.yieldAll();
+}
+
+/**
+ * Runs a player's reconnection.
+ *
+ * @param {Match} match
+ * @param {Client} client
+ * @param {boolean} hasHandshake whether the client gets the current schema
+ * @param {(client: Client) => unknown} join
+ */
+function readmit({ internals, seats, saver }, client, hasHandshake, join) {
+  const seat = seats.all.get(client.sessionId);
+  if (seat?.shape && hasHandshake) {
+    seat.shape = undefined;
+    Reflect.deleteProperty(seat.client, "raw");
+    delayConfirmation(internals, client, () => within(saver.save(), RELOAD_MAX_MS));
+  }
+  const joining = join(client);
+  seats.renewToken(client);
+  return joining;
+}
+
 /** @param {Match} match */
 function interceptArrivals(match) {
-  const { seats, saver, activity, internals } = match;
+  const { seats, activity, internals } = match;
   /** @type {Room} */
   const room = match.room;
   const { onJoin, onReconnect, checkReconnectionToken } = room;
-  const hasHandshake = new Set();
-  room.onJoin = async (...words) => {
-    seats.join(words[0]);
-    await activity.run("onJoin", () => onJoin?.apply(room, words));
-    // Save before the client receives its reconnection token, so that the token works after a crash.
-    await saver.save();
-    match.joinedAt = performance.now();
+  room.onJoin = (...words) => {
+    // A game may call its own hook, as for a bot.
+    const reservation = internals.reservationOf(room, words[0]?.sessionId);
+    if (reservation) seats.join(words[0], identityOf(reservation[1], reservation[2]));
+    return activity.run("onJoin", () => onJoin?.apply(room, words));
   };
-  room.onReconnect = async (client) => {
-    const isStandIn = seats.standIns.absent.has(client);
-    const seat = seats.reconnect(client);
-    const hasNewClasses = hasHandshake.delete(client.sessionId) && seat?.shape;
-    if (hasNewClasses) seat.shape = undefined;
-    if (hasNewClasses) Reflect.deleteProperty(client, "raw");
+  room.onReconnect = (client) => {
+    const seat = client.state === internals.core.ClientState.RECONNECTING ? seats.reconnect(client) : undefined;
     if (seat?.shape) new OlderClient(internals, room, match.shape, seat.shape).serve(client);
-    await activity.run("onReconnect", () => onReconnect?.call(room, client));
-    // The next owner would refuse a token that was not saved. If the save fails or is slow, keep the old token.
-    if ((!isStandIn || hasNewClasses) && !(await within(saver.save(), TOKEN_MAX_MS))) seats.keepToken(client);
-    seats.checkOpen(client);
+    return activity.run("onReconnect", () => onReconnect?.call(room, client));
   };
   room.checkReconnectionToken = (token) => {
     const sessionId = checkReconnectionToken.call(room, seats.latestToken(token));
@@ -52,91 +91,11 @@ function interceptArrivals(match) {
     match.fleet.router.detours.noteReload(room, sessionId);
     return sessionId;
   };
-  internals.divertJoins(room, (client, { reconnectionToken, skipHandshake }, join) => {
-    if (reconnectionToken && !skipHandshake) hasHandshake.add(client.sessionId);
-    return join(client);
+  internals.divertJoins(room, async (fresh, { reconnectionToken, skipHandshake }, join) => {
+    await (reconnectionToken ? readmit(match, fresh, !skipHandshake, join) : admit(match, fresh, join));
+    const client = seats.all.get(fresh.sessionId)?.client;
+    if (client?.ref === fresh.ref) internals.divertClose(client, (code) => match.leaves.noteClose(client, code));
   });
-}
-
-/** @param {Match} match */
-function interceptLeaves(match) {
-  const { seats, activity, internals } = match;
-  /** @type {Room} */
-  const room = match.room;
-  const { onDrop, onLeave, allowReconnection } = room;
-  /** Clients whose leave has begun. */
-  const left = new WeakSet();
-  const call = (/** @type {"onDrop" | "onLeave"} */ name, /** @type {Client} */ client, /** @type {number} */ code) =>
-    seats.during(name, client, code, () =>
-      activity.run(name, () => ({ onDrop, onLeave })[name]?.call(room, client, code), client.sessionId),
-    );
-  const free = (/** @type {Client} */ client) => {
-    seats.leave(client);
-    // Colyseus is about to dispose of the empty room, which deletes its save. So defer the save: it is then written
-    // only if the room has survived.
-    if (seats.all.size === 0 && room.autoDispose) return void setImmediate(() => match.saver.save());
-    // Colyseus writes the listing next, so batch that write with the save.
-    match.fleet.driver.handle.batchWithSaves();
-    match.saver.save();
-  };
-  const leave = async (/** @type {Client} */ client, /** @type {number} */ code) => {
-    const isReplay = match.stage === "restoring" && seats.isKept(client);
-    if (!isReplay && match.stage === "restoring") await until(() => match.stage !== "restoring", Infinity);
-    // Confirm ownership before the game's `onLeave`, which must not run in two processes. The save alone needs no
-    // check, because the cluster refuses saves from a former owner.
-    const needsProof = onLeave || match.frozen || match.fleet.outage.isCutOff || match.stage !== "playing";
-    if (!isReplay && needsProof && !(await match.owns())) return;
-    try {
-      await call("onLeave", client, code);
-    } finally {
-      // `onLeave` may have allowed a reconnection without waiting for it.
-      if (seats.isKept(client)) seats.reconnectionOf(client.sessionId).promise.catch(() => free(client));
-      else free(client);
-    }
-  };
-  room.onLeave = async (/** @type {Client} */ client, /** @type {number} */ code) => {
-    if (left.has(client)) return;
-    left.add(client);
-    const leaving = leave(client, code).finally(() => match.leaving.delete(client));
-    match.leaving.set(client, leaving);
-    // Colyseus logs this error after a leave, but ends the process after a drop. For a restored room, only warn.
-    return leaving.catch((error) =>
-      activity.onError
-        ? warn(`onLeave of the room ${room.roomId} has thrown ${error?.stack ?? error}`)
-        : Promise.reject(error),
-    );
-  };
-  room.onDrop = async (/** @type {Client} */ client, /** @type {number} */ code) => {
-    if (match.stage === "moved") return;
-    const away = match.stage === "restoring" ? seats.all.get(client.sessionId) : undefined;
-    if (away) {
-      seats.reconnectionOf(client.sessionId);
-      if (away.hook) return away.hook.name === "onLeave" ? room.onLeave?.(client, code) : call("onDrop", client, code);
-      if (!away.hasLeft) return;
-      left.add(client);
-      return void away.reconnection.promise.catch(() => free(client));
-    }
-    seats.prepare(client, code);
-    try {
-      if (onDrop) await call("onDrop", client, code);
-    } finally {
-      // Without `onDrop`, Colyseus calls `onLeave` at once, and that may allow a reconnection.
-      if (!seats.drop(client, code) && !onDrop) await room.onLeave?.(client, code);
-    }
-  };
-  // Save on the next turn. By then a hook that awaits the reconnection has reached its `await`, which the save must
-  // record.
-  seats.onKept = () => void (match.stage === "playing" && setImmediate(() => match.saver.save()));
-  room.allowReconnection = (/** @type {Client} */ client, seconds) => {
-    const reconnection = allowReconnection.call(room, client, seconds);
-    seats.keep(client, seconds, reconnection, scopes.getStore()?.seat === client.sessionId);
-    return reconnection;
-  };
-  internals.divertLeaves(room, (_client, _code, go) =>
-    match.frozen && match.stage === "playing"
-      ? new Promise((resolve) => activity.inbox.holdCall(() => resolve(go())))
-      : go(),
-  );
 }
 
 /** @param {Match} match */
@@ -150,6 +109,7 @@ function interceptEnd(match) {
     onBeforeShutdown === Room.prototype.onBeforeShutdown ? undefined : () => onBeforeShutdown.call(room);
   let hasShutdownBegun = false;
   room.onDispose = () => fleet.track(match.dispose(() => onDispose?.call(room)));
+  match.internals.beforeDisposal(room, () => (match.isDisposed = true));
   room.onBeforeShutdown = () =>
     drain(match, ownShutdown).catch((error) => warn(`the room ${room.roomId} did not move: ${messageOf(error)}`));
   room.lock = async (...words) => {
@@ -167,10 +127,12 @@ function interceptEnd(match) {
   };
 }
 
-/** @param {Match} match */
+/** Wraps the room's hooks. Runs after the game's `onCreate`, which may set some. @param {Match} match */
 function intercept(match) {
+  match.held.watch();
+  match.seats.standIns.watch();
+  match.leaves.watch();
   interceptArrivals(match);
-  interceptLeaves(match);
   interceptEnd(match);
 }
 

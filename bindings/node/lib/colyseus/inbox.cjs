@@ -18,9 +18,10 @@ const CODE_MASK = 31;
 /** @typedef {import("./tasks.cjs").Task} Task */
 /** @typedef {{ client?: Client, bytes?: Buffer, task?: Task, words?: any[], run?: () => void }} Held */
 /**
- * The client and pub/sub messages that the previous owner received after its last save.
+ * The client and pub/sub messages that the previous owner received after its last save. `leaves` has the session id
+ * and close code of each player that has left meanwhile, and is missing up to quorate 0.6.
  *
- * @typedef {{ messages: Array<[string, Buffer]>, published: Array<[string, string]> }} Tail
+ * @typedef {{ messages: Array<[string, Buffer]>, published: Array<[string, string]>, leaves?: Array<[string, number]> }} Tail
  */
 
 class Inbox {

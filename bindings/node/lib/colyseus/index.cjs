@@ -148,9 +148,8 @@ function make(core, schema, coreVersion) {
   }
 
   /** @param {any} Game @param {import("../../colyseus.js").MovableOptions} options */
-  function movable(
-    Game,
-    {
+  function movable(Game, options = {}) {
+    const {
       state,
       saveEveryMs,
       reconnectSeconds = 30,
@@ -161,8 +160,7 @@ function make(core, schema, coreVersion) {
       classes = [],
       migrate,
       ...rest
-    } = {},
-  ) {
+    } = options;
     internals.check();
     refuseUnknown("movable", rest);
     if (Game?.prototype?.allowReconnection && !(Game.prototype instanceof core.Room))
@@ -190,6 +188,7 @@ function make(core, schema, coreVersion) {
       reconnectSeconds,
       version: String(version),
       holdsSeats: holdSeats,
+      asksToHold: Boolean(options.holdSeats ?? options.reconnectSeconds),
       isSingleton: singleton,
       leaveOut: left,
       classes,

@@ -20,7 +20,10 @@ const ROOM_FIELDS = [
 ];
 /** The fields that `@colyseus/testing` adds to a room. */
 const TESTING_FIELDS = ["_waitingForMessage", "_waitingForPatch", "_waitingForTimestep"];
+/** The method through which the matchmaker asks a room to give up held seats. Other releases call it by this name. */
+const MAKE_WAY = "_quorateMakeWay";
 const LATE_ROOM_FIELDS = [
+  MAKE_WAY,
   "state",
   "presence",
   "messages",
@@ -59,12 +62,13 @@ const REMOTE_METHODS = /** @type {const} */ ([
  *
  * @typedef {object} Socket
  * @property {number} readyState
- * @property {(code?: number) => void} close
+ * @property {(bytes: Uint8Array, options?: object, done?: () => void) => void} send
+ * @property {(code?: number, reason?: string) => void} close
  * @property {() => void} terminate
- * @property {() => void} onleave the room's `close` listener
+ * @property {(code: number) => void} onleave the room's `close` listener
  * @property {unknown} [_socket]
- * @property {[code?: number, reason?: string]} [closing] on the placeholder socket of a reconnecting client: the
- *   arguments with which the game has called `close`
+ * @property {[code?: number, reason?: string]} [closing] the arguments of a deliberate close, which
+ *   `player-socket.cjs` records
  */
 
 class Internals {
@@ -234,6 +238,21 @@ class Internals {
     };
   }
 
+  /**
+   * Makes each reservation for a new player wait for the promise that `prepare` may return.
+   *
+   * @param {Room} room
+   * @param {(sessionId: string, options: unknown, auth: unknown) => Promise<unknown> | undefined} prepare
+   */
+  delayReservations(room, prepare) {
+    const reserve = room["_reserveSeat"];
+    room["_reserveSeat"] = (/** @type {any[]} */ ...words) => {
+      const [sessionId, options, auth, , isForReconnection] = words;
+      const prepared = isForReconnection ? undefined : prepare(sessionId, options, auth);
+      return prepared ? prepared.then(() => reserve.apply(room, words)) : reserve.apply(room, words);
+    };
+  }
+
   /** Returns whether Colyseus sends the room's time to clients. @param {Room} room */
   sendsTime(room) {
     return room["_inputController"] !== undefined;
@@ -243,6 +262,19 @@ class Internals {
   reservations(room) {
     const open = Object.entries(room["_reservedSeats"]).filter(([, seat]) => !seat[3]);
     return open.map(([sessionId, [options, auth]]) => [sessionId, options, auth]);
+  }
+
+  /** Returns the reservation of a new player. @param {Room} room @param {string} sessionId @returns {[string, unknown, unknown] | undefined} */
+  reservationOf(room, sessionId) {
+    if (!this.isReserved(room, sessionId)) return undefined;
+    const [options, auth, , isForReconnection] = room["_reservedSeats"][sessionId];
+    return isForReconnection ? undefined : [sessionId, options, auth];
+  }
+
+  /** Returns a new client for the connection of one whose join has failed. @param {Client} client @returns {Client} */
+  anew(client) {
+    this.ignoreClose(client);
+    return Reflect.construct(client.constructor, [client.sessionId, client.ref]);
   }
 
   /** @param {Room} room @param {string} sessionId */
@@ -278,6 +310,11 @@ class Internals {
    */
   countAsDropped(client) {
     client.state = this.core.ClientState.LEAVING;
+  }
+
+  /** Makes Colyseus call `onLeave` for a client that is about to leave, even if it has `onDrop`. @param {Client} client */
+  skipOnDrop(client) {
+    client.state = this.core.ClientState.RECONNECTING;
   }
 
   /**
@@ -344,6 +381,11 @@ class Internals {
   /** Whether the game has ended the room. @param {Room} room */
   isDisposing(room) {
     return room["_internalState"] === this.core.RoomInternalState.DISPOSING;
+  }
+
+  /** Calls `begin` just before Colyseus disposes of a room. @param {Room} room @param {() => void} begin */
+  beforeDisposal(room, begin) {
+    room["_events"].prependOnceListener("dispose", begin);
   }
 
   /** Disposes of a room whose creation has failed. @param {Room} room */
@@ -434,11 +476,25 @@ class Internals {
       take(client, options ?? {}, (chosen) => join.call(room, chosen, context, options));
   }
 
-  /** @param {Room} room @param {(client: Client, code: number, leave: () => Promise<void>) => Promise<void>} take */
+  /**
+   * Redirects the room's leaves to `take`. Returns the previous handler.
+   *
+   * @param {Room} room
+   * @param {(client: Client, code: number) => Promise<void>} take
+   * @returns {typeof take}
+   */
   divertLeaves(room, take) {
-    const leave = room["_onLeave"];
-    room["_onLeave"] = (/** @type {Client} */ client, /** @type {number} */ code) =>
-      take(client, code, () => leave.call(room, client, code));
+    const leave = room["_onLeave"].bind(room);
+    room["_onLeave"] = take;
+    return leave;
+  }
+
+  /** Replaces the room's `close` listener on a joined client's socket. @param {Client} client @param {(code: number) => void} take */
+  divertClose(client, take) {
+    const { ref } = client;
+    if (!ref.listeners("close").includes(ref.onleave)) return;
+    this.ignoreClose(client);
+    ref.once("close", (ref.onleave = take));
   }
 
   /**
@@ -449,7 +505,7 @@ class Internals {
    */
   beginQueue(client) {
     client.state = this.core.ClientState.JOINING;
-    return (client._enqueuedMessages = []);
+    return (client._enqueuedMessages ??= []);
   }
 
   /** @param {Client} client @returns {Uint8Array[] | undefined} */
@@ -500,6 +556,7 @@ class Internals {
     const resolve = () => {
       room.clients.length -= 1;
       client.reconnectionToken = reconnectionToken;
+      client.state = this.core.ClientState.RECONNECTING;
       delete room["_reservedSeats"][sessionId];
       delete room["_reconnections"][reconnectionToken];
     };
@@ -552,4 +609,4 @@ class Internals {
   }
 }
 
-module.exports = { Internals, REMOTE_METHODS };
+module.exports = { Internals, MAKE_WAY, REMOTE_METHODS };

@@ -12,6 +12,8 @@ const { sleep, until } = require("./wait.cjs");
 const REFUSAL = /not created: shutting down$/;
 /** Matches the errors that an outage causes. A seat or a room that such a request has got expires by itself. */
 const OUTAGE = /^(CLUSTERDOWN|TRYAGAIN|UNKNOWN) |^process \S+ is not available/;
+/** Matches the error of `join` if no room is open. */
+const NO_ROOM = /^no rooms found/;
 const TRIES_MAX = 10;
 const RETRY_MS = 50;
 /** How long a request may wait for the end of an outage. Proxies commonly give up after a minute. */
@@ -20,7 +22,9 @@ const HOLD_MAX_MS = 45_000;
 const HELD_MAX = 4_096;
 const LOOK_MS = 100;
 
-/** @type {WeakMap<object, { pending: Set<Promise<unknown>>, isInOutage: () => boolean }>} */
+/** @typedef {(name: any, options: unknown) => Promise<unknown>} MakeWay Resolves to whether it has opened a room. */
+
+/** @type {WeakMap<object, { pending: Set<Promise<unknown>>, isInOutage: () => boolean, makeWay?: MakeWay }>} */
 const guarded = new WeakMap();
 
 /**
@@ -29,11 +33,12 @@ const guarded = new WeakMap();
  *
  * @param {{ invokeMethod: (...words: unknown[]) => Promise<unknown> }} controller
  * @param {() => boolean} [isInOutage]
+ * @param {MakeWay} [makeWay] called for a request that has found no room
  */
-function guardJoins(controller, isInOutage = () => false) {
+function guardJoins(controller, isInOutage = () => false, makeWay = undefined) {
   const known = guarded.get(controller);
-  if (known) return Object.assign(known, { isInOutage }).pending;
-  const guard = { pending: new Set(), isInOutage };
+  if (known) return Object.assign(known, { isInOutage, makeWay }).pending;
+  const guard = { pending: new Set(), isInOutage, makeWay };
   const { pending } = guard;
   guarded.set(controller, guard);
   const invoke = controller.invokeMethod;
@@ -47,6 +52,7 @@ function guardJoins(controller, isInOutage = () => false) {
       try {
         return await invoke.apply(controller, words);
       } catch (/** @type {any} */ error) {
+        if (tries === 1 && NO_ROOM.test(error?.message) && (await guard.makeWay?.(words[1], words[2]))) continue;
         const isHeld = mayHold && guard.isInOutage() && OUTAGE.test(error?.message);
         if (tries >= TRIES_MAX || !(isHeld ? await hold() : REFUSAL.test(error?.message))) throw error;
         await sleep(RETRY_MS);

@@ -4,8 +4,9 @@
 // Invariant: a former owner neither removes nor replaces the listing of a later one.
 "use strict";
 
-const { prolongNextTimeout, scopes } = require("./ambient.cjs");
+const { framesBelow, prolongNextTimeout, scopes } = require("./ambient.cjs");
 const { Gaps } = require("./gaps.cjs");
+const { askToMakeWay } = require("./held-seats.cjs");
 const { Reservations } = require("./reservations.cjs");
 const { until } = require("./wait.cjs");
 
@@ -46,14 +47,37 @@ class Listings {
     const reservations = new Reservations(fleet, presence);
     this.#guardWrites();
     this.#guardCalls(presence, reservations);
-    driver.findOne = async (/** @type {any} */ conditions = {}, /** @type {object} */ sort) => {
+    /** @type {(conditions: any, sort?: object) => Promise<any>} */
+    const findOne = async (conditions = {}, sort) => {
+      const { roomId, name, locked, ...filters } = conditions;
+      const isJoinById = roomId && framesBelow(findOne).some((frame) => frame.getFunctionName() === "joinById");
       let row = await this.find(conditions, sort);
       // A room that is being restored must not wait for itself.
       const mayWait = !row && !fleet.arrivals.has(scopes.getStore()?.activity.room?.roomId ?? "");
       if (mayWait && (await this.#gaps.awaitMissed(conditions))) row = await this.find(conditions, sort);
+      if (row?.locked && isJoinById) row = (await this.#unlock(row)) ?? row;
+      // Colyseus always asks for `private: false`. A further filter, such as a room code, may stand for one room.
+      if (!row && mayWait && locked === false && Object.keys(filters).length > 1)
+        row = await this.unlockOnly(name, filters);
       if (row) reservations.noteFound(row);
       return row;
     };
+    driver.findOne = findOne;
+  }
+
+  /** Returns a locked room's listing if giving up held seats has unlocked it. @param {any} row */
+  async #unlock(row) {
+    const isOpen = this.fleet.types.isMovable(row.name) && (await askToMakeWay(this.fleet, row.roomId));
+    return isOpen ? Object.assign(row, { locked: false }) : undefined;
+  }
+
+  /** Like `#unlock`, for a search that fits exactly one locked room. @param {string} name @param {object} filters */
+  async unlockOnly(name, filters) {
+    if (!this.fleet.types.isMovable(name)) return undefined;
+    const conditions = { name, private: false, ...filters, locked: true };
+    const first = await this.driver.first(conditions, { roomId: 1 }, false);
+    const last = first && (await this.driver.first(conditions, { roomId: -1 }, false));
+    return first && first.roomId === last?.roomId ? this.#unlock(first) : undefined;
   }
 
   /** Finds a listing without waiting. Its `clients` may be outdated. @param {string} roomId */
@@ -85,8 +109,10 @@ class Listings {
     // remove a movable room's listing only if it is still this process'.
     driver.remove = (/** @type {string} */ roomId) => {
       const match = fleet.matches.get(roomId);
-      match?.finishIfEmpty();
-      return match ? this.#removeOnce(fleet.internals.listing(match.room), roomId) : remove(roomId);
+      if (!match) return remove(roomId);
+      const finished = match.finishWithListing();
+      const removed = this.#removeOnce(fleet.internals.listing(match.room), roomId);
+      return Promise.all([removed, finished]).then(([wasListed]) => wasListed);
     };
     const guarded = (/** @type {Function} */ write) => async (/** @type {any} */ row, /** @type {boolean} */ isNew) => {
       if (this.#duplicates.has(row)) return false;

@@ -10,10 +10,12 @@ const { throwWithStatus } = require("../matchmaker.cjs");
 const { outside, watchPromises } = require("./ambient.cjs");
 const { Calls } = require("./calls.cjs");
 const { Contents } = require("./contents.cjs");
+const { HeldSeats } = require("./held-seats.cjs");
+const { Leaves } = require("./leaves.cjs");
+const { MAY_RECONNECT } = require("./player-socket.cjs");
 const { Saver } = require("./saver.cjs");
 const { PREFIX, familyFor, kindFor, pack, unpack } = require("./saves.cjs");
 const { Seats } = require("./seats.cjs");
-const { MAY_RECONNECT } = require("./stand-ins.cjs");
 const { Shape } = require("./state.cjs");
 const { Tenure } = require("./tenure.cjs");
 const { sleep, until } = require("./wait.cjs");
@@ -51,8 +53,8 @@ class Match {
   /** Whether the room was locked only because it could not move during a shutdown. Such a lock is not saved. */
   isLockedToStay = false;
   joinedAt = -Infinity;
-  /** The leaves that are under way. @type {Map<unknown, Promise<void>>} */
-  leaving = new Map();
+  /** Whether Colyseus has begun the room's disposal, whose next steps are the listing's removal and `onDispose`. */
+  isDisposed = false;
   /** Why the room cannot move. @type {string | undefined} */
   obstacle;
   options = {};
@@ -67,6 +69,8 @@ class Match {
   #firstSave;
   /** The deletion of the claim, once it has begun. @type {Promise<boolean> | undefined} */
   #finished;
+  /** Whether that deletion has succeeded. */
+  #isFinished = false;
 
   /**
    * @param {Fleet} fleet
@@ -92,7 +96,12 @@ class Match {
     if (!this.hasHooks) watchPromises();
     this.family = familyFor(internals.line, room.roomName, plan.version);
     this.shape = Shape.of(internals.trees, plan.State);
-    this.seats = new Seats(fleet, room, plan);
+    /** @type {Seats} */
+    this.seats = new Seats(this);
+    /** @type {HeldSeats} */
+    this.held = new HeldSeats(this);
+    /** @type {Leaves} */
+    this.leaves = new Leaves(this);
     /** @type {Tenure} */
     this.tenure = new Tenure(this);
     activity.isFrozen = () => this.frozen !== undefined || (this.stage === "restoring" && activity.isPaused);
@@ -114,8 +123,9 @@ class Match {
    *
    * @param {any} options
    * @param {(options: any, details: { restored: boolean }) => unknown} onCreate
+   * @param {() => void} intercept wraps the game's hooks
    */
-  async create(options, onCreate) {
+  async create(options, onCreate, intercept) {
     const { room, fleet, internals, plan } = this;
     const arrival = fleet.arrivalFor(options);
     if (arrival) [this.stage, room.roomId] = ["restoring", arrival.roomId];
@@ -124,10 +134,13 @@ class Match {
     const defaults = fleet.types.all().find(({ name }) => name === room.roomName)?.defaults ?? {};
     const given = Object.fromEntries(Object.entries(options).filter(([key]) => !(key in defaults)));
     const givenId = room.roomId;
+    let isIntercepted = false;
     const build = async () => {
       this.options = structuredClone(given);
       for (const task of this.activity.tasks) task.isFixed = task.type === "handler";
       await this.activity.run("onCreate", () => onCreate(options, { restored: Boolean(arrival) }));
+      isIntercepted = true;
+      intercept();
       if (plan.State && room.state?.constructor !== plan.State) {
         throw new QuorateError(
           "CONFIG",
@@ -144,11 +157,17 @@ class Match {
         () => fleet.driver.handle.batchWithSaves(),
         () => this.saver.save(),
       );
+      internals.delayReservations(room, (...words) => this.held.yieldTo(...words));
       this.calls.watch();
       this.saver.start();
       fleet.processes.noteLoad();
     };
-    await (plan.isSingleton && !arrival ? fleet.singletons.create(this, build) : build());
+    try {
+      await (plan.isSingleton && !arrival ? fleet.singletons.create(this, build) : build());
+    } finally {
+      // Colyseus calls `onDispose` even for a room whose `onCreate` has failed or was skipped.
+      if (!isIntercepted) intercept();
+    }
   }
 
   /** Claims and saves a new room. Returns false for a duplicate. @param {boolean} hasGivenId whether Colyseus has chosen its id */
@@ -304,7 +323,7 @@ class Match {
     this.#cause = cause;
     warn(`the room ${this.room.roomId} ('${this.room.roomName}') ends: ${cause}`);
     if (code === WITH_ERROR) this.activity.pause();
-    await until(() => this.isOpen && this.seats.standIns.absent.size === 0, FAREWELL_MS);
+    await until(() => this.isOpen && !this.seats.standIns.isAwaiting, FAREWELL_MS);
     await this.frozen;
     if (this.stage === "playing") await this.room.disconnect(code);
   }
@@ -350,14 +369,12 @@ class Match {
         await sleep(RETRY_MS);
       }
     }
-    return false;
+    return (this.stage === "over" && this.#finished) || false;
   }
 
   /** @param {() => unknown} onDispose */
   async dispose(onDispose) {
     if (this.stage === "playing") await this.frozen;
-    // Colyseus does not wait for the leaves of dropped players.
-    if (this.stage === "playing") await Promise.allSettled(this.leaving.values());
     const { stage, fleet, room } = this;
     if (stage === "moved") return;
     // The restore failed or was refused. The match can continue elsewhere, so keep its save and skip `onDispose`.
@@ -366,19 +383,21 @@ class Match {
       this.internals.abandonSeats(room);
       return fleet.forget(this);
     }
-    if (await this.#conclude().finally(() => fleet.forget(this))) await onDispose();
+    const isOwner = this.#isFinished || (await this.#conclude());
+    fleet.forget(this);
+    if (isOwner) await onDispose();
   }
 
   /**
-   * Deletes the claim of an empty room that is being disposed of, in the same Raft log entry that removes its listing.
-   * If players remain or a move is in progress, `dispose` deletes the claim later.
+   * Deletes the claim of a room that is being disposed of, in the same Raft log entry that removes its listing.
+   * Colyseus waits for that removal, so `onDispose` need not wait. During a move, `dispose` deletes the claim later.
    */
-  finishIfEmpty() {
+  finishWithListing() {
     const { fleet, room } = this;
-    if (this.stage !== "playing" || !this.internals.isDisposing(room) || this.frozen) return;
-    if (this.seats.all.size + this.leaving.size + room.clients.length > 0 || fleet.arrivals.has(room.roomId)) return;
+    if (this.stage !== "playing" || this.frozen || fleet.arrivals.has(room.roomId)) return this.#finished;
+    if (!this.isDisposed && !(this.internals.isDisposing(room) && this.seats.all.size === 0)) return undefined;
     fleet.driver.handle.batchWithSaves();
-    this.#conclude();
+    return this.#conclude();
   }
 
   /** Stops the room and deletes its claim, once. */
@@ -388,7 +407,7 @@ class Match {
     this.stage = "over";
     this.saver.stop();
     this.activity.end(this.#cause !== undefined);
-    return (this.#finished = this.#finish());
+    return (this.#finished = this.#finish().then((isOwner) => (this.#isFinished = isOwner)));
   }
 
   /** Deletes the claim. Returns false if another process has the room. */

@@ -60,10 +60,13 @@ function movableClass(internals, plan, fleetOf) {
       room.onCreate = async (/** @type {unknown} */ options) => {
         const match = new Match(fleetOf(), activity, plan);
         matches.set(room, match);
-        intercept(match);
         // Look `onCreate` up at call time, because plugins replace it on the prototype after the first room is
         // constructed.
-        await match.create(options, (...given) => (field || Object.getPrototypeOf(room).onCreate)?.apply(room, given));
+        await match.create(
+          options,
+          (...given) => (field || Object.getPrototypeOf(room).onCreate)?.apply(room, given),
+          () => intercept(match),
+        );
       };
       return room;
     }

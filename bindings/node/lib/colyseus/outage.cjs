@@ -91,7 +91,7 @@ class Outage {
     do {
       await until(() => !this.isCutOff || match.stage !== "playing", Infinity, LOOK_MS);
       if (!(await match.owns())) return;
-      await until(() => seats.standIns.absent.size === 0 || this.isCutOff, GRACE_MS);
+      await until(() => !seats.standIns.isAwaiting || this.isCutOff, GRACE_MS);
     } while (this.isCutOff);
     this.#paused.delete(match);
     if (!match.isEnding || match.internals.isDisposing(match.room)) activity.resume();

@@ -92,12 +92,7 @@ async function testMove(match, clients, target) {
   const copy = await new Departure(match)
     .inPlace({ checkSave, checkCopy })
     .catch((error) => Promise.reject(fail(messageOf(error))));
-  if (
-    !(await until(
-      () => copy.seats.standIns.absent.size === 0 && (!copy.activity.isPaused || copy.isEnding),
-      GRACE_MS / 2,
-    ))
-  )
+  if (!(await until(() => !copy.seats.standIns.isAwaiting && (!copy.activity.isPaused || copy.isEnding), GRACE_MS / 2)))
     throw fail("a player did not reconnect");
   return copy.room;
 }
@@ -117,7 +112,7 @@ async function keepMoving(fleet, ms) {
     for (const match of fleet.isLeaving ? [] : matches) {
       // Skip rooms with players that have not reconnected. Each move would restart their timeout, so they might never
       // be dropped.
-      if (match.isOpen && match.seats.standIns.absent.size === 0)
+      if (match.isOpen && !match.seats.standIns.isAwaiting)
         fleet.track(move(match)).catch((error) => messageOf(error) === BUSY || match.report(messageOf(error)));
     }
   }

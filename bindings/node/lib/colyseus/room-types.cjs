@@ -29,6 +29,7 @@ const PLAN = Symbol("quorate.plan");
  * @property {number} reconnectSeconds
  * @property {string} version
  * @property {boolean} holdsSeats
+ * @property {boolean} asksToHold whether the game has set `holdSeats` or `reconnectSeconds` itself
  * @property {boolean} isSingleton
  * @property {Set<string>} leaveOut
  * @property {Function[]} classes

@@ -45,6 +45,8 @@ const SUMMARY_LENGTH = 36;
  * @property {string} [underWay] an async call that had not ended
  * @property {string} [lacks] why the room cannot be restored; such a save has only a name and options beside this
  * @property {Owner} [owner] missing in the last save of a move, and up to quorate 0.5
+ * @property {import("./inbox.cjs").Tail} [tail] if the room was released without a successor; missing up to quorate 0.6
+ * @property {boolean} [isOpen] whether the room was unlocked, as even a full one can be; missing up to quorate 0.6
  * @property {string} [heir] the process to which the room is being handed
  * @property {string[]} [failedIn] the processes that could not restore it
  * @property {string} [failure] the error from the last failed restore

@@ -1,14 +1,14 @@
 // Tracks the players of one movable room: who is connected, whose seat is kept for a reconnection, and which tokens are
-// valid. `stand-ins.cjs` handles the reconnections that quorate itself causes.
+// valid. `stand-ins.cjs` keeps the players whose absence the game does not know of.
 //
-// Invariant: with `holdSeats`, a joined player keeps its seat after any disconnect that it did not cause, even in the
-// middle of a reconnection.
+// Invariant: a player gets only a token that the cluster has saved, so the next owner accepts it.
 "use strict";
 
 const { scopes } = require("./ambient.cjs");
 const { GRACE_MS, countDown, keepsOut } = require("./countdown.cjs");
 const { textOf } = require("./graph/source.cjs");
-const { BROKEN, MAY_RECONNECT, OPEN, StandIn, StandIns } = require("./stand-ins.cjs");
+const { MAY_RECONNECT, isBroken } = require("./player-socket.cjs");
+const { StandIn, StandIns } = require("./stand-ins.cjs");
 const { until } = require("./wait.cjs");
 
 /**
@@ -31,6 +31,9 @@ const LEFT_MIN_S = 1;
  * @property {Client} client the last connection of the player
  * @property {string} [used] the token with which the player reconnected; it stays valid until the player acknowledges
  *   its new token
+ * @property {{ token: string, isSaved: boolean }} [next] the token for the player's next reconnection
+ * @property {string} [identity] a digest of the options and the credentials with which the player has joined
+ * @property {number} [code] once the player has dropped or left: the close code
  * @property {() => number} [leftMs] once the seat is kept: returns for how much longer
  * @property {any} [reconnection] while the seat is kept: what `allowReconnection` has returned
  * @property {number} [seconds] for a seat from a save: for how long it is kept
@@ -44,8 +47,26 @@ const LEFT_MIN_S = 1;
  * @property {string} [shape] the description of the client's schema, if that is older than the room's
  */
 /**
+ * The fields from `next` on are missing up to quorate 0.6.
+ *
+ * @typedef {object} SavedPlayer
+ * @property {any} fields
+ * @property {number} view
+ * @property {string} [used]
+ * @property {number} [seconds] if `allowReconnection` keeps the seat: for how much longer
+ * @property {Hook} [hook]
+ * @property {boolean} [hasLeft]
+ * @property {string} [shape]
+ * @property {Uint8Array[]} [queue] the messages that wait for the player
+ * @property {any[]} [closing]
+ * @property {string} [next]
+ * @property {string} [identity]
+ * @property {number} [code]
+ * @property {number} [heldMs] if the seat is held without the game's knowledge: for how much longer
+ */
+/**
  * @typedef {object} SavedSeats
- * @property {Array<{ fields: any, used?: string, seconds?: number, view: number, hook?: Hook, hasLeft?: boolean, shape?: string, queue?: Uint8Array[], closing?: any[] }>} players
+ * @property {SavedPlayer[]} players
  * @property {import("./trees.cjs").SavedView[]} views
  * @property {Array<[string, unknown, unknown]>} reservations
  */
@@ -55,26 +76,32 @@ class Seats {
   all = new Map();
   /** Every `Deferred` that `allowReconnection` has returned for this room. */
   reconnections = new WeakSet();
-  /**
-   * Called when a seat starts being kept for a reconnection, and again when a hook starts to await that reconnection.
-   */
-  onKept = () => {};
   /** The client objects that a reconnection has replaced. */
   #former = new WeakSet();
 
-  /** @param {import("./fleet.cjs").Fleet} fleet @param {Room} room @param {import("./room-types.cjs").Plan} plan */
-  constructor(fleet, room, plan) {
-    this.fleet = fleet;
-    this.internals = fleet.internals;
-    this.room = room;
-    this.plan = plan;
-    this.standIns = StandIns.of(fleet, room);
+  /** @param {import("./match.cjs").Match} match */
+  constructor(match) {
+    this.match = match;
+    this.fleet = match.fleet;
+    this.internals = match.internals;
+    /** @type {Room} */
+    this.room = match.room;
+    this.standIns = new StandIns(match.fleet, match.room);
     this.standIns.onConfirmed = (client) => this.#confirm(client);
+    this.standIns.mayDrop = () => match.tenure.prove();
   }
 
-  /** @param {Client} client */
-  join(client) {
-    this.all.set(client.sessionId, { client });
+  /** @param {Client} client @param {string | undefined} identity */
+  join(client, identity) {
+    this.all.set(client.sessionId, { client, identity });
+  }
+
+  /**
+   * Saves the room on the next turn. By then a hook that awaits a reconnection has reached its `await`, which the save
+   * must record.
+   */
+  #saveSoon() {
+    if (this.match.stage === "playing") setImmediate(() => this.match.saver.save());
   }
 
   /**
@@ -97,13 +124,18 @@ class Seats {
    * @param {Client} client
    */
   #of(client) {
-    const seat = this.all.get(client.sessionId);
+    const seat = this.all.get(client?.sessionId);
     return seat?.client === client ? seat : undefined;
   }
 
   /** @param {any} client */
   isKept(client) {
     return this.#of(client)?.reconnection !== undefined;
+  }
+
+  /** Returns whether Colyseus has called `onDrop` or `onLeave` for a client. @param {Client} client */
+  isTold(client) {
+    return this.#of(client)?.running !== undefined;
   }
 
   /** Whether a player is just connecting, or a kept seat is about to be given up. */
@@ -138,8 +170,13 @@ class Seats {
    * @param {() => unknown} run
    */
   during(name, client, code, run) {
+    const seat = this.#of(client);
+    const isRestored = seat?.seconds !== undefined && !seat.running;
     const running = { name, code, ids: Object.keys(this.internals.trees.all(this.room.state)) };
-    Object.assign(this.#of(client) ?? {}, { running, hasLeft: name === "onLeave" });
+    Object.assign(seat ?? {}, { running, code, hasLeft: name === "onLeave" });
+    if (isRestored) this.reconnectionOf(client.sessionId);
+    // The hook has run to its end in an earlier process.
+    if (isRestored && !seat.hook) return undefined;
     return run();
   }
 
@@ -167,13 +204,13 @@ class Seats {
     const end = () =>
       seat.reconnection === reconnection && Object.assign(seat, { reconnection: undefined, hook: undefined });
     reconnection.promise.then(end, end);
-    this.onKept();
+    this.#saveSoon();
     for (const method of ["then", "catch"]) {
       reconnection[method] = (/** @type {any[]} */ ...handlers) => {
         const isIdle = handlers.every((handler) => !handler || /^\(?\w*\)?\s*=>\s*\{\s*\}$/.test(textOf(handler)));
         if (!isIdle && seat.running && scopes.getStore()?.seat === client.sessionId) {
           seat.hook = { name: seat.running.name, code: seat.running.code };
-          this.onKept();
+          this.#saveSoon();
         }
         return reconnection.promise[method](...handlers);
       };
@@ -189,34 +226,50 @@ class Seats {
    * @param {any} reconnection
    */
   #limit(client, ms, reconnection) {
-    const { timer, leftMs } = countDown(ms, keepsOut(this.fleet, client), () => reconnection.reject(false));
+    const { timer, leftMs } = countDown(ms, keepsOut(this.fleet, client), () => this.giveUp(reconnection));
     this.internals.replaceSeatTimer(this.room, client.sessionId, timer);
     reconnection.promise.catch(() => clearTimeout(timer));
     return leftMs;
+  }
+
+  /** Ends the wait for a reconnection, which lets the game's `onLeave` run. @param {any} reconnection */
+  async giveUp(reconnection) {
+    if (await this.match.tenure.prove()) reconnection.reject(false);
   }
 
   /** Notes that a player is back, and returns its seat. @param {Client} client */
   reconnect(client) {
     const old = this.all.get(client.sessionId);
     if (!old) return undefined;
-    if (old.client !== client) this.#former.add(old.client);
-    return this.all.set(client.sessionId, { client, used: old.used, shape: old.shape }).get(client.sessionId);
+    const { used, next, identity, shape } = old;
+    const seat = { client, used, next, identity, shape };
+    this.all.set(client.sessionId, seat);
+    if (old.client === client) return seat;
+    this.#former.add(old.client);
+    this.saveNextToken(client.sessionId);
+    return seat;
   }
 
-  /**
-   * Maps a token to its replacement if the player has not acknowledged that yet. Returns any other token unchanged.
-   *
-   * @param {string} token
-   */
+  /** Saves the room with the token for a player's next reconnection, which so needs no wait. @param {string} sessionId */
+  async saveNextToken(sessionId) {
+    const next = { token: this.internals.core.generateId(), isSaved: false };
+    Object.assign(this.all.get(sessionId) ?? {}, { next });
+    next.isSaved = await this.match.saver.save();
+  }
+
+  /** Replaces the token that Colyseus has just given to a reconnecting client by a saved one. @param {Client} client */
+  renewToken(client) {
+    const seat = this.all.get(client.sessionId);
+    if (!seat) return;
+    // While saves fail, the last one may be restored by quorate 0.6, which does not know the next token.
+    const next = seat.next?.isSaved && !this.match.saver.error ? seat.next.token : undefined;
+    client.reconnectionToken = next ?? seat.client.reconnectionToken;
+  }
+
+  /** Returns the current token of the seat for which `token` is valid, or else `token`. @param {string} token */
   latestToken(token) {
-    return (
-      [...this.all.values()].find(({ used }) => used !== undefined && used === token)?.client.reconnectionToken ?? token
-    );
-  }
-
-  /** Reverts a reconnected client's new token to the one with which it reconnected. @param {Client} client */
-  keepToken(client) {
-    client.reconnectionToken = this.#of(client)?.used ?? client.reconnectionToken;
+    const sessionId = token && [...this.all.keys()].find((id) => this.knows(id, token));
+    return this.all.get(sessionId ?? "")?.client.reconnectionToken ?? token;
   }
 
   /**
@@ -232,41 +285,12 @@ class Seats {
     return isBack;
   }
 
-  /** Marks the client as dropped if its connection closed while it was reconnecting. @param {Client} client */
-  checkOpen(client) {
-    if (client.readyState !== OPEN) this.internals.countAsDropped(client);
-  }
-
-  /**
-   * Returns whether a disconnect may be due to the network or the servers, as opposed to a deliberate leave or kick.
-   *
-   * @param {Client} client
-   * @param {number} code
-   */
-  #isBlameless(client, code) {
-    const seat = this.#of(client);
-    return (
-      seat !== undefined &&
-      (code === BROKEN || code === MAY_RECONNECT || (seat.used !== undefined && client.readyState !== OPEN))
-    );
-  }
-
-  /** Lets the game keep the seat of a player that dropped before its reconnection was complete. @param {Client} client @param {number} code */
+  /** Lets the game keep the seat of a player whose connection broke during a reconnection. @param {Client} client @param {number} code */
   prepare(client, code) {
-    if (this.#isBlameless(client, code)) this.internals.countAsJoined(client);
-  }
-
-  /** Keeps the seat of a dropped player, if the game has not. Returns whether the seat is kept. @param {Client} client @param {number} code */
-  drop(client, code) {
     const seat = this.#of(client);
-    // If `leftMs` is set, the game has called `allowReconnection` itself. Respect its timeout, even if that has already
-    // expired.
-    if (this.plan.holdsSeats && seat && seat.leftMs === undefined && this.#isBlameless(client, code)) {
-      // A restored player has had the time of a stand-in already.
-      const waited = Math.min(GRACE_MS, performance.now() - (seat.since ?? performance.now())) / 1000;
-      this.room.allowReconnection(client, Math.max(0, this.plan.reconnectSeconds - waited)).catch(() => {});
-    }
-    return this.isKept(client);
+    if (seat?.used === undefined || seat.seconds !== undefined || !isBroken(client.ref, code)) return;
+    this.internals.countAsJoined(client);
+    this.internals.countAsDropped(client);
   }
 
   /**
@@ -279,7 +303,7 @@ class Seats {
   knows(sessionId, token) {
     if (!token) return this.internals.isReserved(this.room, sessionId);
     const seat = this.all.get(sessionId);
-    return seat !== undefined && (token === seat.client.reconnectionToken || token === seat.used);
+    return seat !== undefined && [seat.client.reconnectionToken, seat.used, seat.next?.token].includes(token);
   }
 
   /**
@@ -302,6 +326,7 @@ class Seats {
     }
     // The player is reconnecting, so its previous connection is dead even if it still looks open here.
     seat.client.ref.terminate?.();
+    if (this.fleet.outage.isHalted) this.match.leaves.hurry(seat.client);
     return undefined;
   }
 
@@ -317,17 +342,23 @@ class Seats {
       (a, b) => (places.get(a.client) ?? places.size) - (places.get(b.client) ?? places.size),
     );
     const views = withData ? [...new Set(seats.map((seat) => seat.client.view).filter(Boolean))] : [];
-    const players = seats.map(({ client, used, leftMs, hook, hasLeft, shape, reconnection }) => {
+    const players = seats.map(({ client, used, next, identity, code, leftMs, hook, hasLeft, shape, reconnection }) => {
       const { sessionId, reconnectionToken, auth, userData } = client;
       const seconds = reconnection ? Math.max(LEFT_MIN_S, Number(leftMs?.()) / 1000) : undefined;
       const fields = { sessionId, id: sessionId, reconnectionToken, ...(withData && { auth, userData }) };
+      // Only a planned move delivers the queue, and the room is paused for that.
+      const queue = internals.queueOf(client) && (this.match.activity.isPaused ? internals.queueOf(client) : []);
       return {
         fields,
         used,
+        next: next?.token,
+        identity,
         seconds,
         view: views.indexOf(client.view),
         shape,
-        ...(reconnection ? { hook, hasLeft } : { queue: internals.queueOf(client), closing: client.ref.closing }),
+        ...(reconnection
+          ? { hook, hasLeft, code }
+          : { queue, closing: client.ref.closing, heldMs: this.standIns.heldMsOf(client) }),
       };
     });
     const reservations = internals.reservations(room).filter(([sessionId]) => !this.all.has(sessionId));
@@ -343,12 +374,24 @@ class Seats {
   async restore({ players, reservations }, olderShape) {
     const { internals, room } = this;
     await Promise.all(reservations.map((reservation) => internals.reserve(room, reservation)));
-    for (const { fields, used, seconds, hook, hasLeft, shape = olderShape } of players) {
+    for (const player of players) {
+      // The game has no `onDrop`, so it does not know of this drop. quorate 0.6 saves a held seat in this way.
+      if (player.seconds !== undefined && !player.hasLeft && !room.onDrop)
+        Object.assign(player, { heldMs: player.seconds * 1000, seconds: undefined, hook: undefined, queue: [] });
+      const { fields, used, identity, seconds, hook, hasLeft, code = hook?.code, shape = olderShape } = player;
       const client = Object.assign(new StandIn(internals, fields.sessionId), fields);
-      this.all.set(client.sessionId, { client, used, seconds, hook, hasLeft, shape, since: performance.now() });
+      const next = player.next ? { token: player.next, isSaved: true } : undefined;
+      const seat = { client, used, next, identity, seconds, hook, hasLeft, code, shape, since: performance.now() };
+      this.all.set(client.sessionId, seat);
       internals.seat(room, client);
-      if (seconds !== undefined && !hook) await internals.drop(room, client, MAY_RECONNECT);
+      if (seconds !== undefined && !hook) await this.#dropAgain(seat);
     }
+  }
+
+  /** Makes Colyseus wait for a restored player, as it did in the previous process. @param {Seat} seat */
+  #dropAgain({ client, hasLeft, code = MAY_RECONNECT }) {
+    if (hasLeft) this.internals.skipOnDrop(client);
+    return this.internals.drop(this.room, client, code);
   }
 
   /** Returns the client that `restore` has seated. @param {{ sessionId: string }} fields */
@@ -393,9 +436,13 @@ class Seats {
       [...carried].find(
         (task) => seat && task.seat === seat && String(task.callback) === String(callback) && carried.delete(task),
       );
-    for (const { client, hook } of waiting) this.internals.drop(this.room, client, Number(hook?.code)).catch(() => {});
+    // The players have these messages already. One with `afterNextPatch` would wait for them.
+    const { broadcast, broadcastBytes } = this.room;
+    Object.assign(this.room, { broadcast() {}, broadcastBytes() {} });
+    for (const seat of waiting) this.#dropAgain(seat);
     const isReplayed = await until(() => waiting.every((seat) => seat.isReplayed), REPLAY_MAX_MS, 1);
     activity.substitute = undefined;
+    Object.assign(this.room, { broadcast, broadcastBytes });
     if (!isReplayed)
       throw new Error(
         `${waiting[0].hook?.name}() awaits a reconnection, and does not get there when it runs again. Use onDrop, onReconnect and onLeave without await`,
@@ -409,13 +456,14 @@ class Seats {
    * @param {boolean} isPlanned
    */
   awaitPlayers({ players }, isPlanned) {
-    for (const { fields, queue, closing } of players.filter(({ seconds }) => seconds === undefined)) {
+    for (const { fields, queue, closing, heldMs } of players.filter(({ seconds }) => seconds === undefined)) {
       const client = this.#restored(fields);
       this.internals.endWaitForFirstPlayer(this.room);
       this.standIns.hold(client, {
         isQuiet: false,
         isInSync: isPlanned && !queue,
-        ms: this.plan.reconnectSeconds * 1000,
+        awaitMs: heldMs === undefined ? Math.min(GRACE_MS, this.match.plan.reconnectSeconds * 1000) : 0,
+        holdMs: heldMs === undefined ? undefined : Math.max(heldMs, LEFT_MIN_S * 1000),
       });
       for (const bytes of (isPlanned && queue) || []) client.raw(bytes);
       if (closing) client.leave(...closing);

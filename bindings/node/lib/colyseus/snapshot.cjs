@@ -117,6 +117,7 @@ function captureCommon(match, isOnlyState) {
     nextId: match.hasSchema ? internals.trees.nextId(room.state) : 0,
     seats: match.seats.save(isOnlyState),
     isLocked: !match.isLockedToStay && internals.isLockedByGame(room),
+    isOpen: !room.locked,
     maxClients: room.maxClients,
     autoDispose: room.autoDispose,
     listing: Object.fromEntries(listing),
@@ -240,6 +241,7 @@ async function restore(match, saved, idleMs) {
     restoreState(match, saved, gap, idleMs);
   }
   await room.setMatchmaking({ locked: saved.isLocked, maxClients: saved.maxClients });
+  if (saved.isOpen && room.locked) await room.setMatchmaking({ locked: false });
   const listing = internals.listing(room);
   const { metadata } = listing;
   Object.assign(listing, saved.listing, { locked: room.locked });

@@ -1,17 +1,19 @@
-// Keeps a player in its room while the fleet makes it reconnect. This works for any room, movable or not.
-// The game sees the same client object throughout, and what it sends meanwhile is delivered when the player is back.
+// Keeps a player in its room without a connection. This works for any room, movable or not. The game sees the same
+// client object throughout, and what it sends meanwhile is delivered when the player is back.
+//
+// A player is *awaited* for a few seconds after the fleet has made it reconnect. After that, or after its connection has
+// broken, its seat may be *held* (see `held-seats.cjs`). Nothing waits for the player of a held seat.
+//
 // Invariant: a player that does not come back in time is dropped as if its connection had broken.
 "use strict";
 
-const { EventEmitter } = require("node:events");
+const { outside } = require("./ambient.cjs");
 const { GRACE_MS, countDown, keepsOut } = require("./countdown.cjs");
+const { BROKEN, CLOSED, MAY_RECONNECT, NO_STATUS, NoSocket, OVERHEAD } = require("./player-socket.cjs");
+const { isBroken, keepEarlyMessages, watchClose } = require("./player-socket.cjs");
 
-/** The WebSocket close code for a connection that ended without a close frame. */
-const BROKEN = 1006;
-/** The Colyseus close code that tells a client to reconnect. */
-const MAY_RECONNECT = 4010;
-const OPEN = 1;
-const CLOSED = 3;
+/** A held seat is given up when more bytes than this are queued for its player. */
+const HELD_BYTES_MAX = 1024 * 1024;
 /** With more bytes than this queued for a player, an outage does not extend its time to reconnect. */
 const QUEUED_BYTES_MAX = 4 * 1024 * 1024;
 /**
@@ -19,38 +21,19 @@ const QUEUED_BYTES_MAX = 4 * 1024 * 1024;
  * exempt from the limit.
  */
 const QUEUED_S = 10;
-/** How many bytes a player may send before its reconnection is complete. */
-const EARLY_BYTES_MAX = 1024 * 1024;
-/** The bytes added to each message's size, so that the limit also bounds the number of small messages. */
-const OVERHEAD = 100;
 
 /** @typedef {import("./internals.cjs").Room} Room */
 /** @typedef {import("./internals.cjs").Client} Client */
 /** @typedef {import("./internals.cjs").Internals} Internals */
 
-/** A placeholder for the WebSocket of a reconnecting client. It records a close by the game, to be applied later. */
-class NoSocket extends EventEmitter {
-  readyState = OPEN;
-  /** The code and reason with which the game has closed it. @type {Client["ref"]["closing"]} */
-  closing;
-
-  /** @param {(bytes: Uint8Array) => void} send */
-  constructor(send) {
-    super();
-    this.send = send;
-  }
-
-  onleave() {}
-
-  /** @param {[code?: number, reason?: string]} words */
-  close(...words) {
-    this.closing ??= words;
-  }
-
-  terminate() {
-    this.close(MAY_RECONNECT);
-  }
-}
+/**
+ * @typedef {object} Absence
+ * @property {NoSocket} socket
+ * @property {"awaited" | "held" | "over"} phase
+ * @property {ReturnType<typeof countDown>} [countdown] that of the phase
+ * @property {boolean} isQuiet
+ * @property {Map<number, number[]>} [sets]
+ */
 
 /** @type {WeakMap<object, Internals>} */
 const internalsOf = new WeakMap();
@@ -65,7 +48,7 @@ class StandIn {
     internalsOf.set(this, internals);
     this.id = this.sessionId = sessionId;
     this.state = internals.core.ClientState.LEAVING;
-    this.ref = Object.assign(new NoSocket(() => {}), { readyState: CLOSED });
+    this.ref = Object.assign(new NoSocket(), { readyState: CLOSED });
   }
 
   get readyState() {
@@ -110,33 +93,6 @@ class StandIn {
   }
 }
 
-/**
- * Runs a reconnection, and then delivers the messages that came meanwhile. A stock client sends as soon as its socket is
- * open, but Colyseus listens only after `onReconnect`, which may take a while.
- *
- * @param {Client["ref"]} socket
- * @param {() => unknown} reconnect
- */
-async function keepEarlyMessages(socket, reconnect) {
-  /** @type {Buffer[]} */
-  const early = [];
-  let size = 0;
-  const keep = (/** @type {Buffer} */ bytes) => {
-    size += bytes.length + OVERHEAD;
-    if (size > EARLY_BYTES_MAX) socket.terminate();
-    else early.push(Buffer.from(bytes));
-  };
-  socket.on("message", keep);
-  try {
-    await reconnect();
-  } finally {
-    socket.off("message", keep);
-  }
-  // Emit in separate microtasks, so that an exception in a message handler does not reject this promise and fail the
-  // join.
-  for (const bytes of early) queueMicrotask(() => socket.emit("message", bytes));
-}
-
 /** @type {WeakMap<Room, StandIns>} */
 const ofRooms = new WeakMap();
 
@@ -144,9 +100,13 @@ class StandIns {
   /**
    * The clients that are expected to reconnect. Each stays here until it acknowledges its join or leaves.
    *
-   * @type {Map<Client, { socket: NoSocket, timer: NodeJS.Timeout, isQuiet: boolean, sets?: Map<number, number[]> }>}
+   * @type {Map<Client, Absence>}
    */
   absent = new Map();
+  /** Resolves to whether the game may be told of a drop. @type {() => Promise<boolean>} */
+  mayDrop = async () => true;
+  /** For how long a player stays in the room in all, if its seat is held after it was awaited. */
+  seatMs = 0;
   /**
    * Called when a client acknowledges its join. Returns whether it has reconnected, and so still holds an older state.
    *
@@ -162,22 +122,27 @@ class StandIns {
 
   /** @param {import("./fleet.cjs").Fleet} fleet @param {Room} room */
   static of(fleet, room) {
-    if (!ofRooms.has(room)) ofRooms.set(room, new StandIns(fleet, room));
-    return /** @type {StandIns} */ (ofRooms.get(room));
+    return ofRooms.get(room) ?? new StandIns(fleet, room).watch();
   }
 
   /** @param {import("./fleet.cjs").Fleet} fleet @param {Room} room */
   constructor(fleet, room) {
-    const { internals } = fleet;
     this.fleet = fleet;
-    this.internals = internals;
+    this.internals = fleet.internals;
     this.room = room;
+    ofRooms.set(room, this);
+  }
+
+  /** Wraps the room's methods. */
+  watch() {
+    const { internals, room } = this;
     const { checkReconnectionToken, onReconnect } = room;
     room.checkReconnectionToken = (/** @type {string} */ token) =>
       this.waitingFor(token)?.sessionId ?? checkReconnectionToken.call(room, token);
     room.onReconnect = (/** @type {Client} */ client) =>
       this.absent.get(client)?.isQuiet ? undefined : onReconnect?.call(room, client);
     internals.divertJoins(room, (client, { reconnectionToken }, join) => {
+      watchClose(client.ref);
       const waiting = this.waitingFor(reconnectionToken);
       const chosen = waiting?.sessionId === client.sessionId ? internals.revive(room, waiting, client) : client;
       if (chosen === waiting) this.#credits.set(chosen, room.maxMessagesPerSecond * QUEUED_S);
@@ -191,9 +156,10 @@ class StandIns {
       }
       handle(client, bytes);
     });
-    internals.divertLeaves(room, (client, _, leave) => {
+    const leave = internals.divertLeaves(room, (client, code) => {
+      if (this.awaitAgain(client, code)) return Promise.resolve();
       if (this.#forget(client)) internals.countAsJoined(client);
-      return leave();
+      return leave(client, code);
     });
     internals.onConfirmed(room, (client) => {
       const absence = this.#forget(client);
@@ -202,6 +168,18 @@ class StandIns {
       if (closing) Promise.resolve().then(() => client.leave(...closing));
       return { isBack: this.onConfirmed(client) || absence !== undefined, sets: absence?.sets };
     });
+    return this;
+  }
+
+  /** Whether a player is on its way back from a reconnection that the fleet has caused. */
+  get isAwaiting() {
+    return [...this.absent.values()].some(({ phase }) => phase === "awaited");
+  }
+
+  /** Returns for how much longer a seat is held, unless it is not or its player is just returning. @param {Client} client */
+  heldMsOf(client) {
+    const absence = this.absent.get(client);
+    return absence?.phase === "held" && client.ref === absence.socket ? absence.countdown?.leftMs() : undefined;
   }
 
   /**
@@ -219,7 +197,7 @@ class StandIns {
   #forget(client) {
     const absence = this.absent.get(client);
     this.absent.delete(client);
-    clearTimeout(absence?.timer);
+    clearTimeout(absence?.countdown?.timer);
     if (absence) absence.socket.readyState = CLOSED;
     return absence;
   }
@@ -231,41 +209,87 @@ class StandIns {
    * `isQuiet` suppresses `onReconnect`. `isInSync` says that the player has received the current state.
    *
    * @param {Client} client
-   * @param {{ isQuiet: boolean, isInSync: boolean, ms?: number }} how
+   * @param {{ isQuiet: boolean, isInSync: boolean, awaitMs?: number, holdMs?: number }} how
    */
-  hold(client, { isQuiet, isInSync, ms = GRACE_MS }) {
+  hold(client, { isQuiet, isInSync, awaitMs = GRACE_MS, holdMs = this.seatMs - awaitMs }) {
     const { internals, room } = this;
     const queue = internals.beginQueue(client);
     const isKeptOut = keepsOut(this.fleet, client);
-    const socket = (client.ref = new NoSocket((bytes) => queue.push(Buffer.from(bytes))));
-    let [counted, size] = [0, 0];
-    const hasSpace = () => {
-      while (counted < queue.length) size += queue[counted++].length + OVERHEAD;
-      return size <= QUEUED_BYTES_MAX;
-    };
-    const expire = () =>
-      client.ref === socket ? internals.drop(room, client, socket.closing?.[0] ?? BROKEN) : client.ref.terminate();
-    const { timer } = countDown(Math.min(ms, GRACE_MS), () => isKeptOut() && hasSpace(), expire);
-    this.absent.set(client, {
+    // An awaited player that the game closes first gets its messages and the close code.
+    const onClosing = () => absence.phase === "held" && this.giveUp(client);
+    const socket = (client.ref = new NoSocket((bytes) => queue.push(Buffer.from(bytes)), onClosing));
+    /** @type {Absence} */
+    const absence = {
       socket,
-      timer,
+      phase: "awaited",
       isQuiet,
       sets: isInSync ? internals.trees.setsOf(room.state) : undefined,
-    });
+    };
+    this.absent.set(client, absence);
+    let [counted, size] = [0, 0];
+    const standsStill = () => {
+      while (counted < queue.length) size += queue[counted++].length + OVERHEAD;
+      if (absence.phase === "held" && size > HELD_BYTES_MAX) this.giveUp(client);
+      return isKeptOut() && size <= QUEUED_BYTES_MAX;
+    };
+    const endWait = () => {
+      if (holdMs <= 0 || socket.closing) return void this.giveUp(client);
+      absence.phase = "held";
+      absence.countdown = countDown(holdMs, standsStill, () => this.giveUp(client));
+    };
+    if (awaitMs > 0) absence.countdown = countDown(awaitMs, standsStill, endWait);
+    else endWait();
   }
 
   /**
-   * Makes a connected player reconnect, without calling any of the game's hooks.
+   * Goes on waiting for a player whose connection has broken during its return. Returns whether that is the case.
+   *
+   * @param {Client} client
+   * @param {number} code
+   */
+  awaitAgain(client, code) {
+    const absence = this.absent.get(client);
+    if (!absence || absence.phase === "over" || client.ref === absence.socket) return false;
+    if (!isBroken(client.ref, code) || this.internals.isDisposing(this.room)) return false;
+    this.internals.ignoreClose(client);
+    this.internals.beginQueue(client);
+    client.ref = absence.socket;
+    return true;
+  }
+
+  /** Drops an absent player, unless it is back first. Resolves when the game has been told. @param {Client} client */
+  async giveUp(client) {
+    const absence = this.absent.get(client);
+    if (!absence || absence.phase === "over") return;
+    absence.phase = "over";
+    clearTimeout(absence.countdown?.timer);
+    if (!(await outside(this.mayDrop)) || this.absent.get(client) !== absence) return;
+    if (client.ref !== absence.socket) return client.ref.terminate();
+    const { closing } = absence.socket;
+    await this.internals.drop(this.room, client, closing ? (closing[0] ?? NO_STATUS) : BROKEN);
+  }
+
+  /** Stops waiting for a player, whom the caller then drops. Returns false if it is back already. @param {Client} client */
+  dismiss(client) {
+    if (!this.waitingFor(client.reconnectionToken)) return false;
+    this.#forget(client);
+    this.internals.countAsJoined(client);
+    return true;
+  }
+
+  /**
+   * Makes a connected player reconnect, without calling `onDrop` or `onLeave`.
    *
    * @param {Client} client
    * @param {boolean} isReachable whether its connection still works
+   * @param {boolean} [isQuiet] whether to skip `onReconnect` too
    */
-  reroute(client, isReachable) {
+  reroute(client, isReachable, isQuiet = true) {
     const { ref } = client;
     if (isReachable && this.room.patchRate) this.room.broadcastPatch();
-    if (!this.room.clients.includes(client)) return;
+    if (!this.room.clients.includes(client) || ref.closing) return;
     this.internals.ignoreClose(client);
-    this.hold(client, { isQuiet: true, isInSync: isReachable && Boolean(this.room.patchRate) });
+    this.hold(client, { isQuiet, isInSync: isReachable && Boolean(this.room.patchRate) });
     ref.close(MAY_RECONNECT);
   }
 
@@ -274,4 +298,4 @@ class StandIns {
   }
 }
 
-module.exports = { BROKEN, MAY_RECONNECT, OPEN, StandIn, StandIns };
+module.exports = { StandIn, StandIns };

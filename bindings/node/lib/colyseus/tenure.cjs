@@ -1,4 +1,5 @@
-// Takes a room's claim back after this process has lost it, as it does when it is stalled or cut off for a while.
+// Checks that this process still owns a room, and takes the room's claim back after this process has lost it, as it does
+// when it is stalled or cut off for a while.
 //
 // Each save names the copy of the room that has written it, and a process that restores a room writes a save of its own
 // before it admits a player. So if the stored save still names this copy, the match has not gone on anywhere else.
@@ -14,8 +15,27 @@ const { sleep } = require("./wait.cjs");
 
 const RETRY_MS = 250;
 const COPY_ID_BYTES = 9;
+const TICK_MS = 500;
+/** A longer time between two ticks is a stall, in which another process may have taken the rooms. */
+const STALL_MS = 1_200;
+/** How long after a stall the node may take to learn what it has lost. */
+const WAKING_MS = 10_000;
+
+/** The wall clock of the last tick, which also counts a suspension of the machine. @type {number | undefined} */
+let tickedAt;
+let wokeAt = -Infinity;
+
+/** Returns when the latest stall of this process has ended. */
+function lastWake() {
+  if (tickedAt === undefined) outside(() => setInterval(lastWake, TICK_MS).unref());
+  else if (Math.abs(Date.now() - tickedAt) > STALL_MS) wokeAt = performance.now();
+  tickedAt = Date.now();
+  return wokeAt;
+}
 
 class Tenure {
+  /** The `lastWake` before the latest proof of ownership. */
+  #provenFor = lastWake();
   #copy = randomBytes(COPY_ID_BYTES).toString("base64url");
   /** @type {Promise<boolean> | undefined} */
   #regaining;
@@ -28,6 +48,30 @@ class Tenure {
   /** The field `owner` of this copy's saves. */
   get owner() {
     return { copy: this.#copy, sign: this.match.fleet.peers.own };
+  }
+
+  /** Whether there is any sign that the match may be going on in another process, or is about to. */
+  get isInDoubt() {
+    const { stage, frozen, claim, fleet } = this.match;
+    if (stage !== "playing" && stage !== "over") return false;
+    if (frozen) return true;
+    if (fleet.outage.isHalted) return !fleet.settings.playsWhenCutOff;
+    return Boolean(claim?.lost.aborted) || (lastWake() > this.#provenFor && performance.now() - wokeAt < WAKING_MS);
+  }
+
+  /** Waits until the game's hooks may run here, and returns false if they never may. */
+  async prove() {
+    const { match } = this;
+    const { outage, settings } = match.fleet;
+    for (; ; await sleep(RETRY_MS)) {
+      const wake = lastWake();
+      const playsOn = match.stage === "playing" && outage.isHalted && settings.playsWhenCutOff;
+      const isOwner = playsOn || (await match.owns());
+      if (match.stage === "moved" || match.stage === "over") return match.owns();
+      if (!isOwner || match.frozen) continue;
+      this.#provenFor = wake;
+      return true;
+    }
   }
 
   /**

@@ -1,0 +1,182 @@
+// The option `holdSeats`: keeps the seat of a player whose connection breaks, in a game that does not do so itself.
+//
+// Invariants: until the game is told, the player stays in `room.clients`. A held seat keeps nobody out of its room.
+"use strict";
+
+const { tokenizer } = require("acorn");
+const { outside } = require("./ambient.cjs");
+const { GRACE_MS } = require("./countdown.cjs");
+const { digestOf, methodsOf, textOf } = require("./graph/source.cjs");
+const { MAKE_WAY } = require("./internals.cjs");
+const { isBroken } = require("./player-socket.cjs");
+const { until, within } = require("./wait.cjs");
+
+/** How long a room may take to answer the matchmaker, which gives up on a call after 2 s. */
+const ANSWER_MS = 1_000;
+/** How long a newcomer waits for the players that are on their way back from a move, and for a slow `onLeave`. */
+const WAIT_MAX_MS = GRACE_MS + 2_000;
+const LOOK_MS = 20;
+/** A room's answer if it cannot tell yet whether it will have a seat. */
+const LATER = "later";
+
+/** @typedef {import("./internals.cjs").Client} Client */
+/** @typedef {import("./match.cjs").Match} Match */
+
+/** @type {WeakMap<object, { keepsSeats: boolean, unlocks: boolean }>} */
+const habits = new WeakMap();
+
+/** Returns whether source text has `word` outside its comments. @param {string} text @param {string} word */
+function mentions(text, word) {
+  if (!text.includes(word)) return false;
+  try {
+    return [...tokenizer(text, { ecmaVersion: "latest" })].some((token) => Reflect.get(token, "value") === word);
+  } catch {
+    return true;
+  }
+}
+
+/** Returns what the code of a room type may do. @param {Match} match */
+function habitsOf({ plan, internals, contents }) {
+  const { program } = contents.classes;
+  let known = habits.get(program);
+  if (known) return known;
+  const texts = [...program.homes.values()].map(({ text }) => text);
+  for (let at = plan.Game.prototype; at !== internals.core.Room.prototype; at = Object.getPrototypeOf(at))
+    texts.push(textOf(at.constructor), ...methodsOf(at).map(([, method]) => textOf(method)));
+  const calls = (/** @type {string} */ name) => texts.some((text) => mentions(text, name));
+  known = { keepsSeats: calls("allowReconnection"), unlocks: calls("unlock") || calls("setMatchmaking") };
+  habits.set(program, known);
+  return known;
+}
+
+/** Returns a digest of what a player says about itself, unless that is nothing. @param {any} options @param {unknown} auth */
+const identityOf = (options, auth) =>
+  auth || Object.keys(options ?? {}).length > 0 ? digestOf(JSON.stringify([options, auth ?? null])) : undefined;
+
+class HeldSeats {
+  /**
+   * "untold": the game hears nothing until the seat is given up. "told": its `onDrop` runs at once, and quorate then
+   * calls `allowReconnection` for it. "none": the game decides, as in plain Colyseus.
+   *
+   * @type {"untold" | "told" | "none"}
+   */
+  way = "none";
+  /** The seat that is being given up for a newcomer. @type {Promise<unknown> | undefined} */
+  #yielding;
+
+  /** @param {Match} match */
+  constructor(match) {
+    this.match = match;
+  }
+
+  /** Chooses the `way`. Must run before the game's hooks are wrapped. */
+  watch() {
+    const { room, plan } = this.match;
+    if (!plan.holdsSeats || habitsOf(this.match).keepsSeats) return;
+    if (!room.onDrop) this.way = "untold";
+    else if (room.onReconnect || plan.asksToHold) this.way = "told";
+    if (this.way === "untold") this.match.seats.standIns.seatMs = plan.reconnectSeconds * 1000;
+    Object.defineProperty(room, MAKE_WAY, { value: () => outside(() => this.#unlock()) });
+  }
+
+  /** Keeps a player in the room if its connection has broken. Returns whether it does. @param {Client} client @param {number} code */
+  hold(client, code) {
+    const { internals, seats, stage, isEnding } = this.match;
+    if (this.way !== "untold" || stage !== "playing" || isEnding) return false;
+    if (client.state !== internals.core.ClientState.JOINED || !isBroken(client.ref, code)) return false;
+    seats.standIns.hold(client, { isQuiet: false, isInSync: false, awaitMs: 0 });
+    return true;
+  }
+
+  /** Keeps the seat of a player whose `onDrop` has ended. @param {Client} client @param {number} code */
+  keepAfterDrop(client, code) {
+    const { seats, room, plan } = this.match;
+    const seat = seats.all.get(client.sessionId);
+    if (this.way !== "told" || seat?.client !== client || seat.leftMs || !isBroken(client.ref, code)) return;
+    // A restored player has had the time of a stand-in already.
+    const waited = Math.min(GRACE_MS, performance.now() - (seat.since ?? performance.now())) / 1000;
+    room.allowReconnection(client, Math.max(0, plan.reconnectSeconds - waited)).catch(() => {});
+  }
+
+  /** Returns the clients of the held seats, the one with the least time left first. @returns {Client[]} */
+  #all() {
+    const { seats } = this.match;
+    const leftMsOf = (/** @type {import("./seats.cjs").Seat} */ { client, reconnection, leftMs }) =>
+      this.way === "told" && reconnection ? leftMs?.() : seats.standIns.heldMsOf(client);
+    return [...seats.all.values()]
+      .filter((seat) => leftMsOf(seat) !== undefined)
+      .sort((a, b) => Number(leftMsOf(a)) - Number(leftMsOf(b)))
+      .map(({ client }) => client);
+  }
+
+  /** Gives a seat up, and waits for the game's `onLeave`. @param {Client} client */
+  async #giveUp(client) {
+    const { seats } = this.match;
+    if (!seats.isKept(client)) return seats.standIns.giveUp(client);
+    await seats.giveUp(seats.reconnectionOf(client.sessionId));
+    await until(() => seats.all.get(client.sessionId)?.client !== client, WAIT_MAX_MS, LOOK_MS);
+  }
+
+  /** Gives up one seat after the other while that may unlock the room. Returns whether it is unlocked, or `LATER`. */
+  async #unlock() {
+    const { match } = this;
+    const { room, internals, seats } = match;
+    const isDecided = () => {
+      if (match.stage !== "playing") return true;
+      if (this.#yielding || match.frozen) return false;
+      if (!room.locked || (internals.isLockedByGame(room) && !habitsOf(match).unlocks)) return true;
+      if (match.isLockedToStay) return true;
+      const [client] = this.#all();
+      if (client) this.#yielding = this.#giveUp(client).finally(() => (this.#yielding = undefined));
+      return !client && !seats.standIns.isAwaiting;
+    };
+    if (!(await until(isDecided, ANSWER_MS, LOOK_MS)) || match.stage === "moved") return LATER;
+    return !room.locked && !match.isEnding;
+  }
+
+  /**
+   * Gives up the seat that is in the way of a reservation: that of the same player, or any in a full room. Returns
+   * undefined if there is nothing to wait for.
+   *
+   * @param {string} sessionId
+   * @param {unknown} options
+   * @param {unknown} auth
+   */
+  yieldTo(sessionId, options, auth) {
+    const { room, seats } = this.match;
+    const held = this.#all();
+    if (held.length === 0) return undefined;
+    const identity = identityOf(options, auth);
+    const alike = [...seats.all.values()].filter((seat) => identity && seat.identity === identity);
+    // Options that several players share, such as a game mode, do not say who this one is.
+    const own = held.find((one) => one.sessionId === sessionId || (alike.length === 1 && alike[0].client === one));
+    const client = own ?? (room.hasReachedMaxClients() ? held[0] : undefined);
+    return client && outside(() => within(this.#giveUp(client), ANSWER_MS));
+  }
+
+  /** Gives up all seats, because the game has refused a newcomer for an unknown reason. Returns whether it had any. */
+  async yieldAll() {
+    if (this.way === "none") return false;
+    await until(() => !this.match.seats.standIns.isAwaiting, WAIT_MAX_MS, LOOK_MS);
+    const held = this.#all();
+    await within(Promise.all(held.map((client) => this.#giveUp(client))), WAIT_MAX_MS);
+    return held.length > 0;
+  }
+}
+
+/**
+ * Asks a locked room, in any process, to give up held seats. Returns whether that has unlocked it.
+ *
+ * @param {import("./fleet.cjs").Fleet} fleet
+ * @param {string} roomId
+ */
+async function askToMakeWay({ matchMaker }, roomId) {
+  /** @type {unknown} */
+  let answer;
+  // Without arguments, Colyseus answers with undefined for a room that lacks the method.
+  const ask = () => matchMaker.remoteRoomCall(roomId, MAKE_WAY).catch(() => false);
+  await until(async () => (answer = await ask()) !== LATER, WAIT_MAX_MS, LOOK_MS);
+  return answer === true;
+}
+
+module.exports = { HeldSeats, askToMakeWay, identityOf };

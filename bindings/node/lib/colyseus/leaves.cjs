@@ -1,0 +1,190 @@
+// Tells the game of a movable room that a player has dropped or left.
+//
+// Colyseus removes the client and calls the hook in one step. So any wait, for a pause or for proof that this process
+// still owns the room, comes before that step, and the player stays in `room.clients` meanwhile.
+//
+// Invariant: the game hears of each leave once, in the process that owns the room. A move does not count as leaving.
+"use strict";
+
+const { outside, scopes } = require("./ambient.cjs");
+const { CONSENTED, isBroken } = require("./player-socket.cjs");
+
+/** @typedef {import("./internals.cjs").Room} Room */
+/** @typedef {import("./internals.cjs").Client} Client */
+
+/**
+ * Runs `code`, and calls `done` when it has returned, thrown or settled. Adds no step to its result.
+ *
+ * @param {() => any} code
+ * @param {() => void} done
+ */
+function follow(code, done) {
+  /** @type {any} */
+  let result;
+  try {
+    return (result = code());
+  } finally {
+    if (typeof result?.then === "function") outside(() => result.then(done, done));
+    else done();
+  }
+}
+
+class Leaves {
+  /** The leaves that Colyseus has not heard of yet. @type {Map<Client, { code: number, begin: () => void }>} */
+  #waiting = new Map();
+  /** The clients whose `onDrop` or `onLeave` has not ended. @type {Set<Client>} */
+  #running = new Set();
+  /** The clients for which Colyseus has yet to call a hook. Any other call is the game's own. */
+  #due = new WeakSet();
+  /** The client whose request to leave Colyseus is handling. @type {Client | undefined} */
+  #asking;
+  /** Colyseus' own handling of a leave. @type {(client: Client, code: number) => Promise<void>} */
+  #leave = async () => {};
+  #hasHooks = false;
+
+  /** @param {import("./match.cjs").Match} match */
+  constructor(match) {
+    this.match = match;
+  }
+
+  /** Wraps the room's methods. */
+  watch() {
+    const { internals, seats } = this.match;
+    /** @type {Room} */
+    const room = this.match.room;
+    const { onDrop, onLeave, allowReconnection } = room;
+    this.#hasHooks = Boolean(onDrop ?? onLeave);
+    room.onLeave = this.#wrap("onLeave", onLeave);
+    if (onDrop) room.onDrop = this.#wrap("onDrop", onDrop);
+    room.allowReconnection = (/** @type {Client} */ client, seconds) => {
+      const reconnection = allowReconnection.call(room, client, seconds);
+      seats.keep(client, seconds, reconnection, scopes.getStore()?.seat === client.sessionId);
+      return reconnection;
+    };
+    const handle = internals.divertMessages(room, (client, bytes) => {
+      this.#asking = bytes[0] === internals.core.Protocol.LEAVE_ROOM ? client : undefined;
+      handle(client, bytes);
+      this.#asking = undefined;
+    });
+    // `disconnect` and `kickClient` call the hook before they return, so they wait only if there is a reason for doubt.
+    this.#leave = internals.divertLeaves(room, (client, code) =>
+      this.#asking === client || this.match.tenure.isInDoubt ? this.#postpone(client, code) : this.#begin(client, code),
+    );
+  }
+
+  /** Handles the end of a joined player's connection. @param {Client} client @param {number} code */
+  noteClose(client, code) {
+    const { activity, held, seats, frozen } = this.match;
+    if (!frozen && (seats.standIns.awaitAgain(client, code) || held.hold(client, code))) return;
+    if (!activity.isPaused) return void this.#postpone(client, code);
+    // The player's last messages are in the inbox, and come first.
+    this.#waiting.set(client, { code, begin: () => {} });
+    activity.inbox.holdCall(() => this.#waiting.delete(client) && this.noteClose(client, code));
+  }
+
+  /** Ends a leave's wait for the cluster, because its player is back. @param {Client} client */
+  hurry(client) {
+    this.#waiting.get(client)?.begin();
+  }
+
+  /** Whether a hook is under way, other than one that awaits a reconnection. */
+  get isBusy() {
+    return [...this.#running].some((client) => !this.match.seats.isKept(client));
+  }
+
+  /** Returns the deliberate leaves that the next owner must handle. @returns {Array<[string, number]>} */
+  untold() {
+    return [...this.#waiting]
+      .filter(([{ ref }, { code }]) => !isBroken(ref, code))
+      .map(([{ sessionId }, { code }]) => [sessionId, code]);
+  }
+
+  /** Takes over the previous owner's `untold` leaves. @param {Array<[string, number]>} leaves */
+  inherit(leaves) {
+    const { activity, seats } = this.match;
+    for (const [sessionId, code] of leaves) {
+      const client = seats.all.get(sessionId)?.client;
+      // A client that has asked to leave comes back for the answer.
+      if (code === CONSENTED) client?.leave(code);
+      else if (client && seats.standIns.dismiss(client)) activity.inbox.holdCall(() => this.#begin(client, code));
+    }
+  }
+
+  /** @param {Client} client @param {number} code @returns {Promise<void>} */
+  #postpone(client, code) {
+    if (!this.#hasHooks && !this.match.tenure.isInDoubt) return this.#begin(client, code);
+    return new Promise((resolve) => {
+      const begin = () => resolve(this.#waiting.has(client) ? this.#begin(client, code) : undefined);
+      if (!this.#waiting.has(client)) this.#waiting.set(client, { code, begin });
+      outside(() => this.match.tenure.prove().then(begin));
+    });
+  }
+
+  /** @param {Client} client @param {number} given */
+  #begin(client, given) {
+    const { room, seats } = this.match;
+    const code = this.#waiting.get(client)?.code ?? given;
+    this.#waiting.delete(client);
+    if (seats.standIns.awaitAgain(client, code)) return Promise.resolve();
+    if (room.clients.includes(client)) {
+      this.#due.add(client);
+      seats.prepare(client, code);
+    }
+    return this.#leave(client, code);
+  }
+
+  /** @param {"onDrop" | "onLeave"} name @param {Function | undefined} hook */
+  #wrap(name, hook) {
+    const { match } = this;
+    const { room, seats, activity, tenure } = match;
+    const call = (/** @type {Client} */ client, /** @type {number} */ code) => {
+      if (match.stage === "moved") return undefined;
+      this.#running.add(client);
+      return follow(
+        () =>
+          seats.during(name, client, code, () =>
+            activity.run(name, () => hook?.call(room, client, code), client.sessionId),
+          ),
+        () => this.#end(name, client, code),
+      );
+    };
+    const wrapper = (/** @type {any[]} */ ...words) => {
+      const [client, code] = words;
+      const isAfterDrop = seats.isTold(client);
+      if ((isAfterDrop && seats.isKept(client)) || !this.#due.delete(client)) return hook?.apply(room, words);
+      const mustWait = isAfterDrop && (tenure.isInDoubt || match.stage === "restoring");
+      return mustWait ? tenure.prove().then((isOwner) => isOwner && call(client, code)) : call(client, code);
+    };
+    // Colyseus logs this name with the hook's errors.
+    return Object.defineProperty(wrapper, "name", { value: hook?.name ?? name });
+  }
+
+  /** @param {"onDrop" | "onLeave"} name @param {Client} client @param {number} code */
+  #end(name, client, code) {
+    const { seats, held } = this.match;
+    this.#running.delete(client);
+    if (name === "onDrop") {
+      this.#due.add(client);
+      held.keepAfterDrop(client, code);
+    } else if (seats.isKept(client)) {
+      // `onLeave` has allowed a reconnection without waiting for it.
+      seats.reconnectionOf(client.sessionId).promise.catch(() => this.#free(client));
+    } else {
+      this.#free(client);
+    }
+  }
+
+  /** @param {Client} client */
+  #free(client) {
+    const { room, seats, saver, fleet } = this.match;
+    seats.leave(client);
+    // Colyseus is about to dispose of the empty room, which deletes its save. So defer the save: it is then written
+    // only if the room has survived.
+    if (seats.all.size === 0 && room.autoDispose) return void setImmediate(() => saver.save());
+    // Colyseus writes the listing next, so batch that write with the save.
+    fleet.driver.handle.batchWithSaves();
+    saver.save();
+  }
+}
+
+module.exports = { Leaves };
