@@ -8,7 +8,7 @@
 "use strict";
 
 const { types } = require("node:util");
-const { callerIn, scopes, tellMonitors } = require("./ambient.cjs");
+const { callerIn, scopes } = require("./ambient.cjs");
 const { Clocks } = require("./clocks.cjs");
 const { ForeignTimers } = require("./foreign-timers.cjs");
 const { boundOf } = require("./graph/functions.cjs");
@@ -16,6 +16,8 @@ const { textOf } = require("./graph/source.cjs");
 const { hasIdentity } = require("./graph/values.cjs");
 const { Inbox } = require("./inbox.cjs");
 const { TASKS, taskOf } = require("./tasks.cjs");
+const { errorCount, noteError } = require("./uncaught.cjs");
+const { messageOf, warnOnce } = require("./warn.cjs");
 
 const SWEEP_MIN = 64;
 /** The maximum number of tracked async calls, so that promises that never settle cannot leak memory. */
@@ -52,11 +54,16 @@ class Activity {
    */
   classes;
   /**
-   * If set, handles the room's uncaught exceptions, which then do not end the process.
+   * If set, is called for each error of the room that would end the process, which then goes on.
    *
    * @type {((error: unknown) => void) | undefined}
    */
   onError;
+  /**
+   * Whether the real match is played elsewhere, as for a rehearsed room or one that has moved away. Its uncaught
+   * exceptions all go to `onError`, and not to the game's listeners, which might end the process.
+   */
+  isCopy = false;
   /**
    * If set, lets `start` reuse an existing task. This avoids duplicate timers when a hook runs again after a restore.
    *
@@ -262,15 +269,25 @@ class Activity {
     /** @type {import("./ambient.cjs").Scope} */
     let scope = seat ? { activity: this, seat } : now?.activity === this ? now : this.scope;
     if (self) scope = { activity: this, receiver: { self, text: textOf(what.callback) } };
-    return scope === now
-      ? this.#note(what, code(), scope.seat)
-      : scopes.run(scope, () => this.#note(what, code(), seat));
+    return scope === now ? this.#track(what, code, scope.seat) : scopes.run(scope, () => this.#track(what, code, seat));
   }
 
-  /** @param {string | Task} what @param {any} result @param {string} [seat] */
-  #note(what, result, seat) {
+  /** @param {string | Task} what @param {() => any} code @param {string} [seat] */
+  #track(what, code, seat) {
+    const since = errorCount();
+    const result = this.guard(code);
     if (typeof result?.then !== "function" || !types.isPromise(result) || Object.keys(result).length > 0) return result;
-    return result.finally(this.begin(what, seat));
+    const end = this.begin(what, seat);
+    return result.then(
+      (value) => {
+        end();
+        return value;
+      },
+      (error) => {
+        end();
+        throw noteError(this, error, since);
+      },
+    );
   }
 
   /**
@@ -302,45 +319,35 @@ class Activity {
   }
 
   /**
-   * Passes an exception to `onError`. Returns true if there is such a handler, in which case the caller must not
-   * rethrow.
-   *
-   * @param {unknown} error
-   */
-  contain(error) {
-    this.onError?.(error);
-    return this.onError !== undefined;
-  }
-
-  /**
-   * Runs `code`, and passes an exception to `onError` if that is set.
+   * Runs `code`. What it throws passes through, and counts as this room's error if nothing catches it.
    *
    * @param {() => any} code
    */
   guard(code) {
     if (!this.onError) return code();
+    const since = errorCount();
     try {
       return code();
     } catch (error) {
-      if (!this.isStopped) tellMonitors(error, "uncaughtException");
-      return void this.contain(error);
+      throw noteError(this, error, since);
     }
   }
 
   /**
-   * Like `guard`, but lets exceptions through if the room has `onUncaughtException`, so that Colyseus can pass them to
-   * it.
+   * Makes `error` an uncaught exception of this room, without interrupting the caller.
    *
-   * @param {() => any} code
+   * @param {unknown} error
    */
-  guardUnlessHandled(code) {
-    return this.room.onUncaughtException ? code() : this.guard(code);
+  raise(error) {
+    queueMicrotask(() => {
+      throw noteError(this, error, errorCount());
+    });
   }
 
   /** @param {Task} task @param {any[]} words */
   deliver(task, words) {
     if (this.isPaused && !this.isStopped) this.inbox.holdEvent(task, words);
-    else this.guard(() => task.call(words));
+    else task.call(words);
   }
 
   pause() {
@@ -359,8 +366,9 @@ class Activity {
 
   /** Permanently stops this instance of the room, after it has moved away or was discarded. */
   stop() {
-    this.isPaused = this.isStopped = true;
-    this.onError = () => {};
+    this.isPaused = this.isStopped = this.isCopy = true;
+    this.onError = (error) =>
+      warnOnce(`a room '${this.room.roomName}' that has left this process throws: ${messageOf(error)}`);
     this.abandonSleeps();
     for (const task of this.active()) this.#leave(task);
   }

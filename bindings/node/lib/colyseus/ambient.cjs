@@ -1,6 +1,5 @@
 // Uses `AsyncLocalStorage` to track which movable room the running code belongs to. Wraps Node.js timers, presence
-// subscriptions and event emitters, and observes promises and uncaught exceptions, to report them to that room's
-// `Activity`.
+// subscriptions and event emitters, and observes promises, to report them to that room's `Activity`.
 //
 // Invariant: for code that belongs to no movable room, each wrapped function behaves as before.
 "use strict";
@@ -11,7 +10,6 @@ const { basename, dirname, sep } = require("node:path");
 const timers = require("node:timers");
 const promises = require("node:timers/promises");
 const { promiseHooks } = require("node:v8");
-const { shutdown } = require("../shutdown.cjs");
 
 /**
  * Whether this package is bundled into one file with the game. Stack traces then cannot tell the game's timers from its
@@ -174,17 +172,6 @@ function prolongedTimeout(expire, ms, mustWait) {
   return timeout;
 }
 
-/**
- * Emits `uncaughtExceptionMonitor` for an exception that was contained in a room, so that error trackers still see it.
- *
- * @param {unknown} error
- * @param {string} origin
- */
-function tellMonitors(error, origin) {
-  outside(() => /** @type {any} */ (process).emit("uncaughtExceptionMonitor", error, origin));
-  shutdown.noteContained();
-}
-
 function watchProcess() {
   if (watched.has(process)) return;
   watched.add(process);
@@ -206,21 +193,6 @@ function watchProcess() {
       : undefined,
   );
   syncBuiltinESMExports();
-  // Wrap `process.emit`, because an ordinary listener could not stop Colyseus' listener from shutting down the process.
-  const { emit } = process;
-  /** @type {any} */ (process).emit = function (/** @type {any[]} */ ...words) {
-    if (words[0] !== "uncaughtException" && words[0] !== "unhandledRejection") return Reflect.apply(emit, this, words);
-    const contain = () => scopes.getStore()?.activity.contain(words[1]) ?? false;
-    if (words[0] === "unhandledRejection") {
-      if (Reflect.apply(emit, this, words)) return true;
-      const isContained = contain();
-      if (isContained) tellMonitors(words[1], "unhandledRejection");
-      return isContained;
-    }
-    if (!contain()) return Reflect.apply(emit, this, words);
-    shutdown.noteContained();
-    return true;
-  };
 }
 
 /** @param {any} presence */
@@ -269,7 +241,6 @@ module.exports = {
   outside,
   prolongNextTimeout,
   scopes,
-  tellMonitors,
   watchEmitter,
   watchPresence,
   watchProcess,

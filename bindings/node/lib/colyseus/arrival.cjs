@@ -134,7 +134,11 @@ class Arrival {
     this.isOpen = true;
     fleet.arrivals.delete(this.roomId);
     fleet.internals.countPlayers(this.#saved.seats.players.length);
-    match.activity.guard(() => catchUp(fleet.internals.core, match.room, this.#saved.isPlanned));
+    try {
+      catchUp(fleet.internals.core, match.room, this.#saved.isPlanned);
+    } catch (error) {
+      match.activity.raise(error);
+    }
   }
 
   /**

@@ -32,6 +32,7 @@ const { PREFIX } = require("./saves.cjs");
 const { Schedule } = require("./schedule.cjs");
 const { Singletons } = require("./singletons.cjs");
 const { Survey } = require("./survey.cjs");
+const { endsOnlyItsRoom, watchErrors } = require("./uncaught.cjs");
 const { Vacancies } = require("./vacancies.cjs");
 const { backOff, sleep, within } = require("./wait.cjs");
 const { warn } = require("./warn.cjs");
@@ -152,6 +153,7 @@ class Fleet {
     this.node = /** @type {any} */ (new Node(presence));
     this.aside = Aside.of(presence.handle.shared);
     watchProcess();
+    watchErrors();
     watchPresence(presence);
     this.survey = new Survey((names, tailLength) => survey(presence.handle.shared, names, tailLength));
     /** @type {Processes} */
@@ -270,7 +272,9 @@ class Fleet {
   #guardShutdown() {
     const shutDown = this.server.gracefullyShutdown.bind(this.server);
     this.server.gracefullyShutdown = (exit = true, /** @type {unknown} */ error) =>
-      outside(() => this.#leave(() => shutDown(false, error), exit, error));
+      exit && endsOnlyItsRoom(error)
+        ? Promise.resolve()
+        : outside(() => this.#leave(() => shutDown(false, error), exit, error));
   }
 
   /**

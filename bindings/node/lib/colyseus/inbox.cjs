@@ -87,7 +87,7 @@ class Inbox {
         else if (task?.isActive) task.call(words);
         else run?.();
       } catch (error) {
-        if (!activity.contain(error)) Promise.reject(error);
+        activity.raise(error);
       }
       if (client) activity.internals.forgetRate(client);
     }

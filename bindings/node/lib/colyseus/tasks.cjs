@@ -197,7 +197,7 @@ class Timer extends Ticking {
     const [name, ms] = this.settings;
     const fire = () => {
       this.beginPeriod();
-      this.activity.guard(() => this.call(this.args));
+      this.call(this.args);
     };
     this.periodMs = Number(ms) || 1;
     this.handle = this.timeout = outside(() => (name === "setInterval" ? setInterval(fire, ms) : setTimeout(fire, ms)));
@@ -230,7 +230,7 @@ class Loop extends Ticking {
     const step = (/** @type {any} */ time) => {
       this.beginPeriod();
       if (name === "setFixedTimestep") time.tick = this.steps++;
-      return activity.guardUnlessHandled(() => this.call([time]));
+      return this.call([time]);
     };
     activity.original[name](step, ...rest);
     this.timeout = activity.internals.loopOf(activity.room);
@@ -262,11 +262,7 @@ class Loop extends Ticking {
 class ClockTimer extends Task {
   start() {
     const [name, ms] = this.settings;
-    this.handle = this.activity.original[name](
-      (/** @type {any[]} */ ...words) => this.activity.guardUnlessHandled(() => this.call(words)),
-      ms,
-      ...this.args,
-    );
+    this.handle = this.activity.original[name]((/** @type {any[]} */ ...words) => this.call(words), ms, ...this.args);
   }
 
   get isActive() {

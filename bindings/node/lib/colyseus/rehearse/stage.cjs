@@ -94,6 +94,7 @@ class Rehearsal {
       this.#oldNotNumbers = [...created, ...old].map(({ path }) => path);
       const claim = await fleet.node.claim(PREFIX + outcome.roomId);
       await arrival.open(/** @type {import("../../../index.js").Claim} */ (claim));
+      arrival.match.activity.isCopy = true;
       arrival.match.activity.onError = (error) => this.noteException(error);
       // That may be the regular end of a match, so it is no fault.
       room.disconnect = async () => {
