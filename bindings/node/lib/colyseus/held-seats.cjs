@@ -136,14 +136,14 @@ class HeldSeats {
 
   /**
    * Gives up the seat that is in the way of a reservation: that of the same player, or any in a full room. Returns
-   * undefined if there is nothing to wait for.
+   * undefined if there is nothing to wait for. Resolves to false if `onLeave` has locked the room.
    *
    * @param {string} sessionId
    * @param {unknown} options
    * @param {unknown} auth
    */
   yieldTo(sessionId, options, auth) {
-    const { room, seats } = this.match;
+    const { room, seats, internals } = this.match;
     const held = this.#all();
     if (held.length === 0) return undefined;
     const identity = identityOf(options, auth);
@@ -151,7 +151,9 @@ class HeldSeats {
     // Options that several players share, such as a game mode, do not say who this one is.
     const own = held.find((one) => one.sessionId === sessionId || (alike.length === 1 && alike[0].client === one));
     const client = own ?? (room.hasReachedMaxClients() ? held[0] : undefined);
-    return client && outside(() => within(this.#giveUp(client), ANSWER_MS));
+    const wasLocked = internals.isLockedByGame(room);
+    const isStillOpen = () => wasLocked || !internals.isLockedByGame(room);
+    return client && outside(() => within(this.#giveUp(client), ANSWER_MS).then(isStillOpen));
   }
 
   /** Gives up all seats, because the game has refused a newcomer for an unknown reason. Returns whether it had any. */

@@ -7,7 +7,6 @@
 
 const { scopes } = require("./ambient.cjs");
 const { drain } = require("./drain.cjs");
-const { identityOf } = require("./held-seats.cjs");
 const { OlderClient } = require("./older-client.cjs");
 const { OPEN, delayConfirmation } = require("./player-socket.cjs");
 const { within } = require("./wait.cjs");
@@ -31,7 +30,11 @@ async function admit(match, client, join) {
   const { room, internals, seats, held } = match;
   const reservation = internals.reservationOf(room, client.sessionId);
   // Save before the client receives its reconnection token, so that the token works after a crash.
-  const save = () => seats.saveNextToken(client.sessionId).then(() => (match.joinedAt = performance.now()));
+  const save = async () => {
+    if (!room.onJoin) seats.join(client, reservation);
+    await seats.saveNextToken(client.sessionId);
+    match.joinedAt = performance.now();
+  };
   const release = delayConfirmation(internals, client, save);
   try {
     await join(client);
@@ -53,7 +56,7 @@ async function admit(match, client, join) {
  * @param {boolean} hasHandshake whether the client gets the current schema
  * @param {(client: Client) => unknown} join
  */
-function readmit({ internals, seats, saver }, client, hasHandshake, join) {
+function readmit({ room, internals, seats, saver, shape }, client, hasHandshake, join) {
   const seat = seats.all.get(client.sessionId);
   if (seat?.shape && hasHandshake) {
     seat.shape = undefined;
@@ -61,7 +64,10 @@ function readmit({ internals, seats, saver }, client, hasHandshake, join) {
     delayConfirmation(internals, client, () => within(saver.save(), RELOAD_MAX_MS));
   }
   const joining = join(client);
-  seats.renewToken(client);
+  // By now Colyseus has put the client into the room, or a stand-in has got its connection.
+  const back = room.clients.find(({ ref }) => ref === client.ref);
+  if (back) seats.reconnect(back);
+  if (back && seat?.shape) new OlderClient(internals, room, shape, seat.shape).serve(back);
   return joining;
 }
 
@@ -71,17 +77,14 @@ function interceptArrivals(match) {
   /** @type {Room} */
   const room = match.room;
   const { onJoin, onReconnect, checkReconnectionToken } = room;
-  room.onJoin = (...words) => {
-    // A game may call its own hook, as for a bot.
-    const reservation = internals.reservationOf(room, words[0]?.sessionId);
-    if (reservation) seats.join(words[0], identityOf(reservation[1], reservation[2]));
-    return activity.run("onJoin", () => onJoin?.apply(room, words));
-  };
-  room.onReconnect = (client) => {
-    const seat = client.state === internals.core.ClientState.RECONNECTING ? seats.reconnect(client) : undefined;
-    if (seat?.shape) new OlderClient(internals, room, match.shape, seat.shape).serve(client);
-    return activity.run("onReconnect", () => onReconnect?.call(room, client));
-  };
+  if (onJoin)
+    room.onJoin = (...words) => {
+      // A game may call its own hook, as for a bot.
+      const reservation = internals.reservationOf(room, words[0]?.sessionId);
+      if (reservation) seats.join(words[0], reservation);
+      return activity.run("onJoin", () => onJoin.apply(room, words));
+    };
+  if (onReconnect) room.onReconnect = (...words) => activity.run("onReconnect", () => onReconnect.apply(room, words));
   room.checkReconnectionToken = (token) => {
     const sessionId = checkReconnectionToken.call(room, seats.latestToken(token));
     if (!sessionId) return sessionId;

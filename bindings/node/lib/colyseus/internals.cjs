@@ -74,6 +74,8 @@ const REMOTE_METHODS = /** @type {const} */ ([
 class Internals {
   /** @type {Set<string | symbol> | undefined} */
   #roomKeys;
+  /** @type {WeakMap<Room, Array<() => void>>} */
+  #lateFrames = new WeakMap();
 
   /**
    * @param {any} core the module `@colyseus/core`
@@ -239,17 +241,19 @@ class Internals {
   }
 
   /**
-   * Makes each reservation for a new player wait for the promise that `prepare` may return.
+   * Makes each reservation for a new player wait for the promise that `prepare` may return. False refuses it.
    *
    * @param {Room} room
-   * @param {(sessionId: string, options: unknown, auth: unknown) => Promise<unknown> | undefined} prepare
+   * @param {(sessionId: string, options: unknown, auth: unknown) => Promise<boolean> | undefined} prepare
    */
   delayReservations(room, prepare) {
     const reserve = room["_reserveSeat"];
     room["_reserveSeat"] = (/** @type {any[]} */ ...words) => {
       const [sessionId, options, auth, , isForReconnection] = words;
       const prepared = isForReconnection ? undefined : prepare(sessionId, options, auth);
-      return prepared ? prepared.then(() => reserve.apply(room, words)) : reserve.apply(room, words);
+      return prepared
+        ? prepared.then((mayEnter) => mayEnter && reserve.apply(room, words))
+        : reserve.apply(room, words);
     };
   }
 
@@ -506,6 +510,21 @@ class Internals {
   beginQueue(client) {
     client.state = this.core.ClientState.JOINING;
     return (client._enqueuedMessages ??= []);
+  }
+
+  /** Sends a frame after the room's next patch, to a client that Colyseus has not set up. @param {any} room @param {Pick<Client, "raw">} client @param {Uint8Array} bytes */
+  sendAfterPatch(room, client, bytes) {
+    if (room._afterNextPatchQueue) return void room._afterNextPatchQueue.push([client, [bytes]]);
+    const flush = room._flushPendingClientFrames;
+    if (!flush || !room.state || !room.patchRate) return client.raw(bytes);
+    if (!this.#lateFrames.has(room)) {
+      this.#lateFrames.set(room, []);
+      room._flushPendingClientFrames = () => {
+        for (const send of this.#lateFrames.get(room)?.splice(0) ?? []) send();
+        flush.call(room);
+      };
+    }
+    this.#lateFrames.get(room)?.push(() => client.raw(bytes));
   }
 
   /** @param {Client} client @returns {Uint8Array[] | undefined} */

@@ -54,7 +54,7 @@ class Leaves {
     const room = this.match.room;
     const { onDrop, onLeave, allowReconnection } = room;
     this.#hasHooks = Boolean(onDrop ?? onLeave);
-    room.onLeave = this.#wrap("onLeave", onLeave);
+    if (this.#hasHooks) room.onLeave = this.#wrap("onLeave", onLeave);
     if (onDrop) room.onDrop = this.#wrap("onDrop", onDrop);
     room.allowReconnection = (/** @type {Client} */ client, seconds) => {
       const reconnection = allowReconnection.call(room, client, seconds);
@@ -122,13 +122,16 @@ class Leaves {
 
   /** @param {Client} client @param {number} given */
   #begin(client, given) {
-    const { room, seats } = this.match;
+    const { room, seats, stage } = this.match;
     const code = this.#waiting.get(client)?.code ?? given;
     this.#waiting.delete(client);
     if (seats.standIns.awaitAgain(client, code)) return Promise.resolve();
-    if (room.clients.includes(client)) {
-      this.#due.add(client);
-      seats.prepare(client, code);
+    if (!room.clients.includes(client) || stage === "moved") return this.#leave(client, code);
+    this.#due.add(client);
+    seats.prepare(client, code);
+    if (!this.#hasHooks) {
+      seats.during("onLeave", client, code, () => {});
+      this.#end("onLeave", client, code);
     }
     return this.#leave(client, code);
   }
@@ -138,7 +141,6 @@ class Leaves {
     const { match } = this;
     const { room, seats, activity, tenure } = match;
     const call = (/** @type {Client} */ client, /** @type {number} */ code) => {
-      if (match.stage === "moved") return undefined;
       this.#running.add(client);
       return follow(
         () =>
@@ -149,6 +151,7 @@ class Leaves {
       );
     };
     const wrapper = (/** @type {any[]} */ ...words) => {
+      if (match.stage === "moved") return undefined;
       const [client, code] = words;
       const isAfterDrop = seats.isTold(client);
       if ((isAfterDrop && seats.isKept(client)) || !this.#due.delete(client)) return hook?.apply(room, words);

@@ -299,7 +299,7 @@ class Match {
     this.stage = "moved";
     this.saver.stop();
     this.activity.stop();
-    this.seats.standIns.clear();
+    this.seats.abandon();
     if (!hasLocalTwin && !this.hasHooks) this.contents.unregister();
   }
 

@@ -7,7 +7,8 @@
 const { scopes } = require("./ambient.cjs");
 const { GRACE_MS, countDown, keepsOut } = require("./countdown.cjs");
 const { textOf } = require("./graph/source.cjs");
-const { MAY_RECONNECT, isBroken } = require("./player-socket.cjs");
+const { identityOf } = require("./held-seats.cjs");
+const { MAY_RECONNECT, OPEN, isBroken } = require("./player-socket.cjs");
 const { StandIn, StandIns } = require("./stand-ins.cjs");
 const { until } = require("./wait.cjs");
 
@@ -91,8 +92,9 @@ class Seats {
     this.standIns.mayDrop = () => match.tenure.prove();
   }
 
-  /** @param {Client} client @param {string | undefined} identity */
-  join(client, identity) {
+  /** @param {Client} client @param {[string, unknown, unknown] | undefined} reservation */
+  join(client, reservation) {
+    const identity = identityOf(reservation?.[1], reservation?.[2]);
     this.all.set(client.sessionId, { client, identity });
   }
 
@@ -195,6 +197,9 @@ class Seats {
     seat.isReplayed ||= isByHook;
     if (this.reconnections.has(reconnection)) return;
     this.reconnections.add(reconnection);
+    // Colyseus ends kept seats in the order in which it got them, so save them in that order.
+    this.all.delete(client.sessionId);
+    this.all.set(client.sessionId, seat);
     const objects = this.internals.trees.all(this.room.state);
     Object.assign(seat, {
       reconnection,
@@ -237,17 +242,19 @@ class Seats {
     if (await this.match.tenure.prove()) reconnection.reject(false);
   }
 
-  /** Notes that a player is back, and returns its seat. @param {Client} client */
+  /** Notes that a player is back, and replaces the token that Colyseus has just made by a saved one. @param {Client} client */
   reconnect(client) {
     const old = this.all.get(client.sessionId);
-    if (!old) return undefined;
+    if (!old) return;
     const { used, next, identity, shape } = old;
-    const seat = { client, used, next, identity, shape };
-    this.all.set(client.sessionId, seat);
-    if (old.client === client) return seat;
+    this.all.set(client.sessionId, { client, used, next, identity, shape });
+    if (old.client === client) return;
     this.#former.add(old.client);
-    this.saveNextToken(client.sessionId);
-    return seat;
+    // While saves fail, the last one may be restored by quorate 0.6, which does not know the next token.
+    const isSaved = next?.isSaved && !this.match.saver.error;
+    client.reconnectionToken = isSaved ? next.token : old.client.reconnectionToken;
+    // By the next turn, Colyseus has given the client its `auth` and `userData`, and has called `onReconnect`.
+    setImmediate(() => this.saveNextToken(client.sessionId));
   }
 
   /** Saves the room with the token for a player's next reconnection, which so needs no wait. @param {string} sessionId */
@@ -255,15 +262,6 @@ class Seats {
     const next = { token: this.internals.core.generateId(), isSaved: false };
     Object.assign(this.all.get(sessionId) ?? {}, { next });
     next.isSaved = await this.match.saver.save();
-  }
-
-  /** Replaces the token that Colyseus has just given to a reconnecting client by a saved one. @param {Client} client */
-  renewToken(client) {
-    const seat = this.all.get(client.sessionId);
-    if (!seat) return;
-    // While saves fail, the last one may be restored by quorate 0.6, which does not know the next token.
-    const next = seat.next?.isSaved && !this.match.saver.error ? seat.next.token : undefined;
-    client.reconnectionToken = next ?? seat.client.reconnectionToken;
   }
 
   /** Returns the current token of the seat for which `token` is valid, or else `token`. @param {string} token */
@@ -330,6 +328,13 @@ class Seats {
     return undefined;
   }
 
+  /** Forgets the absent players of a room that stops here. */
+  abandon() {
+    this.standIns.clear();
+    // After a leave or a kick, Colyseus closes the connection only when the hook has ended, which it now never does.
+    for (const { client, code } of this.all.values()) if (code && client.readyState === OPEN) client.leave(code);
+  }
+
   /**
    * @param {boolean} withData whether to save `auth`, `userData` and views, which are otherwise saved with the room's
    *   object graph
@@ -379,7 +384,7 @@ class Seats {
       if (player.seconds !== undefined && !player.hasLeft && !room.onDrop)
         Object.assign(player, { heldMs: player.seconds * 1000, seconds: undefined, hook: undefined, queue: [] });
       const { fields, used, identity, seconds, hook, hasLeft, code = hook?.code, shape = olderShape } = player;
-      const client = Object.assign(new StandIn(internals, fields.sessionId), fields);
+      const client = Object.assign(new StandIn(internals, fields.sessionId, room), fields);
       const next = player.next ? { token: player.next, isSaved: true } : undefined;
       const seat = { client, used, next, identity, seconds, hook, hasLeft, code, shape, since: performance.now() };
       this.all.set(client.sessionId, seat);
@@ -456,9 +461,9 @@ class Seats {
    * @param {boolean} isPlanned
    */
   awaitPlayers({ players }, isPlanned) {
+    if (players.length > 0) this.internals.endWaitForFirstPlayer(this.room);
     for (const { fields, queue, closing, heldMs } of players.filter(({ seconds }) => seconds === undefined)) {
       const client = this.#restored(fields);
-      this.internals.endWaitForFirstPlayer(this.room);
       this.standIns.hold(client, {
         isQuiet: false,
         isInSync: isPlanned && !queue,

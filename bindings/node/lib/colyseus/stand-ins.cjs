@@ -9,8 +9,9 @@
 
 const { outside } = require("./ambient.cjs");
 const { GRACE_MS, countDown, keepsOut } = require("./countdown.cjs");
-const { BROKEN, CLOSED, MAY_RECONNECT, NO_STATUS, NoSocket, OVERHEAD } = require("./player-socket.cjs");
+const { BROKEN, CLOSED, MAY_RECONNECT, NO_STATUS, NoSocket, OPEN, OVERHEAD } = require("./player-socket.cjs");
 const { isBroken, keepEarlyMessages, watchClose } = require("./player-socket.cjs");
+const { sleep } = require("./wait.cjs");
 
 /** A held seat is given up when more bytes than this are queued for its player. */
 const HELD_BYTES_MAX = 1024 * 1024;
@@ -25,6 +26,7 @@ const QUEUED_S = 10;
 /** @typedef {import("./internals.cjs").Room} Room */
 /** @typedef {import("./internals.cjs").Client} Client */
 /** @typedef {import("./internals.cjs").Internals} Internals */
+/** @typedef {{ afterNextPatch?: boolean }} SendOptions */
 
 /**
  * @typedef {object} Absence
@@ -35,17 +37,19 @@ const QUEUED_S = 10;
  * @property {Map<number, number[]>} [sets]
  */
 
-/** @type {WeakMap<object, Internals>} */
-const internalsOf = new WeakMap();
+/** Fields of a `StandIn` would be saved as the game's. */
+const homes = new WeakMap();
+/** @param {StandIn} client @returns {{ internals: Internals, room?: Room }} */
+const homeOf = (client) => homes.get(client);
 
 /**
  * A placeholder for a client restored from a save. When the player reconnects, `Internals.revive` turns this same
  * object into a real client.
  */
 class StandIn {
-  /** @param {Internals} internals @param {string} sessionId */
-  constructor(internals, sessionId) {
-    internalsOf.set(this, internals);
+  /** @param {Internals} internals @param {string} sessionId @param {Room} [room] unless the player has left it */
+  constructor(internals, sessionId, room) {
+    homes.set(this, { internals, room });
     this.id = this.sessionId = sessionId;
     this.state = internals.core.ClientState.LEAVING;
     this.ref = Object.assign(new NoSocket(), { readyState: CLOSED });
@@ -55,27 +59,29 @@ class StandIn {
     return this.ref.readyState;
   }
 
-  /** @param {unknown} type @param {unknown} message */
-  send(type, message) {
-    const core = internalsOf.get(this)?.core;
-    this.raw(core.getMessageBytes.raw(core.Protocol.ROOM_DATA, type, message));
+  /** @param {unknown} type @param {unknown} message @param {SendOptions} [options] */
+  send(type, message, options) {
+    const { core } = homeOf(this).internals;
+    this.enqueueRaw(core.getMessageBytes.raw(core.Protocol.ROOM_DATA, type, message), options);
   }
 
-  /** @param {unknown} type @param {unknown} bytes */
-  sendBytes(type, bytes) {
-    const core = internalsOf.get(this)?.core;
-    this.raw(core.getMessageBytes.raw(core.Protocol.ROOM_DATA_BYTES, type, undefined, bytes));
+  /** @param {unknown} type @param {unknown} bytes @param {SendOptions} [options] */
+  sendBytes(type, bytes, options) {
+    const { core } = homeOf(this).internals;
+    this.enqueueRaw(core.getMessageBytes.raw(core.Protocol.ROOM_DATA_BYTES, type, undefined, bytes), options);
   }
 
   /** @param {number} code */
   error(code, message = "") {
-    const core = internalsOf.get(this)?.core;
+    const { core } = homeOf(this).internals;
     this.raw(core.getMessageBytes[core.Protocol.ERROR](code, message));
   }
 
-  /** @param {Uint8Array} bytes */
-  enqueueRaw(bytes) {
-    this.raw(bytes);
+  /** @param {Uint8Array} bytes @param {SendOptions} [options] */
+  enqueueRaw(bytes, options) {
+    const { internals, room } = homeOf(this);
+    if (options?.afterNextPatch && room && this.readyState === OPEN) internals.sendAfterPatch(room, this, bytes);
+    else this.raw(bytes);
   }
 
   /** @param {Uint8Array} bytes */
@@ -139,8 +145,9 @@ class StandIns {
     const { checkReconnectionToken, onReconnect } = room;
     room.checkReconnectionToken = (/** @type {string} */ token) =>
       this.waitingFor(token)?.sessionId ?? checkReconnectionToken.call(room, token);
-    room.onReconnect = (/** @type {Client} */ client) =>
-      this.absent.get(client)?.isQuiet ? undefined : onReconnect?.call(room, client);
+    if (onReconnect)
+      room.onReconnect = (/** @type {Client} */ client) =>
+        this.absent.get(client)?.isQuiet ? undefined : onReconnect.call(room, client);
     internals.divertJoins(room, (client, { reconnectionToken }, join) => {
       watchClose(client.ref);
       const waiting = this.waitingFor(reconnectionToken);
@@ -216,7 +223,7 @@ class StandIns {
     const queue = internals.beginQueue(client);
     const isKeptOut = keepsOut(this.fleet, client);
     // An awaited player that the game closes first gets its messages and the close code.
-    const onClosing = () => absence.phase === "held" && this.giveUp(client);
+    const onClosing = () => absence.phase === "held" && outside(() => sleep(0).then(() => this.giveUp(client)));
     const socket = (client.ref = new NoSocket((bytes) => queue.push(Buffer.from(bytes)), onClosing));
     /** @type {Absence} */
     const absence = {

@@ -127,6 +127,8 @@ function drawGame({ below, chance, pick }) {
     if (chance(share ?? (TIMED.includes(name) ? 0.2 : 0.6)))
       bodies[name] = Array.from({ length: below(5) }, () => statement(name));
   }
+  // A patch ticks the clock, so one from within a timer of the clock would recurse.
+  if (/broadcastPatch/.test(Object.values(bodies))) delete bodies.clock;
   bodies.onJoin?.splice(below(2), 0, "this.seat(client)");
   bodies.onLeave?.splice(below(2), 0, "this.state.seats.delete(client.sessionId)");
   const told = bodies.onDrop ?? bodies.onLeave;

@@ -34,6 +34,8 @@ class End extends Duplex {
 class Link {
   client = new End();
   server = new End();
+  /** The WebSocket on the client's end. */
+  socket;
   isStalled = false;
 
   /** Delivers one write, and returns whether there was any. */

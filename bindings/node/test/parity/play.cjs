@@ -12,7 +12,6 @@ const { Player } = require("./player.cjs");
 const { matchMaker } = core;
 const STEP_MS = 100;
 const OPEN = 1;
-const GOING_AWAY = 1001;
 /** The statuses of the players to whom an event can happen. */
 const ACTORS = {
   join: ["out"],
@@ -46,11 +45,14 @@ class Play {
   #names = new Map();
   #step = 0;
   #clients = "";
-  /** The times at which the game was told of a lost player. */
+  /** Each drop and leave so far. */
   #losses = [];
   /** The broken connections whose seats are held, the oldest first. */
   #held = new Set();
+  /** The links of held seats that the game has closed. */
   #closing = [];
+  /** How many instances of the room were created. */
+  #rooms = 0;
 
   constructor(world, { game, script }, Class, mode) {
     Object.assign(this, { world, game, script, Class, mode });
@@ -76,7 +78,8 @@ class Play {
   #note(room, what, ...words) {
     // Allowed: a hook that awaits a reconnection runs again while its room is restored.
     if (room.roomId !== this.roomId || room._internalState === core.RoomInternalState.CREATING) return;
-    if (/onDrop|onLeave/.test(what)) this.#losses.push(time.now());
+    if (what === "onDrop" || what === "onLeave")
+      this.#losses.push({ at: time.now(), client: words[0], code: words[1] });
     const { clients, locked, maxClients, metadata } = room;
     this.#clients = String(clients.map(({ sessionId }) => sessionId));
     this.log("game", what, ...words, `[${this.#clients}]`, { locked, maxClients, metadata });
@@ -87,7 +90,8 @@ class Play {
     const clients = this.room?.clients.map(({ sessionId }) => sessionId);
     if (clients && String(clients) !== this.#clients) this.log("game", `tick [${(this.#clients = String(clients))}]`);
     for (const seat of this.#held) {
-      if (this.room?.clients.getById(seat.sessionId)?.readyState === OPEN) continue;
+      const isBetweenOwners = !this.room && this.#rooms <= this.moves;
+      if (isBetweenOwners || this.room?.clients.getById(seat.sessionId)?.readyState === OPEN) continue;
       this.#endHold(seat);
       // The game has closed the connection, so let the close through.
       seat.link.client.sent.length = 0;
@@ -108,7 +112,7 @@ class Play {
     const seat = { player, link, sessionId };
     Object.assign(player, { status: "away", isHeld: true, hasMissedPatches: true });
     this.#held.add(seat);
-    this.#losses.push(time.now());
+    this.#losses.push({ at: time.now() });
     link.isStalled = true;
     if (this.mode === "plain") seat.timer = setTimeout(() => link.break(), SEAT_SECONDS * 1000);
     else link.break();
@@ -153,11 +157,11 @@ class Play {
   async #return(player, isReload) {
     const { room, link, isHeld } = player;
     if (player.status === "in") {
-      this.#close(player);
+      player.closePage();
       await this.world.pass();
     }
     // Allowed: a player who returns before a slow hook has kept its seat waits for that.
-    if (isNapping()) return;
+    if (isNapping() || (isReload && !this.room)) return;
     player.status = "returning";
     for (const seat of this.#held) if (seat.sessionId === player.sessionId) this.#endHold(seat);
     if (isHeld && this.mode === "plain") {
@@ -171,39 +175,34 @@ class Play {
     link.isStalled = false;
   }
 
-  #close(player) {
-    player.room.connection.close(GOING_AWAY);
-    player.forgetPage();
-  }
-
   async #move({ how, before, during }) {
     const { world, mode } = this;
     for (const event of before) await this.#act(event).then(() => world.pass());
-    // Allowed: the game's timers stand still while a move waits for a slow hook. Without timers, nothing shows that.
-    const hasTimers = /"(loop|clock|interval)"|timeout/.test(this.code);
-    const calm = async () => {
-      for (let steps = 0; isNapping() && steps < 8; steps++) await world.pass(STEP_MS);
-    };
-    await calm();
+    // Allowed: a move waits for a slow hook.
+    for (let steps = 0; isNapping() && steps < 8; steps++) await world.pass(STEP_MS);
     // Allowed: a move waits for a seat that is about to expire, and starts Colyseus' wait before a disposal anew.
-    const isExpiring = this.#losses.some((at) => Math.abs(time.now() - at - (SEAT_SECONDS - 0.5) * 1000) < 1_000);
+    const isExpiring = this.#losses.some(({ at }) => Math.abs(time.now() - at - (SEAT_SECONDS - 0.5) * 1000) < 1_000);
     const { room } = this;
     if (!room || room._autoDisposeTimeout || isExpiring || isNapping()) return;
     if (room._internalState === core.RoomInternalState.DISPOSING) return;
-    void hasTimers;
+    // Allowed: after some errors, Colyseus goes on counting a player who has left, but only until a move.
+    if (room._listing.clients !== room.clients.length + Object.keys(room._reservedSeats).length) return;
     let failure;
     if (mode === "moved") {
       const { matches } = world.part("movable-class");
       const departure = new (world.part("departure").Departure)(matches.get(room), true);
       departure[how]().catch((error) => this.log("errors", "no move:", (failure = error).message));
       this.moves++;
-    } else this.patch();
+    } else {
+      this.patch();
+      // Allowed: a move closes the connection of a player who has left, while a hook still awaits its reconnection.
+      for (const { client, code } of this.#losses)
+        if (client?.state === core.ClientState.LEAVING && client.readyState === OPEN) client.leave(code);
+    }
     await world.rest();
     for (const event of during) await this.#act(event);
     if (mode === "moved") await world.until("the move", () => failure || this.#rooms > this.moves);
   }
-
-  #rooms = 0;
 
   async #act(event) {
     const { type, choice, message } = event;
@@ -214,14 +213,17 @@ class Play {
         (value) => this.log(observer, "answer", value),
         (error) => this.log(observer, "no answer", error.message),
       );
+    if (!this.room && type !== "return") return;
     if (type === "move") return this.#move(event);
     if (type === "wait") return this.world.pass(choice < 4 ? 2_000 : 12_000);
-    if (type === "call" && this.room?.remote) answer("caller", matchMaker.remoteRoomCall(this.roomId, "remote", []));
-    if (!player) return;
+    if (type === "call" && this.room.remote) answer("caller", matchMaker.remoteRoomCall(this.roomId, "remote", []));
+    // A broken connection fails a request, which a stalled one would not.
+    if (!player || (type === "drop" && isHolding(this.game) && isNapping() && player.hasAsked)) return;
+    player.hasAsked ||= type === "request";
     this.log("script", type, player.name);
     if (type === "join" || type === "reopen") this.#join(player);
     else if (type === "return" || type === "reload") await this.#return(player, type === "reload");
-    else if (type === "close") this.#close(player);
+    else if (type === "close") player.closePage();
     else if (type === "request") answer(player.name, player.room.request?.(message, this.#step));
     else if (type === "send" && message !== "bytes") player.room.send(message, this.#step);
     else if (type === "send" && player.status === "in") player.room.sendBytes(message, Uint8Array.of(this.#step));
@@ -280,6 +282,14 @@ class Play {
     try {
       this.roomId = (await world.finish(matchMaker.handleCreateRoom("game", {}))).roomId;
       this.#names.set(this.roomId, "room");
+      // Allowed: the room's clock and loop stop even if `onDispose` throws.
+      const { room } = this;
+      if (this.mode === "plain")
+        room._events.once("disconnect", () => {
+          room.setSimulationInterval(() => {});
+          room.patchRate = null;
+          room.setSimulationInterval();
+        });
       for (const event of [...this.script, ...Array(4).fill({})]) {
         await this.#act(event);
         await world.pass(STEP_MS);
@@ -289,7 +299,7 @@ class Play {
         await this.#logListing();
         this.#step++;
       }
-      this.room?.disconnect().then(() => this.log("caller", "disconnected"));
+      setImmediate(() => this.room?.disconnect().then(() => this.log("caller", "disconnected")));
       await world.pass(1_000);
     } catch (error) {
       this.log("errors", `the ${this.mode} play has failed:`, error.stack);
@@ -297,7 +307,7 @@ class Play {
     const logs = structuredClone(this.logs);
     for (const player of this.players) player.forgetPage();
     for (const link of world.links()) link.break();
-    this.room?.disconnect();
+    this.room?._events.emit("dispose");
     await world.pass();
     for (const ms of [NAP_MS, ...TIMERS_MS]) time.timersOf(ms).forEach(clearTimeout);
     world.removeAllListeners();

@@ -4,6 +4,7 @@
 const { core } = require("./pieces.cjs");
 const { Screen } = require("./screen.cjs");
 
+const GOING_AWAY = 1001;
 const MOVING = 4010;
 
 class Player {
@@ -16,6 +17,7 @@ class Player {
   hasMissedPatches = false;
   /** Whether its connection has broken, and the game is not to know that yet. */
   isHeld = false;
+  hasAsked = false;
 
   constructor(play, name) {
     this.play = play;
@@ -39,6 +41,7 @@ class Player {
 
   /** Opens a new page, which gets its room from `joining`. */
   async open(joining, status) {
+    const { link } = this;
     this.status = status;
     this.hasMissedPatches = status === "returning";
     try {
@@ -47,6 +50,8 @@ class Player {
     } catch (error) {
       this.status = "out";
       this.log("refused", error.code, error.message);
+      // After `client.error()` in a hook, the join fails but its connection stays.
+      if (this.link !== link) this.closePage();
     }
   }
 
@@ -84,6 +89,11 @@ class Player {
     );
     const callbacks = this.play.world.sdk.Callbacks.get(room);
     this.screen = new Screen(callbacks, room.state, (...words) => this.hasMissedPatches || log(...words));
+  }
+
+  closePage() {
+    this.link.socket.close(GOING_AWAY);
+    this.forgetPage();
   }
 
   forgetPage() {

@@ -68,17 +68,14 @@ async function compare(world, scenario, modes = ["movable", "moved"]) {
   return undefined;
 }
 
-/** Removes parts of a scenario for as long as the same observer sees a difference. */
+/** Removes each part of a scenario without which the same observer still sees a difference. */
 async function shrink(world, failure) {
   const { game, script } = failure.scenario;
   failure = (await compare(world, { game, script: script.slice(0, failure.step + 1) }, [failure.mode])) ?? failure;
-  for (let before; before !== failure; ) {
-    before = failure;
-    for (let at = 0, scenario; (scenario = [...smallerThan(failure.scenario)][at]); ) {
-      const found = await compare(world, scenario, [failure.mode]);
-      if (found?.observer === failure.observer) failure = found;
-      else at++;
-    }
+  for (let at = 0, scenario; (scenario = [...smallerThan(failure.scenario)][at]); ) {
+    const found = await compare(world, scenario, [failure.mode]);
+    if (found?.observer === failure.observer) failure = found;
+    else at++;
   }
   return failure;
 }

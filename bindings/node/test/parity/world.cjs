@@ -9,7 +9,7 @@ const { setImmediate: nextTurn } = require("node:timers/promises");
 const { Link } = require("./link.cjs");
 const { core, load, schema } = require("./pieces.cjs");
 
-const PATIENCE_MS = 30_000;
+const PATIENCE_MS = Number(process.env.PAT ?? 30_000);
 /** quorate puts some work off by a turn of the event loop, and some waits for several conditions in a row. */
 const QUIET_TURNS = 3;
 const QUIET_POLLS = 4;
@@ -37,15 +37,16 @@ class World extends EventEmitter {
   }
 
   #connectInMemory({ server, wss }) {
-    const connect = ({ host }) => {
-      const link = new Link();
+    const connect = (link, { host }) => {
       this.emit("link", host, link);
       server.emit("connection", link.server);
       return link.client;
     };
     globalThis.WebSocket = class extends load("ws").WebSocket {
       constructor(url) {
-        super(url, { createConnection: connect });
+        const link = new Link();
+        super(url, { createConnection: (options) => connect(link, options) });
+        link.socket = this;
       }
     };
     // `ws` never reads from a socket again after a listener has thrown, so throw that exception from outside it.
