@@ -87,6 +87,8 @@ class Activity {
   scope = { activity: this };
   inbox = new Inbox(this);
   #sweepAt = SWEEP_MIN;
+  /** The hook that `runHook` is about to enter. @type {string | undefined} */
+  #hook;
 
   /** @param {import("./internals.cjs").Internals} internals */
   constructor(internals) {
@@ -270,6 +272,34 @@ class Activity {
     let scope = seat ? { activity: this, seat } : now?.activity === this ? now : this.scope;
     if (self) scope = { activity: this, receiver: { self, text: textOf(what.callback) } };
     return scope === now ? this.#track(what, code, scope.seat) : scopes.run(scope, () => this.#track(what, code, seat));
+  }
+
+  /**
+   * Like `run`, for a hook that Colyseus awaits. Returns the hook's own promise, so Colyseus goes on in the same
+   * microtask as it does for any other room.
+   *
+   * @param {string} name
+   * @param {() => any} code
+   * @param {string} [seat]
+   */
+  runHook(name, code, seat) {
+    /** @type {any} */
+    let result;
+    this.#hook = name;
+    try {
+      const tracked = this.run(name, () => (result = code()), seat);
+      if (tracked !== result) tracked.catch(() => {});
+      return result;
+    } finally {
+      this.#hook = undefined;
+    }
+  }
+
+  /** Like `run`, for a method of the room, which `runHook` may be tracking already. @param {string} name @param {() => any} code */
+  runMethod(name, code) {
+    if (this.#hook !== name) return this.run(name, code);
+    this.#hook = undefined;
+    return code();
   }
 
   /** @param {string | Task} what @param {() => any} code @param {string} [seat] */

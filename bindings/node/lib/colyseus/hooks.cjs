@@ -81,10 +81,15 @@ function interceptArrivals(match) {
     room.onJoin = (...words) => {
       // A game may call its own hook, as for a bot.
       const reservation = internals.reservationOf(room, words[0]?.sessionId);
-      if (reservation) seats.join(words[0], reservation);
-      return activity.run("onJoin", () => onJoin.apply(room, words));
+      if (!reservation) return onJoin.apply(room, words);
+      seats.join(words[0], reservation);
+      return activity.runHook("onJoin", () => onJoin.apply(room, words));
     };
-  if (onReconnect) room.onReconnect = (...words) => activity.run("onReconnect", () => onReconnect.apply(room, words));
+  if (onReconnect)
+    room.onReconnect = (...words) =>
+      words[0]?.state === internals.core.ClientState.RECONNECTING
+        ? activity.runHook("onReconnect", () => onReconnect.apply(room, words))
+        : onReconnect.apply(room, words);
   room.checkReconnectionToken = (token) => {
     const sessionId = checkReconnectionToken.call(room, seats.latestToken(token));
     if (!sessionId) return sessionId;

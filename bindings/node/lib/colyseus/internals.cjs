@@ -316,6 +316,13 @@ class Internals {
     client.state = this.core.ClientState.LEAVING;
   }
 
+  /** Returns whether Colyseus will call a hook for a client that leaves now. @param {Room} room @param {Client} client @param {number} code */
+  hasHookFor(room, client, code) {
+    const { CloseCode, ClientState } = this.core;
+    const isDrop = code !== CloseCode.CONSENTED && client.state !== ClientState.RECONNECTING;
+    return Boolean(room.onLeave || (isDrop && room.onDrop));
+  }
+
   /** Makes Colyseus call `onLeave` for a client that is about to leave, even if it has `onDrop`. @param {Client} client */
   skipOnDrop(client) {
     client.state = this.core.ClientState.RECONNECTING;

@@ -40,7 +40,6 @@ class Leaves {
   #asking;
   /** Colyseus' own handling of a leave. @type {(client: Client, code: number) => Promise<void>} */
   #leave = async () => {};
-  #hasHooks = false;
 
   /** @param {import("./match.cjs").Match} match */
   constructor(match) {
@@ -53,8 +52,7 @@ class Leaves {
     /** @type {Room} */
     const room = this.match.room;
     const { onDrop, onLeave, allowReconnection } = room;
-    this.#hasHooks = Boolean(onDrop ?? onLeave);
-    if (this.#hasHooks) room.onLeave = this.#wrap("onLeave", onLeave);
+    if (onLeave) room.onLeave = this.#wrap("onLeave", onLeave);
     if (onDrop) room.onDrop = this.#wrap("onDrop", onDrop);
     room.allowReconnection = (/** @type {Client} */ client, seconds) => {
       const reconnection = allowReconnection.call(room, client, seconds);
@@ -112,31 +110,32 @@ class Leaves {
 
   /** @param {Client} client @param {number} code @returns {Promise<void>} */
   #postpone(client, code) {
-    if (!this.#hasHooks && !this.match.tenure.isInDoubt) return this.#begin(client, code);
+    const { room, tenure } = this.match;
+    if (!room.onDrop && !room.onLeave && !tenure.isInDoubt) return this.#begin(client, code);
     return new Promise((resolve) => {
       const begin = () => resolve(this.#waiting.has(client) ? this.#begin(client, code) : undefined);
       if (!this.#waiting.has(client)) this.#waiting.set(client, { code, begin });
-      outside(() => this.match.tenure.prove().then(begin));
+      outside(() => tenure.prove().then(begin));
     });
   }
 
   /** @param {Client} client @param {number} given */
   #begin(client, given) {
-    const { room, seats, stage } = this.match;
+    const { room, internals, seats, stage } = this.match;
     const code = this.#waiting.get(client)?.code ?? given;
     this.#waiting.delete(client);
     if (seats.standIns.awaitAgain(client, code)) return Promise.resolve();
     if (!room.clients.includes(client) || stage === "moved") return this.#leave(client, code);
     this.#due.add(client);
     seats.prepare(client, code);
-    if (!this.#hasHooks) {
+    if (!internals.hasHookFor(room, client, code)) {
       seats.during("onLeave", client, code, () => {});
       this.#end("onLeave", client, code);
     }
     return this.#leave(client, code);
   }
 
-  /** @param {"onDrop" | "onLeave"} name @param {Function | undefined} hook */
+  /** @param {"onDrop" | "onLeave"} name @param {Function} hook */
   #wrap(name, hook) {
     const { match } = this;
     const { room, seats, activity, tenure } = match;
@@ -145,7 +144,7 @@ class Leaves {
       return follow(
         () =>
           seats.during(name, client, code, () =>
-            activity.run(name, () => hook?.call(room, client, code), client.sessionId),
+            activity.runHook(name, () => hook.call(room, client, code), client.sessionId),
           ),
         () => this.#end(name, client, code),
       );
@@ -154,23 +153,23 @@ class Leaves {
       if (match.stage === "moved") return undefined;
       const [client, code] = words;
       const isAfterDrop = seats.isTold(client);
-      if ((isAfterDrop && seats.isKept(client)) || !this.#due.delete(client)) return hook?.apply(room, words);
+      if ((isAfterDrop && seats.isKept(client)) || !this.#due.delete(client)) return hook.apply(room, words);
       const mustWait = isAfterDrop && (tenure.isInDoubt || match.stage === "restoring");
       return mustWait ? tenure.prove().then((isOwner) => isOwner && call(client, code)) : call(client, code);
     };
     // Colyseus logs this name with the hook's errors.
-    return Object.defineProperty(wrapper, "name", { value: hook?.name ?? name });
+    return Object.defineProperty(wrapper, "name", { value: hook.name });
   }
 
   /** @param {"onDrop" | "onLeave"} name @param {Client} client @param {number} code */
   #end(name, client, code) {
-    const { seats, held } = this.match;
+    const { room, seats, held } = this.match;
     this.#running.delete(client);
-    if (name === "onDrop") {
+    if (name === "onDrop") held.keepAfterDrop(client, code);
+    if (name === "onDrop" && room.onLeave) {
       this.#due.add(client);
-      held.keepAfterDrop(client, code);
     } else if (seats.isKept(client)) {
-      // `onLeave` has allowed a reconnection without waiting for it.
+      // The last hook has allowed a reconnection without waiting for it.
       seats.reconnectionOf(client.sessionId).promise.catch(() => this.#free(client));
     } else {
       this.#free(client);

@@ -34,7 +34,7 @@ function wrap(Game, name) {
     const deferred = match.calls.defer(method, name, words);
     if (deferred) return deferred;
     if (match.stage === "moved" && !match.hasHooks) return types.isAsyncFunction(own) ? Promise.resolve() : undefined;
-    return match.activity.run(name, () => own.apply(this, words));
+    return match.activity.runMethod(name, () => own.apply(this, words));
   }
   return Object.defineProperties(method, { name: { value: name }, length: { value: Game.prototype[name].length } });
 }
