@@ -1,6 +1,8 @@
 // Draws a scenario from a seed: a room class, made of statements that use Colyseus' API, and a script of events.
 "use strict";
 
+const { createHash } = require("node:crypto");
+
 const PLAYERS = ["ann", "bob", "cat", "dan"];
 /** How long a slow hook sleeps, and the periods of the game's Node.js timers. No other timer has these. */
 const NAP_MS = 150;
@@ -44,6 +46,13 @@ const ORDINARY = [
   "for (const id of this.state.seats.keys()) this.clients.getById(id)?.send('hand', this.next())",
   "this.maxClients = 2 + (this.next() % 3)",
   "this.broadcastPatch()",
+  "this.state.pile.shift()",
+  "this.seatOf(client)?.hand.shift()",
+  "this.autoDispose = true",
+  "this.clock.clear()",
+  "this.stopListening?.()",
+  "this.stopListening ??= this.onMessage(9, (sender) => console.debug(this, 'nine', sender))",
+  "console.debug(this, this.hasReachedMaxClients(), this.hasReservedSeat(client?.sessionId))",
   "await null",
   "await this.lock()",
   "await this.setMetadata({ mark: this.next() })",
@@ -69,6 +78,8 @@ const SETTINGS = [
   "patchRate = 100",
   "maxMessagesPerSecond = 100",
   "seatReservationTimeout = 5",
+  "messages = { first(client, data) { console.debug(this, 'field', client, data); } }",
+  "plugins = { log: { onJoin(client) { console.debug(this.room, 'plugin', client); } } }",
   "onBeforePatch() { this.state.twice = 2 * this.state.round; }",
   "onUncaughtException(error, method) { console.debug(this, 'caught', method, error.message); }",
   "static async onAuth(token, { name }) { return { name, isStatic: true }; }",
@@ -87,16 +98,21 @@ const CALLBACKS = {
   bytes: (code) => `this.onMessageBytes('bytes', ${code})`,
   any: (code) => `this.onMessage('*', ${code})`,
   loop: (code) => `this.setSimulationInterval(${code}, 50)`,
+  steps: (code) => `this.setFixedTimestep?.(${code}, 20)`,
+  news: (code) => `this.presence.subscribe(this.roomId, ${code})`,
   clock: (code) => `this.clock.setInterval(${code}, 400)`,
   interval: (code) => `this.interval = setInterval(${code}, ${TIMERS_MS[1]})`,
 };
-const TIMED = ["loop", "clock", "interval"];
+const LOOPS = ["loop", "steps"];
+/** The callbacks that get no client. */
+const TIMED = ["loop", "steps", "news", "clock", "interval"];
 const HOOKS = ["onAuth", "onJoin", "onDrop", "onReconnect", "onLeave", "onDispose"];
 const EVENTS = {
   join: 5,
   send: 8,
   request: 1,
   call: 1,
+  publish: 1,
   leave: 2,
   close: 1,
   drop: 4,
@@ -109,14 +125,14 @@ const EVENTS = {
 
 function randomOf(seed) {
   let count = 0;
-  const fraction = () => require("node:crypto").hash("sha1", `${seed} ${count++}`, "buffer").readUInt32LE() / 2 ** 32;
+  const fraction = () => createHash("sha1").update(`${seed} ${count++}`).digest().readUInt32LE() / 2 ** 32;
   const below = (end) => Math.floor(fraction() * end);
   return { below, chance: (share) => fraction() < share, pick: (list) => list[below(list.length)] };
 }
 
 function drawGame({ below, chance, pick }) {
   const statement = (name) => {
-    if (chance(0.1) && name !== "loop") return NAP;
+    if (chance(0.1) && !LOOPS.includes(name)) return NAP;
     return chance(name === "onAuth" || name === "onJoin" ? 0.1 : 0.25)
       ? pick(CONDITIONS) + pick(DRASTIC)
       : pick(ORDINARY);
@@ -137,7 +153,10 @@ function drawGame({ below, chance, pick }) {
     if (keep.includes("await")) told.unshift(...Array.from({ length: below(3) }, () => pick(REPEATABLE)), keep);
     else told.splice(below(told.length + 1), 0, keep);
   }
-  return { bodies, settings: SETTINGS.filter(() => chance(0.25)), holdSeats: chance(0.85) };
+  const drawn = SETTINGS.filter(() => chance(0.25));
+  // With `onUncaughtException`, Colyseus runs the hooks of plugins in every room of a class but the first.
+  const settings = drawn.filter((one) => !(one.startsWith("plugins") && /onUncaughtException/.test(drawn)));
+  return { bodies, settings, holdSeats: chance(0.85) };
 }
 
 function drawScript({ below, chance, pick }) {
@@ -169,7 +188,7 @@ function functionOf(name, statements) {
     name === "onReconnect" && "if (!this.away.delete(client.sessionId)) return",
     (name === "onDrop" || name === "onLeave") && "this.away.add(client.sessionId)",
     `console.debug(this, '${name}', ${parameters})`,
-    name === "loop" && "if (++this.steps % 8 !== 0) return",
+    LOOPS.includes(name) && "if (++this.steps % 8 !== 0) return",
     isTimed && "const [client] = this.clients",
     ...statements,
     statements.length > 0 && `console.debug(this, 'end of ${name}')`,
@@ -188,12 +207,12 @@ function membersOf({ bodies, settings }) {
   return [...settings, `onCreate() { ${callbacks.join(";\n  ")} }`, ...hooks].map((one) => `  ${one};`).join("\n");
 }
 
-/** Returns a module that exports a game's class. */
+/** Returns a module that exports a function, which makes a game's class. Plugins change that class. */
 const sourceOf = (game) => `"use strict";
 const { ArraySchema, Card, MapSchema, Room, Seat, ServerError, State, StateView } =
   require(${JSON.stringify(require.resolve("./pieces.cjs"))});
 
-module.exports = class Game extends Room {
+module.exports = () => class Game extends Room {
   state = new State().assign({ round: 0, seats: new MapSchema(), pile: new ArraySchema() });
   count = 0;
   steps = 0;

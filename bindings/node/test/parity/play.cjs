@@ -33,7 +33,7 @@ const isHolding = (game) => game.holdSeats && !game.bodies.onDrop && !/allowReco
 /** Returns the options of `movable` for a game. */
 function optionsOf(game) {
   if (isHolding(game)) return { reconnectSeconds: SEAT_SECONDS };
-  // Plain Colyseus has no counterpart of a seat that quorate keeps after `onDrop`. `seats.cjs` tests that.
+  // Plain Colyseus has no counterpart of a seat that quorate keeps after `onDrop`. `scenes.cjs` tests that.
   const expectsReturns = game.bodies.onReconnect && !/allowReconnection/.test(JSON.stringify(game));
   return game.holdSeats && !expectsReturns ? {} : { holdSeats: false };
 }
@@ -138,7 +138,7 @@ class Play {
 
   #join(player) {
     const { onAuth, onJoin } = this.game.bodies;
-    // `seats.cjs` tests the held seats that give way after the game has refused a player.
+    // `scenes.cjs` tests the held seats that give way after the game has refused a player.
     if (this.#held.size > 0 && (isNapping() || /throw|leave|kick/.test([onAuth, onJoin]))) return;
     player.forgetPage();
     player.isHeld = false;
@@ -204,6 +204,17 @@ class Play {
     if (mode === "moved") await world.until("the move", () => failure || this.#rooms > this.moves);
   }
 
+  /** The cluster may deliver a message after it has answered, so wait for a copy. */
+  async #publish() {
+    const { presence } = matchMaker;
+    let hasArrived = false;
+    const hear = () => (hasArrived = true);
+    await this.world.finish(presence.subscribe(this.roomId, hear));
+    presence.publish(this.roomId, this.#step);
+    await this.world.until("a publication", () => hasArrived);
+    presence.unsubscribe(this.roomId, hear);
+  }
+
   async #act(event) {
     const { type, choice, message } = event;
     const actors = this.players.filter(({ status }) => ACTORS[type]?.includes(status));
@@ -215,6 +226,7 @@ class Play {
       );
     if (!this.room && type !== "return") return;
     if (type === "move") return this.#move(event);
+    if (type === "publish") return this.#publish();
     if (type === "wait") return this.world.pass(choice < 4 ? 2_000 : 12_000);
     if (type === "call" && this.room.remote) answer("caller", matchMaker.remoteRoomCall(this.roomId, "remote", []));
     // A broken connection fails a request, which a stalled one would not.
@@ -261,11 +273,7 @@ class Play {
     world.links = () => [...this.#closing, ...players.flatMap(({ links }) => links)];
     world.on("turn", () => this.#look());
     world.on("report", (...words) => this.log("errors", ...words));
-    world.on("link", (name, link) => {
-      const player = players.find((one) => one.name === name);
-      link.isStalled = player.status === "away" || player.status === "out";
-      player.links.push(link);
-    });
+    world.on("link", (name, link) => players.find((one) => one.name === name).connect(link));
     if (matchMaker.getRoomClass("game") !== this.Class) world.server.define("game", this.Class);
     const handler = matchMaker
       .getHandler("game")
@@ -289,6 +297,7 @@ class Play {
           room.setSimulationInterval(() => {});
           room.patchRate = null;
           room.setSimulationInterval();
+          room._simulationInterval = undefined;
         });
       for (const event of [...this.script, ...Array(4).fill({})]) {
         await this.#act(event);

@@ -35,6 +35,11 @@ class Player {
     return this.links.at(-1);
   }
 
+  connect(link) {
+    link.isStalled = this.status === "away" || this.status === "out";
+    this.links.push(link);
+  }
+
   log(...words) {
     this.play.log(this.name, ...words);
   }

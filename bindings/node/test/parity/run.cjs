@@ -39,7 +39,7 @@ function classOf(game) {
     writeFileSync(file, source);
     classes.set(source, require(file));
   }
-  return classes.get(source);
+  return classes.get(source)();
 }
 
 /** Returns the earliest line in which two sets of logs differ. */
@@ -55,7 +55,7 @@ function differenceOf(expected, actual) {
 
 async function compare(world, scenario, modes = ["movable", "moved"]) {
   const Game = classOf(scenario.game);
-  const Movable = world.quorate.movable(Game, optionsOf(scenario.game));
+  const Movable = world.quorate.movable(classOf(scenario.game), optionsOf(scenario.game));
   const expected = await new Play(world, scenario, Game, "plain").run();
   totals.observations += Object.values(expected).flat().length;
   for (const mode of modes) {

@@ -1,0 +1,277 @@
+// The rules for seats that plain Colyseus has no counterpart of: `node scenes.cjs 0.17|0.18`.
+"use strict";
+
+process.env.PARITY_LINE = process.argv[2];
+
+const { World } = require("./world.cjs");
+const assert = require("node:assert/strict");
+const { join } = require("node:path");
+const { Room, State, matchMaker } = require("./pieces.cjs");
+const { Player } = require("./player.cjs");
+
+const world = new World(join(__dirname, "../.."));
+
+class Duel extends Room {
+  state = new State();
+  maxClients = 2;
+  left = [];
+
+  onLeave(client, code) {
+    // A comment that names allowReconnection keeps no seat.
+    this.left.push(code);
+  }
+}
+
+class Hall extends Duel {
+  maxClients = 8;
+}
+
+/** One room, in which `stays` and `drops` play. It gives a `Player` what a `Play` does. */
+class Scene {
+  world = world;
+  players = [];
+
+  nameSession() {}
+
+  patch() {}
+
+  log(name, ...words) {
+    this.players.find((player) => player.name === name).heard.push(words.join(" "));
+  }
+
+  get room() {
+    return matchMaker.getLocalRoomById(this.roomId);
+  }
+
+  get match() {
+    return world.part("movable-class").matches.get(this.room);
+  }
+
+  async enter(method = "joinById", options = {}) {
+    const player = Object.assign(new Player(this, `p${this.players.length}`), { heard: [] });
+    this.players.push(player);
+    const words = { consumeSeatReservation: [options], joinById: [this.roomId, options] }[method] ?? ["game", options];
+    player.open(player.client[method](...words), "joining");
+    await world.pass();
+    return player;
+  }
+
+  async begin(Game, options) {
+    world.links = () => this.players.flatMap(({ links }) => links);
+    world.removeAllListeners().on("link", (name, link) => this.players.find((one) => one.name === name).connect(link));
+    world.server.define("game", world.quorate.movable(Game, options)).filterBy(["code"]);
+    this.stays = await this.enter("create", { code: "a" });
+    this.roomId = this.stays.room.roomId;
+    this.drops = await this.enter("joinById", { code: "a" });
+  }
+
+  async cut(ms = 0) {
+    this.drops.link.break();
+    await world.pass(ms);
+  }
+
+  async mend(ms = 0) {
+    this.drops.status = "returning";
+    this.drops.link.isStalled = false;
+    await world.pass(ms);
+  }
+
+  /** Ends the room without a last save, and waits until it is restored. */
+  async crash() {
+    const { match } = this;
+    await world.finish(match.stop().then(() => match.claim.release()));
+    await world.until("the restore", () => this.room);
+  }
+
+  /** Makes saves wait, until the returned function is called. */
+  stallSaves() {
+    const waiting = [];
+    this.match.claim.save = () => new Promise((resolve) => waiting.push(resolve));
+    return () => delete this.match.claim.save && waiting.forEach((resolve) => resolve());
+  }
+}
+
+const scenes = [];
+const scene = (name, Game, check, options) => scenes.push({ name, Game, check, options });
+
+for (const [method, options] of [["joinById"], ["join"], ["joinOrCreate", { code: "a" }]])
+  scene(`a held seat gives way to ${method}`, Duel, async (it) => {
+    await it.cut();
+    assert.equal((await it.enter(method, options)).room?.roomId, it.roomId);
+    assert.deepEqual(it.room.left, [1006]);
+  });
+
+scene("a held seat stays if the newcomer may go elsewhere", Duel, async (it) => {
+  await it.cut();
+  await it.enter("create", { code: "a" }).then(() => it.enter("join", { code: "a" }));
+  for (const options of [{ code: "a" }, { code: "b" }, {}])
+    assert.notEqual((await it.enter("joinOrCreate", options)).room.roomId, it.roomId);
+  await it.mend();
+  assert.deepEqual([it.drops.status, it.room.left], ["in", []]);
+});
+
+scene("a held seat stays if there is space for a newcomer with common options", Hall, async (it) => {
+  await it.cut();
+  assert.equal((await it.enter("joinById", { code: "a" })).status, "in");
+  assert.equal(it.room.clients.length, 3);
+});
+
+class Counting extends Hall {
+  onAuth() {
+    return this.clients.length < 2;
+  }
+}
+
+scene("a held seat gives way to a player whom the game refuses", Counting, async (it) => {
+  assert.equal((await it.enter()).status, "out");
+  await it.cut();
+  assert.equal((await it.enter()).status, "in");
+  assert.deepEqual([it.room.left, it.room._listing.clients], [[1006], 2]);
+});
+
+scene(
+  "after a crash, a newcomer waits until the absent player has had its chance",
+  Duel,
+  async (it) => {
+    await it.cut();
+    await it.crash();
+    const late = await it.enter();
+    await world.pass(7_000);
+    assert.equal(late.status, "joining");
+    await world.pass(2_000);
+    assert.deepEqual([late.status, it.stays.status, it.room.left], ["in", "in", [1006]]);
+  },
+  { saveEveryMs: 0 },
+);
+
+scene("a held seat ends when too much waits for its player", Duel, async (it) => {
+  await it.cut();
+  for (let count = 0; count < 300; count++) it.room.clients[1].send("news", "x".repeat(4_000));
+  await world.pass(1_000);
+  assert.deepEqual(it.room.left, [1006]);
+});
+
+scene("no seat is held for a kicked player who does not answer", Duel, async (it) => {
+  it.drops.link.isStalled = true;
+  it.room.clients[1].leave(4100);
+  await it.cut();
+  assert.deepEqual(it.room.left, [1006]);
+});
+
+class Slow extends Duel {
+  async onReconnect() {
+    await new Promise((resolve) => setTimeout(resolve, 100));
+  }
+}
+class Expecting extends Slow {
+  onDrop() {
+    this.drops = (this.drops ?? 0) + 1;
+  }
+}
+class Keeping extends Slow {
+  onDrop(client) {
+    this.allowReconnection(client, 30);
+  }
+}
+
+for (const Game of [Slow, Expecting, Keeping])
+  scene(`a connection may break again during onReconnect of ${Game.name}`, Game, async (it) => {
+    await it.cut();
+    await it.mend(50);
+    await it.cut(100);
+    await it.mend(200);
+    assert.deepEqual([it.drops.status, it.room.left, it.room.clients.length], ["in", [], 2]);
+  });
+
+scene("a seat that is held after onDrop gives way too", Expecting, async (it) => {
+  await it.cut(20_000);
+  assert.deepEqual([it.room.drops, it.room.left], [1, []]);
+  assert.equal((await it.enter()).status, "in");
+  assert.deepEqual(it.room.left, [1006]);
+});
+
+scene("a reconnection needs no save for its token to survive a crash", Keeping, async (it) => {
+  const tokens = new Set([it.drops.room.reconnectionToken]);
+  it.stallSaves();
+  for (let round = 0; round < 2; round++) {
+    await it.cut();
+    await it.mend(200);
+    tokens.add(it.drops.room.reconnectionToken);
+  }
+  await it.crash();
+  await world.pass(10_000);
+  assert.deepEqual([tokens.size, it.drops.status, it.room.clients.length], [2, "in", 2]);
+});
+
+class Welcoming extends Hall {
+  onJoin(client) {
+    client.send("welcome", 1, { afterNextPatch: true });
+  }
+}
+
+scene("a join is confirmed after its save, and before any message", Welcoming, async (it) => {
+  const seats = await world.finish(Promise.all([0, 1].map(() => matchMaker.joinById(it.roomId))));
+  const resume = it.stallSaves();
+  const [late, kicked] = [
+    await it.enter("consumeSeatReservation", seats[0]),
+    await it.enter("consumeSeatReservation", seats[1]),
+  ];
+  await world.pass(500);
+  assert.deepEqual(late.heard, []);
+  it.room.clients.at(-1).leave(4100, "out");
+  resume();
+  await world.pass();
+  assert.deepEqual(
+    [late.heard, kicked.heard],
+    [
+      ["in", "message welcome 1"],
+      ["in", "onLeave 4100 out"],
+    ],
+  );
+});
+
+class Unusual extends Duel {
+  onCreate() {
+    this.onDrop = (client) => this.onLeave(client, "own");
+  }
+}
+
+scene("a game may set a hook in onCreate, and call one itself", Unusual, async (it) => {
+  it.room.onLeave(it.room.clients[0], "own");
+  await it.cut();
+  assert.deepEqual(it.room.left, ["own", "own", 1006]);
+  assert.deepEqual([...it.match.seats.all.keys()], [it.stays.sessionId]);
+});
+
+scene("a former owner that wakes and ends its room calls no onLeave", Duel, async (it) => {
+  const { room, match } = it;
+  await world.finish(match.claim.finish());
+  const { now } = Date;
+  Date.now = () => now() + 60_000;
+  room.disconnect();
+  await world.pass(12_000);
+  assert.deepEqual([room.left, it.room], [[], undefined]);
+});
+
+async function main() {
+  console.info = console.warn = () => {};
+  await world.start();
+  let failed = 0;
+  for (const { name, Game, check, options } of scenes) {
+    const it = new Scene();
+    try {
+      await it.begin(Game, options);
+      await check(it);
+    } catch (error) {
+      failed++;
+      console.log(`FAILED ${name}\n${error.stack}`);
+    }
+    matchMaker.disconnectAll();
+    await world.pass(2_000);
+  }
+  console.log(`${scenes.length - failed} passed, ${failed} failed`);
+  process.exit(failed === 0 ? 0 : 1);
+}
+
+process.exitCode = 1;
+main().catch((error) => (console.error(error), process.exit(1)));
