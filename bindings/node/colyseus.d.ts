@@ -31,6 +31,11 @@ export interface AttachOptions {
    * Default `true`. With `false`, the player's bytes are forwarded, as they are between machines.
    */
   passSockets?: boolean;
+  /**
+   * Says whose code a package is, by its name or `"@scope/*"`. Only the timers and module-level data of the game's code
+   * move with a room. By default, that includes private packages and those installed from a workspace or a folder.
+   */
+  packages?: Record<string, "game" | "library">;
 }
 
 /**

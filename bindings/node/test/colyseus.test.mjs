@@ -56,6 +56,8 @@ test("defineServer", COLYSEUS, async (t) => {
     const define = (options) => game.run(({ defineServer }, options) => void defineServer(options), options);
     await assert.rejects(define({ presence: {} }), { code: "CONFIG", message: /remove 'presence'/ });
     await assert.rejects(define({ quorate: { clustre: "a" } }), { code: "CONFIG", message: /clustre/ });
+    for (const packages of [["rules"], { rules: true }, { "rules-*": "game" }, { "@colyseus/*": "game" }])
+      await assert.rejects(define({ quorate: { alone: true, packages } }), { code: "CONFIG", message: /packages/ });
   });
 });
 

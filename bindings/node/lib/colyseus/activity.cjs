@@ -164,7 +164,7 @@ class Activity {
    * @param {import("./ambient.cjs").Caller} caller
    * @param {Function} [callback]
    */
-  owns({ isLibrary, frames }, callback) {
+  owns({ library, frames }, callback) {
     if (this.isOver) return false;
     const { classes, room } = this;
     if (
@@ -172,13 +172,13 @@ class Activity {
       classes?.closures.siteOf(textOf(callback)).homes.some(({ Class }) => Class.prototype && room instanceof Class)
     )
       return true;
-    for (const frame of isLibrary ? [] : frames) {
+    for (const frame of library ? [] : frames) {
       const type = frame.getTypeName() ?? "";
       if (this.strangers.has(type)) return false;
       const Nearest = classes?.program.values.get(type);
       if (Nearest) return !classes?.program.services.has(Nearest);
     }
-    return !isLibrary;
+    return !library;
   }
 
   /**

@@ -10,6 +10,7 @@ const { basename, dirname, sep } = require("node:path");
 const timers = require("node:timers");
 const promises = require("node:timers/promises");
 const { promiseHooks } = require("node:v8");
+const { libraryOfFile } = require("./graph/packages.cjs");
 
 /**
  * Whether this package is bundled into one file with the game. Stack traces then cannot tell the game's timers from its
@@ -20,9 +21,9 @@ const OWN_FOLDER = IS_BUNDLED ? "" : dirname(__dirname) + sep;
 const HOOKS_FILE = "node:internal/promise_hooks";
 const FRAMES = 8;
 /**
- * Matches the files of Colyseus and `ws`. Their timers do not block a move, because the next process starts its own.
+ * Matches the packages of Colyseus and `ws`. Their timers do not block a move, because the next process starts its own.
  */
-const FRAMEWORK_FILE = /node_modules[\\/](@colyseus[\\/](?!command)|ws[\\/])/;
+const FRAMEWORK = /^(@colyseus\/(?!command)|ws$)/;
 /** Matches the presence topics that Colyseus uses internally, whose subscriptions are not saved with a room. */
 const OWN_TOPICS = /^(ipc:|concurrent:|p:)/;
 
@@ -34,7 +35,7 @@ const OWN_TOPICS = /^(ipc:|concurrent:|p:)/;
  * @property {string} [seat] the session id of the player whose disconnect the code handles
  * @property {{ self: object, text: string }} [receiver] the running function's `this` and source text
  */
-/** @typedef {{ isLibrary: boolean, frames: NodeJS.CallSite[] }} Caller */
+/** @typedef {{ library?: import("./graph/packages.cjs").Library, frames: NodeJS.CallSite[] }} Caller */
 /** @typedef {{ stack?: unknown }} Trace */
 
 /** @type {AsyncLocalStorage<Scope | undefined>} */
@@ -101,7 +102,7 @@ function callerIn(trace) {
   while (frames.length > 0 && (frames[0].getFileName() ?? HOOKS_FILE) === HOOKS_FILE) frames.shift();
   const file = frames[0]?.getFileName() ?? "node:";
   if (file.startsWith("node:") || file.startsWith(OWN_FOLDER)) return undefined;
-  return { isLibrary: /[\\/]node_modules[\\/]/.test(file), frames };
+  return { library: libraryOfFile(file), frames };
 }
 
 /** @param {Function} callee */
@@ -181,7 +182,7 @@ function watchProcess() {
         if (typeof callback !== "function") return undefined;
         if (activity.owns(caller, callback)) return activity.start("timer", [name, ms], callback, args).handle;
         const timeout = original(callback, ms, ...args);
-        if (activity.tracksPromises && !activity.isOver && !FRAMEWORK_FILE.test(caller.frames[0].getFileName() ?? ""))
+        if (activity.tracksPromises && !activity.isOver && !FRAMEWORK.test(caller.library?.name ?? ""))
           activity.foreignTimers.add(timeout, [callback, ...args], caller);
         return timeout;
       });

@@ -8,7 +8,6 @@
 
 const { syncBuiltinESMExports } = require("node:module");
 const os = require("node:os");
-const { sep } = require("node:path");
 const { callerOf, scopes } = require("./ambient.cjs");
 const { FRAMEWORK } = require("./graph/fields.cjs");
 
@@ -41,7 +40,7 @@ class Clocks {
   process = 0;
   machine = 0;
   /** The packages whose objects the room holds. Their code is the room's too. @type {string[]} */
-  #folders = [];
+  #libraries = [];
 
   constructor() {
     if (!expected) return;
@@ -65,7 +64,7 @@ class Clocks {
   /** @param {import("./graph/writer.cjs").SavedClass[]} classes those of the room's saved objects */
   includeLibraries(classes) {
     const names = new Set(classes.flatMap(({ libraries = [] }) => libraries.map(([name]) => name)));
-    this.#folders = [...names].filter((name) => !FRAMEWORK.test(name)).map((name) => `/node_modules/${name}/`);
+    this.#libraries = [...names].filter((name) => !FRAMEWORK.test(name));
   }
 
   /**
@@ -79,9 +78,7 @@ class Clocks {
     if (!caller) return false;
     const Class = program?.values.get(caller.frames[0].getTypeName() ?? "");
     if (program?.homes.has(Class) && program.services.has(Class)) return false;
-    if (!caller.isLibrary) return true;
-    const file = String(caller.frames[0].getFileName()).replaceAll(sep, "/");
-    return this.#folders.some((folder) => file.includes(folder));
+    return !caller.library || this.#libraries.includes(caller.library.name);
   }
 }
 

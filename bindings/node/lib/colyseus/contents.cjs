@@ -8,6 +8,7 @@
 const { birthsOf, pairBirths } = require("./births.cjs");
 const { scanObjects } = require("./graph/baseline.cjs");
 const { differences } = require("./graph/compare.cjs");
+const { comparable } = require("./graph/editions.cjs");
 const { Facts } = require("./graph/facts.cjs");
 const { misfits } = require("./graph/fit.cjs");
 const { boundOf } = require("./graph/functions.cjs");
@@ -232,7 +233,7 @@ class Contents {
   noteOrigin(saved) {
     const { classes } = this;
     const tasks = this.#tasks();
-    this.isOtherRelease = saved !== undefined && isOtherRelease(classes, saved.graph);
+    this.isOtherRelease = saved !== undefined && isOtherRelease(...comparable(classes, saved.graph));
     this.#births = birthsOf(tasks, classes, this.self);
     const pairs = saved ? this.#pair(tasks, saved) : new Map();
     this.#births.forEach((birth, at) => {
@@ -299,7 +300,9 @@ class Contents {
    * @param {SavedContents} saved
    * @returns {Map<Birth, Birth | undefined>}
    */
-  #pair(tasks, { graph, births = [] }) {
+  #pair(tasks, saved) {
+    const { births = [] } = saved;
+    const [classes, graph] = comparable(this.classes, saved.graph);
     if (!this.isOtherRelease || !graph.code) {
       const byOrder = new Map(births.map((birth) => [birth.order ?? birth.key, birth]));
       return new Map(
@@ -309,7 +312,7 @@ class Contents {
     const active = new Set(graph.roots.map(([name]) => name));
     const { pairs, gone, doubts } = pairBirths(
       { births, active, facts: Facts.unpack(graph.code.facts) },
-      { births: this.#births, tasks, classes: this.classes },
+      { births: this.#births, tasks, classes },
     );
     this.gone = gone;
     this.#doubts = doubts;
@@ -402,7 +405,9 @@ class Contents {
       const roots = reader.read();
       const kept = new Set(roots.values());
       for (const task of this.#tasks().filter((one) => !kept.has(one))) {
-        const isAdded = this.isOtherRelease && task.key && !born.includes(task.key);
+        // A save has no tasks of a package that its writer took for a library.
+        const isAdded =
+          (this.isOtherRelease || reader.classes !== this.classes) && task.key && !born.includes(task.key);
         if (isAdded)
           [task.callback, ...task.args] = [task.callback, ...task.args].map((part) =>
             reader.additions.substitute(part),
@@ -445,8 +450,9 @@ class Contents {
   }
 
   /** Returns whether this release neither mentions a field, nor sets any that the saved one did not. @param {string} name @param {Graph} graph */
-  #isUnused(name, { code }) {
-    const { names, written } = this.classes.facts.saved;
+  #isUnused(name, graph) {
+    const [{ facts }, { code }] = comparable(this.classes, graph);
+    const { names, written } = facts.saved;
     const old = new Set(code ? Facts.unpack(code.facts).written : []);
     return !names.includes(name) && written.every((one) => old.has(one));
   }

@@ -33,6 +33,7 @@ function defineServer(internals, attach, { quorate = {}, rooms = {}, ...options 
     drainSeconds,
     keepPublicAddress,
     moveEveryMs,
+    packages,
     passSockets,
     saveEveryMs = SAVE_EVERY_MS,
     whenCutOff,
@@ -46,7 +47,7 @@ function defineServer(internals, attach, { quorate = {}, rooms = {}, ...options 
   const presence = options.presence ?? new ClusterPresence(ofNode);
   const driver = options.driver ?? new ClusterDriver(presence);
   const server = core.defineServer({ ...options, rooms, presence, driver });
-  attach(server, { drainSeconds, keepPublicAddress, moveEveryMs, passSockets, saveEveryMs, whenCutOff });
+  attach(server, { drainSeconds, keepPublicAddress, moveEveryMs, packages, passSockets, saveEveryMs, whenCutOff });
   return server;
 }
 

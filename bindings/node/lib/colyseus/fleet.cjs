@@ -16,6 +16,7 @@ const { outside, watchPresence, watchProcess } = require("./ambient.cjs");
 const { redirectJoins, releaseRooms } = require("./aside.cjs");
 const { acceptArrivals } = require("./dialogue.cjs");
 const { listScripts } = require("./graph/inspect.cjs");
+const { setOwners } = require("./graph/packages.cjs");
 const { guardJoins } = require("./joins.cjs");
 const { stopListening } = require("./listener.cjs");
 const { Listings } = require("./listings.cjs");
@@ -62,6 +63,7 @@ const REROUTE_MS = 3_000;
  * @property {boolean} playsWhenCutOff
  * @property {boolean} keepsPublicAddress
  * @property {boolean} passesSockets
+ * @property {Record<string, "game" | "library">} packages
  * @property {number} moveEveryMs
  * @property {number} saveEveryMs
  * @property {number} drainMs
@@ -152,6 +154,7 @@ class Fleet {
     /** @type {import("../../index.js").Node} */
     this.node = /** @type {any} */ (new Node(presence));
     this.aside = Aside.of(presence.handle.shared);
+    setOwners(settings.packages);
     watchProcess();
     watchErrors();
     watchPresence(presence);

@@ -5,7 +5,7 @@
 
 const { types } = require("node:util");
 const { boundOf } = require("./graph/functions.cjs");
-const { libraryOfFile } = require("./graph/home.cjs");
+const { libraryOfFile } = require("./graph/packages.cjs");
 const { isNative, textOf } = require("./graph/source.cjs");
 const { entriesOf, hasIdentity, kindOf } = require("./graph/values.cjs");
 
@@ -24,10 +24,11 @@ const REQUEST_MS = 1_000;
  * @param {import("./graph/program.cjs").Program} program
  */
 function isAskedFor({ caller, timeout, since }, program) {
-  const frames = caller?.isLibrary ? caller.frames : [];
+  const frames = caller?.library ? caller.frames : [];
   const isService = (/** @type {NodeJS.CallSite} */ frame) =>
     [...program.services].some(({ name }) => name !== "Object" && name === frame.getTypeName());
-  const first = frames.findIndex((frame) => !/node_modules|^node:|^$/.test(frame.getFileName() ?? ""));
+  const files = frames.map((frame) => frame.getFileName() || "node:");
+  const first = files.findIndex((file) => !file.startsWith("node:") && !libraryOfFile(file));
   return (
     first > 0 &&
     !frames.slice(0, first + 1).some(isService) &&
@@ -88,7 +89,7 @@ class ForeignTimers {
     const parts = timers.length > 0 ? partsOf() : new Set();
     for (const timer of timers) {
       const [frame] = timer.caller?.frames ?? [];
-      const starter = libraryOfFile(frame?.getFileName() ?? "")?.name ?? frame?.getTypeName() ?? "a service";
+      const starter = timer.caller?.library?.name ?? frame?.getTypeName() ?? "a service";
       if (!contents.leaveOut.has(starter) && this.#callsRoom(timer, contents, parts))
         return `a timer that ${starter} has started would call it, and belongs to this process. Use the room's clock, or name '${starter}' in 'leaveOut' to accept the loss`;
     }

@@ -12,6 +12,7 @@ const { defineServer } = require("./define-server.cjs");
 const { stepsAside } = require("./development.cjs");
 const { Fleet } = require("./fleet.cjs");
 const { drainTimes } = require("./grace.cjs");
+const { NEVER_OF_GAME } = require("./graph/packages.cjs");
 const { Internals } = require("./internals.cjs");
 const { matches, movableClass } = require("./movable-class.cjs");
 const rehearsal = require("./rehearsal.cjs");
@@ -47,6 +48,19 @@ function checkList(name, list, type, what) {
 function checkSwitches(options) {
   for (const [name, value] of Object.entries(options))
     if (typeof value !== "boolean") throw wrong(`${name} is true or false, not ${value}`);
+}
+
+/** @param {unknown} packages */
+function checkPackages(packages) {
+  if (Object.prototype.toString.call(packages) !== "[object Object]")
+    throw wrong(`'packages' is an object, such as { "@my-game/*": "game" }`);
+  for (const [name, owner] of Object.entries(Object(packages))) {
+    if (!/^(@[^/*]+\/(\*|[^/*]+)|[^@/*]+)$/.test(name))
+      throw wrong(`a key of 'packages' is the name of a package or "@scope/*", not '${name}'`);
+    if (owner !== "game" && owner !== "library")
+      throw wrong(`packages['${name}'] is "game" or "library", not ${owner}`);
+    if (owner === "game" && NEVER_OF_GAME.test(name)) throw wrong(`'packages' cannot make ${name} a part of the game`);
+  }
 }
 
 /** @param {string} call @param {object} room */
@@ -109,6 +123,7 @@ function make(core, schema, coreVersion) {
       saveEveryMs = 0,
       keepPublicAddress = false,
       passSockets = true,
+      packages = {},
       ...rest
     } = {},
   ) {
@@ -121,6 +136,7 @@ function make(core, schema, coreVersion) {
     checkPeriod("moveEveryMs", moveEveryMs, MOVE_EVERY_MIN_MS);
     checkPeriod("saveEveryMs", saveEveryMs, SAVE_EVERY_MIN_MS);
     checkSwitches({ keepPublicAddress, passSockets });
+    checkPackages(packages);
     if (stepsAside(core)) return;
     if (!(server instanceof core.Server))
       throw wrong(
@@ -139,6 +155,7 @@ function make(core, schema, coreVersion) {
           playsWhenCutOff: whenCutOff === "play",
           keepsPublicAddress: keepPublicAddress,
           passesSockets: passSockets,
+          packages,
           moveEveryMs,
           saveEveryMs,
           ...drainTimes(drainSeconds, process.env),

@@ -7,6 +7,7 @@ const { callingFile } = require("./ambient.cjs");
 const { BUSY } = require("./arrival.cjs");
 const { Departure } = require("./departure.cjs");
 const { RemoteArrival } = require("./dialogue.cjs");
+const { libraryOfFile } = require("./graph/packages.cjs");
 const { Ring } = require("./line.cjs");
 const { GRACE_MS } = require("./countdown.cjs");
 const { SecondProcess, VARIABLE, pathOf } = require("./trial.cjs");
@@ -19,12 +20,13 @@ const { messageOf } = require("./warn.cjs");
 const untried = new Set();
 
 /** @param {Match} match @returns {import("./trial.cjs").Move} */
-function requestFor({ room, plan }) {
+function requestFor({ fleet, room, plan }) {
   const { version, holdsSeats, leaveOut } = plan;
   return {
     name: room.roomName,
     className: plan.Game.name,
     options: { version, holdSeats: holdsSeats, leaveOut: [...leaveOut] },
+    packages: fleet.settings.packages,
   };
 }
 
@@ -47,7 +49,7 @@ async function twinProcessOf(match, testFile) {
   const files = [fleet.types.attachedIn, isWhole && program.homes.get(plan.Game)?.script.url].flatMap((file) =>
     file ? [pathOf(file)] : [],
   );
-  for (const file of files.filter((one) => !tests.includes(one) && !one.includes("node_modules"))) {
+  for (const file of files.filter((one) => !tests.includes(one) && !libraryOfFile(one))) {
     const other = SecondProcess.of(file);
     if ((await other.ask(requestFor(match))).release === program.digest) return other;
   }

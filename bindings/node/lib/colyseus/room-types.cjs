@@ -6,6 +6,7 @@ const { EventEmitter } = require("node:events");
 const { types } = require("node:util");
 const { callingFile, watchEmitter } = require("./ambient.cjs");
 const { Classes } = require("./graph/classes.cjs");
+const { editionsOf } = require("./graph/editions.cjs");
 const { Program } = require("./graph/program.cjs");
 const { digestOf, methodsOf } = require("./graph/source.cjs");
 const { refuseMisfit } = require("./migration.cjs");
@@ -195,7 +196,7 @@ class RoomTypes {
     const type = this.all().find((one) => one.name === name);
     if (!type || usesHooks(type.Class)) return;
     // Both are built at their first use.
-    void classes.facts;
+    editionsOf(classes);
     classes.identities.describe(type.plan.Game);
   }
 

@@ -54,7 +54,7 @@ async function librariesFor(Game) {
  *
  * @param {import("./trial.cjs").Move} request
  */
-async function defineExported({ name, className, options }) {
+async function defineExported({ name, className, options, packages }) {
   const exported = await loaded;
   const isRoom = (/** @type {any} */ value) => typeof value?.prototype?.allowReconnection === "function";
   const all = [...new Set([exported, exported.default].flatMap((one) => Object.values(one ?? {})).filter(isRoom))];
@@ -67,7 +67,7 @@ async function defineExported({ name, className, options }) {
     const { ClusterDriver, ClusterPresence } = require("../../index.cjs");
     const presence = new ClusterPresence();
     server = new core.Server({ greet: false, presence, driver: new ClusterDriver(presence) });
-    (Game[PLAN] ?? moving).attach(server);
+    (Game[PLAN] ?? moving).attach(server, { packages });
   }
   server.define(name, Game[PLAN] ? Game : moving.movable(Game, options));
   return true;

@@ -251,7 +251,9 @@ function remake(closure, original, saved, reader) {
     );
   const filled = closure.variables.map((variable) => reader.variables.cellFor(variable, closure, saved));
   const cells = new Map(closure.variables.map(({ name }, at) => [name, filled[at][0]]));
-  const made = closures.make(site.text, home?.code ?? original, { cells, home, self });
+  // The reader may use another edition of the analysis than later saves do.
+  const own = home && closures.program.homes.get(home.code);
+  const made = closures.make(site.text, home?.code ?? original, { cells, home: own, self });
   fillings.set(made, filled);
   return made;
 }

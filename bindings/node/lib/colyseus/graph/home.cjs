@@ -2,11 +2,10 @@
 // defined. It provides the source text, the syntax tree, the script, and the package that the code comes from.
 "use strict";
 
-const { readFileSync } = require("node:fs");
-const { fileURLToPath } = require("node:url");
 const { types } = require("node:util");
 const { inner, keyOf } = require("./expressions.cjs");
 const { firstScopesOf, scopeWith, scriptOf, sourceOfScript } = require("./inspect.cjs");
+const { packageOfFile } = require("./packages.cjs");
 const { digestOf, textOf } = require("./source.cjs");
 const { Syntax } = require("./syntax.cjs");
 
@@ -16,40 +15,19 @@ const { Syntax } = require("./syntax.cjs");
 const MANY_VARIABLES = 1_000;
 /** A script with fewer characters is not searched for bundled libraries. */
 const BUNDLE_MIN = 40_000;
-const PACKAGE = /^(.*node_modules[\\/]((?:@[^\\/]+[\\/])?[^\\/]+))[\\/]/;
 
 /** @typedef {import("./syntax.cjs").Node} Node */
-/** @typedef {{ name: string, version: string }} Library */
 
-/** @type {Map<string, Library>} */
-const libraries = new Map();
 /**
- * For each script, the bundler's comments that mark the start of a source file: line number and package name, in
+ * For each script, the bundler's comments that mark the start of a source file: line number and path, in
  * reverse order.
  *
- * @type {Map<string, Array<{ line: number, name?: string }>>}
+ * @type {Map<string, Array<{ line: number, file: string }>>}
  */
 const sections = new Map();
 
-/** Returns the package that a file belongs to. @param {string} url @returns {Library | undefined} */
-function libraryOfFile(url) {
-  const [, folder, name] = PACKAGE.exec(url) ?? [];
-  if (folder && !libraries.has(folder)) {
-    let version = "";
-    try {
-      const path = folder.startsWith("file:") ? fileURLToPath(folder) : folder;
-      version = String(JSON.parse(readFileSync(`${path}/package.json`, "utf8")).version);
-    } catch {
-      // A deploy may have deleted the folder while this process runs. The version then stays "", which matches no real
-      // one.
-    }
-    libraries.set(folder, { name: name.replace("\\", "/"), version });
-  }
-  return libraries.get(folder);
-}
-
 /**
- * Returns the package from which a line of a bundle came. esbuild and Rolldown mark each source file with a comment.
+ * Returns the file from which a line of a bundle came. esbuild and Rolldown mark each source file with a comment.
  *
  * @param {string} scriptId
  * @param {number} line
@@ -57,31 +35,37 @@ function libraryOfFile(url) {
 function bundledAt(scriptId, line) {
   if (!sections.has(scriptId)) {
     const source = scriptOf(scriptId).length < BUNDLE_MIN ? "" : sourceOfScript(scriptId);
-    const notes = source
-      .split("\n")
-      .flatMap((text, at) =>
-        /^\s*\/\/(#region)? \S+\.[cm]?[jt]s(x|on)?$/.test(text) ? [{ line: at, name: PACKAGE.exec(text)?.[2] }] : [],
-      );
+    const notes = source.split("\n").flatMap((text, at) => {
+      const file = /^\s*\/\/(?:#region)? (\S+\.[cm]?[jt]s(?:x|on)?)$/.exec(text)?.[1];
+      return file ? [{ line: at, file }] : [];
+    });
     sections.set(scriptId, notes.reverse());
   }
-  return sections.get(scriptId)?.find((section) => section.line <= line)?.name;
+  return sections.get(scriptId)?.find((section) => section.line <= line)?.file;
 }
 
 /**
- * Returns the package that defines a function, or undefined for the game's own code. A bundle has no package versions,
- * so a digest of the function is used there.
+ * Returns the package that defines a function, as `packageOfFile` does. A bundle has no package versions, so a digest of
+ * the function is used there.
  *
  * @param {Function} code
- * @returns {Library | undefined}
+ * @returns {import("./packages.cjs").Package | undefined}
  */
-function libraryOf(code) {
+function packageOf(code) {
   const { location } = firstScopesOf(code);
   if (!location) return undefined;
   const { url } = scriptOf(location.scriptId);
-  if (url.startsWith("node:")) return { name: "node", version: "" };
-  if (url.includes("node_modules")) return libraryOfFile(url);
-  const name = bundledAt(location.scriptId, location.lineNumber);
-  return name ? { name, version: `code ${digestOf(textOf(code)).slice(0, 6)}` } : undefined;
+  if (url.startsWith("node:")) return { name: "node", version: "", isOfGame: false };
+  const own = packageOfFile(url);
+  if (own && !own.isOfGame) return own;
+  const bundled = packageOfFile(bundledAt(location.scriptId, location.lineNumber) ?? "");
+  return bundled ? { ...bundled, version: `code ${digestOf(textOf(code)).slice(0, 6)}` } : own;
+}
+
+/** Returns the library that defines a function, or undefined for the game's own code. @param {Function} code */
+function libraryOf(code) {
+  const found = packageOf(code);
+  return found?.isOfGame ? undefined : found;
 }
 
 /** Returns whether a value holds the exports of a module. @param {any} value @param {string} variable the name under which it is used */
@@ -117,7 +101,8 @@ class Home {
     this.text = textOf(code);
     this.scopes = scopes;
     this.script = scriptOf(location?.scriptId ?? "");
-    this.library = libraryOf(code);
+    this.package = packageOf(code);
+    this.library = this.package?.isOfGame ? undefined : this.package;
     this.#shortMax = scopes.some(({ object }) => Object.keys(object).length > MANY_VARIABLES) ? 3 : 2;
   }
 
@@ -200,4 +185,4 @@ class Home {
   }
 }
 
-module.exports = { Home, isModule, libraryOf, libraryOfFile };
+module.exports = { Home, isModule, libraryOf };

@@ -14,6 +14,7 @@ const { types } = require("node:util");
 const { isChecked } = require("./expressions.cjs");
 const { Home, isModule } = require("./home.cjs");
 const { firstScopesOf, partsOfBound, scopeWith, scopesOf, scriptOf } = require("./inspect.cjs");
+const { libraryOfFile } = require("./packages.cjs");
 const { bareWordsIn, digestOf, isNative, methodsOf, textOf, wordsIn } = require("./source.cjs");
 const { dataOf, entriesOf, hasIdentity, listAt } = require("./values.cjs");
 
@@ -316,7 +317,7 @@ class Program {
   /** @param {Function} code @param {string} name @param {Function} Class */
   #searchText(code, name, Class) {
     if (this.homes.size >= FUNCTIONS_MAX) return;
-    if (this.#fileOf(code).includes("node_modules") && ++this.#libraryFunctions > LIBRARY_FUNCTIONS_MAX) return;
+    if (libraryOfFile(this.#fileOf(code)) && ++this.#libraryFunctions > LIBRARY_FUNCTIONS_MAX) return;
     const home = new Home(code, name, Class);
     this.homes.set(code, home);
     const words = wordsIn(home.text);

@@ -8,6 +8,7 @@
 "use strict";
 
 const { Additions } = require("./additions.cjs");
+const { comparable } = require("./editions.cjs");
 const { Facts } = require("./facts.cjs");
 const { FUNCTION, versionOf } = require("./functions.cjs");
 const { Losses } = require("./losses.cjs");
@@ -66,6 +67,7 @@ class Reader {
    * @param {import("./writer.cjs").Graph} graph
    */
   constructor(classes, origin, host, graph) {
+    [classes, graph] = comparable(classes, graph);
     this.classes = classes;
     this.origin = origin;
     this.host = host;

@@ -8,6 +8,7 @@
 "use strict";
 
 const { types } = require("node:util");
+const { editionsOf } = require("./editions.cjs");
 const { canInspect } = require("./inspect.cjs");
 const { OBJECT, ownKeys } = require("./kinds.cjs");
 const { labelOf } = require("./origin.cjs");
@@ -54,7 +55,7 @@ const LEAVE_OUT =
  *
  * @typedef {object} Graph
  * @property {string} release the digest of the game's functions
- * @property {{ build: string, digest: string, facts: Uint8Array, known: Map<string, import("./identity.cjs").Known> }} [code]
+ * @property {import("./editions.cjs").Edition & { whole?: object, known: Map<string, import("./identity.cjs").Known> }} [code]
  *   what another build needs to check the save
  * @property {Array<[string, number]>} ids
  * @property {SavedClass[]} classes
@@ -136,11 +137,11 @@ class Writer {
     this.classes = classes;
     this.origin = origin;
     this.host = host;
-    const { program, facts } = classes;
+    const { program } = classes;
     /** @type {Graph["ids"]} */
     const ids = Array.from(program.idFields, ([name, [holder, key]]) => [name, holder[key]]);
     for (const [holder] of program.idFields.values()) this.nameOf(holder);
-    const code = { build: classes.build, digest: facts.digest, facts: facts.bytes, known: this.#known };
+    const code = { ...editionsOf(classes), known: this.#known };
     this.#graph = { release: program.digest, code, ids, classes: [], layouts: [], rows: [], roots: [] };
     if (program.unreadable) this.obstacle = `the room ${program.unreadable}. Give it onCacheRoom and onRestoreRoom`;
     for (const [name, value] of host.anchors) if (hasIdentity(value)) this.#references.set(value, ["anchor", name]);
