@@ -303,11 +303,10 @@ const ADDS = `this.onMessage("add", (client) => client.send("added", this.add())
 await inProject("a release changes the schema, callbacks, timers and loaded data of running rooms", async (project) => {
   const source = `
     import os from "node:os";
-    const read = () => [Date.now(), performance.now(), Number(process.hrtime.bigint()) / 1e6, process.uptime() * 1000, os.uptime() * 1000, performance.timeOrigin + performance.now()];
+    const read = ({ clock }) => [Date.now(), performance.timeOrigin + performance.now(), clock.elapsedTime + Date.now() - clock.currentTime, performance.now(), Number(process.hrtime.bigint()) / 1e6, process.uptime() * 1000, os.uptime() * 1000];
     class Clocks extends Room {
-      began = read();
-      onCreate() { ${ADDS} }
-      add() { return read().map((now, at) => now - this.began[at]); }
+      onCreate() { this.began = read(this); ${ADDS} }
+      add() { return read(this).map((now, at) => now - this.began[at]); }
     }
     const Hero = schema({ «|armour: t.number(),» health: t.«uint8|float32»(), title: t.string() });
     const Party = schema({ heroes: t.map(Hero) });
@@ -379,10 +378,11 @@ await inProject("a release changes the schema, callbacks, timers and loaded data
   assert.deepEqual(warnings(old), []);
   // There is no balancer, so the players return through a third process on the old port.
   await project.run(["new.mjs"]).says(/listens/);
-  const [byDate, ...byOthers] = await add(rooms.clocks);
+  const [byDate, byOrigin, byRoom, ...byOthers] = await add(rooms.clocks);
+  assert.ok(Math.abs(byOrigin - byDate) < 100, `${byOrigin} ms by timeOrigin, and ${byDate} ms by the date`);
   // The old process is older than the room, which is 5 s old. So a clock of the new process would be further off.
   for (const ms of byOthers)
-    assert.ok(Math.abs(ms - byDate) < 100, `${ms} ms by a clock, and ${byDate} ms by the date`);
+    assert.ok(Math.abs(ms - byRoom) < 100, `${ms} ms by a clock, and ${byRoom} ms by the room's`);
   assert.equal(await add(rooms.grown), 7);
   await until(() => rooms.grown.state.heroes.get("ann").title === "xx");
   assert.deepEqual(rooms.grown.state.heroes.get("ann").toJSON(), { health: 7, title: "xx" });

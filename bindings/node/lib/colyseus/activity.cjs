@@ -383,12 +383,14 @@ class Activity {
   pause() {
     if (this.isPaused) return;
     this.isPaused = true;
+    this.clocks.pause(this.classes?.program);
     for (const task of this.tasks) task.pause();
   }
 
   resume() {
     if (!this.isPaused || this.isStopped) return;
     this.isPaused = false;
+    this.clocks.resume();
     this.room.clock.currentTime = this.room.clock["now"]();
     for (const task of this.tasks) task.resume();
     this.inbox.release();
@@ -399,6 +401,8 @@ class Activity {
     this.isPaused = this.isStopped = this.isCopy = true;
     this.onError = (error) =>
       warnOnce(`a room '${this.room.roomName}' that has left this process throws: ${messageOf(error)}`);
+    // The tasks that stay in this process need clocks that run.
+    this.clocks.resume();
     this.abandonSleeps();
     for (const task of this.active()) this.#leave(task);
   }

@@ -4,6 +4,7 @@
 "use strict";
 
 const { serialize } = require("node:v8");
+const { readsClocks } = require("./clocks.cjs");
 const { Baseline } = require("./graph/baseline.cjs");
 const { captureCommon, captureState, namedTimers, workOf } = require("./snapshot.cjs");
 
@@ -43,6 +44,7 @@ class Changes {
     /** Whether the game could notice that its room's clock was set back. */
     this.dependsOnTime =
       contents.classes.program.readsClock ||
+      readsClocks(contents.classes.program) ||
       internals.sendsTime(room) ||
       activity.active().some((task) => task.countsTime);
   }

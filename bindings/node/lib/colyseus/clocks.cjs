@@ -1,6 +1,6 @@
 // Carries the clocks that count from the start of a process or machine through a move: `performance.now`,
 // `process.hrtime`, `process.uptime` and `os.uptime`. A room may have stored their readings, so in a restored room they
-// go on from where they were.
+// go on from where they were. Like the room's timers, they stand still while it is paused.
 //
 // Invariant: only a room's own code gets shifted readings. Node.js, Colyseus, and the libraries and objects that belong
 // to the process compare readings between rooms.
@@ -12,12 +12,17 @@ const { callerOf, scopes } = require("./ambient.cjs");
 const { FRAMEWORK } = require("./graph/fields.cjs");
 
 const READS_CLOCK = /\bperformance\b|\bhrtime\b|\buptime\b/;
+/**
+ * The most that a paused room's clocks advance from one reading to the next. Hooks may run during a pause, and one that
+ * loops until some time has passed must still end.
+ */
+const PAUSED_STEP_MS = 20;
 const NS_PER_MS = 1e6;
 const NS_PER_S = 1_000_000_000n;
 
 /**
- * The readings of a room's clocks in milliseconds, and the Unix time `at` which they were taken. `os.uptime` shares the
- * shift of `machine`.
+ * The readings of a room's clocks in milliseconds, and the Unix time `at` which they were taken, which quorate 0.6
+ * needs. `os.uptime` shares the shift of `machine`.
  *
  * @typedef {{ at: number, process: number, machine: number }} Readings
  */
@@ -35,46 +40,102 @@ let isWrapped = false;
 /** The readings for the room that is being constructed. @type {Readings | undefined} */
 let expected;
 
+/** @typedef {import("./graph/program.cjs").Program} Program */
+/** @typedef {import("./graph/writer.cjs").SavedClass} SavedClass */
+
+/** @param {SavedClass[]} classes */
+const librariesOf = (classes) =>
+  classes.flatMap(({ libraries = [] }) => libraries.map(([name]) => name)).filter((name) => !FRAMEWORK.test(name));
+
 class Clocks {
   /** What is added to the clocks of this process, and of this machine, in milliseconds. */
-  process = 0;
-  machine = 0;
+  #shifts = { process: 0, machine: 0 };
+  /** False until the room is paused or restored, and for a room that never reads these clocks. */
+  #isShifted = false;
+  /** During a pause, the real time up to which `#shifts` covers it. @type {number | undefined} */
+  #stoppedAt;
   /** The packages whose objects the room holds. Their code is the room's too. @type {string[]} */
   #libraries = [];
 
   constructor() {
     if (!expected) return;
+    this.#stop();
     const own = this.read();
-    // The wall clocks of two machines may differ, but the room's must not go back.
-    const passed = Math.max(0, own.at - expected.at);
-    this.process = expected.process + passed - own.process;
-    this.machine = expected.machine + passed - own.machine;
+    this.#shifts = { process: expected.process - own.process, machine: expected.machine - own.machine };
     expected = undefined;
   }
 
   /** @returns {Readings} */
   read() {
+    const stoodMs = this.#stoppedAt === undefined ? 0 : real.now() - this.#stoppedAt;
     return {
       at: Date.now(),
-      process: real.now() + this.process,
-      machine: Number(real.hrtime()) / NS_PER_MS + this.machine,
+      process: real.now() + this.#shifts.process - stoodMs,
+      machine: Number(real.hrtime()) / NS_PER_MS + this.#shifts.machine - stoodMs,
     };
   }
 
-  /** @param {import("./graph/writer.cjs").SavedClass[]} classes those of the room's saved objects */
-  includeLibraries(classes) {
-    const names = new Set(classes.flatMap(({ libraries = [] }) => libraries.map(([name]) => name)));
-    this.#libraries = [...names].filter((name) => !FRAMEWORK.test(name));
+  /** @param {number} ms */
+  #advance(ms) {
+    this.#shifts.process += ms;
+    this.#shifts.machine += ms;
+  }
+
+  #stop() {
+    if (!isWrapped) wrapClocks();
+    this.#isShifted = true;
+    this.#stoppedAt ??= real.now();
+  }
+
+  /** Takes the time that has passed in a pause off the clocks, except for `keptMs`. @param {number} keptMs */
+  #skipPause(keptMs) {
+    if (this.#stoppedAt === undefined) return;
+    const now = real.now();
+    this.#advance(Math.min(0, this.#stoppedAt + keptMs - now));
+    this.#stoppedAt = now;
+  }
+
+  /** @param {Program | undefined} program */
+  pause(program) {
+    if (program && readsClocks(program)) this.#stop();
+  }
+
+  resume() {
+    this.#skipPause(0);
+    this.#stoppedAt = undefined;
+  }
+
+  /**
+   * Goes on from a save. The room may have been constructed from earlier readings, while it still played elsewhere.
+   *
+   * @param {Readings | undefined} readings
+   * @param {number} idleMs for how long the room went on unchanged after the save
+   * @param {SavedClass[]} [classes] those of the room's saved objects
+   */
+  restore(readings, idleMs, classes = []) {
+    this.#libraries = librariesOf(classes);
+    if (readings && this.#isShifted) this.#advance(Math.max(0, readings.process + idleMs - this.read().process));
+  }
+
+  /** Notes the classes in a save. Once the clocks are shifted, a new library would see them jump. @param {SavedClass[]} classes */
+  noteClasses(classes) {
+    if (!this.#isShifted) this.#libraries = librariesOf(classes);
+  }
+
+  /** Returns what to add to a reading that the room takes now. @param {"process" | "machine"} clock */
+  shiftOf(clock) {
+    this.#skipPause(PAUSED_STEP_MS);
+    return this.#shifts[clock];
   }
 
   /**
    * Returns whether the caller of `callee` gets shifted readings.
    *
    * @param {Function} callee
-   * @param {import("./graph/program.cjs").Program | undefined} program
+   * @param {Program | undefined} program
    */
   appliesTo(callee, program) {
-    const caller = (this.process !== 0 || this.machine !== 0) && callerOf(callee, 1);
+    const caller = this.#isShifted && callerOf(callee, 1);
     if (!caller) return false;
     const Class = program?.values.get(caller.frames[0].getTypeName() ?? "");
     if (program?.homes.has(Class) && program.services.has(Class)) return false;
@@ -85,7 +146,7 @@ class Clocks {
 /** Returns the shift of a clock for the caller of `callee`. @param {"process" | "machine"} clock @param {Function} callee */
 function shiftOf(clock, callee) {
   const { clocks, classes } = scopes.getStore()?.activity ?? {};
-  return clocks?.appliesTo(callee, classes?.program) ? clocks[clock] : 0;
+  return clocks?.appliesTo(callee, classes?.program) ? clocks.shiftOf(clock) : 0;
 }
 
 /** @param {Function} callee */
@@ -118,7 +179,7 @@ function wrapClocks() {
 /** @type {WeakMap<object, boolean>} */
 const readers = new WeakMap();
 
-/** Returns whether any code that a room can reach reads these clocks. @param {import("./graph/program.cjs").Program} program */
+/** Returns whether any code that a room can reach reads these clocks. @param {Program} program */
 function readsClocks(program) {
   if (!readers.has(program))
     readers.set(
@@ -133,11 +194,10 @@ function readsClocks(program) {
  *
  * @template T
  * @param {Readings | undefined} readings
- * @param {import("./graph/program.cjs").Program} program
+ * @param {Program} program
  * @param {() => T} create
  */
 function withClocks(readings, program, create) {
-  if (readings && !isWrapped && readsClocks(program)) wrapClocks();
   expected = readsClocks(program) ? readings : undefined;
   try {
     return create();
@@ -146,4 +206,4 @@ function withClocks(readings, program, create) {
   }
 }
 
-module.exports = { Clocks, READS_CLOCK, withClocks };
+module.exports = { Clocks, READS_CLOCK, readsClocks, withClocks };

@@ -83,6 +83,7 @@ function captureContents(match, onWritten) {
   const usage = process.cpuUsage();
   const { contents, writer, obstacle = match.seats.obstacle } = match.contents.save();
   if (obstacle) throw new Obstacle(obstacle);
+  match.activity.clocks.noteClasses(contents.graph.classes);
   const bytes = serialize(contents);
   // Cap the elapsed time by the CPU time, because on a busy machine it includes time spent on other processes.
   noteDuration(match, Math.min(performance.now() - begin, process.cpuUsage(usage).user / 1000), writer);
@@ -225,7 +226,7 @@ async function restore(match, saved, idleMs) {
   const gap = saved.isPlanned ? 0 : GAP;
   const contents = saved.contents && deserialize(saved.contents);
   room.clock.elapsedTime = saved.elapsed + idleMs;
-  if (contents) match.activity.clocks.includeLibraries(contents.graph.classes);
+  match.activity.clocks.restore(saved.clocks, idleMs, contents?.graph.classes);
   if (!saved.clocks && match.contents.classes.program.gameHomes.some(({ text }) => READS_CLOCK.test(text)))
     warnOnce(
       `rooms '${saved.name}' come from quorate 0.5 or older. Times from performance.now(), hrtime() or uptime() that they have stored are wrong after this move`,
