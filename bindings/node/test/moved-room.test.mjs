@@ -68,3 +68,18 @@ for (const [who, gracefullyShutdown, events] of [
     assert.equal((await bystander.add()).count, 1);
   });
 }
+
+test("the number of a timer clears that timer, and no other, after any number of moves", COLYSEUS, async (t) => {
+  const { open } = await start(t);
+  const [room, other] = [await open("Numbered"), await open("Numbered")];
+  for (const name of ["early", "number", "text", "kept"]) await room.call("begin", name);
+  await room.call("end", "early");
+  await room.move();
+  await room.call("begin", "late");
+  await room.move();
+  await other.call("begin", "kept");
+  await room.call("end", "created", "early", "number", "text", "late");
+  await other.call("end");
+  assert.deepEqual(await until("ticks", () => room.call("ticking")), ["kept"]);
+  assert.deepEqual(await until("ticks", () => other.call("ticking")), ["created", "kept"]);
+});

@@ -11,6 +11,7 @@ const timers = require("node:timers");
 const promises = require("node:timers/promises");
 const { promiseHooks } = require("node:v8");
 const { libraryOfFile } = require("./graph/packages.cjs");
+const { clearNumbered } = require("./timer-ids.cjs");
 
 /**
  * Whether this package is bundled into one file with the game. Stack traces then cannot tell the game's timers from its
@@ -173,10 +174,22 @@ function prolongedTimeout(expire, ms, mustWait) {
   return timeout;
 }
 
+/** Lets `holder[name]` clear a room's timer by its number. @param {any} holder @param {string} name */
+function acceptNumbers(holder, name) {
+  const original = holder[name];
+  const clear = (/** @type {unknown} */ timer) => {
+    if (typeof timer === "number" || typeof timer === "string")
+      clearNumbered(Number(timer), scopes.getStore()?.activity);
+    return original(timer);
+  };
+  holder[name] = Object.defineProperties(clear, Object.getOwnPropertyDescriptors(original));
+}
+
 function watchProcess() {
   if (watched.has(process)) return;
   watched.add(process);
   for (const holder of [globalThis, timers]) {
+    for (const name of ["clearTimeout", "clearInterval"]) acceptNumbers(holder, name);
     for (const name of ["setTimeout", "setInterval"]) {
       divert(holder, name, (activity, caller, [callback, ms, ...args], original) => {
         if (typeof callback !== "function") return undefined;

@@ -4,6 +4,7 @@
 
 const { outside } = require("./ambient.cjs");
 const { excerpt, isNative, textOf } = require("./graph/source.cjs");
+const { numberTimer } = require("./timer-ids.cjs");
 
 /** The longest delay that Node.js supports. A paused timer is set to this, so that it does not fire. */
 const NEVER_MS = 2 ** 31 - 1;
@@ -193,6 +194,9 @@ class Ticking extends Task {
 
 /** `setTimeout` or `setInterval` of Node.js. */
 class Timer extends Ticking {
+  /** The number of the timer, once the game has asked for it. @type {number | undefined} */
+  #id;
+
   start() {
     const [name, ms] = this.settings;
     const fire = () => {
@@ -202,6 +206,7 @@ class Timer extends Ticking {
     this.periodMs = Number(ms) || 1;
     this.handle = this.timeout = outside(() => (name === "setInterval" ? setInterval(fire, ms) : setTimeout(fire, ms)));
     this.beginPeriod();
+    this.handle[Symbol.toPrimitive] = () => (this.#id ??= numberTimer(this));
     this.handle.refresh = () => {
       if (this.activity.isStopped) return this.handle;
       this.beginPeriod();
@@ -210,6 +215,16 @@ class Timer extends Ticking {
       this.activity.add(this);
       return this.handle;
     };
+  }
+
+  /** @returns {{ leftMs: number, id?: number }} */
+  get progress() {
+    return this.#id ? { ...super.progress, id: this.#id } : super.progress;
+  }
+
+  set progress({ leftMs, id }) {
+    this.leftMs = leftMs;
+    this.#id = id && numberTimer(this, id);
   }
 
   get sleepMs() {

@@ -1,4 +1,4 @@
-// Rooms whose errors, clocks and timers are compared before and after a move. A server of `game.mjs` imports this.
+// Rooms whose errors and timers are compared before and after a move. A server of `game.mjs` imports this.
 import { EventEmitter } from "node:events";
 import { createRequire } from "node:module";
 
@@ -59,8 +59,32 @@ class Catching extends Faulty {
   }
 }
 
+/** Keeps its intervals as numbers and texts. */
+class Numbered extends Room {
+  ticks = {};
+  ids = {};
+
+  onCreate() {
+    this.begin("created");
+  }
+
+  begin(name) {
+    const timer = setInterval(() => (this.ticks[name] = (this.ticks[name] ?? 0) + 1), 5);
+    this.ids[name] = name === "text" ? `${timer}` : Number(timer);
+  }
+
+  end(...names) {
+    for (const name of names) clearInterval(this.ids[name]);
+    this.ticks = {};
+  }
+
+  ticking() {
+    return this.ticks.kept > 3 && Object.keys(this.ticks).sort();
+  }
+}
+
 // With `classes`, `testMove` starts no second process.
-for (const Class of [Faulty, Catching])
+for (const Class of [Faulty, Catching, Numbered])
   matchMaker.defineRoomType(Class.name, movable(Class, { leaveOut: ["heard"], classes: [Class] }));
 bus.setMaxListeners(0);
 setInterval(() => bus.emit("pulse"), 5);
