@@ -83,7 +83,9 @@ for (const [title, entries] of Object.entries(LAYOUTS)) {
 
 const RULES = `
   const totals = { rolls: 0 };
+  class D { static nextId = 1; sides() { return 6; } }
   exports.Turns = class Turns {
+    die = new D();
     phase = "waiting";
     seat(player) { let count = 0; this.first = { player }; this.next = () => ++count; }
     name() { return this.first.player; }
@@ -136,5 +138,10 @@ test("unchanged code is the same build to and from quorate 0.6, which takes ever
     delete graph.code.whole;
     const { classes, origin, host } = create(load(to));
     assert.ok(new Reader(classes, origin, host, graph).isSameBuild);
+    if (to === "game") continue;
+    // A rollback may undo an edit too. A library's class with a short name is then found by its text.
+    const edited = create(load(to, { game: GAME.replace("turns =", "extra = 1; turns =") }));
+    new Reader(edited.classes, edited.origin, edited.host, graph).read();
+    assert.equal(edited.self.turns.die.sides(), 6);
   }
 });

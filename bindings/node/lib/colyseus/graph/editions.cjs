@@ -9,7 +9,11 @@ const { Classes } = require("./classes.cjs");
 const { Facts } = require("./facts.cjs");
 const { Home } = require("./home.cjs");
 
-/** @typedef {{ build: string, digest: string, facts: Uint8Array }} Edition what a save says of its game's code */
+/**
+ * What a save says of its game's code.
+ *
+ * @typedef {{ build: string, digest: string, facts: Uint8Array, known: Map<string, import("./identity.cjs").Known> }} Edition
+ */
 
 /** @type {WeakMap<Classes, { copies: string[], narrowed: Map<string, Classes> }>} */
 const cache = new WeakMap();
@@ -52,17 +56,18 @@ function narrow(classes, names) {
   return made;
 }
 
-/** @param {Classes} classes @returns {Edition} */
-const editionOf = ({ build, facts }) => ({ build, digest: facts.digest, facts: facts.bytes });
-
 /**
- * Describes the game's code for a save, as quorate 0.6 sees it. `whole` has what differs with all the game's packages.
+ * Returns the editions for a new save, each with the means to fill its `known`. The first is the code as quorate 0.6
+ * sees it. A second has the whole game, if that is more.
  *
  * @param {Classes} classes
+ * @returns {Array<{ edition: Edition, identities: import("./identity.cjs").Identities }>}
  */
 function editionsOf(classes) {
-  const { copies } = cachedFor(classes);
-  return { ...editionOf(narrow(classes, copies)), whole: copies.length > 0 ? editionOf(classes) : {} };
+  return [...new Set([narrow(classes, cachedFor(classes).copies), classes])].map(({ build, facts, identities }) => ({
+    edition: { build, digest: facts.digest, facts: facts.bytes, known: new Map() },
+    identities,
+  }));
 }
 
 /**

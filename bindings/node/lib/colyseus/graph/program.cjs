@@ -14,7 +14,7 @@ const { types } = require("node:util");
 const { isChecked } = require("./expressions.cjs");
 const { Home, isModule } = require("./home.cjs");
 const { firstScopesOf, partsOfBound, scopeWith, scopesOf, scriptOf } = require("./inspect.cjs");
-const { libraryOfFile } = require("./packages.cjs");
+const { packageOfFile } = require("./packages.cjs");
 const { bareWordsIn, digestOf, isNative, methodsOf, textOf, wordsIn } = require("./source.cjs");
 const { dataOf, entriesOf, hasIdentity, listAt } = require("./values.cjs");
 
@@ -317,7 +317,9 @@ class Program {
   /** @param {Function} code @param {string} name @param {Function} Class */
   #searchText(code, name, Class) {
     if (this.homes.size >= FUNCTIONS_MAX) return;
-    if (libraryOfFile(this.#fileOf(code)) && ++this.#libraryFunctions > LIBRARY_FUNCTIONS_MAX) return;
+    // The game's own packages are never cut off. They count, so that libraries are cut off where quorate 0.6 does it.
+    const source = packageOfFile(this.#fileOf(code));
+    if (source && ++this.#libraryFunctions > LIBRARY_FUNCTIONS_MAX && !source.isOfGame) return;
     const home = new Home(code, name, Class);
     this.homes.set(code, home);
     const words = wordsIn(home.text);

@@ -55,8 +55,9 @@ const LEAVE_OUT =
  *
  * @typedef {object} Graph
  * @property {string} release the digest of the game's functions
- * @property {import("./editions.cjs").Edition & { whole?: object, known: Map<string, import("./identity.cjs").Known> }} [code]
- *   what another build needs to check the save
+ * @property {import("./editions.cjs").Edition & { whole?: object }} [code]
+ *   what another build needs to check the save. `whole` has the second edition, or is empty; it is missing up to
+ *   quorate 0.6.
  * @property {Array<[string, number]>} ids
  * @property {SavedClass[]} classes
  * @property {Array<[number, string[]]>} layouts
@@ -128,8 +129,7 @@ class Writer {
   #parts = [0, 0, undefined, undefined];
   /** @type {Graph} */
   #graph;
-  /** @type {Map<string, import("./identity.cjs").Known>} */
-  #known = new Map();
+  #editions;
 
   /** @param {import("./classes.cjs").Classes} classes @param {import("./origin.cjs").Origin} origin @param {Host} host */
   constructor(classes, origin, host) {
@@ -137,11 +137,12 @@ class Writer {
     this.classes = classes;
     this.origin = origin;
     this.host = host;
+    this.#editions = editionsOf(classes);
     const { program } = classes;
     /** @type {Graph["ids"]} */
     const ids = Array.from(program.idFields, ([name, [holder, key]]) => [name, holder[key]]);
     for (const [holder] of program.idFields.values()) this.nameOf(holder);
-    const code = { ...editionsOf(classes), known: this.#known };
+    const code = { ...this.#editions[0].edition, whole: this.#editions[1]?.edition ?? {} };
     this.#graph = { release: program.digest, code, ids, classes: [], layouts: [], rows: [], roots: [] };
     if (program.unreadable) this.obstacle = `the room ${program.unreadable}. Give it onCacheRoom and onRestoreRoom`;
     for (const [name, value] of host.anchors) if (hasIdentity(value)) this.#references.set(value, ["anchor", name]);
@@ -230,12 +231,14 @@ class Writer {
    * @returns {string}
    */
   nameOf(value) {
-    const { program, identities } = this.classes;
+    const { program } = this.classes;
     const name = String(program.names.get(value));
-    for (let next = name; !this.#known.has(next); ) {
-      const known = identities.describe(program.values.get(next));
-      this.#known.set(next, known);
-      next = known[3] ?? next;
+    for (const { edition, identities } of this.#editions) {
+      for (let next = name; !edition.known.has(next); ) {
+        const known = identities.describe(program.values.get(next));
+        edition.known.set(next, known);
+        next = known[3] ?? next;
+      }
     }
     return name;
   }
