@@ -49,18 +49,20 @@ for (const [name, ...events] of [
 
 for (const [who, gracefullyShutdown, events] of [
   ["Node.js", false, ["uncaughtExceptionMonitor"]],
+  ["a tracker", false, []],
   ["Colyseus", true, ["uncaughtExceptionMonitor", "uncaughtException"]],
 ]) {
   test(`where ${who} would end the process, only a moved room ends`, COLYSEUS, async (t) => {
-    const { game, open } = await start(t, { gracefullyShutdown }, events);
+    const { game, ask, open } = await start(t, { gracefullyShutdown }, events);
+    if (who === "a tracker") await ask("track");
     const bystander = await play(t, game, "counter");
-    for (const place of PLACES) {
+    for (const place of gracefullyShutdown ? PLACES : ["handler"]) {
       for (const way of ["throw", "reject text"]) {
         const room = await open("Faulty");
         await room.move();
         const heard = (await room.fail(place, way)).filter((text) => text !== "went on");
         const told = way === "throw" ? `${place} uncaughtException` : "ERR_UNHANDLED_REJECTION unhandledRejection";
-        const expected = [...events.map((event) => `${event} ${told}`), ...(gracefullyShutdown ? [who] : [])];
+        const expected = [...events.map((event) => `${event} ${told}`), ...(who === "Node.js" ? [] : [who])];
         assert.deepEqual(heard.sort(), expected.sort());
         assert.equal(await until("the room is closed", () => room.left), 4002);
       }

@@ -2,13 +2,16 @@
 // that restores it.
 //
 // Invariant: nothing here catches an error. It unwinds the same code and reaches the same listeners as in a room that
-// has never moved. Only the end of the process, by Node.js or by Colyseus' listener, becomes the end of the room.
+// has never moved. Only the end of the process, by Node.js, Colyseus or a tracker, becomes the end of the room.
 "use strict";
 
 const { shutdown } = require("../shutdown.cjs");
 const { outside, scopes } = require("./ambient.cjs");
+const { boundOf } = require("./graph/functions.cjs");
+const { textOf } = require("./graph/source.cjs");
 
 const EVENTS = ["uncaughtException", "uncaughtExceptionMonitor", "unhandledRejection"];
+const COUNTS_LISTENERS = /\.(listeners|listenerCount)\(/;
 /** How long an error is remembered. Colyseus may await the driver before it lets the error of a hook escape. */
 const REMEMBER_MS = 10_000;
 const REMEMBERED_MAX = 1_000;
@@ -65,14 +68,27 @@ function endsOnlyItsRoom(error) {
   return true;
 }
 
+/**
+ * Returns whether the only listener is an error tracker, such as Sentry's or PM2's. Those count the listeners, and exit
+ * if they are alone, as Node.js would without them.
+ */
+function hasOnlyTracker() {
+  const [first, ...others] = process.listeners("uncaughtException");
+  return Boolean(first) && others.length === 0 && COUNTS_LISTENERS.test(textOf(boundOf(first)?.[0] ?? first));
+}
+
 /** @param {Activity} activity @param {unknown} error @param {() => boolean} tellListeners */
 function handleException(activity, error, tellListeners) {
   const outer = current;
-  const heard = (current = { error, isFatal: false });
+  const heard = { error, isFatal: false };
+  current = heard;
+  const noteFatal = () => (heard.isFatal = true);
+  if (hasOnlyTracker()) process.on("uncaughtException", noteFatal);
   try {
     if (tellListeners() && !heard.isFatal) return;
   } finally {
     current = outer;
+    process.off("uncaughtException", noteFatal);
   }
   shutdown.noteContained();
   activity.onError?.(error);

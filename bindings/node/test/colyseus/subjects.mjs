@@ -99,6 +99,14 @@ export function listen(...events) {
     );
 }
 
+/** Adds a listener that ends the process unless there is another, as error trackers do. */
+export function track() {
+  process.on("uncaughtException", () => {
+    note("a tracker");
+    if (process.listeners("uncaughtException").length === 1) process.exit(1);
+  });
+}
+
 let taken = 0;
 export const takeHeard = () => heard.length > taken && heard.slice(taken, (taken = heard.length));
 
