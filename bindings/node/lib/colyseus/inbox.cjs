@@ -12,6 +12,8 @@ const BYTES_MAX = 1024 * 1024;
 const OVERHEAD = 100;
 const EVENTS_MAX = 100_000;
 const CODE_MASK = 31;
+/** The codes with which this package closes a socket: after an error, and for a move. */
+const OWN_CLOSE_CODES = [4002, 4010];
 
 /** @typedef {import("./internals.cjs").Room} Room */
 /** @typedef {import("./internals.cjs").Client} Client */
@@ -23,6 +25,20 @@ const CODE_MASK = 31;
  *
  * @typedef {{ messages: Array<[string, Buffer]>, published: Array<[string, string]>, leaves?: Array<[string, number]> }} Tail
  */
+
+/**
+ * After a handler has thrown, `ws` reads no more from that socket, not even the reply to a close frame. The player would
+ * learn of a move or of the room's end only 30 s later. So this makes such a close end the connection too.
+ *
+ * @param {any} socket
+ */
+function closeWithoutReply(socket) {
+  const { close } = socket;
+  socket.close = (/** @type {number} */ code, /** @type {unknown} */ reason) => {
+    close.call(socket, code, reason);
+    if (OWN_CLOSE_CODES.includes(code)) socket._socket?.end();
+  };
+}
 
 class Inbox {
   /** @type {Held[]} */
@@ -42,8 +58,15 @@ class Inbox {
     const { activity } = this;
     const { JOIN_ROOM, PING } = activity.internals.core.Protocol;
     this.#handle = activity.internals.divertMessages(room, (client, bytes) => {
-      if (!activity.isPaused || bytes[0] === JOIN_ROOM || bytes[0] === PING)
-        return activity.guard(() => this.#handle(client, bytes));
+      if (!activity.isPaused || bytes[0] === JOIN_ROOM || bytes[0] === PING) {
+        let hasThrown = true;
+        try {
+          activity.guard(() => this.#handle(client, bytes));
+          return void (hasThrown = false);
+        } finally {
+          if (hasThrown) closeWithoutReply(client.ref);
+        }
+      }
       const size = (this.#sizes.get(client.sessionId) ?? 0) + bytes.length + OVERHEAD;
       this.#sizes.set(client.sessionId, size);
       if (size > BYTES_MAX) client.ref.terminate();
