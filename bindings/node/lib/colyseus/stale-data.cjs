@@ -10,6 +10,7 @@ const { partsOf } = require("./graph/compare.cjs");
 const { hash } = require("./graph/identity.cjs");
 const { digestOf } = require("./graph/source.cjs");
 const { hasIdentity } = require("./graph/values.cjs");
+const { isTimerNumber } = require("./timer-ids.cjs");
 
 const PATHS_MAX = 200;
 /** How many fields deep a path goes. What lies below counts as one value. */
@@ -55,7 +56,7 @@ function hashesOf({ classes, host, origin }, roots) {
   /** @param {any} value @param {number} depth @returns {string} */
   const digest = (value, depth) => {
     budget--;
-    if (!hasIdentity(value)) return String(value);
+    if (!hasIdentity(value)) return isTimerNumber(value) ? "" : String(value);
     if (!digests.has(value) && depth < DEPTH_MAX && budget > 0 && isData(value)) {
       // A cycle ends at this entry.
       digests.set(value, "");

@@ -34,4 +34,7 @@ function clearNumbered(id, caller) {
     if (task.activity === caller || task.activity.room?.roomId !== caller?.room?.roomId) task.cancel();
 }
 
-module.exports = { clearNumbered, numberTimer };
+/** @param {unknown} value */
+const isTimerNumber = (value) => timers.size > 0 && timers.has(Number(value));
+
+module.exports = { clearNumbered, isTimerNumber, numberTimer };
