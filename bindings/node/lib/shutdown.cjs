@@ -8,15 +8,18 @@
 "use strict";
 
 const { writeSync } = require("node:fs");
+const { DUPLICATE_MS, DuplicateSignals } = require("./duplicate-signals.cjs");
 const { Exit, SIGNALS } = require("./exit.cjs");
 
 /** If a node leaves the cluster within this time after an uncaught exception, the process counts as crashed. */
 const CRASH_MS = 60_000;
 /**
- * A second signal within this time of the first does not force an exit. It may be a duplicate: npm, for example,
- * forwards a Ctrl-C that the process has already received.
+ * The signals whose duplicates are ignored. Colyseus also shuts down at SIGUSR2, but other programs go on after it, so
+ * only `SIGNALS` begin a drain.
+ *
+ * @type {NodeJS.Signals[]}
  */
-const SECOND_SIGNAL_MS = 500;
+const WATCHED = [...SIGNALS, "SIGUSR2", "SIGHUP"];
 const SECOND_SIGNAL_TEXT =
   "quorate: a second signal ended the process while it was handing over; the cluster may halt or lose its state\n";
 
@@ -38,12 +41,10 @@ class Shutdown {
    * @type {NodeJS.Timeout | undefined}
    */
   #secondSignalTimer;
-  #onSignal = () => {
-    this.#hasSignal = true;
-    this.#nodes.forEach((node) => node.beginDrain());
-    this.#updateSecondSignal();
-  };
+  #duplicates = new DuplicateSignals(() => SIGNALS.forEach((signal) => this.#updateExitListener(signal)));
+  #listeners = Object.fromEntries(WATCHED.map((signal) => [signal, () => this.#onSignal(signal)]));
   #onSecondSignal = () => {
+    if (this.#duplicates.ignored.size > 0) return;
     try {
       writeSync(2, SECOND_SIGNAL_TEXT);
     } finally {
@@ -69,7 +70,7 @@ class Shutdown {
   /** Drains `node` at the next signal that the program handles. @param {Drainable} node */
   add(node) {
     this.#nodes.add(node);
-    SIGNALS.forEach((signal) => this.#listenFirst(signal));
+    WATCHED.forEach((signal) => this.#listenFirst(signal));
     if (this.#isListening) return;
     this.#isListening = true;
     /** @type {NodeJS.EventEmitter} */
@@ -80,12 +81,12 @@ class Shutdown {
     );
     events.on("newListener", (name, listener) => {
       // Defer, because `newListener` fires before the application's listener is added.
-      if (SIGNALS.includes(name) && listener !== this.#onSignal && listener !== this.#exit.onSignal)
+      if (WATCHED.includes(name) && listener !== this.#listeners[name] && listener !== this.#exit.onSignal)
         Promise.resolve().then(() => this.#listenFirst(name));
     });
     events.on("removeListener", (name) => {
-      if (!SIGNALS.includes(name)) return;
-      if (events.listenerCount(name) === 1) events.off(name, this.#onSignal);
+      if (!WATCHED.includes(name)) return;
+      if (events.listenerCount(name) === 1) events.off(name, this.#listeners[name]);
       // Defer, because a listener that has removed itself may go on to count the others.
       Promise.resolve().then(() => this.#updateExitListener(name));
     });
@@ -123,10 +124,20 @@ class Shutdown {
     };
   }
 
+  /** @param {NodeJS.Signals} signal */
+  #onSignal(signal) {
+    const isSecond = process.listeners(signal).includes(this.#onSecondSignal);
+    if (!isSecond) this.#duplicates.ignore(signal);
+    if (!SIGNALS.includes(signal)) return;
+    this.#hasSignal = true;
+    this.#nodes.forEach((node) => node.beginDrain());
+    this.#updateSecondSignal();
+  }
+
   #updateSecondSignal() {
     if (this.#hasSignal && this.#handOvers.size > 0) {
       const listen = () => SIGNALS.forEach((signal) => process.prependListener(signal, this.#onSecondSignal));
-      this.#secondSignalTimer ??= setTimeout(listen, SECOND_SIGNAL_MS).unref();
+      this.#secondSignalTimer ??= setTimeout(listen, DUPLICATE_MS).unref();
     } else {
       clearTimeout(this.#secondSignalTimer);
       this.#secondSignalTimer = undefined;
@@ -136,13 +147,14 @@ class Shutdown {
 
   /** @param {NodeJS.Signals} signal */
   #listenFirst(signal) {
-    process.off(signal, this.#onSignal);
+    process.off(signal, this.#listeners[signal]);
     this.#updateExitListener(signal);
-    if (this.#exit.isHandled(signal)) process.prependOnceListener(signal, this.#onSignal);
+    if (this.#exit.isHandled(signal)) process.prependOnceListener(signal, this.#listeners[signal]);
   }
 
   /** @param {NodeJS.Signals} signal */
   #updateExitListener(signal) {
+    if (!SIGNALS.includes(signal) || this.#duplicates.ignored.has(signal)) return;
     if (this.#exit.isHandled(signal) || !this.#exit.hasNodes) process.off(signal, this.#exit.onSignal);
     else if (process.listenerCount(signal) === 0) process.on(signal, this.#exit.onSignal);
   }

@@ -26,7 +26,9 @@ for (const [cause, begin] of Object.entries(CAUSES)) {
       return voters.join() === node.id;
     });
     assert.equal(await old.call("node.incr", "n"), 1);
-    assert.equal(await old.kill("SIGTERM"), "SIGTERM");
+    // An early signal counts as a duplicate of the first.
+    await until("a signal ends it", () => !old.child.kill("SIGTERM"));
+    assert.equal(await old.ended, "SIGTERM");
   });
 }
 

@@ -50,6 +50,29 @@ for (const [what, listen] of [
   });
 }
 
+for (const [signal, options] of [
+  ["SIGTERM", `{ secret: "${"7a".repeat(32)}" }`],
+  ["SIGINT", "{ alone: true }"],
+  ["SIGUSR2", "{ alone: true }"],
+]) {
+  test(`a process survives the duplicates of a ${signal} that it handles once, and can raise it again`, async () => {
+    // The original `kill` acts like another process.
+    const program = `const { kill, pid } = process; const n = await Node.start(${options}); setInterval(() => {}, 1e6);
+      process.once("${signal}", async () => {
+        kill(pid, "${signal}");
+        await new Promise(setImmediate);
+        kill(pid, "${signal}");
+        await new Promise(setImmediate);
+        console.log("survived");
+        process.kill(pid, "${signal}");
+        console.log("ignored");
+      });
+      await n.get("a"); kill(pid, "${signal}");`;
+    const { code, out } = await run(program);
+    assert.deepEqual([code, out], [signal, "survived"]);
+  });
+}
+
 test("what cannot start rejects, and may be tried again", async () => {
   const program = `import { createSocket } from "node:dgram";
     const s = createSocket("udp4"); await new Promise((r) => s.bind(0, "127.0.0.1", r));
