@@ -142,7 +142,7 @@ export declare class ClusterPresence {
   lpop(key: string): Promise<string | null>;
   brpop(...args: [...keys: string[], timeoutInSeconds: number]): Promise<[string, string] | null>;
   setMaxListeners(number: number): void;
-  /** Only notes that this presence is done; the driver's `shutdown` leaves the cluster. */
+  /** Ends the subscriptions of this presence; the driver's `shutdown` leaves the cluster. */
   shutdown(): void;
 }
 

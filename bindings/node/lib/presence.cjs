@@ -68,6 +68,11 @@ function record(list) {
 
 const isOwnProcess = (presence, processId) => presence.subscriptions.listenerCount(PROCESS_TOPICS + processId) > 0;
 
+function moveListeners(topic, from, to) {
+  for (const listener of from.rawListeners(topic)) to.addListener(topic, listener);
+  from.removeAllListeners(topic);
+}
+
 /** Writes the statistics of a process, if need be after an outage. */
 function writeCount(handle, processId, value, manner) {
   const written = handle.command(["HSET", ROOM_COUNTS, processId, value], manner).then((count) => count > 0);
@@ -79,6 +84,8 @@ class ClusterPresence extends Leaderboard {
   constructor(options) {
     super();
     this.subscriptions = new EventEmitter();
+    /** The subscriptions that `shutdown` has ended. A server that listens again, as in a game's tests, gets them back. */
+    this.suspended = new EventEmitter().setMaxListeners(0);
     this.handle = open(options);
     this.phases = Phases.of(this.handle.shared);
     this.lobby = new Lobby(this);
@@ -97,7 +104,10 @@ class ClusterPresence extends Leaderboard {
       if (this.handle.shared.isGone) await this.handle.rejoin();
       surviveOutages();
       this.phases.isStarting = true;
-      await this.phases.patiently(() => this.handle.subscribe(topic));
+      this.suspended.removeAllListeners(topic);
+      const topics = [topic, ...this.suspended.eventNames()];
+      for (const one of topics) moveListeners(one, this.suspended, this.subscriptions);
+      await this.phases.patiently(() => Promise.all(topics.map((one) => this.handle.subscribe(one))));
       return this;
     }
     if (topic === LOBBY) this.lobby.begin();
@@ -107,8 +117,10 @@ class ClusterPresence extends Leaderboard {
 
   async unsubscribe(topic, callback) {
     this.handle.shared.admission.end(topic, false);
-    if (callback) this.subscriptions.removeListener(topic, callback);
-    else this.subscriptions.removeAllListeners(topic);
+    for (const listeners of [this.subscriptions, this.suspended]) {
+      if (callback) listeners.removeListener(topic, callback);
+      else listeners.removeAllListeners(topic);
+    }
     if (this.subscriptions.listenerCount(topic) === 0) await this.handle.unsubscribe(topic);
     return this;
   }
@@ -284,9 +296,15 @@ class ClusterPresence extends Leaderboard {
     this.subscriptions.setMaxListeners(number);
   }
 
-  /** Uses the node no more. The driver's `shutdown`, which Colyseus awaits, is what leaves the cluster. */
+  /** Ends the subscriptions, and uses the node no more. The driver's `shutdown`, which Colyseus awaits, is what leaves the cluster. */
   shutdown() {
     this.roomCounts.flush();
+    // A remote call that is under way still gets its reply, and then unsubscribes by itself.
+    for (const topic of this.subscriptions.eventNames().filter((one) => !one.startsWith("ipc:"))) {
+      moveListeners(topic, this.subscriptions, this.suspended);
+      // A node that has stopped has no subscriptions either.
+      this.handle.unsubscribe(topic).catch(() => {});
+    }
     this.handle.mark();
   }
 

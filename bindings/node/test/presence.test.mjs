@@ -305,6 +305,24 @@ test("presences with the same options share one node, which leaves with the last
   await three.handle.leave();
 });
 
+test("a presence hears nothing from its shutdown until its server listens again", async (t) => {
+  const own = { ...(await ownCluster()), name: "deaf" };
+  const [staying, ending] = [new ClusterPresence(own), new ClusterPresence(own)];
+  t.after(() => staying.handle.shared.leave());
+  const [kept, ended] = [await listen("both", staying), await listen("both", ending)];
+  await listen("own", ending);
+  ending.shutdown();
+  await staying.publish("both", 1);
+  await kept.count(1);
+  await ending.handle.flush();
+  assert.deepEqual([await staying.channels("both"), await staying.channels("own")], [["both"], []]);
+  await ending.unsubscribe("own");
+  await ending.subscribe("p:process", () => {});
+  await staying.publish("both", 2);
+  await ended.count(1);
+  assert.deepEqual([ended.seen, await staying.channels("own")], [[2], []]);
+});
+
 test("a wrong option is refused at once", () => {
   const aloneWithOthers = { alone: true, keepStateMs: 1_000 };
   for (const options of [{ name: "Not A Name" }, { listen: "nowhere" }, { unknown: 1 }, { seeds: ["127.0.0.1:7000"] }, aloneWithOthers]) {
