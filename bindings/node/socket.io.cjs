@@ -38,10 +38,10 @@ const SET_AGAIN =
   "this server is attached with another node or other settings of the adapter. Set the adapter once, or call attach() after the last one";
 
 /**
- * The `Fleet` of each Socket.IO server; `origin` is the node that it was created for. A server must have only one,
- * because two would forward requests to each other.
+ * The `Fleet` of each Socket.IO server; `origin` is the node that it was created for, and `use` opens another handle. A
+ * server must have only one, because two would forward requests to each other.
  *
- * @type {WeakMap<object, Fleet & { origin: object }>}
+ * @type {WeakMap<object, Fleet & { origin: object, use: () => Handle }>}
  */
 const fleets = new WeakMap();
 
@@ -57,6 +57,40 @@ function checked(given) {
     if (!holds(value)) throw new QuorateError("CONFIG", `${name} must be ${expected}`);
   }
   return { ...DEFAULTS, ...Object.fromEntries(entries) };
+}
+
+/**
+ * Gives a closed server a new `Fleet`. Its adapters stay, because the program may hold them or listen to them.
+ *
+ * @param {any} server
+ * @param {import("node:http").Server} [http] a server that listens again with its old engine
+ */
+function reopen(server, http) {
+  const old = fleets.get(server);
+  if (!old?.closed || server.sockets.adapter.fleet !== old) return;
+  const { origin, use, router, entrance, settings } = old;
+  const fleet = Object.assign(new Fleet(use(), server, settings), { origin, use, router, entrance });
+  fleets.set(server, fleet);
+  // The old one may still be closing, and must not close these later.
+  old.router = old.entrance = undefined;
+  router?.close();
+  router?.open(fleet);
+  entrance?.close();
+  entrance?.open(fleet, http);
+  for (const { adapter } of server._nsps.values()) if (adapter.fleet === old) adapter.open(fleet);
+}
+
+/** Reopens a server when it or its HTTP server listens after a close. Socket.IO tells no adapter. @param {any} server */
+function reopenAtListen(server) {
+  const watch = (/** @type {import("node:http").Server | undefined} */ http) =>
+    http?.on("close", () => http.prependOnceListener("listening", () => reopen(server, http)));
+  watch(server.httpServer);
+  const { bind } = server;
+  server.bind = (/** @type {unknown} */ engine) => {
+    reopen(server);
+    watch(server.httpServer);
+    return bind.call(server, engine);
+  };
 }
 
 /** @param {any} [node] a `Node`, a `ClusterPresence` or the options of a node @param {Partial<Settings>} [given] */
@@ -88,7 +122,8 @@ function createAdapter(node, given = {}) {
       if (fleet?.router && !fleet.closed) throw new QuorateError("CONFIG", SET_AGAIN);
       const handle = take();
       for (const replaced of [...(fleet?.adapters.values() ?? [])]) replaced.close();
-      fleet = Object.assign(new Fleet(handle, nsp.server, settings), { origin: shared });
+      if (!fleet) reopenAtListen(nsp.server);
+      fleet = Object.assign(new Fleet(handle, nsp.server, settings), { origin: shared, use });
       fleets.set(nsp.server, fleet);
     }
     return new QuorateAdapter(nsp, fleet);

@@ -55,6 +55,49 @@ test("a server whose adapter is set again keeps its clients, and admits new ones
   });
 });
 
+for (const hasPeer of [false, true]) {
+  test(`a server that listens again after a close serves ${hasPeer ? "through another server" : "with a new node"}`, async (t) => {
+    const options = await ownCluster();
+    const listen = (http) => once(http.listen(0, "127.0.0.1"), "listening");
+    const urlOf = ({ httpServer }) => `http://127.0.0.1:${httpServer.address().port}`;
+    const start = () => {
+      const adapter = createAdapter(options, { online: true });
+      const server = new Server(createServer(), { adapter, connectionStateRecovery: {} });
+      t.after(() => server.close());
+      attach(server);
+      server.of("/chat").on("connection", (socket) => socket.join("hall"));
+      return server;
+    };
+    const io = start();
+    const front = hasPeer ? start() : io;
+    if (hasPeer) await listen(front.httpServer);
+    const served = [];
+    io.of("/chat").adapter.on("join-room", (room) => room === "hall" && served.push(room));
+    for (const isNewServer of [false, false, true]) {
+      if (isNewServer) io.listen(createServer());
+      await listen(io.httpServer);
+      const client = connect(`${urlOf(io)}/chat`, { forceNew: true, transports: ["websocket"] });
+      t.after(() => client.close());
+      client.on("ping", (answer) => answer("pong"));
+      await until(
+        "the client is in",
+        async () => client.connected && (await roomSize(front.of("/chat"), "hall")) === 1,
+      );
+      assert.deepEqual(await front.of("/chat").to("hall").timeout(20_000).emitWithAck("ping"), ["pong"]);
+      assert.equal((await fetch(`${urlOf(io)}/__ready`)).status, 200);
+      const path = "/socket.io/?EIO=4&transport=polling";
+      const { sid } = JSON.parse((await (await fetch(urlOf(io) + path)).text()).slice(1));
+      assert.equal(
+        await (await fetch(`${urlOf(front)}${path}&sid=${sid}`, { method: "POST", body: "1" })).text(),
+        "ok",
+      );
+      client.close();
+      await io.close();
+    }
+    assert.equal(served.length, 3);
+  });
+}
+
 test("wrong options and settings are refused at once", async () => {
   assert.throws(() => createAdapter({ sedes: [] }), { code: "CONFIG", message: /sedes/ });
   assert.throws(() => createAdapter({ online: true }), {

@@ -59,13 +59,11 @@ class QuorateAdapter extends ClusterAdapter {
     /** @type {Set<string>} */
     this.connected = new Set();
     /** @type {Sessions | undefined} */
-    this.recovery = fleet.log && new Sessions(this, fleet.log);
-    this.online = fleet.settings.online ? new Online(fleet, nsp.name) : undefined;
+    this.recovery = undefined;
     this.channel = this.channelOf(undefined);
-    this.listening = fleet.channels.hold(this.channel);
-    fleet.adapters.set(nsp.name, this);
-    this.on("create-room", (room) => this.isClosed || fleet.channels.hold(this.channelOf(room)));
-    this.on("delete-room", (room) => this.isClosed || fleet.channels.release(this.channelOf(room)));
+    this.open(fleet);
+    this.on("create-room", (room) => this.isClosed || this.fleet.channels.hold(this.channelOf(room)));
+    this.on("delete-room", (room) => this.isClosed || this.fleet.channels.release(this.channelOf(room)));
     this.on("join-room", (room, id) => this.connected.has(id) && this.online?.set(id, String(room), true));
     this.on("leave-room", (room, id) => this.connected.has(id) && this.online?.set(id, String(room), false));
     // Deferred so that this runs after the middlewares that a dynamic namespace inherits, which Socket.IO adds after it
@@ -73,6 +71,18 @@ class QuorateAdapter extends ClusterAdapter {
     Promise.resolve().then(() =>
       nsp.use((socket, next) => void (nsp.adapter === this ? this.admit(socket, next) : next())),
     );
+  }
+
+  /** Begins to serve, at first or after a close. @param {import("./fleet.cjs").Fleet} fleet */
+  open(fleet) {
+    this.fleet = fleet;
+    this.isClosed = false;
+    this.admitted.clear();
+    this.recovery = fleet.log && new Sessions(this, fleet.log);
+    this.online = fleet.settings.online ? new Online(fleet, this.nsp.name) : undefined;
+    this.listening = fleet.channels.hold(this.channel);
+    for (const room of this.rooms.keys()) fleet.channels.hold(this.channelOf(room));
+    fleet.adapters.set(this.nsp.name, this);
   }
 
   /** @param {unknown} room undefined for the whole namespace */
@@ -389,9 +399,13 @@ class QuorateAdapter extends ClusterAdapter {
       { packet: packet.slice(0, -1) },
       ({ data }) => responses.push(data.packet) > 0,
     );
+    const expected = this.fleet.peers.size;
+    // The text is that of the Redis adapter.
+    const late = () => `timeout reached: only ${responses.length} responses received out of ${expected}`;
+    const isLate = (/** @type {any} */ error) => error.code === "TIMEOUT" && responses.length < expected;
     return void asked.then(
       () => ack(null, responses),
-      (error) => ack(error, responses),
+      (error) => ack(isLate(error) ? new QuorateError("TIMEOUT", late()) : error, responses),
     );
   }
 

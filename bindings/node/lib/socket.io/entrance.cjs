@@ -17,23 +17,15 @@ class Entrance {
   /** @type {any[]} */
   #engines = [];
   #fleet;
-  #aside;
+  /** @type {Health | undefined} */
   #health;
+  /** Ends this server's part in hand-overs. */
+  close = () => {};
 
   /** @param {import("./fleet.cjs").Fleet} fleet @param {any} server */
   constructor(fleet, server) {
     this.#fleet = fleet;
-    this.#aside = Aside.of(fleet.handle.shared);
-    this.#health = new Health(fleet.handle, () => {
-      if (fleet.closed || fleet.isOver) return "leaving";
-      return fleet.isStarted ? "ready" : "joining";
-    });
-    /** Ends this server's part in hand-overs. */
-    this.close = this.#aside.join({
-      prepare: (cancelled) => this.#sendClientsAway(cancelled),
-      hasPlayers: () => this.#engines.some((engine) => engine.clientsCount > 0),
-    });
-    fleet.started.then(() => checkDeploy(fleet.handle));
+    this.open(fleet);
     if (server.engine) this.#watch(server.engine, server.httpServer);
     const { bind } = server;
     server.bind = (/** @type {any} */ engine) => {
@@ -43,18 +35,41 @@ class Entrance {
     };
   }
 
+  get #aside() {
+    return Aside.of(this.#fleet.handle.shared);
+  }
+
+  /**
+   * Begins to serve, at first or after a close.
+   *
+   * @param {import("./fleet.cjs").Fleet} fleet
+   * @param {import("node:http").Server} [http] a server that listens again with its old engine
+   */
+  open(fleet, http) {
+    this.#fleet = fleet;
+    this.#health = new Health(fleet.handle, () => {
+      if (fleet.closed || fleet.isOver) return "leaving";
+      return fleet.isStarted ? "ready" : "joining";
+    });
+    if (http) this.#health.serveOn(http);
+    this.close = this.#aside.join({
+      prepare: (cancelled) => this.#sendClientsAway(cancelled),
+      hasPlayers: () => this.#engines.some((engine) => engine.clientsCount > 0),
+    });
+    fleet.started.then(() => checkDeploy(fleet.handle));
+  }
+
   /** @param {any} engine @param {import("node:http").Server | undefined} http */
   #watch(engine, http) {
-    const aside = this.#aside;
     this.#engines.push(engine);
-    if (http) this.#health.serveOn(http);
+    if (http) this.#health?.serveOn(http);
     engine.use((/** @type {any} */ request, /** @type {unknown} */ _, /** @type {(error?: Error) => void} */ next) => {
       if (request._query?.sid) return next();
-      aside.noteVisitor();
-      next(aside.isAside ? new Error("another instance has taken over") : undefined);
+      this.#aside.noteVisitor();
+      next(this.#aside.isAside ? new Error("another instance has taken over") : undefined);
     });
     // A handshake may have begun before the hand-over.
-    engine.on("connection", (/** @type {any} */ client) => aside.isAside && client.close());
+    engine.on("connection", (/** @type {any} */ client) => this.#aside.isAside && client.close());
   }
 
   /** Closes each client's transport, which makes it reconnect, and saves what it needs to recover. @param {AbortSignal} cancelled */

@@ -51,26 +51,21 @@ class Router {
   #stops = [];
   #isClosed = false;
   #agent = new http.Agent({ keepAlive: true, maxFreeSockets: IDLE_MAX });
-  #sweeper = setInterval(
-    () =>
-      Object.values(this.#agent.freeSockets)
-        .flat()
-        .forEach((idle) => idle?.destroy()),
-    SWEEP_INTERVAL_MS,
-  ).unref();
+  /** @type {NodeJS.Timeout | undefined} */
+  #sweeper;
   /** A server that is attached to several HTTP servers has an engine for each. @type {Array<{ engine: any, serve: Function, upgrade: Function }>} */
   #engines = [];
   /** @type {Promise<void> | undefined} */
   #listening;
   /** Resolves to undefined unless this process passes and takes sockets. @type {Promise<string | undefined>} */
-  #machineId;
+  #machineId = Promise.resolve(undefined);
+  #passesSockets;
 
   /** @param {import("./fleet.cjs").Fleet} fleet @param {any} server @param {boolean} passesSockets */
   constructor(fleet, server, passesSockets) {
     this.fleet = fleet;
-    this.#machineId = fleet.started
-      .then(() => (passesSockets ? machineIdOf(fleet.handle) : undefined))
-      .catch(() => undefined);
+    this.#passesSockets = passesSockets;
+    this.open(fleet);
     Object.assign(this.#agent, {
       createConnection: (
         /** @type {{ host: string }} */ { host },
@@ -85,6 +80,20 @@ class Router {
       this.#takeOver(engine);
       return bind.call(server, engine);
     };
+  }
+
+  /** Begins to forward, at first or after a close. @param {import("./fleet.cjs").Fleet} fleet */
+  open(fleet) {
+    this.fleet = fleet;
+    this.#isClosed = false;
+    this.#listening = undefined;
+    this.#machineId = fleet.started
+      .then(() => (this.#passesSockets ? machineIdOf(fleet.handle) : undefined))
+      .catch(() => undefined);
+    const sweep = () => {
+      for (const idle of Object.values(this.#agent.freeSockets).flat()) idle?.destroy();
+    };
+    this.#sweeper = setInterval(sweep, SWEEP_INTERVAL_MS).unref();
   }
 
   /** @param {any} engine */
