@@ -283,13 +283,13 @@ class Contents {
 
   /** Warns of saved data that hides what `onCreate` makes now. @param {string[] | undefined} firsts those of the save */
   #reportStale(firsts = []) {
-    const { paths, unchanged } = findStale(firsts, this.#hashes, () => this.#hashData(), this.classes.facts);
+    const { paths, unchanged } = findStale(firsts, this.#hashes, () => this.#hashData(), this.classes);
     this.#firsts = unchanged;
     this.#hashes = new Map();
     if (paths.length === 0) return;
     const more = paths.length > STALE_SHOWN_MAX ? ` and ${paths.length - STALE_SHOWN_MAX} more` : "";
     warnOnce(
-      `a room '${this.self.roomName}' keeps its saved ${paths.slice(0, STALE_SHOWN_MAX).join(", ")}${more}, although play has not changed that, and onCreate now makes it differently. That is right for random data. To get the new value of loaded data, name the room's field that holds it in 'leaveOut'`,
+      `a room '${this.self.roomName}' keeps its saved ${paths.slice(0, STALE_SHOWN_MAX).join(", ")}${more}, although play has not changed that, and onCreate now makes it differently. If it is random, or the match relies on it, do nothing. To get the new value of loaded data, name the room's field that holds it in 'leaveOut'`,
     );
   }
 

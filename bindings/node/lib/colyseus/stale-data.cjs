@@ -8,6 +8,7 @@
 const { types } = require("node:util");
 const { partsOf } = require("./graph/compare.cjs");
 const { hash } = require("./graph/identity.cjs");
+const { Randomness } = require("./graph/randomness.cjs");
 const { digestOf } = require("./graph/source.cjs");
 const { hasIdentity } = require("./graph/values.cjs");
 const { isTimerNumber } = require("./timer-ids.cjs");
@@ -19,8 +20,6 @@ const DEPTH_MAX = 64;
 /** Data beyond this many values is not compared. Each 64 bytes of a typed array count as one. */
 const VALUES_MAX = 200_000;
 const FIELD = /^\.#?[\p{ID_Continue}$]+$/u;
-/** Matches the expressions that are meant to differ in each room. */
-const RANDOM = /random|shuffle|uuid|nanoid|\bnow\(|new Date\(\)|hrtime|uptime|\.(roomId|currentTime)\b/i;
 /** The kinds of object that are neither data nor the same in two copies of a room. */
 const NOT_DATA = ["function", "room", "client", "clients", "task", "timer", "view", "reconnection", "promise"];
 
@@ -78,13 +77,13 @@ function hashesOf({ classes, host, origin }, roots) {
   return hashes;
 }
 
-/** Returns whether the code gives the last field of a path a random value or a time. @param {string} path @param {import("./graph/facts.cjs").Facts} facts */
-function isRandom(path, facts) {
-  const name = String(path.split(".").at(-1));
-  const assigned = facts.writes.flatMap(({ name: own, home, value }) =>
-    own === name && value ? [home.syntax.textOf(value)] : [],
-  );
-  return [...assigned, ...(facts.firstValues.get(name) ?? [])].some((text) => RANDOM.test(text));
+/** @type {WeakMap<object, Randomness>} */
+const analyses = new WeakMap();
+
+/** @param {string} path @param {Side["classes"]} classes */
+function isRandom(path, classes) {
+  if (!analyses.has(classes)) analyses.set(classes, new Randomness(classes));
+  return analyses.get(classes)?.decides(path);
 }
 
 /**
@@ -94,16 +93,16 @@ function isRandom(path, facts) {
  * @param {string[]} saved the hashes after the room's first `onCreate`
  * @param {Map<string, string>} own those after `onCreate` in this process
  * @param {() => Map<string, string>} restored computes those after the restore
- * @param {import("./graph/facts.cjs").Facts} facts
+ * @param {Side["classes"]} classes
  */
-function findStale(saved, own, restored, facts) {
+function findStale(saved, own, restored, classes) {
   const firsts = new Set(saved);
   if ([...own.values()].every((one) => firsts.has(one))) return { paths: [], unchanged: saved };
   const unchanged = [...restored()].filter(([path, one]) => firsts.has(one) || own.get(path) === one);
   const stale = unchanged.filter(([path, one]) => (own.get(path) ?? one) !== one).map(([path]) => path);
   const isLeaf = (/** @type {string} */ path) => !stale.some((other) => other.startsWith(`${path}.`));
   return {
-    paths: stale.filter((path) => isLeaf(path) && !isRandom(path, facts)),
+    paths: stale.filter((path) => isLeaf(path) && !isRandom(path, classes)),
     unchanged: unchanged.map(([, one]) => one),
   };
 }
