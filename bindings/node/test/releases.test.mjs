@@ -94,6 +94,44 @@ stays(
   "",
   `«|joined = new Set();» onJoin(id) { «|this.joined.add(id);» } play() {} ask(id) { return «true|this.joined.has(id)»; }`,
 );
+for (const [field, reset] of [
+  ["", "this.grace?.close(); this.grace = undefined;"],
+  ["", "clearTimeout(this.grace); this.grace = void 0;"],
+  ["", "if (this.grace) clearTimeout(this.grace); this.grace = null;"],
+  ["grace = -1;", "clearTimeout(this.grace); this.grace = -1;"],
+])
+  moves(
+    `a new timer that a join resets: ${reset}`,
+    "",
+    `«|${field}» onJoin() { «|${reset}» } onLeave() { «|this.grace = setTimeout(() => {});» } play() {} ask() {}`,
+  );
+stays(
+  "a new field that a join sets to null, and that is compared with null",
+  /sets 'winner' when a player joins/,
+  "",
+  `onJoin() { «|this.winner = null;» } play() {} ask() { return «true|this.winner === null»; }`,
+);
+const SEAT = "class Seat { «isReady = true;|» }";
+const SEATS = "seats = [new Seat(), new Seat()]; ask() {}";
+moves(
+  "a removed flag beside a new number of another class that only a leave sets",
+  SEAT,
+  `${SEATS} «|endsAt = 0;» onJoin() { «|this.endsAt = 0;» } onLeave() { «|this.endsAt = Date.now();» } play() {}`,
+);
+for (const [title, members] of Object.entries({
+  "a count": `«|ready = 0;» play() { «|this.ready++;» }`,
+  "a count that both play and a leave change": `«|ready = 0;» onLeave() { this.count(); } count() { «|this.ready++;» } play() { this.count(); }`,
+  "a flag of the room": `«|areReady = false;» play() {}`,
+  "an index": `«|absent = -1;» onLeave() { «|this.absent = 1;» } play() { «this.seats[1].isReady = false;|» }`,
+}))
+  stays(`a removed flag that may have become ${title}`, /isReady is no longer used/, SEAT, `${SEATS} ${members}`);
+for (const holder of ["this.seats[0]", "this.match"])
+  stays(
+    `a flag that a leave has set in ${holder}, and that has become a count`,
+    /isShort is no longer used/,
+    "class Seat {} class Match {}",
+    `${SEATS} match = new Match(); «|gone = 0;» onLeave() { «${holder}.isShort = true|this.gone++»; } play() { «this.onLeave();|» }`,
+  );
 stays(
   "a new field that earlier play would have set",
   /new field 'began' has no value/,

@@ -395,6 +395,33 @@ await inProject("a release changes the schema, callbacks, timers and loaded data
   assert.match(warnings(next).join("\n"), /'shop' keeps its saved this.prices.sword, although/);
 });
 
+await inProject("a rehearsal lists all differences, but no removed field without a successor", async (project) => {
+  const source = `
+    const Seat = schema({ «isOnline: t.boolean(),|» points: t.number() });
+    const Table = schema({ seats: t.array(Seat)«|, endsAt: t.number().default(0)» });
+    class Trimmed extends Room {
+      onCreate() { this.state = new Table(); ${ADDS} }
+      onJoin() {
+        this.state.seats.push(new Seat({ «isOnline: true,|» points: 0 }));
+        «|clearTimeout(this.grace); this.grace = undefined; this.state.endsAt = 0;»
+      }
+      onLeave() { «|this.state.endsAt = Date.now() + 9000; this.grace = setTimeout(() => this.lock(), 9000);» }
+      add() { return ++this.state.seats[0].points; }
+    }
+    const Purse = schema({ «coins|gold»: t.number(), round: t.«string|number»() });
+    «class Pet { bark() {} }|»
+    class Changed extends Room {
+      onCreate() { this.state = new Purse(); }
+      onJoin() { this.«bets|stakes» = 1; this.pet = «new Pet()|undefined»; }
+    }
+    const ROOMS = { trimmed: [Trimmed, { state: Table }], changed: [Changed, { state: Purse }] };`;
+  await startOld(project, source, ["trimmed", "changed"]);
+  const command = project.run([resolve("node_modules/quorate/bin/quorate.cjs"), "rehearse", "new.mjs", "--seconds=0"]);
+  assert.equal(await command.ended, 1, command.output);
+  assert.match(command.output, /1 room of 'trimmed' would move/);
+  for (const name of ["coins", "round", "bets", "Pet"]) assert.match(command.output, new RegExp(`name === "${name}"`));
+});
+
 await inProject("a refused room plays through the grace period, and is offered to a release twice", async (project) => {
   const source = `
     class Game extends Room {

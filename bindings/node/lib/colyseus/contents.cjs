@@ -395,7 +395,8 @@ class Contents {
    */
   async restore({ graph, born, firsts }, { shape, nextId, gap, idleMs }, replay) {
     const { self, match } = this;
-    const schemaChanges = new SchemaChanges(match.shape, shape, (name) => this.#isUnused(name, graph));
+    const [{ facts }, { code }] = comparable(this.classes, graph);
+    const schemaChanges = new SchemaChanges(match.shape, shape, facts, code?.facts);
     [this.gap, this.idleMs, this.schemaChanges] = [gap, idleMs, schemaChanges];
     const reader = new Reader(this.classes, this.#origin, this, {
       ...graph,
@@ -430,13 +431,15 @@ class Contents {
     } catch (cause) {
       // A placeholder may have caused the error.
       if (reader.losses.all.length === 0) throw cause;
-      throw new Misfit(reader.losses.all, "Keep that in the release, or let its match finish", { cause });
+      const known = [...reader.losses.all, ...schemaChanges.differences, ...this.#doubts];
+      throw new Misfit(known, "Keep that in the release, or let its match finish", { cause });
     }
     // A room with hooks leaves out what they carry, but they have no part in this save.
     if (match.hasHooks && reader.skippedFields.length > 0)
       throw new Error(
         `it was saved without onCacheRoom, and the next release would lose its field '${reader.skippedFields[0].name}'. Add the hooks in one release, and 'leaveOut' in the next`,
       );
+    if (schemaChanges.differences.length > 0) schemaChanges.dropObsolete(this.holdings);
     const ofData = misfits(reader, roots, this.seats.all.size > 0).map(asTimerIfOfTasks);
     const found = [...schemaChanges.differences, ...ofData, ...this.#doubts];
     refuseMisfit(found, match.plan);
@@ -447,14 +450,6 @@ class Contents {
     this.leaveOut = match.plan.leaveOut;
     this.#paired.clear();
     this.#origin.twins.clear();
-  }
-
-  /** Returns whether this release neither mentions a field, nor sets any that the saved one did not. @param {string} name @param {Graph} graph */
-  #isUnused(name, graph) {
-    const [{ facts }, { code }] = comparable(this.classes, graph);
-    const { names, written } = facts.saved;
-    const old = new Set(code ? Facts.unpack(code.facts).written : []);
-    return !names.includes(name) && written.every((one) => old.has(one));
   }
 
   /**

@@ -141,8 +141,12 @@ class RoomTypes {
       this.all().find((one) => one.name === name)
     );
     const hasHooks = usesHooks(Class);
-    // Without hooks, the restore decides whether the game still uses a removed field.
-    const changes = own.changesSince(description, () => !hasHooks);
+    // A rehearsal goes on to the restore, which lists these differences together with all others.
+    if (this.fleet.isRehearsing && !hasHooks) return;
+    // Without hooks, the restore decides about a removed field, unless its own class has gained one.
+    const changes = own
+      .changesSince(description)
+      .filter(({ kind, added }) => hasHooks || kind !== "removed" || added.length > 0);
     refuseMisfit(changes, plan, hasHooks);
   }
 

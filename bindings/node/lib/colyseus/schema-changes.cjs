@@ -2,27 +2,62 @@
 // `migrate`. `evolution.cjs` finds the changes.
 "use strict";
 
+const { Facts } = require("./graph/facts.cjs");
+const { successorOf } = require("./graph/fit-removals.cjs");
+
 /** @typedef {import("../../colyseus.js").Difference} Difference */
 
 class SchemaChanges {
-  /** @type {Array<{ Class: Function, difference: Difference }>} */
+  /** @type {Array<{ Class: Function, added: string[], difference: Difference }>} */
   #changes;
   /** The ordinary fields that hold old values for `migrate`. @type {Array<[object, string]>} */
   #lent = [];
   /** Whether `migrate` has read one of the old values. */
   isRead = false;
+  #facts;
+  /** The fields that this release has added, in the schema or outside it. @type {string[]} */
+  #added = [];
 
   /**
    * @param {import("./state.cjs").Shape} shape
    * @param {string} description that of the saved schema
-   * @param {(name: string) => boolean} isUnused whether the game's code has no new place for a removed field
+   * @param {Facts} facts
+   * @param {Uint8Array | undefined} savedFacts
    */
-  constructor(shape, description, isUnused) {
+  constructor(shape, description, facts, savedFacts) {
     this.shape = shape;
     this.counterparts = shape.match(description);
+    this.#facts = facts;
     this.#changes = shape
-      .changesSince(description, isUnused)
-      .map(({ Class, ...change }) => ({ Class, difference: { ...change, objects: [] } }));
+      .changesSince(description)
+      .map(({ Class, added, ...change }) => ({ Class, added, difference: { ...change, objects: [] } }));
+    if (this.#changes.length === 0) return;
+    const old = new Set(savedFacts ? Facts.unpack(savedFacts).written : []);
+    this.#added = [...shape.addedSince(description), ...facts.saved.written.filter((name) => !old.has(name))];
+    // These values are not even read, so their classes may be gone too.
+    if (this.#added.length === 0) this.#changes = this.#changes.filter(({ difference }) => !this.#isUnused(difference));
+  }
+
+  /** @param {Difference} difference */
+  #isUnused({ kind, name }) {
+    return kind === "removed" && !this.#facts.saved.names.includes(name);
+  }
+
+  /**
+   * Drops the removed fields whose restored values can have no new place in this release.
+   *
+   * @param {import("./graph/holdings.cjs").Holdings} holdings
+   */
+  dropObsolete(holdings) {
+    for (const { difference, added } of this.#changes) {
+      if (added.length > 0 || !this.#isUnused(difference)) continue;
+      const { name, objects } = difference;
+      if (successorOf({ facts: this.#facts, holdings }, name, objects, this.#added)) continue;
+      const owners = new Set(objects);
+      for (const ref of owners) Reflect.deleteProperty(ref, name);
+      this.#lent = this.#lent.filter(([ref, key]) => key !== name || !owners.has(ref));
+      this.#changes = this.#changes.filter((change) => change.difference !== difference);
+    }
   }
 
   get differences() {

@@ -178,7 +178,7 @@ function restoreState(match, saved, gap, idleMs) {
       `rooms '${saved.name}' come from quorate 0.3, which saved only their typed state. Their other fields and their timers start anew`,
     );
   if (saved.state) {
-    const changes = shape.changesSince(saved.shape, () => false);
+    const changes = shape.changesSince(saved.shape);
     refuseMisfit(changes, match.plan, true);
     const [created, counterparts] = [room.state, shape.match(saved.shape)];
     room.state = shape.restore(saved.state, gap, counterparts);

@@ -61,19 +61,22 @@ class Shape {
   }
 
   /**
-   * Returns the changes since another release that need `migrate`, each with its class. A removed field needs none if
-   * the schema has gained no field that could be its new place, and `isUnused` accepts its name.
+   * Returns the changes since another release, each with its class and the fields that this class has gained.
    *
    * @param {string | undefined} description
-   * @param {(name: string) => boolean} isUnused
    */
-  changesSince(description, isUnused) {
+  changesSince(description) {
+    return this.match(description).flatMap(({ number, changes, added }) =>
+      changes.map((change) => ({ ...change, added, Class: this.classes[number][0] })),
+    );
+  }
+
+  /** Returns the names of the fields that are new since another release, also in new classes. @param {string} description */
+  addedSince(description) {
     const counterparts = this.match(description);
-    const paired = counterparts.filter(({ number }) => number >= 0);
-    const hasGrown = paired.length < this.classes.length || paired.some(({ added }) => added.length > 0);
-    return paired
-      .flatMap(({ number, changes }) => changes.map((change) => ({ ...change, Class: this.classes[number][0] })))
-      .filter(({ kind, name }) => kind !== "removed" || hasGrown || !isUnused(name));
+    return this.classes.flatMap(
+      ([, fields], at) => counterparts.find(({ number }) => number === at)?.added ?? fields.map(({ name }) => name),
+    );
   }
 
   /**

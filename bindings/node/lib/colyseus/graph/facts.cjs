@@ -31,6 +31,8 @@ const SINKS =
   /^(send|sendBytes|broadcast|publish|stringify|json|log|debug|info|warn|error|setMetadata|setMatchmaking)$/;
 const STARTS_TASK =
   /^(set(Timeout|Interval|SimulationInterval|(Fixed)?Timestep)|after|every|onMessage(Bytes)?|subscribe|on|once|addListener)$/;
+/** These accept a missing timer. */
+const CLEARS_TIMER = /^clear(Timeout|Interval|Immediate)$/;
 const TAG = /^[\w.:-]{1,40}$/;
 const TAGS_MAX = 5_000;
 const CONSTANT_RECORDS_MAX = 200;
@@ -249,7 +251,10 @@ class Facts {
       const read = this.#readOf(home, node);
       if (!read) continue;
       const place = placeOf(home, node);
-      const checked = node.type === "Property" ? node.value.type === "AssignmentPattern" : isChecked(syntax, node);
+      const checked =
+        node.type === "Property"
+          ? node.value.type === "AssignmentPattern"
+          : isChecked(syntax, node) || CLEARS_TIMER.test(calleeOf(outer(node).parent));
       listAt(this.#mentions, place).push(read.field);
       listAt(this.reads, read.field).push({
         place,

@@ -2,7 +2,8 @@
 // or added. A record is a plain object.
 "use strict";
 
-const { keyOf, nameOf, valueOf } = require("./expressions.cjs");
+const { keyOf, nameOf, outer, valueOf } = require("./expressions.cjs");
+const { constantOf, successorOf } = require("./fit-removals.cjs");
 const { enclosing, isFunction } = require("./syntax.cjs");
 const { hasIdentity, isRecord, kindOf, listAt } = require("./values.cjs");
 
@@ -37,11 +38,12 @@ function checkRenames(fit) {
   const { reader, facts, oldNames } = fit;
   const names = new Set(facts.saved.names);
   const oldWritten = new Set(fit.before.written);
+  const variables = reader.variables.added.filter(({ value }) => typeof value !== "function").map(({ name }) => name);
   const added = [
     ...facts.saved.written.filter(
       (name) => !oldWritten.has(name) && !name.endsWith("[]") && (name.length > 2 || !oldNames.has(name)),
     ),
-    ...reader.variables.added.filter(({ value }) => typeof value !== "function").map(({ name }) => name),
+    ...variables,
   ];
   /** @type {Map<string, any[]>} */
   const dropped = new Map();
@@ -63,11 +65,14 @@ function checkRenames(fit) {
         fit.report("type", key, [value], (path) => `${path}.${key} was a field, and is a getter or method now`);
     }
   }
-  const hint = `and this release adds '${added[0]?.replace(/^this\./, "")}'`;
-  for (const [key, objects] of added.length > 0 ? dropped : [])
-    fit.report("removed", key, objects, (path) => `${path}.${key} is no longer used, ${hint}`);
+  const hint = (/** @type {string} */ name) => `and this release adds '${name.replace(/^this\./, "")}'`;
+  for (const [key, objects] of added.length > 0 ? dropped : []) {
+    const successor = successorOf(fit, key, objects, added) ?? variables[0];
+    if (successor)
+      fit.report("removed", key, objects, (path) => `${path}.${key} is no longer used, ${hint(successor)}`);
+  }
   for (const name of added.length > 0 ? reader.variables.dropped() : [])
-    fit.report("removed", name, [], () => `the variable '${name}' of onCreate is gone, ${hint}`);
+    fit.report("removed", name, [], () => `the variable '${name}' of onCreate is gone, ${hint(added[0])}`);
   for (const name of reader.variables.ambiguous)
     fit.report("removed", name, [], () => `several variables of onCreate fit the saved '${name}'`);
 }
@@ -280,6 +285,29 @@ function checkNewFields(fit) {
   }
 }
 
+/** Returns whether the code could tell `null` from `undefined` in a field. @param {Fit} fit @param {string} name */
+function tellsNullApart(fit, name) {
+  const isStrict = (/** @type {import("./syntax.cjs").Node} */ node) =>
+    keyOf(node) === name &&
+    (outer(node).role === "init" || ["===", "!==", "typeof"].includes(outer(node).parent.operator));
+  return isNeeded(fit, name) || fit.reader.classes.program.gameHomes.some(({ syntax }) => syntax.nodes.some(isStrict));
+}
+
+/** Returns whether a write assigns the value that the room has there already. @param {Fit} fit @param {Write} write @param {any[]} targets */
+function changesNothing(fit, write, targets) {
+  const { name } = write;
+  const constant = constantOf(write);
+  if (!constant || name.endsWith("[]")) return false;
+  const isPublic = targets.length > 0 && name[0] !== "#";
+  const held = isPublic ? targets.map((one) => one[name]) : fit.holdings.valuesOf(name).map(({ value }) => value);
+  // Without a known target, the values may belong to other objects, while the one that is meant has none.
+  if (held.length === 0 || (targets.length === 0 && write.object && fit.oldNames.has(name))) held.push(undefined);
+  const others = held.filter((value) => value !== constant.value);
+  return (
+    others.length === 0 || ([constant.value, ...others].every((one) => !kindOf(one)) && !tellsNullApart(fit, name))
+  );
+}
+
 /**
  * Reports data that this release newly sets in `onJoin` or `onAuth`. Those hooks do not run again, so the players
  * already in the room lack it.
@@ -289,7 +317,7 @@ function checkNewFields(fit) {
 function checkJoins(fit) {
   const { reader, facts, before, holdings } = fit;
   for (const write of facts.joinWrites) {
-    const { name, value, home, isUpdate } = write;
+    const { name, home, isUpdate } = write;
     const field = name.replace(/\[\]$/, "");
     const reads = [...(facts.reads.get(field) ?? []), ...(name === field ? [] : (facts.reads.get(name) ?? []))];
     const isRead =
@@ -310,14 +338,12 @@ function checkJoins(fit) {
       targets.some((one) => one[name] === undefined && !fit.oldWritten.has(name)) ||
       (targets.length > 0 && targets.every((one) => !(name in one))) ||
       [...fit.instances].some(([{ added }, [sample]]) => added.includes(name) && targets.includes(sample));
-    const constant = value && !isUpdate ? (value.type === "Literal" ? value : home.resolve(value)) : undefined;
-    const isDefault = constant && targets.length > 0 && targets.every((one) => one[name] === constant.value);
     const isEmptyNow =
       name !== field &&
       !fit.oldWritten.has(name) &&
       holdings.valuesOf(name).length === 0 &&
       reader.classes.program.values.get(field) === undefined;
-    if ((isNew || isEmptyNow) && !isDefault)
+    if ((isNew || isEmptyNow) && !changesNothing(fit, write, targets))
       fit.report(
         "missing",
         field,
