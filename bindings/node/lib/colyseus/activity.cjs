@@ -334,6 +334,11 @@ class Activity {
     return () => void this.#work.delete(work);
   }
 
+  /** Counts the time of a hook anew, because it has only been waiting for a player so far. @param {string} seat */
+  restartWork(seat) {
+    for (const work of this.#work) if (work.seat === seat) work.since = performance.now();
+  }
+
   /**
    * Returns the room's pending async calls. Drops those whose stack shows that they belong to a library or a service.
    */

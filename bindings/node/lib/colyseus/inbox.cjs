@@ -4,16 +4,13 @@
 // exceeding `EVENTS_MAX` causes a warning.
 "use strict";
 
+const { OVERHEAD, closeWithoutReply } = require("./player-socket.cjs");
 const { warnOnce } = require("./warn.cjs");
 
 /** The maximum number of buffered bytes per player. */
 const BYTES_MAX = 1024 * 1024;
-/** The bytes added to each message's size, so that the limit also bounds the number of small messages. */
-const OVERHEAD = 100;
 const EVENTS_MAX = 100_000;
 const CODE_MASK = 31;
-/** The codes with which this package closes a socket: after an error, and for a move. */
-const OWN_CLOSE_CODES = [4002, 4010];
 
 /** @typedef {import("./internals.cjs").Room} Room */
 /** @typedef {import("./internals.cjs").Client} Client */
@@ -25,20 +22,6 @@ const OWN_CLOSE_CODES = [4002, 4010];
  *
  * @typedef {{ messages: Array<[string, Buffer]>, published: Array<[string, string]>, leaves?: Array<[string, number]> }} Tail
  */
-
-/**
- * After a handler has thrown, `ws` reads no more from that socket, not even the reply to a close frame. The player would
- * learn of a move or of the room's end only 30 s later. So this makes such a close end the connection too.
- *
- * @param {any} socket
- */
-function closeWithoutReply(socket) {
-  const { close } = socket;
-  socket.close = (/** @type {number} */ code, /** @type {unknown} */ reason) => {
-    close.call(socket, code, reason);
-    if (OWN_CLOSE_CODES.includes(code)) socket._socket?.end();
-  };
-}
 
 class Inbox {
   /** @type {Held[]} */
@@ -64,7 +47,7 @@ class Inbox {
           activity.guard(() => this.#handle(client, bytes));
           return void (hasThrown = false);
         } finally {
-          if (hasThrown) closeWithoutReply(client.ref);
+          if (hasThrown) closeWithoutReply(activity.internals, client);
         }
       }
       const size = (this.#sizes.get(client.sessionId) ?? 0) + bytes.length + OVERHEAD;

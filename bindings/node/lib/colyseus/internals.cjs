@@ -377,6 +377,11 @@ class Internals {
     room["_reservedSeatTimeouts"][sessionId] = timer;
   }
 
+  /** Returns the stream under a client's WebSocket. @param {Client} client */
+  socketOf({ ref }) {
+    return /** @type {import("node:stream").Duplex} */ (ref._socket);
+  }
+
   /** Returns the node that forwards a client's connection, if any. @param {Client} client @returns {string | undefined} */
   forwarderOf({ ref }) {
     return /** @type {any} */ (ref._socket)?.peer;

@@ -12,7 +12,7 @@ const { Calls } = require("./calls.cjs");
 const { Contents } = require("./contents.cjs");
 const { HeldSeats } = require("./held-seats.cjs");
 const { Leaves } = require("./leaves.cjs");
-const { MAY_RECONNECT } = require("./player-socket.cjs");
+const { MAY_RECONNECT, WITH_ERROR } = require("./player-socket.cjs");
 const { Saver } = require("./saver.cjs");
 const { PREFIX, familyFor, kindFor, pack, unpack } = require("./saves.cjs");
 const { Seats } = require("./seats.cjs");
@@ -22,7 +22,6 @@ const { sleep, until } = require("./wait.cjs");
 const { messageOf, warn, warnOnce } = require("./warn.cjs");
 
 const RETRY_MS = 1_000;
-const WITH_ERROR = 4002;
 /** How long an ending room waits for reconnecting players, so that they receive its close code. */
 const FAREWELL_MS = 1_000;
 

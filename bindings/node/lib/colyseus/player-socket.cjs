@@ -10,6 +10,8 @@ const BROKEN = 1006;
 const NO_STATUS = 1005;
 /** The Colyseus close code for a player that has asked to leave. */
 const CONSENTED = 4000;
+/** The Colyseus close code for an error on the server. */
+const WITH_ERROR = 4002;
 /** The Colyseus close code for a reconnection that has failed. */
 const NOT_RECONNECTED = 4003;
 /** The Colyseus close code that tells a client to reconnect. */
@@ -70,6 +72,23 @@ function watchClose(socket) {
     const isFinal = socket.readyState === OPEN && code !== MAY_RECONNECT;
     close.call(socket, code, reason);
     if (isFinal) socket.closing = [code, reason?.toString()];
+  };
+}
+
+/**
+ * After a handler has thrown, `ws` reads no more from that socket, not even the reply to a close frame. The player would
+ * learn of a move or of the room's end only 30 s later. So this makes such a close end the connection too.
+ *
+ * @param {import("./internals.cjs").Internals} internals
+ * @param {Client} client
+ */
+function closeWithoutReply(internals, client) {
+  const socket = client.ref;
+  const stream = internals.socketOf(client);
+  const { close } = socket;
+  socket.close = (code, reason) => {
+    close.call(socket, code, reason);
+    if (code === WITH_ERROR || code === MAY_RECONNECT) stream?.end();
   };
 }
 
@@ -148,6 +167,8 @@ module.exports = {
   NoSocket,
   OPEN,
   OVERHEAD,
+  WITH_ERROR,
+  closeWithoutReply,
   delayConfirmation,
   isBroken,
   keepEarlyMessages,

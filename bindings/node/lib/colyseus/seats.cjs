@@ -206,8 +206,10 @@ class Seats {
       hasRemoved: seat.running?.ids.some((id) => !(id in objects)),
       leftMs: Number.isFinite(seconds) ? this.#limit(client, Number(seconds) * 1000, reconnection) : () => Infinity,
     });
-    const end = () =>
-      seat.reconnection === reconnection && Object.assign(seat, { reconnection: undefined, hook: undefined });
+    const end = () => {
+      if (seat.reconnection === reconnection) Object.assign(seat, { reconnection: undefined, hook: undefined });
+      this.match.activity.restartWork(client.sessionId);
+    };
     reconnection.promise.then(end, end);
     this.#saveSoon();
     for (const method of ["then", "catch"]) {

@@ -48,7 +48,7 @@ class Scene {
   }
 
   async enter(method = "joinById", options = {}) {
-    const player = Object.assign(new Player(this, `p${this.players.length}`), { heard: [] });
+    const player = Object.assign(new Player(this, `p${this.players.length}`), { heard: [], status: "joining" });
     this.players.push(player);
     const words = { consumeSeatReservation: [options], joinById: [this.roomId, options] }[method] ?? ["game", options];
     player.open(player.client[method](...words), "joining");
