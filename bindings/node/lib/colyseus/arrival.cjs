@@ -96,6 +96,7 @@ class Arrival {
     if (isPlanned) this.match.activity.inbox.clear();
     const restored = Promise.race([restore(this.match, this.#saved, idleMs), this.#creation]).then(() => true);
     if (!(await within(restored, STEP_MAX_MS))) throw new Error("onRestoreRoom does not end");
+    if (this.#saved.isPlanned && saved.copies) this.match.seats.standIns.copies.restore(saved.copies);
   }
 
   /** Claims the room from an owner that has just released it, and opens it. */
@@ -151,6 +152,7 @@ class Arrival {
     const { match } = this;
     this.#saved.tail = undefined;
     if (tail) {
+      match.seats.standIns.copies.confirm(tail.receipts);
       match.leaves.inherit(tail.leaves ?? []);
       match.activity.inbox.prepend(tail);
     }

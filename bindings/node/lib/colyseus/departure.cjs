@@ -29,6 +29,8 @@ const CLOSE_MS = 1_500;
 class Departure {
   #thaw = signal();
   #hasPaused = false;
+  /** Which patches the clients have confirmed. */
+  #receipts = {};
 
   /**
    * @param {Match} match
@@ -101,8 +103,10 @@ class Departure {
     if (!match.isOpen || match.isEnding) throw new Error(BUSY);
     room.broadcastPatch();
     const saved = capture(match, isOnlyState);
+    const { bytes, receipts } = match.seats.standIns.copies.save();
+    this.#receipts = receipts;
     [match.frozen, match.isDisturbed] = [this.#thaw.promise, false];
-    return saved;
+    return { ...saved, copies: bytes };
   }
 
   #checkUndisturbed() {
@@ -121,7 +125,7 @@ class Departure {
       .map((client) => client.ref);
     for (const socket of sockets) socket.close(MAY_RECONNECT);
     await until(() => sockets.every((socket) => socket.readyState === CLOSED), waitMs, 5);
-    return { ...activity.inbox.tail(), leaves: leaves.untold() };
+    return { ...activity.inbox.tail(), leaves: leaves.untold(), receipts: this.#receipts };
   }
 
   get #about() {

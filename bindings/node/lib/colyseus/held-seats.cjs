@@ -84,7 +84,7 @@ class HeldSeats {
     const { internals, seats, stage, isEnding } = this.match;
     if (this.way !== "untold" || stage !== "playing" || isEnding) return false;
     if (client.state !== internals.core.ClientState.JOINED || !isBroken(client.ref, code)) return false;
-    seats.standIns.hold(client, { isQuiet: false, isInSync: false, awaitMs: 0 });
+    seats.standIns.hold(client, { isQuiet: false, awaitMs: 0 });
     return true;
   }
 

@@ -17,10 +17,13 @@ const CODE_MASK = 31;
 /** @typedef {import("./tasks.cjs").Task} Task */
 /** @typedef {{ client?: Client, bytes?: Buffer, task?: Task, words?: any[], run?: () => void }} Held */
 /**
- * The client and pub/sub messages that the previous owner received after its last save. `leaves` has the session id
- * and close code of each player that has left meanwhile, and is missing up to quorate 0.6.
+ * What the previous owner received after its last save. The optional fields are missing up to quorate 0.6.
  *
- * @typedef {{ messages: Array<[string, Buffer]>, published: Array<[string, string]>, leaves?: Array<[string, number]> }} Tail
+ * @typedef {object} Tail
+ * @property {Array<[string, Buffer]>} messages those of clients, each with its session id
+ * @property {Array<[string, string]>} published
+ * @property {Array<[string, number]>} [leaves] the session id and close code of each player that has left
+ * @property {Record<string, import("./copies.cjs").Receipt>} [receipts]
  */
 
 class Inbox {

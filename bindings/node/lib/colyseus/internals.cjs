@@ -4,7 +4,6 @@
 "use strict";
 
 const { QuorateError } = require("../error.cjs");
-const { mentionedIds } = require("./patches.cjs");
 const { Trees } = require("./trees.cjs");
 
 const LINES = ["0.17", "0.18"];
@@ -110,6 +109,7 @@ class Internals {
     ];
     const missing = needed.flatMap(([object, names]) => names.filter((name) => !(name in object)));
     if (missing.length > 0) throw refuse(`it lacks ${missing.join(", ")}`);
+    this.trees.keepMapIndexes();
     this.isChecked = true;
   }
 
@@ -606,37 +606,27 @@ class Internals {
     return Buffer.from(room["_serializer"].getFullState(client).subarray(1));
   }
 
+  /** @param {Room} room @returns {{ applyPatches: (...words: any[]) => boolean }} */
+  serializerOf(room) {
+    return room["_serializer"];
+  }
+
   /**
-   * Calls `confirmed` when a client acknowledges its join, just before it is sent the full state. A reconnecting client
-   * (`isBack`) merges that into its old state, which would keep values that were deleted meanwhile. So it also gets a
-   * patch that removes them.
+   * Calls `confirmed` when a client acknowledges its join, and then lets `copies` send it the state.
    *
    * @param {Room} room
-   * @param {(client: Client) => { isBack: boolean, sets?: Map<number, number[]> }} confirmed
+   * @param {import("./copies.cjs").Copies} copies
+   * @param {(client: Client) => boolean} confirmed returns whether the client has reconnected
    */
-  onConfirmed(room, confirmed) {
+  onConfirmed(room, copies, confirmed) {
     const { ClientState, Protocol } = this.core;
     const handle = this.divertMessages(room, (client, bytes) => {
       if (!room.state && bytes[0] === Protocol.JOIN_ROOM && client.state === ClientState.JOINING) confirmed(client);
       handle(client, bytes);
     });
     const send = room["sendFullState"];
-    room["sendFullState"] = (/** @type {Client} */ client) => {
-      const { isBack, sets } = confirmed(client);
-      if (!isBack) return send.call(room, client);
-      // Flush pending changes to the other clients only. This one gets them in the full state, and must not apply them
-      // twice.
-      const { state } = client;
-      client.state = ClientState.JOINING;
-      room.broadcastPatch();
-      client.state = state;
-      send.call(room, client);
-      const idsIn = room["_serializer"].hasFilters
-        ? (/** @type {Buffer} */ whole) => mentionedIds(this.trees, room.state, whole)
-        : undefined;
-      const patch = this.trees.repair(room.state, () => this.wholeState(room, client), idsIn, sets);
-      if (patch) client.raw(Buffer.concat([Buffer.from([Protocol.ROOM_STATE_PATCH]), patch]));
-    };
+    room["sendFullState"] = (/** @type {Client} */ client) =>
+      copies.send(client, confirmed(client), () => send.call(room, client));
   }
 }
 

@@ -14,6 +14,10 @@ const TIMED_BYTES = 8;
 /** @typedef {import("./internals.cjs").Room} Room */
 /** @typedef {import("./internals.cjs").Client} Client */
 /** @typedef {import("./patches.cjs").Section} Section */
+/** @typedef {import("./patches.cjs").Operation} Operation */
+
+/** By the `raw` function that each has given its client. @type {WeakMap<Function, OlderClient>} */
+const serving = new WeakMap();
 
 class OlderClient {
   /**
@@ -67,6 +71,17 @@ class OlderClient {
         code === ROOM_STATE || code === ROOM_STATE_PATCH ? this.#rewrite(client, bytes, code === ROOM_STATE) : bytes;
       return Object.getPrototypeOf(client).raw.call(client, sent, ...rest);
     };
+    serving.set(client.raw, this);
+  }
+
+  /** Returns the translator that serves a client, if any. @param {Client} client */
+  static of(client) {
+    return serving.get(client.raw);
+  }
+
+  /** Returns the client's index of a field, if it knows the field. @param {any} ref @param {number} field */
+  indexOf(ref, field) {
+    return this.#known.get(ref.constructor)?.indexes.get(field);
   }
 
   /**
@@ -113,29 +128,47 @@ class OlderClient {
     return [...kept, ...added].sort((a, b) => Number(ranks.get(a.id)) - Number(ranks.get(b.id)));
   }
 
+  /** @param {any} ref @param {Operation} operation @returns {Operation | []} */
+  #translateOperation(ref, { bytes, field, child, subclass }) {
+    const { trees } = this.internals;
+    const { decode, encode } = trees.schema;
+    if (subclass !== undefined) subclass = Number(this.#known.get(this.shape.classes[subclass][0])?.id);
+    if (field === undefined) return { bytes, field, child, subclass };
+    const index = this.indexOf(ref, field);
+    if (index === undefined) return [];
+    const out = [(bytes[0] & ~INDEX_MASK) | index];
+    const { type } = trees.fieldsOf(ref.constructor)[field];
+    const oldType =
+      typeof type === "string" && bytes.length > 1 ? this.#known.get(ref.constructor)?.fields[index][1] : type;
+    if (oldType === type && index === field) return { bytes, field, child, subclass };
+    if (oldType === type) for (let at = 1; at < bytes.length; at++) out.push(bytes[at]);
+    else encode[oldType](out, decode[type](bytes, { offset: 1 }), { offset: 1 });
+    return { bytes: Buffer.from(out), field: index, child, subclass };
+  }
+
+  /** @param {Client} client @param {Section[]} sections @param {boolean} isWhole @returns {Section[]} */
+  translate(client, sections, isWhole) {
+    const selected = this.hidesObjects && sections.length > 0 ? this.#select(client, sections, isWhole) : sections;
+    return selected.map(({ id, ref, operations }) => ({
+      id,
+      ref,
+      operations: operations.flatMap((operation) => this.#translateOperation(ref, operation)),
+    }));
+  }
+
   /** @param {Client} client @param {Uint8Array} bytes @param {boolean} isWhole */
   #rewrite(client, bytes, isWhole) {
     const { trees } = this.internals;
-    const { decode, encode } = trees.schema;
     const start = 1 + (bytes[0] & TIMED ? TIMED_BYTES : 0);
     const out = [...bytes.subarray(0, start)];
     const put = (/** @type {number} */ mark, /** @type {number} */ number) =>
-      encode.number(out, number, { offset: out.push(mark) });
-    const sections = sectionsOf(trees, this.room.state, bytes.subarray(start));
-    for (const { id, ref, operations } of this.hidesObjects && sections.length > 0
-      ? this.#select(client, sections, isWhole)
-      : sections) {
+      trees.schema.encode.number(out, number, { offset: out.push(mark) });
+    const sections = sectionsOf(trees, this.room.state, Buffer.from(bytes.subarray(start)));
+    for (const { id, operations } of this.translate(client, sections, isWhole)) {
       put(SWITCH_TO_STRUCTURE, id);
-      for (const { bytes: own, field, subclass } of operations) {
-        const known = this.#known.get(ref.constructor);
-        const index = field === undefined ? own[0] & INDEX_MASK : known?.indexes.get(field);
-        if (index === undefined) continue;
-        out.push((own[0] & ~INDEX_MASK) | index);
-        const type = field === undefined ? undefined : trees.fieldsOf(ref.constructor)[field].type;
-        const oldType = typeof type === "string" && own.length > 1 ? known?.fields[index][1] : type;
-        if (oldType === type) for (let at = 1; at < own.length; at++) out.push(own[at]);
-        else encode[oldType](out, decode[type](own, { offset: 1 }), { offset: out.length });
-        if (subclass !== undefined) put(TYPE_ID, Number(this.#known.get(this.shape.classes[subclass][0])?.id));
+      for (const { bytes: own, subclass } of operations) {
+        for (const byte of own) out.push(byte);
+        if (subclass !== undefined) put(TYPE_ID, subclass);
       }
     }
     return Buffer.from(out);

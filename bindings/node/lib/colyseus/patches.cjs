@@ -1,9 +1,12 @@
-// Splits a state or patch that this process has just encoded into its operations. It reads no bytes from clients.
+// Splits a state or patch that this process has just encoded into its operations, and writes patches. It reads no
+// bytes from clients.
 "use strict";
 
 const SWITCH_TO_STRUCTURE = 255;
 const TYPE_ID = 213;
+const REPLACE = 0;
 const ADD = 128;
+const ADD_BY_ID = 129;
 const DELETE = 64;
 const CLEAR = 10;
 const REVERSE = 15;
@@ -14,7 +17,7 @@ const INDEX_MASK = 63;
  * One encoded change to a schema object or collection.
  *
  * @typedef {object} Operation
- * @property {Uint8Array} bytes the encoded operation, without any trailing type id
+ * @property {Buffer} bytes the encoded operation, without any trailing type id
  * @property {number} [field] the index of the field, in a schema object
  * @property {number} [child] the id of the object that it sets
  * @property {number} [subclass] the id of that object's class, if it is not the declared one
@@ -22,7 +25,7 @@ const INDEX_MASK = 63;
 /** @typedef {{ id: number, ref: any, operations: Operation[] }} Section */
 /** @typedef {import("./trees.cjs").Trees} Trees */
 
-/** @param {Trees} trees @param {any} ref @param {Uint8Array} bytes @param {{ offset: number }} it @returns {Operation} */
+/** @param {Trees} trees @param {any} ref @param {Buffer} bytes @param {{ offset: number }} it @returns {Operation} */
 function readOperation(trees, ref, bytes, it) {
   const { decode, Schema, MapSchema } = trees.schema;
   const start = it.offset;
@@ -47,7 +50,7 @@ function readOperation(trees, ref, bytes, it) {
   return { ...operation, subclass: decode.number(bytes, it) };
 }
 
-/** @param {Trees} trees @param {any} state @param {Uint8Array} bytes @returns {Section[]} */
+/** @param {Trees} trees @param {any} state @param {Buffer} bytes @returns {Section[]} */
 function sectionsOf(trees, state, bytes) {
   /** @type {Section[]} */
   const sections = [{ id: 0, ref: state, operations: [] }];
@@ -67,11 +70,69 @@ function sectionsOf(trees, state, bytes) {
   return sections.filter(({ operations }) => operations.length > 0);
 }
 
-/** Returns the ids of the objects that a client gets with a whole state. @param {Trees} trees @param {any} state @param {Uint8Array} whole */
-const mentionedIds = (trees, state, whole) =>
-  new Set([
-    0,
-    ...sectionsOf(trees, state, whole).flatMap(({ operations }) => operations.flatMap(({ child }) => child ?? [])),
-  ]);
+/** Writes operations. A value is a Latin-1 string of encoded bytes, or the id of an object. */
+class Patch {
+  /** @type {number[]} */
+  #bytes = [];
+  /** The object of the current section. @type {number | undefined} */
+  #id;
 
-module.exports = { INDEX_MASK, SWITCH_TO_STRUCTURE, TYPE_ID, mentionedIds, sectionsOf };
+  /** @param {Trees} trees */
+  constructor(trees) {
+    this.encode = trees.schema.encode;
+  }
+
+  /** @param {string | number} value */
+  #put(value) {
+    if (typeof value === "number") this.encode.number(this.#bytes, value, { offset: this.#bytes.length });
+    else for (let at = 0; at < value.length; at++) this.#bytes.push(value.charCodeAt(at));
+  }
+
+  /** Writes the first byte of an operation. @param {number} id @param {number} code */
+  mark(id, code) {
+    // After an object's id, the decoder would take the byte `TYPE_ID` for the start of a type id.
+    if (id !== this.#id || code === TYPE_ID) {
+      this.#bytes.push(SWITCH_TO_STRUCTURE);
+      this.#put((this.#id = id));
+    }
+    this.#bytes.push(code);
+  }
+
+  /** @param {number} id @param {number} code @param {number} index @param {string | number} value */
+  field(id, code, index, value = "") {
+    this.mark(id, code | index);
+    this.#put(value);
+  }
+
+  /** @param {number} id @param {number} code @param {number} index @param {string | number} value */
+  element(id, code, index, value = "") {
+    this.mark(id, code);
+    this.#put(index);
+    this.#put(value);
+  }
+
+  /** Makes the decoder close the gaps in the current array before the next operation. */
+  endSection() {
+    this.#id = undefined;
+  }
+
+  /** Returns what has been written, and starts again. */
+  take() {
+    this.endSection();
+    return Buffer.from(this.#bytes.splice(0));
+  }
+}
+
+module.exports = {
+  ADD,
+  ADD_BY_ID,
+  CLEAR,
+  DELETE,
+  INDEX_MASK,
+  REPLACE,
+  REVERSE,
+  SWITCH_TO_STRUCTURE,
+  TYPE_ID,
+  Patch,
+  sectionsOf,
+};

@@ -156,7 +156,7 @@ function collectionKind(trees, name) {
         children.push(writer.put(child, children.length));
         if (!push) keys.push(key);
       }
-      return [idInState(trees, ref, writer), children, keys, add && trees.indexed(ref).next];
+      return [idInState(trees, ref, writer), children, keys, set ? trees.mapIndexes(ref) : add && trees.nextIndex(ref)];
     },
     make: blank(Base),
     clear(ref, [id]) {
@@ -164,12 +164,19 @@ function collectionKind(trees, name) {
       trees.setId(ref, id);
     },
     fill(ref, [, children, keys, next], reader) {
+      const { gap } = contentsOf(reader);
+      if (set)
+        return trees.fillMap(
+          ref,
+          Array.from(children, (child, at) => [keys[at], reader.get(child)]),
+          next,
+          gap > 0,
+        );
       for (const [at, child] of children.entries()) {
         if (add) trees.setNextIndex(ref, keys[at]);
-        if (add || push) (add ?? push).call(ref, reader.get(child));
-        else set.call(ref, keys[at], reader.get(child));
+        (add ?? push).call(ref, reader.get(child));
       }
-      if (add) trees.setNextIndex(ref, next + contentsOf(reader).gap);
+      if (add) trees.setNextIndex(ref, next, gap);
     },
     contents: (ref) => Array.from(entries.call(ref), ([key, child]) => [push ? `[${key}]` : `.get(${key})`, child]),
   };

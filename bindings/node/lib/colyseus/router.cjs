@@ -12,6 +12,7 @@ const { isStalled, readSign } = require("../life-sign.cjs");
 const { machineIdOf, takeSocket } = require("../passing.cjs");
 const { Detours } = require("./detours.cjs");
 const { PREFIX } = require("./saves.cjs");
+const { Copies } = require("./copies.cjs");
 const { YOUNG_MS } = require("./seats.cjs");
 const { StandIns } = require("./stand-ins.cjs");
 const { sleep, until, within } = require("./wait.cjs");
@@ -360,6 +361,7 @@ class Router {
       }
       const isReload = this.detours.takeReload(this.fleet.matchMaker.getLocalRoomById(roomId), sessionId);
       if (wish.isUnsure) wish.isYoung = isReload;
+      else if (!wish.isYoung) Copies.noteRetry(socket);
       if (match) this.#noteMovable(socket, wish);
       this.#upgrade(request, socket, head);
       return true;

@@ -21,6 +21,7 @@ const SUMMARY_LENGTH = 36;
  * @typedef {object} Saved
  * @property {string} name
  * @property {object} options
+ * @property {Uint8Array} [copies] what the clients have of the state; valid only if `isPlanned`
  * @property {boolean} isPlanned whether the room was paused for this save, so that no client has seen newer state
  * @property {number} failures how many consecutive owners have crashed or failed to restore the room
  * @property {number} nextId

@@ -63,6 +63,7 @@ const LEFT_MIN_S = 1;
  * @property {string} [next]
  * @property {string} [identity]
  * @property {number} [code]
+ * @property {boolean} [isReflected] whether the client has its schema classes from a handshake
  * @property {number} [heldMs] if the seat is held without the game's knowledge: for how much longer
  */
 /**
@@ -354,11 +355,12 @@ class Seats {
       const seconds = reconnection ? Math.max(LEFT_MIN_S, Number(leftMs?.()) / 1000) : undefined;
       const fields = { sessionId, id: sessionId, reconnectionToken, ...(withData && { auth, userData }) };
       // Only a planned move delivers the queue, and the room is paused for that.
-      const queue = internals.queueOf(client) && (this.match.activity.isPaused ? internals.queueOf(client) : []);
+      const queue = this.match.activity.isPaused ? internals.queueOf(client) : undefined;
       return {
         fields,
         used,
         next: next?.token,
+        isReflected: this.standIns.copies.reflected.has(sessionId),
         identity,
         seconds,
         view: views.indexOf(client.view),
@@ -384,12 +386,13 @@ class Seats {
     for (const player of players) {
       // The game has no `onDrop`, so it does not know of this drop. quorate 0.6 saves a held seat in this way.
       if (player.seconds !== undefined && !player.hasLeft && !room.onDrop)
-        Object.assign(player, { heldMs: player.seconds * 1000, seconds: undefined, hook: undefined, queue: [] });
+        Object.assign(player, { heldMs: player.seconds * 1000, seconds: undefined, hook: undefined });
       const { fields, used, identity, seconds, hook, hasLeft, code = hook?.code, shape = olderShape } = player;
       const client = Object.assign(new StandIn(internals, fields.sessionId, room), fields);
       const next = player.next ? { token: player.next, isSaved: true } : undefined;
       const seat = { client, used, next, identity, seconds, hook, hasLeft, code, shape, since: performance.now() };
       this.all.set(client.sessionId, seat);
+      if (player.isReflected) this.standIns.copies.reflected.add(client.sessionId);
       internals.seat(room, client);
       if (seconds !== undefined && !hook) await this.#dropAgain(seat);
     }
@@ -468,7 +471,6 @@ class Seats {
       const client = this.#restored(fields);
       this.standIns.hold(client, {
         isQuiet: false,
-        isInSync: isPlanned && !queue,
         awaitMs: heldMs === undefined ? Math.min(GRACE_MS, this.match.plan.reconnectSeconds * 1000) : 0,
         holdMs: heldMs === undefined ? undefined : Math.max(heldMs, LEFT_MIN_S * 1000),
       });

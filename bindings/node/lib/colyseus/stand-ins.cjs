@@ -8,9 +8,10 @@
 "use strict";
 
 const { outside } = require("./ambient.cjs");
+const { Copies } = require("./copies.cjs");
 const { GRACE_MS, countDown, keepsOut } = require("./countdown.cjs");
 const { BROKEN, CLOSED, MAY_RECONNECT, NO_STATUS, NoSocket, OPEN, OVERHEAD } = require("./player-socket.cjs");
-const { isBroken, keepEarlyMessages, watchClose } = require("./player-socket.cjs");
+const { CONSENTED, isBroken, keepEarlyMessages, watchClose } = require("./player-socket.cjs");
 const { sleep } = require("./wait.cjs");
 
 /** A held seat is given up when more bytes than this are queued for its player. */
@@ -34,7 +35,6 @@ const QUEUED_S = 10;
  * @property {"awaited" | "held" | "over"} phase
  * @property {ReturnType<typeof countDown>} [countdown] that of the phase
  * @property {boolean} isQuiet
- * @property {Map<number, number[]>} [sets]
  */
 
 /** Fields of a `StandIn` would be saved as the game's. */
@@ -136,6 +136,7 @@ class StandIns {
     this.fleet = fleet;
     this.internals = fleet.internals;
     this.room = room;
+    this.copies = new Copies(fleet.internals, room);
     ofRooms.set(room, this);
   }
 
@@ -165,15 +166,16 @@ class StandIns {
     });
     const leave = internals.divertLeaves(room, (client, code) => {
       if (this.awaitAgain(client, code)) return Promise.resolve();
+      if (code !== CONSENTED && !internals.isDisposing(room)) this.copies.part(client);
       if (this.#forget(client)) internals.countAsJoined(client);
       return leave(client, code);
     });
-    internals.onConfirmed(room, (client) => {
+    internals.onConfirmed(room, this.copies, (client) => {
       const absence = this.#forget(client);
       const closing = absence?.socket.closing;
       // The game closed this client while it was away. Defer the close, so that the queued messages are sent first.
       if (closing) Promise.resolve().then(() => client.leave(...closing));
-      return { isBack: this.onConfirmed(client) || absence !== undefined, sets: absence?.sets };
+      return this.onConfirmed(client) || absence !== undefined;
     });
     return this;
   }
@@ -213,25 +215,20 @@ class StandIns {
    * Keeps a client in the room without a connection, and queues its outgoing messages. Drops it if the player does not
    * reconnect in time.
    *
-   * `isQuiet` suppresses `onReconnect`. `isInSync` says that the player has received the current state.
+   * `isQuiet` suppresses `onReconnect`.
    *
    * @param {Client} client
-   * @param {{ isQuiet: boolean, isInSync: boolean, awaitMs?: number, holdMs?: number }} how
+   * @param {{ isQuiet: boolean, awaitMs?: number, holdMs?: number }} how
    */
-  hold(client, { isQuiet, isInSync, awaitMs = GRACE_MS, holdMs = this.seatMs - awaitMs }) {
-    const { internals, room } = this;
-    const queue = internals.beginQueue(client);
+  hold(client, { isQuiet, awaitMs = GRACE_MS, holdMs = this.seatMs - awaitMs }) {
+    this.copies.part(client);
+    const queue = this.internals.beginQueue(client);
     const isKeptOut = keepsOut(this.fleet, client);
     // An awaited player that the game closes first gets its messages and the close code.
     const onClosing = () => absence.phase === "held" && outside(() => sleep(0).then(() => this.giveUp(client)));
     const socket = (client.ref = new NoSocket((bytes) => queue.push(Buffer.from(bytes)), onClosing));
     /** @type {Absence} */
-    const absence = {
-      socket,
-      phase: "awaited",
-      isQuiet,
-      sets: isInSync ? internals.trees.setsOf(room.state) : undefined,
-    };
+    const absence = { socket, phase: "awaited", isQuiet };
     this.absent.set(client, absence);
     let [counted, size] = [0, 0];
     const standsStill = () => {
@@ -296,7 +293,7 @@ class StandIns {
     if (isReachable && this.room.patchRate) this.room.broadcastPatch();
     if (!this.room.clients.includes(client) || ref.closing) return;
     this.internals.ignoreClose(client);
-    this.hold(client, { isQuiet, isInSync: isReachable && Boolean(this.room.patchRate) });
+    this.hold(client, { isQuiet });
     ref.close(MAY_RECONNECT);
   }
 

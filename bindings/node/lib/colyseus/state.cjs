@@ -136,7 +136,8 @@ class Shape {
         this.classes[number][1].map((field) => (field.deprecated ? undefined : save(value[field.name]))),
       ];
     const { MapSchema, ArraySchema, SetSchema, CollectionSchema } = trees.schema;
-    if (value instanceof MapSchema) return [id, "map", Array.from(value, ([key, child]) => [key, save(child)])];
+    if (value instanceof MapSchema)
+      return [id, "map", Array.from(value, ([key, child]) => [key, save(child)]), trees.mapIndexes(value)];
     if (value instanceof ArraySchema) return [id, "array", Array.from(value, save)];
     if (!(value instanceof SetSchema || value instanceof CollectionSchema))
       throw new TypeError(`the state holds a ${value.constructor?.name}, which its schema does not know`);
@@ -178,7 +179,12 @@ class Shape {
       for (const [old, index] of classes[kind].indexes.entries())
         if (!fields[index].deprecated) value[fields[index].name] = restore(contents[old]);
     } else if (kind === "map") {
-      for (const [key, child] of contents) value.set(key, restore(child));
+      trees.fillMap(
+        value,
+        Array.from(contents, ([key, child]) => [key, restore(child)]),
+        next,
+        gap > 0,
+      );
     } else if (kind === "array") {
       for (const child of contents) value.push(restore(child));
     } else {
@@ -186,7 +192,7 @@ class Shape {
         trees.setNextIndex(value, index);
         value.add(restore(child));
       }
-      trees.setNextIndex(value, next + gap);
+      trees.setNextIndex(value, next, gap);
     }
     return value;
   }

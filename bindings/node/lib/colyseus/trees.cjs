@@ -4,10 +4,12 @@
 // Invariant: no other file names a private field of the schema library.
 "use strict";
 
-// Bytes of the schema protocol.
-const SWITCH_TO_STRUCTURE = 255;
-const CLEAR = 10;
-const DELETE = 64;
+/** How many elements a collection is assumed to gain or lose, at most, in patches that only one side knows. */
+const UNSEEN_MAX = 1024;
+/** A 0.17 map with this many unused indexes is rebuilt in a returning client, if its contents there are unknown. */
+const SWEEP_MAX = 16_384;
+/** The key under which schema 4 keeps a map's next index. */
+const NEXT_INDEX = "~__numFields";
 const COLLECTIONS = { map: "MapSchema", array: "ArraySchema", set: "SetSchema", collection: "CollectionSchema" };
 
 /** @typedef {any} Ref A schema object or collection. */
@@ -48,7 +50,8 @@ class Trees {
     const { schema } = this;
     return [
       [schema, ["$refId", "$changes", "$childType", "ChangeTree", "TypeContext", "Decoder"]],
-      [new schema.Encoder(new schema.Reflection()).root, ["nextUniqueId", "changeTrees"]],
+      [new schema.Encoder(new schema.Reflection()).root, ["nextUniqueId", "changeTrees", "changes"]],
+      [new schema.StateView(), ["changes", "isChangeTreeVisible"]],
       [new schema.SetSchema(), ["$items", "$refId"]],
       [
         new schema.StateView(),
@@ -152,9 +155,67 @@ class Trees {
     return { entries: [...set.$items], next: set.$refId };
   }
 
-  /** @param {Ref} set @param {number} index */
-  setNextIndex(set, index) {
-    set.$refId = index;
+  /** Whether a view hides the contents of an object. @param {any} tree its change tree @param {any} view */
+  isHidden(tree, view) {
+    return Boolean(tree?.isFiltered) && !view?.isChangeTreeVisible(tree);
+  }
+
+  /** Whether an object is a set or a `CollectionSchema`. @param {Ref} ref */
+  isSet(ref) {
+    return ref instanceof this.schema.SetSchema || ref instanceof this.schema.CollectionSchema;
+  }
+
+  /** Returns the index of the next element of a set, or of a 0.17 map. @param {Ref} ref @returns {number} */
+  nextIndex(ref) {
+    return this.isSet(ref) ? ref.$refId : (ref[this.schema.$changes].indexes[NEXT_INDEX] ?? 0);
+  }
+
+  /**
+   * @param {Ref} set
+   * @param {number} index
+   * @param {number} gap how many indexes to skip. A 0.17 client cannot follow that, because it counts for itself.
+   */
+  setNextIndex(set, index, gap = 0) {
+    set.$refId = this.line === "0.17" ? index : index + gap;
+  }
+
+  /**
+   * Makes 0.17 maps go on counting after `clear()`, so that an index never gets another key. A returning client's stale
+   * keys can be deleted only by their indexes.
+   */
+  keepMapIndexes() {
+    if (this.line !== "0.17") return;
+    const { MapSchema, $changes } = this.schema;
+    const { clear } = MapSchema.prototype;
+    MapSchema.prototype.clear = function () {
+      const next = this[$changes].indexes[NEXT_INDEX];
+      clear.call(this);
+      this[$changes].indexes[NEXT_INDEX] = next;
+    };
+  }
+
+  /** Returns the indexes of a 0.17 map's keys, followed by the next index. @param {Ref} map @returns {number[] | undefined} */
+  mapIndexes(map) {
+    if (this.line !== "0.17") return undefined;
+    const { indexes } = map[this.schema.$changes];
+    return [...Array.from(map.$items.keys(), (key) => indexes[key]), this.nextIndex(map)];
+  }
+
+  /**
+   * Fills an empty map from a save. Without saved indexes, it skips so many that clients get the map rebuilt.
+   *
+   * @param {Ref} map
+   * @param {Array<[string, unknown]>} entries
+   * @param {number[] | undefined} saved the result of `mapIndexes`
+   * @param {boolean} hasCrashed whether clients may have seen later indexes
+   */
+  fillMap(map, entries, saved, hasCrashed) {
+    const indexes = this.line === "0.17" ? map[this.schema.$changes].indexes : {};
+    for (const [at, [key, value]] of entries.entries()) {
+      indexes[NEXT_INDEX] = saved?.[at] ?? at;
+      this.schema.MapSchema.prototype.set.call(map, key, value);
+    }
+    indexes[NEXT_INDEX] = (saved?.at(-1) ?? entries.length + SWEEP_MAX) + (hasCrashed ? UNSEEN_MAX : 0);
   }
 
   /** @param {Ref} state @param {any} view @returns {SavedView} */
@@ -201,54 +262,27 @@ class Trees {
     return view;
   }
 
-  /** Returns the indexes in each set of a state, if `repair` needs them. @param {Ref} state @returns {Map<number, number[]> | undefined} */
-  setsOf(state) {
-    if (this.line !== "0.17") return undefined;
-    const sets = Object.values(this.all(state)).filter(({ ref }) => ref instanceof this.schema.SetSchema);
-    return new Map(sets.map(({ ref }) => [this.idOf(ref), [...ref.$items.keys()]]));
-  }
-
   /**
-   * Returns a patch that removes what a client kept from before its reconnection: fields that are unset now, and with 0.17 the
-   * elements of collections.
+   * Stamps the change trees that the next patch will mention.
    *
    * @param {Ref} state
-   * @param {() => Buffer} encodeWhole returns the state as this client sees it
-   * @param {((whole: Buffer) => Set<number>) | undefined} idsIn returns the objects that the client sees, if it does not see all
-   * @param {Map<number, number[]>} [sets] what the client has in each set
+   * @param {Iterable<{ view?: any }>} clients
+   * @param {WeakMap<object, number>} stamps
+   * @param {number} stamp
    */
-  repair(state, encodeWhole, idsIn, sets) {
-    const number = (/** @type {number} */ value, /** @type {number[]} */ bytes = []) => (
-      this.schema.encode.number(bytes, value, { offset: 0 }),
-      bytes
-    );
-    const operationsFor = (/** @type {Ref} */ ref) => {
-      if (ref instanceof this.schema.Schema)
-        return this.fieldsOf(ref.constructor)
-          .filter((field) => !field.deprecated && (ref[field.name] ?? null) === null)
-          .map((field) => DELETE | field.index);
-      // A 0.17 client numbers set elements itself, so clearing and refilling a set would put its indexes out of sync.
-      // Delete only the removed elements if they are known.
-      const gone = sets?.get(this.idOf(ref))?.filter((index) => !ref.$items.has(index));
-      return gone?.flatMap((index) => [DELETE, ...number(index)]) ?? (this.line === "0.17" ? [CLEAR] : []);
-    };
-    const repairs = Object.values(this.all(state))
-      .map(({ ref }) => ({ id: this.idOf(ref), operations: operationsFor(ref) }))
-      .filter(({ operations }) => operations.length > 0);
-    if (repairs.length === 0) return undefined;
-    const whole = encodeWhole();
-    // Skip objects outside the client's view, because it reports an error for an unknown id.
-    const seen = idsIn?.(whole);
-    const patch = repairs.flatMap(({ id, operations }) =>
-      seen?.has(id) === false ? [] : [SWITCH_TO_STRUCTURE, ...number(id), ...operations],
-    );
-    // With 0.17, refill the collections in the same patch that clears them, so that the client reuses its existing
-    // objects.
-    return Buffer.concat([
-      Buffer.from(patch),
-      ...(this.line === "0.17" ? [Buffer.from([SWITCH_TO_STRUCTURE, 0]), whole] : []),
-    ]);
+  stampChanges(state, clients, stamps, stamp) {
+    const root = state?.[this.schema.$changes]?.root;
+    if (!root) return;
+    for (let node = root.changes.next; node; node = node.next) stamps.set(node.changeTree, stamp);
+    for (let node = root.filteredChanges?.next; node; node = node.next) stamps.set(node.changeTree, stamp);
+    for (const { view } of clients)
+      if (view) for (const id of view.changes.keys()) if (root.changeTrees[id]) stamps.set(root.changeTrees[id], stamp);
+  }
+
+  /** Forgets what a view has gained and lost since its last patch. @param {any} view */
+  discardViewChanges(view) {
+    view?.changes.clear();
   }
 }
 
-module.exports = { COLLECTIONS, Trees };
+module.exports = { COLLECTIONS, SWEEP_MAX, UNSEEN_MAX, Trees };

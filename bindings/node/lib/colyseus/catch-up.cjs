@@ -1,0 +1,438 @@
+// Writes the messages that turn a returning client's copy of the state into the current one, with as few callbacks as
+// the stock decoder allows. `copies.cjs` says what the client is known to have.
+//
+// An object whose old entries are known gets the exact difference. Any other gets operations that are right whatever
+// the client has. Those rely on these properties of the JavaScript decoder:
+// - It fires nothing for writing the value that is already there, or for deleting an unused index.
+// - It copies a collection whenever the field is sent, so that fires the field's listeners.
+// - It forgets a removed object and its listeners only at the end of a message. An element that must be removed and
+//   added again therefore takes two messages.
+"use strict";
+
+const { ADD, ADD_BY_ID, CLEAR, DELETE, REPLACE, REVERSE, SWITCH_TO_STRUCTURE, Patch } = require("./patches.cjs");
+const { UNORDERED, areEqual } = require("./picture.cjs");
+const { SWEEP_MAX, UNSEEN_MAX } = require("./trees.cjs");
+
+/** Replaces a value with `onRemove` and `onAdd`, unless it is the same. */
+const EXCHANGE = DELETE | ADD;
+/** Writes to an array with `onAdd`. Unlike `ADD`, it never shifts the other elements. */
+const OVERWRITE = 160;
+/** The longest array that `#rotate` handles. It takes one message for each element. */
+const ROTATED_MAX = 128;
+/** How many operations one client may be sent for sweeps and rotations. Further collections are rebuilt. */
+const BUDGET = 200_000;
+/** The highest id of the temporary objects of `#renumber`. */
+const SCRATCH_ID = 2 ** 31 - 1;
+
+/** @typedef {import("./picture.cjs").Entry} Entry */
+/** @typedef {import("./picture.cjs").Picture} Picture */
+/**
+ * What a client had when its connection ended.
+ *
+ * @typedef {object} Known
+ * @property {Picture} picture what it has if it received every patch
+ * @property {Set<number>} unsure the objects that changed in patches which it may have missed
+ * @property {Set<number>} revealed the objects that its view may have shown since. A full state may have listed them as
+ *   empty before, but patches have not, so it may lack them.
+ * @property {number} nextId it has seen no object with this id or a higher one
+ * @property {Map<number, number>} counters the next index of each set
+ */
+/**
+ * What a visit may assume about an object and its children: what `Known` says, that the client lacks them, or nothing.
+ *
+ * @typedef {"known" | "absent" | "nothing"} Assumption
+ */
+
+class CatchUp {
+  /** Known removals go first, so that an object that has changed its place fires `onRemove` before `onAdd`. */
+  #removals;
+  #patch;
+  /** The objects that the current message has visited. @type {Set<number>} */
+  #visited = new Set();
+  /** The objects that any message has visited. @type {Set<number>} */
+  #seen = new Set();
+  /** How many more messages each rotating array needs. @type {Map<number, number>} */
+  #rotating = new Map();
+  /** The collections that were cleared, and that the last patch fills again. @type {Set<number>} */
+  #cleared = new Set();
+  /** Whether a 0.18 client is to remove stale elements itself. */
+  #needsPruning = false;
+  /** The object and field that hold each collection. @type {Map<number, [number, Entry]>} */
+  #holders = new Map();
+  #budget = BUDGET;
+  #scratchId = SCRATCH_ID;
+
+  /**
+   * @param {import("./trees.cjs").Trees} trees
+   * @param {any} state
+   * @param {Picture} picture what the client is to have
+   * @param {Known | undefined} known undefined if it may even be ahead of the room, as after a crash
+   * @param {(ref: any) => number[]} optionalFields returns the fields to unset in the client if `picture` lacks them
+   */
+  constructor(trees, state, picture, known, optionalFields) {
+    this.trees = trees;
+    this.objects = trees.all(state);
+    this.picture = picture;
+    this.known = known;
+    this.optionalFields = optionalFields;
+    this.#removals = new Patch(trees);
+    this.#patch = new Patch(trees);
+  }
+
+  /**
+   * Returns the patches for a JavaScript client that has kept its state. `pruning` must follow them as a full state,
+   * unless it is empty. It lists the elements of all collections, and a 0.18 client then removes any others.
+   */
+  messages() {
+    const patches = [this.#message([0], "known")];
+    while (this.#rotating.size > 0) patches.push(this.#message([...this.#rotating.keys()], "nothing"));
+    const cleared = [...this.#cleared];
+    this.#cleared.clear();
+    for (const id of cleared) this.#seen.delete(id);
+    if (cleared.length > 0) patches.push(this.#message(cleared, "absent"));
+    if (this.#needsPruning)
+      for (const id of this.#seen) if (!(this.objects[id].ref instanceof this.trees.schema.Schema)) this.#list(id);
+    return { patches, pruning: this.#patch.take() };
+  }
+
+  /** Returns one full state, for a client that may be empty or have the decoder of another language. */
+  fullState() {
+    const { Schema, CollectionSchema } = this.trees.schema;
+    for (const [id, entries] of this.picture) {
+      const ref = this.objects[id]?.ref;
+      const old = this.#oldOf(id);
+      if (ref instanceof Schema) {
+        this.#unset(id, old);
+        for (const { index, value } of entries) this.#patch.field(id, ADD, index, value);
+        continue;
+      }
+      const isSame = old && areEqual(old, entries) && !(ref instanceof CollectionSchema);
+      if (!isSame && this.trees.line === "0.17") this.#patch.mark(id, CLEAR);
+      this.#list(id);
+    }
+    return this.#patch.take();
+  }
+
+  /** @param {number[]} ids @param {Assumption} assumption */
+  #message(ids, assumption) {
+    this.#visited.clear();
+    for (const id of ids) this.#visit(id, assumption);
+    return Buffer.concat([this.#removals.take(), this.#patch.take()]);
+  }
+
+  /** @param {number} id */
+  #entriesOf(id) {
+    return /** @type {Entry[]} */ (this.picture.get(id));
+  }
+
+  /** Returns the entries that the client has in an object, if they are certain. @param {number} id */
+  #oldOf(id) {
+    const { known } = this;
+    if (!known || known.unsure.has(id)) return undefined;
+    return known.picture.get(id) ?? (id >= known.nextId || known.unsure.size === 0 ? [] : undefined);
+  }
+
+  /** Takes operations from the budget, and returns whether it had enough. @param {number} count */
+  #afford(count) {
+    if (count > this.#budget) return false;
+    this.#budget -= count;
+    return true;
+  }
+
+  /** @param {number} id @param {Assumption} assumption */
+  #visit(id, assumption) {
+    const ref = this.objects[id]?.ref;
+    const isFirst = !this.#seen.has(id);
+    if (!ref || this.#visited.has(id) || this.#cleared.has(id) || (assumption === "absent" && !isFirst)) return;
+    this.#visited.add(id);
+    this.#seen.add(id);
+    const { Schema, ArraySchema, MapSchema } = this.trees.schema;
+    const old = assumption === "known" ? this.#oldOf(id) : assumption === "absent" ? [] : undefined;
+    if (ref instanceof Schema) this.#updateFields(id, old, isFirst);
+    else if (ref instanceof ArraySchema) old ? this.#diffArray(id, old) : this.#forceArray(id, isFirst);
+    else if (ref instanceof MapSchema) old ? this.#diffMap(id, old) : this.#forceMap(id, isFirst);
+    else this.#updateSet(id, old, assumption, isFirst);
+    if (this.#rotating.has(id)) this.#rotate(id, isFirst);
+    else if (!this.#cleared.has(id)) this.#visitChildren(id, assumption);
+  }
+
+  /** @param {number} id @param {Assumption} assumption */
+  #visitChildren(id, assumption) {
+    for (const { child } of this.#entriesOf(id)) if (child !== undefined) this.#visit(child, assumption);
+  }
+
+  /** Writes every element of a collection. @param {number} id @param {number} code */
+  #putAll(id, code) {
+    const isArray = this.objects[id]?.ref instanceof this.trees.schema.ArraySchema;
+    for (const [at, { index, key, value }] of this.#entriesOf(id).entries())
+      this.#patch.element(id, code, isArray ? at : index, key + value);
+  }
+
+  /** Writes a collection as a full state does. @param {number} id */
+  #list(id) {
+    if (this.#entriesOf(id)[0]?.index === UNORDERED) this.#addMissing(id);
+    else this.#putAll(id, ADD);
+  }
+
+  /** Empties a collection now, and fills it in the last patch. @param {number} id */
+  #rebuild(id) {
+    this.#patch.mark(id, CLEAR);
+    if (this.#entriesOf(id).length > 0) this.#cleared.add(id);
+  }
+
+  /** @param {number} id @param {Entry[] | undefined} old */
+  #unset(id, old) {
+    const stale = new Set(old ? [] : this.optionalFields(this.objects[id].ref));
+    for (const { index } of old ?? this.known?.picture.get(id) ?? []) stale.add(index);
+    for (const { index } of this.#entriesOf(id)) stale.delete(index);
+    for (const index of stale) this.#patch.field(id, DELETE, index);
+  }
+
+  /** @param {number} id @param {Entry[] | undefined} old @param {boolean} isFirst */
+  #updateFields(id, old, isFirst) {
+    this.#unset(id, old);
+    const pictured = this.known?.picture;
+    for (const entry of this.#entriesOf(id)) {
+      const { index, value, child } = entry;
+      const before = (old ?? pictured?.get(id))?.find((other) => other.index === index);
+      const isCollection = child !== undefined && !(this.objects[child]?.ref instanceof this.trees.schema.Schema);
+      if (isCollection) this.#holders.set(child, [id, entry]);
+      if (old && before?.value === value && !this.known?.revealed.has(Number(child))) continue;
+      // The decoder would give a collection that it already has the elements of the one that it replaces.
+      if (isCollection && isFirst && before && before.child !== child && pictured?.has(child))
+        this.#patch.field(id, DELETE, index);
+      const canExchange = child !== undefined && (EXCHANGE | index) !== SWITCH_TO_STRUCTURE;
+      this.#patch.field(id, canExchange ? EXCHANGE : ADD, index, value);
+    }
+  }
+
+  /** @param {number} id @param {Entry[]} old */
+  #diffMap(id, old) {
+    const entries = new Map(this.#entriesOf(id).map((entry) => [entry.key, entry]));
+    for (const { index, key, value, child } of old) {
+      const now = entries.get(key);
+      // With 0.17, a key has another index only if the game has deleted it. `#forceMap` relies on the old one being gone.
+      if (!now || (now.index !== index && this.trees.line === "0.17")) this.#removals.element(id, DELETE, index);
+      else if (now.value !== value && child === undefined) this.#patch.element(id, REPLACE, index, now.value);
+      if (now?.index === index && (now.value === value || child === undefined)) entries.delete(key);
+    }
+    for (const { index, key, value } of entries.values()) this.#patch.element(id, EXCHANGE, index, key + value);
+  }
+
+  /**
+   * Makes a map of unknown contents right. With 0.17, an index never gets another key (see `Trees.keepMapIndexes`), so
+   * the stale elements are those at the unused indexes.
+   *
+   * @param {number} id @param {boolean} isFirst
+   */
+  #forceMap(id, isFirst) {
+    const entries = this.#entriesOf(id);
+    if (entries.length === 0) return this.#rebuild(id);
+    if (isFirst && this.trees.line === "0.17") {
+      const next = this.trees.nextIndex(this.objects[id].ref);
+      const unused = next - entries.length;
+      if (unused >= SWEEP_MAX || !this.#afford(unused)) return this.#rebuild(id);
+      const used = new Set(entries.map(({ index }) => index));
+      for (let index = 0; index < next; index++) if (!used.has(index)) this.#patch.element(id, DELETE, index);
+    } else if (isFirst) {
+      this.#needsPruning = true;
+    }
+    this.#putAll(id, EXCHANGE);
+  }
+
+  /** @param {number} id @param {Entry[]} old */
+  #diffArray(id, old) {
+    const entries = this.#entriesOf(id);
+    if (areEqual(old, entries)) return;
+    if ((old[0] ?? entries[0]).child === undefined) return this.#diffPrimitives(id, old);
+    if (old[0]?.index === UNORDERED) this.#order(this.#removals, id, old);
+    const wanted = new Tally(entries);
+    const kept = old.filter((entry, at) => wanted.take(entry) || void this.#removals.element(id, DELETE, at));
+    const moved = new Tally(kept.filter(({ child }, at) => child !== entries[at].child));
+    for (const [at, entry] of entries.entries()) {
+      if (entry.child === kept[at]?.child) continue;
+      if (moved.take(entry)) this.#patch.element(id, REPLACE, at, Number(entry.child));
+      else this.#patch.element(id, OVERWRITE, at, entry.value);
+    }
+  }
+
+  /**
+   * Primitives have no identity, so this takes the shorter of two explanations: elements were removed and others
+   * appended, or they were changed in place.
+   *
+   * @param {number} id @param {Entry[]} old
+   */
+  #diffPrimitives(id, old) {
+    const entries = this.#entriesOf(id);
+    const longer = old.length > entries.length ? old : entries;
+    const changed = [...longer.keys()].filter((at) => old[at]?.value !== entries[at]?.value);
+    /** @type {number[]} */
+    const removed = [];
+    for (const [at, { value }] of old.entries()) if (value !== entries[at - removed.length]?.value) removed.push(at);
+    const appended = [...entries.keys()].slice(old.length - removed.length);
+    const isShifted = removed.length + appended.length <= changed.length;
+    for (const at of isShifted ? removed : changed.filter((at) => !entries[at])) this.#removals.element(id, DELETE, at);
+    for (const at of isShifted ? appended : changed.filter((at) => entries[at]))
+      this.#patch.element(id, EXCHANGE, at, entries[at].value);
+  }
+
+  /** Makes an array of unknown contents right, or starts its rotation. @param {number} id @param {boolean} isFirst */
+  #forceArray(id, isFirst) {
+    const entries = this.#entriesOf(id);
+    const { length } = entries;
+    if (!isFirst) return this.#rotating.has(id) ? undefined : this.#putAll(id, EXCHANGE);
+    if (length > 0 && entries[0].child === undefined && this.trees.line !== "0.17") {
+      this.#needsPruning = true;
+      return this.#putAll(id, EXCHANGE);
+    }
+    const isAllNew = entries.every(({ child = 0 }) => child >= (this.known?.nextId ?? Infinity));
+    if (isAllNew || !this.#afford(this.#surplusOf(id))) return this.#rebuild(id);
+    if (entries[0].child !== undefined) {
+      const canRotate = length <= ROTATED_MAX && new Set(entries.map(({ child }) => child)).size === length;
+      if (canRotate && this.#afford(length * this.#sizeOf(id))) return void this.#rotating.set(id, length + 1);
+      return this.#rebuild(id);
+    }
+    this.#trim(id, this.#surplusOf(id));
+    this.#putAll(id, EXCHANGE);
+  }
+
+  /** Returns by how many elements the client's array is assumed to be longer, at most. @param {number} id */
+  #surplusOf(id) {
+    return UNSEEN_MAX + (this.known?.picture.get(id) ?? this.#entriesOf(id)).length;
+  }
+
+  /** Counts the entries of an object and its descendants. @param {number} id */
+  #sizeOf(id) {
+    const ids = new Set([id]);
+    let size = 0;
+    for (const one of ids) {
+      size += this.#entriesOf(one).length;
+      for (const { child } of this.#entriesOf(one)) if (child !== undefined) ids.add(child);
+    }
+    return size;
+  }
+
+  /** Deletes up to `count` elements past the right length of an array. @param {number} id @param {number} count */
+  #trim(id, count) {
+    const { length } = this.#entriesOf(id);
+    for (let at = length; at < length + count; at++) this.#patch.element(id, DELETE, at);
+    this.#patch.endSection();
+  }
+
+  /** Appends the elements that the client's array lacks. @param {number} id */
+  #addMissing(id) {
+    for (const { child, value } of this.#entriesOf(id)) this.#patch.element(id, ADD_BY_ID, Number(child), value);
+    this.#patch.endSection();
+  }
+
+  /** Sorts an array that has just these elements. @param {Patch} patch @param {number} id @param {Entry[]} entries */
+  #order(patch, id, entries) {
+    for (const [at, { child }] of entries.entries()) patch.element(id, REPLACE, at, Number(child));
+    patch.endSection();
+  }
+
+  /**
+   * Takes one step towards making an unknown array of objects right. No operation removes an element on the condition
+   * that it is stale. So each step adds the missing elements at one end, and cuts the array to its length at the other.
+   * That does nothing to an array without stale elements, and pushes any stale one out within one step per element.
+   * The cut is where stale elements usually are: at the front if the client is behind, and otherwise at the back.
+   *
+   * @param {number} id @param {boolean} isFirst
+   */
+  #rotate(id, isFirst) {
+    const entries = this.#entriesOf(id);
+    if (!this.known) this.#patch.mark(id, REVERSE);
+    this.#addMissing(id);
+    this.#visitChildren(id, "nothing");
+    this.#patch.mark(id, REVERSE);
+    this.#trim(id, isFirst ? this.#surplusOf(id) + entries.length : entries.length);
+    if (this.known) this.#patch.mark(id, REVERSE);
+    const left = Number(this.#rotating.get(id)) - 1;
+    if (left > 0) return void this.#rotating.set(id, left);
+    this.#rotating.delete(id);
+    this.#order(this.#patch, id, entries);
+  }
+
+  /** @param {number} id @param {Entry[] | undefined} old @param {Assumption} assumption @param {boolean} isFirst */
+  #updateSet(id, old, assumption, isFirst) {
+    const entries = this.#entriesOf(id);
+    const isCounted = this.trees.line === "0.17";
+    if (!old && !isCounted) {
+      if (entries.length === 0) return this.#rebuild(id);
+      if (isFirst) this.#needsPruning = true;
+      return this.#putAll(id, ADD);
+    }
+    const [had, has] = [old ?? [], entries].map((all) => new Set(all.map(({ index }) => index)));
+    const added = entries.filter(({ index }) => !had.has(index));
+    const counter = (assumption === "known" && this.known?.counters.get(id)) || 0;
+    const isInStep = !isCounted || counter + added.length === this.trees.nextIndex(this.objects[id].ref);
+    if (isCounted && assumption === "absent") return this.#renumber(id);
+    if (!old || !isInStep) {
+      this.#patch.mark(id, CLEAR);
+      return void this.#cleared.add(id);
+    }
+    if (had.size > 0 && added.length === entries.length) this.#removals.mark(id, CLEAR);
+    else for (const index of had) if (!has.has(index)) this.#removals.element(id, DELETE, index);
+    for (const { index, value } of added) this.#patch.element(id, ADD, index, value);
+  }
+
+  /**
+   * Fills an empty set of a 0.17 client. That decoder ignores the index of a new element and counts for itself, but
+   * deletes by the server's index. So this builds the set under an id without listeners, where it can use up the unused
+   * indexes unnoticed, and then gives it the real id.
+   *
+   * @param {number} id
+   */
+  #renumber(id) {
+    const entries = this.#entriesOf(id);
+    const { ref } = this.objects[id];
+    const next = this.trees.nextIndex(ref);
+    const [holder, field] = /** @type {[number, Entry]} */ (this.#holders.get(id));
+    const values = new Map(entries.map(({ index, value }) => [index, value]));
+    const filler = this.#fillerFor(this.trees.elementTypeOf(ref), new Set(values.values()));
+    if (filler === undefined || !this.#afford(2 * next)) return this.#putAll(id, ADD);
+    const scratch = this.#scratchId--;
+    this.#patch.field(holder, EXCHANGE, field.index, scratch);
+    // The old set fires `onAdd`, and is then discarded. No element is at the index `scratch`.
+    for (const { value } of entries) this.#patch.element(id, ADD, scratch, value);
+    for (let index = 0; index < next; index++) {
+      this.#patch.element(scratch, ADD, index, values.get(index) ?? filler);
+      if (!values.has(index)) this.#patch.element(scratch, DELETE, index);
+    }
+    this.#patch.field(holder, EXCHANGE, field.index, id);
+  }
+
+  /** Returns a value of a type that is not among `taken`, if any. @param {any} type @param {Set<string>} taken */
+  #fillerFor(type, taken) {
+    if (typeof type !== "string") return this.#scratchId--;
+    for (let number = 0; number <= taken.size; number++) {
+      /** @type {number[]} */
+      const bytes = [];
+      const value = type === "string" ? String(number) : type.startsWith("big") ? BigInt(number) : number;
+      this.trees.schema.encode[type](bytes, value, { offset: 0 });
+      const filler = Buffer.from(bytes).toString("latin1");
+      if (!taken.has(filler)) return filler;
+    }
+    return undefined;
+  }
+}
+
+/** Counts how often each object is in an array. */
+class Tally {
+  /** @type {Map<unknown, number>} */
+  #counts = new Map();
+
+  /** @param {Entry[]} entries */
+  constructor(entries) {
+    for (const { child } of entries) this.#counts.set(child, (this.#counts.get(child) ?? 0) + 1);
+  }
+
+  /** Removes one occurrence, and returns whether there was one. @param {Entry} entry */
+  take({ child }) {
+    const count = this.#counts.get(child) ?? 0;
+    this.#counts.set(child, count - 1);
+    return count > 0;
+  }
+}
+
+module.exports = { CatchUp };

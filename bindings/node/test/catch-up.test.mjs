@@ -1,0 +1,288 @@
+// A returning client ends up with the room's state and a right screen, and hears only of what has changed.
+// SEEDS=2000 plays more games, and SEED=7 plays one and prints its steps.
+import assert from "node:assert/strict";
+import { existsSync } from "node:fs";
+import { describe, test } from "node:test";
+import { Table, load } from "./colyseus/catch-up-rig.mjs";
+
+const { SEED, SEEDS = 15 } = process.env;
+
+/** A game that makes seeded changes, and has one player. */
+class Game {
+  #id = 0;
+  /** The cards that have been in two places. Colyseus keeps their listeners while any place is left. */
+  shared = new Set();
+
+  constructor(kit, seed) {
+    Object.assign(this, { kit, seed });
+    const { ArraySchema, MapSchema, SetSchema, CollectionSchema } = kit.schema;
+    const state = Object.assign(new kit.first.State(), {
+      seats: new MapSchema(),
+      queue: new ArraySchema(),
+      pile: new ArraySchema(),
+      tags: new SetSchema(),
+      marked: new SetSchema(),
+      bag: new CollectionSchema(),
+      secretCards: new ArraySchema(),
+      secretMap: new MapSchema(),
+    });
+    this.table = new Table(kit, kit.first, state);
+    state.seats.set("a", this.seat());
+    for (let count = 0; count < 3; count++) state.marked.add(this.card());
+    this.table.broadcastPatch();
+    this.page = this.table.newPage();
+    this.client = this.table.connect(this.page, "join");
+  }
+
+  below(limit) {
+    this.seed = (Math.imul(this.seed, 1664525) + 1013904223) >>> 0;
+    return Math.floor((this.seed / 2 ** 32) * limit);
+  }
+
+  pick(values) {
+    const all = [...values];
+    return all[this.below(all.length)];
+  }
+
+  card() {
+    const { Card, Joker } = this.table.classes;
+    const card = this.below(4) ? new Card() : Object.assign(new Joker(), { color: "red" });
+    return Object.assign(card, { id: ++this.#id, rank: this.below(99) });
+  }
+
+  seat() {
+    const { ArraySchema, MapSchema } = this.kit.schema;
+    const hand = new ArraySchema(this.card(), this.card(), this.card());
+    return Object.assign(new this.table.classes.Seat(), {
+      id: ++this.#id,
+      hand,
+      bids: new ArraySchema(1, 2, 3),
+      scores: new MapSchema({ a: 1 }),
+      secret: 1,
+    });
+  }
+
+  get seats() {
+    return [...this.table.state.seats.values(), ...this.table.state.queue];
+  }
+
+  get cards() {
+    const { pile, marked } = this.table.state;
+    return [...pile, ...marked, ...this.seats.flatMap(({ hand }) => [...hand])];
+  }
+
+  #change() {
+    const { state, view } = this.table;
+    const seat = this.pick(this.seats) ?? this.seat();
+    const [card, number, key] = [() => this.card(), () => 1 + this.below(9), this.pick("abcd")];
+    const [array, element] = this.pick([
+      [seat.hand, card],
+      [state.pile, card],
+      [seat.bids, number],
+      [state.queue, () => this.seat()],
+    ]);
+    const [map, value] = this.pick([
+      [state.seats, () => this.seat()],
+      [seat.scores, number],
+    ]);
+    const [set, member] = this.pick([
+      [state.tags, () => key],
+      [state.marked, card],
+      [state.bag, number],
+    ]);
+    const [at, holder] = [this.below(array.length), this.pick([state, seat])];
+    const share = (one) => (this.shared.add(one?.id), one);
+    const reveal = (put, one = Object.assign(new this.table.classes.Note(), { id: ++this.#id })) => (
+      put(one),
+      this.below(3) && !this.keepsSecrets && view.add(one)
+    );
+    const changes = {
+      push: () => array.push(element(), element()),
+      pop: () => array.pop(),
+      shift: () => array.shift(),
+      splice: () => array.length && array.splice(at, 1),
+      sort: () => array.sort((a, b) => (a.rank ?? a.id ?? a) - (b.rank ?? b.id ?? b)),
+      overwrite: () => array.length && element !== number && (array[at] = element()),
+      play: () => seat.hand.length && state.pile.push(share(seat.hand.pop())),
+      clear: () => this.pick([array, map, state.tags]).clear(),
+      put: () => map.set(key, value()),
+      erase: () => map.delete(key),
+      // 0.17 sends an object before the set that gains it, which no client can decode.
+      add: () => (set === state.marked && this.kit.line === "0.17") || set.add(member()),
+      delete: () => this.keepsSets || set.delete(this.pick(set)),
+      rank: () => (this.pick([state, seat, ...this.cards]).rank = number()),
+      unset: () => (holder[this.pick(["rank", "best"])] = undefined),
+      child: () => (holder.best = card()),
+      share: () => (state.best = share(this.pick(state.pile))),
+      deal: () => reveal((one) => state.secretCards.push(one)),
+      discard: () => state.secretCards.pop(),
+      file: () => state.secretMap.has(key) || reveal((one) => state.secretMap.set(key, one)),
+      hide: () =>
+        state.secretMap.has(key) && view.has(state.secretMap.get(key)) && view.remove(state.secretMap.get(key)),
+      show: () => [...state.seats.values()].includes(seat) && !view.has(seat) && view.add(seat),
+    };
+    const name = this.pick(Object.keys(changes));
+    changes[name]();
+    if (SEED) console.log(name, JSON.stringify(state));
+  }
+
+  play(count = this.below(8)) {
+    for (let left = count; left > 0; left--) {
+      this.#change();
+      this.table.broadcastPatch();
+      if (this.below(4) === 0) this.client.ref.ping();
+    }
+  }
+
+  /** Reconnects the player, and returns the callbacks that this fires. */
+  comeBack(how = "retry") {
+    if (how !== "retry") this.page = this.table.newPage();
+    // Any 0.17 client that starts late numbers the elements of sets wrongly.
+    this.keepsSets ||= how !== "retry" && this.kit.line === "0.17";
+    this.page.events.length = 0;
+    this.client = this.table.connect(this.page, how);
+    if (SEED) console.log(how, this.page.events.join(", "));
+    this.check();
+    return [...this.page.events];
+  }
+
+  check() {
+    assert.deepEqual(this.page.look(), this.table.visible());
+  }
+
+  checkListeners() {
+    const objects = [...this.seats, ...this.cards].filter(({ id }) => !this.shared.has(id));
+    this.page.events.length = 0;
+    for (const object of objects) object.rank = (object.rank ?? 0) + 1;
+    this.table.broadcastPatch();
+    const heard = this.page.events.filter((event) => event.startsWith("set"));
+    assert.deepEqual(heard.sort(), objects.map(({ id, rank }) => `set #${id}.rank ${rank}`).sort());
+  }
+}
+
+/** Each ends the player's connection. `lost` makes the changes that only one side learns of. */
+const FAULTS = {
+  move: (game) => (game.table = game.table.save(true)()),
+  release: (game) => (game.table = game.table.save(true)(game.kit.second)),
+  drop(game, lost) {
+    game.client.isBroken = true;
+    lost();
+    game.table.drop();
+  },
+  dropAndMove(game, lost) {
+    FAULTS.drop(game, lost);
+    lost();
+    FAULTS.move(game);
+  },
+  unnoticedDropAndMove(game, lost) {
+    game.client.isBroken = true;
+    lost();
+    FAULTS.move(game);
+  },
+  crash(game, lost) {
+    const restore = game.table.save(false);
+    // Colyseus fires no `onRemove` for the elements of a field that becomes hidden, as it would by this crash.
+    const { state, view } = game.table;
+    game.keepsSecrets = !view.has(state.secretCards) || !view.has(state.secretMap);
+    lost();
+    game.keepsSecrets = false;
+    game.table = restore();
+  },
+};
+
+const withoutOnChange = (events) => events.filter((event) => !/^(touch|change)/.test(event)).sort();
+
+for (const line of ["0.17", "0.18"]) {
+  const folder = new URL(`colyseus/${line}/`, import.meta.url);
+  const skip = !existsSync(new URL("node_modules", folder)) && `Colyseus is not installed in test/colyseus/${line}`;
+  const kit = skip || (await load(folder, line));
+  describe(`a returning client of Colyseus ${line}`, { skip }, () => {
+    const seeded = (name, run) =>
+      test(name, (t) => {
+        for (const method of ["warn", "error"]) t.mock.method(console, method, (text) => assert.fail(text));
+        for (const seed of SEED ? [Number(SEED)] : Array(Number(SEEDS)).keys()) {
+          try {
+            run(new Game(kit, seed));
+          } catch (cause) {
+            throw new Error(`seed ${seed} fails`, { cause });
+          }
+        }
+      });
+
+    seeded("has the right state, screen and listeners after any faults", (game) => {
+      game.play(20);
+      for (let round = 0; round < 4; round++) {
+        const fault = game.pick(Object.keys(FAULTS));
+        if (SEED) console.log(fault);
+        FAULTS[fault](game, () => game.play());
+        game.play();
+        game.comeBack(game.below(6) ? "retry" : game.pick(["reload", "typed"]));
+        game.checkListeners();
+        game.play();
+        game.check();
+      }
+    });
+
+    seeded("hears nothing if nothing has changed", (game) => {
+      game.play(30);
+      for (const fault of Object.values(FAULTS)) {
+        game.client.ref.ping();
+        fault(game, () => {});
+        // After a crash, collections are sent again, and 0.17 sets are rebuilt.
+        const allowed = line === "0.17" ? /^(copy|touch)|tags|marked|bag|^set/ : /^(copy|touch)/;
+        const marked = Array.from(game.table.state.marked, ({ id }) => `set #${id}.`);
+        const isAllowed = (event) =>
+          allowed.test(event) && (!event.startsWith("set") || marked.some((start) => event.startsWith(start)));
+        assert.deepEqual(
+          game.comeBack().filter((event) => fault !== FAULTS.crash || !isAllowed(event)),
+          [],
+        );
+      }
+    });
+
+    for (const fault of ["move", "release", "drop", "dropAndMove"])
+      test(`hears once of each change since its ${fault}`, () => {
+        const game = new Game(kit, 1);
+        FAULTS[fault](game, () => {});
+        const seat = game.table.state.seats.get("a");
+        seat.hand.splice(1, 1);
+        seat.hand[0].rank = 100;
+        seat.bids.shift();
+        seat.scores.set("a", 2).set("b", 1);
+        game.table.state.tags.add("x");
+        assert.deepEqual(withoutOnChange(game.comeBack()), [
+          "add scores b",
+          "add tags x",
+          "remove bids 1",
+          "remove hand #2",
+          "set #1.rank 100",
+        ]);
+      });
+
+    test("hears once of each card that a crash takes back", () => {
+      const game = new Game(kit, 1);
+      const { hand } = game.table.state.seats.get("a");
+      FAULTS.crash(game, () => {
+        hand.splice(1, 1);
+        hand.push(game.card());
+        game.table.broadcastPatch();
+      });
+      assert.deepEqual(
+        game.comeBack().filter((event) => /^(add|remove) hand/.test(event)),
+        ["add hand #2", "remove hand #8"],
+      );
+    });
+
+    test("gets a long array right after a crash", () => {
+      const game = new Game(kit, 1);
+      const { pile } = game.table.state;
+      pile.push(...Array.from({ length: 300 }, () => game.card()));
+      FAULTS.crash(game, () => {
+        pile[7] = game.card();
+        game.table.broadcastPatch();
+      });
+      game.comeBack();
+      game.checkListeners();
+    });
+  });
+}
