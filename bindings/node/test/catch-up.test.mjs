@@ -259,6 +259,23 @@ for (const line of ["0.17", "0.18"]) {
         ]);
       });
 
+    for (const fault of ["drop", "unnoticedDropAndMove"])
+      test(`hears once of each card in the patches that it missed in its ${fault}`, () => {
+        const game = new Game(kit, 1);
+        const { hand } = game.table.state.seats.get("a");
+        const id = kit.internals.trees.idOf(hand[1]);
+        FAULTS[fault](game, () => {
+          hand.splice(1, 1);
+          hand.push(game.card());
+          game.table.broadcastPatch();
+        });
+        assert.deepEqual(
+          game.comeBack().filter((event) => /^(add|remove)/.test(event)),
+          ["remove hand #2", "add hand #8"],
+        );
+        assert.ok(!game.page.serializer.decoder.root.refs.has(id), "the client keeps the removed card");
+      });
+
     test("hears once of each card that a crash takes back", () => {
       const game = new Game(kit, 1);
       const { hand } = game.table.state.seats.get("a");

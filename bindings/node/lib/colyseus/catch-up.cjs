@@ -9,7 +9,17 @@
 //   added again therefore takes two messages.
 "use strict";
 
-const { ADD, ADD_BY_ID, CLEAR, DELETE, REPLACE, REVERSE, SWITCH_TO_STRUCTURE, Patch } = require("./patches.cjs");
+const {
+  ADD,
+  ADD_BY_ID,
+  CLEAR,
+  DELETE,
+  DELETE_BY_ID,
+  REPLACE,
+  REVERSE,
+  SWITCH_TO_STRUCTURE,
+  Patch,
+} = require("./patches.cjs");
 const { UNORDERED, areEqual } = require("./picture.cjs");
 const { SWEEP_MAX, UNSEEN_MAX } = require("./trees.cjs");
 
@@ -17,6 +27,8 @@ const { SWEEP_MAX, UNSEEN_MAX } = require("./trees.cjs");
 const EXCHANGE = DELETE | ADD;
 /** Writes to an array with `onAdd`. Unlike `ADD`, it never shifts the other elements. */
 const OVERWRITE = 160;
+/** Deletes an element of an array, and fires nothing if it has the given value. */
+const RELEASE = DELETE | 1;
 /** The longest array that `#rotate` handles. It takes one message for each element. */
 const ROTATED_MAX = 128;
 /** How many operations one client may be sent for sweeps and rotations. Further collections are rebuilt. */
@@ -34,6 +46,7 @@ const SCRATCH_ID = 2 ** 31 - 1;
  * @property {Set<number>} unsure the objects that changed in patches which it may have missed
  * @property {Set<number>} revealed the objects that its view may have shown since. A full state may have listed them as
  *   empty before, but patches have not, so it may lack them.
+ * @property {Map<number, number[]>} confined for each unsure array, objects that it has either there or nowhere
  * @property {number} nextId it has seen no object with this id or a higher one
  * @property {Map<number, number>} counters the next index of each set
  */
@@ -331,6 +344,19 @@ class CatchUp {
     patch.endSection();
   }
 
+  /** Deletes the elements that have left the state from an array, if the client has them. @param {number} id */
+  #deleteGone(id) {
+    // A 0.17 client does not forget an object that is deleted by its id, as those of a filtered array always are.
+    const leaks = this.trees.line === "0.17";
+    if (leaks && this.#entriesOf(id)[0].index === UNORDERED) return;
+    for (const child of this.known?.confined.get(id) ?? []) {
+      if (this.objects[child]) continue;
+      if (leaks) for (const code of [REPLACE, RELEASE]) this.#patch.element(id, code, this.#surplusOf(id), child);
+      this.#patch.element(id, DELETE_BY_ID, child);
+      this.#patch.endSection();
+    }
+  }
+
   /**
    * Takes one step towards making an unknown array of objects right. No operation removes an element on the condition
    * that it is stale. So each step adds the missing elements at one end, and cuts the array to its length at the other.
@@ -341,6 +367,7 @@ class CatchUp {
    */
   #rotate(id, isFirst) {
     const entries = this.#entriesOf(id);
+    if (isFirst) this.#deleteGone(id);
     if (!this.known) this.#patch.mark(id, REVERSE);
     this.#addMissing(id);
     this.#visitChildren(id, "nothing");

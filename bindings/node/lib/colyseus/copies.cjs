@@ -11,6 +11,7 @@ const { CatchUp } = require("./catch-up.cjs");
 const { OlderClient } = require("./older-client.cjs");
 const { sectionsOf } = require("./patches.cjs");
 const { pictureOf } = require("./picture.cjs");
+const { Removals } = require("./removals.cjs");
 
 const OPEN = 1;
 /** How many bytes of encoded states a move looks at. Further clients return as they would after a crash. */
@@ -25,7 +26,7 @@ const SAVED_BYTES_MAX = 512 * 1024;
  * The copy of a client whose connection has ended. `stamps` has the patch that last changed each unconfirmed object,
  * and `hidden` the objects in the picture whose contents its view hid.
  *
- * @typedef {Pick<Known, "picture" | "nextId" | "counters"> & { stamps: number[][], hidden: number[], receipt: Receipt }} Copy
+ * @typedef {Omit<Known, "unsure" | "revealed"> & { stamps: number[][], hidden: number[], receipt: Receipt }} Copy
  */
 
 /** The sockets of automatic retries by the JavaScript SDK. @type {WeakSet<object>} */
@@ -39,6 +40,7 @@ class Copies {
   #patch = 0;
   /** The patch that last changed each change tree. @type {WeakMap<object, number>} */
   #stamps = new WeakMap();
+  #removals = new Removals();
   /** The connections that have been sent a state. @type {WeakMap<object, Receipt>} */
   #receipts = new WeakMap();
   /** By session id. @type {Map<string, Copy>} */
@@ -79,11 +81,19 @@ class Copies {
     });
   }
 
+  /** Starts over with the room's current state. */
+  #begin() {
+    const removals = (this.#removals = new Removals());
+    this.#state = this.room.state;
+    this.#receipts = new WeakMap();
+    this.#absent = new Map();
+    this.trees.onRemoval(this.#state, (id, array) => removals.note(id, array, this.#patch + 1));
+  }
+
   /** Starts to stamp the changes of the room's state, and forgets what refers to another state or to former players. */
   #refresh() {
     const { internals, room, trees } = this;
-    if (this.#state !== room.state)
-      [this.#state, this.#receipts, this.#absent] = [room.state, new WeakMap(), new Map()];
+    if (this.#state !== room.state) this.#begin();
     const present = new Set(Array.from(room.clients, ({ sessionId }) => sessionId));
     for (const players of [this.#absent, this.reflected])
       for (const id of players.keys()) if (!present.has(id) && !internals.isReserved(room, id)) players.delete(id);
@@ -145,7 +155,9 @@ class Copies {
     }
     const picture = this.#pictureFor(client);
     const hidden = [...picture.keys()].filter((id) => trees.isHidden(objects[id], client.view));
-    return { picture, nextId: trees.nextId(room.state), counters, stamps, hidden, receipt };
+    const arrays = stamps.map(([id]) => id).filter((id) => objects[id].ref instanceof trees.schema.ArraySchema);
+    const confined = this.#removals.confinedSince(receipt.patch, picture, arrays);
+    return { picture, nextId: trees.nextId(room.state), counters, confined, stamps, hidden, receipt };
   }
 
   /** Records what a client has. Must be called when it stops getting patches, if it may return. @param {Client} client */
@@ -239,7 +251,7 @@ class Copies {
 
   /** Takes over the result of `save`, after the state is restored. Only for a planned move. @param {Uint8Array} bytes */
   restore(bytes) {
-    this.#state = this.room.state;
+    this.#begin();
     this.#absent = deserialize(inflateRawSync(bytes));
     this.#inherited = receiptsOf(this.#absent);
   }

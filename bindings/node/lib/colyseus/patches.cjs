@@ -128,6 +128,7 @@ module.exports = {
   ADD_BY_ID,
   CLEAR,
   DELETE,
+  DELETE_BY_ID,
   INDEX_MASK,
   REPLACE,
   REVERSE,

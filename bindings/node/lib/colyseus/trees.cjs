@@ -8,6 +8,8 @@
 const UNSEEN_MAX = 1024;
 /** A 0.17 map with this many unused indexes is rebuilt in a returning client, if its contents there are unknown. */
 const SWEEP_MAX = 16_384;
+/** The longest array in which `onRemoval` looks for an element. */
+const SEARCHED_MAX = 256;
 /** The key under which schema 4 keeps a map's next index. */
 const NEXT_INDEX = "~__numFields";
 const COLLECTIONS = { map: "MapSchema", array: "ArraySchema", set: "SetSchema", collection: "CollectionSchema" };
@@ -50,7 +52,7 @@ class Trees {
     const { schema } = this;
     return [
       [schema, ["$refId", "$changes", "$childType", "ChangeTree", "TypeContext", "Decoder"]],
-      [new schema.Encoder(new schema.Reflection()).root, ["nextUniqueId", "changeTrees", "changes"]],
+      [new schema.Encoder(new schema.Reflection()).root, ["nextUniqueId", "changeTrees", "changes", "remove"]],
       [new schema.StateView(), ["changes", "isChangeTreeVisible"]],
       [new schema.SetSchema(), ["$items", "$refId"]],
       [
@@ -277,6 +279,25 @@ class Trees {
     for (let node = root.filteredChanges?.next; node; node = node.next) stamps.set(node.changeTree, stamp);
     for (const { view } of clients)
       if (view) for (const id of view.changes.keys()) if (root.changeTrees[id]) stamps.set(root.changeTrees[id], stamp);
+  }
+
+  /**
+   * Calls `removed` whenever an object loses a place in a state, with the array if that place is known to be one.
+   *
+   * @param {Ref} state
+   * @param {(id: number, array: number | undefined) => void} removed
+   */
+  onRemoval(state, removed) {
+    const root = state?.[this.schema.$changes]?.root;
+    if (!root) return;
+    const { remove } = root;
+    root.remove = (/** @type {any} */ tree) => {
+      // `parent` is the latest holder, which may have lost the object before.
+      const items = tree.parent?.tmpItems;
+      const isElement = items?.length <= SEARCHED_MAX && items.includes(tree.ref);
+      removed(this.idOf(tree.ref), isElement ? this.idOf(tree.parent) : undefined);
+      return remove.call(root, tree);
+    };
   }
 
   /** Forgets what a view has gained and lost since its last patch. @param {any} view */
