@@ -290,6 +290,14 @@ for (const line of ["0.17", "0.18"]) {
       );
     });
 
+    test("can drop while the state cannot be encoded", (t) => {
+      const game = new Game(kit, 1);
+      t.mock.method(game.table._serializer, "getFullState", () => assert.fail("a bad value"), { times: 1 });
+      game.table.drop();
+      game.play(10);
+      game.comeBack();
+    });
+
     test("gets a long array right after a crash", () => {
       const game = new Game(kit, 1);
       const { pile } = game.table.state;

@@ -156,7 +156,8 @@ class CatchUp {
   #visit(id, assumption) {
     const ref = this.objects[id]?.ref;
     const isFirst = !this.#seen.has(id);
-    if (!ref || this.#visited.has(id) || this.#cleared.has(id) || (assumption === "absent" && !isFirst)) return;
+    if (!ref || this.trees.isStream(ref)) return;
+    if (this.#visited.has(id) || this.#cleared.has(id) || (assumption === "absent" && !isFirst)) return;
     this.#visited.add(id);
     this.#seen.add(id);
     const { Schema, ArraySchema, MapSchema } = this.trees.schema;

@@ -12,6 +12,7 @@ const { OlderClient } = require("./older-client.cjs");
 const { sectionsOf } = require("./patches.cjs");
 const { pictureOf } = require("./picture.cjs");
 const { Removals } = require("./removals.cjs");
+const { warnOnce } = require("./warn.cjs");
 
 const OPEN = 1;
 /** How many bytes of encoded states a move looks at. Further clients return as they would after a crash. */
@@ -124,8 +125,22 @@ class Copies {
     if (socket.readyState === OPEN) socket.ping();
   }
 
-  /** @param {Client} client */
+  /** Returns undefined if the state cannot be encoded or read, which must not fail a leave or a move. @param {Client} client */
   #pictureFor(client) {
+    try {
+      return this.#takePicture(client);
+    } catch (error) {
+      const { roomName } = this.room;
+      warnOnce(
+        `clients that reconnect to a room '${roomName}' may keep stale data, because its full state cannot be read: ${error}`,
+        `unreadable ${roomName}`,
+      );
+      return undefined;
+    }
+  }
+
+  /** @param {Client} client */
+  #takePicture(client) {
     const whole = this.internals.wholeState(this.room, client);
     const older = OlderClient.of(client);
     const last = this.#last?.deref();
@@ -154,6 +169,7 @@ class Copies {
       if (trees.isSet(tree.ref)) counters.set(trees.idOf(tree.ref), trees.nextIndex(tree.ref));
     }
     const picture = this.#pictureFor(client);
+    if (!picture) return undefined;
     const hidden = [...picture.keys()].filter((id) => trees.isHidden(objects[id], client.view));
     const arrays = stamps.map(([id]) => id).filter((id) => objects[id].ref instanceof trees.schema.ArraySchema);
     const confined = this.#removals.confinedSince(receipt.patch, picture, arrays);
@@ -189,14 +205,15 @@ class Copies {
     }
     this.#refresh();
     if (this.#handshakes.has(ref)) this.reflected.add(sessionId);
-    if (isBack && !this.#handshakes.has(ref)) this.#catchUp(client);
+    const picture = isBack && !this.#handshakes.has(ref) && this.#pictureFor(client);
+    if (picture) this.#catchUp(client, picture);
     else sendFullState();
     this.#absent.delete(sessionId);
     this.#track(ref);
   }
 
-  /** @param {Client} client */
-  #catchUp(client) {
+  /** @param {Client} client @param {Picture} picture */
+  #catchUp(client, picture) {
     const { ROOM_STATE, ROOM_STATE_PATCH } = this.internals.core.Protocol;
     const { trees } = this;
     const older = OlderClient.of(client);
@@ -210,7 +227,7 @@ class Copies {
         .filter(({ name, tag }) => (ref[name] ?? null) === null || (isReflected && tag !== undefined))
         .flatMap(({ index }) => (older ? (older.indexOf(ref, index) ?? []) : index));
     const known = this.#knownOf(client);
-    const catchUp = new CatchUp(trees, this.room.state, this.#pictureFor(client), known, optionalFields);
+    const catchUp = new CatchUp(trees, this.room.state, picture, known, optionalFields);
     if (!retries.has(this.internals.socketOf(client))) return send(ROOM_STATE, catchUp.fullState());
     const { patches, pruning } = catchUp.messages();
     for (const patch of patches) send(ROOM_STATE_PATCH, patch);

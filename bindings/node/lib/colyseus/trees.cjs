@@ -162,6 +162,11 @@ class Trees {
     return Boolean(tree?.isFiltered) && !view?.isChangeTreeVisible(tree);
   }
 
+  /** Whether a collection is a stream of schema 5, whose elements a full state lacks. @param {Ref} ref */
+  isStream(ref) {
+    return Boolean(ref[this.schema.$changes].isStreamCollection);
+  }
+
   /** Whether an object is a set or a `CollectionSchema`. @param {Ref} ref */
   isSet(ref) {
     return ref instanceof this.schema.SetSchema || ref instanceof this.schema.CollectionSchema;
