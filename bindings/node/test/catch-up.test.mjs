@@ -298,6 +298,19 @@ for (const line of ["0.17", "0.18"]) {
       game.comeBack();
     });
 
+    test("never sees an empty map after a move from a release that saved no indexes", (t) => {
+      const game = new Game(kit, 1);
+      t.mock.method(kit.internals.trees, "mapIndexes", () => undefined);
+      FAULTS.crash(game, () => {});
+      const receive = game.page.receive.bind(game.page);
+      game.page.receive = (bytes) => {
+        receive(bytes);
+        game.check();
+      };
+      game.comeBack();
+      game.checkListeners();
+    });
+
     test("gets a long array right after a crash", () => {
       const game = new Game(kit, 1);
       const { pile } = game.table.state;

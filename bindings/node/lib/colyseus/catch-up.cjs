@@ -20,7 +20,7 @@ const {
   SWITCH_TO_STRUCTURE,
   Patch,
 } = require("./patches.cjs");
-const { UNORDERED, areEqual } = require("./picture.cjs");
+const { UNORDERED, areEqual, withId } = require("./picture.cjs");
 const { SWEEP_MAX, UNSEEN_MAX } = require("./trees.cjs");
 
 /** Replaces a value with `onRemove` and `onAdd`, unless it is the same. */
@@ -35,6 +35,8 @@ const ROTATED_MAX = 128;
 const BUDGET = 200_000;
 /** The highest id of the temporary objects of `#renumber`. */
 const SCRATCH_ID = 2 ** 31 - 1;
+/** What `#putDuplicates` adds to each id. */
+const DUPLICATE_OFFSET = 2 ** 31;
 
 /** @typedef {import("./picture.cjs").Entry} Entry */
 /** @typedef {import("./picture.cjs").Picture} Picture */
@@ -66,7 +68,7 @@ class CatchUp {
   #seen = new Set();
   /** How many more messages each rotating array needs. @type {Map<number, number>} */
   #rotating = new Map();
-  /** The collections that were cleared, and that the last patch fills again. @type {Set<number>} */
+  /** The collections that get their real elements in the last patch. @type {Set<number>} */
   #cleared = new Set();
   /** Whether a 0.18 client is to remove stale elements itself. */
   #needsPruning = false;
@@ -101,7 +103,10 @@ class CatchUp {
     while (this.#rotating.size > 0) patches.push(this.#message([...this.#rotating.keys()], "nothing"));
     const cleared = [...this.#cleared];
     this.#cleared.clear();
-    for (const id of cleared) this.#seen.delete(id);
+    for (const id of cleared) {
+      this.#seen.delete(id);
+      this.#removals.mark(id, CLEAR);
+    }
     if (cleared.length > 0) patches.push(this.#message(cleared, "absent"));
     if (this.#needsPruning)
       for (const id of this.#seen) if (!(this.objects[id].ref instanceof this.trees.schema.Schema)) this.#list(id);
@@ -188,10 +193,38 @@ class CatchUp {
     else this.#putAll(id, ADD);
   }
 
-  /** Empties a collection now, and fills it in the last patch. @param {number} id */
+  /**
+   * Clears and refills a collection. Objects that the client may have return only in the last patch. Duplicates take
+   * their places until then, because the game's `onStateChange` sees each message, and may rely on its elements.
+   *
+   * @param {number} id
+   */
   #rebuild(id) {
+    const nextId = this.known?.nextId ?? Infinity;
     this.#patch.mark(id, CLEAR);
-    if (this.#entriesOf(id).length > 0) this.#cleared.add(id);
+    if (this.#entriesOf(id).some(({ child }) => child !== undefined && child < nextId)) {
+      this.#cleared.add(id);
+      this.#putDuplicates(id);
+    } else if (this.trees.line === "0.17" && this.trees.isSet(this.objects[id].ref)) {
+      this.#renumber(id);
+    } else {
+      this.#putAll(id, ADD);
+    }
+  }
+
+  /** Fills a collection with deep copies of its elements, which have ids of their own. @param {number} collection */
+  #putDuplicates(collection) {
+    const ids = new Set([collection]);
+    for (const id of ids) {
+      const target = id === collection ? id : id + DUPLICATE_OFFSET;
+      const isSchema = this.objects[id]?.ref instanceof this.trees.schema.Schema;
+      for (const [at, { index, key, value, child }] of this.#entriesOf(id).entries()) {
+        const copy = child === undefined ? value : withId(this.trees, value, child + DUPLICATE_OFFSET);
+        if (isSchema) this.#patch.field(target, ADD, index, copy);
+        else this.#patch.element(target, ADD, index === UNORDERED ? at : index, key + copy);
+        if (child !== undefined) ids.add(child);
+      }
+    }
   }
 
   /** @param {number} id @param {Entry[] | undefined} old */
@@ -395,10 +428,7 @@ class CatchUp {
     const counter = (assumption === "known" && this.known?.counters.get(id)) || 0;
     const isInStep = !isCounted || counter + added.length === this.trees.nextIndex(this.objects[id].ref);
     if (isCounted && assumption === "absent") return this.#renumber(id);
-    if (!old || !isInStep) {
-      this.#patch.mark(id, CLEAR);
-      return void this.#cleared.add(id);
-    }
+    if (!old || !isInStep) return this.#rebuild(id);
     if (had.size > 0 && added.length === entries.length) this.#removals.mark(id, CLEAR);
     else for (const index of had) if (!has.has(index)) this.#removals.element(id, DELETE, index);
     for (const { index, value } of added) this.#patch.element(id, ADD, index, value);

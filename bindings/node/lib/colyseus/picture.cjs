@@ -59,4 +59,14 @@ const areEqual = (left, right) =>
     return index === other.index && key === other.key && value === other.value;
   });
 
-module.exports = { UNORDERED, areEqual, pictureOf };
+/** Replaces the id in the value of an entry. @param {import("./trees.cjs").Trees} trees @param {string} value @param {number} id */
+function withId({ schema }, value, id) {
+  const it = { offset: 0 };
+  schema.decode.number(Buffer.from(value, "latin1"), it);
+  /** @type {number[]} */
+  const bytes = [];
+  schema.encode.number(bytes, id, { offset: 0 });
+  return String.fromCharCode(...bytes) + value.slice(it.offset);
+}
+
+module.exports = { UNORDERED, areEqual, pictureOf, withId };
