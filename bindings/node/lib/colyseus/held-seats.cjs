@@ -109,6 +109,11 @@ class HeldSeats {
       .map(({ client }) => client);
   }
 
+  /** Whether a seat is held, or may be held soon. */
+  get mayBeInTheWay() {
+    return this.way !== "none" && (this.match.seats.standIns.isAwaiting || this.#all().length > 0);
+  }
+
   /** Gives a seat up, and waits for the game's `onLeave`. @param {Client} client */
   async #giveUp(client) {
     const { seats } = this.match;
@@ -158,7 +163,6 @@ class HeldSeats {
 
   /** Gives up all seats, because the game has refused a newcomer for an unknown reason. Returns whether it had any. */
   async yieldAll() {
-    if (this.way === "none") return false;
     await until(() => !this.match.seats.standIns.isAwaiting, WAIT_MAX_MS, LOOK_MS);
     const held = this.#all();
     await within(Promise.all(held.map((client) => this.#giveUp(client))), WAIT_MAX_MS);

@@ -24,9 +24,10 @@ const RELOAD_MAX_MS = 1_000;
  *
  * @param {Match} match
  * @param {Client} client
- * @param {(client: Client) => unknown} join
+ * @param {(client: Client) => Promise<void>} join
+ * @returns {Promise<void>}
  */
-async function admit(match, client, join) {
+function admit(match, client, join) {
   const { room, internals, seats, held } = match;
   const reservation = internals.reservationOf(room, client.sessionId);
   // Save before the client receives its reconnection token, so that the token works after a crash.
@@ -36,16 +37,16 @@ async function admit(match, client, join) {
     match.joinedAt = performance.now();
   };
   const release = delayConfirmation(internals, client, save);
-  try {
-    await join(client);
-  } catch (error) {
+  if (!held.mayBeInTheWay) return join(client);
+  const retry = async (/** @type {unknown} */ error) => {
     release();
     const isRefused = reservation && (client.readyState === OPEN || client.ref.closing);
     if (!isRefused || !(await held.yieldAll()) || client.readyState !== OPEN) throw error;
     if (match.frozen || !(await internals.reserve(room, reservation))) throw error;
     return admit(match, internals.anew(client), join);
-  }
-  if (client.ref.closing) held.yieldAll();
+  };
+  // A player whom the game refuses by closing its connection gets in at its own next attempt.
+  return join(client).then(() => void (client.ref.closing && held.yieldAll()), retry);
 }
 
 /**
@@ -54,7 +55,7 @@ async function admit(match, client, join) {
  * @param {Match} match
  * @param {Client} client
  * @param {boolean} hasHandshake whether the client gets the current schema
- * @param {(client: Client) => unknown} join
+ * @param {(client: Client) => Promise<void>} join
  */
 function readmit({ room, internals, seats, saver, shape }, client, hasHandshake, join) {
   const seat = seats.all.get(client.sessionId);
@@ -99,10 +100,14 @@ function interceptArrivals(match) {
     match.fleet.router.detours.noteReload(room, sessionId);
     return sessionId;
   };
-  internals.divertJoins(room, async (fresh, { reconnectionToken, skipHandshake }, join) => {
-    await (reconnectionToken ? readmit(match, fresh, !skipHandshake, join) : admit(match, fresh, join));
-    const client = seats.all.get(fresh.sessionId)?.client;
-    if (client?.ref === fresh.ref) internals.divertClose(client, (code) => match.leaves.noteClose(client, code));
+  internals.divertJoins(room, (fresh, { reconnectionToken, skipHandshake }, join) => {
+    const joining = reconnectionToken ? readmit(match, fresh, !skipHandshake, join) : admit(match, fresh, join);
+    const watch = () => {
+      const client = seats.all.get(fresh.sessionId)?.client;
+      if (client?.ref === fresh.ref) internals.divertClose(client, (code) => match.leaves.noteClose(client, code));
+    };
+    joining.then(watch, () => {});
+    return joining;
   });
 }
 

@@ -485,7 +485,7 @@ class Internals {
       (own || Object.getPrototypeOf(room)._onMessage).call(room, client, bytes);
   }
 
-  /** @param {Room} room @param {(client: Client, options: { reconnectionToken?: string, skipHandshake?: boolean }, join: (client: Client) => unknown) => unknown} take */
+  /** @param {Room} room @param {(client: Client, options: { reconnectionToken?: string, skipHandshake?: boolean }, join: (client: Client) => Promise<void>) => Promise<void>} take */
   divertJoins(room, take) {
     const join = room["_onJoin"];
     room["_onJoin"] = (/** @type {any[]} */ ...[client, context, options]) =>

@@ -136,9 +136,9 @@ function delayConfirmation(internals, client, prepare) {
  * open, but Colyseus listens only after `onReconnect`, which may take a while.
  *
  * @param {Socket} socket
- * @param {() => unknown} reconnect
+ * @param {() => Promise<void>} reconnect
  */
-async function keepEarlyMessages(socket, reconnect) {
+function keepEarlyMessages(socket, reconnect) {
   /** @type {Buffer[]} */
   const early = [];
   let size = 0;
@@ -148,14 +148,15 @@ async function keepEarlyMessages(socket, reconnect) {
     else early.push(Buffer.from(bytes));
   };
   socket.on("message", keep);
-  try {
-    await reconnect();
-  } finally {
-    socket.off("message", keep);
-  }
-  // Emit in separate microtasks, so that an exception in a message handler does not reject this promise and fail the
-  // join.
-  for (const bytes of early) queueMicrotask(() => socket.emit("message", bytes));
+  const stop = () => socket.off("message", keep);
+  const deliver = () => {
+    stop();
+    // Emit in separate microtasks, so that an exception in a message handler is an uncaught one.
+    for (const bytes of early) queueMicrotask(() => socket.emit("message", bytes));
+  };
+  const reconnecting = reconnect();
+  reconnecting.then(deliver, stop);
+  return reconnecting;
 }
 
 module.exports = {

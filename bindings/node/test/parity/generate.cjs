@@ -46,8 +46,8 @@ const ORDINARY = [
   "for (const id of this.state.seats.keys()) this.clients.getById(id)?.send('hand', this.next())",
   "this.maxClients = 2 + (this.next() % 3)",
   "this.broadcastPatch()",
-  "this.state.pile.shift()",
-  "this.seatOf(client)?.hand.shift()",
+  // In a patch with other changes, `shift` can give even the clients of plain Colyseus a wrong state.
+  "this.broadcastPatch(), this.state.pile.shift(), this.seatOf(client)?.hand.shift(), this.broadcastPatch()",
   "this.autoDispose = true",
   "this.clock.clear()",
   "this.stopListening?.()",

@@ -133,7 +133,9 @@ class Play {
     const giveUp = ({ link }) => new Promise((resolve) => (room._events.once("leave", resolve), link.break()));
     const mayOpen = () => room.locked && (!room._lockedExplicitly || /unlock|setMatchmaking/.test(this.code));
     for (const seat of this.#held) if (mayOpen()) await giveUp(seat);
-    for (const seat of this.#held) if (seat.player === player && !room.locked) await giveUp(seat);
+    const held = [...this.#held];
+    const seat = held.find((one) => one.player === player) ?? (room.hasReachedMaxClients() && held[0]);
+    if (seat && !room.locked) await giveUp(seat);
   }
 
   #join(player) {
@@ -258,13 +260,9 @@ class Play {
   }
 
   async #logListing() {
-    const {
-      clients,
-      locked,
-      private: isPrivate,
-      metadata,
-    } = (await this.world.finish(matchMaker.query())).find(({ roomId }) => roomId === this.roomId) ?? {};
-    if (this.room) this.log("listing", { clients, locked, isPrivate, metadata });
+    const rows = await this.world.finish(matchMaker.query({ roomId: this.roomId }));
+    if (this.room?._internalState !== core.RoomInternalState.CREATED) return;
+    this.log("listing", ...rows.map((row) => [row.clients, row.maxClients, row.locked, row.private, row.metadata]));
   }
 
   #observe() {

@@ -93,7 +93,15 @@ class Player {
       }),
     );
     const callbacks = this.play.world.sdk.Callbacks.get(room);
-    this.screen = new Screen(callbacks, room.state, (...words) => this.hasMissedPatches || log(...words));
+    // Allowed: after a move, a new player's first state may have its objects in another order.
+    let first = [];
+    const note = (line) => (first ? first.push(line) : this.hasMissedPatches || log(line));
+    room.onStateChange.once(() => {
+      const lines = first.sort();
+      first = undefined;
+      lines.forEach(note);
+    });
+    this.screen = new Screen(callbacks, room.state, (...words) => note(words.join(" ")));
   }
 
   closePage() {
