@@ -11,10 +11,10 @@ const { CatchUp } = require("./catch-up.cjs");
 const { OlderClient } = require("./older-client.cjs");
 const { sectionsOf } = require("./patches.cjs");
 const { pictureOf } = require("./picture.cjs");
+const { OPEN } = require("./player-socket.cjs");
 const { Removals } = require("./removals.cjs");
 const { warnOnce } = require("./warn.cjs");
 
-const OPEN = 1;
 /** How many bytes of encoded states a move looks at. Further clients return as they would after a crash. */
 const SAVED_BYTES_MAX = 512 * 1024;
 
@@ -65,6 +65,8 @@ class Copies {
    * @type {Set<string>}
    */
   reflected = new Set();
+  /** Returns whether a player outside `room.clients` may come back. @type {(sessionId: string) => boolean} */
+  mayReturn = (sessionId) => this.internals.isReserved(this.room, sessionId);
 
   /** Notes that the client behind a socket has the JavaScript decoder, and has kept its state. @param {object} socket */
   static noteRetry(socket) {
@@ -97,7 +99,7 @@ class Copies {
     if (this.#state !== room.state) this.#begin();
     const present = new Set(Array.from(room.clients, ({ sessionId }) => sessionId));
     for (const players of [this.#absent, this.reflected])
-      for (const id of players.keys()) if (!present.has(id) && !internals.isReserved(room, id)) players.delete(id);
+      for (const id of players.keys()) if (!present.has(id) && !this.mayReturn(id)) players.delete(id);
     const serializer = internals.serializerOf(room);
     if (this.#watched.has(serializer)) return;
     this.#watched.add(serializer);

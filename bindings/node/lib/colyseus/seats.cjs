@@ -90,6 +90,7 @@ class Seats {
     this.room = match.room;
     this.standIns = new StandIns(match.fleet, match.room);
     this.standIns.onConfirmed = (client) => this.#confirm(client);
+    this.standIns.copies.mayReturn = (sessionId) => this.all.has(sessionId);
     this.standIns.mayDrop = () => match.tenure.prove();
   }
 

@@ -81,7 +81,7 @@ class StandIn {
   enqueueRaw(bytes, options) {
     const { internals, room } = homeOf(this);
     if (options?.afterNextPatch && room && this.readyState === OPEN) internals.sendAfterPatch(room, this, bytes);
-    else this.raw(bytes);
+    else if (this.state !== internals.core.ClientState.RECONNECTED) this.raw(bytes);
   }
 
   /** @param {Uint8Array} bytes */

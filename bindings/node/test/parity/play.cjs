@@ -64,6 +64,10 @@ class Play {
     return matchMaker.getLocalRoomById(this.roomId);
   }
 
+  get #isOpen() {
+    return this.room?._internalState === core.RoomInternalState.CREATED;
+  }
+
   nameSession(sessionId, name) {
     if (!this.#names.has(sessionId)) this.#names.set(sessionId, `${name}${this.#step}`);
   }
@@ -163,7 +167,7 @@ class Play {
       await this.world.pass();
     }
     // Allowed: a player who returns before a slow hook has kept its seat waits for that.
-    if (isNapping() || (isReload && !this.room)) return;
+    if (isNapping() || (isReload && !this.#isOpen)) return;
     player.status = "returning";
     for (const seat of this.#held) if (seat.sessionId === player.sessionId) this.#endHold(seat);
     if (isHeld && this.mode === "plain") {
@@ -185,8 +189,9 @@ class Play {
     // Allowed: a move waits for a seat that is about to expire, and starts Colyseus' wait before a disposal anew.
     const isExpiring = this.#losses.some(({ at }) => Math.abs(time.now() - at - (SEAT_SECONDS - 0.5) * 1000) < 1_000);
     const { room } = this;
-    if (!room || room._autoDisposeTimeout || isExpiring || isNapping()) return;
-    if (room._internalState === core.RoomInternalState.DISPOSING) return;
+    if (!this.#isOpen || room._autoDisposeTimeout || isExpiring || isNapping()) return;
+    // A timer that has thrown fires again with each patch, but not in a paused room.
+    if (room.clock.delayed.some(({ active, elapsedTime, time }) => active && elapsedTime >= time)) return;
     // Allowed: after some errors, Colyseus goes on counting a player who has left, but only until a move.
     if (room._listing.clients !== room.clients.length + Object.keys(room._reservedSeats).length) return;
     let failure;
@@ -213,7 +218,7 @@ class Play {
     const hear = () => (hasArrived = true);
     await this.world.finish(presence.subscribe(this.roomId, hear));
     presence.publish(this.roomId, this.#step);
-    await this.world.until("a publication", () => hasArrived);
+    await this.world.until("a publication", () => hasArrived || !this.#isOpen);
     presence.unsubscribe(this.roomId, hear);
   }
 
@@ -226,7 +231,7 @@ class Play {
         (value) => this.log(observer, "answer", value),
         (error) => this.log(observer, "no answer", error.message),
       );
-    if (!this.room && type !== "return") return;
+    if (!this.#isOpen && type !== "return") return;
     if (type === "move") return this.#move(event);
     if (type === "publish") return this.#publish();
     if (type === "wait") return this.world.pass(choice < 4 ? 2_000 : 12_000);
@@ -261,7 +266,7 @@ class Play {
 
   async #logListing() {
     const rows = await this.world.finish(matchMaker.query({ roomId: this.roomId }));
-    if (this.room?._internalState !== core.RoomInternalState.CREATED) return;
+    if (!this.#isOpen) return;
     this.log("listing", ...rows.map((row) => [row.clients, row.maxClients, row.locked, row.private, row.metadata]));
   }
 
@@ -315,8 +320,9 @@ class Play {
     for (const player of this.players) player.forgetPage();
     for (const link of world.links()) link.break();
     this.room?._events.emit("dispose");
-    await world.pass();
+    // Let nothing of this room reach the next play.
     for (const ms of [NAP_MS, ...TIMERS_MS]) time.timersOf(ms).forEach(clearTimeout);
+    await world.pass(16_000);
     world.removeAllListeners();
     return logs;
   }
