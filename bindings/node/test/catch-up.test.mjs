@@ -298,10 +298,26 @@ for (const line of ["0.17", "0.18"]) {
       game.comeBack();
     });
 
-    test("never sees an empty map after a move from a release that saved no indexes", (t) => {
+    test("keeps its objects in a move from a release that saved neither indexes nor copies", (t) => {
       const game = new Game(kit, 1);
+      const seat = game.page.serializer.state.seats.get("a");
       t.mock.method(kit.internals.trees, "mapIndexes", () => undefined);
-      FAULTS.crash(game, () => {});
+      t.mock.method(game.table.copies, "save", () => undefined);
+      FAULTS.move(game);
+      assert.deepEqual(
+        game.comeBack().filter((event) => /^(add|remove) (seats|hand|scores)/.test(event)),
+        [],
+      );
+      FAULTS.drop(game, () => game.table.state.seats.set("b", game.seat()));
+      game.comeBack();
+      game.checkListeners();
+      assert.equal(game.page.serializer.state.seats.get("a"), seat);
+    });
+
+    test("never sees a map empty while that is rebuilt", () => {
+      const game = new Game(kit, 1);
+      // Each crash leaves unused indexes.
+      for (let count = 0; count < 70; count++) FAULTS.crash(game, () => {});
       const receive = game.page.receive.bind(game.page);
       game.page.receive = (bytes) => {
         receive(bytes);

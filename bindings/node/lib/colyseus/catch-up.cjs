@@ -21,7 +21,7 @@ const {
   Patch,
 } = require("./patches.cjs");
 const { UNORDERED, areEqual, withId } = require("./picture.cjs");
-const { SWEEP_MAX, UNSEEN_MAX } = require("./trees.cjs");
+const { UNSEEN_MAX } = require("./trees.cjs");
 
 /** Replaces a value with `onRemove` and `onAdd`, unless it is the same. */
 const EXCHANGE = DELETE | ADD;
@@ -31,6 +31,8 @@ const OVERWRITE = 160;
 const RELEASE = DELETE | 1;
 /** The longest array that `#rotate` handles. It takes one message for each element. */
 const ROTATED_MAX = 128;
+/** A 0.17 map of unknown contents is rebuilt if it has this many unused indexes. */
+const SWEEP_MAX = 65_536;
 /** How many operations one client may be sent for sweeps and rotations. Further collections are rebuilt. */
 const BUDGET = 200_000;
 /** The highest id of the temporary objects of `#renumber`. */
@@ -277,10 +279,11 @@ class CatchUp {
     if (entries.length === 0) return this.#rebuild(id);
     if (isFirst && this.trees.line === "0.17") {
       const next = this.trees.nextIndex(this.objects[id].ref);
-      const unused = next - entries.length;
+      const first = this.trees.firstIndex(this.objects[id].ref);
+      const unused = next - first - entries.length;
       if (unused >= SWEEP_MAX || !this.#afford(unused)) return this.#rebuild(id);
       const used = new Set(entries.map(({ index }) => index));
-      for (let index = 0; index < next; index++) if (!used.has(index)) this.#patch.element(id, DELETE, index);
+      for (let index = first; index < next; index++) if (!used.has(index)) this.#patch.element(id, DELETE, index);
     } else if (isFirst) {
       this.#needsPruning = true;
     }

@@ -46,6 +46,8 @@ class Copies {
   #receipts = new WeakMap();
   /** By session id. @type {Map<string, Copy>} */
   #absent = new Map();
+  /** @type {WeakSet<Client>} */
+  #presumed = new WeakSet();
   /** The receipts that came with a save. @type {Record<string, Receipt>} */
   #inherited = {};
   /** The connections that began with a handshake, and so with an empty state. @type {WeakSet<object>} */
@@ -230,10 +232,28 @@ class Copies {
         .flatMap(({ index }) => (older ? (older.indexOf(ref, index) ?? []) : index));
     const known = this.#knownOf(client);
     const catchUp = new CatchUp(trees, this.room.state, picture, known, optionalFields);
-    if (!retries.has(this.internals.socketOf(client))) return send(ROOM_STATE, catchUp.fullState());
+    const canPatch = retries.has(this.internals.socketOf(client)) && (known || !this.#mayHaveLostKeys(client));
+    if (!canPatch) return send(ROOM_STATE, catchUp.fullState());
     const { patches, pruning } = catchUp.messages();
     for (const patch of patches) send(ROOM_STATE_PATCH, patch);
     if (pruning.length > 0) send(ROOM_STATE, pruning);
+  }
+
+  /** Notes that a restored client was connected until a planned move. @param {Client} client */
+  presumeInSync(client) {
+    this.#presumed.add(client);
+  }
+
+  /**
+   * Whether a client may have stale map keys under unknown indexes, because the save is from quorate 0.6 or older.
+   *
+   * @param {Client} client
+   */
+  #mayHaveLostKeys(client) {
+    const { trees } = this;
+    return trees
+      .renumberedMaps(this.room.state)
+      .some((map) => !this.#presumed.has(client) || map.size < trees.nextIndex(map) - trees.firstIndex(map));
   }
 
   /** @param {Client} client */

@@ -470,6 +470,7 @@ class Seats {
     if (players.length > 0) this.internals.endWaitForFirstPlayer(this.room);
     for (const { fields, queue, closing, heldMs } of players.filter(({ seconds }) => seconds === undefined)) {
       const client = this.#restored(fields);
+      if (isPlanned && !queue && heldMs === undefined) this.standIns.copies.presumeInSync(client);
       this.standIns.hold(client, {
         isQuiet: false,
         awaitMs: heldMs === undefined ? Math.min(GRACE_MS, this.match.plan.reconnectSeconds * 1000) : 0,

@@ -6,8 +6,8 @@
 
 /** How many elements a collection is assumed to gain or lose, at most, in patches that only one side knows. */
 const UNSEEN_MAX = 1024;
-/** A 0.17 map with this many unused indexes is rebuilt in a returning client, if its contents there are unknown. */
-const SWEEP_MAX = 16_384;
+/** The first index of a 0.17 map whose save has none. Clients may use any lower one for any key. */
+const RENUMBERED_FROM = 2 ** 30;
 /** The longest array in which `onRemoval` looks for an element. */
 const SEARCHED_MAX = 256;
 /** The key under which schema 4 keeps a map's next index. */
@@ -33,6 +33,8 @@ class Trees {
    * @type {WeakMap<object, { own: Set<string>, names: string[], keys: string[] }>}
    */
   #ownKeys = new WeakMap();
+  /** @type {WeakSet<object>} */
+  #renumbered = new WeakSet();
 
   /**
    * @param {any} schema the module `@colyseus/schema`
@@ -209,7 +211,7 @@ class Trees {
   }
 
   /**
-   * Fills an empty map from a save. Without saved indexes, it skips so many that clients get the map rebuilt.
+   * Fills an empty map from a save.
    *
    * @param {Ref} map
    * @param {Array<[string, unknown]>} entries
@@ -219,10 +221,23 @@ class Trees {
   fillMap(map, entries, saved, hasCrashed) {
     const indexes = this.line === "0.17" ? map[this.schema.$changes].indexes : {};
     for (const [at, [key, value]] of entries.entries()) {
-      indexes[NEXT_INDEX] = saved?.[at] ?? at;
+      indexes[NEXT_INDEX] = saved?.[at] ?? RENUMBERED_FROM + at;
       this.schema.MapSchema.prototype.set.call(map, key, value);
     }
-    indexes[NEXT_INDEX] = (saved?.at(-1) ?? entries.length + SWEEP_MAX) + (hasCrashed ? UNSEEN_MAX : 0);
+    indexes[NEXT_INDEX] = (saved?.at(-1) ?? RENUMBERED_FROM + entries.length) + (hasCrashed ? UNSEEN_MAX : 0);
+    if (!saved && this.line === "0.17") this.#renumbered.add(map);
+  }
+
+  /** Returns the lowest index that a 0.17 map has assigned. @param {Ref} map */
+  firstIndex(map) {
+    return this.nextIndex(map) >= RENUMBERED_FROM ? RENUMBERED_FROM : 0;
+  }
+
+  /** Returns the maps of a state that this process has restored without their indexes. @param {Ref} state */
+  renumberedMaps(state) {
+    return Object.values(this.all(state))
+      .map(({ ref }) => ref)
+      .filter((ref) => this.#renumbered.has(ref));
   }
 
   /** @param {Ref} state @param {any} view @returns {SavedView} */
@@ -311,4 +326,4 @@ class Trees {
   }
 }
 
-module.exports = { COLLECTIONS, SWEEP_MAX, UNSEEN_MAX, Trees };
+module.exports = { COLLECTIONS, UNSEEN_MAX, Trees };

@@ -175,6 +175,7 @@ export class Table {
     if (how === "retry") Copies.noteRetry(client.ref._socket);
     if (page.shape !== this.shape)
       new OlderClient(this.kit.internals, this, this.shape, page.shape.description).serve(client);
+    if (this.wasPlanned) this.copies.presumeInSync(client);
     this.clients = [client];
     this._onJoin(client, {}, { skipHandshake: how === "retry" || how === "typed" });
     this.copies.send(client, how !== "join", () => client.raw(this._serializer.getFullState(client)));
@@ -207,6 +208,7 @@ export class Table {
       if (classes === kit.second) table.state.added ??= new kit.schema.ArraySchema(1);
       table.view = trees.restoreView(table.state, view);
       table.copies.reflected.add("player");
+      table.wasPlanned = isPlanned;
       if (copies) table.copies.restore(copies.bytes);
       table.broadcastPatch();
       return table;
