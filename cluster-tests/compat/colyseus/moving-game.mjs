@@ -110,6 +110,9 @@ class Game extends Room {
     this.drops++;
   }
 
+  /** With this hook, quorate holds a seat after `onDrop`. */
+  onReconnect() {}
+
   async onLeave(client) {
     this.state.players.delete(client.sessionId);
     await presence.hincrby("left", client.sessionId, 1);

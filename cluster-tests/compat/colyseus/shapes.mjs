@@ -626,7 +626,7 @@ await play(
     await game.move();
     await goes.leave();
     await game.move();
-    assert.deepEqual([stays.left, /onLeave.*rude/.test(warnings[0])], [undefined, true]);
+    assert.deepEqual([stays.left, warnings], [undefined, []]);
   },
 );
 

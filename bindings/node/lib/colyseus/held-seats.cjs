@@ -75,7 +75,8 @@ class HeldSeats {
     if (!plan.holdsSeats || habitsOf(this.match).keepsSeats) return;
     if (!room.onDrop) this.way = "untold";
     else if (room.onReconnect || plan.asksToHold) this.way = "told";
-    if (this.way === "untold") this.match.seats.standIns.seatMs = plan.reconnectSeconds * 1000;
+    // After a move, even a game that ends a seat at a drop gives the player the whole time, because it was no drop.
+    if (this.way !== "told") this.match.seats.standIns.seatMs = plan.reconnectSeconds * 1000;
     Object.defineProperty(room, MAKE_WAY, { value: () => outside(() => this.#unlock()) });
   }
 
@@ -111,7 +112,7 @@ class HeldSeats {
 
   /** Whether a seat is held, or may be held soon. */
   get mayBeInTheWay() {
-    return this.way !== "none" && (this.match.seats.standIns.isAwaiting || this.#all().length > 0);
+    return MAKE_WAY in this.match.room && (this.match.seats.standIns.isAwaiting || this.#all().length > 0);
   }
 
   /** Gives a seat up, and waits for the game's `onLeave`. @param {Client} client */
