@@ -97,8 +97,8 @@ export interface MovableOptions<Room = any> {
   /** Only a process with the same version takes the room over. Change it when the room's data changes its meaning. */
   version?: string | number;
   /**
-   * Whether quorate keeps a player's seat when its connection breaks. With `false`, the seat is kept only if the game
-   * calls `allowReconnection`. Default `true`.
+   * Whether quorate keeps a player's seat when its connection breaks, in a game that does not handle drops itself.
+   * The player stays in `clients` until the game is told. Default `true`.
    */
   holdSeats?: boolean;
   /** With `true`, the fleet has one room of this type. Creating another returns the first. */
