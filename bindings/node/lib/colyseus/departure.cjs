@@ -29,8 +29,8 @@ const CLOSE_MS = 1_500;
 class Departure {
   #thaw = signal();
   #hasPaused = false;
-  /** Which patches the clients have confirmed. */
-  #receipts = {};
+  /** Which patches the clients have confirmed. @type {import("./inbox.cjs").Tail["receipts"]} */
+  #receipts;
 
   /**
    * @param {Match} match
@@ -65,8 +65,8 @@ class Departure {
   }
 
   get #isBusy() {
-    const { room, internals, seats, leaves } = this.match;
-    return internals.isJoining(room) || seats.isChanging || leaves.isBusy;
+    const { room, internals, seats, leaves, held } = this.match;
+    return internals.isJoining(room) || seats.isChanging || leaves.isBusy || held.yielding > 0;
   }
 
   /**

@@ -7,7 +7,7 @@ const { tokenizer } = require("acorn");
 const { outside } = require("./ambient.cjs");
 const { GRACE_MS } = require("./countdown.cjs");
 const { digestOf, methodsOf, textOf } = require("./graph/source.cjs");
-const { MAKE_WAY } = require("./internals.cjs");
+const { MAKE_WAY, OFFER_WAY } = require("./internals.cjs");
 const { isBroken } = require("./player-socket.cjs");
 const { until, within } = require("./wait.cjs");
 
@@ -61,8 +61,8 @@ class HeldSeats {
    * @type {"untold" | "told" | "none"}
    */
   way = "none";
-  /** The seat that is being given up for a newcomer. @type {Promise<unknown> | undefined} */
-  #yielding;
+  /** How many seats are being given up for newcomers. */
+  yielding = 0;
 
   /** @param {Match} match */
   constructor(match) {
@@ -77,7 +77,8 @@ class HeldSeats {
     else if (room.onReconnect || plan.asksToHold) this.way = "told";
     // After a move, even a game that ends a seat at a drop gives the player the whole time, because it was no drop.
     if (this.way !== "told") this.match.seats.standIns.seatMs = plan.reconnectSeconds * 1000;
-    Object.defineProperty(room, MAKE_WAY, { value: () => outside(() => this.#unlock()) });
+    Object.defineProperty(room, MAKE_WAY, { value: () => outside(() => this.#unlock(false)) });
+    Object.defineProperty(room, OFFER_WAY, { value: () => outside(() => this.#unlock(true)) });
   }
 
   /** Keeps a player in the room if its connection has broken. Returns whether it does. @param {Client} client @param {number} code */
@@ -118,26 +119,38 @@ class HeldSeats {
   /** Gives a seat up, and waits for the game's `onLeave`. @param {Client} client */
   async #giveUp(client) {
     const { seats } = this.match;
-    if (!seats.isKept(client)) return seats.standIns.giveUp(client);
-    await seats.giveUp(seats.reconnectionOf(client.sessionId));
-    await until(() => seats.all.get(client.sessionId)?.client !== client, WAIT_MAX_MS, LOOK_MS);
+    this.yielding++;
+    try {
+      if (!seats.isKept(client)) return await seats.standIns.giveUp(client);
+      await seats.giveUp(seats.reconnectionOf(client.sessionId));
+      await until(() => seats.all.get(client.sessionId)?.client !== client, WAIT_MAX_MS, LOOK_MS);
+    } finally {
+      this.yielding--;
+    }
   }
 
-  /** Gives up one seat after the other while that may unlock the room. Returns whether it is unlocked, or `LATER`. */
-  async #unlock() {
+  /**
+   * Gives up one seat after the other while that may unlock the room. Returns whether a player can get in, or `LATER`.
+   *
+   * @param {boolean} isOffer whether a room that is only full leaves it to `yieldTo`, which comes after the static
+   *   `onAuth` and knows who the player is
+   */
+  async #unlock(isOffer) {
     const { match } = this;
     const { room, internals, seats } = match;
+    const canYieldLater = () =>
+      isOffer && !internals.isLockedByGame(room) && room.hasReachedMaxClients() && this.#all().length > 0;
     const isDecided = () => {
       if (match.stage !== "playing") return true;
-      if (this.#yielding || match.frozen) return false;
+      if (this.yielding > 0 || match.frozen) return false;
       if (!room.locked || (internals.isLockedByGame(room) && !habitsOf(match).unlocks)) return true;
-      if (match.isLockedToStay) return true;
+      if (match.isLockedToStay || canYieldLater()) return true;
       const [client] = this.#all();
-      if (client) this.#yielding = this.#giveUp(client).finally(() => (this.#yielding = undefined));
+      if (client) this.#giveUp(client);
       return !client && !seats.standIns.isAwaiting;
     };
     if (!(await until(isDecided, ANSWER_MS, LOOK_MS)) || match.stage === "moved") return LATER;
-    return !room.locked && !match.isEnding;
+    return (!room.locked || canYieldLater()) && !match.isEnding;
   }
 
   /**
@@ -172,16 +185,17 @@ class HeldSeats {
 }
 
 /**
- * Asks a locked room, in any process, to give up held seats. Returns whether that has unlocked it.
+ * Asks a locked room, in any process, to give up held seats. Returns whether a player can then get in.
  *
  * @param {import("./fleet.cjs").Fleet} fleet
  * @param {string} roomId
+ * @param {boolean} isOffer whether a reservation follows without another look at the listing
  */
-async function askToMakeWay({ matchMaker }, roomId) {
+async function askToMakeWay({ matchMaker }, roomId, isOffer) {
   /** @type {unknown} */
   let answer;
   // Without arguments, Colyseus answers with undefined for a room that lacks the method.
-  const ask = () => matchMaker.remoteRoomCall(roomId, MAKE_WAY).catch(() => false);
+  const ask = () => matchMaker.remoteRoomCall(roomId, isOffer ? OFFER_WAY : MAKE_WAY).catch(() => false);
   await until(async () => (answer = await ask()) !== LATER, WAIT_MAX_MS, LOOK_MS);
   return answer === true;
 }

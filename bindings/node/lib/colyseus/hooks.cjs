@@ -38,15 +38,16 @@ function admit(match, client, join) {
   };
   const release = delayConfirmation(internals, client, save);
   if (!held.mayBeInTheWay) return join(client);
+  const canEnter = () => client.readyState === OPEN && match.isOpen && !match.frozen;
   const retry = async (/** @type {unknown} */ error) => {
     release();
-    const isRefused = reservation && (client.readyState === OPEN || client.ref.closing);
-    if (!isRefused || !(await held.yieldAll()) || client.readyState !== OPEN) throw error;
-    if (match.frozen || !(await internals.reserve(room, reservation))) throw error;
+    const isRefused = reservation && (client.readyState === OPEN || client.ref.isKicked);
+    if (!isRefused || !(await held.yieldAll()) || !canEnter()) throw error;
+    if (!(await internals.reserve(room, reservation)) || !canEnter()) throw error;
     return admit(match, internals.anew(client), join);
   };
   // A player whom the game refuses by closing its connection gets in at its own next attempt.
-  return join(client).then(() => void (client.ref.closing && held.yieldAll()), retry);
+  return join(client).then(() => void (client.ref.isKicked && held.yieldAll()), retry);
 }
 
 /**

@@ -19,10 +19,12 @@ const ROOM_FIELDS = [
 ];
 /** The fields that `@colyseus/testing` adds to a room. */
 const TESTING_FIELDS = ["_waitingForMessage", "_waitingForPatch", "_waitingForTimestep"];
-/** The method through which the matchmaker asks a room to give up held seats. Other releases call it by this name. */
+// The methods through which the matchmaker asks a room about held seats. Other releases call them by these names.
 const MAKE_WAY = "_quorateMakeWay";
+const OFFER_WAY = "_quorateOfferWay";
 const LATE_ROOM_FIELDS = [
   MAKE_WAY,
+  OFFER_WAY,
   "state",
   "presence",
   "messages",
@@ -66,6 +68,8 @@ const REMOTE_METHODS = /** @type {const} */ ([
  * @property {() => void} terminate
  * @property {(code: number) => void} onleave the room's `close` listener
  * @property {unknown} [_socket]
+ * @property {boolean} [_closeFrameReceived]
+ * @property {boolean} [isKicked] whether the server has begun the close that `closing` describes
  * @property {[code?: number, reason?: string]} [closing] the arguments of a deliberate close, which
  *   `player-socket.cjs` records
  */
@@ -382,6 +386,11 @@ class Internals {
     return /** @type {import("node:stream").Duplex} */ (ref._socket);
   }
 
+  /** @param {Socket} socket */
+  hasPeerClosed(socket) {
+    return Boolean(socket._closeFrameReceived);
+  }
+
   /** Returns the node that forwards a client's connection, if any. @param {Client} client @returns {string | undefined} */
   forwarderOf({ ref }) {
     return /** @type {any} */ (ref._socket)?.peer;
@@ -497,7 +506,7 @@ class Internals {
    *
    * @param {Room} room
    * @param {(client: Client, code: number) => Promise<void>} take
-   * @returns {typeof take}
+   * @returns {(client: Client, code: number) => Promise<void>}
    */
   divertLeaves(room, take) {
     const leave = room["_onLeave"].bind(room);
@@ -630,4 +639,4 @@ class Internals {
   }
 }
 
-module.exports = { Internals, MAKE_WAY, REMOTE_METHODS };
+module.exports = { Internals, MAKE_WAY, OFFER_WAY, REMOTE_METHODS };

@@ -7,7 +7,10 @@
 "use strict";
 
 const { outside, scopes } = require("./ambient.cjs");
-const { CONSENTED, isBroken } = require("./player-socket.cjs");
+const { CLOSED, CONSENTED, NO_STATUS, WITH_ERROR, isBroken } = require("./player-socket.cjs");
+
+/** A client may answer any close frame with one of these codes. */
+const REPLIES = [1000, NO_STATUS];
 
 /** @typedef {import("./internals.cjs").Room} Room */
 /** @typedef {import("./internals.cjs").Client} Client */
@@ -30,7 +33,11 @@ function follow(code, done) {
 }
 
 class Leaves {
-  /** The leaves that Colyseus has not heard of yet. @type {Map<Client, { code: number, begin: () => void }>} */
+  /**
+   * The leaves that Colyseus has not heard of yet. Those with `begin` wait for the cluster, and the others for a pause.
+   *
+   * @type {Map<Client, { code: number, isClosed: boolean, begin?: () => void }>}
+   */
   #waiting = new Map();
   /** The clients whose `onDrop` or `onLeave` has not ended. @type {Set<Client>} */
   #running = new Set();
@@ -76,24 +83,29 @@ class Leaves {
     if (!frozen && (seats.standIns.awaitAgain(client, code) || held.hold(client, code))) return;
     if (!activity.isPaused) return void this.#postpone(client, code);
     // The player's last messages are in the inbox, and come first.
-    this.#waiting.set(client, { code, begin: () => {} });
+    this.#waiting.set(client, { code, isClosed: true });
     activity.inbox.holdCall(() => this.#waiting.delete(client) && this.noteClose(client, code));
   }
 
-  /** Ends a leave's wait for the cluster, because its player is back. @param {Client} client */
+  /** Ends a drop's wait for the cluster, because its player is back. `onLeave` must still wait. @param {Client} client */
   hurry(client) {
-    this.#waiting.get(client)?.begin();
+    const waiting = this.#waiting.get(client);
+    if (this.match.room.onDrop && waiting?.code !== CONSENTED) waiting?.begin?.();
   }
 
-  /** Whether a hook is under way, other than one that awaits a reconnection. */
+  /** Whether a leave is under way, other than one whose hook awaits a reconnection. */
   get isBusy() {
+    if ([...this.#waiting.values()].some(({ begin }) => begin)) return true;
     return [...this.#running].some((client) => !this.match.seats.isKept(client));
   }
 
-  /** Returns the deliberate leaves that the next owner must handle. @returns {Array<[string, number]>} */
+  /** Returns the connections that were closed on purpose, for the next owner. @returns {Array<[string, number]>} */
   untold() {
     return [...this.#waiting]
-      .filter(([{ ref }, { code }]) => !isBroken(ref, code))
+      .filter(
+        ([{ ref }, { code, isClosed }]) =>
+          isClosed && (ref.closing || !(isBroken(ref, code) || REPLIES.includes(code))),
+      )
       .map(([{ sessionId }, { code }]) => [sessionId, code]);
   }
 
@@ -102,9 +114,7 @@ class Leaves {
     const { activity, seats } = this.match;
     for (const [sessionId, code] of leaves) {
       const client = seats.all.get(sessionId)?.client;
-      // A client that has asked to leave comes back for the answer.
-      if (code === CONSENTED) client?.leave(code);
-      else if (client && seats.standIns.dismiss(client)) activity.inbox.holdCall(() => this.#begin(client, code));
+      if (client && seats.standIns.dismiss(client)) activity.inbox.holdCall(() => this.#begin(client, code));
     }
   }
 
@@ -113,16 +123,34 @@ class Leaves {
     const { room, tenure } = this.match;
     if (!room.onDrop && !room.onLeave && !tenure.isInDoubt) return this.#begin(client, code);
     return new Promise((resolve) => {
-      const begin = () => resolve(this.#waiting.has(client) ? this.#begin(client, code) : undefined);
-      if (!this.#waiting.has(client)) this.#waiting.set(client, { code, begin });
+      const begin = () => {
+        const waiting = this.#waiting.get(client);
+        resolve(waiting && this.#begin(client, waiting.code));
+      };
+      const isClosed = client.readyState === CLOSED;
+      // If the room moves first, its next owner closes the connection. `WITH_ERROR` may precede a page reload.
+      if (!isClosed && code >= CONSENTED && code !== WITH_ERROR) client.ref.closing ??= [code];
+      this.#waiting.set(client, { code: this.#codeFor(client, code), isClosed, begin });
       outside(() => tenure.prove().then(begin));
     });
+  }
+
+  /**
+   * Returns the code for a leave that may overtake a waiting one. The game's `disconnect` or kick replaces a drop, but
+   * Colyseus' removal of a stale connection, which has `WITH_ERROR`, does not.
+   *
+   * @param {Client} client
+   * @param {number} code
+   */
+  #codeFor(client, code) {
+    const earlier = this.#waiting.get(client)?.code ?? code;
+    return earlier === CONSENTED || code === WITH_ERROR ? earlier : code;
   }
 
   /** @param {Client} client @param {number} given */
   #begin(client, given) {
     const { room, internals, seats, stage } = this.match;
-    const code = this.#waiting.get(client)?.code ?? given;
+    const code = this.#codeFor(client, given);
     this.#waiting.delete(client);
     if (seats.standIns.awaitAgain(client, code)) return Promise.resolve();
     if (!room.clients.includes(client) || stage === "moved") return this.#leave(client, code);

@@ -55,29 +55,29 @@ class Listings {
       // A room that is being restored must not wait for itself.
       const mayWait = !row && !fleet.arrivals.has(scopes.getStore()?.activity.room?.roomId ?? "");
       if (mayWait && (await this.#gaps.awaitMissed(conditions))) row = await this.find(conditions, sort);
-      if (row?.locked && isJoinById) row = (await this.#unlock(row)) ?? row;
+      if (row?.locked && isJoinById) row = (await this.#unlock(row, true)) ?? row;
       // Colyseus always asks for `private: false`. A further filter, such as a room code, may stand for one room.
       if (!row && mayWait && locked === false && Object.keys(filters).length > 1)
-        row = await this.unlockOnly(name, filters);
+        row = await this.unlockOnly(name, filters, true);
       if (row) reservations.noteFound(row);
       return row;
     };
     driver.findOne = findOne;
   }
 
-  /** Returns a locked room's listing if giving up held seats has unlocked it. @param {any} row */
-  async #unlock(row) {
-    const isOpen = this.fleet.types.isMovable(row.name) && (await askToMakeWay(this.fleet, row.roomId));
+  /** Returns a locked room's listing as unlocked, if held seats give way. @param {any} row @param {boolean} isOffer */
+  async #unlock(row, isOffer) {
+    const isOpen = this.fleet.types.isMovable(row.name) && (await askToMakeWay(this.fleet, row.roomId, isOffer));
     return isOpen ? Object.assign(row, { locked: false }) : undefined;
   }
 
   /** Like `#unlock`, for a search that fits exactly one locked room. @param {string} name @param {object} filters */
-  async unlockOnly(name, filters) {
+  async unlockOnly(name, filters, isOffer = false) {
     if (!this.fleet.types.isMovable(name)) return undefined;
     const conditions = { name, private: false, ...filters, locked: true };
     const first = await this.driver.first(conditions, { roomId: 1 }, false);
     const last = first && (await this.driver.first(conditions, { roomId: -1 }, false));
-    return first && first.roomId === last?.roomId ? this.#unlock(first) : undefined;
+    return first && first.roomId === last?.roomId ? this.#unlock(first, isOffer) : undefined;
   }
 
   /** Finds a listing without waiting. Its `clients` may be outdated. @param {string} roomId */

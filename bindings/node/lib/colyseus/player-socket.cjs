@@ -64,12 +64,18 @@ class NoSocket extends EventEmitter {
   }
 }
 
-/** Sets `socket.closing` when the game or the player closes it on purpose. @param {Socket} socket */
-function watchClose(socket) {
+/**
+ * Sets `socket.closing` when the game or the player closes it on purpose.
+ *
+ * @param {import("./internals.cjs").Internals} internals
+ * @param {Socket} socket
+ */
+function watchClose(internals, socket) {
   const { close } = socket;
   socket.close = (code, reason) => {
     socket.emit(BEFORE_CLOSE);
     const isFinal = socket.readyState === OPEN && code !== MAY_RECONNECT;
+    if (isFinal) socket.isKicked = !internals.hasPeerClosed(socket);
     close.call(socket, code, reason);
     if (isFinal) socket.closing = [code, reason?.toString()];
   };

@@ -252,11 +252,10 @@ class Seats {
     if (!old) return;
     const { used, next, identity, shape } = old;
     this.all.set(client.sessionId, { client, used, next, identity, shape });
+    if (this.standIns.absent.get(client)?.phase === "held") this.#saveSoon();
     if (old.client === client) return;
     this.#former.add(old.client);
-    // While saves fail, the last one may be restored by quorate 0.6, which does not know the next token.
-    const isSaved = next?.isSaved && !this.match.saver.error;
-    client.reconnectionToken = isSaved ? next.token : old.client.reconnectionToken;
+    client.reconnectionToken = next?.isSaved ? next.token : old.client.reconnectionToken;
     // By the next turn, Colyseus has given the client its `auth` and `userData`, and has called `onReconnect`.
     setImmediate(() => this.saveNextToken(client.sessionId));
   }
@@ -388,7 +387,8 @@ class Seats {
       // The game has no `onDrop`, so it does not know of this drop. quorate 0.6 saves a held seat in this way.
       if (player.seconds !== undefined && !player.hasLeft && !room.onDrop)
         Object.assign(player, { heldMs: player.seconds * 1000, seconds: undefined, hook: undefined });
-      const { fields, used, identity, seconds, hook, hasLeft, code = hook?.code, shape = olderShape } = player;
+      const used = player.used === player.next ? undefined : player.used;
+      const { fields, identity, seconds, hook, hasLeft, code = hook?.code, shape = olderShape } = player;
       const client = Object.assign(new StandIn(internals, fields.sessionId, room), fields);
       const next = player.next ? { token: player.next, isSaved: true } : undefined;
       const seat = { client, used, next, identity, seconds, hook, hasLeft, code, shape, since: performance.now() };
@@ -474,7 +474,7 @@ class Seats {
       this.standIns.hold(client, {
         isQuiet: false,
         awaitMs: heldMs === undefined ? Math.min(GRACE_MS, this.match.plan.reconnectSeconds * 1000) : 0,
-        holdMs: heldMs === undefined ? undefined : Math.max(heldMs, LEFT_MIN_S * 1000),
+        holdMs: heldMs === undefined ? undefined : Math.max(heldMs, isPlanned ? LEFT_MIN_S * 1000 : GRACE_MS),
       });
       for (const bytes of (isPlanned && queue) || []) client.raw(bytes);
       if (closing) client.leave(...closing);

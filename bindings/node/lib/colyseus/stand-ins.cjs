@@ -150,7 +150,7 @@ class StandIns {
       room.onReconnect = (/** @type {Client} */ client) =>
         this.absent.get(client)?.isQuiet ? undefined : onReconnect.call(room, client);
     internals.divertJoins(room, (client, { reconnectionToken }, join) => {
-      watchClose(client.ref);
+      watchClose(internals, client.ref);
       const waiting = this.waitingFor(reconnectionToken);
       const chosen = waiting?.sessionId === client.sessionId ? internals.revive(room, waiting, client) : client;
       if (chosen === waiting) this.#credits.set(chosen, room.maxMessagesPerSecond * QUEUED_S);

@@ -39,6 +39,8 @@ class Tenure {
   #copy = randomBytes(COPY_ID_BYTES).toString("base64url");
   /** @type {Promise<boolean> | undefined} */
   #regaining;
+  /** @type {Promise<boolean> | undefined} */
+  #proving;
 
   /** @param {import("./match.cjs").Match} match */
   constructor(match) {
@@ -59,8 +61,12 @@ class Tenure {
     return Boolean(claim?.lost.aborted) || (lastWake() > this.#provenFor && performance.now() - wokeAt < WAKING_MS);
   }
 
-  /** Waits until the game's hooks may run here, and returns false if they never may. */
-  async prove() {
+  /** Waits until the game's hooks may run here, and returns false if they never may. Concurrent calls end in order. */
+  prove() {
+    return (this.#proving ??= outside(() => this.#awaitProof()).finally(() => (this.#proving = undefined)));
+  }
+
+  async #awaitProof() {
     const { match } = this;
     const { outage, settings } = match.fleet;
     for (; ; await sleep(RETRY_MS)) {
@@ -69,6 +75,8 @@ class Tenure {
       const isOwner = playsOn || (await match.owns());
       if (match.stage === "moved" || match.stage === "over") return match.owns();
       if (!isOwner || match.frozen) continue;
+      // An answer from before a stall proves nothing.
+      if (!playsOn && (lastWake() !== wake || match.claim?.lost.aborted)) continue;
       this.#provenFor = wake;
       return true;
     }

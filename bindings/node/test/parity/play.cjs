@@ -135,11 +135,12 @@ class Play {
   async #giveWay(player) {
     const { room } = this;
     const giveUp = ({ link }) => new Promise((resolve) => (room._events.once("leave", resolve), link.break()));
-    const mayOpen = () => room.locked && (!room._lockedExplicitly || /unlock|setMatchmaking/.test(this.code));
+    const mayOpen = () =>
+      room.locked && (room._lockedExplicitly ? /unlock|setMatchmaking/.test(this.code) : !room.hasReachedMaxClients());
     for (const seat of this.#held) if (mayOpen()) await giveUp(seat);
     const held = [...this.#held];
     const seat = held.find((one) => one.player === player) ?? (room.hasReachedMaxClients() && held[0]);
-    if (seat && !room.locked) await giveUp(seat);
+    if (seat && !(room.locked && room._lockedExplicitly)) await giveUp(seat);
   }
 
   #join(player) {

@@ -243,6 +243,55 @@ scene("a game may set a hook in onCreate, and call one itself", Unusual, async (
   assert.deepEqual([...it.match.seats.all.keys()], [it.stays.sessionId]);
 });
 
+scene("disconnect() replaces a drop that waits for the cluster", Keeping, async (it) => {
+  const { room, match } = it;
+  match.isOwner = () => new Promise(() => {});
+  await it.cut();
+  await world.finish(room.disconnect());
+  assert.deepEqual(room.left, [4000, 4000]);
+});
+
+scene("a leave that waits for the cluster goes with the room", Duel, async (it) => {
+  const { match } = it;
+  match.isOwner = () => new Promise(() => {});
+  it.drops.room.leave();
+  await world.pass();
+  new (world.part("departure").Departure)(match, true).inPlace();
+  await world.pass(3_000);
+  assert.deepEqual([it.room === match.room, it.room.left, it.drops.heard.at(-1)], [false, [4000], "onLeave 4000 "]);
+});
+
+scene("a client that answers a move's close frame with another code stays", Duel, async (it) => {
+  const { socket } = it.drops.link;
+  socket.close = socket.close.bind(socket, 1000);
+  await world.finish(new (world.part("departure").Departure)(it.match, true).inPlace());
+  assert.deepEqual([it.room.left, it.drops.status], [[], "in"]);
+});
+
+class Guarded extends Duel {
+  static async onAuth(_token, { isStranger }) {
+    return !isStranger;
+  }
+}
+
+scene("a held seat does not give way to a request without credentials", Guarded, async (it) => {
+  await it.cut();
+  assert.deepEqual([(await it.enter("joinById", { isStranger: true })).status, it.room.left], ["out", []]);
+});
+
+class Pondering extends Hall {
+  async onAuth(_client, { ms }) {
+    return !ms || new Promise((resolve) => setTimeout(resolve, ms, true));
+  }
+}
+
+scene("a held seat does not give way to a newcomer who gives up", Pondering, async (it) => {
+  await it.cut();
+  (await it.enter("joinById", { ms: 100 })).closePage();
+  await world.pass(200);
+  assert.deepEqual(it.room.left, []);
+});
+
 scene("a former owner that wakes and ends its room calls no onLeave", Duel, async (it) => {
   const { room, match } = it;
   await world.finish(match.claim.finish());
