@@ -358,7 +358,8 @@ class Seats {
       const queue = this.match.activity.isPaused ? internals.queueOf(client) : undefined;
       return {
         fields,
-        used,
+        // quorate 0.6 ignores `next`, but accepts `used`.
+        used: used ?? next?.token,
         next: next?.token,
         isReflected: this.standIns.copies.reflected.has(sessionId),
         identity,
