@@ -188,7 +188,7 @@ class Play {
     // Allowed: a move waits for a slow hook.
     for (let steps = 0; isNapping() && steps < 8; steps++) await world.pass(STEP_MS);
     // Allowed: a move waits for a seat that is about to expire, and starts Colyseus' wait before a disposal anew.
-    const isExpiring = this.#losses.some(({ at }) => Math.abs(time.now() - at - (SEAT_SECONDS - 0.5) * 1000) < 1_000);
+    const isExpiring = this.#losses.some(({ at }) => Math.abs(time.now() - at - (SEAT_SECONDS - 0.5) * 1000) < 990);
     const { room } = this;
     if (!this.#isOpen || room._autoDisposeTimeout || isExpiring || isNapping()) return;
     // A timer that has thrown fires again with each patch, but not in a paused room.
@@ -208,7 +208,7 @@ class Play {
         if (client?.state === core.ClientState.LEAVING && client.readyState === OPEN) client.leave(code);
     }
     await world.rest();
-    for (const event of during) await this.#act(event);
+    for (const event of during) await this.#act(event, true);
     if (mode === "moved") await world.until("the move", () => failure || this.#rooms > this.moves);
   }
 
@@ -223,7 +223,7 @@ class Play {
     presence.unsubscribe(this.roomId, hear);
   }
 
-  async #act(event) {
+  async #act(event, isOpen = this.#isOpen) {
     const { type, choice, message } = event;
     const actors = this.players.filter(({ status }) => ACTORS[type]?.includes(status));
     const player = actors[choice % actors.length];
@@ -232,7 +232,7 @@ class Play {
         (value) => this.log(observer, "answer", value),
         (error) => this.log(observer, "no answer", error.message),
       );
-    if (!this.#isOpen && type !== "return") return;
+    if (!isOpen && type !== "return") return;
     if (type === "move") return this.#move(event);
     if (type === "publish") return this.#publish();
     if (type === "wait") return this.world.pass(choice < 4 ? 2_000 : 12_000);

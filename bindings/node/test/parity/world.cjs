@@ -9,7 +9,7 @@ const { setImmediate: nextTurn } = require("node:timers/promises");
 const { Link } = require("./link.cjs");
 const { core, load, schema } = require("./pieces.cjs");
 
-const PATIENCE_MS = Number(process.env.PAT ?? 30_000);
+const PATIENCE_MS = 30_000;
 /** quorate puts some work off by a turn of the event loop, and some waits for several conditions in a row. */
 const QUIET_TURNS = 3;
 const QUIET_POLLS = 4;
@@ -18,6 +18,8 @@ const QUIET_POLLS = 4;
 class World extends EventEmitter {
   /** Returns the links, in the order in which they deliver. */
   links = () => [];
+  /** The writes of listings, in the order of their start. Each has `answer` once the cluster has done it. */
+  #writes = [];
 
   /** `folder` has the package under test. */
   constructor(folder) {
@@ -31,9 +33,24 @@ class World extends EventEmitter {
     const options = { transport, logger, greet: false, gracefullyShutdown: false, quorate: { alone: true } };
     this.server = this.quorate.defineServer(options);
     this.#connectInMemory(transport);
+    this.#answerInOrder(this.server.options.driver);
     this.sdk = load("@colyseus/sdk");
     for (const name of ["uncaughtException", "unhandledRejection", "warning"])
       process.removeAllListeners(name).on(name, (error) => this.emit("report", name, error?.message ?? error));
+  }
+
+  /** The cluster may answer two writes in one turn or in two, which would interleave their callers differently. */
+  #answerInOrder(driver) {
+    for (const name of ["persist", "remove"]) {
+      const method = driver[name];
+      driver[name] = (...words) =>
+        new Promise((resolve) => {
+          const write = {};
+          this.#writes.push(write);
+          const done = method(...words);
+          Promise.allSettled([done]).then(() => (write.answer = () => resolve(done)));
+        });
+    }
   }
 
   #connectInMemory({ server, wss }) {
@@ -76,6 +93,10 @@ class World extends EventEmitter {
       await (calls.size > 0 ? time.realSleep(1) : nextTurn());
       this.emit("turn");
     }
+    const at = this.#writes.findIndex(({ answer }) => answer);
+    if (at < 0) return;
+    this.#writes.splice(at, 1)[0].answer();
+    await this.#awaitCluster();
   }
 
   /** Waits until the server has nothing to do without time or the network. */
