@@ -212,15 +212,15 @@ class Play {
     if (mode === "moved") await world.until("the move", () => failure || this.#rooms > this.moves);
   }
 
-  /** The cluster may deliver a message after it has answered, so wait for a copy. */
+  /** The cluster may deliver a message after it has answered, so wait for a later one. */
   async #publish() {
     const { presence } = matchMaker;
     let hasArrived = false;
     const hear = () => (hasArrived = true);
-    await this.world.finish(presence.subscribe(this.roomId, hear));
-    presence.publish(this.roomId, this.#step);
-    await this.world.until("a publication", () => hasArrived || !this.#isOpen);
-    presence.unsubscribe(this.roomId, hear);
+    await this.world.finish(presence.subscribe("later", hear));
+    for (const topic of [this.roomId, "later"]) presence.publish(topic, this.#step);
+    await this.world.until("a publication", () => hasArrived);
+    presence.unsubscribe("later", hear);
   }
 
   async #act(event, isOpen = this.#isOpen) {
