@@ -126,7 +126,7 @@ function interceptEnd(match) {
   match.internals.beforeDisposal(room, () => (match.isDisposed = true));
   room.onBeforeShutdown = () =>
     drain(match, ownShutdown).catch((error) => warn(`the room ${room.roomId} did not move: ${messageOf(error)}`));
-  room.lock = async (...words) => {
+  room.lock = (...words) => {
     if (words.length > 0) return lock.apply(room, words);
     match.isLockedToStay = false;
     if (
@@ -138,6 +138,7 @@ function interceptEnd(match) {
     // Colyseus locks every room at the start of a shutdown. Ignore that call, or the room would stay locked after its
     // move.
     hasShutdownBegun = true;
+    return Promise.resolve();
   };
 }
 

@@ -15,11 +15,13 @@ const { PREFIX } = require("./saves.cjs");
 const { Copies } = require("./copies.cjs");
 const { YOUNG_MS } = require("./seats.cjs");
 const { StandIns } = require("./stand-ins.cjs");
-const { sleep, until, within } = require("./wait.cjs");
+const { backOff, sleep, until, within } = require("./wait.cjs");
 
 const SERVICE = "colyseus";
 /** How long a request waits for its room before its socket is closed. A reconnecting client retries after that. */
 const HOLD_MAX_MS = 15_000;
+/** The first pause of a waiting request. It often waits only for one answer of the cluster. */
+const LOOK_MIN_MS = 2;
 const LOOK_MS = 20;
 const LOOK_MAX_MS = 250;
 /** How long to wait before the process exits, so that closed connections can flush their last bytes. */
@@ -222,9 +224,9 @@ class Router {
     const { fleet } = this;
     let end = performance.now() + HOLD_MAX_MS;
     for (
-      let pause = LOOK_MS;
+      let pause = LOOK_MIN_MS;
       !socket.destroyed && performance.now() < end;
-      pause = Math.min(pause * 1.2, LOOK_MAX_MS)
+      pause = Math.min(Math.max(pause * 1.2, LOOK_MS), LOOK_MAX_MS)
     ) {
       if (await this.#admit(wish, request, socket, head)) return;
       // A player that reconnects can try another process.
@@ -322,7 +324,11 @@ class Router {
   async #awaitRoom({ roomId, sessionId, token }, socket, enter) {
     const { fleet } = this;
     const end = performance.now() + HOLD_MAX_MS;
-    for (; !socket.destroyed && performance.now() < end; await sleep(LOOK_MS)) {
+    for (
+      let ms = LOOK_MIN_MS;
+      !socket.destroyed && performance.now() < end;
+      ms = await sleep(ms, backOff(ms, LOOK_MS))
+    ) {
       const match = fleet.matches.get(roomId);
       if (fleet.arrivals.has(roomId) || match?.frozen) continue;
       // A refused client does not retry, so confirm ownership before refusing an unknown seat or token. A newer owner
