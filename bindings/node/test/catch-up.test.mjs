@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { describe, test } from "node:test";
-import { Table, load } from "./colyseus/catch-up-rig.mjs";
+import { Table, load, plain } from "./colyseus/catch-up-rig.mjs";
 
 const { SEED, SEEDS = 15 } = process.env;
 
@@ -316,8 +316,8 @@ for (const line of ["0.17", "0.18"]) {
 
     test("never sees a map empty while that is rebuilt", () => {
       const game = new Game(kit, 1);
-      // Each crash leaves unused indexes.
-      for (let count = 0; count < 70; count++) FAULTS.crash(game, () => {});
+      kit.internals.trees.fillMap(game.table.state.seats, [], [100_000], false);
+      FAULTS.crash(game, () => {});
       const receive = game.page.receive.bind(game.page);
       game.page.receive = (bytes) => {
         receive(bytes);
@@ -325,6 +325,125 @@ for (const line of ["0.17", "0.18"]) {
       };
       game.comeBack();
       game.checkListeners();
+    });
+
+    const withPile = (length) => {
+      const game = new Game(kit, 1);
+      game.table.state.pile.push(...Array.from({ length }, () => game.card()));
+      game.table.broadcastPatch();
+      game.client.ref.ping();
+      return game;
+    };
+    const spriteEvents = (events) => events.filter((event) => /^(add|remove) (?!marked)/.test(event));
+
+    test("keeps a large board and many small collections through crashes", () => {
+      const game = withPile(2000);
+      for (let count = 0; count < 300; count++) game.table.state.seats.set(`seat ${count}`, game.seat());
+      for (let count = 0; count < 2; count++) {
+        FAULTS.crash(game, () => {});
+        assert.deepEqual(spriteEvents(game.comeBack()), []);
+      }
+      game.checkListeners();
+    });
+
+    for (const fault of ["crash", "drop"]) {
+      test(`hears only of the tiles that were replaced or appended around a ${fault}`, () => {
+        const game = withPile(225);
+        FAULTS[fault](game, () => {
+          game.table.state.pile[7] = game.card();
+          game.table.state.pile.push(game.card());
+          game.table.broadcastPatch();
+        });
+        assert.equal(spriteEvents(game.comeBack()).length, 3);
+        game.checkListeners();
+      });
+
+      test(`keeps the objects and sprites of a long array that has shifted around a ${fault}`, () => {
+        const game = withPile(300);
+        const last = game.page.serializer.state.pile.at(-1);
+        FAULTS[fault](game, () => {
+          game.table.state.pile.splice(5, 2);
+          game.table.broadcastPatch();
+        });
+        game.comeBack();
+        assert.equal(game.page.serializer.state.pile.at(-1), last);
+      });
+    }
+
+    test("hears nothing of a map after many crashes", () => {
+      const game = new Game(kit, 1);
+      for (let count = 0; count < 70; count++) FAULTS.crash(game, () => {});
+      assert.deepEqual(spriteEvents(game.comeBack()), []);
+      game.checkListeners();
+    });
+
+    test("keeps the plain objects of a map that has had very many keys", () => {
+      const game = new Game(kit, 1);
+      const { seats } = game.table.state;
+      seats.set("a", Object.assign(new kit.first.Seat(), { id: 100 }));
+      kit.internals.trees.fillMap(seats, [], [100_000], false);
+      FAULTS.crash(game, () => {});
+      const seat = game.page.serializer.state.seats.get("a");
+      game.comeBack();
+      assert.equal(game.page.serializer.state.seats.get("a"), seat);
+    });
+
+    test("hears only of the element that a long list lost in its drop", () => {
+      const game = withPile(100);
+      FAULTS.drop(game, () => {
+        game.table.state.pile.splice(5, 1);
+        game.table.broadcastPatch();
+      });
+      assert.deepEqual(spriteEvents(game.comeBack()), ["remove pile #13"]);
+      game.checkListeners();
+    });
+
+    test("keeps the objects and sprites of a long array that is shuffled after a crash", () => {
+      const game = withPile(52);
+      const cards = new Set(game.page.serializer.state.pile);
+      FAULTS.crash(game, () => {});
+      game.table.state.pile.sort((a, b) => a.rank - b.rank);
+      game.comeBack();
+      assert.ok(game.page.serializer.state.pile.every((card) => cards.has(card)));
+    });
+
+    test("gets a collection back that was unset and set again in its drop", () => {
+      const game = new Game(kit, 1);
+      const { state } = game.table;
+      const { pile } = state;
+      state.pile = undefined;
+      game.table.broadcastPatch();
+      FAULTS.drop(game, () => {
+        state.pile = pile;
+        game.table.broadcastPatch();
+      });
+      game.comeBack();
+    });
+
+    test("gets a long array in order that was shuffled before a crash", () => {
+      const game = withPile(52);
+      game.page.serializer.decoder.triggerChanges = undefined;
+      FAULTS.crash(game, () => {
+        game.table.state.pile.sort((a, b) => a.rank - b.rank);
+        game.table.broadcastPatch();
+      });
+      game.table.connect(game.page, "retry");
+      assert.deepEqual(plain(game.page.serializer.state), game.table.visible());
+    });
+
+    test("is sent a collection's field only if that may hold another collection", () => {
+      const game = withPile(3);
+      const { state } = game.table;
+      FAULTS.drop(game, () => {
+        state.rank = state.seats.get("a").rank = 5;
+        state.pile.pop();
+        state.queue = new kit.schema.ArraySchema();
+        game.table.broadcastPatch();
+      });
+      assert.deepEqual(
+        game.comeBack().filter((event) => event.startsWith("copy")),
+        ["copy queue"],
+      );
     });
 
     test("gets a long array right after a crash", () => {

@@ -29,12 +29,16 @@ const EXCHANGE = DELETE | ADD;
 const OVERWRITE = 160;
 /** Deletes an element of an array, and fires nothing if it has the given value. */
 const RELEASE = DELETE | 1;
-/** The longest array that `#rotate` handles. It takes one message for each element. */
-const ROTATED_MAX = 128;
-/** A 0.17 map of unknown contents is rebuilt if it has this many unused indexes. */
+/** The longest unknown array whose objects are matched by identity. Longer ones are usually compared by position. */
+const MATCHED_MAX = 16;
+/** How many operations one client may be sent for rotations. */
+const ROTATION_BUDGET = 20_000;
+/** A 0.17 map of unknown contents is cleared if it has this many unused indexes. */
 const SWEEP_MAX = 65_536;
-/** How many operations one client may be sent for sweeps and rotations. Further collections are rebuilt. */
+/** How many operations one client may be sent for the unused indexes of 0.17 maps and sets. */
 const BUDGET = 200_000;
+/** The least result of `#unseenOf`. */
+const UNSEEN_MIN = 64;
 /** The highest id of the temporary objects of `#renumber`. */
 const SCRATCH_ID = 2 ** 31 - 1;
 /** What `#putDuplicates` adds to each id. */
@@ -48,6 +52,7 @@ const DUPLICATE_OFFSET = 2 ** 31;
  * @typedef {object} Known
  * @property {Picture} picture what it has if it received every patch
  * @property {Set<number>} unsure the objects that changed in patches which it may have missed
+ * @property {Set<number>} unsettled the objects that got a place, or changed in a view, in those patches
  * @property {Set<number>} revealed the objects that its view may have shown since. A full state may have listed them as
  *   empty before, but patches have not, so it may lack them.
  * @property {Map<number, number[]>} confined for each unsure array, objects that it has either there or nowhere
@@ -76,7 +81,12 @@ class CatchUp {
   #needsPruning = false;
   /** The object and field that hold each collection. @type {Map<number, [number, Entry]>} */
   #holders = new Map();
+  /** The 0.18 arrays that are pruned by identity, and sorted afterwards. @type {Set<number>} */
+  #unsorted = new Set();
+  /** How many objects of each class the client is to have. @type {Map<unknown, number>} */
+  #instances = new Map();
   #budget = BUDGET;
+  #rotationBudget = ROTATION_BUDGET;
   #scratchId = SCRATCH_ID;
 
   /**
@@ -94,11 +104,16 @@ class CatchUp {
     this.optionalFields = optionalFields;
     this.#removals = new Patch(trees);
     this.#patch = new Patch(trees);
+    for (const id of picture.keys()) {
+      const Class = this.objects[id]?.ref.constructor;
+      this.#instances.set(Class, (this.#instances.get(Class) ?? 0) + 1);
+    }
   }
 
   /**
    * Returns the patches for a JavaScript client that has kept its state. `pruning` must follow them as a full state,
    * unless it is empty. It lists the elements of all collections, and a 0.18 client then removes any others.
+   * `sorting` is a last patch, which may be empty too.
    */
   messages() {
     const patches = [this.#message([0], "known")];
@@ -112,7 +127,9 @@ class CatchUp {
     if (cleared.length > 0) patches.push(this.#message(cleared, "absent"));
     if (this.#needsPruning)
       for (const id of this.#seen) if (!(this.objects[id].ref instanceof this.trees.schema.Schema)) this.#list(id);
-    return { patches, pruning: this.#patch.take() };
+    const pruning = this.#patch.take();
+    for (const id of this.#unsorted) this.#order(this.#patch, id, this.#entriesOf(id));
+    return { patches, pruning, sorting: this.#patch.take() };
   }
 
   /** Returns one full state, for a client that may be empty or have the decoder of another language. */
@@ -169,7 +186,7 @@ class CatchUp {
     this.#seen.add(id);
     const { Schema, ArraySchema, MapSchema } = this.trees.schema;
     const old = assumption === "known" ? this.#oldOf(id) : assumption === "absent" ? [] : undefined;
-    if (ref instanceof Schema) this.#updateFields(id, old, isFirst);
+    if (ref instanceof Schema) this.#updateFields(id, old, assumption, isFirst);
     else if (ref instanceof ArraySchema) old ? this.#diffArray(id, old) : this.#forceArray(id, isFirst);
     else if (ref instanceof MapSchema) old ? this.#diffMap(id, old) : this.#forceMap(id, isFirst);
     else this.#updateSet(id, old, assumption, isFirst);
@@ -191,12 +208,30 @@ class CatchUp {
 
   /** Writes a collection as a full state does. @param {number} id */
   #list(id) {
-    if (this.#entriesOf(id)[0]?.index === UNORDERED) this.#addMissing(id);
+    if (this.#unsorted.has(id) || this.#entriesOf(id)[0]?.index === UNORDERED) this.#addMissing(id);
     else this.#putAll(id, ADD);
   }
 
+  /** Clears and refills a collection in one message, so that the client keeps its objects. @param {number} id */
+  #refill(id) {
+    this.#patch.mark(id, CLEAR);
+    this.#putAll(id, ADD);
+  }
+
   /**
-   * Clears and refills a collection. Objects that the client may have return only in the last patch. Duplicates take
+   * The last resort for a 0.17 map or array. Objects with collections cannot be kept: the listeners that the game
+   * attaches to those in the second `onAdd` would never hear of their elements.
+   *
+   * @param {number} id
+   */
+  #resend(id) {
+    const [, ...descendants] = this.#subtreeOf(id);
+    if (descendants.every((one) => this.objects[one]?.ref instanceof this.trees.schema.Schema)) this.#refill(id);
+    else this.#rebuild(id);
+  }
+
+  /**
+   * Gives a 0.17 collection new objects. Those that the client may have return only in the last patch. Duplicates take
    * their places until then, because the game's `onStateChange` sees each message, and may rely on its elements.
    *
    * @param {number} id
@@ -207,7 +242,7 @@ class CatchUp {
     if (this.#entriesOf(id).some(({ child }) => child !== undefined && child < nextId)) {
       this.#cleared.add(id);
       this.#putDuplicates(id);
-    } else if (this.trees.line === "0.17" && this.trees.isSet(this.objects[id].ref)) {
+    } else if (this.trees.isSet(this.objects[id].ref)) {
       this.#renumber(id);
     } else {
       this.#putAll(id, ADD);
@@ -237,8 +272,8 @@ class CatchUp {
     for (const index of stale) this.#patch.field(id, DELETE, index);
   }
 
-  /** @param {number} id @param {Entry[] | undefined} old @param {boolean} isFirst */
-  #updateFields(id, old, isFirst) {
+  /** @param {number} id @param {Entry[] | undefined} old @param {Assumption} assumption @param {boolean} isFirst */
+  #updateFields(id, old, assumption, isFirst) {
     this.#unset(id, old);
     const pictured = this.known?.picture;
     for (const entry of this.#entriesOf(id)) {
@@ -246,7 +281,9 @@ class CatchUp {
       const before = (old ?? pictured?.get(id))?.find((other) => other.index === index);
       const isCollection = child !== undefined && !(this.objects[child]?.ref instanceof this.trees.schema.Schema);
       if (isCollection) this.#holders.set(child, [id, entry]);
-      if (old && before?.value === value && !this.known?.revealed.has(Number(child))) continue;
+      const isSettled =
+        isCollection && assumption === "known" && ![id, child].some((one) => this.known?.unsettled.has(one));
+      if ((old || isSettled) && before?.value === value && !this.known?.revealed.has(Number(child))) continue;
       // The decoder would give a collection that it already has the elements of the one that it replaces.
       if (isCollection && isFirst && before && before.child !== child && pictured?.has(child))
         this.#patch.field(id, DELETE, index);
@@ -276,14 +313,15 @@ class CatchUp {
    */
   #forceMap(id, isFirst) {
     const entries = this.#entriesOf(id);
-    if (entries.length === 0) return this.#rebuild(id);
+    if (entries.length === 0) return this.#refill(id);
     if (isFirst && this.trees.line === "0.17") {
-      const next = this.trees.nextIndex(this.objects[id].ref);
-      const first = this.trees.firstIndex(this.objects[id].ref);
-      const unused = next - first - entries.length;
-      if (unused >= SWEEP_MAX || !this.#afford(unused)) return this.#rebuild(id);
+      const unseen = this.#unseenOf(id);
+      const ranges = this.trees.indexRanges(this.objects[id].ref, unseen, UNSEEN_MIN);
+      const unused = ranges.reduce((sum, [from, to]) => sum + to - from, -entries.length);
+      if (unused >= SWEEP_MAX || !this.#afford(Math.max(0, unused - unseen))) return this.#resend(id);
       const used = new Set(entries.map(({ index }) => index));
-      for (let index = first; index < next; index++) if (!used.has(index)) this.#patch.element(id, DELETE, index);
+      for (const [from, to] of ranges)
+        for (let index = from; index < to; index++) if (!used.has(index)) this.#patch.element(id, DELETE, index);
     } else if (isFirst) {
       this.#needsPruning = true;
     }
@@ -331,35 +369,86 @@ class CatchUp {
     const entries = this.#entriesOf(id);
     const { length } = entries;
     if (!isFirst) return this.#rotating.has(id) ? undefined : this.#putAll(id, EXCHANGE);
-    if (length > 0 && entries[0].child === undefined && this.trees.line !== "0.17") {
-      this.#needsPruning = true;
+    if (entries.every(({ child = 0 }) => child >= (this.known?.nextId ?? Infinity))) return this.#refill(id);
+    const canPrune = this.trees.line !== "0.17";
+    this.#needsPruning ||= canPrune;
+    if (entries[0].child === undefined) {
+      if (!canPrune) this.#trim(id, this.#surplusOf(id));
       return this.#putAll(id, EXCHANGE);
     }
-    const isAllNew = entries.every(({ child = 0 }) => child >= (this.known?.nextId ?? Infinity));
-    if (isAllNew || !this.#afford(this.#surplusOf(id))) return this.#rebuild(id);
-    if (entries[0].child !== undefined) {
-      const canRotate = length <= ROTATED_MAX && new Set(entries.map(({ child }) => child)).size === length;
-      if (canRotate && this.#afford(length * this.#sizeOf(id))) return void this.#rotating.set(id, length + 1);
-      return this.#rebuild(id);
+    const isFiltered = entries[0].index === UNORDERED;
+    const isDistinct = new Set(entries.map(({ child }) => child)).size === length;
+    const isShort = length <= MATCHED_MAX;
+    // Rising ids show that elements were only removed and appended, so closing the gaps puts the others in place.
+    const isList = this.known && entries.every(({ child = 0 }, at) => child > (entries[at - 1]?.child ?? 0));
+    const isOutOfPlace = isFiltered || (isDistinct && !isList && this.#hasShifted(id));
+    if (canPrune && isDistinct && (isShort || isOutOfPlace)) {
+      this.#deleteGone(id);
+      if (!isFiltered) this.#unsorted.add(id);
+      return this.#addMissing(id);
     }
-    this.#trim(id, this.#surplusOf(id));
-    this.#putAll(id, EXCHANGE);
+    const cost = isFiltered || (isDistinct && isShort) ? length * this.#sizeOf(id) : Infinity;
+    if (cost <= this.#rotationBudget) {
+      this.#rotationBudget -= cost;
+      this.#deleteGone(id);
+      this.#rotating.set(id, length + 1);
+    } else if (isOutOfPlace) {
+      this.#resend(id);
+    } else {
+      if (isList) this.#deleteGone(id);
+      this.#overwrite(id);
+    }
+  }
+
+  /** Whether an object has changed its position in an array since the client left, or since a crash. @param {number} id */
+  #hasShifted(id) {
+    const before = this.known
+      ? this.known.picture.get(id)?.map(({ child }) => child)
+      : this.trees.recoveredIds(this.objects[id].ref);
+    const positions = new Map(before?.map((child, at) => [child, at]));
+    return this.#entriesOf(id).some(({ child }, at) => (positions.get(child) ?? at) !== at);
+  }
+
+  /**
+   * Writes each position of an unknown array of objects. An element that a removal has shifted must lose its old position
+   * before it gets its new one. So this goes backwards for a client that is behind, and otherwise forwards.
+   *
+   * @param {number} id
+   */
+  #overwrite(id) {
+    const positions = [...this.#entriesOf(id).entries()];
+    if (this.known || this.trees.line === "0.17") this.#trim(id, this.#surplusOf(id));
+    if (this.known) positions.reverse();
+    for (const [at, { value }] of positions) this.#patch.element(id, EXCHANGE, at, value);
+  }
+
+  /**
+   * Returns how many elements a collection is assumed to have gained unseen, at most. Each costs an operation, so the
+   * instances of a class share one allowance for each field.
+   *
+   * @param {number} id
+   */
+  #unseenOf(id) {
+    const [holder] = this.#holders.get(id) ?? [0];
+    const instances = Number(this.#instances.get(this.objects[holder].ref.constructor));
+    return Math.max(UNSEEN_MIN, Math.ceil(UNSEEN_MAX / instances));
   }
 
   /** Returns by how many elements the client's array is assumed to be longer, at most. @param {number} id */
   #surplusOf(id) {
-    return UNSEEN_MAX + (this.known?.picture.get(id) ?? this.#entriesOf(id)).length;
+    return this.#unseenOf(id) + (this.known?.picture.get(id) ?? this.#entriesOf(id)).length;
+  }
+
+  /** Returns an object, followed by its descendants. @param {number} id */
+  #subtreeOf(id) {
+    const ids = new Set([id]);
+    for (const one of ids) for (const { child } of this.#entriesOf(one)) if (child !== undefined) ids.add(child);
+    return [...ids];
   }
 
   /** Counts the entries of an object and its descendants. @param {number} id */
   #sizeOf(id) {
-    const ids = new Set([id]);
-    let size = 0;
-    for (const one of ids) {
-      size += this.#entriesOf(one).length;
-      for (const { child } of this.#entriesOf(one)) if (child !== undefined) ids.add(child);
-    }
-    return size;
+    return this.#subtreeOf(id).reduce((size, one) => size + this.#entriesOf(one).length, 0);
   }
 
   /** Deletes up to `count` elements past the right length of an array. @param {number} id @param {number} count */
@@ -386,16 +475,17 @@ class CatchUp {
     // A 0.17 client does not forget an object that is deleted by its id, as those of a filtered array always are.
     const leaks = this.trees.line === "0.17";
     if (leaks && this.#entriesOf(id)[0].index === UNORDERED) return;
+    const spare = UNSEEN_MAX + this.#surplusOf(id);
     for (const child of this.known?.confined.get(id) ?? []) {
       if (this.objects[child]) continue;
-      if (leaks) for (const code of [REPLACE, RELEASE]) this.#patch.element(id, code, this.#surplusOf(id), child);
+      if (leaks) for (const code of [REPLACE, RELEASE]) this.#patch.element(id, code, spare, child);
       this.#patch.element(id, DELETE_BY_ID, child);
       this.#patch.endSection();
     }
   }
 
   /**
-   * Takes one step towards making an unknown array of objects right. No operation removes an element on the condition
+   * Takes one step towards making an unknown 0.17 array right. No operation removes an element on the condition
    * that it is stale. So each step adds the missing elements at one end, and cuts the array to its length at the other.
    * That does nothing to an array without stale elements, and pushes any stale one out within one step per element.
    * The cut is where stale elements usually are: at the front if the client is behind, and otherwise at the back.
@@ -404,7 +494,6 @@ class CatchUp {
    */
   #rotate(id, isFirst) {
     const entries = this.#entriesOf(id);
-    if (isFirst) this.#deleteGone(id);
     if (!this.known) this.#patch.mark(id, REVERSE);
     this.#addMissing(id);
     this.#visitChildren(id, "nothing");
@@ -422,7 +511,7 @@ class CatchUp {
     const entries = this.#entriesOf(id);
     const isCounted = this.trees.line === "0.17";
     if (!old && !isCounted) {
-      if (entries.length === 0) return this.#rebuild(id);
+      if (entries.length === 0) return this.#refill(id);
       if (isFirst) this.#needsPruning = true;
       return this.#putAll(id, ADD);
     }

@@ -25,9 +25,10 @@ const SAVED_BYTES_MAX = 512 * 1024;
 /** @typedef {{ patch: number }} Receipt The number of the last patch that a connection has confirmed, or -1. */
 /**
  * The copy of a client whose connection has ended. `stamps` has the patch that last changed each unconfirmed object,
- * and `hidden` the objects in the picture whose contents its view hid.
+ * `placements` the one that last placed it, and `hidden` the objects in the picture whose contents its view hid.
  *
- * @typedef {Omit<Known, "unsure" | "revealed"> & { stamps: number[][], hidden: number[], receipt: Receipt }} Copy
+ * @typedef {Omit<Known, "unsure" | "unsettled" | "revealed">
+ *   & { stamps: number[][], placements: number[][], hidden: number[], receipt: Receipt }} Copy
  */
 
 /** The sockets of automatic retries by the JavaScript SDK. @type {WeakSet<object>} */
@@ -41,6 +42,8 @@ class Copies {
   #patch = 0;
   /** The patch that last changed each change tree. @type {WeakMap<object, number>} */
   #stamps = new WeakMap();
+  /** The patch that last gave each change tree a place, or changed it in a view. @type {WeakMap<object, number>} */
+  #placements = new WeakMap();
   #removals = new Removals();
   /** The connections that have been sent a state. @type {WeakMap<object, Receipt>} */
   #receipts = new WeakMap();
@@ -92,6 +95,7 @@ class Copies {
     this.#state = this.room.state;
     this.#receipts = new WeakMap();
     this.#absent = new Map();
+    this.trees.onPlacement(this.#state, (tree) => this.#placements.set(tree, this.#patch + 1));
     this.trees.onRemoval(this.#state, (id, array) => removals.note(id, array, this.#patch + 1));
   }
 
@@ -107,7 +111,7 @@ class Copies {
     this.#watched.add(serializer);
     const { applyPatches } = serializer;
     serializer.applyPatches = (/** @type {unknown[]} */ ...words) => {
-      trees.stampChanges(room.state, room.clients, this.#stamps, ++this.#patch);
+      trees.stampChanges(room.state, room.clients, this.#stamps, this.#placements, ++this.#patch);
       return applyPatches.apply(serializer, words);
     };
   }
@@ -163,13 +167,16 @@ class Copies {
     const receipt = this.#receipts.get(client.ref);
     if (!receipt) return undefined;
     if (client.ref.readyState === OPEN) /** @type {any} */ (client.ref).ping?.();
-    trees.stampChanges(room.state, [client], this.#stamps, this.#patch + 1);
+    trees.stampChanges(room.state, [client], this.#stamps, this.#placements, this.#patch + 1);
     const stamps = [];
+    const placements = [];
     const counters = new Map();
     const objects = trees.all(room.state);
     for (const tree of Object.values(objects)) {
       const stamp = this.#stamps.get(tree) ?? -1;
       if (stamp > receipt.patch) stamps.push([trees.idOf(tree.ref), stamp]);
+      const placement = this.#placements.get(tree) ?? -1;
+      if (placement > receipt.patch) placements.push([trees.idOf(tree.ref), placement]);
       if (trees.isSet(tree.ref)) counters.set(trees.idOf(tree.ref), trees.nextIndex(tree.ref));
     }
     const picture = this.#pictureFor(client);
@@ -177,7 +184,7 @@ class Copies {
     const hidden = [...picture.keys()].filter((id) => trees.isHidden(objects[id], client.view));
     const arrays = stamps.map(([id]) => id).filter((id) => objects[id].ref instanceof trees.schema.ArraySchema);
     const confined = this.#removals.confinedSince(receipt.patch, picture, arrays);
-    return { picture, nextId: trees.nextId(room.state), counters, confined, stamps, hidden, receipt };
+    return { picture, nextId: trees.nextId(room.state), counters, confined, stamps, placements, hidden, receipt };
   }
 
   /** Records what a client has. Must be called when it stops getting patches, if it may return. @param {Client} client */
@@ -234,9 +241,10 @@ class Copies {
     const catchUp = new CatchUp(trees, this.room.state, picture, known, optionalFields);
     const canPatch = retries.has(this.internals.socketOf(client)) && (known || !this.#mayHaveLostKeys(client));
     if (!canPatch) return send(ROOM_STATE, catchUp.fullState());
-    const { patches, pruning } = catchUp.messages();
+    const { patches, pruning, sorting } = catchUp.messages();
     for (const patch of patches) send(ROOM_STATE_PATCH, patch);
     if (pruning.length > 0) send(ROOM_STATE, pruning);
+    if (sorting.length > 0) send(ROOM_STATE_PATCH, sorting);
   }
 
   /** Notes that a restored client was connected until a planned move. @param {Client} client */
@@ -260,11 +268,12 @@ class Copies {
   #knownOf({ sessionId, view }) {
     const copy = this.#absent.get(sessionId);
     if (!copy || copy.receipt.patch < 0) return undefined;
-    const unconfirmed = copy.stamps.filter(([, patch]) => patch > copy.receipt.patch);
+    const [unsure, unsettled] = [copy.stamps, copy.placements].map(
+      (stamps) => new Set(stamps.filter(([, patch]) => patch > copy.receipt.patch).map(([id]) => id)),
+    );
     const objects = this.trees.all(this.room.state);
-    const unsure = new Set(unconfirmed.map(([id]) => id));
     const revealed = new Set(copy.hidden.filter((id) => unsure.has(id) || !this.trees.isHidden(objects[id], view)));
-    return { ...copy, revealed, unsure };
+    return { ...copy, revealed, unsure, unsettled };
   }
 
   /**

@@ -12,6 +12,7 @@ const CLEAR = 10;
 const REVERSE = 15;
 const DELETE_BY_ID = 33;
 const INDEX_MASK = 63;
+const NUMBER_BYTES_MAX = 9;
 
 /**
  * One encoded change to a schema object or collection.
@@ -72,8 +73,8 @@ function sectionsOf(trees, state, bytes) {
 
 /** Writes operations. A value is a Latin-1 string of encoded bytes, or the id of an object. */
 class Patch {
-  /** @type {number[]} */
-  #bytes = [];
+  #bytes = Buffer.alloc(0);
+  #end = { offset: 0 };
   /** The object of the current section. @type {number | undefined} */
   #id;
 
@@ -82,20 +83,33 @@ class Patch {
     this.encode = trees.schema.encode;
   }
 
+  /** @param {number} count */
+  #reserve(count) {
+    const needed = this.#end.offset + count;
+    if (needed > this.#bytes.length) this.#bytes = Buffer.concat([this.#bytes], Math.max(1024, 2 * needed));
+  }
+
+  /** @param {number} byte */
+  #putByte(byte) {
+    this.#reserve(1);
+    this.#bytes[this.#end.offset++] = byte;
+  }
+
   /** @param {string | number} value */
   #put(value) {
-    if (typeof value === "number") this.encode.number(this.#bytes, value, { offset: this.#bytes.length });
-    else for (let at = 0; at < value.length; at++) this.#bytes.push(value.charCodeAt(at));
+    this.#reserve(NUMBER_BYTES_MAX);
+    if (typeof value === "number") this.encode.number(this.#bytes, value, this.#end);
+    else for (let at = 0; at < value.length; at++) this.#putByte(value.charCodeAt(at));
   }
 
   /** Writes the first byte of an operation. @param {number} id @param {number} code */
   mark(id, code) {
     // After an object's id, the decoder would take the byte `TYPE_ID` for the start of a type id.
     if (id !== this.#id || code === TYPE_ID) {
-      this.#bytes.push(SWITCH_TO_STRUCTURE);
+      this.#putByte(SWITCH_TO_STRUCTURE);
       this.#put((this.#id = id));
     }
-    this.#bytes.push(code);
+    this.#putByte(code);
   }
 
   /** @param {number} id @param {number} code @param {number} index @param {string | number} value */
@@ -119,7 +133,9 @@ class Patch {
   /** Returns what has been written, and starts again. */
   take() {
     this.endSection();
-    return Buffer.from(this.#bytes.splice(0));
+    const written = Buffer.from(this.#bytes.subarray(0, this.#end.offset));
+    this.#end.offset = 0;
+    return written;
   }
 }
 

@@ -172,11 +172,17 @@ function collectionKind(trees, name) {
           next,
           gap > 0,
         );
+      if (push)
+        return trees.fillArray(
+          ref,
+          Array.from(children, (child) => reader.get(child)),
+          gap > 0,
+        );
       for (const [at, child] of children.entries()) {
-        if (add) trees.setNextIndex(ref, keys[at]);
-        (add ?? push).call(ref, reader.get(child));
+        trees.setNextIndex(ref, keys[at]);
+        add.call(ref, reader.get(child));
       }
-      if (add) trees.setNextIndex(ref, next, gap);
+      trees.setNextIndex(ref, next, gap);
     },
     contents: (ref) => Array.from(entries.call(ref), ([key, child]) => [push ? `[${key}]` : `.get(${key})`, child]),
   };

@@ -186,7 +186,7 @@ class Shape {
         gap > 0,
       );
     } else if (kind === "array") {
-      for (const child of contents) value.push(restore(child));
+      trees.fillArray(value, Array.from(contents, restore), gap > 0);
     } else {
       for (const [index, child] of contents) {
         trees.setNextIndex(value, index);

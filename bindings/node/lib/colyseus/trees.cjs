@@ -8,6 +8,8 @@
 const UNSEEN_MAX = 1024;
 /** The first index of a 0.17 map whose save has none. Clients may use any lower one for any key. */
 const RENUMBERED_FROM = 2 ** 30;
+/** For how many crashes a 0.17 map remembers the indexes that it has skipped. */
+const GAPS_MAX = 128;
 /** The longest array in which `onRemoval` looks for an element. */
 const SEARCHED_MAX = 256;
 /** The key under which schema 4 keeps a map's next index. */
@@ -35,6 +37,10 @@ class Trees {
   #ownKeys = new WeakMap();
   /** @type {WeakSet<object>} */
   #renumbered = new WeakSet();
+  /** Where each 0.17 map has skipped `UNSEEN_MAX` indexes after a crash. @type {WeakMap<object, number[]>} */
+  #gaps = new WeakMap();
+  /** The objects with which each array was restored after a crash. @type {WeakMap<object, Ref[]>} */
+  #recovered = new WeakMap();
 
   /**
    * @param {any} schema the module `@colyseus/schema`
@@ -54,7 +60,7 @@ class Trees {
     const { schema } = this;
     return [
       [schema, ["$refId", "$changes", "$childType", "ChangeTree", "TypeContext", "Decoder"]],
-      [new schema.Encoder(new schema.Reflection()).root, ["nextUniqueId", "changeTrees", "changes", "remove"]],
+      [new schema.Encoder(new schema.Reflection()).root, ["nextUniqueId", "changeTrees", "changes", "add", "remove"]],
       [new schema.StateView(), ["changes", "isChangeTreeVisible"]],
       [new schema.SetSchema(), ["$items", "$refId"]],
       [
@@ -203,11 +209,15 @@ class Trees {
     };
   }
 
-  /** Returns the indexes of a 0.17 map's keys, followed by the next index. @param {Ref} map @returns {number[] | undefined} */
+  /** Returns the indexes of a 0.17 map's keys, then its gaps, then the next index. @param {Ref} map @returns {number[] | undefined} */
   mapIndexes(map) {
     if (this.line !== "0.17") return undefined;
     const { indexes } = map[this.schema.$changes];
-    return [...Array.from(map.$items.keys(), (key) => indexes[key]), this.nextIndex(map)];
+    return [
+      ...Array.from(map.$items.keys(), (key) => indexes[key]),
+      ...(this.#gaps.get(map) ?? []),
+      this.nextIndex(map),
+    ];
   }
 
   /**
@@ -224,8 +234,37 @@ class Trees {
       indexes[NEXT_INDEX] = saved?.[at] ?? RENUMBERED_FROM + at;
       this.schema.MapSchema.prototype.set.call(map, key, value);
     }
-    indexes[NEXT_INDEX] = (saved?.at(-1) ?? RENUMBERED_FROM + entries.length) + (hasCrashed ? UNSEEN_MAX : 0);
-    if (!saved && this.line === "0.17") this.#renumbered.add(map);
+    if (this.line !== "0.17") return;
+    const next = saved?.at(-1) ?? RENUMBERED_FROM + entries.length;
+    indexes[NEXT_INDEX] = next + (hasCrashed ? UNSEEN_MAX : 0);
+    const gaps = saved?.slice(entries.length, -1) ?? [];
+    this.#gaps.set(map, hasCrashed ? [...gaps, next].slice(-GAPS_MAX) : gaps);
+    if (!saved) this.#renumbered.add(map);
+  }
+
+  /**
+   * Returns the half-open ranges of the indexes under which a client may have a key of a 0.17 map.
+   *
+   * @param {Ref} map
+   * @param {number} recent how many indexes to include of those that each of the last two crashes has skipped
+   * @param {number} earlier the same for earlier crashes
+   */
+  indexRanges(map, recent, earlier) {
+    const gaps = this.#gaps.get(map) ?? [];
+    const starts = [this.firstIndex(map), ...gaps.map((gap) => gap + UNSEEN_MAX)];
+    const ends = [...gaps.map((gap, at) => gap + (at < gaps.length - 2 ? earlier : recent)), this.nextIndex(map)];
+    return starts.map((start, at) => [start, ends[at]]);
+  }
+
+  /** Fills an empty array from a save. @param {Ref} array @param {unknown[]} elements @param {boolean} hasCrashed */
+  fillArray(array, elements, hasCrashed) {
+    for (const element of elements) this.schema.ArraySchema.prototype.push.call(array, element);
+    if (hasCrashed && typeof elements[0] === "object") this.#recovered.set(array[this.schema.$changes], elements);
+  }
+
+  /** Returns the ids of the objects with which an array was restored after a crash, if it was. @param {Ref} array */
+  recoveredIds(array) {
+    return this.#recovered.get(array[this.schema.$changes])?.map((ref) => ref && this.idOf(ref));
   }
 
   /** Returns the lowest index that a 0.17 map has assigned. @param {Ref} map */
@@ -290,15 +329,32 @@ class Trees {
    * @param {Ref} state
    * @param {Iterable<{ view?: any }>} clients
    * @param {WeakMap<object, number>} stamps
+   * @param {WeakMap<object, number>} placements gets only those that a view shows or hides
    * @param {number} stamp
    */
-  stampChanges(state, clients, stamps, stamp) {
+  stampChanges(state, clients, stamps, placements, stamp) {
     const root = state?.[this.schema.$changes]?.root;
     if (!root) return;
     for (let node = root.changes.next; node; node = node.next) stamps.set(node.changeTree, stamp);
     for (let node = root.filteredChanges?.next; node; node = node.next) stamps.set(node.changeTree, stamp);
     for (const { view } of clients)
-      if (view) for (const id of view.changes.keys()) if (root.changeTrees[id]) stamps.set(root.changeTrees[id], stamp);
+      for (const id of view?.changes.keys() ?? []) {
+        const tree = root.changeTrees[id];
+        if (!tree) continue;
+        stamps.set(tree, stamp);
+        placements.set(tree, stamp);
+      }
+  }
+
+  /** Calls `placed` whenever a change tree gets a place in a state. @param {Ref} state @param {(tree: object) => void} placed */
+  onPlacement(state, placed) {
+    const root = state?.[this.schema.$changes]?.root;
+    if (!root) return;
+    const { add } = root;
+    root.add = (/** @type {object} */ tree) => {
+      placed(tree);
+      return add.call(root, tree);
+    };
   }
 
   /**

@@ -15,7 +15,7 @@ export async function load(folder, line) {
   );
   const internals = new Internals(core, schema, line);
   internals.check();
-  schema.Encoder.BUFFER_SIZE = 64 * 1024;
+  schema.Encoder.BUFFER_SIZE = 512 * 1024;
   const [first, second] = [{}, { added: ["number"] }].map((added) => {
     const define = (Class, fields) => {
       for (const [name, type] of Object.entries(fields)) {
@@ -115,7 +115,8 @@ export class Page {
         ]);
         const namesOf = (list) => list.map(([key]) => key).sort();
         assert.deepEqual({ [name]: namesOf(group) }, { [name]: namesOf(entries) });
-        for (const [key, sprite] of group) check(sprite, new Map(entries).get(key));
+        const values = new Map(entries);
+        for (const [key, sprite] of group) check(sprite, values.get(key));
       }
     };
     check(this.screen, this.serializer.state);
