@@ -20,6 +20,7 @@ const { setOwners } = require("./graph/packages.cjs");
 const { guardJoins } = require("./joins.cjs");
 const { stopListening } = require("./listener.cjs");
 const { Listings } = require("./listings.cjs");
+const { LockedRooms } = require("./locked-rooms.cjs");
 const { matches } = require("./movable-class.cjs");
 const { Outage } = require("./outage.cjs");
 const { Pace } = require("./pace.cjs");
@@ -135,13 +136,12 @@ class Fleet {
       throw refuse("that does not listen yet: call it before listen()");
     this.internals = internals;
     this.matchMaker = internals.core.matchMaker;
+    /** @type {LockedRooms} */
+    this.lockedRooms = new LockedRooms(this);
     this.joins = guardJoins(
       this.matchMaker.controller,
       () => this.outage.isHalted && !this.isLeaving,
-      (name, options) =>
-        this.listings
-          .unlockOnly(name, this.matchMaker.getHandler(name).getFilterOptions(options ?? {}))
-          .catch(() => false),
+      this.lockedRooms,
     );
     this.server = server;
     this.settings = settings;
@@ -238,7 +238,7 @@ class Fleet {
       await sleep(0);
     }
     if (this.hasCluster) this.#stops.push(...(await this.router.listen()), await offerSamples(this));
-    await this.#begin(() => this.listings.listen());
+    await Promise.all([this.listings, this.lockedRooms].map((one) => this.#begin(() => one.listen())));
     await this.#begin(() => this.peers.listen());
     await this.processes.enter();
     await this.#begin(() => this.vacancies.watch());

@@ -8,7 +8,7 @@ const { outside } = require("./ambient.cjs");
 const { GRACE_MS } = require("./countdown.cjs");
 const { digestOf, methodsOf, textOf } = require("./graph/source.cjs");
 const { MAKE_WAY, OFFER_WAY } = require("./internals.cjs");
-const { isBroken } = require("./player-socket.cjs");
+const { OPEN, isBroken } = require("./player-socket.cjs");
 const { until, within } = require("./wait.cjs");
 
 /** How long a room may take to answer the matchmaker, which gives up on a call after 2 s. */
@@ -49,9 +49,11 @@ function habitsOf({ plan, internals, contents }) {
   return known;
 }
 
-/** Returns a digest of what a player says about itself, unless that is nothing. @param {any} options @param {unknown} auth */
-const identityOf = (options, auth) =>
-  auth || Object.keys(options ?? {}).length > 0 ? digestOf(JSON.stringify([options, auth ?? null])) : undefined;
+/** Returns the digests of a player's options and credentials, or "" if it has neither. @param {any} options @param {unknown} auth */
+function identityOf(options, auth) {
+  const ofOptions = Object.keys(options ?? {}).length > 0 ? digestOf(JSON.stringify(options)) : "";
+  return auth ? `${ofOptions} ${digestOf(JSON.stringify(auth))}` : ofOptions;
+}
 
 class HeldSeats {
   /**
@@ -63,6 +65,8 @@ class HeldSeats {
   way = "none";
   /** How many seats are being given up for newcomers. */
   yielding = 0;
+  /** The sockets that have been silent since a player who seems to be the same has asked for a seat. */
+  #replaced = new WeakSet();
 
   /** @param {Match} match */
   constructor(match) {
@@ -71,12 +75,14 @@ class HeldSeats {
 
   /** Chooses the `way`. Must run before the game's hooks are wrapped. */
   watch() {
-    const { room, plan } = this.match;
-    if (!plan.holdsSeats || habitsOf(this.match).keepsSeats) return;
+    const { room, plan, internals, seats } = this.match;
+    // A queue would put an absent player into a group, whose match then cannot begin.
+    if (!plan.holdsSeats || room instanceof internals.core.QueueRoom || habitsOf(this.match).keepsSeats) return;
+    seats.standIns.mayHold = (client) => this.#begin(client);
     if (!room.onDrop) this.way = "untold";
     else if (room.onReconnect || plan.asksToHold) this.way = "told";
     // After a move, even a game that ends a seat at a drop gives the player the whole time, because it was no drop.
-    if (this.way !== "told") this.match.seats.standIns.seatMs = plan.reconnectSeconds * 1000;
+    if (this.way !== "told") seats.standIns.seatMs = plan.reconnectSeconds * 1000;
     Object.defineProperty(room, MAKE_WAY, { value: () => outside(() => this.#unlock(false)) });
     Object.defineProperty(room, OFFER_WAY, { value: () => outside(() => this.#unlock(true)) });
   }
@@ -84,7 +90,7 @@ class HeldSeats {
   /** Keeps a player in the room if its connection has broken. Returns whether it does. @param {Client} client @param {number} code */
   hold(client, code) {
     const { internals, seats, stage, isEnding } = this.match;
-    if (this.way !== "untold" || stage !== "playing" || isEnding) return false;
+    if (this.way !== "untold" || stage !== "playing" || isEnding || this.#replaced.has(client.ref)) return false;
     if (client.state !== internals.core.ClientState.JOINED || !isBroken(client.ref, code)) return false;
     seats.standIns.hold(client, { isQuiet: false, awaitMs: 0 });
     return true;
@@ -95,9 +101,34 @@ class HeldSeats {
     const { seats, room, plan } = this.match;
     const seat = seats.all.get(client.sessionId);
     if (this.way !== "told" || seat?.client !== client || seat.leftMs || !isBroken(client.ref, code)) return;
+    if (!this.#begin(client)) return;
     // A restored player has had the time of a stand-in already.
     const waited = Math.min(GRACE_MS, performance.now() - (seat.since ?? performance.now())) / 1000;
     room.allowReconnection(client, Math.max(0, plan.reconnectSeconds - waited)).catch(() => {});
+  }
+
+  /** Returns whether a seat is to be held. If so, lets its player find the room although it is locked. @param {Client} client */
+  #begin(client) {
+    const { room, seats, fleet, plan } = this.match;
+    if (this.#replaced.has(client.ref)) return false;
+    const identity = seats.all.get(client.sessionId)?.identity ?? "";
+    if (room.locked && this.#onlyWith(identity))
+      fleet.lockedRooms.announce(room, identity, plan.reconnectSeconds * 1000);
+    return true;
+  }
+
+  /** Returns the client with an identity. Options that several players share, such as a game mode, are none. @param {string} identity */
+  #onlyWith(identity) {
+    const alike = identity ? [...this.match.seats.all.values()].filter((seat) => seat.identity === identity) : [];
+    return alike.length === 1 ? alike[0].client : undefined;
+  }
+
+  /** Keeps a seat from being held, unless its player shows a sign of life first. @param {Client} client */
+  #suspect({ ref }) {
+    if (this.#replaced.has(ref)) return;
+    this.#replaced.add(ref);
+    ref.once("pong", () => this.#replaced.delete(ref));
+    if (ref.readyState === OPEN) ref.ping?.();
   }
 
   /** Returns the clients of the held seats, the one with the least time left first. @returns {Client[]} */
@@ -129,6 +160,11 @@ class HeldSeats {
     }
   }
 
+  /** @param {Client[]} clients */
+  async #giveUpAll(clients) {
+    for (const client of clients) if (this.#all().includes(client)) await this.#giveUp(client);
+  }
+
   /**
    * Gives up one seat after the other while that may unlock the room. Returns whether a player can get in, or `LATER`.
    *
@@ -154,8 +190,9 @@ class HeldSeats {
   }
 
   /**
-   * Gives up the seat that is in the way of a reservation: that of the same player, or any in a full room. Returns
-   * undefined if there is nothing to wait for. Resolves to false if `onLeave` has locked the room.
+   * Gives up the seats that are in the way of a reservation: that of the same player, one in a full room, or all if the
+   * newcomer would only meet absent players. Returns undefined if there is nothing to wait for. Resolves to false if
+   * `onLeave` has locked the room.
    *
    * @param {string} sessionId
    * @param {unknown} options
@@ -163,41 +200,25 @@ class HeldSeats {
    */
   yieldTo(sessionId, options, auth) {
     const { room, seats, internals } = this.match;
+    if (!(MAKE_WAY in room) || seats.all.size === 0) return undefined;
     const held = this.#all();
-    if (held.length === 0) return undefined;
-    const identity = identityOf(options, auth);
-    const alike = [...seats.all.values()].filter((seat) => identity && seat.identity === identity);
-    // Options that several players share, such as a game mode, do not say who this one is.
-    const own = held.find((one) => one.sessionId === sessionId || (alike.length === 1 && alike[0].client === one));
-    const client = own ?? (room.hasReachedMaxClients() ? held[0] : undefined);
+    const own = seats.all.get(sessionId)?.client ?? this.#onlyWith(identityOf(options, auth));
+    if (own && !held.includes(own)) this.#suspect(own);
+    const one = held.find((client) => client === own) ?? (room.hasReachedMaxClients() ? held[0] : undefined);
+    const clients = held.length === seats.all.size ? held : held.filter((client) => client === one);
+    if (clients.length === 0) return undefined;
     const wasLocked = internals.isLockedByGame(room);
     const isStillOpen = () => wasLocked || !internals.isLockedByGame(room);
-    return client && outside(() => within(this.#giveUp(client), ANSWER_MS).then(isStillOpen));
+    return outside(() => within(this.#giveUpAll(clients), ANSWER_MS).then(isStillOpen));
   }
 
   /** Gives up all seats, because the game has refused a newcomer for an unknown reason. Returns whether it had any. */
   async yieldAll() {
     await until(() => !this.match.seats.standIns.isAwaiting, WAIT_MAX_MS, LOOK_MS);
     const held = this.#all();
-    await within(Promise.all(held.map((client) => this.#giveUp(client))), WAIT_MAX_MS);
+    await within(this.#giveUpAll(held), WAIT_MAX_MS);
     return held.length > 0;
   }
 }
 
-/**
- * Asks a locked room, in any process, to give up held seats. Returns whether a player can then get in.
- *
- * @param {import("./fleet.cjs").Fleet} fleet
- * @param {string} roomId
- * @param {boolean} isOffer whether a reservation follows without another look at the listing
- */
-async function askToMakeWay({ matchMaker }, roomId, isOffer) {
-  /** @type {unknown} */
-  let answer;
-  // Without arguments, Colyseus answers with undefined for a room that lacks the method.
-  const ask = () => matchMaker.remoteRoomCall(roomId, isOffer ? OFFER_WAY : MAKE_WAY).catch(() => false);
-  await until(async () => (answer = await ask()) !== LATER, WAIT_MAX_MS, LOOK_MS);
-  return answer === true;
-}
-
-module.exports = { HeldSeats, askToMakeWay, identityOf };
+module.exports = { HeldSeats, LATER, WAIT_MAX_MS, identityOf };

@@ -66,6 +66,7 @@ const REMOTE_METHODS = /** @type {const} */ ([
  * @property {(bytes: Uint8Array, options?: object, done?: () => void) => void} send
  * @property {(code?: number, reason?: string) => void} close
  * @property {() => void} terminate
+ * @property {() => void} [ping]
  * @property {(code: number) => void} onleave the room's `close` listener
  * @property {unknown} [_socket]
  * @property {boolean} [_closeFrameReceived]

@@ -14,6 +14,7 @@ const REFUSAL = /not created: shutting down$/;
 const OUTAGE = /^(CLUSTERDOWN|TRYAGAIN|UNKNOWN) |^process \S+ is not available/;
 /** Matches the error of `join` if no room is open. */
 const NO_ROOM = /^no rooms found/;
+const SEARCHES = ["join", "joinOrCreate"];
 const TRIES_MAX = 10;
 const RETRY_MS = 50;
 /** How long a request may wait for the end of an outage. Proxies commonly give up after a minute. */
@@ -22,9 +23,9 @@ const HOLD_MAX_MS = 45_000;
 const HELD_MAX = 4_096;
 const LOOK_MS = 100;
 
-/** @typedef {(name: any, options: unknown) => Promise<unknown>} MakeWay Resolves to whether it has opened a room. */
+/** @typedef {import("./locked-rooms.cjs").LockedRooms} LockedRooms */
 
-/** @type {WeakMap<object, { pending: Set<Promise<unknown>>, isInOutage: () => boolean, makeWay?: MakeWay }>} */
+/** @type {WeakMap<object, { pending: Set<Promise<unknown>>, isInOutage: () => boolean, lockedRooms?: LockedRooms }>} */
 const guarded = new WeakMap();
 
 /**
@@ -33,12 +34,12 @@ const guarded = new WeakMap();
  *
  * @param {{ invokeMethod: (...words: unknown[]) => Promise<unknown> }} controller
  * @param {() => boolean} [isInOutage]
- * @param {MakeWay} [makeWay] called for a request that has found no room
+ * @param {LockedRooms} [lockedRooms]
  */
-function guardJoins(controller, isInOutage = () => false, makeWay = undefined) {
+function guardJoins(controller, isInOutage = () => false, lockedRooms = undefined) {
   const known = guarded.get(controller);
-  if (known) return Object.assign(known, { isInOutage, makeWay }).pending;
-  const guard = { pending: new Set(), isInOutage, makeWay };
+  if (known) return Object.assign(known, { isInOutage, lockedRooms }).pending;
+  const guard = { pending: new Set(), isInOutage, lockedRooms };
   const { pending } = guard;
   guarded.set(controller, guard);
   const invoke = controller.invokeMethod;
@@ -48,11 +49,14 @@ function guardJoins(controller, isInOutage = () => false, makeWay = undefined) {
     const mayHold = pending.size < HELD_MAX;
     const hold = () => until(() => !guard.isInOutage(), end - performance.now(), LOOK_MS);
     if (mayHold && guard.isInOutage()) await hold();
+    const opening = SEARCHES.includes(String(words[0])) && guard.lockedRooms?.beforeSearch(words[1], words[2]);
+    if (opening) await opening;
     for (let tries = 1; ; tries++) {
       try {
         return await invoke.apply(controller, words);
       } catch (/** @type {any} */ error) {
-        if (tries === 1 && NO_ROOM.test(error?.message) && (await guard.makeWay?.(words[1], words[2]))) continue;
+        if (tries === 1 && NO_ROOM.test(error?.message) && (await guard.lockedRooms?.afterMiss(words[1], words[2])))
+          continue;
         const isHeld = mayHold && guard.isInOutage() && OUTAGE.test(error?.message);
         if (tries >= TRIES_MAX || !(isHeld ? await hold() : REFUSAL.test(error?.message))) throw error;
         await sleep(RETRY_MS);

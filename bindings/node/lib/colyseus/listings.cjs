@@ -6,7 +6,6 @@
 
 const { framesBelow, prolongNextTimeout, scopes } = require("./ambient.cjs");
 const { Gaps } = require("./gaps.cjs");
-const { askToMakeWay } = require("./held-seats.cjs");
 const { Reservations } = require("./reservations.cjs");
 const { until } = require("./wait.cjs");
 
@@ -55,29 +54,14 @@ class Listings {
       // A room that is being restored must not wait for itself.
       const mayWait = !row && !fleet.arrivals.has(scopes.getStore()?.activity.room?.roomId ?? "");
       if (mayWait && (await this.#gaps.awaitMissed(conditions))) row = await this.find(conditions, sort);
-      if (row?.locked && isJoinById) row = (await this.#unlock(row, true)) ?? row;
+      if (row?.locked && isJoinById) row = (await fleet.lockedRooms.open(row)) ?? row;
       // Colyseus always asks for `private: false`. A further filter, such as a room code, may stand for one room.
       if (!row && mayWait && locked === false && Object.keys(filters).length > 1)
-        row = await this.unlockOnly(name, filters, true);
+        row = await fleet.lockedRooms.openOnly(name, filters);
       if (row) reservations.noteFound(row);
       return row;
     };
     driver.findOne = findOne;
-  }
-
-  /** Returns a locked room's listing as unlocked, if held seats give way. @param {any} row @param {boolean} isOffer */
-  async #unlock(row, isOffer) {
-    const isOpen = this.fleet.types.isMovable(row.name) && (await askToMakeWay(this.fleet, row.roomId, isOffer));
-    return isOpen ? Object.assign(row, { locked: false }) : undefined;
-  }
-
-  /** Like `#unlock`, for a search that fits exactly one locked room. @param {string} name @param {object} filters */
-  async unlockOnly(name, filters, isOffer = false) {
-    if (!this.fleet.types.isMovable(name)) return undefined;
-    const conditions = { name, private: false, ...filters, locked: true };
-    const first = await this.driver.first(conditions, { roomId: 1 }, false);
-    const last = first && (await this.driver.first(conditions, { roomId: -1 }, false));
-    return first && first.roomId === last?.roomId ? this.#unlock(first, isOffer) : undefined;
   }
 
   /** Finds a listing without waiting. Its `clients` may be outdated. @param {string} roomId */

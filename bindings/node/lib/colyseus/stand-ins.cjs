@@ -113,6 +113,8 @@ class StandIns {
   mayDrop = async () => true;
   /** For how long a player stays in the room in all, if its seat is held after it was awaited. */
   seatMs = 0;
+  /** Called before a seat is held. @type {(client: Client) => boolean} */
+  mayHold = () => true;
   /**
    * Called when a client acknowledges its join. Returns whether it has reconnected, and so still holds an older state.
    *
@@ -237,7 +239,7 @@ class StandIns {
       return isKeptOut() && size <= QUEUED_BYTES_MAX;
     };
     const endWait = () => {
-      if (holdMs <= 0 || socket.closing) return void this.giveUp(client);
+      if (holdMs <= 0 || socket.closing || !this.mayHold(client)) return void this.giveUp(client);
       absence.phase = "held";
       absence.countdown = countDown(holdMs, standsStill, () => this.giveUp(client));
     };

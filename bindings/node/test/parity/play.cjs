@@ -131,7 +131,7 @@ class Play {
     }
   }
 
-  /** Allowed: a held seat is given up for a player who needs it, or who is the same. */
+  /** Allowed: a held seat is given up for a player who needs it, is the same, or would meet nobody else. */
   async #giveWay(player) {
     const { room } = this;
     const giveUp = ({ link }) => new Promise((resolve) => (room._events.once("leave", resolve), link.break()));
@@ -140,7 +140,8 @@ class Play {
     for (const seat of this.#held) if (mayOpen()) await giveUp(seat);
     const held = [...this.#held];
     const seat = held.find((one) => one.player === player) ?? (room.hasReachedMaxClients() && held[0]);
-    if (seat && !(room.locked && room._lockedExplicitly)) await giveUp(seat);
+    if (room.locked && room._lockedExplicitly) return;
+    for (const one of held.length === room.clients.length ? held : [seat]) if (this.#held.has(one)) await giveUp(one);
   }
 
   #join(player) {
@@ -174,6 +175,9 @@ class Play {
     if (isHeld && this.mode === "plain") {
       if (isReload) link.client.sent.length = 0;
       Object.assign(player, { status: "in", isHeld: false });
+      // Each reconnection ends Colyseus' wait before a disposal.
+      clearTimeout(this.room._autoDisposeTimeout);
+      this.room._autoDisposeTimeout = undefined;
       this.patch();
     } else if (isReload) {
       player.forgetPage();
@@ -302,6 +306,7 @@ class Play {
           room.patchRate = null;
           room.setSimulationInterval();
           room._simulationInterval = undefined;
+          if (room.clock.running) room.clock.clear();
         });
       for (const event of [...this.script, ...Array(4).fill({})]) {
         await this.#act(event);

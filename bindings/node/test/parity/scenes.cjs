@@ -116,6 +116,25 @@ scene("a held seat stays if there is space for a newcomer with common options", 
   assert.equal(it.room.clients.length, 3);
 });
 
+scene("a held seat gives way to its player's search for any room", Duel, async (it) => {
+  await world.finish(it.drops.room.leave());
+  it.drops = await it.enter("joinOrCreate", { name: "bob" });
+  let isAnnounced = false;
+  await world.finish(it.match.fleet.node.subscribe("colyseus:held", () => (isAnnounced = true)));
+  await it.cut();
+  await world.until("the announcement", () => isAnnounced);
+  assert.equal((await it.enter("joinOrCreate", { name: "bob" })).room.roomId, it.roomId);
+});
+
+for (const isSilent of [true, false])
+  scene(`a player's ${isSilent ? "silent" : "live"} connection breaks after it has joined again`, Hall, async (it) => {
+    it.drops = await it.enter("joinById", { name: "bob" });
+    it.drops.link.isStalled = isSilent;
+    await it.enter("joinById", { name: "bob" });
+    await it.cut();
+    assert.deepEqual(it.room.left, isSilent ? [1006] : []);
+  });
+
 class Counting extends Hall {
   onAuth() {
     return this.clients.length < 2;
