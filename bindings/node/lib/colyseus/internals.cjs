@@ -123,6 +123,11 @@ class Internals {
     return transport?.wss && transport.server?.listenerCount("upgrade") ? transport.server : undefined;
   }
 
+  /** Accepts a WebSocket without telling Colyseus. @param {any} transport @param {unknown[]} event the arguments of `upgrade` @param {Function} accepted */
+  upgrade(transport, event, accepted) {
+    transport.wss.handleUpgrade(...event, accepted);
+  }
+
   /**
    * Defines the global `WebSocket` if Colyseus needs it and Node.js, before version 22, lacks it. Colyseus reads it in
    * each reconnection, and would end the connection.

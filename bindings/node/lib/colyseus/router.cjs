@@ -11,6 +11,7 @@ const { forwardUpgrade, markAsTaken, receiveUpgrade, replaceSocket, unmark } = r
 const { isStalled, readSign } = require("../life-sign.cjs");
 const { machineIdOf, takeSocket } = require("../passing.cjs");
 const { Detours } = require("./detours.cjs");
+const { deliverFarewell } = require("./farewells.cjs");
 const { PREFIX } = require("./saves.cjs");
 const { Copies } = require("./copies.cjs");
 const { YOUNG_MS } = require("./seats.cjs");
@@ -238,6 +239,11 @@ class Router {
       }
       const place = await this.#awaitPlace(wish);
       if (place === null && !fleet.matchMaker.getLocalRoomById(wish.roomId)) {
+        const upgrade = (/** @type {Function} */ accepted) => {
+          unmark(socket);
+          fleet.internals.upgrade(fleet.server.transport, [request, socket, head], accepted);
+        };
+        if (await deliverFarewell(fleet, wish, upgrade)) return;
         const state = await this.#stateOfUnlisted(wish.processId);
         // The process is cut off from this one, but the player's next attempt may reach it.
         if (state === "running") break;

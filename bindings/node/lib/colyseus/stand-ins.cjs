@@ -10,6 +10,7 @@
 const { outside } = require("./ambient.cjs");
 const { Copies } = require("./copies.cjs");
 const { GRACE_MS, countDown, keepsOut } = require("./countdown.cjs");
+const { endsForGood, leaveFarewell } = require("./farewells.cjs");
 const { BROKEN, CLOSED, MAY_RECONNECT, NO_STATUS, NoSocket, OPEN, OVERHEAD } = require("./player-socket.cjs");
 const { CONSENTED, isBroken, keepEarlyMessages, watchClose } = require("./player-socket.cjs");
 const { sleep } = require("./wait.cjs");
@@ -169,6 +170,9 @@ class StandIns {
     const leave = internals.divertLeaves(room, (client, code) => {
       if (this.awaitAgain(client, code)) return Promise.resolve();
       if (code !== CONSENTED && !internals.isDisposing(room)) this.copies.part(client);
+      const isFinal = internals.isDisposing(room) && endsForGood(code);
+      if (isFinal && this.waitingFor(client.reconnectionToken))
+        outside(() => leaveFarewell(this.fleet, room.roomId, client, code));
       if (this.#forget(client)) internals.countAsJoined(client);
       return leave(client, code);
     });

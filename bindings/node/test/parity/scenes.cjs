@@ -287,6 +287,14 @@ scene("a client that answers a move's close frame with another code stays", Duel
   assert.deepEqual([it.room.left, it.drops.status], [[], "in"]);
 });
 
+scene("a player who is absent when the room ends gets its result and its code", Duel, async (it) => {
+  await it.cut();
+  it.room.broadcast("won", 1);
+  await world.finish(it.room.disconnect(4200));
+  await it.mend();
+  assert.deepEqual(it.drops.heard.slice(-2), ["message won 1", "onLeave 4200 "]);
+});
+
 class Guarded extends Duel {
   static async onAuth(_token, { isStranger }) {
     return !isStranger;
