@@ -140,7 +140,7 @@ class Activity {
     }
     for (const delayed of [...clock.delayed]) this.#adopt(delayed);
     const tick = clock.tick.bind(clock);
-    clock.tick = () => this.isPaused || tick();
+    clock.tick = () => (this.isPaused ? this.#skipTime() : tick());
     const patch = room.broadcastPatch.bind(room);
     room.broadcastPatch = () => !this.isStopped && !this.isFrozen() && this.guard(patch);
     this.inbox.watch(room);
@@ -392,11 +392,22 @@ class Activity {
     for (const task of this.tasks) task.pause();
   }
 
+  /**
+   * Takes the room's clock past a pause without advancing its timers. Clients that are sent `elapsedTime` count on from
+   * their first reading, and would stay ahead of a clock that has stood still.
+   */
+  #skipTime() {
+    const { clock } = this.room;
+    const now = clock["now"]();
+    if (this.internals.sendsTime(this.room)) clock.elapsedTime += Math.max(0, now - clock.currentTime);
+    clock.currentTime = now;
+  }
+
   resume() {
     if (!this.isPaused || this.isStopped) return;
     this.isPaused = false;
     this.clocks.resume();
-    this.room.clock.currentTime = this.room.clock["now"]();
+    this.#skipTime();
     for (const task of this.tasks) task.resume();
     this.inbox.release();
   }

@@ -48,6 +48,7 @@ const SUMMARY_LENGTH = 36;
  * @property {Owner} [owner] missing in the last save of a move, and up to quorate 0.5
  * @property {import("./inbox.cjs").Tail} [tail] if the room was released without a successor; missing up to quorate 0.6
  * @property {boolean} [isOpen] whether the room was unlocked, as even a full one can be; missing up to quorate 0.6
+ * @property {number} [tickedAt] the Unix time of `elapsed`; missing up to quorate 0.6
  * @property {string} [heir] the process to which the room is being handed
  * @property {string[]} [failedIn] the processes that could not restore it
  * @property {string} [failure] the error from the last failed restore

@@ -143,6 +143,7 @@ function capture(match, isOnlyState = match.hasHooks, onWritten = undefined) {
     isPlanned: false,
     ...common,
     elapsed: match.room.clock.elapsedTime,
+    tickedAt: match.room.clock.currentTime,
     clocks: match.activity.clocks.read(),
   };
 }
@@ -226,6 +227,8 @@ async function restore(match, saved, idleMs) {
   const gap = saved.isPlanned ? 0 : GAP;
   const contents = saved.contents && deserialize(saved.contents);
   room.clock.elapsedTime = saved.elapsed + idleMs;
+  const tickedAt = saved.tickedAt ?? saved.clocks?.at;
+  if (tickedAt && internals.sendsTime(room)) room.clock.currentTime = tickedAt + idleMs;
   match.activity.clocks.restore(saved.clocks, idleMs, contents?.graph.classes);
   if (!saved.clocks && match.contents.classes.program.gameHomes.some(({ text }) => READS_CLOCK.test(text)))
     warnOnce(

@@ -6,7 +6,7 @@ process.env.PARITY_LINE = process.argv[2];
 const { World } = require("./world.cjs");
 const assert = require("node:assert/strict");
 const { join } = require("node:path");
-const { Room, State, matchMaker } = require("./pieces.cjs");
+const { Card, Room, State, matchMaker } = require("./pieces.cjs");
 const { Player } = require("./player.cjs");
 
 const world = new World(join(__dirname, "../.."));
@@ -294,6 +294,26 @@ scene("a player who is absent when the room ends gets its result and its code", 
   await it.mend();
   assert.deepEqual(it.drops.heard.slice(-2), ["message won 1", "onLeave 4200 "]);
 });
+
+class Predicted extends Duel {
+  inputs = this.defineInput?.(Card);
+
+  onCreate() {
+    this.timer = this.clock.setTimeout(() => {}, 60_000);
+  }
+}
+
+scene(
+  "the room's time counts a pause only if clients are sent it, and its timers never do",
+  Predicted,
+  async (it) => {
+    await it.cut();
+    await it.crash();
+    await world.pass(1_000);
+    assert.deepEqual([it.room.clock.elapsedTime, it.room.timer.elapsedTime], [it.room.inputs ? 1_000 : 0, 0]);
+  },
+  { saveEveryMs: 0 },
+);
 
 class Guarded extends Duel {
   static async onAuth(_token, { isStranger }) {
