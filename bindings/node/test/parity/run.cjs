@@ -42,15 +42,15 @@ function classOf(game) {
   return classes.get(source)();
 }
 
-/** Returns the earliest line in which two sets of logs differ. */
-function differenceOf(expected, actual) {
+/** Returns the first line that differs for each observer, the earliest first. */
+function differencesOf(expected, actual) {
   const all = Object.keys({ errors: [], game: [], ...expected, ...actual }).flatMap((observer) => {
     const [plain, other] = [expected[observer] ?? [], actual[observer] ?? []];
     const at = [...plain, undefined].findIndex((line, index) => line !== other[index]);
     const step = Math.min(...[plain[at], other[at]].map((line) => line?.match(/\d+/)[0] ?? Infinity));
     return at < 0 ? [] : { observer, step, plain: plain[at], other: other[at] };
   });
-  return all.sort((a, b) => a.step - b.step)[0];
+  return all.sort((a, b) => a.step - b.step);
 }
 
 async function compare(world, scenario, modes = ["movable", "moved"]) {
@@ -62,7 +62,7 @@ async function compare(world, scenario, modes = ["movable", "moved"]) {
     const play = new Play(world, scenario, Movable, mode);
     const actual = await play.run();
     totals.moves += play.moves;
-    const difference = differenceOf(expected, actual);
+    const [difference] = differencesOf(expected, actual);
     if (difference) return { ...difference, scenario, mode, expected, actual };
   }
   return undefined;
@@ -94,8 +94,10 @@ async function playBatch() {
     if (!failure) continue;
     failed++;
     if (!values["no-shrink"]) failure = await shrink(world, failure);
-    const { observer, mode, plain, other, expected, actual } = failure;
-    console.log(`FAILED seed ${first + at}, seen by ${observer}\n  plain: ${plain}\n  ${mode}: ${other}`);
+    const { mode, expected, actual } = failure;
+    console.log(`FAILED seed ${first + at}`);
+    for (const { observer, plain, other } of differencesOf(expected, actual))
+      console.log(`  ${observer}, plain: ${plain}\n  ${observer}, ${mode}: ${other}`);
     if (values.logs) console.log(expected, actual);
     if (values["no-shrink"]) continue;
     const { game, script } = failure.scenario;
