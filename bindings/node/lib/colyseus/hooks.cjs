@@ -32,7 +32,7 @@ function admit(match, client, join) {
   const reservation = internals.reservationOf(room, client.sessionId);
   // Save before the client receives its reconnection token, so that the token works after a crash.
   const save = async () => {
-    if (!room.onJoin) seats.join(client, reservation);
+    if (seats.all.get(client.sessionId)?.client !== client) seats.join(client, reservation);
     await seats.saveNextToken(client.sessionId);
     match.joinedAt = performance.now();
   };
@@ -102,7 +102,9 @@ function interceptArrivals(match) {
     return sessionId;
   };
   internals.divertJoins(room, (fresh, { reconnectionToken, skipHandshake }, join) => {
-    const joining = reconnectionToken ? readmit(match, fresh, !skipHandshake, join) : admit(match, fresh, join);
+    // Colyseus ignores the token of a player that has a reservation.
+    const isBack = reconnectionToken && !internals.reservationOf(room, fresh.sessionId);
+    const joining = isBack ? readmit(match, fresh, !skipHandshake, join) : admit(match, fresh, join);
     const watch = () => {
       const client = seats.all.get(fresh.sessionId)?.client;
       if (client?.ref === fresh.ref) internals.divertClose(client, (code) => match.leaves.noteClose(client, code));
