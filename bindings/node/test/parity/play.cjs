@@ -134,14 +134,19 @@ class Play {
   /** Allowed: a held seat is given up for a player who needs it, is the same, or would meet nobody else. */
   async #giveWay(player) {
     const { room } = this;
-    const giveUp = ({ link }) => new Promise((resolve) => (room._events.once("leave", resolve), link.break()));
+    const giveUp = (seat) =>
+      new Promise((resolve) => {
+        room._events.once("leave", resolve);
+        if (this.#held.has(seat)) seat.link.break();
+      });
     const mayOpen = () =>
       room.locked && (room._lockedExplicitly ? /unlock|setMatchmaking/.test(this.code) : !room.hasReachedMaxClients());
     for (const seat of this.#held) if (mayOpen()) await giveUp(seat);
     const held = [...this.#held];
     const seat = held.find((one) => one.player === player) ?? (room.hasReachedMaxClients() && held[0]);
     if (room.locked && room._lockedExplicitly) return;
-    for (const one of held.length === room.clients.length ? held : [seat]) if (this.#held.has(one)) await giveUp(one);
+    for (const one of held.length === room.clients.length ? held : [seat])
+      if (room.clients.getById(one?.sessionId)) await giveUp(one);
   }
 
   #join(player) {
