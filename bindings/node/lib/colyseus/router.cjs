@@ -338,9 +338,9 @@ class Router {
       const match = fleet.matches.get(roomId);
       if (fleet.arrivals.has(roomId) || match?.frozen) continue;
       // A refused client does not retry, so confirm ownership before refusing an unknown seat or token. A newer owner
-      // may have issued it.
-      if (match?.isOpen && !fleet.outage.isCutOff && !match.seats.knows(sessionId, token) && !(await match.isOwner()))
-        return false;
+      // may have issued it. A known token proves nothing after a stall, because the newer owner accepts it too.
+      const needsProof = match?.isOpen && (!match.seats.knows(sessionId, token) || match.tenure.hasJustWoken);
+      if (needsProof && !fleet.outage.isCutOff && !(await match.isOwner())) return false;
       if (match ? !match.isOpen || fleet.outage.isCutOff : !fleet.matchMaker.getLocalRoomById(roomId)) return false;
       // A new player waits for a move. Its client would be young, which would delay the move by `YOUNG_MS`.
       if (match?.frozen || (match?.isAboutToMove && !token)) continue;

@@ -58,7 +58,12 @@ class Tenure {
     if (stage !== "playing" && stage !== "over") return false;
     if (frozen) return true;
     if (fleet.outage.isHalted) return !fleet.settings.playsWhenCutOff;
-    return Boolean(claim?.lost.aborted) || (lastWake() > this.#provenFor && performance.now() - wokeAt < WAKING_MS);
+    return Boolean(claim?.lost.aborted) || this.hasJustWoken;
+  }
+
+  /** Whether this process has stalled, and may not know yet that it has lost the room. */
+  get hasJustWoken() {
+    return lastWake() > this.#provenFor && performance.now() - wokeAt < WAKING_MS;
   }
 
   /** Waits until the game's hooks may run here, and returns false if they never may. Concurrent calls end in order. */

@@ -83,6 +83,13 @@ class Scene {
     await world.until("the restore", () => this.room);
   }
 
+  /** Takes the room's claim away unnoticed, as during a stall of its process. */
+  async oversleep() {
+    await world.finish(this.match.claim.finish());
+    const { now } = Date;
+    Date.now = () => now() + 60_000;
+  }
+
   /** Makes saves wait, until the returned function is called. */
   stallSaves() {
     const waiting = [];
@@ -339,11 +346,16 @@ scene("a held seat does not give way to a newcomer who gives up", Pondering, asy
   assert.deepEqual(it.room.left, []);
 });
 
+scene("a former owner that wakes admits no player to its old copy", Duel, async (it) => {
+  await it.cut();
+  await it.oversleep();
+  await it.mend(100);
+  assert.equal(it.drops.status, "returning");
+});
+
 scene("a former owner that wakes and ends its room calls no onLeave", Duel, async (it) => {
-  const { room, match } = it;
-  await world.finish(match.claim.finish());
-  const { now } = Date;
-  Date.now = () => now() + 60_000;
+  const { room } = it;
+  await it.oversleep();
   room.disconnect();
   await world.pass(12_000);
   assert.deepEqual([room.left, it.room], [[], undefined]);
