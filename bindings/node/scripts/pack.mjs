@@ -66,10 +66,10 @@ function packMain(addons, more, destination) {
   return pack(folder, { ...published, files: [...published.files, ...addons.map(({ file }) => file)], ...more }, destination);
 }
 
-/** Cargo's arguments for each kind of build. */
+/** Cargo's arguments for each kind of build. The optimised ones leave out the crates that only the program and the tests use. */
 const BUILDS = {
   debug: SHARED,
-  release: ["--release", ...SHARED],
+  release: ["--release", "--package", "quorate-node"],
   dist: ["--profile", "dist", "--package", "quorate-node"],
 };
 
