@@ -230,10 +230,12 @@ fn decide_for_lineage(
         missing
             .extend(view.sessions.iter().filter(|it| !view.accounts_for(it, Kind::Log)).cloned());
     }
+    let may_be_serving = is_running || missing.keys().any(|node| view.holds_its_lock(*node));
     let wait = if let Some(removal) = &removal {
         removal.clone().err()
     } else if !missing.is_empty() {
-        Some(Wait::Machines { missing: missing.into_values().collect(), is_running })
+        let missing = missing.into_values().collect();
+        Some(Wait::Machines { missing, is_running: may_be_serving })
     } else if is_in_doubt && !view.is_expired && !view.silent_seeds.is_empty() {
         Some(Wait::Seeds(view.silent_seeds.clone()))
     } else {
@@ -245,7 +247,7 @@ fn decide_for_lineage(
         return Some(Verdict::Wait(wait.unwrap_or(Wait::Operator)));
     }
     // `keep_state` ends the wait only after a full stop. A running member may just be cut off.
-    if let Some(wait) = wait.filter(|_| !view.is_forced && (is_running || !view.is_expired)) {
+    if let Some(wait) = wait.filter(|_| !view.is_forced && (may_be_serving || !view.is_expired)) {
         return Some(Verdict::Wait(wait));
     }
     let (owner, copy) = view.owner_of(copy?)?;
@@ -351,6 +353,12 @@ impl View {
         matches!(record.kind, Kind::Log | Kind::Memory)
             || record.kind == Kind::Trace
                 && self.peers().any(|peer| peer.node == record.node && peer.report.is_light)
+    }
+
+    /// Returns `true` if the machine of `node` reports that its process has not exited.
+    fn holds_its_lock(&self, node: NodeId) -> bool {
+        let mut records = self.records().filter(|it| it.node == node);
+        records.any(|it| !it.is_dead && matches!(it.kind, Kind::Trace | Kind::Promise))
     }
 
     /// Returns the formations that nodes are moving to, and that may be serving in place of `base`.
