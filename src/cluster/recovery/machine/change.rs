@@ -36,6 +36,8 @@ pub(crate) enum Change {
 pub(crate) struct Start {
     pub(crate) before: FormationId,
     pub(crate) next: FormationId,
+    /// Whether this node had no state of `before` when it decided.
+    pub(crate) is_from_outside: bool,
     /// The only other voter, if it is alive but silent; see `survey`.
     pub(crate) rival: Option<NodeId>,
     /// The only other voter, if only DNS shows that it has ended.
@@ -79,6 +81,8 @@ impl Machine {
             {
                 false
             }
+            // The snapshot has arrived since, so the cluster that this node was entering runs.
+            Change::Found(start) if start.is_from_outside && facts.is_member => false,
             Change::Found(start) => start.before == current,
             // A repeated request must not discard the new state.
             Change::Follow(Destination { formation, .. }) => {

@@ -148,6 +148,7 @@ impl Machine {
             return;
         }
         founding.start.before = turn.facts.formation();
+        founding.start.is_from_outside = !turn.facts.is_member;
         self.founding = Some(founding);
         self.advance(turn, |it, turn, founding| Ok(it.first_step(turn, founding)));
     }

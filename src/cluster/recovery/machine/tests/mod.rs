@@ -12,6 +12,7 @@ use std::time::Duration;
 use rand::RngExt;
 
 use self::world::{HOSTS, World};
+use super::change::{Change, Start};
 use super::{Action, Event};
 use crate::base::tier;
 
@@ -146,4 +147,17 @@ fn a_founder_promises_nothing_to_a_survivor() {
     let asked = Event::YieldAsked { to, placement: None, next, has_quorum: false };
     let actions = world.processes[0].machine.handle(world.now, &facts, asked);
     assert!(matches!(actions[..], [Action::Refuse(_)]), "{actions:?}");
+}
+
+#[test]
+fn a_node_that_has_become_a_member_drops_its_earlier_founding() {
+    let mut world = World::new(0);
+    world.start(0, false);
+    assert!(world.run_until(HEALING_TIME, World::is_one_cluster));
+    let facts = world.facts(0);
+    for is_from_outside in [false, true] {
+        let start = Start { before: facts.formation(), is_from_outside, ..Start::default() };
+        let change = Change::Found(Box::new(start));
+        assert_eq!(world.processes[0].machine.allows(&facts, &change), !is_from_outside);
+    }
 }
