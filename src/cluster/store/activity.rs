@@ -10,6 +10,8 @@ use super::turn::{Arrivals, Demand, Usage};
 pub(super) const QUIET_TIME: Duration = Duration::from_secs(10);
 /// How long after a hand-over the server may take to listen, and the platform to send players there.
 pub(super) const SWITCH_TIME: Duration = Duration::from_secs(20);
+/// A player who arrives this long after a hand-over counts once [`SWITCH_TIME`] has passed.
+const LATE_ARRIVAL_TIME: Duration = Duration::from_secs(15);
 /// Arrivals that go on for this long are more than a stray request.
 const REPEAT_TIME: Duration = Duration::from_secs(3);
 
@@ -89,6 +91,12 @@ impl Activity {
         self.arrivals.filter(|(_, last)| now - *last < QUIET_TIME)
     }
 
+    /// Returns `true` if a player may have come only because the platform had yet to switch.
+    fn may_precede_switch(&self, arrived_at: Instant, now: Instant) -> bool {
+        is_within(SWITCH_TIME, self.handed_over_at, now)
+            || is_within(LATE_ARRIVAL_TIME, self.handed_over_at, arrived_at)
+    }
+
     /// Returns why this process wants the lease, if it does. `is_unused` says that the holder's
     /// server does not listen.
     pub(super) fn demand(&self, now: Instant, is_unused: bool) -> Option<Demand> {
@@ -103,7 +111,7 @@ impl Activity {
             // Its lease has lapsed, so it fails the health check that would bring it new players.
             None if self.owes_players && self.listens(now) => Arrivals::One,
             None => Arrivals::None,
-            Some((_, last)) if is_within(SWITCH_TIME, self.handed_over_at, last) => Arrivals::None,
+            Some((_, last)) if self.may_precede_switch(last, now) => Arrivals::None,
             Some((first, last)) if last - first >= REPEAT_TIME => Arrivals::Repeated,
             Some(_) => Arrivals::One,
         };
@@ -160,7 +168,12 @@ mod tests {
         activity.record_service(at(0), true);
         activity.record_hand_over(at(0));
         let one = Some(Arrivals::One);
-        for (time, expected) in [(19, None), (60, one), (61, one), (63, Some(Arrivals::Repeated))] {
+        activity.record_arrival(at(14));
+        assert_eq!(activity.demand(at(20), false), None);
+        activity.record_arrival(at(16));
+        assert_eq!(activity.demand(at(19), false), None);
+        assert!(activity.demand(at(20), false).is_some());
+        for (time, expected) in [(60, one), (61, one), (63, Some(Arrivals::Repeated))] {
             activity.record_arrival(at(time));
             assert_eq!(activity.demand(at(time + 2), false).map(|it| it.arrivals), expected);
         }
