@@ -56,6 +56,10 @@ pub(super) async fn replace(
     let has_served = shared.has_leader() && shared.store.stance() != Stance::Aside;
     let stopped = key.stop(replica).await?;
     let changed = match change {
+        // The snapshot may have been installed while the engine stopped.
+        Change::Found(start) if start.is_from_outside && replica.is_member() => {
+            shared.keep_log().await.map(|()| false)
+        }
         Change::Found(start) => shared.found(stopped.term, start, basis).await,
         Change::Follow(destination) => shared.abandon(destination).await,
         Change::Yield(to) => shared.yield_to(to, has_served).await,
