@@ -81,7 +81,8 @@ impl StoredCopies {
             let completeness =
                 if is_dead { self.completeness_of(node) } else { Completeness::Complete };
             let trace = JournalName::records_only(node);
-            if dir.age(&trace.file(RECORDS_SUFFIX)).is_ok_and(|age| age < age_max) {
+            // A process that stands still does not refresh its files.
+            if !is_dead || dir.age(&trace.file(RECORDS_SUFFIX)).is_ok_and(|age| age < age_max) {
                 records.extend(dir.read_records(trace).into_iter().map(|it| Record {
                     is_dead,
                     completeness,

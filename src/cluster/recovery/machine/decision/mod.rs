@@ -358,7 +358,8 @@ impl View {
     /// Returns `true` if the machine of `node` reports that its process has not exited.
     fn holds_its_lock(&self, node: NodeId) -> bool {
         let mut records = self.records().filter(|it| it.node == node);
-        records.any(|it| !it.is_dead && matches!(it.kind, Kind::Trace | Kind::Promise))
+        records
+            .any(|it| !it.is_dead && matches!(it.kind, Kind::Trace | Kind::Promise | Kind::Durable))
     }
 
     /// Returns the formations that nodes are moving to, and that may be serving in place of `base`.
