@@ -5,7 +5,7 @@
 //! and unknown members have had time to dial in.
 
 use std::cmp::Reverse;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -36,6 +36,8 @@ const BOOTSTRAP_WAIT: Duration = Duration::from_secs(300);
 const REFUSAL_WAIT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(3);
 /// How long a healthy process with a journal may need to see the store's lease lapse.
 const JOURNAL_WAIT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(3);
+/// How many machines get that time, one after another.
+const JOURNALS_MAX: usize = 64;
 /// A provisional cluster becomes established once most seeds have been members for this long.
 const ESTABLISHED_AFTER: Duration = Duration::from_secs(600);
 
@@ -167,6 +169,19 @@ fn dns_view(node: &Node, table: &SeedTable, others: &[Candidate]) -> DnsView {
     view
 }
 
+/// Adds the machines of `keepers` to `heard`. Returns `true` if the last has had [`JOURNAL_WAIT`].
+fn time_journals<'a>(
+    heard: &mut Vec<(IpAddr, Instant)>,
+    keepers: impl Iterator<Item = &'a Candidate>,
+) -> bool {
+    for address in keepers.map(|it| it.placement.address.ip()) {
+        if heard.len() < JOURNALS_MAX && heard.iter().all(|(known, _)| *known != address) {
+            heard.push((address, Instant::now()));
+        }
+    }
+    heard.last().is_some_and(|(_, at)| at.elapsed() >= JOURNAL_WAIT)
+}
+
 /// Returns what a take of the store's lease needs to know about the seeds.
 fn seed_view(node: &Node, table: &SeedTable, others: &[Candidate], is_settled: bool) -> SeedView {
     // A service's name may list containers without a node. A machine that the URL names by itself
@@ -204,8 +219,8 @@ struct JoinLoop<'a> {
     started: Instant,
     /// When this node last had a leader, or began to search.
     led_at: Instant,
-    /// When it has first heard of another machine's journal since then.
-    journal_heard_at: Option<Instant>,
+    /// When it has first heard of each other machine's journal since then.
+    journals_heard_at: Vec<(IpAddr, Instant)>,
     /// The earliest time at which this node may bootstrap.
     not_before: Instant,
     /// When this node became able to bootstrap, apart from deferring to a higher-ranked node.
@@ -232,7 +247,7 @@ impl JoinLoop<'_> {
         let others = candidates(node, &view);
         if consensus.has_leader() {
             self.led_at = Instant::now();
-            self.journal_heard_at = None;
+            self.journals_heard_at.clear();
             self.allow_election();
         }
         let is_settled = !consensus.has_leader() && self.report_peers(&view, &others).await;
@@ -311,11 +326,8 @@ impl JoinLoop<'_> {
             (index > 0).then_some((it.node, index))
         });
         let stored: OrdMap<_, _> = stored.collect();
-        if !stored.is_empty() {
-            self.journal_heard_at.get_or_insert_with(Instant::now);
-        }
-        let have_journals_had_time =
-            self.journal_heard_at.is_some_and(|at| at.elapsed() >= JOURNAL_WAIT);
+        let keepers = others.iter().filter(|it| stored.contains_key(&it.node));
+        let have_journals_had_time = time_journals(&mut self.journals_heard_at, keepers);
         // A refusing seed prevents an empty bootstrap, but not resuming from stored state.
         let may_resume = are_seeds_settled(&table, others, false)
             && self.started.elapsed() >= timeouts::MEETING_TIME
@@ -507,7 +519,7 @@ pub(in crate::node) async fn seek_cluster(
         // Give gossip a moment, if this node has waited outside it.
         not_before: Instant::now() + timeouts::MEETING_TIME / 2,
         led_at: Instant::now(),
-        journal_heard_at: None,
+        journals_heard_at: Vec::new(),
         eligible_since: None,
         majority_since: None,
         is_election_held: node.0.fleet.machine.is_some() && node.0.consensus.hold_election(true),
