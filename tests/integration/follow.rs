@@ -1,5 +1,4 @@
 //! Follows hashes and sets on replicas and light nodes, on an in-memory network with a paused clock.
-#![cfg(test)]
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,6 +1,5 @@
 //! Membership over the real transport: gossip, QUIC and TLS over the memory network, with a paused
 //! clock.
-#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::net::SocketAddr;
 use std::sync::Arc;

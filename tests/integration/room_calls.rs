@@ -1,5 +1,4 @@
 //! A call to a Colyseus room keeps the guarantees of a message while the room changes its owner.
-#![cfg(test)]
 
 use std::net::SocketAddr;
 use std::time::Duration;

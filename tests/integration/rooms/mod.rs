@@ -1,5 +1,4 @@
 //! Rooms and singletons on whole nodes, on an in-memory network under a paused clock.
-#![cfg(test)]
 
 mod bugs;
 mod counter;

@@ -1,6 +1,6 @@
 //! Tests of membership: real gossip over a network in memory, with a paused clock.
 //!
-//! `tests/membership.rs` covers gossip over real QUIC.
+//! `tests/integration/membership.rs` covers gossip over real QUIC.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
