@@ -19,6 +19,7 @@ use crate::value::Failure;
 use crate::{listen, log};
 
 /// A node's options, and what `begin` has made of them.
+#[derive(Default)]
 pub(crate) struct Plan {
     options: String,
     /// `None` once the node has begun.

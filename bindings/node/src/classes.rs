@@ -73,6 +73,29 @@ pub struct NativeNode {
     requests: Arc<PendingRequests>,
     responders: Mutex<BTreeMap<u32, AbortHandle>>,
     pub(crate) plan: Plan,
+    /// The channel of the thread from which this handle is borrowed. See `lending.rs`.
+    pub(crate) lender: Option<Arc<Port>>,
+}
+
+impl NativeNode {
+    /// Returns another handle for the same node and its claims, without its listeners and streams.
+    pub(crate) fn second_handle(&self) -> Self {
+        Self {
+            port: Arc::clone(&self.port),
+            ports: self.ports.clone(),
+            claims: Arc::clone(&self.claims),
+            streams: Arc::default(),
+            limits: self.limits,
+            stage: self.stage.clone(),
+            shutdown: Arc::clone(&self.shutdown),
+            left: Arc::clone(&self.left),
+            server: watch::Sender::default(),
+            requests: Arc::default(),
+            responders: Mutex::default(),
+            plan: Plan::default(),
+            lender: None,
+        }
+    }
 }
 
 impl std::fmt::Debug for NativeNode {
@@ -123,6 +146,7 @@ impl NativeNode {
             requests,
             responders,
             plan: Plan::new(options, stage_tx),
+            lender: None,
         };
         // The JavaScript of earlier releases does not call `begin`.
         if context.variables.is_none() {

@@ -13,6 +13,7 @@ pub mod command_line;
 mod driver_call;
 pub mod follow;
 mod hosting;
+pub mod lending;
 mod life_sign;
 mod listen;
 mod log;

@@ -62,6 +62,7 @@ pub(crate) async fn open(ports: &Ports, node: Node) -> std::result::Result<Node,
 }
 
 /// The state behind `node.ports`.
+#[derive(Clone)]
 pub(crate) struct State {
     /// The limits of the private Redis port.
     limits: resp::Config,

@@ -37,6 +37,9 @@ const STOPPED_MIN: Duration = Duration::from_secs(1);
 /// How long a process may need after a stall to rejoin its cluster, and to claim its rooms again.
 const WAKING_TIME: Duration = Duration::from_secs(10);
 
+/// The longest that another thread can put off a stall, in case that thread fails too.
+const DEFERRAL_MAX: Duration = Duration::from_secs(20);
+
 /// The unit of processor time in `/proc`.
 const CLOCK_TICK_MS: u64 = 10;
 
@@ -53,6 +56,7 @@ struct Usage {
 struct Findings {
     next_check: Option<Instant>,
     is_blocked: bool,
+    is_hung: bool,
     /// When the process last came back from being stopped or hung.
     woke_at: Option<Instant>,
 }
@@ -69,6 +73,7 @@ pub(crate) struct Liveness {
     hang_timeout: Duration,
     findings: Mutex<Findings>,
     has_run: AtomicBool,
+    defers_stall: AtomicBool,
     woke: Notify,
     is_stalled: watch::Sender<bool>,
     /// Each call in flight holds a clone.
@@ -99,6 +104,20 @@ impl Liveness {
         }
     }
 
+    pub(crate) fn is_hung(&self) -> bool {
+        self.findings.lock().is_hung && !self.has_run.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn defer_stall(&self, defers: bool) {
+        self.defers_stall.store(defers, Ordering::Relaxed);
+    }
+
+    /// Returns after how long without activity the process loses its claims.
+    fn stall_timeout(&self) -> Duration {
+        let defers = self.defers_stall.load(Ordering::Relaxed);
+        self.hang_timeout.saturating_add(if defers { DEFERRAL_MAX } else { Duration::ZERO })
+    }
+
     fn plan_check(&self, due: Instant) {
         let mut findings = self.findings.lock();
         if findings.is_check_overdue() {
@@ -113,6 +132,7 @@ impl Liveness {
         if *self.is_stalled.borrow() {
             findings.woke_at = Some(Instant::now());
         }
+        findings.is_hung = false;
         std::mem::take(&mut findings.is_blocked)
     }
 
@@ -197,7 +217,8 @@ async fn check(node: &Node, port: &Port) {
             }
             liveness.findings.lock().is_blocked = true;
             node.report_blocked_program(since);
-            if counted >= liveness.hang_timeout || *liveness.is_stalled.borrow() {
+            liveness.findings.lock().is_hung = counted >= liveness.hang_timeout;
+            if counted >= liveness.stall_timeout() || *liveness.is_stalled.borrow() {
                 liveness.is_stalled.send_replace(true);
                 node.stall_program(since);
             }
