@@ -98,6 +98,10 @@ fn format_table(response: &Value, lists_all: bool) -> String {
     for problem in response.pointer("/problems").and_then(Value::as_array).into_iter().flatten() {
         text.push_str(&format!("problem   {}\n", format_value(Some(problem))));
     }
+    for room in response.pointer("/set_aside").and_then(Value::as_array).into_iter().flatten() {
+        let [id, reason] = ["id", "reason"].map(|key| format_value(room.get(key)));
+        text.push_str(&format!("set aside {id}: {reason}\n"));
+    }
     format!("{text}\n{}", format_members(response, lists_all))
 }
 

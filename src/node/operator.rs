@@ -19,6 +19,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 use super::Node;
+use super::overview::Call;
 use crate::cluster::{KeptState, RecoveryMode, RecoveryReport};
 use crate::net::tunnel::{ByteStream, Listener};
 
@@ -37,6 +38,8 @@ const RELAYED_CHUNK_BYTES: usize = 64 * 1024;
 const CONCURRENT_REQUESTS_MAX: usize = 16;
 /// How long either side may take to send or read more.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the status waits for a replica's list of rooms. It must also work without one.
+const ROOMS_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a recovery may take, which may have to read a large journal.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -152,7 +155,7 @@ async fn serve(node: &Node, mut stream: ByteStream) -> io::Result<()> {
 
 async fn execute(node: &Node, request: Option<Request>) -> Result<Body, String> {
     match request {
-        Some(Request::Status) => Ok(Body::Text(node.status_json(true))),
+        Some(Request::Status) => Ok(Body::Text(status(node).await)),
         Some(Request::Recover) => recover(node, RecoveryMode::Execute).await,
         Some(Request::RecoverDryRun) => recover(node, RecoveryMode::DryRun).await,
         Some(format @ (Request::Backup | Request::Rdb)) => {
@@ -163,6 +166,19 @@ async fn execute(node: &Node, request: Option<Request>) -> Result<Body, String> 
             Err(format!("this node runs quorate {release}, which does not have that command"))
         }
     }
+}
+
+/// Returns the status, with the field `set_aside` if any room is set aside.
+async fn status(node: &Node) -> String {
+    let rooms = timeout(ROOMS_TIMEOUT, node.call_replica(&Call::SetAside)).await;
+    let status = node.status_json(true);
+    if let Ok(Ok(rooms)) = rooms
+        && rooms != "[]"
+        && let Some(fields) = status.strip_suffix('}')
+    {
+        return format!("{fields},\"set_aside\":{rooms}}}");
+    }
+    status
 }
 
 async fn recover(node: &Node, mode: RecoveryMode) -> Result<Body, String> {

@@ -32,6 +32,8 @@ pub(crate) enum Call {
     /// The name and state of each process.
     Processes,
     News(Box<News>),
+    /// The rooms that are set aside.
+    SetAside,
 }
 
 /// A [`Call`] as JSON.
@@ -46,6 +48,7 @@ impl Query for PageQuery {
             Ok(Call::Rooms { from, find }) => to_string(&rooms::search(node, from, find).await?),
             Ok(Call::Key(name)) => to_string(&key::look_up(node, name).await),
             Ok(Call::Processes) => to_string(&node.processes_by_text_id()),
+            Ok(Call::SetAside) => to_string(&rooms::set_aside(node).await),
             Ok(Call::News(news)) => {
                 node.receive_news(*news);
                 Ok(String::new())

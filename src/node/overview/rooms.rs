@@ -29,6 +29,8 @@ const PROCESSES_KEY: &[u8] = b"roomcount";
 const OBSTACLES_KEY: &[u8] = b"colyseus:unmovable";
 /// The hash in which `quorate/colyseus` names each process' release of the game, by node id.
 const RELEASES_KEY: &[u8] = b"colyseus:releases";
+/// The hash in which `quorate/colyseus` records why a room is set aside.
+const SET_ASIDE_KEY: &[u8] = b"colyseus:set-aside";
 
 /// Maximum number of rooms, and of groups, per response.
 const ROOMS_MAX: usize = 25;
@@ -91,6 +93,13 @@ struct Obstacle {
     example: String,
 }
 
+/// A room that is not restored, because its code has brought a process down.
+#[derive(Debug, PartialEq, Serialize)]
+pub(super) struct SetAside {
+    id: String,
+    reason: String,
+}
+
 /// Totals over all rooms, and one page of matching rooms.
 #[derive(Debug, PartialEq, Serialize)]
 pub(super) struct Rooms {
@@ -106,6 +115,7 @@ pub(super) struct Rooms {
     from: usize,
     rooms: Vec<Room>,
     obstacles: Vec<Obstacle>,
+    set_aside: Vec<SetAside>,
     /// The release of the game that each process runs, by node id.
     releases: BTreeMap<String, String>,
 }
@@ -151,13 +161,29 @@ pub(super) fn process_of(node: &Node, room: &[u8]) -> Option<String> {
     rows.find(|(field, _)| is_match(field)).map(|(_, process)| process)
 }
 
+fn whole_hash(key: &'static [u8]) -> Request {
+    let command = HashCommand::GetAll { key: Bytes::from_static(key) };
+    Request::One(Operation::new(0, command.into()))
+}
+
+/// Returns up to [`ROOMS_MAX`] of the rooms that are set aside.
+pub(super) async fn set_aside(node: &Node) -> Vec<SetAside> {
+    let requests = [whole_hash(SET_ASIDE_KEY)];
+    let mut replies = remote::read(node, &requests).await;
+    let texts = replies.pop().map(hash_entries).unwrap_or_default();
+    let mut rooms = Vec::new();
+    for pair in texts.chunks_exact(2).take(ROOMS_MAX) {
+        let [id, reason] = pair else { continue };
+        let id = truncated(id, REASON_MAX);
+        rooms.push(SetAside { id, reason: truncated(reason, REASON_MAX) });
+    }
+    rooms
+}
+
 pub(super) async fn search(node: &Node, from: usize, query: String) -> Result<Rooms, Error> {
-    let request = |key| {
-        let command = HashCommand::GetAll { key: Bytes::from_static(key) };
-        Request::One(Operation::new(0, command.into()))
-    };
+    let set_aside = set_aside(node).await;
     let requests =
-        [ROOMS_KEY, RUST_ROOMS_KEY, PROCESSES_KEY, OBSTACLES_KEY, RELEASES_KEY].map(request);
+        [ROOMS_KEY, RUST_ROOMS_KEY, PROCESSES_KEY, OBSTACLES_KEY, RELEASES_KEY].map(whole_hash);
     let replies = remote::read(node, &requests).await;
     let mut owners = Owners::read(node);
     // Only a search needs the names of light nodes. Otherwise the browser fills them in.
@@ -175,6 +201,7 @@ pub(super) async fn search(node: &Node, from: usize, query: String) -> Result<Ro
         let mut rooms = list_rooms(&rows, &owners, from, &query);
         rooms.is_game |= hashes.next().is_some_and(|processes| !processes.is_empty());
         rooms.obstacles.extend(obstacles(&hashes.next().unwrap_or_default()));
+        rooms.set_aside = set_aside;
         rooms.releases = releases(&hashes.next().unwrap_or_default());
         rooms
     };
@@ -275,6 +302,7 @@ fn list_rooms(texts: &[Bytes], owners: &Owners, from: usize, query: &str) -> Roo
         from,
         rooms: matching.into_iter().skip(from).take(ROOMS_MAX).map(room).collect(),
         obstacles: obstacles(&stuck),
+        set_aside: Vec::new(),
         releases: BTreeMap::new(),
     }
 }

@@ -247,6 +247,7 @@ function showRooms(listing) {
   const obstacle = ({ example, rooms: some, reason }) => [[[h("code", {}, example), some > 1 ? ` and ${number(some - 1)} more` : ""], "name"], [reason, "name"]];
   // Behind a balancer, a node of an older release may answer.
   fill("rooms-obstacles", (listing.obstacles ?? []).map(obstacle));
+  fill("rooms-set-aside", (listing.set_aside ?? []).map(({ id, reason }) => obstacle({ example: id, rooms: 1, reason })));
   fill("rooms-kinds", listing.kinds.map(group));
   fill("rooms-processes", listing.processes.filter(({ node }) => !node).map(group));
   showPager("rooms", listing.from, listing.rooms.length, listing.found, "No room matches.");
