@@ -8,7 +8,7 @@ use crate::data::command;
 use crate::net::pubsub::{self, RequestError};
 use crate::net::tunnel;
 use crate::node::rendezvous;
-use crate::node::{self, ClaimError, StartError};
+use crate::node::{self, ClaimError, DurableError, StartError};
 
 /// A result with quorate's [`Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -139,7 +139,14 @@ impl From<ClaimError> for Error {
             ClaimError::Lost { .. } => Self::new(ErrorKind::ClaimLost, error),
             ClaimError::Refused(error) => Self::new(ErrorKind::Refused, error),
             ClaimError::Unanswered(error) => error.into(),
+            ClaimError::NotDurable(error) => error.into(),
         }
+    }
+}
+
+impl From<DurableError> for Error {
+    fn from(error: DurableError) -> Self {
+        Self::new(ErrorKind::Unavailable, error).with_effect(Effect::Unknown)
     }
 }
 

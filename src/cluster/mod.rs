@@ -22,6 +22,7 @@ mod backup;
 mod cache;
 mod calls;
 mod claims;
+mod durability;
 mod features;
 mod fleet;
 mod hide_bound;
@@ -53,6 +54,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub use self::backup::{Backup, BackupError};
+pub use self::durability::DurableError;
 pub(crate) use self::fleet::probe;
 use self::light::shared::Light;
 pub use self::recovery::formation::Expect;
@@ -185,6 +187,7 @@ pub struct Consensus {
     shared: Arc<Recovery>,
     submissions: mpsc::Sender<Submission>,
     light: Arc<Light>,
+    durable_requests: Arc<durability::DurableRequests>,
     /// Background tasks, aborted on `stop` or when the last clone is dropped.
     tasks: Arc<Mutex<JoinSet<()>>>,
     /// Name of the first task that ended. No task should end while the node runs.
@@ -328,7 +331,7 @@ impl Consensus {
         let tasks = tasks::start(&light, &submissions, inboxes, &ended);
         let tasks = Arc::new(Mutex::new(tasks));
         let notices = Arc::new(Mutex::new(Some(notices)));
-        Self { shared, submissions, light, tasks, ended, notices }
+        Self { shared, submissions, light, durable_requests: Arc::default(), tasks, ended, notices }
     }
 
     /// Serves a stream that a peer has opened for consensus, until it ends.

@@ -149,6 +149,9 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
             Answer::Done
         }
         Call::Permit(request) => shared.store.answer_permit(*request),
+        Call::Secure { may_forward } => {
+            Answer::Secured(shared.store.secure(formation, may_forward).boxed().await)
+        }
         Call::Survey => answers::survey(shared, None).await,
         Call::Yield { to, next } => answers::survey(shared, Some((to, next))).await,
         Call::ReadIndex { node, vote } | Call::Lease { node, vote } => {

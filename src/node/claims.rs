@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::local_claims::PendingClaim;
 use super::queries::Query;
-use super::{Error, Node};
+use super::{DurableError, Error, Node};
 use crate::base::ids::NodeId;
 use crate::data::command::claim::Delta;
 use crate::data::command::settings::Setting;
@@ -39,6 +39,9 @@ pub enum ClaimError {
     /// The cluster did not reply. The inner error says whether the call may have taken effect.
     #[error("{0}")]
     Unanswered(#[from] Error),
+    /// The state was saved, but may not survive the loss of a machine.
+    #[error("{0}")]
+    NotDurable(DurableError),
 }
 
 /// Exclusive ownership of a name, which ends with this process's session.
@@ -134,6 +137,22 @@ impl Claim {
     /// A cancelled call may still take effect.
     pub async fn save(&self, state: Bytes) -> Result<(), ClaimError> {
         self.store(state, false).await
+    }
+
+    /// Like [`Claim::save`], but also waits until the state would survive the loss of this machine;
+    /// see [`Node::durable`].
+    ///
+    /// # Errors
+    /// As [`Claim::save`], or [`ClaimError::NotDurable`] if only the wait fails.
+    ///
+    /// # Cancel safety
+    /// A cancelled call may still take effect.
+    pub async fn save_durable(&self, state: Bytes) -> Result<(), ClaimError> {
+        let consensus = self.node.consensus();
+        // Read first, because a recovery right after the save could undo it.
+        let since = consensus.serving_formation();
+        self.save(state).await?;
+        consensus.await_durable(since).boxed().await.map_err(ClaimError::NotDurable)
     }
 
     /// Releases the name, atomically saving `state` if given.

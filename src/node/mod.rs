@@ -37,6 +37,7 @@ pub mod config;
 mod deferred;
 mod drain;
 pub(crate) mod dumps;
+mod durability;
 mod error;
 pub mod events;
 mod features;
@@ -122,6 +123,8 @@ pub use self::vacant::Vacant;
 use crate::base::ids::NodeId;
 use crate::base::time::Timestamp;
 use crate::cluster::Consensus;
+#[doc(inline)]
+pub use crate::cluster::DurableError;
 use crate::data::command::users::UsersFile;
 use crate::data::keyspace::Flags;
 use crate::net::gossip::Membership;

@@ -79,12 +79,28 @@ impl NativeNode {
             let Some(claim) = claim else { return Value::Boolean(false) };
             let result = match verb.as_str() {
                 "save" => claim.save(state.unwrap_or_default()).await,
+                "save-durable" => claim.save_durable(state.unwrap_or_default()).await,
                 "release" => claim.release(state).await,
                 "finish" => claim.finish().await,
                 _ => return error_value(&format!("ERR a claim has no '{verb}'")),
             };
             outcome(result)
         })
+    }
+
+    /// Resolves once all that this node has seen committed would survive the loss of its machine.
+    #[napi]
+    pub fn durable(&self, call: u32) -> Result<()> {
+        self.with_node(call, async move |node| {
+            node.ready().await;
+            node.durable().await.map_or_else(|error| error_value(&error), |()| Value::Null)
+        })
+    }
+
+    /// Returns whether `durable` would depend on the store now.
+    #[napi]
+    pub fn needs_upload(&self) -> bool {
+        self.started().is_some_and(|node| node.needs_upload())
     }
 
     /// Resolves to the owner as `[node id, node name, epoch]`, or null.

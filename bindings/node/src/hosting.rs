@@ -63,7 +63,7 @@ async fn await_start(stage: &mut watch::Receiver<Stage>) -> Option<Node> {
 
 #[napi]
 impl NativeNode {
-    fn started(&self) -> Option<Node> {
+    pub(crate) fn started(&self) -> Option<Node> {
         let (Stage::Joining(node) | Stage::Ready(node)) = &*self.stage.borrow() else {
             return None;
         };

@@ -142,7 +142,11 @@ impl<R: Room> Context<R> {
 
     /// Saves the room after this event. The event's outputs and all later events wait for the
     /// save, so a crash cannot undo what a player has seen of it.
+    ///
+    /// On a single machine with a store, they also wait for an upload. While the store is down, the
+    /// room plays on after 5 s, and the node logs a warning.
     pub const fn save(&mut self) {
+        self.stage.needs_durable_save = true;
         self.stage.is_held = true;
     }
 

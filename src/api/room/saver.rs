@@ -19,7 +19,7 @@ use super::rules::Game;
 use super::save::Save;
 use super::stage::Stage;
 use crate::api::{Error, ErrorKind, Result};
-use crate::node::Claim;
+use crate::node::{Claim, ClaimError, DurableError};
 
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long a room waits for a save that a full cluster refuses.
@@ -36,6 +36,17 @@ struct Written {
     /// The cost of the inputs that it has for the first time.
     input_cost: usize,
     listed: Result<Entry>,
+}
+
+/// Returns `save` once the room may go on.
+async fn write_save(claim: &Claim, save: Bytes, is_durable: bool) -> Result<Bytes> {
+    let state = save.clone();
+    let result = if is_durable { claim.save_durable(state).await } else { claim.save(state).await };
+    match result {
+        // An outage of the store must not stop the match. The node has logged it.
+        Ok(()) | Err(ClaimError::NotDurable(DurableError::NotStored(_))) => Ok(save),
+        Err(error) => Err(error.into()),
+    }
 }
 
 pub(super) struct Saver {
@@ -137,6 +148,7 @@ impl Saver {
         let entry = Entry::of(stage, failure.or_else(|| self.move_failure.clone()));
         let id = stage.id.clone();
         let ends_hold = stage.is_held;
+        let is_durable = stage.needs_durable_save;
         let is_awaited = stage.needs_save();
         let input_cost = stage.unsaved_input_cost;
         let mut snapshot = None;
@@ -149,9 +161,7 @@ impl Saver {
         let kind = Arc::clone(&self.kind);
         self.write = Some(self.kind.node.task("save of a room").spawn(async move {
             let saved = match snapshot {
-                Some(Ok(save)) => {
-                    Some(claim.save(save.clone()).await.map(|()| save).map_err(Error::from))
-                }
+                Some(Ok(save)) => Some(write_save(&claim, save, is_durable).await),
                 unsaved => unsaved,
             };
             let listed = match entry {
@@ -190,6 +200,7 @@ impl Saver {
                 self.stored = save;
                 stage.seats.iter_mut().for_each(Occupant::confirm_save);
                 stage.is_held &= !ends_hold;
+                stage.needs_durable_save &= !ends_hold;
                 self.gives_up_at = None;
                 if self.save_failure.take().is_some() {
                     self.listed = None;

@@ -81,6 +81,8 @@ pub(super) struct Stage {
     pub(super) last_output: OutputId,
     /// Whether events and outputs wait for a save that the game has asked for.
     pub(super) is_held: bool,
+    /// Whether the game has asked for that save, so that it must survive the loss of this machine.
+    pub(super) needs_durable_save: bool,
     pub(super) is_finished: bool,
     /// Whether a seat has joined or ended, or the lock has changed, since the last save began.
     pub(super) has_seat_change: bool,
@@ -117,6 +119,7 @@ impl Stage {
             barred: VecDeque::new(),
             last_output,
             is_held: false,
+            needs_durable_save: false,
             is_finished: save.is_finished,
             has_seat_change: false,
             unsaved_input_cost: 0,

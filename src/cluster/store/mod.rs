@@ -10,6 +10,7 @@ pub(super) mod addresses;
 mod archive;
 pub(super) mod audit;
 pub(super) mod chain;
+pub(super) mod demand;
 mod format;
 pub(super) mod hand_over;
 pub(super) mod head;

@@ -32,6 +32,8 @@ struct Renewal<'a> {
     /// The head as this leader has last written it, unless a request has failed since.
     known: Option<Found>,
     last_start: Duration,
+    /// When the last renewal began that has raised the sequence number.
+    counted_at: Duration,
     /// When the last node has logged the end of its service.
     closed: Option<Duration>,
 }
@@ -60,7 +62,13 @@ fn report(store: &FleetStore, error: &Error) {
 /// Returns when the work of `term` must begin again, because its chain is no longer the head's.
 pub(super) async fn run(term: &Term) {
     let store = &term.store;
-    let mut renewal = Renewal { term, known: None, last_start: Duration::ZERO, closed: None };
+    let mut renewal = Renewal {
+        term,
+        known: None,
+        last_start: Duration::ZERO,
+        counted_at: Duration::ZERO,
+        closed: None,
+    };
     loop {
         if store.requests.observers.has_live_leader() && renewal.is_due() {
             term.renewing_since.lock().get_or_insert(store.replica.clock.elapsed());
@@ -172,7 +180,9 @@ impl Renewal<'_> {
     fn has_gone_back(&self, head: &Head) -> bool {
         let written = self.term.written.borrow();
         head.covers(self.term.formation)
-            && written.as_ref().is_some_and(|it| head.sequence < it.sequence)
+            && written.as_ref().is_some_and(|it| {
+                (head.sequence, head.chain.position.index) < (it.sequence, it.chain.position.index)
+            })
     }
 
     /// Succeeds if the head of another lineage may be replaced: its cluster has yielded to this one
@@ -307,7 +317,22 @@ impl Renewal<'_> {
         } else if store.do_all_replicas(&|setting| setting != Some(&term.address)) {
             head.hold = Hold::Retired;
         }
+        if self.is_extra(base, &head) {
+            head.sequence = base.sequence;
+        }
         (head, is_flushed)
+    }
+
+    /// Returns `true` if `head` only adds entries for a caller, between two regular renewals. It then
+    /// keeps the sequence number, by which all releases tell the age of a successor's notice.
+    fn is_extra(&self, base: &Head, head: &Head) -> bool {
+        let store = &self.term.store;
+        let is_wanted = store.demand.lock().is_pending();
+        is_wanted
+            && self.last_start < self.counted_at + store.options().upload_interval()
+            && self.term.written.borrow().as_ref().is_some_and(|it| it.sequence == base.sequence)
+            && (head.hold, head.chain.snapshot, &head.roll)
+                == (base.hold, base.chain.snapshot, &base.roll)
     }
 
     async fn renew(&mut self, remote: &Remote, base: &Head, found: &Found) -> Result<(), Error> {
@@ -333,6 +358,10 @@ impl Renewal<'_> {
         tracing::trace!(index = head.chain.position.index, hold = ?head.hold, "renewed the store's head");
         term.written.send_replace(Some(Arc::clone(&head)));
         store.record_renewal(&head, is_flushed);
+        store.meet_demand(&head);
+        if head.sequence != base.sequence {
+            self.counted_at = self.last_start;
+        }
         let id = attachment.as_ref().map_or_else(|| replica.random_u64(), |it| it.permit_id);
         let end = self.last_start + PERMIT_TIME;
         let left = end.saturating_sub(replica.clock.elapsed());

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::activity::{Activity, QUIET_TIME};
 use super::addresses::Addresses;
 use super::audit::Damage;
+use super::demand::Demand;
 use super::hand_over::Stance;
 use super::head::{Head, Run};
 use super::options::StoreOptions;
@@ -149,6 +150,9 @@ pub(crate) struct FleetStore {
     /// Whether the program is ready for a hand-over. `None` if it needs no time for that.
     pub(crate) is_prepared: watch::Sender<Option<bool>>,
     pub(crate) activity: Mutex<Activity>,
+    /// Locked before `notes`.
+    pub(super) demand: Mutex<Demand>,
+    pub(super) demand_changed: watch::Sender<()>,
 }
 
 impl FleetStore {
@@ -164,6 +168,8 @@ impl FleetStore {
             stance: watch::Sender::default(),
             is_prepared: watch::Sender::default(),
             activity: Mutex::default(),
+            demand: Mutex::default(),
+            demand_changed: watch::Sender::default(),
         }
     }
 
@@ -313,7 +319,7 @@ impl FleetStore {
     }
 
     /// Returns `true` if the leader's renewals are overdue, or it has made none.
-    pub(super) fn is_copy_old(&self) -> bool {
+    pub(crate) fn is_copy_old(&self) -> bool {
         self.copy_age().is_none_or(|age| age >= self.idle_interval() + DELAY_MAX)
     }
 

@@ -191,5 +191,6 @@ pub(crate) async fn run(store: &Arc<FleetStore>) {
             () = addresses::share(&term).boxed() => {}
         }
         *store.permit().stored_index.lock() = None;
+        store.reset_demand();
     }
 }

@@ -12,6 +12,7 @@ use openraft::EntryPayload;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::chain::{OBJECT_BYTES, push_entry};
+use super::demand;
 use super::head::{Chain, Head, Run};
 use super::remote::Remote;
 use super::term::{Term, no_majority};
@@ -159,7 +160,8 @@ impl Tail {
             && remote.bucket.free_bytes().await.is_some_and(|free| bytes > free)
     }
 
-    /// Waits until there are new entries and their interval has passed, or until a renewal is due.
+    /// Waits until there are new entries and their interval has passed, until a caller waits for
+    /// them, or until a renewal is due.
     async fn pause(&self, term: &Term, remote: &Remote) {
         let is_idle = || {
             term.store.replica.state.applied_index() <= self.chain.position.index
@@ -172,9 +174,11 @@ impl Tail {
                 beat::next(timeouts::POLL_INTERVAL).await;
             }
         };
+        let can_hurry = !self.has_gap && term.upload_failure.lock().is_none();
         tokio::select! {
             biased;
             () = term.wake_upload.notified() => {}
+            () = demand::due(term, remote, self.extended_at), if can_hurry => {}
             () = due => {}
         }
     }

@@ -232,6 +232,12 @@ impl Bucket {
         Self { repeats_for: Some(bytes), ..self.clone() }
     }
 
+    /// Returns the time to leave between two writes of one object. It is zero unless the store has
+    /// lately asked for a pause.
+    pub(crate) fn rewrite_pause(&self) -> Duration {
+        self.shared.upstream.lock().rewrite_pause()
+    }
+
     /// Returns the totals of this handle and its clones.
     pub fn counters(&self) -> Counters {
         *self.shared.counters.lock()

@@ -19,6 +19,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// The least pause after a store has asked for one. R2 and GCS take one write a second for an object.
 const BUSY_PAUSE: Duration = Duration::from_millis(1_050);
+/// How long writes keep that pause without being asked again.
+const BUSY_RETENTION: Duration = Duration::from_secs(600);
 /// From this size on, the duration of a request depends on the bandwidth.
 pub(crate) const LARGE_BYTES: usize = 256 << 10;
 
@@ -27,15 +29,22 @@ pub(crate) const LARGE_BYTES: usize = 256 << 10;
 pub(super) struct Speed {
     latency: Duration,
     time_per_mebibyte: Duration,
+    /// When the store last asked for a pause.
+    busy_at: Option<Instant>,
 }
 
 impl Default for Speed {
     fn default() -> Self {
-        Self { latency: Duration::ZERO, time_per_mebibyte: Duration::from_secs(2) }
+        Self { latency: Duration::ZERO, time_per_mebibyte: Duration::from_secs(2), busy_at: None }
     }
 }
 
 impl Speed {
+    pub(super) fn rewrite_pause(&self) -> Duration {
+        let is_limited = self.busy_at.is_some_and(|at| at.elapsed() < BUSY_RETENTION);
+        if is_limited { BUSY_PAUSE } else { Duration::ZERO }
+    }
+
     fn record(&mut self, bytes: usize, time: Duration) {
         if bytes < LARGE_BYTES {
             self.latency = time;
@@ -111,6 +120,9 @@ pub(super) async fn repeat<'a, T>(
             }
             Err(error) => error,
         };
+        if error.is_busy() {
+            speed.lock().busy_at = Some(Instant::now());
+        }
         let is_unknown = matches!(error, Error::OutcomeUnknown(_));
         let may_pass = error.is_busy() || is_unknown && !error.is_too_large() && !error.is_full();
         if !may_pass || number == ATTEMPTS_MAX && running.is_empty() {

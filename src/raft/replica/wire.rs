@@ -168,6 +168,25 @@ pub(crate) enum Call {
         tenure: FormationId,
         waived: Option<Ticket>,
     },
+    /// Waits until all that is committed would survive the loss of a machine; see
+    /// `cluster/store/demand.rs`. Releases up to 0.6 decline it.
+    Secure {
+        may_forward: bool,
+    },
+}
+
+/// The reply to [`Call::Secure`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Durability {
+    /// The commit is enough: every majority has two machines, or there is no store.
+    Committed,
+    Stored,
+    /// The store fails or is slow, for this reason.
+    NotStored(String),
+    /// The caller should ask again.
+    NoLeader,
+    /// The leader or the gateway has declined the call.
+    Unsupported,
 }
 
 /// A candidate's request for a vote. The engine's own type has other bytes than released nodes read.
@@ -415,6 +434,7 @@ pub(crate) enum Answer {
     Permit(Box<PermitReply>),
     /// The process's present ticket, or `None` if it gives no pledge.
     Pledged(Option<Ticket>),
+    Secured(Durability),
 }
 
 /// A batch of writes sent to the leader.

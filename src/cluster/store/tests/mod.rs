@@ -27,6 +27,14 @@ use crate::raft::replica::record::Position;
 
 const NOW: Timestamp = Timestamp::from_millis(1_000_000);
 
+impl Remote {
+    /// Returns the state that a start from the store would have now.
+    pub(crate) async fn load_newest(&self) -> Keyspace {
+        let head = self.read_head().await.unwrap();
+        self.load(&head.chain, Limits::default(), Extent::Whole).await.unwrap().1
+    }
+}
+
 fn head(remote: &Remote, sequence: u64) -> Head {
     Head::first(Chain {
         key: remote.wrap(&DataKey::generate().unwrap()).unwrap(),

@@ -1,6 +1,7 @@
 //! Fleets on an in-memory network under a paused clock: bootstrap, splits, proofs, distance,
 //! problems.
 
+mod durability;
 mod hand_overs;
 mod merges;
 mod votes;
@@ -21,7 +22,7 @@ use crate::node::config::LostMajority;
 use crate::node::status::{Role, State};
 use crate::node::tests::bound::{bulk, until};
 use crate::node::tests::{TEST_TIMEOUT, command, config, exec};
-use crate::node::{Config, Node, Parts};
+use crate::node::{Config, Machine, Node, Parts};
 
 /// A machine number and a port offset.
 type MachinePort = (u8, u16);
@@ -40,6 +41,7 @@ struct World {
     copy: CopyMode,
     is_durable: bool,
     has_host_names: bool,
+    machine: Option<std::sync::Arc<dyn Machine>>,
 }
 
 impl World {
@@ -58,6 +60,7 @@ impl World {
             copy,
             is_durable: false,
             has_host_names: true,
+            machine: None,
         }
     }
 
@@ -75,7 +78,7 @@ impl World {
             disk: self.is_durable.then(|| std::sync::Arc::new(SimDisk::new()) as _),
             witness: None,
         };
-        Node::assemble_with_copy(config, parts, self.copy).await.unwrap()
+        Box::pin(Node::from_parts(config, parts, self.machine.clone(), self.copy)).await.unwrap()
     }
 
     /// Starts one node on each of `machines`, in order.

@@ -1,0 +1,180 @@
+//! Waits until committed writes would survive the loss of a machine.
+//!
+//! A node has one request under way, whose answer serves all callers who came before it began.
+//! `store/demand.rs` answers it. Invariant: no wait succeeds across a recovery that may lose writes.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Consensus;
+use super::store::demand::STORE_TIMEOUT;
+use crate::base::ids::FormationId;
+use crate::base::time::timeouts;
+use crate::raft::replica::wire::Durability;
+
+/// Long enough for the request that is under way, and for the caller's own.
+const WAIT_MAX: Duration = STORE_TIMEOUT.saturating_mul(2).saturating_add(timeouts::CALL_TIMEOUT);
+/// With a store, a recovery that may lose writes skips at least this many epochs.
+const LOSSY_EPOCHS_MIN: u64 = 10;
+
+/// Why writes are not known to survive the loss of a machine. The message starts with a Redis-style
+/// error code.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum DurableError {
+    /// The store fails or is slow, for the given reason. The writes are in effect, and are uploaded
+    /// when it works again.
+    #[error("NOTSTORED the writes are in effect, but the store does not have them yet: {0}")]
+    NotStored(String),
+    /// The node has no leader, or other nodes have taken over. Check the writes, or repeat them.
+    #[error("UNKNOWN this node has lost its leader; its last writes may have been undone")]
+    Unconfirmed,
+}
+
+/// The requests that this node makes for its callers.
+#[derive(Debug, Default)]
+pub(super) struct DurableRequests {
+    begun: AtomicU64,
+    /// The number, formation and answer of the last one. Locked while a request is under way.
+    last: tokio::sync::Mutex<Option<(u64, FormationId, Durability)>>,
+    /// When an answer last depended on the store.
+    uploaded_at: Mutex<Option<Instant>>,
+    warned_at: Mutex<Option<Instant>>,
+}
+
+/// Returns `true` if `later` has every write that `earlier` has acknowledged.
+fn keeps_writes(later: FormationId, earlier: FormationId) -> bool {
+    later == earlier
+        || later.succeeds(earlier)
+            && !later.is_recovered()
+            && later.epoch - earlier.epoch < LOSSY_EPOCHS_MIN
+}
+
+impl Consensus {
+    /// Returns the formation that answers this node's calls, in either role.
+    pub(crate) fn serving_formation(&self) -> FormationId {
+        let replica = &self.shared.replica;
+        replica.with_mirror(|it| it.history.formation).unwrap_or_else(|| replica.links.formation())
+    }
+
+    /// Returns `true` if [`Self::await_durable`] would depend on the store now.
+    pub(crate) fn needs_upload(&self) -> bool {
+        let uploaded_at = *self.durable_requests.uploaded_at.lock();
+        self.shared.store.needs_upload()
+            || self.is_light()
+                && uploaded_at.is_some_and(|at| at.elapsed() < timeouts::TRANSFER_TIMEOUT)
+    }
+
+    /// Waits until all that was committed, from the formation `since` on, is on two machines or in
+    /// the store.
+    pub(crate) async fn await_durable(&self, since: FormationId) -> Result<(), DurableError> {
+        let store = &self.shared.store;
+        let wait = async {
+            loop {
+                // Only its gateway can tell a light node without the setting that there is no store.
+                if store.address().is_none() && !self.is_light() {
+                    return Ok(());
+                }
+                let (formation, answer) = self.share_request().await;
+                let is_kept = keeps_writes(formation, since);
+                match answer {
+                    Durability::NoLeader | Durability::Unsupported => {
+                        sleep(timeouts::STEP_INTERVAL).await;
+                    }
+                    Durability::Committed if store.address().is_none() => return Ok(()),
+                    Durability::Committed | Durability::Stored if is_kept => return Ok(()),
+                    Durability::NotStored(why) if is_kept => {
+                        return Err(DurableError::NotStored(why));
+                    }
+                    Durability::Committed | Durability::Stored | Durability::NotStored(_) => {
+                        return Err(DurableError::Unconfirmed);
+                    }
+                }
+            }
+        };
+        timeout(WAIT_MAX, wait.boxed()).await.unwrap_or(Err(DurableError::Unconfirmed))
+    }
+
+    /// Returns the answer to a request that began after this call, and its formation.
+    async fn share_request(&self) -> (FormationId, Durability) {
+        let requests = &self.durable_requests;
+        let before = requests.begun.load(Ordering::SeqCst);
+        let mut last = requests.last.lock().await;
+        if let Some((number, formation, answer)) = &*last
+            && *number > before
+        {
+            return (*formation, answer.clone());
+        }
+        let number = requests.begun.fetch_add(1, Ordering::SeqCst) + 1;
+        let formation = self.serving_formation();
+        let mut answer = self.shared.store.secure(formation, true).boxed().await;
+        if answer == Durability::Unsupported {
+            answer = self.await_regular_upload(formation).boxed().await;
+        }
+        if !formation.is_some() || formation != self.serving_formation() {
+            answer = Durability::NoLeader;
+        }
+        self.record_durability(&answer);
+        *last = Some((number, formation, answer.clone()));
+        (formation, answer)
+    }
+
+    fn record_durability(&self, answer: &Durability) {
+        let requests = &self.durable_requests;
+        let uses_store = matches!(answer, Durability::Stored | Durability::NotStored(_));
+        *requests.uploaded_at.lock() = uses_store.then(Instant::now);
+        let mut warned_at = requests.warned_at.lock();
+        if let Durability::NotStored(why) = answer
+            && warned_at.is_none_or(|at| at.elapsed() >= timeouts::WARNING_INTERVAL)
+        {
+            *warned_at = Some(Instant::now());
+            tracing::warn!(%why, "saves do not reach the store, so the loss of a machine can undo them");
+        }
+    }
+
+    /// Reads the head until it has all that is committed, for a leader or a gateway of a release that
+    /// does not upload on demand.
+    async fn await_regular_upload(&self, formation: FormationId) -> Durability {
+        let store = &self.shared.store;
+        let Some(address) = store.address() else { return Durability::Committed };
+        if store.failure().is_some() && store.is_copy_old() {
+            return store.overdue();
+        }
+        if self.confirm_read().await.is_err() {
+            return Durability::NoLeader;
+        }
+        let mirrored = self.shared.replica.with_mirror(|it| it.index);
+        let target = (formation, mirrored.unwrap_or_else(|| self.applied_index()));
+        let stored = async {
+            while self.serving_formation() == formation {
+                match async { store.remote(&address)?.read_head().await }.await {
+                    Ok(head) if store.restores(&head, target) => return Durability::Stored,
+                    Ok(_) => sleep(timeouts::RETRY_INTERVAL).await,
+                    Err(error) => return Durability::NotStored(error.to_string()),
+                }
+            }
+            Durability::NoLeader
+        };
+        timeout(STORE_TIMEOUT, stored).await.unwrap_or_else(|_| store.overdue())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_recovery_without_loss_keeps_a_wait_valid() {
+        let first = FormationId::founded(1_000, 1);
+        assert!(keeps_writes(first, first) && keeps_writes(first.next(2).next(3), first));
+        let taken = FormationId { epoch: 1_001, ..first };
+        let other = FormationId::founded(2_000, 1);
+        for later in [taken, other, first.recovered(2), first.branch_off(1, 1 << 20)] {
+            assert!(!keeps_writes(later, first), "{later}");
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Uploads on demand, for callers who wait until their writes would survive the loss of a machine.
+//!
+//! `cluster/durability.rs` has the caller's side. Invariant: only the spread of the votes, or a head
+//! that the store has confirmed, counts as proof.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::head::{Head, Hold};
+use super::remote::Remote;
+use super::shared::FleetStore;
+use super::term::Term;
+use crate::base::ids::{FormationId, NodeId, Placement};
+use crate::base::time::timeouts;
+use crate::net::transport;
+use crate::raft::replica::raft::StoredMembership;
+use crate::raft::replica::wire::{Answer, Call, Durability};
+
+/// How long a caller waits for the store.
+pub(crate) const STORE_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT;
+const ANSWER_TIMEOUT: Duration = STORE_TIMEOUT.saturating_add(timeouts::RESPONSE_TIMEOUT);
+/// The least time between the starts of two uploads, which bounds the bucket's bill.
+const UPLOAD_SPACING: Duration = Duration::from_millis(50);
+
+/// A formation, and an index of its log.
+type Target = (FormationId, u64);
+
+/// What callers need from this leader's uploads, and how far those are.
+#[derive(Debug, Default)]
+pub(super) struct Demand {
+    /// The last head that the store has confirmed, and when.
+    confirmed: Option<(Arc<Head>, Instant)>,
+    /// The last entry that is wanted and not stored.
+    newest: Option<Target>,
+    /// The first such entry, and its deadline. From then on nobody waits until it is stored, so an
+    /// outage delays a game only once.
+    oldest: Option<(Target, Instant)>,
+}
+
+impl Demand {
+    /// Asks for `target`, and returns until when to wait for it.
+    fn add(&mut self, target: Target) -> Instant {
+        if self.newest.is_none_or(|it| it.0 != target.0 || it.1 < target.1) {
+            self.newest = Some(target);
+        }
+        self.oldest.take_if(|(oldest, _)| oldest.0 != target.0);
+        self.oldest.get_or_insert((target, Instant::now() + STORE_TIMEOUT)).1
+    }
+
+    pub(super) const fn is_pending(&self) -> bool {
+        self.newest.is_some()
+    }
+}
+
+impl FleetStore {
+    /// Returns `true` if a start from `head` has the entry `target`.
+    pub(crate) fn restores(&self, head: &Head, (formation, index): Target) -> bool {
+        head.hold != Hold::Retired
+            && head.chain.history.formation == formation
+            && head.chain.position.index >= index
+            && !self.is_damaged(&head.chain)
+    }
+
+    /// Wakes the callers who wait for `head`, which the store has confirmed to this leader.
+    pub(super) fn meet_demand(&self, head: &Arc<Head>) {
+        let formation = head.history.formation;
+        let is_over = |target: Target| target.0 != formation || self.restores(head, target);
+        let mut demand = self.demand.lock();
+        demand.newest.take_if(|it| is_over(*it));
+        demand.oldest.take_if(|it| is_over(it.0));
+        demand.confirmed = Some((Arc::clone(head), Instant::now()));
+        self.demand_changed.send_replace(());
+    }
+
+    /// Forgets the head at the end of a term, because the store may have lost it.
+    pub(super) fn reset_demand(&self) {
+        if !self.replica.is_leader() {
+            *self.demand.lock() = Demand::default();
+        }
+        self.demand.lock().confirmed = None;
+        self.demand_changed.send_replace(());
+    }
+
+    /// Returns `true` unless the two nodes are known to run on different machines.
+    fn may_share_machine(&self, one: (NodeId, &Placement), other: (NodeId, &Placement)) -> bool {
+        let peers = &self.replica.links.peers;
+        if let (Some(one), Some(other)) = (peers.machine(one.0), peers.machine(other.0)) {
+            return one == other;
+        }
+        one.1.host.is_empty() || other.1.host.is_empty() || one.1.host == other.1.host
+    }
+
+    /// Returns `true` if no machine has a majority of `nodes`.
+    fn is_spread(&self, nodes: &[(NodeId, &Placement)]) -> bool {
+        !nodes.is_empty()
+            && nodes.iter().all(|one| {
+                let neighbours = nodes.iter().filter(|it| self.may_share_machine(*one, **it));
+                neighbours.count() * 2 <= nodes.len()
+            })
+    }
+
+    fn has_spread_votes(&self, membership: &StoredMembership) -> bool {
+        let configs = membership.get_joint_config();
+        !configs.is_empty()
+            && configs.iter().all(|voters| {
+                let nodes = membership.nodes().filter(|(id, _)| voters.contains(*id));
+                self.is_spread(&nodes.map(|(id, at)| (*id, at)).collect::<Vec<_>>())
+            })
+    }
+
+    /// Returns `true` if there is a store, and a commit does not prove that two machines have the
+    /// entry. A light node does not know the voters, so it estimates that from the replicas.
+    pub(crate) fn needs_upload(&self) -> bool {
+        let state = &self.replica.state;
+        if self.address().is_none() {
+            return false;
+        }
+        if state.is_light() {
+            let replicas = state.replicas().borrow().clone();
+            let nodes: Vec<_> = replicas.values().map(|it| (it.node, &it.placement)).collect();
+            return !self.is_spread(&nodes);
+        }
+        // The applied voters have all earlier entries, but newer ones may have committed the last.
+        let newest = self.replica.membership();
+        let applied = state.position().1;
+        state.awaited_snapshot().is_some()
+            || !self.has_spread_votes(&applied)
+            || newest.log_id() > applied.log_id() && !self.has_spread_votes(&newest)
+    }
+
+    /// Makes one attempt to secure all that `formation` has committed. A node that cannot tell asks
+    /// its gateway or its leader, if it `may_forward`.
+    pub(crate) async fn secure(&self, formation: FormationId, may_forward: bool) -> Durability {
+        let replica = &self.replica;
+        let is_light = replica.state.is_light();
+        if !is_light && !self.needs_upload() {
+            return Durability::Committed;
+        }
+        if !is_light && replica.is_leader() {
+            return self.await_upload(formation).await;
+        }
+        let peer = if is_light {
+            replica.uplink.attachment().map(|it| it.gateway)
+        } else {
+            self.requests.observers.leader().map(|(id, at)| replica.links.peer(id, &at))
+        };
+        let (Some(peer), Some(leader), true) = (peer, self.requests.leader(), may_forward) else {
+            return Durability::NoLeader;
+        };
+        let call = Call::Secure { may_forward: is_light };
+        let mut gateway = replica.uplink.gateway.subscribe();
+        let answer = tokio::select! {
+            biased;
+            answer = replica.links.call_in(formation, &peer, &call, ANSWER_TIMEOUT).boxed() => answer,
+            () = self.requests.path().interrupted(&self.requests, leader) => return Durability::NoLeader,
+            _changed = gateway.changed() => return Durability::NoLeader,
+        };
+        match answer {
+            Ok(Answer::Secured(durability)) => durability,
+            Err(transport::Error::NoAnswer) => Durability::Unsupported,
+            Ok(_) | Err(_) => Durability::NoLeader,
+        }
+    }
+
+    async fn await_upload(&self, formation: FormationId) -> Durability {
+        let deadline = Instant::now() + STORE_TIMEOUT;
+        let committed = timeout_at(deadline, self.requests.index_by_majority().boxed()).await;
+        let Ok(Some(index)) = committed else { return Durability::NoLeader };
+        let mut changed = self.demand_changed.subscribe();
+        let mut is_late = false;
+        while self.replica.is_leader()
+            && self.replica.links.is_formation(formation)
+            && !self.permit().is_revoked()
+        {
+            let Some(until) = self.want((formation, index)) else { return Durability::Stored };
+            if is_late {
+                return self.overdue();
+            }
+            is_late = timeout_at(until.min(deadline), changed.changed()).await.is_err();
+        }
+        Durability::NoLeader
+    }
+
+    /// Asks for an upload, and returns until when to wait. Returns `None` if `target` is stored.
+    fn want(&self, target: Target) -> Option<Instant> {
+        let mut demand = self.demand.lock();
+        if demand.confirmed.as_ref().is_some_and(|(head, _)| self.restores(head, target)) {
+            return None;
+        }
+        if !demand.is_pending() {
+            self.demand_changed.send_replace(());
+        }
+        Some(demand.add(target))
+    }
+
+    /// Returns the answer for a caller who waits no longer for the store.
+    pub(crate) fn overdue(&self) -> Durability {
+        let slow = || format!("an upload takes more than {} s", STORE_TIMEOUT.as_secs());
+        Durability::NotStored(self.failure().unwrap_or_else(slow))
+    }
+}
+
+/// Returns when the last head was confirmed, if a caller waits and no upload is on its way.
+fn ready_since(term: &Term) -> Option<Instant> {
+    let uploaded = term.uploaded.lock().as_ref().map(|it| it.position.index);
+    let demand = term.store.demand.lock();
+    let (head, confirmed_at) = demand.confirmed.as_ref()?;
+    let stored = head.chain.position.index;
+    (demand.newest?.1 > stored && uploaded.is_none_or(|it| it <= stored)).then_some(*confirmed_at)
+}
+
+/// Waits until an upload should start for a caller. The last one began at `last_start`.
+pub(super) async fn due(term: &Term, remote: &Remote, last_start: Instant) {
+    let mut changed = term.store.demand_changed.subscribe();
+    loop {
+        if let Some(confirmed_at) = ready_since(term) {
+            let allowed_at = confirmed_at + remote.bucket.rewrite_pause();
+            let start = allowed_at.max(last_start + UPLOAD_SPACING);
+            if start > Instant::now() {
+                sleep_until(start).await;
+            }
+            return;
+        }
+        // Cannot fail: the store owns the sender.
+        let _is_open = changed.changed().await.is_ok();
+    }
+}
