@@ -34,6 +34,8 @@ pub(super) struct Ledger {
     promised: Duration,
     pub(super) kept: Vec<Write>,
     pub(super) lost: Vec<Write>,
+    /// The writes for which `Node::durable` has awaited an upload.
+    pub(super) stored: BTreeSet<u64>,
     /// The times whose writes may be lost.
     risks: Vec<Range<Duration>>,
     /// For each report of a loss, the tenure that made it, and from when writes may be lost.
@@ -92,6 +94,12 @@ impl Ledger {
         self.kept.retain(|it| !is_lost(it));
         self.kept.push(write);
         Ok(())
+    }
+
+    /// Fails if a write is lost that was reported as stored. No crash or outage excuses that.
+    pub(super) fn check_stored(&self) -> Outcome {
+        let lost = self.lost.iter().find(|it| self.stored.contains(&it.number));
+        ensure(lost.is_none(), || format!("a durable write is lost: {lost:?}"))
     }
 
     /// Fails if an old side has had the bucket back for `time`, and should have reported by now.

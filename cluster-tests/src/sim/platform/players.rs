@@ -47,6 +47,9 @@ pub(super) struct Players {
     writes: u64,
     sender: mpsc::Sender<Answer>,
     answers: mpsc::Receiver<Answer>,
+    /// The numbers of the writes that a node has reported as stored.
+    stored_sender: mpsc::Sender<u64>,
+    stored: mpsc::Receiver<u64>,
 }
 
 fn numbers(reply: &Reply) -> Option<BTreeSet<u64>> {
@@ -57,6 +60,7 @@ fn numbers(reply: &Reply) -> Option<BTreeSet<u64>> {
 impl Players {
     pub(super) fn new() -> Self {
         let (sender, answers) = mpsc::channel(256);
+        let (stored_sender, stored) = mpsc::channel(256);
         Self {
             next_arrival: Duration::ZERO,
             waiting_since: None,
@@ -66,6 +70,8 @@ impl Players {
             writes: 0,
             sender,
             answers,
+            stored_sender,
+            stored,
         }
     }
 
@@ -79,6 +85,7 @@ impl Players {
         let number = self.writes;
         let container = host.number;
         let sender = self.sender.clone();
+        let stored_sender = self.stored_sender.clone();
         let requests =
             vec![request(["APPEND", "writes", &format!("{number} ")]), request(["GET", "writes"])];
         host.spawn(|node| async move {
@@ -88,6 +95,14 @@ impl Players {
                 let write = Write { number, container, tenure, sent_at: now, answered_at: now };
                 let seen = read.as_ref().ok().and_then(numbers);
                 let _is_over = sender.send(Answer { write, seen, is_join }).await.is_err();
+                // Only a few wait, so that most writes still depend on the regular uploads.
+                if number % 16 == 1
+                    && node.needs_upload()
+                    && node.durable().await.is_ok()
+                    && node.needs_upload()
+                {
+                    let _is_over = stored_sender.send(number).await.is_err();
+                }
             }
         });
     }
@@ -141,7 +156,10 @@ impl World {
                 self.ledger.record(write, seen.as_ref())?;
             }
         }
-        Ok(())
+        while let Ok(number) = self.players.stored.try_recv() {
+            self.ledger.stored.insert(number);
+        }
+        self.ledger.check_stored()
     }
 
     /// Fails unless the one assumption excuses that a container serves after it has lost the lease.
