@@ -221,8 +221,8 @@ export interface Claim {
   readonly givenUp: boolean;
   /** Aborts when this process learns that it has lost the name. */
   readonly lost: AbortSignal;
-  /** Replaces the saved state. A save that still waits for its turn gives way to a later one, and resolves with it. */
-  save(state: Data): Promise<void>;
+  /** Replaces the saved state. A save that still waits for its turn gives way to a later one, and resolves with it. With `durable`, it also waits like `node.durable()`. */
+  save(state: Data, options?: { durable?: boolean }): Promise<void>;
   /** Frees the name. With a state, it saves in the same step. */
   release(state?: Data): Promise<void>;
   /** Deletes the name and its state. */
@@ -294,6 +294,8 @@ export declare class Node implements Commands {
   owner(name: Data): Promise<{ node: string; name: string; epoch: number } | null>;
   /** Gives what was saved last for a name, without claiming it. */
   saved(name: Data): Promise<Buffer | null>;
+  /** Resolves once all that this node has seen committed would survive the loss of this machine, or at once without a store. Rejects with `NOTSTORED` while it needs a store that is down. */
+  durable(): Promise<void>;
   /** Tells of names with a saved state and no owner, first of those that there are; gives a function that ends it. One node is told a moment before the others, so that claims spread evenly, unless `delay` is false. */
   vacant(prefix: Data, listener: (name: string) => void, options?: { delay?: boolean }): Promise<() => void>;
   /** Takes the byte streams that nodes open to a service of this one; gives a function that ends it. */

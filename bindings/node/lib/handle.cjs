@@ -139,6 +139,11 @@ class Handle {
     Promise.resolve().then(() => process.nextTick(end));
   }
 
+  /** Returns whether `node.durable()` would wait for the store now. On a light node, this is an estimate. */
+  needsUpload() {
+    return this.shared.native.needsUpload();
+  }
+
   driverHas(roomId) {
     return this.drive("has", roomId);
   }

@@ -348,6 +348,11 @@ class Node extends Commands {
     return ask(this.handle.shared, "saved", data("a name", name));
   }
 
+  /** Resolves once all that this node has seen committed would survive the loss of this machine. */
+  async durable() {
+    await ask(this.handle.shared, "durable");
+  }
+
   /** Calls `listener(name)` for each name with a saved state and no owner; gives a function that ends it. */
   async vacant(prefix, listener, options) {
     checkFunction("a listener", listener);

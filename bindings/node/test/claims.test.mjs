@@ -25,6 +25,13 @@ async function beside(t) {
   return [node, members[1], (await members[1].call("node.status")).node.id];
 }
 
+test("without a store, durable calls need no upload", async (t) => {
+  const node = await alone(t);
+  const claim = await node.claim("n");
+  await Promise.all([claim.save("a"), claim.save("b", { durable: true }), claim.save("c"), node.durable()]);
+  assert.deepEqual([`${await node.saved("n")}`, node.handle.needsUpload()], ["c", false]);
+});
+
 test("a claim has one owner, and its calls keep their order", async (t) => {
   const node = await alone(t);
   const first = await node.claim("n");

@@ -3,6 +3,7 @@
 // Invariant: each claim has at most one call in flight and one queued save. A newer save replaces the queued one.
 "use strict";
 
+const { optionsOf } = require("./arguments.cjs");
 const { QuorateError } = require("../error.cjs");
 
 /** @typedef {string | Uint8Array} Data */
@@ -40,7 +41,7 @@ class Claim {
   #loss = new AbortController();
   /** @type {Promise<unknown>} */
   #last = Promise.resolve();
-  /** @type {{ state: Data, done: Promise<void> } | undefined} */
+  /** @type {{ state: Data, isDurable: boolean, done: Promise<void> } | undefined} */
   #waiting;
   /** Whether `release` or `finish` is running or has succeeded. If so, the end of the claim does not abort `lost`. */
   #isEnding = false;
@@ -67,20 +68,36 @@ class Claim {
     });
   }
 
-  /** @param {Data} state */
-  async save(state) {
+  /**
+   * @param {Data} state
+   * @param {{ durable?: boolean }} [options]
+   */
+  async save(state, options) {
+    const isDurable = Boolean(optionsOf("save", options, "durable").durable);
     state = copy(state);
-    if (this.#waiting) return Object.assign(this.#waiting, { state }).done;
-    /** @type {{ state: Data, done: Promise<void> }} */
+    const waiting = (this.#waiting ??= this.#queueSave(state));
+    waiting.state = state;
+    waiting.isDurable ||= isDurable;
+    try {
+      await waiting.done;
+    } catch (error) {
+      // An ordinary save may share its turn with a durable one, but does not need the store.
+      if (isDurable || !(error instanceof QuorateError && error.code === "NOTSTORED")) throw error;
+    }
+  }
+
+  /** @param {Data} state */
+  #queueSave(state) {
+    /** @type {{ state: Data, isDurable: boolean, done: Promise<void> }} */
     const waiting = {
       state,
+      isDurable: false,
       done: this.#inTurn(() => {
         if (this.#waiting === waiting) this.#waiting = undefined;
-        return this.#use("save", waiting.state);
+        return this.#use(waiting.isDurable ? "save-durable" : "save", waiting.state);
       }),
     };
-    this.#waiting = waiting;
-    return waiting.done;
+    return waiting;
   }
 
   /** @param {Data} [state] */
@@ -123,7 +140,7 @@ class Claim {
    * @param {Data | undefined} state
    */
   async #use(verb, state) {
-    const queue = verb !== "release" && this.#shared.batchQueue;
+    const queue = (verb === "save" || verb === "finish") && this.#shared.batchQueue;
     const isOwner = queue
       ? await this.#shared.ask((/** @type {number} */ call) => queue.save(call, this.#number, state))
       : await ask(this.#shared, "useClaim", this.#number, verb, state);

@@ -45,7 +45,7 @@ class Claims {
     const entry = this.#owned.get(number);
     if (!entry) return false;
     if (state !== undefined) entry.saved = Buffer.from(state);
-    if (verb === "save") return true;
+    if (verb === "save" || verb === "save-durable") return true;
     this.#owned.delete(number);
     this.tell(number);
     entry.epoch = undefined;

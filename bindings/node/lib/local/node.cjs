@@ -87,6 +87,15 @@ function localNode(missing) {
       this.items.push(kind, to, value);
     }
 
+    /** There is no store to wait for. */
+    durable(call) {
+      this.put(ANSWER, call, null);
+    }
+
+    needsUpload() {
+      return false;
+    }
+
     take() {
       return this.items.splice(0);
     }
