@@ -131,8 +131,11 @@ export interface MovableHooks<Cached = any> {
 /** Returns a subclass of `Game` whose rooms continue in another process when their process shuts down or dies. */
 export declare function movable<Game extends new (...args: any[]) => object>(Game: Game, options?: MovableOptions<InstanceType<Game>>): Game;
 
-/** Saves a movable room now. When it resolves, no crash takes the room back before this moment. */
-export declare function save(room: object): Promise<void>;
+/**
+ * Saves a movable room now. When it resolves, no crash takes the room back before this moment. On a single machine with
+ * a store, it waits for an upload. While that store is down, it resolves with a warning, or rejects if it is `strict`.
+ */
+export declare function save(room: object, options?: { strict?: boolean }): Promise<void>;
 
 type MethodName<Room> = { [Name in keyof Room]: Room[Name] extends (...args: any[]) => unknown ? Name : never }[keyof Room] & string;
 type Timed = { clock: { setTimeout(...args: any[]): unknown } };

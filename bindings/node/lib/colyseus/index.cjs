@@ -18,6 +18,7 @@ const { matches, movableClass } = require("./room/movable-class.cjs");
 const rehearsal = require("./rehearse/test-move.cjs");
 const { PLAN } = require("./room/room-types.cjs");
 const { Shape } = require("./state/shape.cjs");
+const { saveExplicitly } = require("./save/explicit.cjs");
 
 const SAVE_EVERY_MIN_MS = 20;
 const MOVE_EVERY_MIN_MS = 500;
@@ -105,8 +106,9 @@ const every = timerByName("every", "setInterval");
  */
 function make(core, schema, coreVersion) {
   const internals = new Internals(core, schema, coreVersion);
-  /** @param {object} room */
-  const save = async (room) => (stepsAside(core) ? undefined : matchOf("save", room).saver.saveOrFail());
+  /** @param {object} room @param {{ strict?: boolean }} [options] */
+  const save = async (room, options) =>
+    stepsAside(core) ? undefined : saveExplicitly(matchOf("save", room), Boolean(options?.strict));
   /** @param {unknown} options */
   const define = (options) => defineServer(internals, attach, options);
   const exported = { attach, movable, save, after, every, testMove, defineServer: define };

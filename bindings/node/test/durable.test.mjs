@@ -1,0 +1,67 @@
+// What a game has waited for survives the loss of its only container, and an outage of the store does not stop the game.
+import assert from "node:assert/strict";
+import { createSocket } from "node:dgram";
+import { once } from "node:events";
+import { renameSync } from "node:fs";
+import { join } from "node:path";
+import { test } from "node:test";
+import { fileURLToPath, pathToFileURL } from "node:url";
+import { IS_LIGHT, Member, NO_TEST, place, until } from "./cluster.mjs";
+
+const program = fileURLToPath(new URL("colyseus/treasury.mjs", import.meta.url));
+const OPTIONS = { skip: IS_LIGHT, timeout: 240_000 };
+const WAIT_MS = 90_000;
+const WAYS = ["room", "claim", "key"];
+
+/** Starts a container with an empty disk, and one process for each value of `QUORATE_COPY` in `copies`. */
+async function container(t, store, copies) {
+  const socket = createSocket("udp4").bind(0, "127.0.0.1");
+  await once(socket, "listening");
+  const url = `quorate://${"5d".repeat(32)}@127.0.0.1:${socket.address().port}/durable?store=${pathToFileURL(store)}`;
+  await once(socket.close(), "close");
+  const NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ""} --preserve-symlinks`;
+  const env = { ...NO_TEST, NODE_OPTIONS, QUORATE_URL: url, TMPDIR: place(), QUORATE_RENDEZVOUS: place() };
+  const members = [];
+  t.after(() => Promise.all(members.map((member) => member.kill())));
+  for (const copy of copies) {
+    members.push(new Member({}, { ...env, QUORATE_COPY: copy }, { program }));
+    assert.equal(await members.at(-1).call("needsUpload"), true);
+  }
+  return members;
+}
+
+const SCENES = [
+  ["the only process", "room", ["always"]],
+  ["a follower", "claim", ["always", "always"]],
+  ["a light node", "key", ["always", "never"]],
+];
+for (const [who, way, copies] of process.env.QUICK_TESTS === "1" ? SCENES.slice(0, 1) : SCENES)
+  test(`a ${way} that ${who} has waited for survives the container`, OPTIONS, async (t) => {
+    const store = place();
+    const members = await container(t, store, copies);
+    const id = await members.at(-1).call("open");
+    for (let gold = 1; gold <= 3; gold++) await members.at(-1).call(way, gold);
+    await Promise.all(members.map((member) => member.kill()));
+
+    const [successor] = await container(t, store, ["always"]);
+    await until(`the ${way} has all gold`, async () => (await successor.call("read", id))[way] === 3, WAIT_MS);
+  });
+
+test("while the store is down, a room plays on with a warning, and strict calls fail", OPTIONS, async (t) => {
+  const store = place();
+  const away = join(place(), "away");
+  const [member] = await container(t, store, ["always"]);
+  await member.call("open");
+  renameSync(store, away);
+  await member.call("room", 1);
+  assert.ok((await member.call("warnings")).includes("QUORATE_SAVE_NOT_STORED"));
+  for (const way of WAYS) await assert.rejects(member.call(way, 2, { strict: true }), { code: "NOTSTORED" });
+
+  renameSync(away, store);
+  const succeeds = (way) =>
+    member.call(way, 3, { strict: true }).then(
+      () => true,
+      () => false,
+    );
+  for (const way of WAYS) await until(`the ${way} is stored`, () => succeeds(way), WAIT_MS);
+});
