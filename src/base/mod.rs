@@ -26,7 +26,6 @@ pub(crate) mod ordered;
 pub(crate) mod task;
 #[cfg(test)]
 pub(crate) mod tier;
-#[cfg_attr(not(clippy), doc(hidden))]
 pub mod time;
 #[doc(hidden)]
 pub mod variables;

@@ -16,7 +16,7 @@ pub struct Bind {
     /// A Redis glob pattern (`*`, `?`, `[…]`, `\`). Required.
     pub key: String,
     /// The owner of a Redis client's writes; by default, its connection. Writes through
-    /// [`Node::execute`](super::Node::execute) are always bound to the node.
+    /// [`Db`](crate::Db) are always bound to the node.
     #[serde(default)]
     pub to: BindTo,
 }

@@ -14,7 +14,10 @@ use super::life::Life;
 use crate::base::ids::{NodeId, SessionId};
 use crate::base::time::beat;
 use crate::cluster::Notice;
-use crate::data::keyspace::Taken;
+#[doc(inline)]
+pub use crate::data::command::score::Score;
+#[doc(inline)]
+pub use crate::data::keyspace::{Left, Taken, TakenWhat};
 
 /// When the channel is full, the oldest events are dropped.
 const CHANNEL_CAPACITY: usize = 1024;

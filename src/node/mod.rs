@@ -30,6 +30,7 @@ mod assembly;
 pub mod bind;
 mod bound;
 mod cache;
+pub mod causes;
 mod claimed_facts;
 mod claims;
 mod client_queries;
@@ -124,9 +125,11 @@ use crate::base::ids::NodeId;
 use crate::base::time::Timestamp;
 use crate::cluster::Consensus;
 #[doc(inline)]
-pub use crate::cluster::DurableError;
+pub use crate::cluster::{DurableError, Recovered, Refusal};
 use crate::data::command::users::UsersFile;
 use crate::data::keyspace::Flags;
+#[doc(inline)]
+pub use crate::data::keyspace::Usage;
 use crate::net::gossip::Membership;
 use crate::net::pubsub::PubSub;
 use crate::net::transport::Transport;

@@ -65,8 +65,8 @@ pub(super) struct Addresses {
 }
 
 impl Node {
-    /// Returns the HTTP address, if [`Ports`](crate::server::Ports) has opened that port. Another
-    /// process of this machine may be serving it.
+    /// Returns the HTTP address, if that port has been opened. Another process of this machine may
+    /// be serving it.
     #[must_use]
     pub fn http_address(&self) -> Option<SocketAddr> {
         *self.0.ports.http.lock()

@@ -262,7 +262,7 @@ impl Node {
     ///
     /// A node that cannot take a copy streams the backup from its gateway. If that gateway fails,
     /// or no chunk is consumed for 30 s, the channel closes early. Use
-    /// [`Backup::read`](cluster::Backup::read) to verify such a file.
+    /// `quorate::consensus::Backup::read` to verify such a file.
     ///
     /// # Errors
     /// Fails if no leader confirms the read in time, or the node has stopped. Returns

@@ -15,6 +15,7 @@ pub(super) type StalledSince = Mutex<Option<Instant>>;
 impl Node {
     /// Shows in the status that the program has not run since `since`, until
     /// [`Node::resume_program`]. Unlike [`Node::stall_program`], this takes nothing from it.
+    #[doc(hidden)]
     pub fn report_blocked_program(&self, since: Instant) {
         if self.0.stalled_since.lock().replace(since).is_none() {
             self.0.history.mark_changed();
@@ -27,6 +28,7 @@ impl Node {
     /// If the cluster has another node, this acts like a stalled process: claims end, and data
     /// written through [`Node::bound`] is hidden. The program must have no write in flight, and
     /// must start none until it resumes.
+    #[doc(hidden)]
     pub fn stall_program(&self, since: Instant) {
         self.report_blocked_program(since);
         let consensus = self.consensus();
@@ -45,6 +47,7 @@ impl Node {
     ///
     /// # Cancel safety
     /// This method is cancel safe: the state is restored regardless.
+    #[doc(hidden)]
     pub async fn resume_program(&self) {
         let since = self.0.stalled_since.lock().take();
         if let Some(since) = since {

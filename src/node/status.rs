@@ -11,6 +11,8 @@ use indexmap::IndexMap;
 use serde::{Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};
 
+#[doc(inline)]
+pub use super::meter::CLASSES;
 use crate::base::ids::{Label, NodeId};
 use crate::cluster;
 use crate::cluster::StoreStatus;
@@ -131,8 +133,7 @@ pub struct RequestsStatus {
     pub failed: u64,
     /// The total duration of all requests, in microseconds.
     pub micros: u64,
-    /// Counts per duration bucket of [`CLASSES`](super::meter::CLASSES), plus one for slower
-    /// requests.
+    /// Counts per duration bucket of [`CLASSES`], plus one for slower requests.
     pub classes: Vec<u64>,
 }
 

@@ -114,7 +114,8 @@ impl ClusterPresence {
 
     /// Returns a handle whose writes are bound to this process. Its keys, fields, members and
     /// counter shares are removed atomically when the process dies, leaves or is silent for
-    /// `cluster.session_timeout`, and are restored if it was only stalled. See [`Node::bound`].
+    /// `cluster.session_timeout`, and are restored if it was only stalled.
+    /// See [`Db::bound`](crate::Db::bound).
     /// Subscriptions are shared with `self`.
     #[must_use]
     pub fn bound(&self) -> Self {

@@ -53,6 +53,7 @@ pub fn bind() -> Vec<Bind> {
 
 /// Tracks the pending remote calls of one process. Clones are cheap and share state.
 #[derive(Clone)]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub struct Calls {
     pubsub: PubSub,
     state: Arc<Mutex<State>>,

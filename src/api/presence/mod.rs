@@ -25,6 +25,7 @@ mod subscription;
 mod tests;
 mod typed_reply;
 
+#[doc(hidden)]
 pub use self::budget::{Running, left};
 pub use self::cluster::ClusterPresence;
 pub use self::config::Config;
@@ -37,3 +38,5 @@ pub use self::queue::Queue;
 pub use self::redis::{RedisConfig, RedisPresence};
 pub use self::request::Asked;
 pub use self::subscription::{Delivery, Message, Subscription};
+#[doc(inline)]
+pub use crate::data::command::reply::{Message as PublishedMessage, Reply};

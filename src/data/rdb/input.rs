@@ -64,7 +64,7 @@ pub enum Error {
         /// The type code.
         kind: u8,
     },
-    /// A value exceeds the [`Limits`].
+    /// A value exceeds a limit.
     #[error("a value of more than {limit} {what}, which is the limit")]
     TooLarge {
         /// `bytes` or `elements`.

@@ -39,23 +39,32 @@ use futures_util::FutureExt;
 use tokio::time::{Instant, timeout, timeout_at};
 
 pub use self::config::{Config, Policy, QueueLimits};
-pub use self::datagram::{UNRELIABLE_MAX, UnreliableReport};
+pub use self::datagram::UNRELIABLE_MAX;
+#[doc(hidden)]
+pub use self::datagram::UnreliableReport;
 pub use self::error::Error;
 use self::hub::{Hub, State};
 pub(crate) use self::light::roster::Roster;
 pub(crate) use self::light::stamp::LogPlace;
-pub use self::message::{Cause, Delivery, Draft, Kind, Lost, Message};
+#[doc(hidden)]
+pub use self::message::Draft;
+pub use self::message::{Cause, Delivery, Kind, Lost, Message};
 use self::peers::peer_stream::{Links, PeerStream};
 pub(crate) use self::queries::count::Counts;
+#[doc(hidden)]
 pub use self::queries::reach::Reach;
 /// The former name of [`PeerStreamReport`].
+#[doc(hidden)]
 pub use self::report::PeerStreamReport as LaneReport;
+#[doc(hidden)]
 pub use self::report::{PeerStreamReport, SlowSubscriber, SubscribersReport};
 pub use self::requests::{Request, RequestError, Responder, Unit};
+#[doc(hidden)]
 pub use self::subscribers::causal::Positions;
 use self::subscribers::causal::Stateless;
 pub use self::subscribers::queue::{Counters, QueueReport};
 pub use self::subscribers::subscriber::{Meter, Subscriber, Subscription};
+#[doc(hidden)]
 pub use self::traffic::Traffic;
 use crate::base::ids::NodeId;
 use crate::base::task;
@@ -66,6 +75,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Pub/sub on one node. Cheap to clone; dropping the last clone ends all subscribers and streams.
 #[derive(Clone, Debug)]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub struct PubSub(Arc<Handle>);
 
 /// Stops the hub when the last [`PubSub`] is dropped. Tasks and subscribers hold only the [`Hub`].

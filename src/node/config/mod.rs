@@ -27,17 +27,28 @@ pub(crate) use self::platform::Platform;
 pub use self::tables::{ClusterConfig, LostMajority, NodeConfig};
 pub use self::url::Url;
 pub(super) use self::validation::FRAME_MARGIN;
-use super::bind::Bind;
+#[doc(inline)]
+pub use super::bind::{Bind, BindTo};
 use crate::cluster;
 #[doc(inline)]
+pub use crate::cluster::Config as ConsensusConfig;
+#[doc(inline)]
 pub use crate::data::command::eviction::EvictionPolicy;
+#[doc(inline)]
+pub use crate::data::keyspace::Flags;
 use crate::data::lua;
+#[doc(inline)]
+pub use crate::data::lua::Config as ScriptsConfig;
 use crate::net::gossip;
+#[doc(inline)]
+pub use crate::net::gossip::Config as MembershipConfig;
 use crate::net::pubsub;
-use crate::net::transport::{self, Credentials, Secret};
+use crate::net::transport::{self, Credentials};
+#[doc(inline)]
+pub use crate::net::transport::{Class, Config as TransportConfig, FrameMax, Secret, Tls};
 
-/// The settings of a node, without its ports. Use [`Ports::read`](crate::server::Ports::read) for
-/// a file that also configures ports.
+/// The settings of a node, without its ports. For a file that also configures ports, use
+/// [`Builder::config_file`](crate::Builder::config_file).
 pub type Config = File<Unread, Unread>;
 
 /// A complete configuration, generic over the tables of the Redis port (`R`) and HTTP port (`H`).
@@ -166,6 +177,7 @@ impl<R, H> File<R, H> {
     ///
     /// # Errors
     /// Fails if a secret file is unreadable or invalid, or if the second secret is set twice.
+    #[doc(hidden)]
     pub fn credentials(&self, random: [u8; 32]) -> Result<Credentials, Error> {
         let cluster = &self.cluster;
         let node = &self.node;

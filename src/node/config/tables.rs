@@ -19,8 +19,8 @@ use crate::data::keyspace::Flags;
 use crate::net::gossip::Resolver;
 use crate::net::transport::Secret;
 
-/// The `[cluster]` table. For the settings in [`ClusterConfig::shared`], a running cluster's values
-/// take precedence.
+/// The `[cluster]` table. For the settings that `QUORATE.SET` can change, a running cluster's
+/// values take precedence.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterConfig {
@@ -182,6 +182,7 @@ impl ClusterConfig {
 
     /// Returns the configured values of the shared settings.
     #[must_use]
+    #[doc(hidden)]
     pub fn shared(&self) -> Settings {
         Settings::default().with([
             (Setting::VotersTarget, self.voters_target.into()),
@@ -199,6 +200,7 @@ impl ClusterConfig {
 
     /// Returns the shared settings as the text pairs that nodes exchange in their handshake.
     #[must_use]
+    #[doc(hidden)]
     pub fn settings(&self) -> Vec<(String, String)> {
         handshake_settings(&self.shared())
     }

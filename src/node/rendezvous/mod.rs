@@ -52,6 +52,7 @@ pub(crate) use self::doctor::{OWN_ADDRESS, examine_with, guest_transport};
 pub use self::error::Error;
 #[doc(hidden)]
 pub use self::fleet::{assemble_in_fleet, assemble_with_store};
+#[doc(hidden)]
 pub use self::startup::Starter;
 use crate::base::ids::Label;
 use crate::base::variables;
@@ -246,6 +247,7 @@ impl Options {
 ///
 /// # Errors
 /// See [`start`].
+#[doc(hidden)]
 pub fn assemble_in<'a>(
     folder: &'a Path,
     config: Config,

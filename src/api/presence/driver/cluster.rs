@@ -81,6 +81,7 @@ impl ClusterDriver {
     ///
     /// # Errors
     /// As [`Driver::remove`].
+    #[doc(hidden)]
     pub async fn remove_of(&self, room_id: &str, process_id: &str) -> Result<bool, Error> {
         self.remove_expecting(room_id, process_id, None).await
     }
@@ -125,6 +126,7 @@ impl ClusterDriver {
     ///
     /// # Errors
     /// As [`Driver::query`].
+    #[doc(hidden)]
     pub async fn is_other_member(&self, process_id: &str) -> Result<bool, Error> {
         let query = |deadline| self.node.room_sessions(process_id, deadline);
         let budget = &mut self.new_budget();
