@@ -85,12 +85,15 @@ impl Consensus {
                     Durability::NoLeader | Durability::Unsupported => {
                         sleep(timeouts::STEP_INTERVAL).await;
                     }
-                    Durability::Committed if store.address().is_none() => return Ok(()),
+                    Durability::NoStore if is_kept || store.address().is_none() => return Ok(()),
                     Durability::Committed | Durability::Stored if is_kept => return Ok(()),
                     Durability::NotStored(why) if is_kept => {
                         return Err(DurableError::NotStored(why));
                     }
-                    Durability::Committed | Durability::Stored | Durability::NotStored(_) => {
+                    Durability::Committed
+                    | Durability::NoStore
+                    | Durability::Stored
+                    | Durability::NotStored(_) => {
                         return Err(DurableError::Unconfirmed);
                     }
                 }
@@ -140,7 +143,7 @@ impl Consensus {
     /// does not upload on demand.
     async fn await_regular_upload(&self, formation: FormationId) -> Durability {
         let store = &self.shared.store;
-        let Some(address) = store.address() else { return Durability::Committed };
+        let Some(address) = store.address() else { return Durability::NoStore };
         if store.failure().is_some() && store.is_copy_old() {
             return store.overdue();
         }

@@ -136,6 +136,9 @@ impl FleetStore {
     pub(crate) async fn secure(&self, formation: FormationId, may_forward: bool) -> Durability {
         let replica = &self.replica;
         let is_light = replica.state.is_light();
+        if !is_light && self.address().is_none() {
+            return Durability::NoStore;
+        }
         if !is_light && !self.needs_upload() {
             return Durability::Committed;
         }

@@ -178,8 +178,10 @@ pub(crate) enum Call {
 /// The reply to [`Call::Secure`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Durability {
-    /// The commit is enough: every majority has two machines, or there is no store.
+    /// The commit is enough: every majority has two machines.
     Committed,
+    /// The node that answers knows of no store.
+    NoStore,
     Stored,
     /// The store fails or is slow, for this reason.
     NotStored(String),
