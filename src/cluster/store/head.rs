@@ -31,7 +31,8 @@ pub(crate) enum Hold {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Head {
-    /// Grows with each write. A first head begins at the Unix time in milliseconds.
+    /// Grows with each write, except an extra upload for a caller, so it does not identify a
+    /// version. A first head begins at the Unix time in milliseconds.
     pub(crate) sequence: u64,
     /// A random number, by which a taker that got no reply recognizes its write.
     pub(crate) nonce: u64,
