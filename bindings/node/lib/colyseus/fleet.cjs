@@ -10,6 +10,7 @@ const { survey } = require("../client/claim.cjs");
 const { isOutage } = require("../client/bookkeeping.cjs");
 const { checkDeploy } = require("../hosting/deploy-check.cjs");
 const { QuorateError } = require("../error.cjs");
+const { checkTransport } = require("../internals/colyseus/check.cjs");
 const { Health } = require("../hosting/health.cjs");
 const { LOCAL } = require("../local/claims.cjs");
 const { Node } = require("../node.cjs");
@@ -195,6 +196,7 @@ class Fleet {
   #useTransport(transport) {
     const http = this.internals.httpOf(transport);
     if (!http) throw refuse("whose 'transport' is a WebSocketTransport");
+    checkTransport(transport);
     this.internals.provideWebSocket(transport);
     this.serverState.watch(http);
     this.internals.onPlayerSocket(transport, (socket) => this.serverState.notePlayer(socket));

@@ -6,6 +6,7 @@
 
 const { COLYSEUS_ADVICE } = require("../process/bundle.cjs");
 const { QuorateError } = require("../error.cjs");
+const { checkInspector } = require("../internals/node/check.cjs");
 const { outside, scopes } = require("./tasks/async-context.cjs");
 const { leftOutOfBuiltIn } = require("./move/built-in-rooms.cjs");
 const { defineServer } = require("./define-server.cjs");
@@ -181,6 +182,7 @@ function make(core, schema, coreVersion) {
       ...rest
     } = options;
     internals.check();
+    checkInspector();
     refuseUnknown("movable", rest);
     if (Game?.prototype?.allowReconnection && !(Game.prototype instanceof core.Room))
       throw wrong(

@@ -16,9 +16,14 @@
 // Public methods are wrapped where their behaviour is: a room's hooks in `hooks.cjs`, its clock in `activity.cjs`, and
 // `gracefullyShutdown` in `colyseus/fleet.cjs`.
 //
-// Not checked: the names of local functions on the stack, members that only some supported versions have, such as
-// `_inputController`, and those of the transport's sockets, of which none exists at the start.
+// A Colyseus that lacks what every room needs is refused. What only some features need gets a warning.
+//
+// Not checked at the start: the names of functions on the stack, which a bundler may change, and the layout of remote
+// calls and patches.
 "use strict";
+
+const { warn } = require("../../warnings.cjs");
+const { missingInSource, missingMembers } = require("../members.cjs");
 
 const ROOM_METHODS = ["__init", "_onJoin", "_onLeave", "_onMessage", "_reserveSeat", "sendFullState", "setMatchmaking"];
 const ROOM_FIELDS = [
@@ -40,13 +45,6 @@ const LATE_FIELDS = [
   "onleave",
 ];
 
-/** Returns the words that the source of a function or class lacks. @param {unknown} code @param {string[]} words */
-function missingInSource(code, words) {
-  const found = new Set(String(code).match(/\w+/g));
-  // A program that is shipped as bytecode has no source to search.
-  return found.has("return") ? words.filter((word) => !found.has(word)) : [];
-}
-
 /**
  * Returns the names of the members that this Colyseus lacks.
  *
@@ -67,11 +65,50 @@ function missingOfColyseus(core, ofSchema) {
     ...ofSchema,
   ];
   return [
-    ...needed.flatMap(([object, names]) => names.filter((name) => !(name in Object(object)))),
+    ...missingMembers(...needed),
     ...missingInSource(core.Room, LATE_FIELDS),
     ...missingInSource(core.Server, ["_onTransportReady"]),
     ...missingInSource(core.requestFromIPC, ["ipc_timeout"]),
   ];
 }
 
-module.exports = { missingOfColyseus };
+/** @param {string} owner @param {string[]} missing */
+function warnOfMissing(owner, missing) {
+  if (missing.length > 0)
+    warn("QUORATE_UNTESTED_VERSION", `${owner} lacks ${missing.join(", ")}, so moves and reconnections may fail`);
+}
+
+/**
+ * Warns if a member is missing that only some features use, or that only some versions have.
+ *
+ * @param {any} core the module `@colyseus/core`
+ * @param {string[]} missingOfSchema
+ */
+function checkFeatures(core, missingOfSchema) {
+  const { Room, Rewind, SchemaSerializer, matchMaker } = core;
+  const queues = missingInSource(Room, ["_afterNextPatchQueue", "_flushPendingClientFrames"]);
+  warnOfMissing("this Colyseus", [
+    ...missingMembers(
+      [Room.prototype, ["_reserveMultipleSeats", "checkReconnectionToken"]],
+      [SchemaSerializer?.prototype, ["getFullState", "applyPatches"]],
+      [matchMaker.stats, ["local", "persist"]],
+    ),
+    ...missingInSource(Room, "defineInput" in Room.prototype ? ["_inputController"] : []),
+    ...missingInSource(Rewind, ["groups"]),
+    // Each version has one of the two.
+    ...(queues.length === 2 ? queues : []),
+    ...missingOfSchema,
+  ]);
+}
+
+/** Warns if the sockets of a `WebSocketTransport` will lack a member. @param {any} transport */
+function checkTransport(transport) {
+  // Bun replaces the package `ws`, and is known to differ.
+  if (process.versions.bun) return;
+  warnOfMissing("this WebSocketTransport", [
+    ...missingInSource(transport.constructor, ["pingCount"]),
+    ...missingInSource(transport.wss.options?.WebSocket, ["_socket", "_closeFrameReceived"]),
+  ]);
+}
+
+module.exports = { checkFeatures, checkTransport, missingOfColyseus };

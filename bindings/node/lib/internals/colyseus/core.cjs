@@ -3,7 +3,7 @@
 // Invariant: no file outside this folder names a private field of the core.
 "use strict";
 
-const { missingOfColyseus } = require("./check.cjs");
+const { checkFeatures, missingOfColyseus } = require("./check.cjs");
 const { QuorateError } = require("../../error.cjs");
 const { Trees } = require("./schema.cjs");
 
@@ -96,6 +96,7 @@ class Internals {
     if (!LINES.includes(this.line)) throw refuse(`it knows ${LINES.join(" and ")}`);
     const missing = missingOfColyseus(this.core, this.trees.needs());
     if (missing.length > 0) throw refuse(`it lacks ${missing.join(", ")}`);
+    checkFeatures(this.core, this.trees.missingFields());
     this.trees.keepMapIndexes();
     this.isChecked = true;
   }

@@ -4,6 +4,8 @@
 // Invariant: no other file names a private field of the schema library.
 "use strict";
 
+const { missingInSource, missingMembers } = require("../members.cjs");
+
 /** How many elements a collection is assumed to gain or lose, at most, in patches that only one side knows. */
 const UNSEEN_MAX = 1024;
 /** The first index of a 0.17 map whose save has none. Clients may use any lower one for any key. */
@@ -69,6 +71,18 @@ class Trees {
           ? ["visible"]
           : ["_bindRoot", "isVisible", "markVisible", "addTag", "hasTagOnTree", "isSubscribed", "_setSubscribed"],
       ],
+    ];
+  }
+
+  /** Returns the missing fields among those that only collections and views need. */
+  missingFields() {
+    const { ArraySchema, ChangeTree, MapSchema } = this.schema;
+    const ofLine =
+      this.line === "0.17" ? ["indexes", "filteredChanges"] : ["refTarget", "tagViews", "isStreamCollection"];
+    return [
+      ...missingMembers([new MapSchema(), ["$items"]]),
+      ...missingInSource(ArraySchema, ["tmpItems"]),
+      ...missingInSource(ChangeTree, ["isFiltered", "parent", ...ofLine]),
     ];
   }
 

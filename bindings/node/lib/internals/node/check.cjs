@@ -14,17 +14,21 @@
 // stack.cjs      Error.prepareStackTrace, during one call      tell whose code calls
 // inspector.cjs  V8's internal properties                      read closures and private fields
 //
-// The inspector is opened only for movable rooms. Without it, such a room reports that it cannot move.
+// The inspector is opened and checked only for movable rooms. Without it, such a room reports that it cannot move.
+// A handle exists only while its socket is open, so `plainHandle` checks each one.
 "use strict";
 
 const { Socket } = require("node:net");
 const { clearTimeout, setTimeout } = require("node:timers");
 const { isMainThread } = require("node:worker_threads");
 const { warn } = require("../../warnings.cjs");
+const { missingMembers } = require("../members.cjs");
+const { canInspect, hiddenOf } = require("./inspector.cjs");
 const { signalHooks } = require("./process.cjs");
 const { currentFrames } = require("./stack.cjs");
 
-let isChecked = false;
+/** The checks that have run. @type {Set<Function>} */
+const done = new Set();
 
 /** Returns the names of the members that this runtime lacks. */
 function missingOfNode() {
@@ -36,17 +40,33 @@ function missingOfNode() {
     [process, ["moduleLoadList", "_getActiveHandles"]],
     [Socket.prototype, ["_handle", "_write", "_writev"]],
   ];
-  const missing = needed.flatMap(([object, names]) => names.filter((name) => !(name in object)));
+  const missing = missingMembers(...needed);
   if (isMainThread && signalHooks().length === 0) missing.push("stopListeningIfSignal");
   if (currentFrames(1).length === 0) missing.push("prepareStackTrace");
   return missing;
 }
 
-/** Warns once if a member is missing. A node works without them, and Bun and Deno are known to differ. */
-function checkNode() {
-  if (isChecked || process.versions.bun || process.versions.deno) return;
-  isChecked = true;
-  const missing = missingOfNode().join(", ");
+/** Returns the internal properties that the inspector does not show. */
+function missingOfInspector() {
+  if (!canInspect()) return [];
+  /** @type {Array<[object, string[]]>} */
+  const samples = [
+    [missingOfNode, ["[[Scopes]]", "[[FunctionLocation]]"]],
+    [missingOfNode.bind({}), ["[[TargetFunction]]", "[[BoundThis]]", "[[BoundArgs]]"]],
+    [Promise.resolve(1), ["[[PromiseState]]", "[[PromiseResult]]"]],
+  ];
+  return samples.flatMap(([sample, names]) => missingMembers([hiddenOf(sample, names), names]));
+}
+
+/**
+ * Warns once if a member is missing. A node works without them, and Bun and Deno are known to differ.
+ *
+ * @param {() => string[]} findMissing
+ */
+function checkOnce(findMissing) {
+  if (done.has(findMissing) || process.versions.bun || process.versions.deno) return;
+  done.add(findMissing);
+  const missing = findMissing().join(", ");
   if (missing)
     warn(
       "QUORATE_UNTESTED_VERSION",
@@ -54,4 +74,7 @@ function checkNode() {
     );
 }
 
-module.exports = { checkNode, missingOfNode };
+const checkNode = () => checkOnce(missingOfNode);
+const checkInspector = () => checkOnce(missingOfInspector);
+
+module.exports = { checkInspector, checkNode, missingOfInspector, missingOfNode };

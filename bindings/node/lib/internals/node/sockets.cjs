@@ -14,7 +14,7 @@ function plainHandle(socket) {
   if (socket.timeout || socket.writableLength > 0 || socket.readableEncoding) return undefined;
   if (socket.listenerCount("data") + socket.listenerCount("readable") > 0) return undefined;
   const handle = Reflect.get(socket, "_handle");
-  return handle?.constructor.name === "TCP" && handle.fd >= 0 ? handle : undefined;
+  return handle?.constructor.name === "TCP" && handle.fd >= 0 && handle.readStop ? handle : undefined;
 }
 
 /** Stops Node.js from reading a socket, for good. @param {any} handle the result of `plainHandle` */

@@ -7,43 +7,65 @@
 //                   a namespace's _createSocket           recover a client without an offset
 //                   a socket's _onclose                   end a session that has gone on elsewhere
 // hold-packets.cjs  a connection's write, close, flush    delay packets until a join is in effect
+//                   its transport's writable              release them in one response to a poll
 //
 // `socket.io/router.cjs` wraps an engine's public `generateId`, `handleRequest` and `handleUpgrade`.
+//
+// The classes of sockets are found among the loaded modules. A bundle hides those, so there the first socket is checked.
 "use strict";
 
 const { QuorateError } = require("../../error.cjs");
 const { warn } = require("../../warnings.cjs");
+const { missingInSource, missingMembers } = require("../members.cjs");
 
-let isSocketChecked = false;
+const MAIN_FILE = /socket\.io[\\/]dist[\\/]index\.js$/;
+const ENGINE_FILE = /engine\.io\.js$/;
 
-/** Returns a text that names the missing members, if there are any. @param {Array<[unknown, string[]]>} needed */
-function complaintOf(...needed) {
-  const missing = needed.flatMap(([object, names]) => names.filter((name) => !(name in Object(object))));
-  return missing.length > 0 && `quorate is made for Socket.IO 4.6 to 4.8, and this one lacks ${missing.join(", ")}`;
+/** The servers whose sockets have been checked. @type {WeakSet<object>} */
+const checked = new WeakSet();
+
+/** @param {string[]} missing */
+const complaintOf = (missing) => `quorate is made for Socket.IO 4.6 to 4.8, and this one lacks ${missing.join(", ")}`;
+
+/** @param {Array<[unknown, string[]]>} needed */
+function requireMembers(...needed) {
+  const missing = missingMembers(...needed);
+  if (missing.length > 0) throw new QuorateError("CONFIG", complaintOf(missing));
 }
 
-/** Throws if a namespace or its server lacks a member. @param {any} nsp */
+/** Throws if a namespace or its server lacks a member, and warns if its sockets will. @param {any} nsp */
 function checkNamespace(nsp) {
-  const text = complaintOf([nsp.server, ["_opts", "_nsps", "bind"]], [nsp, ["_createSocket"]]);
-  if (text) throw new QuorateError("CONFIG", text);
+  const { server } = nsp;
+  requireMembers([server, ["_opts", "_nsps", "bind"]], [nsp, ["_createSocket"]]);
+  if (nsp.name !== "/") return;
+  const main = Object.values(require.cache ?? {}).find(
+    (loaded) => loaded && MAIN_FILE.test(loaded.filename) && nsp.constructor === loaded.exports.Namespace,
+  );
+  const Socket = main?.exports.Socket;
+  const Connection = main?.children?.find(({ filename }) => ENGINE_FILE.test(filename))?.exports.Socket;
+  if (Socket && Connection) checkOnce(server, Socket.prototype, Connection.prototype);
 }
 
 /** Throws if an engine lacks a member that forwarding needs. @param {unknown} engine */
 function checkEngine(engine) {
-  const text = complaintOf([engine, ["generateId", "handleRequest", "handleUpgrade", "use", "clients"]]);
-  if (text) throw new QuorateError("CONFIG", text);
+  requireMembers([engine, ["generateId", "handleRequest", "handleUpgrade", "use", "clients"]]);
 }
 
-/** Warns if the first socket lacks a member. No socket exists at the start. @param {any} socket */
+/** Warns if a socket lacks a member, unless its class was checked at the start. @param {any} socket */
 function checkSocket(socket) {
-  if (isSocketChecked) return;
-  isSocketChecked = true;
-  const text = complaintOf(
-    [socket, ["_onclose"]],
-    [socket.conn, ["write", "close", "flush"]],
-    [socket.request, socket.request ? ["_query"] : []],
-  );
-  if (text) warn("QUORATE_UNTESTED_VERSION", text);
+  checkOnce(socket.nsp.server, socket, socket.conn);
+}
+
+/** @param {object} server @param {object} socket a socket or its prototype @param {object} connection likewise */
+function checkOnce(server, socket, connection) {
+  if (checked.has(server)) return;
+  checked.add(server);
+  const missing = [
+    ...missingMembers([socket, ["_onclose"]], [connection, ["write", "close", "flush"]]),
+    ...missingInSource(socket.constructor, ["_query"]),
+    ...missingInSource(connection.constructor, ["transport", "writable"]),
+  ];
+  if (missing.length > 0) warn("QUORATE_UNTESTED_VERSION", complaintOf(missing));
 }
 
 module.exports = { checkEngine, checkNamespace, checkSocket };
