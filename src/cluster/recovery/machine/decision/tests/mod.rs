@@ -128,7 +128,7 @@ fn a_wait_ends_with_keep_state_unless_the_cluster_still_runs() {
 #[test]
 fn keep_state_ends_no_wait_for_a_process_that_holds_its_lock() {
     let trace = Record { kind: Kind::Trace, is_dead: false, ..stored(2, (2, 50), &[2]) };
-    let next = trace.formation();
+    let next = trace.formation().next(1);
     for record in [trace, Record::promise(node_at(2).0, node_at(2), next)] {
         let newcomer = peer(11, &[stored(1, (1, 10), &[1]), record]);
         assert_waits(&View { is_expired: true, ..view(&[newcomer]) }, "for m2");
