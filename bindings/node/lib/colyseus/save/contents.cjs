@@ -34,7 +34,7 @@ const { warnOnce } = require("../../warnings.cjs");
  * @typedef {{ graph: Graph, born: string[], births?: Birth[], leftOut?: string[], firsts?: string[] }} SavedContents
  */
 
-const ENTRY = /^entry (\S+) of (.*)$/s;
+const ENTRY = /^entry (.*?) of (.*)$/s;
 const STALE_SHOWN_MAX = 8;
 
 /** @param {any} registry @param {string} key @param {unknown} value */

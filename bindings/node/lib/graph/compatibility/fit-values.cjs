@@ -1,12 +1,12 @@
 // The compatibility checks of `fit.cjs` for data that keeps its name in a new release of the game, but changes its type
-// or meaning. A kind is a coarse type from `kindOf`, such as "number" or "Map".
+// or meaning. A kind is a coarse type from `savedKindOf`, such as "number" or "Map".
 "use strict";
 
 const { changedMeanings } = require("../analyze/enum-codes.cjs");
 const { tagOf } = require("../analyze/facts.cjs");
 const { FRAMEWORK } = require("../analyze/fields.cjs");
 const { wordsIn } = require("../reflect/source.cjs");
-const { entriesOf, isRecord, kindOf, listAt } = require("../reflect/values.cjs");
+const { entriesOf, isRecord, savedKindOf, listAt } = require("../reflect/values.cjs");
 
 const IDS = /^\.(id|\w+Id)$/;
 /** The known kinds of some standard properties of Colyseus and JavaScript, by name. */
@@ -44,7 +44,7 @@ const lineOf = (version) => (version.includes("-") ? version : /^(0\.)*\d+/.exec
 
 /** @param {Fit} fit @param {string} name @param {Held} held @param {string} kind the kind that this release expects */
 function reportKind(fit, name, { holder, path, value }, kind) {
-  const old = value === null ? "null" : withArticle(kindOf(value));
+  const old = value === null ? "null" : withArticle(savedKindOf(value));
   fit.report("type", name, [holder], () => `${path} is ${old}, and this release makes it ${withArticle(kind)}`);
 }
 
@@ -64,7 +64,7 @@ function checkKinds(fit) {
     const all = [
       KNOWN_KINDS.get(name),
       ...(now.get(name) ?? []),
-      ...holdings.valuesOf(name).map(({ value }) => kindOf(value)),
+      ...holdings.valuesOf(name).map(({ value }) => savedKindOf(value)),
     ];
     return all.flatMap((kind) => (kind && !/^[.@?~]|^null/.test(kind) ? [kind] : []));
   };
@@ -76,7 +76,7 @@ function checkKinds(fit) {
     const isLaidOutAnew = [lost, gained].every((some) => some.some((one) => one[0] === "~"));
     const otherId = lost.some((one) => IDS.test(one)) && gained.every((one) => one[0] === ".") && gained[0];
     for (const held of holdings.valuesOf(name)) {
-      const kind = held.value === null ? "null" : kindOf(held.value);
+      const kind = held.value === null ? "null" : savedKindOf(held.value);
       if (isLaidOutAnew && (kind === "string" || lost.includes(`~${held.value?.length}`)))
         fit.report("meaning", name, [held.holder], () => `${held.path} has another layout in this release`);
       if (kind === "null" && (sources.includes(kind) || !lost.includes(kind))) continue;
@@ -108,13 +108,16 @@ function checkFirstValues(fit) {
   for (const { holder, key, first, value } of reader.additions.replaced) {
     const path = `${holdings.pathOf(holder)}.${key}`;
     const [sample, firstSample] = [value, first].map((one) =>
-      ["array", "Map", "Set"].includes(kindOf(one)) ? entriesOf(one)[0]?.[1] : undefined,
+      ["array", "Map", "Set"].includes(savedKindOf(one)) ? entriesOf(one)[0]?.[1] : undefined,
     );
     const differs = (/** @type {unknown} */ old, /** @type {unknown} */ now, /** @type {string} */ name) =>
-      CONTAINERS.includes(kindOf(now)) &&
-      !["", "function"].includes(kindOf(old)) &&
-      kindOf(old) !== kindOf(now) &&
-      !(facts.saved.kinds.includes(`${name}:${kindOf(old)}`) && before.kinds.includes(`${name}:${kindOf(now)}`));
+      CONTAINERS.includes(savedKindOf(now)) &&
+      !["", "function"].includes(savedKindOf(old)) &&
+      savedKindOf(old) !== savedKindOf(now) &&
+      !(
+        facts.saved.kinds.includes(`${name}:${savedKindOf(old)}`) &&
+        before.kinds.includes(`${name}:${savedKindOf(now)}`)
+      );
     const isResized = /^(push|pop|shift|unshift|splice)$/;
     const isFixed = (/** @type {any} */ list) =>
       ArrayBuffer.isView(list) ||
@@ -124,16 +127,16 @@ function checkFirstValues(fit) {
         !facts.saved.members.some((one) => one.startsWith(`${key}.`) && isResized.test(one.slice(key.length + 1))) &&
         facts.writes.filter(({ name }) => name === key).length <= 1);
     const shapeOf = (/** @type {any} */ list) => `${list?.constructor?.name}(${list?.length})`;
-    if (isFixed(first) && kindOf(value) === kindOf(first) && shapeOf(value) !== shapeOf(first))
+    if (isFixed(first) && savedKindOf(value) === savedKindOf(first) && shapeOf(value) !== shapeOf(first))
       fit.report(
         "type",
         key,
         [holder],
         () => `${path} is ${shapeOf(value)}, and this release makes it ${shapeOf(first)}`,
       );
-    else if (differs(value, first, key)) reportKind(fit, key, { holder, path, value }, kindOf(first));
+    else if (differs(value, first, key)) reportKind(fit, key, { holder, path, value }, savedKindOf(first));
     else if (differs(sample, firstSample, `${key}[]`))
-      reportKind(fit, key, { holder, path: `${path}[0]`, value: sample }, kindOf(firstSample));
+      reportKind(fit, key, { holder, path: `${path}[0]`, value: sample }, savedKindOf(firstSample));
   }
 }
 

@@ -13,8 +13,19 @@ const CLIENT_DEPTH = 4;
 /** @param {unknown} value */
 const isConnection = (value) => value instanceof Stream || value instanceof Agent || value instanceof Server;
 
+/** Returns whether an object has a method or a getter, and not just data that a client has named so. @param {object} value @param {string} name */
+function hasMethod(value, name) {
+  if (!(name in value)) return false;
+  for (let holder = value; holder; holder = Object.getPrototypeOf(holder)) {
+    const field = Object.getOwnPropertyDescriptor(holder, name);
+    if (field) return typeof (field.get ?? field.value) === "function";
+  }
+  // A proxy answers for itself.
+  return true;
+}
+
 /** @param {object} value */
-const isLogger = (value) => ["child", "info", "warn", "error"].every((method) => method in value);
+const isLogger = (value) => ["child", "info", "warn", "error"].every((method) => hasMethod(value, method));
 
 /**
  * Returns whether an object is a connection, a client that holds one, a logger or a formatter.
@@ -30,7 +41,7 @@ function isService(value, isData) {
     value instanceof TextDecoder
   )
     return true;
-  const has = (/** @type {string} */ method) => method in value;
+  const has = (/** @type {string} */ method) => hasMethod(value, method);
   if (isLogger(value)) return true;
   if (!["on", "connect"].every(has) || !["close", "end", "quit", "disconnect"].some(has)) return false;
   let level = [/** @type {any} */ (value)];

@@ -45,10 +45,17 @@ function kindOf(value) {
   return isRecord(value) ? "record" : "class instance";
 }
 
+/** Like `kindOf` for a saved value, which is still a record if its prototype is data. @param {any} value */
+function savedKindOf(value) {
+  const kind = kindOf(value);
+  const prototype = kind === "class instance" && Object.getPrototypeOf(value);
+  return prototype && prototype.constructor?.prototype !== prototype ? "record" : kind;
+}
+
 /** Returns the list under a key of a map, which is made if it is missing. @template K, V @param {Map<K, V[]>} map @param {K} key */
 function listAt(map, key) {
   if (!map.has(key)) map.set(key, []);
   return /** @type {V[]} */ (map.get(key));
 }
 
-module.exports = { dataOf, entriesOf, hasIdentity, isRecord, kindOf, listAt };
+module.exports = { dataOf, entriesOf, hasIdentity, isRecord, kindOf, listAt, savedKindOf };

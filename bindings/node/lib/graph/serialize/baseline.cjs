@@ -60,7 +60,11 @@ class Baseline {
     } else if (depth < DEPTH_MAX && Array.isArray(data)) {
       this.note(LIST);
       this.note(data.length);
-      for (let at = 0; at < data.length; at++) this.noteData(data[at], depth + 1);
+      for (let at = 0; at < data.length && !this.hasChanged; at++) {
+        // One index from a client can give an array billions of holes.
+        if (data[at] === undefined && !(at in data)) return this.#noteBytes(serialize(data));
+        this.noteData(data[at], depth + 1);
+      }
     } else if (depth < DEPTH_MAX && isRecord(data)) {
       const keys = Object.keys(data);
       this.note(RECORD);

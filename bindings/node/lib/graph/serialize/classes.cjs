@@ -11,6 +11,13 @@ const { Identities } = require("../analyze/identity.cjs");
 const { hiddenOf, setPrivate } = require("../../internals/node/inspector.cjs");
 const { KINDS, OBJECT } = require("./kinds.cjs");
 const { Outside } = require("../analyze/module-data.cjs");
+const {
+  INHERITING_ARRAY,
+  INHERITING_OBJECT,
+  hasForeignMethod,
+  inheritingKindOf,
+  isOfFunction,
+} = require("./prototypes.cjs");
 const { digestOf, isNative, textOf } = require("../reflect/source.cjs");
 
 /** @typedef {import("./kinds.cjs").Kind} Kind */
@@ -33,6 +40,8 @@ class Classes {
   #infos = new WeakMap();
   /** @type {WeakMap<object, Traits>} */
   #traits = new WeakMap();
+  /** Whether each prototype without a `constructor` is data. @type {WeakMap<object, boolean>} */
+  #areData = new WeakMap();
   /** @type {Facts | undefined} */
   #facts;
   /** @type {Outside | undefined} */
@@ -43,7 +52,7 @@ class Classes {
     this.program = program;
     this.closures = new Closures(program);
     this.identities = new Identities(program);
-    this.kinds = [FUNCTION, ...kinds, ...KINDS, OBJECT];
+    this.kinds = [FUNCTION, ...kinds, ...KINDS, OBJECT, INHERITING_OBJECT, INHERITING_ARRAY];
     /** A digest of the game's script files. It changes even if only minified names differ. */
     this.build = digestOf([...new Set(program.gameHomes.map(({ script }) => script.hash))].join());
   }
@@ -106,10 +115,13 @@ class Classes {
   infoOf(value) {
     const prototype = Object.getPrototypeOf(value);
     let info = this.#infos.get(prototype ?? OBJECT);
+    if (!prototype && Array.isArray(value)) return this.#inheritingInfo(INHERITING_ARRAY);
     if (info) return info;
-    const kind = /** @type {Kind} */ (this.kinds.find(({ test }) => test(value)));
     const Class = prototype?.constructor;
     const isClass = typeof Class === "function" && Class.prototype === prototype;
+    const inheriting = prototype && !isClass && inheritingKindOf(value);
+    if (inheriting && this.#isData(prototype)) return this.#inheritingInfo(inheriting);
+    const kind = /** @type {Kind} */ (this.kinds.find(({ test }) => test(value)));
     const traits = this.traitsOf(isClass && (kind.Base || !kind.isFinal) ? Class : undefined, kind);
     const base = traits.chain.length > 0 ? Object.getPrototypeOf(traits.chain.at(-1)?.prototype) : prototype;
     const hasSlots = kind === OBJECT && base !== null && Object.getPrototypeOf(base) !== null;
@@ -118,13 +130,32 @@ class Classes {
     const isAddress =
       kind === OBJECT &&
       traits.chain.length > 0 &&
-      ("__destroy_into_raw" in value || "__destroy__" in value || "$$" in value);
+      ("__destroy_into_raw" in prototype || "__destroy__" in prototype || ("$$" in value && "delete" in prototype));
     const isOpaque = !kind.isFinal && prototype !== null && (!isClass || hasSlots || isAddress || traits.isUnreadable);
     info = { ...traits, kind, Class, isOpaque, isBuiltIn: !prototype || (isClass && isNative(textOf(Class))) };
     // Do not cache an unreadable object's result. A proxy of a `Map` shares its prototype with real maps, which would
     // then be refused too.
     if (!isOpaque) this.#infos.set(prototype ?? OBJECT, info);
     return info;
+  }
+
+  /** @param {object} prototype one that has no `constructor` */
+  #isData(prototype) {
+    if (!this.#areData.has(prototype)) {
+      // An object with a serializer of its own, such as a schema or a client, may have functions of its library.
+      const isSpecial = this.kinds.find(({ test }) => test(prototype)) !== OBJECT;
+      this.#areData.set(
+        prototype,
+        !isOfFunction(prototype, this.program) && (isSpecial || !hasForeignMethod(prototype)),
+      );
+    }
+    return this.#areData.get(prototype);
+  }
+
+  /** @param {Kind} kind @returns {Info} */
+  #inheritingInfo(kind) {
+    if (!this.#infos.has(kind)) this.#infos.set(kind, { ...this.infoOf(kind === INHERITING_ARRAY ? [] : {}), kind });
+    return /** @type {Info} */ (this.#infos.get(kind));
   }
 
   /**

@@ -24,6 +24,7 @@ const { hasIdentity } = require("../reflect/values.cjs");
  * @property {(value: any, written?: unknown) => Array<string | symbol>} [keys] returns the fields to save; by default
  *   all. It may get what `write` has returned.
  * @property {(value: any) => Array<[string, any]>} [contents] returns what `write` saves, for a comparison
+ * @property {Kind} [plain] the kind that the object had before it got data as its prototype
  * @property {boolean} [isFinal] whether `make` needs no class, and decides itself whether to reuse the twin
  * @property {Function} [Base] the library's base class, at which the analysis of parent classes stops
  */

@@ -265,6 +265,7 @@ class Reader {
     const [where, name, path, identity] = reference;
     if (typeof where === "number") return this.#reach(where);
     if (where === "symbol") return Symbol.for(name);
+    if (where === "inherited") return Reflect.get({}, name);
     if (where === "program") return this.#valueOfProgram(name);
     if (where === "logger") return this.get(name).child(JSON.parse(path));
     if (where === "origin") return this.#localClass(name, path);
@@ -315,7 +316,12 @@ class Reader {
     const twin = origin.twins.get(label);
     const info = twin && this.classes.infoOf(twin);
     const isShared = origin.isCommon(twin) || this.classes.program.names.has(twin);
-    const isOwn = info?.kind === kind && info.Class === Class && Object.isExtensible(twin) && !isShared;
+    const isOwn =
+      info &&
+      (info.kind === kind || info.kind === kind.plain) &&
+      info.Class === Class &&
+      Object.isExtensible(twin) &&
+      !isShared;
     const { fields } = this.classes.traitsOf(Class, kind);
     const dependent = added.filter((name) => fields.has(name) && !fields.get(name)?.text);
     // Reuse a twin that is a class instance. A built-in object may belong to a process-wide cache, so overwrite it only

@@ -13,6 +13,7 @@ const { canInspect } = require("../../internals/node/inspector.cjs");
 const { OBJECT, ownKeys } = require("./kinds.cjs");
 const { labelOf } = require("../analyze/origin.cjs");
 const { PrivateFields } = require("./private-fields.cjs");
+const { INHERITED } = require("./prototypes.cjs");
 const { isLogger, isService, isSingleton } = require("../reflect/services.cjs");
 const { dataOf, hasIdentity } = require("../reflect/values.cjs");
 
@@ -267,6 +268,7 @@ class Writer {
       if (typeof value === "object") this.constants.push([value, key]);
       return ["program", this.nameOf(value)];
     }
+    if (INHERITED.has(value)) return ["inherited", INHERITED.get(value)];
     if (typeof value === "symbol")
       return Symbol.keyFor(value) === undefined
         ? this.refuse(`holds ${String(value)}`, "Use Symbol.for, or a constant of a module")
@@ -305,21 +307,24 @@ class Writer {
 
   /** @param {any} value @param {unknown} key */
   #note(value, key) {
-    const { origin, classes, host } = this;
+    const { origin, classes } = this;
     const info = classes.infoOf(value);
     const parent = this.values[this.#at];
     origin.add(value, labelOf(origin.labels.get(parent) ?? 0, key), info);
     if (typeof key === "number" || origin.positional.has(parent)) origin.positional.add(value);
-    if (info.kind !== OBJECT) return;
-    if (info.Class === Object && !info.isOpaque) {
-      if (typeof key === "string") origin.records.set(value, Object.keys(value));
-    } else if (
-      host.isService?.(value) ||
+    if (this.#isService(value, info)) origin.services.add(value);
+    else if (typeof key === "string" && info.kind === OBJECT && info.Class === Object && !info.isOpaque)
+      origin.records.set(value, Object.keys(value));
+  }
+
+  /** @param {any} value an object that `onCreate` has made @param {Info} info */
+  #isService(value, { kind, Class, isOpaque }) {
+    if (kind === OBJECT ? Class === Object && !isOpaque : kind.plain !== OBJECT) return false;
+    return (
+      this.host.isService?.(value) ||
       isSingleton(value) ||
-      isService(value, (inner) => !classes.infoOf(inner).kind.isFinal)
-    ) {
-      origin.services.add(value);
-    }
+      isService(value, (inner) => !this.classes.infoOf(inner).kind.isFinal)
+    );
   }
 
   /** @param {any} value @returns {Row} */

@@ -228,7 +228,8 @@ class Trees {
     if (this.line !== "0.17") return undefined;
     const { indexes } = map[this.schema.$changes];
     return [
-      ...Array.from(map.$items.keys(), (key) => indexes[key]),
+      // For a key such as "constructor", the library finds a member of `Object.prototype`, and assigns no index.
+      ...Array.from(map.$items.keys(), (key) => (Object.hasOwn(indexes, key) ? indexes[key] : -1)),
       ...(this.#gaps.get(map) ?? []),
       this.nextIndex(map),
     ];
