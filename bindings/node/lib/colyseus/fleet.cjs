@@ -33,6 +33,7 @@ const { keepMoving } = require("./rehearse/test-move.cjs");
 const { offerSamples } = require("./rehearse/samples.cjs");
 const { RoomTypes } = require("./room/room-types.cjs");
 const { Router } = require("./routing/router.cjs");
+const { ClusterLimits } = require("./save/cluster-limits.cjs");
 const { PREFIX } = require("./save/format.cjs");
 const { Schedule } = require("./save/schedule.cjs");
 const { Singletons } = require("./matchmaker/singletons.cjs");
@@ -156,6 +157,7 @@ class Fleet {
     this.hasCluster = "connect" in presence.handle.shared.native;
     /** @type {import("../../index.js").Node} */
     this.node = /** @type {any} */ (new Node(presence));
+    this.limits = new ClusterLimits(presence.handle);
     this.aside = Aside.of(presence.handle.shared);
     const servers = ServerReport.of(presence.handle.shared);
     this.serverState = servers.add();
@@ -211,6 +213,7 @@ class Fleet {
     });
     http.on("listening", () => {
       checkDeploy(this.presence.handle);
+      this.limits.refresh();
       this.starting = this.#serve()
         .catch(
           (error) =>

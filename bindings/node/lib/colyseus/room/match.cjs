@@ -17,6 +17,7 @@ const { Saver } = require("../save/saver.cjs");
 const { PREFIX, familyFor, kindFor, pack, unpack } = require("../save/format.cjs");
 const { Seats } = require("../players/seats.cjs");
 const { Shape } = require("../state/shape.cjs");
+const { SizeGuard } = require("../save/size-guard.cjs");
 const { Ownership } = require("../recovery/ownership.cjs");
 const { sleep, until } = require("../wait.cjs");
 const { messageOf, warn, warnOnce } = require("../../warnings.cjs");
@@ -107,6 +108,8 @@ class Match {
     activity.classes = fleet.types.classesOf(room.roomName);
     /** @type {Contents} */
     this.contents = new Contents(this, activity.classes);
+    /** @type {SizeGuard} */
+    this.size = new SizeGuard(this);
     /** @type {Saver} */
     this.saver = new Saver(this);
     /** @type {Calls} */
@@ -135,6 +138,7 @@ class Match {
     const givenId = room.roomId;
     let isIntercepted = false;
     const build = async () => {
+      if (!fleet.limits.areKnown) await fleet.limits.refresh();
       this.options = structuredClone(given);
       for (const task of this.activity.tasks) task.isFixed = task.type === "handler";
       await this.activity.run("onCreate", () => onCreate(options, { restored: Boolean(arrival) }));
@@ -238,7 +242,9 @@ class Match {
    * @param {import("../save/format.cjs").Saved["owner"]} [owner] given if the room plays on
    */
   note(lacks, owner) {
-    const { options, family } = this;
+    const { family } = this;
+    // Only a singleton is created anew from a note. The options may be what makes the room too large.
+    const options = this.plan.isSingleton ? this.options : {};
     return pack(family, { name: this.room.roomName, options, family, lacks, owner });
   }
 

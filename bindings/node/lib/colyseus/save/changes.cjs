@@ -6,6 +6,7 @@
 const { serialize } = require("node:v8");
 const { readsClocks } = require("../tasks/clocks.cjs");
 const { Baseline } = require("../../graph/serialize/baseline.cjs");
+const { ClonedData, bytesLeftAfter } = require("../../graph/serialize/cloned-data.cjs");
 const { captureCommon, captureState, namedTimers, workOf } = require("./snapshot.cjs");
 
 /** How far the room's clock may drift from that of the process, as it does when the system time is set. */
@@ -17,8 +18,14 @@ const DRIFT_MAX_MS = 100;
 const leadOf = ({ room: { clock } }) => clock.elapsedTime + (clock["now"]() - clock.currentTime) - performance.now();
 
 /** @param {Baseline} baseline @param {Match} match @param {Partial<import("./format.cjs").Saved>} captured */
-function scanState(baseline, match, { state, cached, timedMethods }) {
+function scanState(baseline, match, { state, cached, timedMethods }, isFirst = false) {
   const timers = namedTimers(match).map((task) => [task.settings, task.callback, task.args, task.schedule]);
+  const { expectedBytes, bytesMax } = match.size;
+  if (!isFirst && bytesLeftAfter(cached, expectedBytes) < 0) {
+    // V8 would copy data of any size, and overlook a new prototype.
+    const { bytes, prototypes } = new ClonedData(bytesMax).add(cached);
+    if (bytes > bytesMax || prototypes.length > 0) return void (baseline.hasChanged = true);
+  }
   baseline.noteData(serialize([state, cached, timers, timedMethods]));
 }
 
@@ -40,7 +47,8 @@ class Changes {
     this.#match = match;
     this.#written = written;
     this.#lead = leadOf(match);
-    this.#baseline = new Baseline((baseline) => this.#scan(baseline, saved));
+    // A scan covers neither deep parts nor prototypes, so a room with those always counts as changed.
+    this.#baseline = saved.deepParts ? undefined : new Baseline((baseline) => this.#scan(baseline, saved));
     /** Whether the game could notice that its room's clock was set back. */
     this.dependsOnTime =
       contents.classes.program.readsClock ||
@@ -54,7 +62,7 @@ class Changes {
     const match = this.#match;
     if (match.activity.isPaused || Math.abs(leadOf(match) - this.#lead) > DRIFT_MAX_MS) return true;
     try {
-      if (workOf(match) || !this.#baseline.matches((baseline) => this.#scan(baseline))) return true;
+      if (workOf(match) || !this.#baseline?.matches((baseline) => this.#scan(baseline))) return true;
       return Boolean(this.#written && (match.seats.obstacle ?? match.contents.obstacleBeside(this.#written.values)));
     } catch {
       // The save meets the same error, and reports it.
@@ -67,7 +75,7 @@ class Changes {
     const match = this.#match;
     baseline.noteData(captureCommon(match, match.hasHooks));
     if (this.#written) match.contents.scan(baseline, this.#written);
-    else scanState(baseline, match, saved ?? captureState(match));
+    else scanState(baseline, match, saved ?? captureState(match), saved !== undefined);
   }
 }
 

@@ -249,15 +249,19 @@ class Contents {
     });
     this.#born = new Map(tasks.map((task) => [String(task.key), task]));
     this.#rewound = this.match.internals.rewoundCount(this.self);
-    this.#firstOutline = outlineOf(this.#write(true));
+    this.match.size.begin(true);
+    const first = this.#write(true);
+    this.#firstOutline = outlineOf(first);
     if (saved?.leftOut?.length) {
       // Until `restore` ends, also leave out what the save did. Those fields would otherwise look deleted.
       this.leaveOut = new Set([...this.leaveOut, ...saved.leftOut]);
       this.#updateAnchors();
     }
     classes.outside.noteBirth();
-    const hashes = this.#hashData();
+    const hashes = first.writer.isTooLarge ? new Map() : this.#hashData();
     this.#firsts = [...hashes.values()];
+    // The restore replaces what was measured.
+    if (saved) this.match.size.reset();
     if (saved) this.#hashes = hashes;
     else this.#origin.twins.clear();
   }
@@ -323,6 +327,7 @@ class Contents {
   #write(isFirst = false) {
     const roots = this.#roots();
     const writer = new Writer(this.classes, this.#origin, this);
+    this.match.size.watch(writer);
     for (const { registry } of this.#entries()) writer.nameOf(registry);
     return { graph: isFirst ? writer.writeFirst(roots) : writer.write(roots), writer };
   }

@@ -49,6 +49,8 @@ const SUMMARY_LENGTH = 36;
  * @property {import("../tasks/inbox.cjs").Tail} [tail] if the room was released without a successor; missing up to quorate 0.6
  * @property {boolean} [isOpen] whether the room was unlocked, as even a full one can be; missing up to quorate 0.6
  * @property {number} [tickedAt] the Unix time of `elapsed`; missing up to quorate 0.6
+ * @property {object[]} [deepParts] must precede the data that it is a part of; see `cloned-data.cjs`
+ * @property {Array<[object, object]>} [prototypes] objects outside `contents`, each with the data that is its prototype
  * @property {string} [heir] the process to which the room is being handed
  * @property {string[]} [failedIn] the processes that could not restore it
  * @property {string} [failure] the error from the last failed restore
@@ -98,6 +100,7 @@ function summaryOf(tail) {
 function unpack(bytes) {
   try {
     const saved = bytes && deserialize(bytes.subarray(MARK_LENGTH));
+    for (const [object, prototype] of saved?.prototypes ?? []) Object.setPrototypeOf(object, prototype);
     return bytes && typeof saved?.name === "string" ? { kind: markOf(bytes), ...saved } : undefined;
   } catch {
     return undefined;

@@ -9,6 +9,7 @@ const { QuorateError } = require("../../error.cjs");
 const { outside } = require("../tasks/async-context.cjs");
 const { Changes } = require("./changes.cjs");
 const { pack } = require("./format.cjs");
+const { checkPacked } = require("./plain-parts.cjs");
 const { GAP, Obstacle, capture } = require("./snapshot.cjs");
 const { sleep, timeSlice } = require("../wait.cjs");
 const { messageOf, warn } = require("../../warnings.cjs");
@@ -132,6 +133,7 @@ class Saver {
     const saved = capture(match, match.hasHooks, (objects) => (written = objects));
     const owner = { ...match.ownership.owner, heartbeat: this.#schedule?.heartbeat, at: this.savedAt };
     const bytes = pack(match.markFor(saved), { ...saved, owner });
+    checkPacked(match, saved, bytes);
     const rounds = this.#busyRounds;
     const isBusy = rounds > 0 && !Number.isInteger(Math.log2(rounds)) && rounds % BUSY_ROUNDS_MAX !== 0;
     const mayStay = this.#schedule && !isBusy && !match.activity.isPaused && !saved.underWay;
@@ -216,6 +218,7 @@ class Saver {
   /** Like `save`, but rejects on failure. */
   async saveOrFail() {
     const { match } = this;
+    match.size.reset();
     if (match.stage === "playing" && (await this.save())) return;
     if (match.stage === "playing") throw this.error;
     throw new QuorateError("LOST", `the room ${match.room.roomId} is ${match.stage}, so this process does not save it`);

@@ -150,6 +150,7 @@ function collectionKind(trees, name) {
     test: (value) => value instanceof Base,
     keys: (ref) => trees.untypedKeys(ref, Base),
     write(ref, writer) {
+      if (!writer.admits(push ? ref.length : ref.size)) return undefined;
       const children = [];
       const keys = [];
       for (const [key, child] of entries.call(ref)) {
@@ -158,6 +159,7 @@ function collectionKind(trees, name) {
       }
       return [idInState(trees, ref, writer), children, keys, set ? trees.mapIndexes(ref) : add && trees.nextIndex(ref)];
     },
+    elements: (ref) => [Base.prototype.values.call(ref), set ? Base.prototype.keys.call(ref) : []],
     make: blank(Base),
     clear(ref, [id]) {
       trees.reset(ref, Base);

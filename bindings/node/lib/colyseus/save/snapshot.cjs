@@ -6,10 +6,14 @@
 
 const { deserialize, serialize } = require("node:v8");
 const { ADVICE } = require("../../process/bundle.cjs");
-const { QuorateError } = require("../../error.cjs");
+const { GraphSize } = require("../../graph/serialize/size.cjs");
 const { IS_BUNDLED } = require("../../location.cjs");
 const { READS_CLOCK } = require("../tasks/clocks.cjs");
 const { refuseMisfit } = require("./migration.cjs");
+const { showBytes } = require("./cluster-limits.cjs");
+const { Obstacle } = require("./obstacle.cjs");
+const { fittingReservations, prepare } = require("./plain-parts.cjs");
+const { largestOf } = require("./size-guard.cjs");
 const { within } = require("../wait.cjs");
 const { warnOnce } = require("../../warnings.cjs");
 
@@ -29,6 +33,8 @@ const HOOK_PAUSED_MS = 50;
 const FRAME_MS = 1_000 / 60;
 /** A warning is emitted once consecutive slow saves have exceeded `FRAME_MS` by this much in total. */
 const OVERRUN_MAX_MS = 100;
+/** Saving an object takes about as long as copying this many bytes. */
+const BYTES_PER_OBJECT = 1_000;
 const SETTINGS = /** @type {const} */ (["patchRate", "seatReservationTimeout", "maxMessagesPerSecond"]);
 /** The fields of a listing that each owner sets for itself. */
 const OF_OWNER = ["roomId", "processId", "publicAddress", "clients", "locked"];
@@ -37,14 +43,6 @@ const SPLIT = "Split that code into methods, and call them with after() or every
 /** @typedef {import("../room/match.cjs").Match} Match */
 /** @typedef {import("./format.cjs").Saved} Saved */
 /** @typedef {import("../../graph/serialize/baseline.cjs").Written} Written */
-
-/** The error for a room that cannot move. Its message names the cause. */
-class Obstacle extends QuorateError {
-  /** @param {string} text */
-  constructor(text) {
-    super("ERR", text);
-  }
-}
 
 /** Returns the oldest async call of a room that a move would cut off. @param {Match} match */
 function workOf({ activity, seats, hasHooks }) {
@@ -65,10 +63,11 @@ function noteDuration({ room, saver }, ms, writer) {
   saver.overrunMs = saver.overrunMs !== undefined && overrunMs > 0 ? saver.overrunMs + overrunMs : 0;
   if (saver.overrunMs < OVERRUN_MAX_MS) return;
   saver.overrunMs = -Infinity;
-  const [field, count] = writer.largestField();
+  const { fields } = new GraphSize(writer, Infinity);
+  const { name, objects, bytes } = largestOf(fields, (field) => field.bytes + field.objects * BYTES_PER_OBJECT);
   warnOnce(
     "QUORATE_SLOW_SAVE",
-    `a save of the room '${room.roomName}' blocks the event loop for ${Math.round(ms)} ms. Its largest field is ${field}, with ${count} objects. Name what onCreate makes anew in 'leaveOut', or save less with onCacheRoom and onRestoreRoom`,
+    `a save of the room '${room.roomName}' blocks the event loop for ${Math.round(ms)} ms. Its largest field is ${name}, with ${objects} objects and at least ${showBytes(bytes)}. Name what onCreate makes anew in 'leaveOut', or save less with onCacheRoom and onRestoreRoom`,
     `slow ${room.roomName}`,
   );
 }
@@ -89,7 +88,7 @@ function captureContents(match, onWritten) {
   // Cap the elapsed time by the CPU time, because on a busy machine it includes time spent on other processes.
   noteDuration(match, Math.min(performance.now() - begin, process.cpuUsage(usage).user / 1000), writer);
   onWritten?.({ classes: writer.classes, host: writer.host, values: writer.values, constants: writer.constants });
-  return { contents: bytes, underWay: work?.title };
+  return { saved: { contents: bytes, underWay: work?.title }, writer };
 }
 
 /** @param {Match} match */
@@ -113,11 +112,13 @@ function captureCommon(match, isOnlyState) {
   const listing = Object.entries(internals.listing(room)).filter(([name]) => !OF_OWNER.includes(name));
   if (match.hasSchema && room.state.constructor !== match.shape.classes[0]?.[0])
     throw new Obstacle("this.state is of another class than after onCreate. Set it there, and keep its class");
+  const seats = match.seats.save(isOnlyState);
+  seats.reservations = fittingReservations(match, seats.reservations);
   return {
     settings: isOnlyState ? undefined : Object.fromEntries(SETTINGS.map((name) => [name, room[name]])),
     failures: match.saver.failures,
     nextId: match.hasSchema ? internals.trees.nextId(room.state) : 0,
-    seats: match.seats.save(isOnlyState),
+    seats,
     isLocked: !match.isLockedToStay && internals.isLockedByGame(room),
     isOpen: !room.locked,
     maxClients: room.maxClients,
@@ -129,13 +130,16 @@ function captureCommon(match, isOnlyState) {
 /**
  * @param {Match} match
  * @param {boolean} isOnlyState
- * @param {(written: Written) => void} [onWritten] gets the objects of a room without hooks
+ * @param {(written: Written) => void} [onWritten] gets the objects of a room without hooks. Only a save during play has it, and
+ *   such a save may be put off for longer if the room was too large.
  * @returns {Saved}
  */
 function capture(match, isOnlyState = match.hasHooks, onWritten = undefined) {
+  match.size.begin(!onWritten);
   const common = captureCommon(match, isOnlyState);
-  return {
-    ...(isOnlyState ? captureState(match) : captureContents(match, onWritten)),
+  const graph = isOnlyState ? undefined : captureContents(match, onWritten);
+  const saved = {
+    ...(graph?.saved ?? captureState(match)),
     name: match.room.roomName,
     options: match.options,
     family: match.family,
@@ -147,6 +151,7 @@ function capture(match, isOnlyState = match.hasHooks, onWritten = undefined) {
     tickedAt: match.room.clock.currentTime,
     clocks: match.activity.clocks.read(),
   };
+  return prepare(match, saved, graph?.writer);
 }
 
 /**

@@ -89,6 +89,11 @@ class Origin {
       );
   }
 
+  /** Like `isCommon`, also for an object that this room has not recorded yet. @param {object} value */
+  isOfOthers(value) {
+    return common.has(value) || (firstSeen.get(value) ?? this.#number) !== this.#number;
+  }
+
   /** Returns whether another room was created with the same object. @param {object} value */
   isCommon(value) {
     return common.has(value);

@@ -15,6 +15,8 @@ const { leftOutOf } = require("./writer.cjs");
 
 /** Data below this depth is serialized, which copes with cycles. */
 const DEPTH_MAX = 6;
+/** A shorter list is always read. It may be sparse, and so have fewer values than its length. */
+const LONG_LIST = 100_000;
 /** Stands for an object in the result of `Kind.write`. */
 const REFERENCE = Symbol("reference");
 const LIST = Symbol("list");
@@ -44,6 +46,12 @@ class Baseline {
     this.#at = 0;
     scan(this);
     this.hasChanged ||= this.#at !== this.#values.length;
+    return !this.hasChanged;
+  }
+
+  /** Returns whether a list of this length may be unchanged, so that it is worth reading. @param {number} count */
+  admits(count) {
+    if (this.#at >= 0 && count > Math.max(this.#values.length, LONG_LIST)) this.hasChanged = true;
     return !this.hasChanged;
   }
 
@@ -109,6 +117,8 @@ function scanObjects(baseline, written) {
   const writer = {
     host,
     put: (/** @type {unknown} */ value) => (hasIdentity(value) ? (baseline.note(value), REFERENCE) : value),
+    putBytes: (/** @type {Uint8Array} */ bytes) => bytes,
+    admits: (/** @type {number} */ count) => baseline.admits(count),
     refuse: () => void (baseline.hasChanged = true),
   };
   for (let at = 0; at < values.length && !baseline.hasChanged; at++) {
@@ -119,6 +129,7 @@ function scanObjects(baseline, written) {
     baseline.note(Object.isExtensible(value));
     const data = kind.scan ? kind.scan(value, baseline, written) : kind.write?.(value, writer);
     if (data !== undefined) baseline.noteData(data);
+    if (baseline.hasChanged) return;
     const isLeftOut = leftOutOf(host, value, info);
     for (const key of kind.keys?.(value, data) ?? ownKeys(value)) if (!isLeftOut(key)) scanField(baseline, value, key);
     if (info.privateFields.length + info.tables.length === 0) continue;

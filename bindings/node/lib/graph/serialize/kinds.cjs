@@ -24,6 +24,7 @@ const { hasIdentity } = require("../reflect/values.cjs");
  * @property {(value: any, written?: unknown) => Array<string | symbol>} [keys] returns the fields to save; by default
  *   all. It may get what `write` has returned.
  * @property {(value: any) => Array<[string, any]>} [contents] returns what `write` saves, for a comparison
+ * @property {(value: any) => Array<Iterable<unknown>>} [elements] returns what a collection holds, without a copy
  * @property {Kind} [plain] the kind that the object had before it got data as its prototype
  * @property {boolean} [isFinal] whether `make` needs no class, and decides itself whether to reuse the twin
  * @property {Function} [Base] the library's base class, at which the analysis of parent classes stops
@@ -44,6 +45,11 @@ const VIEWS = [
   DataView,
 ];
 
+/** The built-in getters, because a subclass may have its own. */
+const [sizeOfMap, sizeOfSet] = [Map, Set].map(
+  ({ prototype }) => /** @type {() => number} */ (Object.getOwnPropertyDescriptor(prototype, "size")?.get),
+);
+
 const noKeys = () => [];
 
 /** Makes an instance of a subclass without running its constructor. @param {Function} Base @returns {Kind["make"]} */
@@ -57,6 +63,9 @@ function isDense(array) {
   const keys = ownKeys(array);
   return keys.length === array.length + 1 && keys.at(-1) === "length";
 }
+
+/** Returns whether a view is a slice of Node.js' shared pool, whose rest is unrelated data. @param {ArrayBufferView} view */
+const isPooled = (view) => Buffer.isBuffer(view) && view.buffer.byteLength === Buffer.poolSize;
 
 /**
  * A faster `Reflect.ownKeys`: V8 serves the two calls used here from a cache.
@@ -76,6 +85,8 @@ const KINDS = [
     name: "array",
     test: Array.isArray,
     write(array, writer) {
+      // The length of a sparse array says nothing about its size.
+      if (array.length >>> 1 in array && !writer.admits(array.length)) return [];
       if (!isDense(array)) return array.length;
       const elements = [];
       for (let at = 0; at < array.length; at++) elements.push(writer.put(array[at], at));
@@ -97,10 +108,12 @@ const KINDS = [
     // Put an object's position in its path, not its key. Keys are often random ids, which differ when `onCreate` runs
     // again.
     write: (map, writer) =>
+      writer.admits(sizeOfMap.call(map)) &&
       Array.from(Map.prototype.entries.call(map), ([key, value], at) => [
         writer.put(key, `keys()[${at}]`),
         writer.put(value, typeof value === "function" && typeof key === "string" ? key : at),
       ]),
+    elements: (map) => [Map.prototype.keys.call(map), Map.prototype.values.call(map)],
     make: blank(Map),
     fill(map, entries, reader) {
       Map.prototype.clear.call(map);
@@ -118,7 +131,10 @@ const KINDS = [
   {
     name: "set",
     test: types.isSet,
-    write: (set, writer) => Array.from(Set.prototype.values.call(set), (element, at) => writer.put(element, at)),
+    write: (set, writer) =>
+      writer.admits(sizeOfSet.call(set)) &&
+      Array.from(Set.prototype.values.call(set), (element, at) => writer.put(element, at)),
+    elements: (set) => [Set.prototype.values.call(set)],
     make: blank(Set),
     fill(set, elements, reader) {
       Set.prototype.clear.call(set);
@@ -163,7 +179,7 @@ const KINDS = [
     name: "memory",
     test: types.isArrayBuffer,
     isFinal: true,
-    write: (memory) => new Uint8Array(memory),
+    write: (memory, writer) => writer.putBytes(new Uint8Array(memory)),
     make: (bytes) => new ArrayBuffer(bytes.length),
     fill: (memory, bytes) => new Uint8Array(memory).set(bytes),
     contents: (memory) => [["", Buffer.from(memory).toString("hex")]],
@@ -174,8 +190,7 @@ const KINDS = [
     isFinal: true,
     keys: noKeys,
     write(view, writer) {
-      // A small Buffer is a slice of Node.js' shared pool. Save only the slice, because the rest is unrelated data.
-      if (Buffer.isBuffer(view) && view.buffer.byteLength === Buffer.poolSize) return view;
+      if (isPooled(view)) return writer.putBytes(view);
       const type = VIEWS.findIndex(({ name }) => name === view.constructor.name);
       if (type < 0 && !Buffer.isBuffer(view)) writer.refuse(`is a ${view.constructor.name}`);
       return [type, writer.put(view.buffer, "buffer"), view.byteOffset, view.length ?? view.byteLength];
@@ -209,4 +224,4 @@ const KINDS = [
 /** @type {Kind} */
 const OBJECT = { name: "object", test: () => true, make: (_, Class) => Object.create(Class?.prototype ?? null) };
 
-module.exports = { KINDS, OBJECT, blank, noKeys, numbered, ownKeys };
+module.exports = { KINDS, OBJECT, blank, isPooled, noKeys, numbered, ownKeys, sizeOfMap };

@@ -18,6 +18,14 @@ const { isLogger, isService, isSingleton } = require("../reflect/services.cjs");
 const { dataOf, hasIdentity } = require("../reflect/values.cjs");
 
 const OBJECTS_MAX = 500_000;
+/** The fewest bytes that V8 writes for a row and the first reference to it. */
+const ROW_BYTES = 16;
+/**
+ * A new room that is too large may shrink, and then needs the labels of its other objects. So its first write goes on
+ * for this many values, and skips the lists that are longer than `SPARE_LIST_MAX`.
+ */
+const SPARE_VALUES = 50_000;
+const SPARE_LIST_MAX = 500;
 const PATH_MAX = 12;
 /** The number of elements in a `Row` before the field values. */
 const HEAD = 4;
@@ -98,6 +106,15 @@ class Writer {
   constants = [];
   /** The first thing that cannot move, with its path and a remedy. @type {string | undefined} */
   obstacle;
+  /** Whether the check of `checkAbove` has refused the graph. */
+  isTooLarge = false;
+  /** @type {Array<[string, any]>} */
+  roots = [];
+  /** Roughly how many more bytes may be written before `#check` runs. */
+  #bytesLeft = Infinity;
+  /** @type {() => string | undefined} */
+  #check = () => undefined;
+  #spareValues = SPARE_VALUES;
   /** @type {Map<any, any[]>} */
   #references = new Map();
   /**
@@ -161,12 +178,38 @@ class Writer {
     return this.write(roots);
   }
 
-  /** @param {Array<[string, any]>} roots */
+  /**
+   * Calls `check` once, before the graph grows beyond about `bytes`.
+   *
+   * @param {number} bytes
+   * @param {() => string | undefined} check returns an obstacle if the graph is too large
+   */
+  checkAbove(bytes, check) {
+    this.#bytesLeft = bytes;
+    this.#check = check;
+  }
+
+  /** Returns whether `count` values of the current object are to be written. @param {number} count */
+  admits(count) {
+    if (2 * count > this.#bytesLeft) {
+      this.#bytesLeft = Infinity;
+      const obstacle = this.#check();
+      this.isTooLarge = obstacle !== undefined;
+      this.obstacle ??= obstacle;
+    }
+    return !this.isTooLarge || (this.#isFirst && count <= SPARE_LIST_MAX && (this.#spareValues -= count) > 0);
+  }
+
+  /** Returns the graph, which is incomplete if there is an `obstacle`. @param {Array<[string, any]>} roots */
   write(roots) {
     const { rows } = this.#graph;
+    this.roots = roots;
     this.#graph.roots = roots.map(([name, value]) => [name, this.put(value, name)]);
     do {
-      while (rows.length < this.values.length) rows.push(this.#tryRow(this.values[(this.#at = rows.length)]));
+      while (rows.length < this.values.length) {
+        rows.push(this.#tryRow(this.values[(this.#at = rows.length)]));
+        if (!this.admits(1) || (this.obstacle && !this.#isFirst)) return this.#graph;
+      }
       for (const [at, work] of this.#later.splice(0)) {
         this.#at = at;
         work();
@@ -180,6 +223,7 @@ class Writer {
    * one new object would change all later references, and the difference between two saves would be large.
    */
   keepRows() {
+    if (this.obstacle) return;
     const { values, origin } = this;
     const written = this.#graph.rows;
     // Limit the table to twice the number of objects, so that it does not stay sparse after the room shrinks.
@@ -217,11 +261,18 @@ class Writer {
    * @returns {any}
    */
   put(value, key, isCaptured = false) {
+    this.#bytesLeft -= typeof value === "string" ? value.length : 2;
     if (!hasIdentity(value)) return value;
     if (isCaptured && this.#isFirst && typeof value === "object") this.origin.captured.add(value);
     let reference = this.#references.get(value);
     if (!reference) this.#references.set(value, (reference = this.#refer(value, key) ?? []));
     return reference;
+  }
+
+  /** Like `put`, for bytes that are saved as they are. @param {Uint8Array} bytes */
+  putBytes(bytes) {
+    this.#bytesLeft -= bytes.length;
+    return bytes;
   }
 
   /**
@@ -244,19 +295,22 @@ class Writer {
     return name;
   }
 
-  /** Returns the field of the room or its state under which most objects were found, and their number. */
-  largestField() {
-    /** @type {string[]} */
-    const fields = [];
-    /** @type {Map<string, number>} */
-    const counts = new Map();
-    for (const [at, parent] of this.#parents.entries()) {
-      const key = String(this.#keys[at]);
-      if (parent < 0) fields[at] = key;
-      else fields[at] = this.#parents[parent] < 0 ? `${fields[parent]}.${key}` : fields[parent];
-      counts.set(fields[at], (counts.get(fields[at]) ?? 0) + 1);
-    }
-    return [...counts].reduce((largest, other) => (other[1] > largest[1] ? other : largest));
+  /**
+   * Returns whether `put` would save the contents of an object, and not only its name. It records nothing.
+   *
+   * @param {any} value
+   * @param {unknown} key
+   * @param {unknown} holder
+   */
+  needsRow(value, key, holder) {
+    const { origin, classes, host } = this;
+    const known = this.#references.get(value);
+    if (known) return this.values[known[0]] === value;
+    if (classes.program.names.has(value)) return classes.outside.isChangedConstant(value, key);
+    if (host.currentOf?.(value) || INHERITED.has(value)) return false;
+    if (holder === host.self && ![Object, Array].includes(value.constructor) && origin.isOfOthers(value)) return false;
+    if (this.#isFirst) return !this.#isService(value, classes.infoOf(value));
+    return !origin.services.has(value) && !this.#isChildLogger(value);
   }
 
   /** @param {any} value @param {unknown} key */
@@ -275,7 +329,10 @@ class Writer {
         : ["symbol", Symbol.keyFor(value)];
     if (!this.#isFirst && this.#isChildLogger(value))
       return ["logger", this.put(Object.getPrototypeOf(value), key), JSON.stringify(value.bindings?.() ?? {})];
-    if (this.values.length >= OBJECTS_MAX) return this.refuse(`leads to more than ${OBJECTS_MAX} objects`);
+    if (this.values.length >= OBJECTS_MAX) {
+      this.admits(Infinity);
+      return this.refuse(`leads to more than ${OBJECTS_MAX} objects`);
+    }
     if (this.#isFirst) this.#note(value, key);
     const isShared =
       this.values[this.#at] === this.host.self &&
@@ -288,6 +345,7 @@ class Writer {
         `${this.#path()}.${String(key)}`,
         origin.services.has(value) ? undefined : identityOf(value),
       ];
+    this.#bytesLeft -= ROW_BYTES;
     this.#parents.push(this.#at);
     this.#keys.push(key);
     return [this.values.push(value) - 1];
@@ -354,7 +412,8 @@ class Writer {
     /** @type {Extras | undefined} */
     let extras;
     let count = 0;
-    for (const key of kind.keys?.(value, data) ?? ownKeys(value)) {
+    const keys = kind.keys?.(value, data) ?? ownKeys(value);
+    for (const key of this.admits(keys.length) ? keys : []) {
       if (isLeftOut(key)) continue;
       const field = /** @type {PropertyDescriptor} */ (Object.getOwnPropertyDescriptor(value, key));
       if (field.writable && field.enumerable && typeof key === "string") {
@@ -422,7 +481,10 @@ class Writer {
     for (let at = 0; at < count; at++) {
       const name = this.#names[at];
       let next = step.next.get(name);
-      if (!next) step.next.set(name, (next = { next: new Map() }));
+      if (!next) {
+        step.next.set(name, (next = { next: new Map() }));
+        this.#bytesLeft -= name.length;
+      }
       step = next;
     }
     return (step.layout ??= layouts.push([seen.number, this.#names.slice(0, count)]) - 1);
@@ -497,4 +559,4 @@ class Writer {
   }
 }
 
-module.exports = { Writer, identityOf, leftOutOf };
+module.exports = { OBJECTS_MAX, ROW_BYTES, Writer, identityOf, leftOutOf };
