@@ -98,6 +98,7 @@ class Internals {
     if (missing.length > 0) throw refuse(`it lacks ${missing.join(", ")}`);
     checkFeatures(this.core, this.trees.missingFields());
     this.trees.keepMapIndexes();
+    this.trees.allowAllMapKeys();
     this.isChecked = true;
   }
 

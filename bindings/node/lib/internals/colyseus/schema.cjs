@@ -81,6 +81,7 @@ class Trees {
       this.line === "0.17" ? ["indexes", "filteredChanges"] : ["refTarget", "tagViews", "isStreamCollection"];
     return [
       ...missingMembers([new MapSchema(), ["$items"]]),
+      ...missingInSource(MapSchema, this.line === "0.17" ? [] : ["journal", "indexByKey"]),
       ...missingInSource(ArraySchema, ["tmpItems"]),
       ...missingInSource(ChangeTree, ["isFiltered", "parent", ...ofLine]),
     ];
@@ -209,6 +210,21 @@ class Trees {
   }
 
   /**
+   * Makes maps accept keys such as "constructor". The library looks a key's index up in a plain object, and would find a
+   * member of `Object.prototype`. Each patch would then throw, also in every process that restores the room.
+   */
+  allowAllMapKeys() {
+    const { MapSchema, $changes } = this.schema;
+    const { set } = MapSchema.prototype;
+    const inherited = new Set(Object.getOwnPropertyNames(Object.prototype));
+    MapSchema.prototype.set = function (/** @type {unknown} */ key, /** @type {unknown} */ value) {
+      if (typeof key !== "number" && inherited.has(String(key)))
+        Object.setPrototypeOf(this.journal?.indexByKey ?? this[$changes].indexes ?? {}, null);
+      return set.call(this, key, value);
+    };
+  }
+
+  /**
    * Makes 0.17 maps go on counting after `clear()`, so that an index never gets another key. A returning client's stale
    * keys can be deleted only by their indexes.
    */
@@ -228,8 +244,7 @@ class Trees {
     if (this.line !== "0.17") return undefined;
     const { indexes } = map[this.schema.$changes];
     return [
-      // For a key such as "constructor", the library finds a member of `Object.prototype`, and assigns no index.
-      ...Array.from(map.$items.keys(), (key) => (Object.hasOwn(indexes, key) ? indexes[key] : -1)),
+      ...Array.from(map.$items.keys(), (key) => indexes[key]),
       ...(this.#gaps.get(map) ?? []),
       this.nextIndex(map),
     ];
