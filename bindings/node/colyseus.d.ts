@@ -94,6 +94,8 @@ export interface MovableOptions<Room = any> {
   saveEveryMs?: number;
   /** How long a player's seat is kept after its connection breaks. Default 30. */
   reconnectSeconds?: number;
+  /** A client whose options are larger is refused with the code 413. At least 8,192; default 131,072. */
+  maxOptionsBytes?: number;
   /** Only a process with the same version takes the room over. Change it when the room's data changes its meaning. */
   version?: string | number;
   /**
@@ -129,7 +131,10 @@ export interface MovableHooks<Cached = any> {
 }
 
 /** Returns a subclass of `Game` whose rooms continue in another process when their process shuts down or dies. */
-export declare function movable<Game extends new (...args: any[]) => object>(Game: Game, options?: MovableOptions<InstanceType<Game>>): Game;
+export declare function movable<Game extends new (...args: any[]) => object>(
+  Game: Game,
+  options?: MovableOptions<InstanceType<Game>>,
+): Game;
 
 /**
  * Saves a movable room now. When it resolves, no crash takes the room back before this moment. On a single machine with
@@ -137,15 +142,28 @@ export declare function movable<Game extends new (...args: any[]) => object>(Gam
  */
 export declare function save(room: object, options?: { strict?: boolean }): Promise<void>;
 
-type MethodName<Room> = { [Name in keyof Room]: Room[Name] extends (...args: any[]) => unknown ? Name : never }[keyof Room] & string;
+type MethodName<Room> = {
+  [Name in keyof Room]: Room[Name] extends (...args: any[]) => unknown ? Name : never;
+}[keyof Room] &
+  string;
 type Timed = { clock: { setTimeout(...args: any[]): unknown } };
 type Timer<Room extends Timed> = ReturnType<Room["clock"]["setTimeout"]>;
 
 /** Calls a method of the room once, on its clock. Such a timer moves to any release that has the method. */
-export declare function after<Room extends Timed>(room: Room, ms: number, method: MethodName<Room> | (string & {}), ...args: unknown[]): Timer<Room>;
+export declare function after<Room extends Timed>(
+  room: Room,
+  ms: number,
+  method: MethodName<Room> | (string & {}),
+  ...args: unknown[]
+): Timer<Room>;
 
 /** Like `after`, but calls the method every `ms` milliseconds. */
-export declare function every<Room extends Timed>(room: Room, ms: number, method: MethodName<Room> | (string & {}), ...args: unknown[]): Timer<Room>;
+export declare function every<Room extends Timed>(
+  room: Room,
+  ms: number,
+  method: MethodName<Room> | (string & {}),
+  ...args: unknown[]
+): Timer<Room>;
 
 export interface TestMoveOptions {
   /**

@@ -24,6 +24,7 @@ const { guardJoins } = require("./matchmaker/joins.cjs");
 const { stopListening } = require("./routing/stop-listening.cjs");
 const { Listings } = require("./matchmaker/listings.cjs");
 const { LockedRooms } = require("./matchmaker/locked-rooms.cjs");
+const { OptionsLimit } = require("./matchmaker/options-limit.cjs");
 const { matches } = require("./room/movable-class.cjs");
 const { Outage } = require("./recovery/outage.cjs");
 const { RateLimit } = require("./move/rate-limit.cjs");
@@ -142,10 +143,13 @@ class Fleet {
     this.matchMaker = internals.core.matchMaker;
     /** @type {LockedRooms} */
     this.lockedRooms = new LockedRooms(this);
+    /** @type {OptionsLimit} */
+    this.optionsLimit = new OptionsLimit(this);
     this.joins = guardJoins(
       this.matchMaker.controller,
       () => this.outage.isHalted && !this.isLeaving,
       this.lockedRooms,
+      this.optionsLimit,
     );
     this.server = server;
     this.settings = settings;
@@ -404,6 +408,7 @@ class Fleet {
 
   /** @param {Match} match */
   forget(match) {
+    this.optionsLimit.forget(match);
     if (this.matches.get(match.room.roomId) === match) this.matches.delete(match.room.roomId);
     this.processes.noteLoad();
   }

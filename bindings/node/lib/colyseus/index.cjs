@@ -15,6 +15,7 @@ const { Fleet } = require("./fleet.cjs");
 const { drainTimes } = require("./move/grace-period.cjs");
 const { NEVER_OF_GAME } = require("../graph/reflect/packages.cjs");
 const { Internals } = require("../internals/colyseus/core.cjs");
+const { ORDINARY_BYTES } = require("./matchmaker/options-limit.cjs");
 const { matches, movableClass } = require("./room/movable-class.cjs");
 const rehearsal = require("./rehearse/test-move.cjs");
 const { PLAN } = require("./room/room-types.cjs");
@@ -173,6 +174,7 @@ function make(core, schema, coreVersion) {
       state,
       saveEveryMs,
       reconnectSeconds = 30,
+      maxOptionsBytes = 128 * 1024,
       version = "",
       holdSeats = true,
       singleton = false,
@@ -195,6 +197,8 @@ function make(core, schema, coreVersion) {
     if (saveEveryMs !== undefined) checkPeriod("saveEveryMs", saveEveryMs, SAVE_EVERY_MIN_MS);
     if (!(Number.isFinite(reconnectSeconds) && reconnectSeconds >= 1 && reconnectSeconds <= SECONDS_MAX))
       throw wrong(`reconnectSeconds is from 1 to ${SECONDS_MAX}, not ${reconnectSeconds}`);
+    if (!(typeof maxOptionsBytes === "number" && maxOptionsBytes >= ORDINARY_BYTES))
+      throw wrong(`maxOptionsBytes is at least ${ORDINARY_BYTES}, not ${maxOptionsBytes}`);
     checkSwitches({ holdSeats, singleton });
     checkList("leaveOut", leaveOut, "string", "names of fields");
     checkList("classes", classes, "function", "classes");
@@ -207,6 +211,7 @@ function make(core, schema, coreVersion) {
       State: state,
       saveEveryMs,
       reconnectSeconds,
+      maxOptionsBytes,
       version: String(version),
       holdsSeats: holdSeats,
       asksToHold: Boolean(options.holdSeats ?? options.reconnectSeconds),

@@ -25,8 +25,9 @@ const HELD_MAX = 4_096;
 const LOOK_MS = 100;
 
 /** @typedef {import("./locked-rooms.cjs").LockedRooms} LockedRooms */
+/** @typedef {import("./options-limit.cjs").OptionsLimit} OptionsLimit */
 
-/** @type {WeakMap<object, { pending: Set<Promise<unknown>>, isInOutage: () => boolean, lockedRooms?: LockedRooms }>} */
+/** @type {WeakMap<object, { pending: Set<Promise<unknown>>, isInOutage: () => boolean, lockedRooms?: LockedRooms, optionsLimit?: OptionsLimit }>} */
 const guarded = new WeakMap();
 
 /**
@@ -36,11 +37,12 @@ const guarded = new WeakMap();
  * @param {object} controller
  * @param {() => boolean} [isInOutage]
  * @param {LockedRooms} [lockedRooms]
+ * @param {OptionsLimit} [optionsLimit]
  */
-function guardJoins(controller, isInOutage = () => false, lockedRooms = undefined) {
+function guardJoins(controller, isInOutage = () => false, lockedRooms = undefined, optionsLimit = undefined) {
   const known = guarded.get(controller);
-  if (known) return Object.assign(known, { isInOutage, lockedRooms }).pending;
-  const guard = { pending: new Set(), isInOutage, lockedRooms };
+  if (known) return Object.assign(known, { isInOutage, lockedRooms, optionsLimit }).pending;
+  const guard = { pending: new Set(), isInOutage, lockedRooms, optionsLimit };
   const { pending } = guard;
   guarded.set(controller, guard);
   /** @param {unknown[]} words @param {(...words: unknown[]) => Promise<unknown>} invoke */
@@ -49,6 +51,8 @@ function guardJoins(controller, isInOutage = () => false, lockedRooms = undefine
     const mayHold = pending.size < HELD_MAX;
     const hold = () => until(() => !guard.isInOutage(), end - performance.now(), LOOK_MS);
     if (mayHold && guard.isInOutage()) await hold();
+    const checking = guard.optionsLimit?.checkRequest(words);
+    if (checking) await checking;
     const opening = SEARCHES.includes(String(words[0])) && guard.lockedRooms?.beforeSearch(words[1], words[2]);
     if (opening) await opening;
     for (let tries = 1; ; tries++) {

@@ -133,13 +133,11 @@ class Match {
     if (arrival) [this.stage, room.roomId] = ["restoring", arrival.roomId];
     // A client keeps the address from its reservation, and would retry it after this process has ended.
     if (!fleet.settings.keepsPublicAddress) delete internals.listing(room).publicAddress;
-    const defaults = fleet.types.all().find(({ name }) => name === room.roomName)?.defaults ?? {};
-    const given = Object.fromEntries(Object.entries(options).filter(([key]) => !(key in defaults)));
     const givenId = room.roomId;
     let isIntercepted = false;
     const build = async () => {
       if (!fleet.limits.areKnown) await fleet.limits.refresh();
-      this.options = structuredClone(given);
+      this.options = fleet.optionsLimit.keep(this, options);
       for (const task of this.activity.tasks) task.isFixed = task.type === "handler";
       await this.activity.run("onCreate", () => onCreate(options, { restored: Boolean(arrival) }));
       isIntercepted = true;
@@ -170,6 +168,7 @@ class Match {
     } finally {
       // Colyseus calls `onDispose` even for a room whose `onCreate` has failed or was skipped.
       if (!isIntercepted) intercept();
+      if (this.stage !== "playing") fleet.optionsLimit.forget(this);
     }
   }
 

@@ -28,6 +28,7 @@ const PLAN = Symbol("quorate.plan");
  * @property {any} State
  * @property {number | undefined} saveEveryMs undefined for the server's default
  * @property {number} reconnectSeconds
+ * @property {number} maxOptionsBytes
  * @property {string} version
  * @property {boolean} holdsSeats
  * @property {boolean} asksToHold whether the game has set `holdSeats` or `reconnectSeconds` itself
