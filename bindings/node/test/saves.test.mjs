@@ -1,0 +1,138 @@
+// Saves with odd or large data, on a few seeds. `.ci/long odd-saves` plays 300 on each version of Colyseus.
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { existsSync } from "node:fs";
+import { test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
+import { deserialize, serialize } from "node:v8";
+import { ClusterPresence } from "../index.cjs";
+import { ClusterLimits } from "../lib/colyseus/save/cluster-limits.cjs";
+import { SizeGuard } from "../lib/colyseus/save/size-guard.cjs";
+import { ClonedData } from "../lib/graph/serialize/cloned-data.cjs";
+import { GraphSize } from "../lib/graph/serialize/size.cjs";
+import { Writer } from "../lib/graph/serialize/writer.cjs";
+import { create, move, save } from "./graph-sides.mjs";
+import { OddData, describe } from "./saves/odd-data.cjs";
+
+const pathOf = (file) => fileURLToPath(new URL(file, import.meta.url));
+const MIB = 2 ** 20;
+
+for (const line of process.env.QUICK_TESTS ? ["0.18"] : ["0.17", "0.18"]) {
+  const skip = !existsSync(pathOf(`colyseus/${line}/node_modules`)) && `needs \`npm install\` in test/colyseus/${line}`;
+  test(`no player spoils a save on Colyseus ${line}`, { skip }, () =>
+    promisify(execFile)(process.execPath, [pathOf("saves/run.cjs"), line, "1..3"], { timeout: 600_000 }).catch(
+      (error) => {
+        throw new Error(`${error.message}\n${error.stdout}`);
+      },
+    ),
+  );
+}
+
+class Game {
+  scores = {};
+}
+
+const writerOf = ({ classes, origin, host }) => new Writer(classes, origin, host);
+const guardOf = (valueMax) => new SizeGuard({ fleet: { limits: { valueMax, refresh() {} } } });
+
+test("sizes are never overestimated, and plain V8 reads data of any depth", () => {
+  const side = create(Game);
+  const sizes = () => {
+    const writer = writerOf(side);
+    const { rows, layouts } = writer.write(side.roots);
+    return [new GraphSize(writer, Infinity).bytes, serialize([rows, layouts]).length];
+  };
+  for (let seed = 1; seed <= 100; seed++) {
+    const message = (side.self.message = new OddData(seed).message());
+    const [measured, written] = sizes();
+    const { bytes, deepParts } = new ClonedData().add(message);
+    const cloned = serialize([deepParts, message]);
+    assert.ok(measured <= written && bytes <= cloned.length, `seed ${seed}`);
+    assert.deepEqual(describe(deserialize(cloned)[1]), describe(message), `seed ${seed}`);
+  }
+});
+
+test("a room that is too large is refused before its objects are written, unless it leaves them out", () => {
+  for (const leaveOut of [[], ["units"]]) {
+    const side = create(Game, leaveOut);
+    side.self.units = Array.from({ length: 510_000 }, () => ({}));
+    side.self.text = "x".repeat(MIB);
+    const writer = writerOf(side);
+    guardOf(16 * MIB).watch(writer);
+    writer.write(side.roots);
+    assert.match(writer.obstacle ?? "none", leaveOut.length > 0 ? /^none/ : /more than 500000 objects/);
+    assert.ok(writer.values.length < 10);
+  }
+});
+
+test("attempts to save a room that is too large take little of its time, and notice that it shrinks", (t) => {
+  let now = 0;
+  let spent = 0;
+  t.mock.method(performance, "now", () => now);
+  t.mock.method(process, "cpuUsage", () => ({ user: Infinity }));
+  const guard = guardOf(16 * MIB);
+  /** Tries once a second, at a cost of 10 ms for each MiB. Returns the seconds until that succeeds. */
+  const secondsFor = (bytes, isUrgent = false) => {
+    for (let second = 1; second <= 600; second++) {
+      now += 1_000;
+      try {
+        guard.begin(isUrgent);
+        const ms = (10 * Math.min(bytes, guard.bytesMax)) / MIB;
+        now += ms;
+        spent += ms;
+        guard.check(bytes, () => [{ name: "this.log", bytes }]);
+        guard.accept(bytes);
+        return second;
+      } catch (error) {
+        assert.match(error.message, /exceed 16 MiB .* this\.log, with at least 20 MiB/);
+      }
+    }
+    return Infinity;
+  };
+  for (const [bytes, seconds, isUrgent] of [
+    [MIB / 10, 1],
+    [MIB, 4],
+    [15 * MIB, 32],
+    [15 * MIB, 1, true],
+  ]) {
+    assert.equal(secondsFor(20 * MIB), Infinity);
+    assert.ok(secondsFor(bytes, isUrgent) <= seconds);
+  }
+  assert.ok(spent < 0.02 * now);
+});
+
+test("the limits are those of the cluster", async (t) => {
+  const presence = new ClusterPresence({
+    alone: true,
+    config: 'cluster = { value_max = "20000001B", state_max = "64MiB" }',
+  });
+  t.after(() => presence.shutdown());
+  await presence.set("key", "value");
+  const limits = new ClusterLimits(presence.handle);
+  await limits.refresh();
+  assert.deepEqual([limits.valueMax, limits.stateMax], [20_000_001, 64 * MIB]);
+});
+
+test("a table with a player called __proto__ fits the next release", () => {
+  const side = create(Game);
+  side.self.scores["__proto__"] = { points: 1 };
+  const Next = class Game {
+    scores = {};
+    round = 0;
+  };
+  assert.deepEqual(describe(move(side, Next).self.scores), describe(side.self.scores));
+});
+
+function Unit() {}
+Unit.prototype = { speed: 1 };
+
+test("a prototype that stands for a class is not copied", () => {
+  class Army {
+    make() {
+      return [new Unit(), [].values(), (function* () {})()];
+    }
+  }
+  const side = create(Army);
+  for (side.self.held of side.self.make()) assert.throws(() => save(side), /this\.held is a .* cannot be read/);
+});
