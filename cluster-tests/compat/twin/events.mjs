@@ -6,6 +6,8 @@ import { until } from "./waiting.mjs";
 const GRACE_MS = 30_000;
 const RESTART_DELAY_MS = 1000;
 const START_LIMIT_MS = 30_000;
+/** Long enough for several saves. */
+const SAVES_MS = 3000;
 
 /** Makes an event in which the victim, or each process, does not run for a time. */
 function silence(begin, end) {
@@ -39,6 +41,15 @@ function ending(cause) {
 /** `Fleet.stop` would hold back all other steps until the process has ended, also a start. */
 const signal = (name) => ending((victim) => process.kill(victim.pid, name));
 
+/** Makes an event in which the victim's match gets data that is hard to save, and plays on until the event `next`. */
+function oddData(kind, next) {
+  return async (site) => {
+    site.machines[0].order("addOddData", { kind });
+    await sleep(SAVES_MS);
+    await next?.(site);
+  };
+}
+
 /** The victim reaches neither Redis nor another node. Players still reach it. */
 async function cut(site, { seconds }) {
   const network = site.redis ?? site.fleet;
@@ -59,4 +70,6 @@ export const EVENTS = {
   SIGTERM: signal("SIGTERM"),
   SIGINT: signal("SIGINT"),
   SIGKILL: signal("SIGKILL"),
+  "an odd player and SIGTERM": oddData("player", signal("SIGTERM")),
+  "an oversized room": oddData("buffer"),
 };

@@ -96,6 +96,11 @@ export const TRIALS = VARIANTS.flatMap(({ sizes = [1, 2, 3], ...variant }) =>
   sizes.flatMap((size) => gamesTogether(variant).map((games) => ({ ...variant, size, games }))),
 );
 
+TRIALS.push(
+  { event: "an odd player and SIGTERM", size: 2, games: ["colyseus"] },
+  { event: "an oversized room", size: 1, games: ["colyseus"] },
+);
+
 /** Returns a name such as "Colyseus: block one 3 s, with a start, 2 processes". */
 export function rowName({ event, seconds, hitsAll, isVictimFollower, hasStart, size }, game) {
   const victim = isVictimFollower ? "a follower" : "one";

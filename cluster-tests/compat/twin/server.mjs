@@ -39,6 +39,10 @@ const orders = {
     tell({ news: (await import("./colyseus-server.mjs")).endNews() });
   },
 
+  async addOddData({ kind }) {
+    await (await import("./odd-data.mjs")).addOddData(kind);
+  },
+
   block({ ms }) {
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
   },
