@@ -251,9 +251,7 @@ fn decide_for_lineage(
         return Some(Verdict::Wait(wait));
     }
     let (owner, copy) = view.owner_of(copy?)?;
-    let may_lead =
-        |it: &Peer| if is_running { it.report.may_vote } else { it.report.may_bootstrap };
-    Some(if !view.peers().any(may_lead) {
+    Some(if !view.peers().any(|it| it.may_lead(is_running)) {
         Verdict::Wait(Wait::Voter)
     } else if owner.node != view.local.node {
         let node = owner.node;
@@ -320,6 +318,10 @@ impl Report {
 }
 
 impl Peer {
+    const fn may_lead(&self, is_cluster_running: bool) -> bool {
+        if is_cluster_running { self.report.may_vote } else { self.report.may_bootstrap }
+    }
+
     fn records(&self) -> impl Iterator<Item = &Record> {
         self.report.records.iter()
     }
