@@ -21,7 +21,7 @@ use crate::harness::process::{exec_suite, until_signal};
 /// The suites.
 #[derive(Debug, clap::Subcommand)]
 #[command(
-    after_help = "With Node.js or Python: clients, discovery, dns, tracking, tls, colyseus, machines, hosts, socketio, twin, programs, embedded, migration, exact, page, demo, install, package"
+    after_help = "With Node.js or Python: clients, discovery, dns, tracking, tls, colyseus, machines, hosts, socketio, twin, faulty-rooms, programs, embedded, migration, exact, page, demo, install, package"
 )]
 pub enum Compat {
     /// Runs script files against servers that already run
