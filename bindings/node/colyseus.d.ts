@@ -27,6 +27,11 @@ export interface AttachOptions {
    */
   keepPublicAddress?: boolean;
   /**
+   * Whether the process ends when the code of a movable room has not returned for `hangTimeoutMs`, so that its
+   * supervisor restarts it. Default `true`.
+   */
+  exitOnHang?: boolean;
+  /**
    * Whether a player's socket is passed to the room's process, if both processes share a Linux machine or container.
    * Default `true`. With `false`, the player's bytes are forwarded, as they are between machines.
    */

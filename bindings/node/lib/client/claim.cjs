@@ -150,6 +150,11 @@ class Claim {
     throw this.#error();
   }
 
+  /** Returns the number by which the addon knows a claim. @param {object} claim */
+  static numberOf(claim) {
+    return /** @type {Claim} */ (claim).#number;
+  }
+
   #error() {
     return new QuorateError(
       "LOST",
@@ -237,4 +242,4 @@ function survey(shared, names, tailLength) {
   );
 }
 
-module.exports = { ask, claim, data, follow, survey };
+module.exports = { ask, claim, data, follow, numberOfClaim: Claim.numberOf, survey };

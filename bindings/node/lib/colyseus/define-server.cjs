@@ -31,6 +31,7 @@ function defineServer(internals, attach, { quorate = {}, rooms = {}, ...options 
   if (stepsAside(core)) return core.defineServer({ ...options, rooms });
   const {
     drainSeconds,
+    exitOnHang,
     keepPublicAddress,
     moveEveryMs,
     packages,
@@ -47,7 +48,16 @@ function defineServer(internals, attach, { quorate = {}, rooms = {}, ...options 
   const presence = options.presence ?? new ClusterPresence(ofNode);
   const driver = options.driver ?? new ClusterDriver(presence);
   const server = core.defineServer({ ...options, rooms, presence, driver });
-  attach(server, { drainSeconds, keepPublicAddress, moveEveryMs, packages, passSockets, saveEveryMs, whenCutOff });
+  attach(server, {
+    drainSeconds,
+    exitOnHang,
+    keepPublicAddress,
+    moveEveryMs,
+    packages,
+    passSockets,
+    saveEveryMs,
+    whenCutOff,
+  });
   return server;
 }
 

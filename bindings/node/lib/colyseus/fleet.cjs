@@ -26,6 +26,8 @@ const { Listings } = require("./matchmaker/listings.cjs");
 const { LockedRooms } = require("./matchmaker/locked-rooms.cjs");
 const { OptionsLimit } = require("./matchmaker/options-limit.cjs");
 const { matches } = require("./room/movable-class.cjs");
+const { injectFaults } = require("./faults/injected.cjs");
+const { Monitor } = require("./faults/monitor.cjs");
 const { Outage } = require("./recovery/outage.cjs");
 const { RateLimit } = require("./move/rate-limit.cjs");
 const { Peers } = require("./recovery/stalled-peers.cjs");
@@ -67,6 +69,7 @@ const REROUTE_MS = 3_000;
  *
  * @typedef {object} Settings
  * @property {boolean} playsWhenCutOff
+ * @property {boolean} exitsOnHang
  * @property {boolean} keepsPublicAddress
  * @property {boolean} passesSockets
  * @property {Record<string, "game" | "library">} packages
@@ -175,6 +178,8 @@ class Fleet {
     this.processes = new Processes(this);
     /** @type {Peers} */
     this.peers = new Peers(this);
+    /** @type {Monitor} */
+    this.monitor = new Monitor(this);
     /** @type {Outage} */
     this.outage = new Outage(this);
     /** @type {RoomTypes} */
@@ -242,6 +247,7 @@ class Fleet {
     // release rooms that this release may be unable to restore.
     if (this.hasCluster) this.#stops.push(await acceptArrivals(this));
     await this.#begin(() => this.peers.open());
+    if (this.takesRooms) this.#stops.push(await this.monitor.start(), injectFaults(this));
     for (const { name } of this.takesRooms ? this.types.all() : []) {
       this.types.prepare(name);
       // Yield between room types. Analyzing them all at once could block the event loop long enough to be reported as a
@@ -410,6 +416,7 @@ class Fleet {
   forget(match) {
     this.optionsLimit.forget(match);
     if (this.matches.get(match.room.roomId) === match) this.matches.delete(match.room.roomId);
+    this.monitor.forget(match.activity);
     this.processes.noteLoad();
   }
 

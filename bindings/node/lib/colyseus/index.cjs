@@ -123,6 +123,7 @@ function make(core, schema, coreVersion) {
     {
       whenCutOff = "disconnect",
       drainSeconds,
+      exitOnHang = true,
       moveEveryMs = 0,
       saveEveryMs = 0,
       keepPublicAddress = false,
@@ -139,7 +140,7 @@ function make(core, schema, coreVersion) {
       throw wrong(`drainSeconds is at least 1, not ${drainSeconds}`);
     checkPeriod("moveEveryMs", moveEveryMs, MOVE_EVERY_MIN_MS);
     checkPeriod("saveEveryMs", saveEveryMs, SAVE_EVERY_MIN_MS);
-    checkSwitches({ keepPublicAddress, passSockets });
+    checkSwitches({ exitOnHang, keepPublicAddress, passSockets });
     checkPackages(packages);
     if (stepsAside(core)) return;
     if (!(server instanceof core.Server))
@@ -157,6 +158,7 @@ function make(core, schema, coreVersion) {
         server,
         {
           playsWhenCutOff: whenCutOff === "play",
+          exitsOnHang: exitOnHang,
           keepsPublicAddress: keepPublicAddress,
           passesSockets: passSockets,
           packages,

@@ -116,17 +116,15 @@ class Arrival {
    * Lists the room in the matchmaker, and admits players and calls.
    *
    * @param {import("../../../index.js").Claim} claim
-   * @param {number} [failures] how many consecutive owners have crashed or failed to restore the room; given only if it
-   *   had no owner
+   * @param {boolean} [wasVacant] whether the room had no owner
    */
-  async open(claim, failures) {
+  async open(claim, wasVacant) {
     const { match, fleet } = this;
     if (match.stage !== "restoring") throw new Error("it has ended while it was restored");
     match.own(claim);
-    match.saver.failures = failures ?? 0;
     // Save the advanced counter of schema object ids before clients see new ids. After another crash, the next owner
     // would otherwise reuse them.
-    if (failures !== undefined) await match.saver.write();
+    if (wasVacant) await match.saver.write();
     match.calls.expectRepeats();
     match.containErrors();
     this.#admitted.resolve();

@@ -3,13 +3,15 @@
 "use strict";
 
 const { digestOf } = require("../../graph/reflect/source.cjs");
-const { MAY_RECONNECT, OVERHEAD } = require("../../internals/colyseus/player-socket.cjs");
+const { MAY_RECONNECT, OVERHEAD, WITH_ERROR } = require("../../internals/colyseus/player-socket.cjs");
 const { messageOf, warnOnce } = require("../../warnings.cjs");
 
 /** A client gives up after about this long. */
 const KEEP_MS = 60_000;
 /** Earlier messages than fit into this are left out. */
 const BYTES_MAX = 64 * 1024;
+/** Stands for the token of any player. */
+const ANYONE = "*";
 
 /** @typedef {import("../fleet.cjs").Fleet} Fleet */
 
@@ -36,6 +38,12 @@ function leaveFarewell({ node, internals }, roomId, client, code) {
     );
 }
 
+/** Tells each player who returns to a room that it is set aside. @param {Fleet} fleet @param {string} roomId */
+function tellOfSetAside({ node }, roomId) {
+  const farewell = { code: WITH_ERROR, reason: "the room was set aside after a fault", messages: [] };
+  return node.set(keyOf(roomId, ANYONE), JSON.stringify(farewell), { ttlMs: KEEP_MS });
+}
+
 /**
  * Answers the automatic reconnection to a room that has ended. Returns false if nothing waits for this player.
  *
@@ -44,15 +52,15 @@ function leaveFarewell({ node, internals }, roomId, client, code) {
  * @param {(accepted: (socket: import("../../internals/colyseus/core.cjs").Socket & NodeJS.EventEmitter) => void) => void} upgrade
  */
 async function deliverFarewell({ node }, { roomId, token }, upgrade) {
-  const text = token && (await node.get(keyOf(roomId, token)));
+  const text = token && ((await node.get(keyOf(roomId, token))) ?? (await node.get(keyOf(roomId, ANYONE))));
   if (!text) return false;
-  const { code, messages } = JSON.parse(text);
+  const { code, reason, messages } = JSON.parse(text);
   upgrade((socket) => {
     socket.on("error", () => {});
     for (const message of messages) socket.send(Buffer.from(message, "base64"));
-    socket.close(code);
+    socket.close(code, reason);
   });
   return true;
 }
 
-module.exports = { deliverFarewell, endsForGood, leaveFarewell };
+module.exports = { deliverFarewell, endsForGood, leaveFarewell, tellOfSetAside };

@@ -3,11 +3,15 @@
 // Every process is notified of such a room. To avoid a stampede, each waits according to its position in a per-room
 // order, the line (see `takeover-order.cjs`). All wait for an owner that is only stalled, because its copy is newer than the save.
 //
-// Invariants: a room is restored completely, or its save is deleted with a warning. A process far back in the line does
-// not query the room before its turn.
+// Invariants: a room is restored completely, or it is set aside or given up with a warning. A process far back in the
+// line does not query the room before its turn.
 "use strict";
 
 const { Arrival } = require("../move/arrival.cjs");
+const { KEEP_HOURS, setAside } = require("../faults/set-aside.cjs");
+const { Suspect } = require("../faults/suspect.cjs");
+const { Turns } = require("../faults/turns.cjs");
+const { tellOfSetAside } = require("../players/last-messages.cjs");
 const { Ring, drawPlace } = require("../move/takeover-order.cjs");
 const { PREFIX, markOf, pack, unpack } = require("../save/format.cjs");
 const { idleMsAfter } = require("../save/schedule.cjs");
@@ -20,7 +24,7 @@ const TURN_MS = 250;
 const HEIR_MS = 6_000;
 const RETRY_MS = 500;
 const RETRY_MAX_MS = 2_000;
-/** A room's save is deleted after this many consecutive owners have crashed or failed to restore it. */
+/** A room's save is deleted after this many consecutive owners have failed to restore it. */
 const FAILURES_MAX = 5;
 /**
  * How long an incompatible save waits for a process that can restore it, before it is deleted. Its players are still
@@ -62,6 +66,7 @@ class VacantRooms {
    */
   #vacant = new Map();
   #stopWatching = () => {};
+  #turns = new Turns(() => !this.#mayTake);
 
   /** @param {import("../fleet.cjs").Fleet} fleet */
   constructor(fleet) {
@@ -194,12 +199,42 @@ class VacantRooms {
       RETRY_MS,
     );
     const idleMs = await idleMsAfter(fleet.node, roomId, saved);
-    if (this.#mayTake) await fleet.track(this.#take(name, roomId, bytes, idleMs));
+    const suspect = new Suspect(fleet, this.#turns, roomId);
+    if (saved) await suspect.examine(bytes, saved);
+    if (this.#mayTake && !attempt.isStale) await fleet.track(this.#take(name, suspect, bytes, idleMs));
   }
 
-  /** @param {string} name @param {string} roomId @param {Buffer} expected @param {number} idleMs */
-  async #take(name, roomId, expected, idleMs) {
+  /**
+   * Ends a room that its last process has set aside, or that the evidence convicts.
+   *
+   * @param {import("../../../index.js").Claim} claim
+   * @param {Suspect} suspect
+   * @param {Saved} saved
+   */
+  async #setAside(claim, suspect, saved) {
     const { fleet } = this;
+    const { roomId, fault } = suspect;
+    try {
+      if (fault && !saved.setAsideFor) await setAside(fleet.node, roomId, /** @type {Buffer} */ (claim.saved), fault);
+      await tellOfSetAside(fleet, roomId);
+      await claim.finish();
+    } catch (error) {
+      warnOnce("QUORATE_FAULT_NOT_RECORDED", `the room ${roomId} cannot be set aside yet: ${messageOf(error)}`);
+      if (!fleet.isLeaving) await sleep(RETRY_MAX_MS);
+      return fleet.release(claim, undefined);
+    }
+    warn(
+      "QUORATE_ROOM_SET_ASIDE",
+      `the room ${roomId} ('${saved.name}') is set aside, because ${saved.setAsideFor ?? fault?.cause}. Its save is kept for ${KEEP_HOURS} hours: replay it with \`npx quorate rehearse --room=${roomId} MAIN_FILE\``,
+    );
+    await suspect.dismiss();
+    await fleet.singletons.replace(saved);
+  }
+
+  /** @param {string} name @param {Suspect} suspect @param {Buffer} expected @param {number} idleMs */
+  async #take(name, suspect, expected, idleMs) {
+    const { fleet } = this;
+    const { roomId } = suspect;
     const claim = await fleet.node.claim(name);
     if (!claim) return;
     if (claim.givenUp)
@@ -212,19 +247,26 @@ class VacantRooms {
       await claim.finish().catch(() => fleet.release(claim, undefined));
       if (saved) await fleet.singletons.replace(saved);
     };
+    if (saved && (saved.setAsideFor || suspect.fault)) return this.#setAside(claim, suspect, saved);
     if (saved?.lacks) return giveUp(`it has no whole save, because ${saved.lacks}`);
     if (!saved || !fleet.types.accepts(saved))
       return giveUp("no process can read its save, which is of another schema, 'version' or line of Colyseus");
-    const failures = saved.isPlanned ? 0 : saved.failures + 1;
+    const failures = saved.isPlanned ? 0 : (saved.failedIn ? saved.failures : 0) + 1;
     if (failures > FAILURES_MAX) return giveUp(saved.failure ?? `${FAILURES_MAX} processes in a row failed with it`);
     /** @type {string | undefined} */
     let failure;
     const arrival = new Arrival(fleet);
     try {
-      await arrival.create(roomId, saved);
-      await timeSlice();
-      await arrival.restore(expected, undefined, idleMs);
-      await arrival.open(claim, failures);
+      // The cluster drops a save whose owners keep ending before they write one, whichever room has ended them.
+      if (suspect.isRetaken) await claim.save(expected);
+      fleet.monitor.noteClaim(roomId, claim);
+      await suspect.restore(async () => {
+        await timeSlice();
+        await arrival.create(roomId, saved);
+        await timeSlice();
+        await arrival.restore(expected, undefined, idleMs);
+      });
+      await arrival.open(claim, true);
       if (saved.underWay)
         warn(
           "QUORATE_CALL_CUT_OFF",
@@ -234,8 +276,10 @@ class VacantRooms {
       failure = messageOf(error);
       warnOnce("QUORATE_RESTORE_FAILED", `the room ${roomId} is not restored here: ${failure}`);
     }
+    if (arrival.isOpen) return void suspect.play(arrival.match, () => arrival.finish());
     await arrival.close();
-    if (arrival.isOpen) return;
+    fleet.monitor.noteClaim(roomId, undefined);
+    await suspect.dismiss();
     // Back off before releasing the claim, so that a temporary failure does not use up all attempts at once.
     if (!fleet.isLeaving) await sleep(failures * RETRY_MS);
     const failedIn = [...(saved.failedIn ?? []), fleet.matchMaker.processId];

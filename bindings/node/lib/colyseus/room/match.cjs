@@ -139,6 +139,7 @@ class Match {
       if (!fleet.limits.areKnown) await fleet.limits.refresh();
       this.options = fleet.optionsLimit.keep(this, options);
       for (const task of this.activity.tasks) task.isFixed = task.type === "handler";
+      fleet.monitor.noteRoom(this.activity);
       await this.activity.run("onCreate", () => onCreate(options, { restored: Boolean(arrival) }));
       isIntercepted = true;
       intercept();
@@ -169,6 +170,7 @@ class Match {
       // Colyseus calls `onDispose` even for a room whose `onCreate` has failed or was skipped.
       if (!isIntercepted) intercept();
       if (this.stage !== "playing") fleet.optionsLimit.forget(this);
+      if (!this.claim) fleet.monitor.forget(this.activity);
     }
   }
 
@@ -219,6 +221,8 @@ class Match {
   own(claim) {
     this.claim = claim;
     this.fleet.matches.set(this.room.roomId, this);
+    this.fleet.monitor.noteRoom(this.activity);
+    this.fleet.monitor.noteClaim(this.room.roomId, claim);
     // Assign `onabort` to replace any earlier handler: a move within this process passes the same claim to a new
     // `Match`.
     claim.lost.onabort = () => this.checkLoss();

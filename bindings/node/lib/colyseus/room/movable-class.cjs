@@ -54,7 +54,7 @@ function movableClass(internals, plan, fleetOf) {
     constructor(...words) {
       if (stepsAside(internals.core)) return plainRoom(Game, words, new.target);
       const activity = new Activity(internals);
-      const room = scopes.run(activity.scope, () => Reflect.construct(Game, words, new.target));
+      const room = scopes.run(activity.scope, () => activity.guard(() => Reflect.construct(Game, words, new.target)));
       activity.watch(room);
       const field = Object.hasOwn(room, "onCreate") && room.onCreate;
       room.onCreate = async (/** @type {unknown} */ options) => {

@@ -23,7 +23,8 @@ const SUMMARY_LENGTH = 36;
  * @property {object} options
  * @property {Uint8Array} [copies] what the clients have of the state; valid only if `isPlanned`
  * @property {boolean} isPlanned whether the room was paused for this save, so that no client has seen newer state
- * @property {number} failures how many consecutive owners have crashed or failed to restore the room
+ * @property {number} failures how many consecutive owners have failed to restore the room; up to quorate 0.6, also
+ *   those that have crashed
  * @property {number} nextId
  * @property {number} elapsed
  * @property {import("../players/seats.cjs").SavedSeats} seats
@@ -45,6 +46,7 @@ const SUMMARY_LENGTH = 36;
  *   `contents`
  * @property {string} [underWay] an async call that had not ended
  * @property {string} [lacks] why the room cannot be restored; such a save has only a name and options beside this
+ * @property {string} [setAsideFor] beside `lacks`, the fault for which the room is set aside
  * @property {Owner} [owner] missing in the last save of a move, and up to quorate 0.5
  * @property {import("../tasks/inbox.cjs").Tail} [tail] if the room was released without a successor; missing up to quorate 0.6
  * @property {boolean} [isOpen] whether the room was unlocked, as even a full one can be; missing up to quorate 0.6

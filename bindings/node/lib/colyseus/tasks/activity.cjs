@@ -15,6 +15,7 @@ const { boundOf } = require("../../graph/serialize/functions.cjs");
 const { textOf } = require("../../graph/reflect/source.cjs");
 const { hasIdentity } = require("../../graph/reflect/values.cjs");
 const { Inbox } = require("./inbox.cjs");
+const { running } = require("./running.cjs");
 const { TASKS, taskOf } = require("./tasks.cjs");
 const { errorCount, noteError } = require("./uncaught-errors.cjs");
 const { messageOf, warnOnce } = require("../../warnings.cjs");
@@ -31,6 +32,9 @@ const WORK_MAX = 10_000;
  */
 
 class Activity {
+  static #count = 0;
+  /** Identifies this copy of the room in `running.cjs`. */
+  number = ++Activity.#count;
   /** Set by `watch`. @type {import("../../internals/colyseus/core.cjs").Room} */
   room = /** @type {any} */ (undefined);
   /** @type {Set<Task>} */
@@ -305,7 +309,7 @@ class Activity {
   /** @param {string | Task} what @param {() => any} code @param {string} [seat] */
   #track(what, code, seat) {
     const since = errorCount();
-    const result = this.guard(code);
+    const result = this.guard(code, what);
     if (typeof result?.then !== "function" || !types.isPromise(result) || Object.keys(result).length > 0) return result;
     const end = this.begin(what, seat);
     return result.then(
@@ -354,15 +358,16 @@ class Activity {
   }
 
   /**
-   * Runs `code`. What it throws passes through, and counts as this room's error if nothing catches it.
+   * Runs `code` as this room's. What it throws passes through, and counts as the room's error if nothing catches it.
    *
    * @param {() => any} code
+   * @param {string | Task} [what]
    */
-  guard(code) {
-    if (!this.onError) return code();
+  guard(code, what) {
+    if (!this.onError) return running.call(this, what, code);
     const since = errorCount();
     try {
-      return code();
+      return running.call(this, what, code);
     } catch (error) {
       throw noteError(this, error, since);
     }

@@ -5,6 +5,7 @@
 const { hasEnded, periodOf, rearm } = require("../../internals/node/timers.cjs");
 const { outside } = require("./async-context.cjs");
 const { excerpt, isNative, textOf } = require("../../graph/reflect/source.cjs");
+const { running } = require("./running.cjs");
 const { numberTimer } = require("./timer-ids.cjs");
 
 /** The longest delay that Node.js supports. A paused timer is set to this, so that it does not fire. */
@@ -43,6 +44,8 @@ class Task {
    * saved.
    */
   isFixed = false;
+  /** @type {string | undefined} */
+  #label;
 
   /**
    * @param {import("./activity.cjs").Activity} activity
@@ -74,6 +77,11 @@ class Task {
 
   get title() {
     return `the ${this.type} ${typeof this.callback === "function" ? excerpt(this.callback) : this.callback}`;
+  }
+
+  /** A name that the same task has in each process, and that is cheap to read again. */
+  get label() {
+    return (this.#label ??= this.type === "handler" ? `the handler of '${String(this.settings[0])}'` : this.title);
   }
 
   /**
@@ -323,7 +331,7 @@ class Handler extends Task {
   start() {
     const [type, name, ...validator] = this.settings;
     this.#remove = this.activity.original[name](type, ...validator, (/** @type {any[]} */ ...words) =>
-      this.call(words, null),
+      running.handle(this, words),
     );
     this.handle = cancelTask.bind(null, this);
   }

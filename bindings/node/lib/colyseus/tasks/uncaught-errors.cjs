@@ -29,6 +29,11 @@ let count = 0;
 /** The error that the process' listeners are hearing now. @type {{ error: unknown, isFatal: boolean } | undefined} */
 let current;
 let isWatching = false;
+/** The latest error of a restored room that the process' listeners have heard. @type {{ number: number, stack?: string, at: number } | undefined} */
+let last;
+
+/** Returns that error if it is at most `ms` old. @param {number} ms */
+const lastUncaught = (ms) => (last && Date.now() - last.at <= ms ? last : undefined);
 
 /** Returns how many errors have been noted so far. */
 const errorCount = () => count;
@@ -113,10 +118,16 @@ function watchErrors() {
     // What a listener starts, such as the timer of a tracker, belongs to the process.
     const tellListeners = () => outside(() => emit(...words));
     if (name === "unhandledRejection") rejecter = activity && new WeakRef(activity);
+    if (activity?.onError)
+      last = {
+        number: activity.number,
+        stack: error instanceof Error ? String(error.stack) : undefined,
+        at: Date.now(),
+      };
     if (name !== "uncaughtException" || !activity?.onError) return tellListeners();
     handleException(activity, error, () => !activity.isCopy && tellListeners());
     return true;
   });
 }
 
-module.exports = { endsOnlyItsRoom, errorCount, noteError, watchErrors };
+module.exports = { endsOnlyItsRoom, errorCount, lastUncaught, noteError, watchErrors };

@@ -228,6 +228,17 @@ function setPrivate(object, name, value) {
   if (!job.isDone) throw new Error(`the private field ${name} cannot be set`);
 }
 
+/** Starts to sample one allocation in about so many bytes. Returns whether that works. @param {number} samplingInterval */
+const startHeapSampling = (samplingInterval) =>
+  canInspect() && post("HeapProfiler.startSampling", { samplingInterval }) !== undefined;
+
+/**
+ * Collects the garbage, and returns the call tree of the sampled objects that are left.
+ *
+ * @returns {import("node:inspector").HeapProfiler.SamplingHeapProfileNode | undefined}
+ */
+const sampleHeap = () => post("HeapProfiler.getSamplingProfile", {})?.profile.head;
+
 module.exports = {
   canInspect,
   firstScopesOf,
@@ -237,8 +248,10 @@ module.exports = {
   listScripts,
   loadedScripts,
   partsOfBound,
+  sampleHeap,
   scopesOf,
   scriptOf,
   setPrivate,
   sourceOfScript,
+  startHeapSampling,
 };

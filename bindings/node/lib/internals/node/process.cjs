@@ -16,6 +16,12 @@ const interceptEvents = (handler) => intercept(process, "emit", handler);
 /** Intercepts the signals that this process sends. @param {Handler} handler */
 const interceptKill = (handler) => intercept(process, "kill", handler);
 
+/** @param {Handler} handler */
+const interceptAbort = (handler) => intercept(process, "abort", handler);
+
+/** Sends this process a signal that no wrapper of `process.kill` sees, as native code would. @param {NodeJS.Signals} signal */
+const raiseUnseen = (signal) => /** @type {any} */ (process)._kill(process.pid, constants.signals[signal]);
+
 /** Returns the hooks that restore a signal's default action when its last listener goes. @returns {any[]} */
 const signalHooks = () => events.listeners("removeListener").filter(({ name }) => name === "stopListeningIfSignal");
 
@@ -39,4 +45,12 @@ function loadedModules() {
     .map((name) => require(name));
 }
 
-module.exports = { interceptEvents, interceptKill, loadedModules, signalHooks, suspendSignalHooks };
+module.exports = {
+  interceptAbort,
+  interceptEvents,
+  interceptKill,
+  loadedModules,
+  raiseUnseen,
+  signalHooks,
+  suspendSignalHooks,
+};

@@ -1,0 +1,276 @@
+// Catches the room whose code hangs, ends the process or fills its memory, while the process can still say so.
+// This is the half on the game's thread. `monitor-thread.cjs` runs when this one cannot, and does the writing.
+//
+// Invariant: code that has only inherited a room's async context, such as a library's timer, is not held against it.
+"use strict";
+
+const { createHook, executionAsyncResource } = require("node:async_hooks");
+const { randomUUID } = require("node:crypto");
+const { closeSync } = require("node:fs");
+const { constants } = require("node:os");
+const { join } = require("node:path");
+const { Worker, isMainThread } = require("node:worker_threads");
+const { numberOfClaim } = require("../../client/claim.cjs");
+const { libraryOfFile } = require("../../graph/reflect/packages.cjs");
+const { interceptAbort, interceptEvents, interceptKill } = require("../../internals/node/process.cjs");
+const { currentFrames } = require("../../internals/node/stack.cjs");
+const { IS_BUNDLED, LIB_FOLDER } = require("../../location.cjs");
+const { runsTests } = require("../../process/context.cjs");
+const { scopes } = require("../tasks/async-context.cjs");
+const { SLOT, running } = require("../tasks/running.cjs");
+const { lastUncaught } = require("../tasks/uncaught-errors.cjs");
+const { CallLog, markLog } = require("./call-log.cjs");
+const { heapMax, memoryMax, watchHeap } = require("./heap-owners.cjs");
+const { encodeMessage } = require("./set-aside.cjs");
+const { messageOf, warn } = require("../../warnings.cjs");
+
+/** How long the game's thread waits for a report to be stored. */
+const WAIT_MAX_MS = 5_000;
+/** One call may take a third of the heap, but no more than this, because V8 also aborts when one array is too large. */
+const GREEDY_MAX = 256 * 2 ** 20;
+/** The default of `hangTimeoutMs`, as in `src/options.rs`. */
+const HANG_TIMEOUT_MS = 45_000;
+const FRAMES_MAX = 1_000;
+const FRAMES_SHOWN = 12;
+const MESSAGE_LENGTH_MAX = 64 * 1024;
+/** How long a listener for uncaught errors may take to exit, as when it flushes a log first. */
+const UNCAUGHT_MS = 5_000;
+const FATAL_SIGNALS = /** @type {const} */ (["SIGKILL", "SIGABRT", "SIGSEGV", "SIGBUS", "SIGILL", "SIGFPE"]);
+
+/** @typedef {import("../tasks/activity.cjs").Activity} Activity */
+/** @typedef {{ stack: string, message?: string, isDebugged?: boolean }} Details */
+/**
+ * @typedef {object} ThreadSettings
+ * @property {Int32Array} slots
+ * @property {string} ticket names both the lent node and the global with the interrupts
+ * @property {string} node
+ * @property {number | undefined} descriptor that of the call log
+ * @property {number} hangMs
+ * @property {boolean} exitsOnHang
+ * @property {boolean} leavesAtExit
+ * @property {boolean} isReplay
+ * @property {number} greedyBytes
+ * @property {number} memoryMax
+ */
+
+/** Returns the message that a room is handling, if it is small enough to keep. @param {Activity} activity */
+function messageIn(activity) {
+  if (running.message?.task.activity !== activity) return undefined;
+  const { task, words } = running.message;
+  const type = task.settings[0];
+  try {
+    const text = encodeMessage({ type, sessionId: words[0].sessionId, rest: words.slice(1, type === "*" ? 3 : 2) });
+    return text.length <= MESSAGE_LENGTH_MAX ? text : undefined;
+  } catch {
+    // The handler has put something into the payload that cannot be copied.
+    return undefined;
+  }
+}
+
+/** Describes the code that runs at a level of `running`. Returns null if it is not the room's own. @param {number} level @returns {Details | null} */
+function examine(level) {
+  const activity = running.activities[level];
+  const callee = running.callees[level];
+  if (!activity || (typeof callee === "object" && !activity.concerns(callee))) return null;
+  const frames = currentFrames(FRAMES_MAX).filter((frame) => {
+    const file = frame.getFileName();
+    return file && !file.startsWith("node:") && !file.startsWith(LIB_FOLDER);
+  });
+  if (level === 0) {
+    const file = frames.at(-1)?.getFileName();
+    if (!file || scopes.getStore()?.activity !== activity) return null;
+    if (!activity.owns({ library: libraryOfFile(file), frames: [...frames].reverse() })) return null;
+  }
+  const lines = frames.slice(0, FRAMES_SHOWN).map((frame) => `    at ${frame}`);
+  const isDebugged = Boolean(process.features.inspector && require("node:inspector").url());
+  return { stack: lines.join("\n"), message: messageIn(activity), ...(isDebugged && { isDebugged }) };
+}
+
+/** Records the room of each callback that the event loop runs. Returns the function that stops this. */
+function followCallbacks() {
+  /** @type {import("./call-log.cjs").Entry | undefined} */
+  let entry;
+  const after = () => {
+    if (!entry || running.depth > 0) return;
+    running.log?.end(entry);
+    entry = undefined;
+  };
+  const before = () => {
+    if (running.depth > 0) return;
+    after();
+    const inherited = scopes.getStore()?.activity;
+    const activity = inherited && !inherited.isOver && !inherited.isStopped ? inherited : undefined;
+    const isPromise = activity !== undefined && executionAsyncResource() instanceof Promise;
+    running.inherit(activity, isPromise);
+    if (activity) entry = running.log?.begin(activity, isPromise ? "code after an await" : undefined, true);
+  };
+  const hook = createHook({ before, after }).enable();
+  return () => {
+    hook.disable();
+    running.inherit(undefined, false);
+  };
+}
+
+class Monitor {
+  /** @type {Worker | undefined} */
+  #thread;
+  /** The ids of the rooms, by their numbers. @type {Map<number, { roomId: string, name: string }>} */
+  #rooms = new Map();
+  /** @type {Map<string, number>} */
+  #claims = new Map();
+  /** The room that is accused of filling the heap. @type {{ number: number, roomId: string } | undefined} */
+  #heapOwner;
+  #isEnding = false;
+
+  /** @param {import("../fleet.cjs").Fleet} fleet */
+  constructor(fleet) {
+    this.fleet = fleet;
+  }
+
+  /** Starts the monitor where this process can have one. Returns the function that stops it. */
+  async start(isReplay = false) {
+    const { fleet } = this;
+    const { native, options } = fleet.presence.handle.shared;
+    const isNode = !process.versions.bun && !process.versions.deno;
+    // A test runner's process is not the game's to end.
+    const isOwnProcess = isReplay || (isMainThread && !runsTests() && !process.env.QUORATE_TRIAL);
+    if (!native.lend || IS_BUNDLED || !isNode || !isOwnProcess) return () => {};
+    const node = await fleet.id;
+    const ticket = `quorate.monitor.${randomUUID()}`;
+    const log = (running.log = isReplay ? undefined : CallLog.open(node));
+    // The monitor's thread calls these through the inspector, in the middle of the game's code.
+    const interrupts = { examine, wait: this.#wait, stop: () => this.#wait(undefined, Infinity) };
+    Object.defineProperty(globalThis, Symbol.for(ticket), { value: interrupts, configurable: true });
+    native.lend(ticket);
+    this.#startThread({
+      slots: running.slots,
+      ticket,
+      node,
+      descriptor: log?.descriptor,
+      hangMs: JSON.parse(options).hangTimeoutMs ?? HANG_TIMEOUT_MS,
+      exitsOnHang: isReplay || fleet.settings.exitsOnHang,
+      leavesAtExit: native.isShared,
+      isReplay,
+      greedyBytes: Math.min(heapMax() / 3, GREEDY_MAX),
+      memoryMax: memoryMax(),
+    });
+    const stops = [followCallbacks(), watchHeap((...words) => this.#noteHeap(...words)), ...this.#watchEnds()];
+    return () => {
+      for (const stop of stops) stop();
+      Reflect.deleteProperty(globalThis, Symbol.for(ticket));
+      log?.remove();
+      Promise.resolve(this.#thread?.terminate()).then(() => log && closeSync(log.descriptor));
+      this.#thread = running.log = undefined;
+    };
+  }
+
+  /** @param {ThreadSettings} workerData */
+  #startThread(workerData) {
+    const fail = (/** @type {unknown} */ error) => {
+      running.log?.remove();
+      this.#thread = running.log = undefined;
+      warn("QUORATE_NO_MONITOR", `this process cannot tell which room hangs or ends it: ${messageOf(error)}`);
+    };
+    // Without the game's flags and variables, the thread does not load its loaders and agents again.
+    const env = { NAPI_RS_NATIVE_LIBRARY_PATH: process.env.NAPI_RS_NATIVE_LIBRARY_PATH ?? "" };
+    try {
+      this.#thread = new Worker(join(__dirname, "monitor-thread.cjs"), { workerData, env, execArgv: [] });
+      this.#thread.on("error", fail).unref();
+    } catch (error) {
+      fail(error);
+    }
+    for (const pair of this.#rooms) this.#tell("setRoom", ...pair);
+    for (const pair of this.#claims) this.#tell("setClaim", ...pair);
+  }
+
+  /** @param {unknown[]} words */
+  #tell(...words) {
+    this.#thread?.postMessage(words);
+  }
+
+  /** Blocks until the monitor's thread has given more than `answered` answers. */
+  #wait(answered = Atomics.load(running.slots, SLOT.answered), ms = WAIT_MAX_MS) {
+    Atomics.wait(running.slots, SLOT.answered, answered, ms);
+  }
+
+  /** @param {unknown[]} words */
+  #tellAndWait(...words) {
+    const answered = Atomics.load(running.slots, SLOT.answered);
+    this.#tell(...words);
+    if (this.#thread) this.#wait(answered);
+  }
+
+  /** Notes a room's id, which its `onCreate` may still change. @param {Activity} activity */
+  noteRoom({ number, room }) {
+    if (this.#rooms.get(number)?.roomId === room.roomId) return;
+    this.#rooms.set(number, { roomId: room.roomId, name: room.roomName });
+    this.#tell("setRoom", number, this.#rooms.get(number));
+  }
+
+  /** @param {string} roomId @param {import("../../../index.js").Claim | undefined} claim */
+  noteClaim(roomId, claim) {
+    if (claim) this.#claims.set(roomId, numberOfClaim(claim));
+    else this.#claims.delete(roomId);
+    this.#tell("setClaim", roomId, this.#claims.get(roomId));
+  }
+
+  /** @param {Activity} activity */
+  forget({ number, room }) {
+    if (this.#heapOwner?.number === number) this.#noteHeap(true);
+    if (this.#rooms.delete(number)) this.#tell("setRoom", number);
+    if (!this.fleet.matches.has(room.roomId)) this.noteClaim(room.roomId, undefined);
+  }
+
+  /** @param {boolean} isLow @param {import("./heap-owners.cjs").Owner} [owner] */
+  #noteHeap(isLow, owner) {
+    if (isLow) markLog(running.log?.descriptor, "isMemoryLow", 1);
+    this.#tell("setHeapLow", isLow);
+    if (this.#heapOwner && this.#heapOwner.number !== owner?.number) this.#tell("withdraw", this.#heapOwner.roomId);
+    const room = owner && this.#rooms.get(owner.number);
+    this.#heapOwner = room && { number: owner.number, roomId: room.roomId };
+    if (!room) return;
+    const cause = `its code has filled the heap, where it holds at least ${Math.round(owner.bytes / 2 ** 20)} MiB`;
+    this.#tellAndWait("accuse", owner.number, room.roomId, { cause });
+  }
+
+  /** Intercepts the calls that end the process. Returns the functions that stop this. */
+  #watchEnds() {
+    return [
+      // This comes before all listeners, of which one makes the node leave.
+      interceptEvents((words, emit) => {
+        const [name, code] = words;
+        if (name === "exit") this.#noteEnd(`process.exit(${code})`, code !== 0);
+        if (name === "exit" && this.#claims.size === 0) running.log?.remove();
+        return emit(...words);
+      }),
+      interceptAbort((_, abort) => {
+        this.#noteEnd("process.abort()", true);
+        return abort();
+      }),
+      interceptKill(([pid, signal], kill) => {
+        const name = FATAL_SIGNALS.find((one) => one === signal || constants.signals[one] === signal);
+        if (name && pid === process.pid && process.listenerCount(name) === 0)
+          this.#noteEnd(`process.kill() with ${name}`, true);
+        return kill(pid, signal);
+      }),
+    ];
+  }
+
+  /** Sets the room aside that is ending the process, if any is. @param {string} call @param {boolean} mayBeFailure */
+  #noteEnd(call, mayBeFailure) {
+    if (this.#isEnding || this.fleet.isLeaving) return;
+    this.#isEnding = true;
+    const details = examine(running.depth);
+    const uncaught = mayBeFailure ? lastUncaught(UNCAUGHT_MS) : undefined;
+    if (details) {
+      const cause = `its code has called ${call}`;
+      this.#tellAndWait("convict", running.activities[running.depth]?.number, { ...details, cause });
+    } else if (uncaught && this.#rooms.has(uncaught.number)) {
+      const cause = `it has thrown an error, after which the game has called ${call}`;
+      const fault = { cause, stack: uncaught.stack, needsRepeat: true };
+      this.#tellAndWait("accuse", uncaught.number, this.#rooms.get(uncaught.number)?.roomId, fault);
+    }
+  }
+}
+
+module.exports = { Monitor };

@@ -1,0 +1,197 @@
+// Follows one room through its restore after a crash, which it may have caused. It reads the evidence for `verdict.cjs`,
+// and keeps in the cluster what the room is doing, as evidence for the next crash.
+//
+// Invariant: that record would survive the machine before the room's code runs, unless the store is slow or down.
+"use strict";
+
+const { digestOf } = require("../../graph/reflect/source.cjs");
+const { running } = require("../tasks/running.cjs");
+const { readLastCall } = require("./call-log.cjs");
+const { EVIDENCE_MS, accusationKey, explanationKey } = require("./set-aside.cjs");
+const { judge } = require("./verdict.cjs");
+const { sleep, until, within } = require("../wait.cjs");
+const { messageOf, warnOnce } = require("../../warnings.cjs");
+
+/** How long all calls of a restored room are logged, and how long if the crash came during one of them. */
+const WATCH_MS = 60_000;
+const WATCH_RUNNING_MS = 600_000;
+/** How long the players may take to return. One of them may send the fatal message again. */
+const RETURN_MS = 6_000;
+/** A turn lasts for the room's `saveEveryMs` and this margin, in which the room reaches the moment of the crash again. */
+const MARGIN_MS = 1_000;
+const TURN_MAX_MS = 4_000;
+/** The probation is longer, because the first crash has also lost what the store did not have yet. */
+const STORE_LOSS_MS = 3_000;
+const STORE_EVERY_MS = 500;
+const STORE_MAX_MS = 2_000;
+
+/** @typedef {import("../fleet.cjs").Fleet} Fleet */
+/** @typedef {import("../room/match.cjs").Match} Match */
+/** @typedef {import("./verdict.cjs").Suspicion} Suspicion */
+
+/** @param {string} roomId */
+const keyOf = (roomId) => `colyseus:suspect:${roomId}`;
+
+/** @param {Match} match */
+const turnMsOf = ({ saveEveryMs }) => Math.min((saveEveryMs || Infinity) + MARGIN_MS, TURN_MAX_MS);
+
+/** Reads a key that any client of the cluster may have written. @param {Fleet} fleet @param {string} key */
+async function readRecord({ node }, key) {
+  const [text] = /** @type {string[]} */ (await node.command("MGET", key));
+  try {
+    return JSON.parse(text) ?? undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** The next upload, which all rooms on probation share. @type {Promise<unknown> | undefined} */
+let storing;
+
+class Suspect {
+  /** Set if the room must be set aside. @type {import("./set-aside.cjs").Fault | undefined} */
+  fault;
+  /** Whether an earlier process has taken the same save, and ended before it wrote another. */
+  isRetaken = false;
+  /** @type {Suspicion} */
+  #suspicion = {};
+  #save = "";
+  #isUnsettled = false;
+
+  /** @param {Fleet} fleet @param {import("./turns.cjs").Turns} turns @param {string} roomId */
+  constructor(fleet, turns, roomId) {
+    this.fleet = fleet;
+    this.turns = turns;
+    this.roomId = roomId;
+  }
+
+  /** Judges the room by what its last process has left. @param {Buffer} bytes @param {import("../save/format.cjs").Saved} saved */
+  async examine(bytes, saved) {
+    const { fleet, roomId } = this;
+    const keys = [keyOf(roomId), accusationKey(roomId)];
+    const [record, accusation] = await Promise.all(keys.map((key) => readRecord(fleet, key)));
+    this.#save = digestOf(bytes);
+    this.isRetaken = record?.save === this.#save;
+    const hasOwner = !saved.isPlanned && !saved.failedIn;
+    const writer = hasOwner ? (saved.owner?.sign?.node ?? accusation?.node ?? record?.node) : accusation?.node;
+    const node = this.isRetaken ? record.node : writer;
+    // No process has ended if the room was released in order, or was last in this one.
+    if (node ? node === (await fleet.id) : !hasOwner) return;
+    const call = node ? readLastCall(node) : undefined;
+    const verdict = judge(record && record.node === node ? record : {}, {
+      accusation: accusation?.node === node ? accusation : undefined,
+      isExplained: Boolean(node) && (await fleet.node.exists(explanationKey(node))),
+      call: call && (call.roomId === roomId ? call : null),
+    });
+    [this.fault, this.#suspicion] = [verdict.fault, verdict.suspicion];
+  }
+
+  /** Never rejects, because the match is worth more than the evidence. @param {Suspicion | undefined} suspicion */
+  async #store(suspicion) {
+    const { fleet, roomId } = this;
+    this.#suspicion = suspicion ?? {};
+    const write = async () => {
+      const text = JSON.stringify({ ...suspicion, node: await fleet.id, save: this.#save });
+      await (suspicion ? fleet.node.set(keyOf(roomId), text, { ttlMs: EVIDENCE_MS }) : fleet.node.del(keyOf(roomId)));
+      await fleet.node.durable();
+    };
+    await within(write(), STORE_MAX_MS).catch((error) => {
+      if (fleet.isLeaving || error.code === "STOPPED") return;
+      warnOnce("QUORATE_FAULT_NOT_RECORDED", `the progress of a restored room may be lost: ${messageOf(error)}`);
+    });
+  }
+
+  /** @param {import("./verdict.cjs").Stage} stage */
+  #enter(stage) {
+    return this.#store({ ...this.#suspicion, stage });
+  }
+
+  /** @param {boolean} isUnsettled */
+  #setUnsettled(isUnsettled) {
+    this.turns.unsettled += Number(isUnsettled) - Number(this.#isUnsettled);
+    this.#isUnsettled = isUnsettled;
+  }
+
+  /** @param {boolean} isBrief @param {(isAlone: boolean) => Promise<void>} play */
+  #inTurn(isBrief, play) {
+    warnOnce(
+      "QUORATE_ROOMS_TAKE_TURNS",
+      "processes have crashed soon after they restored the same rooms. Those go on in turns now, to find the cause",
+    );
+    this.#setUnsettled(false);
+    return this.turns.take({ isBrief, needsControl: Boolean(this.#suspicion.strikesAlone), play });
+  }
+
+  /** Calls `build`, which restores the room without opening it. @param {() => Promise<void>} build */
+  async restore(build) {
+    const { stage, hit, wasRunning, restoresInTurn } = this.#suspicion;
+    if (stage) running.log?.watch(this.roomId, wasRunning ? WATCH_RUNNING_MS : WATCH_MS);
+    this.#setUnsettled(true);
+    await this.#store(this.#suspicion);
+    if (!restoresInTurn) {
+      await build();
+      return stage === "restoring" ? this.#enter("waiting") : undefined;
+    }
+    return this.#inTurn(true, async (isAlone) => {
+      await this.#enter(isAlone ? "alone" : "turn");
+      await build().finally(() => this.#store({ stage: "waiting", hit, wasRunning }));
+    });
+  }
+
+  /** Lets an open room go on, at once or in its turn. @param {Match} match @param {() => void} resume */
+  async play(match, resume) {
+    const { stage } = this.#suspicion;
+    if (stage !== "waiting") resume();
+    this.#setUnsettled(true);
+    if (stage) await this.#pass(match, RETURN_MS, () => match.seats.standIns.absent.size === 0);
+    if (stage === "waiting") return this.#inTurn(false, (isAlone) => this.#playTurn(match, resume, isAlone));
+    if (stage) await this.#pass(match, turnMsOf(match) + STORE_LOSS_MS);
+    return this.#clear(match);
+  }
+
+  /** @param {Match} match @param {() => void} resume @param {boolean} isAlone */
+  async #playTurn(match, resume, isAlone) {
+    if (this.#isHere(match)) await this.#enter(isAlone ? "alone" : "turn");
+    // Nobody may see a deciding turn begin. A script that kills each process once its rooms answer would frame the room.
+    const clients = this.#suspicion.strikesAlone ? match.room.clients : [];
+    const sockets = clients.map((client) => match.internals.socketOf(client));
+    for (const socket of sockets) socket?.cork();
+    resume();
+    await until(() => !match.activity.isPaused || !this.#isHere(match), RETURN_MS);
+    await this.#pass(match, turnMsOf(match));
+    await this.#clear(match);
+    for (const socket of sockets) socket?.uncork();
+  }
+
+  /** @param {Match} match */
+  #isHere(match) {
+    return match.stage === "playing" && !this.fleet.isLeaving;
+  }
+
+  /** Lets time pass, and keeps the store up to date, so that a next crash would repeat itself soon. @param {Match} match @param {number} ms */
+  async #pass(match, ms, isDone = () => false) {
+    const store = () => {
+      storing = undefined;
+      // The node itself reports a store that fails.
+      if (!this.fleet.isLeaving) this.fleet.node.durable().catch(() => {});
+    };
+    for (const end = performance.now() + ms; performance.now() < end && this.#isHere(match) && !isDone(); )
+      await (storing ??= sleep(STORE_EVERY_MS, undefined, { ref: false }).then(store));
+  }
+
+  /** Ends the room's probation or turn. @param {Match} match */
+  async #clear(match) {
+    const { hit, wasAccused } = this.#suspicion;
+    // The record of a room that was taken away is its next owner's.
+    if (!match.claim?.lost.aborted) await this.#store(hit || wasAccused ? { hit, wasAccused } : undefined);
+    this.#setUnsettled(false);
+  }
+
+  /** Drops the record of a room that is not restored here. */
+  dismiss() {
+    this.#setUnsettled(false);
+    return this.#store(undefined);
+  }
+}
+
+module.exports = { Suspect };
