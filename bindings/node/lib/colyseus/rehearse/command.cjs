@@ -6,6 +6,7 @@ const { existsSync } = require("node:fs");
 const { parseArgs } = require("node:util");
 const { NO_FLEET, SecondProcess, pathOf } = require("./trial.cjs");
 const { messageOf } = require("../../warnings.cjs");
+const { replay } = require("./replay.cjs");
 const { reportOf } = require("./report.cjs");
 const { samplesOfBackup, samplesOfFleet } = require("./sources.cjs");
 
@@ -18,11 +19,13 @@ Arguments:
 
 Options:
       --backup <FILE>      Take the rooms from a backup, and not from the running fleet
-      --seconds <SECONDS>  How long the rooms play, from 0 to 5 [default: 2]
+      --room <ID>          Replay only this room, which is set aside. The exit code is 1 if it fails again
+      --seconds <SECONDS>  How long the rooms play, from 0 to 5 [default: 2]; with --room, up to 600 [default: 10]
   -h, --help               Print help
 
 The exit code is 0 if every room would move, 1 if one would not, and 2 if the rehearsal itself has failed.`;
-const SECONDS_MAX = 5;
+const SECONDS = { usual: "2", max: 5 };
+const REPLAY_SECONDS = { usual: "10", max: 600 };
 /** How many rooms one second process takes. */
 const ROOMS_MAX = 200;
 
@@ -33,18 +36,19 @@ function readArguments(words) {
     allowPositionals: true,
     options: {
       backup: { type: "string" },
-      seconds: { type: "string", default: "2" },
+      room: { type: "string" },
+      seconds: { type: "string" },
       help: { type: "boolean", short: "h" },
     },
   });
   if (values.help) return undefined;
   const [file, ...rest] = positionals;
-  const seconds = Number(values.seconds || NaN);
+  const { usual, max } = values.room === undefined ? SECONDS : REPLAY_SECONDS;
+  const seconds = Number((values.seconds ?? usual) || NaN);
   if (!file) throw new Error(`rehearse needs the main file of the new release\n\n${USAGE}`);
   if (!existsSync(pathOf(file))) throw new Error(`there is no file ${pathOf(file)}`);
-  if (!(seconds >= 0 && seconds <= SECONDS_MAX))
-    throw new Error(`--seconds is from 0 to ${SECONDS_MAX}, not ${values.seconds}`);
-  return { target: pathOf(file), rest, backup: values.backup, playMs: seconds * 1000 };
+  if (!(seconds >= 0 && seconds <= max)) throw new Error(`--seconds is from 0 to ${max}, not ${values.seconds}`);
+  return { target: pathOf(file), rest, backup: values.backup, roomId: values.room, playMs: seconds * 1000 };
 }
 
 /** @param {SecondProcess} second @param {import("./trial.cjs").Request} request @param {number} [ms] */
@@ -55,14 +59,15 @@ async function ask(second, request, ms) {
 }
 
 /** @param {NonNullable<ReturnType<typeof readArguments>>} settings */
-async function run({ target, rest, backup, playMs }) {
+async function run({ target, rest, backup, roomId, playMs }) {
   // Reading the rooms changes the variables of this process.
   const placeholders = Object.entries(NO_FLEET).filter(([name]) => process.env[name]);
   const env = { ...process.env, ...Object.fromEntries(placeholders) };
   let second = new SecondProcess(target, rest, env);
   const { whereabouts } = await ask(second, { step: "locate" });
   if (!whereabouts) throw new Error(`the quorate that ${target} uses is too old for a rehearsal`);
-  const samples = await (backup === undefined ? samplesOfFleet(whereabouts) : samplesOfBackup(backup));
+  const samples = await (backup === undefined ? samplesOfFleet(whereabouts, roomId) : samplesOfBackup(backup, roomId));
+  if (roomId !== undefined) return replay(second, samples[0], playMs);
   /** @type {import("./play-copies.cjs").Outcome[]} */
   const outcomes = [];
   const warnings = [];

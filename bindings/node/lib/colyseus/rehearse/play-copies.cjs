@@ -7,6 +7,7 @@
 const { deserialize } = require("node:v8");
 const { cutOffNetwork } = require("../../internals/node/sockets.cjs");
 const { Arrival } = require("../move/arrival.cjs");
+const { decodeMessage } = require("../faults/set-aside.cjs");
 const { Misfit } = require("../save/migration.cjs");
 const { PREFIX, unpack } = require("../save/format.cjs");
 const { sleep } = require("../wait.cjs");
@@ -97,6 +98,17 @@ class Rehearsal {
     }
   }
 
+  /** Gives the room the message that it was handling at its fault. @param {import("../faults/set-aside.cjs").Message} message */
+  repeat({ type, sessionId, rest }) {
+    const { activity, room } = this.arrival.match;
+    const handlers = activity.active().filter((task) => task.type === "handler" && task.settings[0] === type);
+    try {
+      for (const task of handlers) task.call([room.clients.getById(sessionId), ...rest], null);
+    } catch (error) {
+      this.noteException(error);
+    }
+  }
+
   finish() {
     const { match } = this.arrival;
     match.activity.pause();
@@ -116,6 +128,8 @@ class Rehearsal {
  */
 async function rehearse(fleet, samples, playMs) {
   fleet.isRehearsing = true;
+  const fault = samples[0]?.fault;
+  if (fault) await fleet.monitor.start(true);
   // A process that has none of this release's room types belongs to another app in the same cluster.
   const own = samples.filter(({ types }) => types?.some((name) => fleet.types.isDefined(name)) ?? true);
   const all = new Map(own.map((sample) => [sample.roomId, new Rehearsal(fleet, sample)]));
@@ -135,6 +149,7 @@ async function rehearse(fleet, samples, playMs) {
   const restored = [...all.values()].filter(({ arrival }) => arrival.isOpen);
   cutOffNetwork();
   for (const { arrival } of restored) arrival.match.activity.resume();
+  if (fault?.message) restored[0]?.repeat(decodeMessage(fault.message));
   if (restored.length > 0) await sleep(playMs);
   for (const one of restored) one.finish();
   return [...all.values()].map(({ outcome }) => outcome);

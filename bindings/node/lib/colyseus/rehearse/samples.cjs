@@ -20,8 +20,9 @@ const RETRY_MS = 1_000;
 
 /**
  * One room of a fleet or backup: its save, or why it has none. `types` has the movable room types of its process.
+ * `fault` says why it is set aside.
  *
- * @typedef {{ roomId: string, name: string, bytes?: Buffer, obstacle?: string, types?: string[] }} Sample
+ * @typedef {{ roomId: string, name: string, bytes?: Buffer, obstacle?: string, types?: string[], fault?: import("../faults/set-aside.cjs").Fault }} Sample
  */
 
 /** @param {import("../room/match.cjs").Match} match @returns {Sample} */

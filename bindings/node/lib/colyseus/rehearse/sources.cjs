@@ -11,6 +11,7 @@ const { Node: UntypedNode } = require("../../node.cjs");
 const { PROCESSES } = require("../move/process-table.cjs");
 const { PREFIX, unpack } = require("../save/format.cjs");
 const { within } = require("../wait.cjs");
+const { sampleSetAside } = require("./replay.cjs");
 const { fetchSamples } = require("./samples.cjs");
 
 const JOIN_MAX_MS = 15_000;
@@ -62,14 +63,14 @@ async function samplesIn(node) {
   return [...new Map(samples.map((sample) => [sample.roomId, sample])).values()];
 }
 
-/** @param {NodeOptions} options @param {string} missing the error if the node does not get ready */
-async function readWith(options, missing) {
+/** @param {NodeOptions} options @param {string} missing the error if the node does not get ready @param {string} [roomId] */
+async function readWith(options, missing, roomId) {
   /** @type {Node} */
   const node = /** @type {any} */ (new UntypedNode(options));
   try {
     const isReady = node.ready().then(() => true);
     if (!(await within(isReady, JOIN_MAX_MS))) throw new Error(missing);
-    return await samplesIn(node);
+    return await (roomId === undefined ? samplesIn(node) : sampleSetAside(node, roomId));
   } finally {
     await node.leave();
   }
@@ -79,8 +80,9 @@ async function readWith(options, missing) {
  * Returns the rooms of the fleet that the game would join.
  *
  * @param {import("./trial.cjs").Whereabouts} whereabouts
+ * @param {string} [roomId] selects one room that is set aside instead
  */
-function samplesOfFleet({ options, variables }) {
+function samplesOfFleet({ options, variables }, roomId) {
   for (const [name, value] of Object.entries(variables)) process.env[name] ||= value;
   const { url = process.env.QUORATE_URL, cluster = "quorate", seeds, secret, secretFile, listen } = options;
   const [address, query] = url?.split("?") ?? [];
@@ -94,11 +96,11 @@ function samplesOfFleet({ options, variables }) {
   if (!url && process.env.QUORATE_SECRET) process.env.QUORATE_COPY = "never";
   if (isLocal && errorOf("status", "--cluster", cluster) !== undefined) throw new Error(missing);
   const place = { url: address ? `${address}?${settings.join("&")}` : undefined, listen: listen?.replace(/\d+$/, "0") };
-  return readWith({ ...place, cluster, seeds, secret, secretFile, joinOnly: !isLocal, vote: isLocal }, missing);
+  return readWith({ ...place, cluster, seeds, secret, secretFile, joinOnly: !isLocal, vote: isLocal }, missing, roomId);
 }
 
-/** Returns the rooms in a backup. It is opened as a cluster of its own, in a temporary folder. @param {string} file */
-async function samplesOfBackup(file) {
+/** Returns the rooms in a backup. It is opened as a cluster of its own, in a temporary folder. @param {string} file @param {string} [roomId] */
+async function samplesOfBackup(file, roomId) {
   const folder = mkdtempSync(join(tmpdir(), "quorate-rehearsal-"));
   try {
     for (const name of ["QUORATE_URL", "QUORATE_SECRET", "QUORATE_STORE", "QUORATE_DATA_DIR", "QUORATE_TEST_FLEET"])
@@ -109,6 +111,7 @@ async function samplesOfBackup(file) {
     const samples = await readWith(
       { cluster: BACKUP_CLUSTER },
       `the backup has not opened within ${JOIN_MAX_MS / 1000} s`,
+      roomId,
     );
     if (samples.length === 0)
       throw new Error(`${file} has no room. Saved rooms expire an hour after a backup was taken`);
