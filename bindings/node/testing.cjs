@@ -6,9 +6,13 @@
 "use strict";
 
 const { spawn } = require("node:child_process");
+const { randomUUID } = require("node:crypto");
+const { renameSync, rmSync, writeFileSync } = require("node:fs");
+const { tmpdir } = require("node:os");
 const { join } = require("node:path");
 const { createInterface } = require("node:readline");
 const { setTimeout: sleep } = require("node:timers/promises");
+const { FAULTS, VARIABLE } = require("./lib/colyseus/faults/injected.cjs");
 
 const LOG_LENGTH_MAX = 1_000_000;
 const LOG_LINES_IN_ERROR = 40;
@@ -28,6 +32,9 @@ class Fleet {
   /** @type {Promise<unknown>} */
   #lastStep = Promise.resolve();
   #waiters = 0;
+  /** @type {import("./lib/colyseus/faults/injected.cjs").Bug[]} */
+  #bugs = [];
+  #bugsFile = join(tmpdir(), `quorate-bugs-${randomUUID()}`);
 
   /** @param {string[]} command @param {FleetOptions} options */
   constructor(command, options) {
@@ -46,7 +53,13 @@ class Fleet {
     const nodeOptions = { ...process.env, ...env }.NODE_OPTIONS;
     const child = spawn(process.execPath, [join(__dirname, "bin/quorate.cjs"), ...words, "--", ...command], {
       cwd,
-      env: { ...process.env, ...env, NODE_OPTIONS: undefined, QUORATE_GAME_NODE_OPTIONS: nodeOptions },
+      env: {
+        ...process.env,
+        ...env,
+        NODE_OPTIONS: undefined,
+        QUORATE_GAME_NODE_OPTIONS: nodeOptions,
+        [VARIABLE]: this.#bugsFile,
+      },
     });
     this.#child = child;
     this.#timeoutMs = timeoutMs;
@@ -104,6 +117,18 @@ class Fleet {
   resume = (machine) => this.#step({ resume: machine });
   settle = () => this.#step("settle");
 
+  /** @param {string} roomId @param {keyof typeof FAULTS} fault @param {{ message?: string | number }} [options] */
+  async breakRoom(roomId, fault, { message, ...unknown } = {}) {
+    if (typeof roomId !== "string") throw new TypeError("breakRoom needs the id of a room");
+    if (!Object.hasOwn(FAULTS, fault))
+      throw new TypeError(`a room's fault is one of ${Object.keys(FAULTS).join(", ")}, not ${fault}`);
+    for (const name of Object.keys(unknown)) throw new TypeError(`${name} is not an option of breakRoom`);
+    await this.#lastStep;
+    this.#bugs.push({ roomId, fault, message });
+    writeFileSync(`${this.#bugsFile}.new`, JSON.stringify(this.#bugs), { flag: "wx" });
+    renameSync(`${this.#bugsFile}.new`, this.#bugsFile);
+  }
+
   /** @param {() => unknown} condition */
   async until(condition) {
     let isLate = false;
@@ -127,6 +152,11 @@ class Fleet {
   }
 
   async close() {
+    // The processes that a broken room has ended are no failure of the fleet.
+    if (this.#bugs.splice(0).length > 0) {
+      await Promise.allSettled(this.ports.map((_, machine) => this.kill(machine)));
+      rmSync(this.#bugsFile, { force: true });
+    }
     this.#child.stdin.end();
     if ((await this.#keepAlive(this.#ended)) !== 0) throw this.#error("the fleet has failed");
   }

@@ -61,6 +61,12 @@ export declare class Fleet {
   /** Lets a stalled process continue, with SIGCONT. */
   resume(machine: number): Promise<void>;
   /**
+   * Gives a movable room a bug, in whichever process has it now or later: a call that never returns, `process.exit`, a
+   * segmentation fault, or a call that fills the heap. It strikes from a timer, or with `message` whenever the room
+   * handles a message of that type. Call `restart` or `kill` for each machine whose process it ends, before `settle`.
+   */
+  breakRoom(roomId: string, fault: "loop" | "exit" | "crash" | "heap", options?: { message?: string | number }): Promise<void>;
+  /**
    * Waits until all running nodes are ready under one leader, enough of them are voters, and the sessions of killed
    * and stalled nodes have ended. Returns the number of the leader's machine.
    */
@@ -71,7 +77,7 @@ export declare class Fleet {
   until<T>(condition: () => T | Promise<T>): Promise<NonNullable<T>>;
   /**
    * Kills the processes and removes their folders. Rejects if a process has exited without being stopped or killed by
-   * the test.
+   * the test, unless the test has broken a room.
    */
   close(): Promise<void>;
 }

@@ -34,7 +34,14 @@ const server = defineServer({
 });
 const { presence } = server.options;
 /** The first argument of a test's functions. `seen` is theirs to fill. */
-const context = { defineServer, matchMaker, node: new Node(presence), shared: presence.handle.shared, seen: [] };
+const context = {
+  defineServer,
+  matchMaker,
+  require,
+  node: new Node(presence),
+  shared: presence.handle.shared,
+  seen: [],
+};
 
 const calls = {
   run: (source, ...args) => (0, eval)(`(${source})`)(context, ...args),
@@ -50,4 +57,6 @@ process.on("message", async ({ call, name, args }) => {
     process.send({ call, error: { message: error.message, code: error.code } });
   }
 });
+// In a test fleet, no parent asks for that.
+if (!process.send) await server.listen(Number(process.env.PORT), "127.0.0.1");
 process.on("disconnect", () => process.exit(0));

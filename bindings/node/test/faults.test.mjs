@@ -1,0 +1,106 @@
+// The search for a faulty room. `cluster-tests/run compat faulty-rooms` plays it with 50 matches.
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+import { test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { CallLog, markLog, readLastCall } from "../lib/colyseus/faults/call-log.cjs";
+import { judge } from "../lib/colyseus/faults/verdict.cjs";
+import { Fleet } from "../testing.cjs";
+import { COLYSEUS, play, startGame } from "./colyseus/games.mjs";
+
+/** Returns the number of the crash after which a room is set aside, or 0. `stageAt` says how far the room gets. */
+function convictedAt(evidenceOf, stageAt = (stage) => stage) {
+  let suspicion = {};
+  for (let crash = 1; crash <= 100; crash++) {
+    const verdict = judge(suspicion, evidenceOf(crash));
+    if (verdict.fault) return crash;
+    suspicion = { ...verdict.suspicion, stage: stageAt(verdict.suspicion.stage, crash) };
+  }
+  return 0;
+}
+
+const during = (more) => () => ({ call: { label: "deal", share: 0, ...more } });
+const unknown = () => ({});
+const inItsTurn = (stage) => (stage === "probation" ? stage : "alone");
+
+test("a room is set aside when the crashes follow it", () => {
+  const accused = (needsRepeat) => () => ({ accusation: { cause: "it hangs", needsRepeat } });
+  assert.equal(convictedAt(accused(false)), 1);
+  assert.equal(convictedAt(accused(true)), 2);
+  assert.equal(convictedAt(during()), 2);
+  assert.equal(convictedAt(during({ share: 0.01 })), 3);
+  assert.equal(convictedAt(during({ share: 0.8 }), inItsTurn), 5);
+  assert.equal(convictedAt(unknown, inItsTurn), 5);
+});
+
+test("no number of other crashes sets a room aside", () => {
+  const inAnotherCall = (crash) => ({ call: { label: `call ${crash % 2}`, share: 0 } });
+  for (const evidenceOf of [unknown, during({ share: 0.8 }), during({ isLong: true }), inAnotherCall])
+    assert.equal(convictedAt(evidenceOf), 0);
+  for (const evidenceOf of [() => ({ call: null }), () => ({ isExplained: true })])
+    assert.equal(convictedAt(evidenceOf, inItsTurn), 0);
+  for (const stageAt of [() => "turn", (_, crash) => (crash % 3 ? "alone" : "waiting")])
+    assert.equal(convictedAt(unknown, stageAt), 0);
+});
+
+test("the call log has rare calls, and all calls of a watched room", (t) => {
+  const node = randomUUID();
+  const log = CallLog.open(node);
+  t.after(() => log.remove());
+  const isLogged = (activity) => {
+    const entry = log.begin(activity, "step", true);
+    const call = readLastCall(node);
+    if (entry) log.end(entry);
+    assert.equal(readLastCall(node), null);
+    return call?.roomId === activity.room.roomId;
+  };
+  const rooms = Array.from({ length: 100 }, (_, number) => ({ room: { roomId: `r${number}` } }));
+  const oneRoom = rooms.map(() => rooms[0]);
+  assert.equal(oneRoom.filter(isLogged).length, 3);
+  assert.equal(rooms.filter(isLogged).length, 47);
+  log.watch("r0", 60_000);
+  assert.ok(oneRoom.every(isLogged));
+  markLog(log.descriptor, "isMemoryLow", 1);
+  assert.equal(readLastCall(node), undefined);
+});
+
+test("a process outlives a long job outside rooms, and a debugger's pause in one", COLYSEUS, async (t) => {
+  const game = await startGame(t, { quorate: { alone: true, hangTimeoutMs: 2_000 } });
+  const room = await play(t, game, "counter");
+  await room.add();
+  await game.run(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 4_000));
+  await game.run(async ({ matchMaker, require }, roomId) => {
+    require("node:inspector").open(0, "127.0.0.1");
+    await new Promise((resolve) =>
+      matchMaker
+        .getLocalRoomById(roomId)
+        .clock.setTimeout(() => resolve(Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 4_000)), 1_000),
+    );
+  }, room.roomId);
+  assert.equal((await room.add()).count, 2);
+});
+
+const BUGS = [["exit", { message: "add" }], ["loop"], ["crash"], ["heap"]];
+for (const [fault, options] of BUGS.slice(0, process.env.QUICK_TESTS ? 1 : undefined)) {
+  test(`a room that a test breaks with "${fault}" ends alone`, COLYSEUS, async (t) => {
+    const program = fileURLToPath(new URL("colyseus/game.mjs", import.meta.url));
+    const flags = ["--preserve-symlinks", "--max-old-space-size=256"];
+    const command = [process.execPath, ...flags, program, JSON.stringify({ quorate: { hangTimeoutMs: 2_000 } })];
+    const fleet = await Fleet.start(command, { machines: 1 });
+    t.after(() => fleet.close());
+    await assert.rejects(fleet.breakRoom("id", "typo"), /one of loop, exit, crash, heap/);
+    const faulty = await play(t, { url: fleet.url(0) }, "counter");
+    const other = await play(t, { url: fleet.url(0) }, "counter");
+    for (const room of [faulty, other]) Object.assign(room.reconnection, { minUptime: 0, maxRetries: 1_000 });
+    let code;
+    faulty.onLeave((given) => (code = given));
+    await fleet.breakRoom(faulty.roomId, fault, options);
+    faulty.send("add");
+    await fleet.until(async () => {
+      await fleet.settle().catch(() => fleet.restart(0));
+      return code;
+    });
+    assert.equal(code, 4002);
+    assert.equal((await other.add()).count, 1);
+  });
+}
