@@ -68,7 +68,7 @@ export class ColyseusPlayers {
 
   /** Resolves to the number of presence messages that are lost between the processes that have lived throughout. */
   async countLostMessages(limitMs) {
-    const survivors = () => this.#site.serving.filter((machine) => machine.ends === 0);
+    const survivors = () => this.#site.serving.filter((machine) => machine.ends === 0 && !machine.isHung);
     const lostAt = ({ news }) => survivors().map(({ pid, news: { sent } }) => sent - (news.received[pid] ?? 0));
     const count = () =>
       survivors()

@@ -3,6 +3,7 @@
 import { matchMaker, Room, Server } from "@colyseus/core";
 import { schema, t } from "@colyseus/schema";
 import { WebSocketTransport } from "@colyseus/ws-transport";
+import { FaultyRoom } from "./faulty-room.mjs";
 
 const State = schema({ score: t.number() }, "State");
 const NEWS_INTERVAL_MS = 200;
@@ -28,6 +29,7 @@ async function onRedis(redisUrl, port) {
     publicAddress: `127.0.0.1:${port}`,
   });
   server.define("arena", Arena).filterBy(["code"]);
+  server.define("faulty", FaultyRoom);
   return server;
 }
 
@@ -41,6 +43,7 @@ async function onQuorate() {
   const presence = new ClusterPresence({ cluster: "my-game", isolateTests: true });
   const server = new Server({ transport: new WebSocketTransport(), presence, driver: new ClusterDriver(presence) });
   server.define("arena", movable(Arena, { saveEveryMs: 1000 })).filterBy(["code"]);
+  server.define("faulty", movable(FaultyRoom, { saveEveryMs: 1000 }));
   attach(server);
   return server;
 }

@@ -1,5 +1,6 @@
 // What can befall a site. Each event resolves when it is over.
 import { setTimeout as sleep } from "node:timers/promises";
+import { BUG_EVENTS } from "./room-bugs.mjs";
 import { until } from "./waiting.mjs";
 
 /** How long a supervisor lets a process shut down before it kills it, and then waits before it starts the next. */
@@ -59,6 +60,7 @@ async function cut(site, { seconds }) {
 }
 
 export const EVENTS = {
+  ...BUG_EVENTS,
   block: silence((_site, victim, ms) => victim.order("block", { ms })),
   stop: silence(
     (site, victim) => site.fleet.stall(victim.number),

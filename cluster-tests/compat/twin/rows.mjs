@@ -1,6 +1,7 @@
 // The table: which events are played at which sizes, and which rows are known to be worse.
 //
 // A trial is one event at one size, and is played once on each side. It gives one row for each of its games.
+import { BUG_TRIALS } from "./room-bugs.mjs";
 
 /**
  * Rows that may be worse, each as `{ rows: /pattern of names/, kind, reason }`.
@@ -94,7 +95,7 @@ function gamesTogether({ event }) {
 
 export const TRIALS = VARIANTS.flatMap(({ sizes = [1, 2, 3], ...variant }) =>
   sizes.flatMap((size) => gamesTogether(variant).map((games) => ({ ...variant, size, games }))),
-);
+).concat(BUG_TRIALS);
 
 TRIALS.push(
   { event: "an odd player and SIGTERM", size: 2, games: ["colyseus"] },

@@ -31,6 +31,10 @@ const orders = {
     tell({ roomId: await openMatch(code) });
   },
 
+  async openFaultyRoom({ bug }) {
+    await (await import("@colyseus/core")).matchMaker.handleCreateRoom("faulty", { bug });
+  },
+
   async startNews() {
     (await import("./colyseus-server.mjs")).startNews();
   },

@@ -13,6 +13,8 @@ class Machine {
   ports = {};
   /** When the process was blocked or stopped, while it is. The balancer's health check follows this. */
   silentSince;
+  /** Whether its process hangs for good. */
+  isHung = false;
   /** The process and the connection to it, while it lives. */
   pid;
   connection;
@@ -68,7 +70,7 @@ export class Site {
     for (const machine of this.machines) machine.redisUrl = await this.redis?.urlFor(machine.number, this.listeners);
     const controlPort = await this.listeners.open((connection) => this.#greet(connection));
     const addon = `NAPI_RS_NATIVE_LIBRARY_PATH=${process.env.TWIN_GAME_ADDON}`;
-    this.fleet = await Fleet.start(["env", addon, process.execPath, "server.mjs"], {
+    this.fleet = await Fleet.start(["env", addon, process.execPath, ...(this.#trial.flags ?? []), "server.mjs"], {
       machines: this.machines.length,
       cwd: import.meta.dirname,
       env: { TWIN_CONTROL_PORT: String(controlPort), ...(this.#passesSockets && { TWIN_PASS_SOCKETS: "1" }) },
