@@ -1,0 +1,144 @@
+// Plays the selected rows, and prints each as a line of a Markdown table. The exit code is 1 if a row has failed.
+import assert from "node:assert/strict";
+import { createSocket } from "node:dgram";
+import { once } from "node:events";
+import { mkdirSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { parseArgs } from "node:util";
+import { Client } from "@colyseus/sdk";
+import { Balancer } from "../twin/balancer.mjs";
+import { Player } from "../twin/player.mjs";
+import { expect } from "../twin/waiting.mjs";
+import { ROWS } from "./rows.mjs";
+import { GAME, Site } from "./site.mjs";
+
+const MATCHES = 50;
+const STEP_LIMIT_MS = 120_000;
+const SEARCH_LIMIT_MS = 300_000;
+const WITH_ERROR = 4002;
+const CLUSTER = ["--cluster", "faulty-rooms"];
+
+async function freeUdpPort() {
+  const socket = createSocket("udp4").bind(0, "127.0.0.1");
+  await once(socket, "listening");
+  const { port } = socket.address();
+  await new Promise((resolve) => socket.close(resolve));
+  return port;
+}
+
+async function openMatch(client, options) {
+  const room = await client.create("game", options);
+  const player = new Player((input) => room.send("input", input));
+  room.onMessage("answer", (answer) => player.hear(answer));
+  room.onLeave((code) => player.end(code));
+  return { room, player };
+}
+
+async function expectPlay(matches) {
+  const since = performance.now();
+  const isDecided = ({ player }) => player.endedBy || player.hasPlayedSince(since);
+  await expect("the matches play", () => matches.every(isDecided), STEP_LIMIT_MS);
+  const ended = matches.filter(({ player }) => player.endedBy);
+  assert.equal(ended.length, 0, `${ended.length} innocent matches have ended`);
+}
+
+async function checkReplay(site, roomId) {
+  assert.ok((await site.command(["status", ...CLUSTER])).text.includes(`set aside ${roomId}: a room 'game'`));
+  const replay = ["rehearse", `--room=${roomId}`, GAME];
+  const faulty = await site.command(replay);
+  assert.match(faulty.text, /has ended its process too[^]*at strike /);
+  assert.equal(faulty.code, 1);
+  const backup = site.file("backup");
+  await site.command(["backup", ...CLUSTER, backup]);
+  const fixed = await site.command([...replay, "--backup", backup, "--seconds", "2"], { IS_FIXED: "1" });
+  assert.equal(fixed.code, 0, fixed.text);
+}
+
+async function playBug({ bug, source, lostMax, isReplayed, options }, site, [{ room, player }, ...others]) {
+  if (source === "restore") site.machines[0].child.kill("SIGKILL");
+  else room.send(source, bug);
+  // Like a client that repeats its unanswered inputs.
+  if (source === "message") room.onReconnect(() => setImmediate(() => room.send(source, bug)));
+  // The room with the largest allocations is the likeliest to meet the limit.
+  if (source === "leak") others[0].room.send("garbage");
+  if (options?.exitOnHang === false) {
+    await expect("the room is set aside", () => site.log.includes("is set aside"), STEP_LIMIT_MS);
+    assert.equal(site.ends, 0);
+    // The players of a process that stays hung return only once something closes their connections.
+    site.machines.find(({ child }) => site.log.includes(`${child.pid}) [QUORATE_ROOM_FAULT]`)).child.kill("SIGKILL");
+  }
+  await expect("the faulty match ends", () => player.endedBy || site.ends > lostMax, SEARCH_LIMIT_MS);
+  assert.ok(site.ends <= lostMax, `more than ${lostMax} processes are lost`);
+  await expectPlay(others);
+  assert.equal(player.endedBy, WITH_ERROR);
+  const setAside = [...site.log.matchAll(/the room (\S+) \('game'\) is set aside/g)].map(([, roomId]) => roomId);
+  assert.deepEqual(setAside, [room.roomId]);
+  if (bug === "loop") assert.match(site.log, /has not returned for \d+ s\n +at strike /);
+  if (isReplayed) await checkReplay(site, room.roomId);
+}
+
+/** One room's code runs most of the time. Kills come as soon as all matches answer, or a little later. */
+async function playKills({ kills }, site, matches) {
+  matches[0].room.send("busy");
+  await sleep(4000);
+  for (let done = 0; done < kills; done++) {
+    site.machines[done % site.machines.length].child.kill("SIGKILL");
+    await expect("the process is replaced", () => site.ends > done && site.isListening, STEP_LIMIT_MS);
+    await expectPlay(matches);
+    if (done >= kills / 2) await sleep(Math.random() * 2000);
+  }
+  assert.doesNotMatch(site.log, /is set aside|is given up/);
+}
+
+async function play(row) {
+  const site = new Site(row, await freeUdpPort());
+  const matches = [];
+  let failure;
+  try {
+    await expect("the processes listen", () => site.isListening, STEP_LIMIT_MS);
+    const client = new Client(await new Balancer(site, "game").urlFor(site.machines[0]));
+    matches.push(await openMatch(client, row.source === "restore" ? { bug: row.bug } : {}));
+    while (matches.length < MATCHES) matches.push(await openMatch(client));
+    // The client does not reconnect in its first seconds.
+    await sleep(matches[0].room.reconnection.minUptime + 100);
+    await (row.kills ? playKills : playBug)(row, site, matches);
+  } catch (error) {
+    failure = error;
+  }
+  const playing = matches.map(({ player }) => player).filter(({ endedBy }) => !endedBy);
+  const pause = (Math.max(0, ...playing.map(({ waitMs }) => waitMs)) / 1000).toFixed(1);
+  const verdict = failure ? `**FAILED**: ${failure.message.split("\n")[0]}` : "passed";
+  console.log(`| ${[row.name, playing.length, site.ends, pause, verdict].join(" | ")} |`);
+  for (const { room, player } of matches) {
+    player.end("the end of the row");
+    Object.assign(room.reconnection, { enabled: false, maxRetries: 0 });
+  }
+  await site.close();
+  const file = join(process.env.FAULTY_ROOMS_LOGS, `${row.name.replaceAll(/\W+/g, "-")}.log`);
+  writeFileSync(file, `${site.log}\n${failure?.stack ?? ""}`);
+  return !failure;
+}
+
+const { values: flags } = parseArgs({
+  options: { only: { type: "string", default: "" }, jobs: { type: "string", default: "1" }, list: { type: "boolean" } },
+});
+const queue = ROWS.filter(({ name }) => new RegExp(flags.only).test(name));
+assert.ok(queue.length > 0, "no row has such a name; --list names them");
+assert.ok(Number(flags.jobs) >= 1, "--jobs is a number from 1");
+if (flags.list) {
+  for (const { name } of queue) console.log(name);
+  process.exit(0);
+}
+
+// The Colyseus client narrates its reconnections.
+console.info = console.warn = () => {};
+mkdirSync(process.env.FAULTY_ROOMS_LOGS, { recursive: true });
+console.log("| row | matches left | processes lost | longest pause, s | verdict |\n|---|---:|---:|---:|---|");
+const counts = { passed: 0, failed: 0 };
+const work = async () => {
+  while (queue.length > 0) counts[(await play(queue.shift())) ? "passed" : "failed"]++;
+};
+await Promise.all(Array.from({ length: Number(flags.jobs) }, work));
+console.log(`\nThe logs are in ${process.env.FAULTY_ROOMS_LOGS}\n${counts.passed} passed, ${counts.failed} failed`);
+process.exit(counts.failed > 0 ? 1 : 0);

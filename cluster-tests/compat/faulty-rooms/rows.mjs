@@ -1,0 +1,31 @@
+// The rows of the suite. `lostMax` is how many processes a bug may cost.
+
+const THREE = { place: "three processes", processes: 3 };
+const ONE = { place: "one process", processes: 1 };
+const CONTAINER = { place: "a container", processes: 1, isContainer: true };
+
+const BUGS = [
+  ...[THREE, CONTAINER].flatMap((place) =>
+    ["loop", "exit", "native crash", "full heap"].flatMap((bug) =>
+      ["timer", "message"].map((source) => ({ ...place, bug, source })),
+    ),
+  ),
+  ...["async loop", "native hang", "abort", "native crash"].map((bug) => ({ ...ONE, bug, source: "await" })),
+  { ...ONE, bug: "exit", source: "message", isReplayed: true },
+  { ...ONE, bug: "loop", source: "timer", isReplayed: true },
+  { ...ONE, bug: "fatal error", source: "timer", lostMax: 3 },
+  { ...CONTAINER, bug: "full heap", source: "leak" },
+  // These counts include the kill that causes the first restore.
+  { ...ONE, bug: "native crash", source: "restore", lostMax: 3 },
+  { ...CONTAINER, bug: "native crash", source: "restore", lostMax: 6 },
+  { ...THREE, bug: "loop", source: "timer", options: { exitOnHang: false } },
+];
+
+export const ROWS = [
+  ...BUGS.map((row) => ({
+    name: `${row.bug}, ${row.source}, ${row.place}${row.options ? ", exitOnHang off" : ""}`,
+    lostMax: row.bug !== "native crash" ? 1 : row.isContainer ? 5 : 2,
+    ...row,
+  })),
+  ...[THREE, ONE, CONTAINER].map((row) => ({ ...row, name: `20 kills, ${row.place}`, kills: 20 })),
+];
