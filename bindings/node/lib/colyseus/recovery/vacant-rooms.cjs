@@ -263,7 +263,7 @@ class VacantRooms {
       await suspect.restore(async () => {
         await timeSlice();
         await arrival.create(roomId, saved);
-        await timeSlice();
+        // This does not queue behind the other rooms again, because Colyseus disposes of a room that stays empty.
         await arrival.restore(expected, undefined, idleMs);
       });
       await arrival.open(claim, true);
