@@ -29,12 +29,13 @@ class Game extends Room {
   history = [];
 
   onCreate(options, { restored }) {
+    this.patchRate = 200;
     if (restored) strike(options.bug);
     this.onMessage("input", (client, input) => client.send("answer", { input, score: ++this.score }));
     this.onMessage("message", (_, bug) => strike(bug));
     this.onMessage("timer", (_, bug) => this.clock.setTimeout(() => strike(bug), ROUND_MS));
     this.onMessage("await", (_, bug) => this.clock.setTimeout(() => this.load(bug), ROUND_MS));
-    this.onMessage("leak", () => this.clock.setInterval(() => this.history.push(numbers(50_000)), 50));
+    this.onMessage("leak", () => this.clock.setInterval(() => this.history.push(numbers(200_000)), 200));
     this.onMessage("garbage", () => this.clock.setInterval(() => numbers(1_000_000), 500));
     this.onMessage("busy", () => this.setSimulationInterval(() => block(20), 25));
   }

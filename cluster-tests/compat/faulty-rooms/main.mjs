@@ -2,8 +2,7 @@
 import assert from "node:assert/strict";
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
-import { mkdirSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { mkdirSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { Client } from "@colyseus/sdk";
@@ -14,6 +13,7 @@ import { ROWS } from "./rows.mjs";
 import { GAME, Site } from "./site.mjs";
 
 const MATCHES = 50;
+const JOINS_AT_ONCE = 7;
 const STEP_LIMIT_MS = 120_000;
 const SEARCH_LIMIT_MS = 300_000;
 const WITH_ERROR = 4002;
@@ -27,9 +27,19 @@ async function freeUdpPort() {
   return port;
 }
 
-async function openMatch(client, options) {
-  const room = await client.create("game", options);
-  const player = new Player((input) => room.send("input", input));
+/** On a busy machine, Colyseus gives up on some calls between processes, so a failed creation is repeated. */
+async function createRooms(client, { source, bug }) {
+  const create = (options, triesLeft = 3) =>
+    client.create("game", options).catch((error) => (triesLeft > 0 ? create(options, triesLeft - 1) : Promise.reject(error)));
+  const rooms = [await create(source === "restore" ? { bug } : {})];
+  while (rooms.length < MATCHES)
+    rooms.push(...(await Promise.all(Array.from({ length: JOINS_AT_ONCE }, () => create({})))));
+  return rooms;
+}
+
+function playIn(room) {
+  // One input a second leaves CPU time for the restarts.
+  const player = new Player((input) => input % 5 === 0 && room.send("input", input));
   room.onMessage("answer", (answer) => player.hear(answer));
   room.onLeave((code) => player.end(code));
   return { room, player };
@@ -98,13 +108,16 @@ async function play(row) {
   try {
     await expect("the processes listen", () => site.isListening, STEP_LIMIT_MS);
     const client = new Client(await new Balancer(site, "game").urlFor(site.machines[0]));
-    matches.push(await openMatch(client, row.source === "restore" ? { bug: row.bug } : {}));
-    while (matches.length < MATCHES) matches.push(await openMatch(client));
+    const rooms = await createRooms(client, row);
     // The client does not reconnect in its first seconds.
-    await sleep(matches[0].room.reconnection.minUptime + 100);
+    await sleep(rooms[0].reconnection.minUptime + 100);
+    matches.push(...rooms.map(playIn));
+    await expectPlay(matches);
+    site.note("all matches play\n");
     await (row.kills ? playKills : playBug)(row, site, matches);
   } catch (error) {
     failure = error;
+    site.note(`${error.stack}\n`);
   }
   const playing = matches.map(({ player }) => player).filter(({ endedBy }) => !endedBy);
   const pause = (Math.max(0, ...playing.map(({ waitMs }) => waitMs)) / 1000).toFixed(1);
@@ -115,8 +128,6 @@ async function play(row) {
     Object.assign(room.reconnection, { enabled: false, maxRetries: 0 });
   }
   await site.close();
-  const file = join(process.env.FAULTY_ROOMS_LOGS, `${row.name.replaceAll(/\W+/g, "-")}.log`);
-  writeFileSync(file, `${site.log}\n${failure?.stack ?? ""}`);
   return !failure;
 }
 

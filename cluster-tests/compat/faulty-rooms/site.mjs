@@ -2,7 +2,7 @@
 import { execFile, fork } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { appendFileSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Listeners } from "../twin/listeners.mjs";
@@ -20,10 +20,13 @@ export class Site {
   #isClosed = false;
   #isContainer;
   #env;
+  #logFile;
 
   /** A container gets a new disk at each start, so that only its store remains. */
-  constructor({ processes, isContainer, options = {} }, udpPort) {
+  constructor({ name, processes, isContainer, options = {} }, udpPort) {
     this.#isContainer = isContainer;
+    this.#logFile = join(process.env.FAULTY_ROOMS_LOGS, `${name.replaceAll(/\W+/g, "-")}.log`);
+    rmSync(this.#logFile, { force: true });
     const store = join(this.#folder, "store");
     mkdirSync(store);
     this.#env = {
@@ -45,18 +48,22 @@ export class Site {
     mkdirSync(disk, { recursive: true });
     Object.assign(this.#env, { TMPDIR: disk, QUORATE_RENDEZVOUS: join(disk, "meeting") });
     const child = (machine.child = fork(GAME, { env: this.#env, silent: true }));
-    const note = (text) =>
-      (this.log += `${((performance.now() - this.#begunAt) / 1000).toFixed(1)} [${child.pid}] ${text}`);
-    for (const output of [child.stdout, child.stderr]) output.on("data", note);
+    for (const output of [child.stdout, child.stderr]) output.on("data", (text) => this.note(`[${child.pid}] ${text}`));
     child.on("message", ({ port }) => (machine.ports.game = port));
     child.on("exit", (code, signal) => {
-      note(`has ended with ${code ?? signal}\n`);
+      this.note(`[${child.pid}] has ended with ${code ?? signal}\n`);
       machine.ports = {};
       if (this.#isClosed) return;
       this.ends++;
       if (this.#isContainer) rmSync(disk, { recursive: true });
       this.#start(machine);
     });
+  }
+
+  note(text) {
+    const line = `${((performance.now() - this.#begunAt) / 1000).toFixed(1)} ${text}`;
+    this.log += line;
+    appendFileSync(this.#logFile, line);
   }
 
   get isListening() {
