@@ -23,7 +23,9 @@ const TURN_MAX_MS = 4_000;
 /** The probation is longer, because the first crash has also lost what the store did not have yet. */
 const STORE_LOSS_MS = 3_000;
 const STORE_EVERY_MS = 500;
+/** How long a room waits for its record to be stored. A turn is worthless without that, so it waits longer. */
 const STORE_MAX_MS = 2_000;
+const TURN_STORE_MAX_MS = 10_000;
 
 /** @typedef {import("../fleet.cjs").Fleet} Fleet */
 /** @typedef {import("../room/match.cjs").Match} Match */
@@ -89,13 +91,14 @@ class Suspect {
   /** Never rejects, because the match is worth more than the evidence. @param {Suspicion | undefined} suspicion */
   async #store(suspicion) {
     const { fleet, roomId } = this;
+    const isTurn = [suspicion?.stage, this.#suspicion.stage].some((stage) => stage === "turn" || stage === "alone");
     this.#suspicion = suspicion ?? {};
     const write = async () => {
       const text = JSON.stringify({ ...suspicion, node: await fleet.id, save: this.#save });
       await (suspicion ? fleet.node.set(keyOf(roomId), text, { ttlMs: EVIDENCE_MS }) : fleet.node.del(keyOf(roomId)));
       await fleet.node.durable();
     };
-    await within(write(), STORE_MAX_MS).catch((error) => {
+    await within(write(), isTurn ? TURN_STORE_MAX_MS : STORE_MAX_MS).catch((error) => {
       if (fleet.isLeaving || error.code === "STOPPED") return;
       warnOnce("QUORATE_FAULT_NOT_RECORDED", `the progress of a restored room may be lost: ${messageOf(error)}`);
     });
@@ -168,14 +171,20 @@ class Suspect {
     return match.stage === "playing" && !this.fleet.isLeaving;
   }
 
-  /** Lets time pass, and keeps the store up to date, so that a next crash would repeat itself soon. @param {Match} match @param {number} ms */
+  /**
+   * Lets time pass, and keeps the store up to date, so that a next crash would repeat itself soon. A slow store or machine
+   * stretches the time, because a crash has set the room back further there.
+   *
+   * @param {Match} match
+   * @param {number} ms
+   */
   async #pass(match, ms, isDone = () => false) {
-    const store = () => {
-      storing = undefined;
+    const store = async () => {
       // The node itself reports a store that fails.
-      if (!this.fleet.isLeaving) this.fleet.node.durable().catch(() => {});
+      if (!this.fleet.isLeaving) await this.fleet.node.durable().catch(() => {});
+      storing = undefined;
     };
-    for (const end = performance.now() + ms; performance.now() < end && this.#isHere(match) && !isDone(); )
+    for (let leftMs = ms; leftMs > 0 && this.#isHere(match) && !isDone(); leftMs -= STORE_EVERY_MS)
       await (storing ??= sleep(STORE_EVERY_MS, undefined, { ref: false }).then(store));
   }
 
