@@ -14,7 +14,8 @@ const numbers = (count) => new Array(count).fill(0.5);
 
 function strike(bug) {
   if (process.env.IS_FIXED) return;
-  if (bug === "loop") for (;;);
+  // Without the pause, the loop would take a whole CPU from the other processes.
+  if (bug === "loop") for (;;) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000);
   if (bug === "exit") process.exit(1);
   if (bug === "abort") process.abort();
   // Unlike `process.kill`, this gives JavaScript no notice, like a crash in an addon.

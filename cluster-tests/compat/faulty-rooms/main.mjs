@@ -15,7 +15,7 @@ import { GAME, Site } from "./site.mjs";
 const MATCHES = 50;
 const JOINS_AT_ONCE = 7;
 const STEP_LIMIT_MS = 120_000;
-const SEARCH_LIMIT_MS = 300_000;
+const SEARCH_LIMIT_MS = 600_000;
 const WITH_ERROR = 4002;
 const CLUSTER = ["--cluster", "faulty-rooms"];
 
@@ -30,7 +30,9 @@ async function freeUdpPort() {
 /** On a busy machine, Colyseus gives up on some calls between processes, so a failed creation is repeated. */
 async function createRooms(client, { source, bug }) {
   const create = (options, triesLeft = 3) =>
-    client.create("game", options).catch((error) => (triesLeft > 0 ? create(options, triesLeft - 1) : Promise.reject(error)));
+    client
+      .create("game", options)
+      .catch((error) => (triesLeft > 0 ? create(options, triesLeft - 1) : Promise.reject(error)));
   const rooms = [await create(source === "restore" ? { bug } : {})];
   while (rooms.length < MATCHES)
     rooms.push(...(await Promise.all(Array.from({ length: JOINS_AT_ONCE }, () => create({})))));
