@@ -4,10 +4,7 @@
 require("./lib/process/bundle.cjs");
 const { versionOf } = require("./lib/internals/colyseus/matchmaker.cjs");
 const [core, schema] = ["@colyseus/core", "@colyseus/schema"].map((name) => require(name));
-const { attach, defineServer, movable, save, after, every, testMove } = require("./lib/colyseus/index.cjs").make(
-  core,
-  schema,
-  versionOf(require.resolve("@colyseus/core")),
-);
+const { attach, defineServer, movable, save, after, every, testMove, wasSetBack } =
+  require("./lib/colyseus/index.cjs").make(core, schema, versionOf(require.resolve("@colyseus/core")));
 
-module.exports = { attach, defineServer, movable, save, after, every, testMove };
+module.exports = { attach, defineServer, movable, save, after, every, testMove, wasSetBack };

@@ -19,6 +19,8 @@ export interface AttachOptions {
   drainSeconds?: number;
   /** For development: moves every room this often, within the process if there is no other. Default 0: never. */
   moveEveryMs?: number;
+  /** For development: breaks the connections of every room this often, and restores it from its last save. Default 0: never. */
+  crashEveryMs?: number;
   /** The `saveEveryMs` of movable rooms that set none. Default 0, and 1,000 with `defineServer`. */
   saveEveryMs?: number;
   /**
@@ -108,6 +110,11 @@ export interface MovableOptions<Room = any> {
    * The player stays in `clients` until the game is told. Default `true`.
    */
   holdSeats?: boolean;
+  /**
+   * Whether messages, patches and closes wait until a save covers them, so that a crash undoes nothing that a player has
+   * seen. Each then costs a save, and with one container an upload to the store. Default `false`.
+   */
+  holdOutput?: boolean;
   /** With `true`, the fleet has one room of this type. Creating another returns the first. */
   singleton?: boolean;
   /**
@@ -146,6 +153,14 @@ export declare function movable<Game extends new (...args: any[]) => object>(
  * a store, it waits for an upload. While that store is down, it resolves with a warning, or rejects if it is `strict`.
  */
 export declare function save(room: object, options?: { strict?: boolean }): Promise<void>;
+
+/**
+ * Returns whether the room was restored in this process after a crash, and so may have lost its last moments.
+ *
+ * With a `client`, for `onReconnect`: whether that player is back for the first time since a crash, and needs its prompt
+ * again. That is false for a client that uses `reliable`, unless its page was reloaded.
+ */
+export declare function wasSetBack(room: object, client?: { sessionId: string }): boolean;
 
 type MethodName<Room> = {
   [Name in keyof Room]: Room[Name] extends (...args: any[]) => unknown ? Name : never;

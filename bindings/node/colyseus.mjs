@@ -8,7 +8,7 @@ import * as schema from "@colyseus/schema";
 import { make } from "./lib/colyseus/index.cjs";
 import { versionOf } from "./lib/internals/colyseus/matchmaker.cjs";
 
-export const { attach, defineServer, movable, save, after, every, testMove } = make(
+export const { attach, defineServer, movable, save, after, every, testMove, wasSetBack } = make(
   core,
   schema,
   versionOf(createRequire(import.meta.url).resolve("@colyseus/core")),

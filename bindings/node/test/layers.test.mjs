@@ -22,6 +22,7 @@ const LAYERS = [
   ["colyseus/tasks", "colyseus/state"],
   ["colyseus/players"],
   ["colyseus/save"],
+  ["colyseus/delivery"],
   ["colyseus/faults", "colyseus/matchmaker", "colyseus/move", "colyseus/routing"],
   ["colyseus/recovery"],
   ["colyseus/room", "colyseus/rehearse"],

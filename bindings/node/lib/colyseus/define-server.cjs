@@ -30,6 +30,7 @@ function defineServer(internals, attach, { quorate = {}, rooms = {}, ...options 
   // Under Vite, Colyseus ignores the presence and the driver.
   if (stepsAside(core)) return core.defineServer({ ...options, rooms });
   const {
+    crashEveryMs,
     drainSeconds,
     exitOnHang,
     keepPublicAddress,
@@ -49,6 +50,7 @@ function defineServer(internals, attach, { quorate = {}, rooms = {}, ...options 
   const driver = options.driver ?? new ClusterDriver(presence);
   const server = core.defineServer({ ...options, rooms, presence, driver });
   attach(server, {
+    crashEveryMs,
     drainSeconds,
     exitOnHang,
     keepPublicAddress,

@@ -32,6 +32,8 @@ const { Outage } = require("./recovery/outage.cjs");
 const { RateLimit } = require("./move/rate-limit.cjs");
 const { Peers } = require("./recovery/stalled-peers.cjs");
 const { Processes } = require("./move/process-table.cjs");
+const { Durability } = require("./delivery/durability.cjs");
+const { keepCrashing } = require("./rehearse/imitate-crashes.cjs");
 const { keepMoving } = require("./rehearse/test-move.cjs");
 const { offerSamples } = require("./rehearse/samples.cjs");
 const { RoomTypes } = require("./room/room-types.cjs");
@@ -74,6 +76,7 @@ const REROUTE_MS = 3_000;
  * @property {boolean} passesSockets
  * @property {Record<string, "game" | "library">} packages
  * @property {number} moveEveryMs
+ * @property {number} crashEveryMs
  * @property {number} saveEveryMs
  * @property {number} drainMs
  * @property {number} crashMs
@@ -182,6 +185,8 @@ class Fleet {
     this.monitor = new Monitor(this);
     /** @type {Outage} */
     this.outage = new Outage(this);
+    /** @type {Durability} */
+    this.durability = new Durability(this);
     /** @type {RoomTypes} */
     this.types = new RoomTypes(this);
     /** @type {Router} */
@@ -261,6 +266,7 @@ class Fleet {
     await this.#begin(() => this.vacantRooms.watch());
     this.peers.greet();
     if (this.settings.moveEveryMs > 0) keepMoving(this, this.settings.moveEveryMs);
+    if (this.settings.crashEveryMs > 0) keepCrashing(this, this.settings.crashEveryMs);
     // The node is now reading which rooms are vacant already. A later read takes at least as long.
     await this.survey.of(PREFIX).catch(() => {});
   }

@@ -82,6 +82,12 @@ async function testMove(room, { clients = [], target, ...rest } = {}) {
   return outside(() => rehearsal.testMove(matchOf("testMove", room), clients, target));
 }
 
+/** @param {object} room @param {{ sessionId: string }} [client] */
+function wasSetBack(room, client) {
+  const delivery = matches.get(room)?.delivery;
+  return Boolean(client ? delivery?.wasSetBack(client.sessionId) : delivery?.isSetBack);
+}
+
 /** @param {string} call @param {"setTimeout" | "setInterval"} name */
 const timerByName =
   (call, name) =>
@@ -113,7 +119,7 @@ function make(core, schema, coreVersion) {
     stepsAside(core) ? undefined : saveExplicitly(matchOf("save", room), Boolean(options?.strict));
   /** @param {unknown} options */
   const define = (options) => defineServer(internals, attach, options);
-  const exported = { attach, movable, save, after, every, testMove, defineServer: define };
+  const exported = { attach, movable, save, after, every, testMove, wasSetBack, defineServer: define };
   /** @type {Fleet | undefined} */
   let fleet;
 
@@ -125,6 +131,7 @@ function make(core, schema, coreVersion) {
       drainSeconds,
       exitOnHang = true,
       moveEveryMs = 0,
+      crashEveryMs = 0,
       saveEveryMs = 0,
       keepPublicAddress = false,
       passSockets = true,
@@ -139,6 +146,7 @@ function make(core, schema, coreVersion) {
     if (drainSeconds !== undefined && !(typeof drainSeconds === "number" && drainSeconds >= 1))
       throw wrong(`drainSeconds is at least 1, not ${drainSeconds}`);
     checkPeriod("moveEveryMs", moveEveryMs, MOVE_EVERY_MIN_MS);
+    checkPeriod("crashEveryMs", crashEveryMs, MOVE_EVERY_MIN_MS);
     checkPeriod("saveEveryMs", saveEveryMs, SAVE_EVERY_MIN_MS);
     checkSwitches({ exitOnHang, keepPublicAddress, passSockets });
     checkPackages(packages);
@@ -163,6 +171,7 @@ function make(core, schema, coreVersion) {
           passesSockets: passSockets,
           packages,
           moveEveryMs,
+          crashEveryMs,
           saveEveryMs,
           ...drainTimes(drainSeconds, process.env),
         },
@@ -179,6 +188,7 @@ function make(core, schema, coreVersion) {
       maxOptionsBytes = 128 * 1024,
       version = "",
       holdSeats = true,
+      holdOutput = false,
       singleton = false,
       leaveOut = [],
       classes = [],
@@ -201,7 +211,7 @@ function make(core, schema, coreVersion) {
       throw wrong(`reconnectSeconds is from 1 to ${SECONDS_MAX}, not ${reconnectSeconds}`);
     if (!(typeof maxOptionsBytes === "number" && maxOptionsBytes >= ORDINARY_BYTES))
       throw wrong(`maxOptionsBytes is at least ${ORDINARY_BYTES}, not ${maxOptionsBytes}`);
-    checkSwitches({ holdSeats, singleton });
+    checkSwitches({ holdSeats, holdOutput, singleton });
     checkList("leaveOut", leaveOut, "string", "names of fields");
     checkList("classes", classes, "function", "classes");
     if (migrate !== undefined && typeof migrate !== "function") throw wrong("'migrate' is a function");
@@ -216,6 +226,7 @@ function make(core, schema, coreVersion) {
       maxOptionsBytes,
       version: String(version),
       holdsSeats: holdSeats,
+      holdsOutput: holdOutput,
       asksToHold: Boolean(options.holdSeats ?? options.reconnectSeconds),
       isSingleton: singleton,
       leaveOut: left,

@@ -30,6 +30,8 @@ class Arrival {
   match = /** @type {any} */ (undefined);
   roomId = "";
   isOpen = false;
+  /** Whether the room may have played on after the save from which it is restored. */
+  isSetBack = false;
   #created = signal();
   #admitted = signal();
   /** @type {Promise<unknown> | undefined} */
@@ -51,6 +53,7 @@ class Arrival {
     if (fleet.isLeaving || fleet.arrivals.has(roomId)) throw new Error(BUSY);
     fleet.types.check(about);
     fleet.arrivals.set((this.roomId = roomId), this);
+    this.isSetBack = about.isPlanned === false;
     const name = String(about.name);
     this.#creation = withClocks(about.clocks, fleet.types.classesOf(name).program, () =>
       fleet.internals.createHere(name, { ...about.options, [fleet.mark]: roomId }),
@@ -156,7 +159,9 @@ class Arrival {
     }
     if (this.#isFinished) return;
     this.#isFinished = true;
-    until(() => !match.seats.standIns.isAwaiting, RETURN_MS).then(() => match.isEnding || match.activity.resume());
+    until(() => !match.seats.standIns.isAwaiting, RETURN_MS).then(() =>
+      match.delivery.replay.begin(() => match.isEnding || match.activity.resume()),
+    );
   }
 
   /** Discards the copy of the room. If it is already open, lets it resume instead. */

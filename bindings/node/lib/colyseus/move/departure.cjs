@@ -145,13 +145,16 @@ class Departure {
       const bytes = pack(match.family, { ...(await this.#freeze()), heir: heir.processId });
       await heir.ask("restore", bytes, true);
       this.#checkUndisturbed();
+      let isReleased = false;
       try {
         await match.claim?.release(bytes);
+        isReleased = true;
         await heir.ask("claim");
       } catch (error) {
         if (await this.#reclaim(bytes)) throw error;
       }
       match.isHandedOver = true;
+      if (isReleased) await match.delivery.output?.finish(true);
       const tail = await this.#disconnect();
       const finished = heir
         .ask("finish", tail)
@@ -197,6 +200,7 @@ class Departure {
     let register = () => {};
     await this.#attempt(async () => {
       const bytes = pack(match.family, await this.#freeze());
+      await match.delivery.output?.finish(false);
       await checkSave?.(bytes);
       register = match.contents.keepEntries();
       await heir.create(roomId, this.#about);
@@ -243,6 +247,7 @@ class Departure {
       checkOlder();
       // Serialize the room before the wait, in which code outside it could still change it.
       const frozen = unpack(pack(match.family, saved));
+      await match.delivery.output?.finish(false);
       match.isHandedOver = true;
       const tail = await this.#disconnect(Math.min(CLOSE_MS, fleet.deadline - performance.now()));
       const bytes = pack(match.markFor(saved), { ...frozen, tail, isPlanned: !fleet.hasCrashed });

@@ -124,6 +124,8 @@ class StandIns {
   seatMs = 0;
   /** Called before a seat is held. @type {(client: Client) => boolean} */
   mayHold = () => true;
+  /** Returns whether `delivery.cjs` keeps a client's last messages. @type {(client: Client) => boolean} */
+  isReliable = () => false;
   /**
    * Called when a client acknowledges its join. Returns whether it has reconnected, and so still holds an older state.
    *
@@ -179,8 +181,10 @@ class StandIns {
       if (this.awaitAgain(client, code)) return Promise.resolve();
       if (code !== CONSENTED && !internals.isDisposing(room)) this.copies.part(client);
       const isFinal = internals.isDisposing(room) && endsForGood(code);
-      if (isFinal && this.waitingFor(client.reconnectionToken))
-        outside(() => leaveFarewell(this.fleet, room.roomId, client, code));
+      if (isFinal && this.waitingFor(client.reconnectionToken) && !this.isReliable(client))
+        outside(() =>
+          leaveFarewell(this.fleet, room.roomId, client.reconnectionToken, internals.queueOf(client) ?? [], code),
+        );
       if (this.#forget(client)) internals.countAsJoined(client);
       return leave(client, code);
     });

@@ -22,7 +22,7 @@ const LATER = "later";
 /** @typedef {import("../../internals/colyseus/core.cjs").Client} Client */
 /** @typedef {import("../room/match.cjs").Match} Match */
 
-/** @type {WeakMap<object, { keepsSeats: boolean, unlocks: boolean }>} */
+/** @type {WeakMap<object, { keepsSeats: boolean, unlocks: boolean, sendsAfterPatch: boolean }>} */
 const habits = new WeakMap();
 
 /** Returns whether source text has `word` outside its comments. @param {string} text @param {string} word */
@@ -44,7 +44,11 @@ function habitsOf({ plan, internals, contents }) {
   for (let at = plan.Game.prototype; at !== internals.core.Room.prototype; at = Object.getPrototypeOf(at))
     texts.push(textOf(at.constructor), ...methodsOf(at).map(([, method]) => textOf(method)));
   const calls = (/** @type {string} */ name) => texts.some((text) => mentions(text, name));
-  known = { keepsSeats: calls("allowReconnection"), unlocks: calls("unlock") || calls("setMatchmaking") };
+  known = {
+    keepsSeats: calls("allowReconnection"),
+    unlocks: calls("unlock") || calls("setMatchmaking"),
+    sendsAfterPatch: calls("afterNextPatch"),
+  };
   habits.set(program, known);
   return known;
 }
@@ -221,4 +225,4 @@ class HeldSeats {
   }
 }
 
-module.exports = { HeldSeats, LATER, WAIT_MAX_MS, identityOf };
+module.exports = { HeldSeats, LATER, WAIT_MAX_MS, habitsOf, identityOf };

@@ -1,5 +1,6 @@
 // Gives a player who was absent when its room ended the room's last messages, such as the result, and its close code.
-// They wait in the cluster, because the player may return through any process.
+// They wait in the cluster, because the player may return through any process. Those of a reliable client wait there
+// whenever the room closes its connection.
 "use strict";
 
 const { digestOf } = require("../../graph/reflect/source.cjs");
@@ -21,15 +22,13 @@ const keyOf = (roomId, token) => `colyseus:farewell:${digestOf(`${roomId} ${toke
 /** Returns whether a close frame can have this code, and a client does not reconnect after it. @param {number} code */
 const endsForGood = (code) => code === 1000 || (code >= 3000 && code < 5000 && code !== MAY_RECONNECT);
 
-/** @param {Fleet} fleet @param {string} roomId @param {import("../../internals/colyseus/core.cjs").Client} client @param {number} code */
-function leaveFarewell({ node, internals }, roomId, client, code) {
+/** @param {Fleet} fleet @param {string} roomId @param {string} token @param {Uint8Array[]} frames @param {number} code */
+function leaveFarewell({ node }, roomId, token, frames, code) {
   let size = 0;
-  const last = [...(internals.queueOf(client) ?? [])]
-    .reverse()
-    .filter(({ length }) => (size += length + OVERHEAD) <= BYTES_MAX);
+  const last = [...frames].reverse().filter(({ length }) => (size += length + OVERHEAD) <= BYTES_MAX);
   const messages = last.reverse().map((bytes) => Buffer.from(bytes).toString("base64"));
   node
-    .set(keyOf(roomId, client.reconnectionToken), JSON.stringify({ code, messages }), { ttlMs: KEEP_MS })
+    .set(keyOf(roomId, token), JSON.stringify({ code, messages }), { ttlMs: KEEP_MS })
     .catch((error) =>
       warnOnce(
         "QUORATE_LAST_MESSAGES_LOST",
@@ -45,7 +44,7 @@ function tellOfSetAside({ node }, roomId) {
 }
 
 /**
- * Answers the automatic reconnection to a room that has ended. Returns false if nothing waits for this player.
+ * Answers the automatic reconnection to a room or a seat that is gone. Returns false if nothing waits for this player.
  *
  * @param {Fleet} fleet
  * @param {import("../routing/router.cjs").Wish} wish

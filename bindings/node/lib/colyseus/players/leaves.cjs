@@ -83,7 +83,7 @@ class Leaves {
   noteClose(client, code) {
     const { activity, held, seats, frozen } = this.match;
     if (!frozen && (seats.standIns.awaitAgain(client, code) || held.hold(client, code))) return;
-    if (!activity.isPaused) return void this.#postpone(client, code);
+    if (!activity.inbox.isHolding) return void this.#postpone(client, code);
     // The player's last messages are in the inbox, and come first.
     this.#waiting.set(client, { code, isClosed: true });
     activity.inbox.holdCall(() => this.#waiting.delete(client) && this.noteClose(client, code));
@@ -157,6 +157,7 @@ class Leaves {
     if (seats.standIns.awaitAgain(client, code)) return Promise.resolve();
     if (!room.clients.includes(client) || stage === "moved") return this.#leave(client, code);
     this.#due.add(client);
+    this.match.delivery.noteLeave(client, code);
     seats.prepare(client, code);
     if (!internals.hasHookFor(room, client, code)) {
       seats.during("onLeave", client, code, () => {});

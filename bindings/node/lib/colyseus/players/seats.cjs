@@ -92,6 +92,7 @@ class Seats {
     this.standIns.onConfirmed = (client) => this.#confirm(client);
     this.standIns.copies.mayReturn = (sessionId) => this.all.has(sessionId);
     this.standIns.mayDrop = () => match.ownership.prove();
+    this.standIns.isReliable = ({ sessionId }) => match.delivery.isReliable(sessionId);
   }
 
   /** @param {Client} client @param {[string, unknown, unknown] | undefined} reservation */
@@ -140,6 +141,12 @@ class Seats {
   /** Returns whether Colyseus has called `onDrop` or `onLeave` for a client. @param {Client} client */
   isTold(client) {
     return this.#of(client)?.running !== undefined;
+  }
+
+  /** Returns whether a player is on its way back from a reconnection that the fleet has caused. @param {string} sessionId */
+  isAwaited(sessionId) {
+    const seat = this.all.get(sessionId);
+    return seat !== undefined && this.standIns.absent.get(seat.client)?.phase === "awaited";
   }
 
   /** Whether a player is just connecting, or a kept seat is about to be given up. */
@@ -326,7 +333,11 @@ class Seats {
       return seat.client.reconnectionToken;
     }
     // The player is reconnecting, so its previous connection is dead even if it still looks open here.
-    seat.client.ref.terminate?.();
+    const { ref, state } = seat.client;
+    // A reliable client must miss no broadcast, which it would between `onDrop` and `onReconnect`.
+    const isPresent = ref.readyState === OPEN && state === this.internals.core.ClientState.JOINED;
+    if (isPresent && this.match.delivery.isReliable(sessionId)) this.standIns.reroute(seat.client, false, false);
+    ref.terminate?.();
     if (this.fleet.outage.isHalted) this.match.leaves.hurry(seat.client);
     return undefined;
   }

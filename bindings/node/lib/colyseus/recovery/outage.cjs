@@ -62,10 +62,8 @@ class Outage {
       // The rooms of a process that is aside cannot be restored elsewhere, so they play on.
       if (!this.isCutOff && !fleet.aside.isAside && !(await this.#isNoMajorityElsewhere()))
         this.isCutOff = this.isHalted;
-      if (this.isCutOff) {
-        for (const match of fleet.matches.values()) this.#pause(match);
-        fleet.router.dropMovable();
-      }
+      for (const match of fleet.matches.values()) if (this.#stops(match)) this.#pause(match);
+      if (this.isCutOff) fleet.router.dropMovable();
       await sleep(LOOK_MS, undefined, { ref: false });
     }
     this.#isWatching = false;
@@ -81,6 +79,11 @@ class Outage {
     return isWaking || (out > 0 && 2 * out >= voters.length);
   }
 
+  /** Returns whether a room must pause. With `holdOutput`, its players would see nothing of its play. @param {Match} match */
+  #stops({ delivery }) {
+    return this.isCutOff || (this.isHalted && Boolean(delivery.output?.isOn) && !this.fleet.aside.isAside);
+  }
+
   /** @param {Match} match */
   async #pause(match) {
     const { activity, seats } = match;
@@ -89,10 +92,10 @@ class Outage {
     this.#paused.add(match);
     activity.pause();
     do {
-      await until(() => !this.isCutOff || match.stage !== "playing", Infinity, LOOK_MS);
+      await until(() => !this.#stops(match) || match.stage !== "playing", Infinity, LOOK_MS);
       if (!(await match.owns())) return;
-      await until(() => !seats.standIns.isAwaiting || this.isCutOff, GRACE_MS);
-    } while (this.isCutOff);
+      await until(() => !seats.standIns.isAwaiting || this.#stops(match), GRACE_MS);
+    } while (this.#stops(match));
     this.#paused.delete(match);
     if (!match.isEnding || match.internals.isDisposing(match.room)) activity.resume();
   }

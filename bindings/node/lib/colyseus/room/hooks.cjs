@@ -153,6 +153,7 @@ function intercept(match) {
   match.leaves.watch();
   interceptArrivals(match);
   interceptEnd(match);
+  match.delivery.watch();
 }
 
 module.exports = { intercept };

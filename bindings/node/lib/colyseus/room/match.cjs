@@ -10,6 +10,7 @@ const { throwWithStatus } = require("../../internals/colyseus/matchmaker.cjs");
 const { outside, watchPromises } = require("../tasks/async-context.cjs");
 const { Calls } = require("../matchmaker/remote-calls.cjs");
 const { Contents } = require("../save/contents.cjs");
+const { Delivery } = require("../delivery/delivery.cjs");
 const { HeldSeats } = require("../players/held-seats.cjs");
 const { Leaves } = require("../players/leaves.cjs");
 const { MAY_RECONNECT, WITH_ERROR } = require("../../internals/colyseus/player-socket.cjs");
@@ -114,6 +115,8 @@ class Match {
     this.saver = new Saver(this);
     /** @type {Calls} */
     this.calls = new Calls(this);
+    /** @type {Delivery} */
+    this.delivery = new Delivery(this);
   }
 
   get hasSchema() {
@@ -131,6 +134,7 @@ class Match {
     const { room, fleet, internals, plan } = this;
     const arrival = fleet.arrivalFor(options);
     if (arrival) [this.stage, room.roomId] = ["restoring", arrival.roomId];
+    this.delivery.isSetBack = Boolean(arrival?.isSetBack);
     // A client keeps the address from its reservation, and would retry it after this process has ended.
     if (!fleet.settings.keepsPublicAddress) delete internals.listing(room).publicAddress;
     const givenId = room.roomId;
@@ -157,7 +161,7 @@ class Match {
       internals.saveReservations(
         room,
         () => fleet.driver.handle.batchWithSaves(),
-        () => this.saver.save(),
+        () => this.saver.saveForCall(),
       );
       internals.delayReservations(room, (...words) => this.held.yieldTo(...words));
       this.calls.watch();
@@ -312,6 +316,7 @@ class Match {
     this.stage = "moved";
     this.saver.stop();
     this.activity.stop();
+    this.delivery.output?.stop();
     this.seats.abandon();
     if (!hasLocalTwin && !this.hasHooks) this.contents.unregister();
   }
@@ -401,6 +406,7 @@ class Match {
     }
     const isOwner = this.#isFinished || (await this.#conclude());
     fleet.forget(this);
+    if (this.delivery.output) fleet.track(this.delivery.output.flushed());
     if (isOwner) await onDispose();
   }
 

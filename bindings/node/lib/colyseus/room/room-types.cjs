@@ -31,6 +31,7 @@ const PLAN = Symbol("quorate.plan");
  * @property {number} maxOptionsBytes
  * @property {string} version
  * @property {boolean} holdsSeats
+ * @property {boolean} holdsOutput
  * @property {boolean} asksToHold whether the game has set `holdSeats` or `reconnectSeconds` itself
  * @property {boolean} isSingleton
  * @property {Set<string>} leaveOut

@@ -104,12 +104,13 @@ class ForwardedPlayers {
     keep(stream, this.fleet.peers.signOf(stream.peer));
     this.#timer ??= outside(() => setInterval(() => this.#excusePings(), EXCUSE_MS).unref());
     // A reset means that the forwarding process is gone, not the player, so keep the player in the room. A game that
-    // has its seats held after `onDrop` expects that call instead.
+    // has its seats held after `onDrop` expects that call instead, but a reliable client must miss no broadcast.
+    const match = this.fleet.matches.get(player.roomId);
     stream.prependOnceListener(
       "error",
       (/** @type {any} */ { code }) =>
         code === "ECONNRESET" &&
-        this.fleet.matches.get(player.roomId)?.held.way !== "told" &&
+        (match?.held.way !== "told" || match.delivery.isReliable(player.sessionId)) &&
         this.#reroute(stream, false),
     );
   }

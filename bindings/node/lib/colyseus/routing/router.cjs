@@ -12,6 +12,8 @@ const { isStalled, readSign } = require("../../client/life-sign.cjs");
 const { machineIdOf, takeSocket } = require("../../forwarding/socket-passing.cjs");
 const { ForwardedPlayers } = require("./forwarded-players.cjs");
 const { deliverFarewell } = require("../players/last-messages.cjs");
+const { Delivery } = require("../delivery/delivery.cjs");
+const { parseReturn } = require("../delivery/frames.cjs");
 const { PREFIX } = require("../save/format.cjs");
 const { Copies } = require("../state/client-copies.cjs");
 const { YOUNG_MS } = require("../players/seats.cjs");
@@ -41,6 +43,7 @@ const REROUTE_MS = 2_500;
  * @property {string | null} token
  * @property {boolean} isYoung whether this request may restart the time in which the client does not reconnect
  * @property {boolean} isUnsure whether only the room's process can determine `isYoung`
+ * @property {{ page: number, seen: number }} [reliable] given by a reliable client that reconnects
  */
 /** @typedef {import("node:http").IncomingMessage} IncomingMessage */
 /** @typedef {{ node: string, isMovable: boolean }} Place */
@@ -58,7 +61,16 @@ function wishOf(url) {
   // `skipHandshake=1` in the others. But "1" is ambiguous: the JavaScript SDK also sends it for `client.reconnect()`
   // with a schema class, which does reset the uptime.
   const skipHandshake = token && query.get("skipHandshake");
-  return { processId, roomId, sessionId, token, isYoung: skipHandshake !== "true", isUnsure: skipHandshake === "1" };
+  const reliable = parseReturn(token && query.get("reliable"));
+  return {
+    processId,
+    roomId,
+    sessionId,
+    token,
+    reliable,
+    isYoung: skipHandshake !== "true",
+    isUnsure: skipHandshake === "1",
+  };
 }
 
 /** @param {string | undefined} url one with a query @param {string} name @param {string} value */
@@ -239,11 +251,7 @@ class Router {
       }
       const place = await this.#awaitPlace(wish);
       if (place === null && !fleet.matchMaker.getLocalRoomById(wish.roomId)) {
-        const upgrade = (/** @type {Function} */ accepted) => {
-          unmark(socket);
-          fleet.internals.upgrade(fleet.server.transport, [request, socket, head], accepted);
-        };
-        if (await deliverFarewell(fleet, wish, upgrade)) return;
+        if (await this.#sendLastMessages(wish, request, socket, head)) return;
         const state = await this.#stateOfUnlisted(wish.processId);
         // The process is cut off from this one, but the player's next attempt may reach it.
         if (state === "running") break;
@@ -266,6 +274,15 @@ class Router {
       await sleep(pause);
     }
     socket.destroy();
+  }
+
+  /** @param {Wish} wish @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head */
+  #sendLastMessages(wish, request, socket, head) {
+    const { fleet } = this;
+    return deliverFarewell(fleet, wish, (accepted) => {
+      unmark(socket);
+      fleet.internals.upgrade(fleet.server.transport, [request, socket, head], accepted);
+    });
   }
 
   /** Like `#find`, but a reconnecting player does not wait for it once this process is cut off. @param {Wish} wish */
@@ -361,6 +378,13 @@ class Router {
   #admit(wish, request, socket, head) {
     const { roomId, sessionId, token } = wish;
     return this.#awaitRoom(wish, socket, (match) => {
+      if (match && wish.reliable && !match.seats.all.has(sessionId)) {
+        this.#sendLastMessages(wish, request, socket, head)
+          .then((isSent) => isSent || this.#upgrade(request, socket, head))
+          .catch(() => socket.destroy());
+        return true;
+      }
+      if (wish.reliable) Delivery.noteReturn(socket, wish.reliable);
       if (match && token) {
         const expected = match.seats.expect(sessionId, token);
         if (expected === undefined) return false;

@@ -60,6 +60,7 @@ class Changes {
   /** Returns whether a save would now differ from the captured one, or fail. */
   exist() {
     const match = this.#match;
+    if (match.delivery.hasChanged) return true;
     if (match.activity.isPaused || Math.abs(leadOf(match) - this.#lead) > DRIFT_MAX_MS) return true;
     try {
       if (workOf(match) || !this.#baseline?.matches((baseline) => this.#scan(baseline))) return true;

@@ -51,6 +51,7 @@ const SUMMARY_LENGTH = 36;
  * @property {import("../tasks/inbox.cjs").Tail} [tail] if the room was released without a successor; missing up to quorate 0.6
  * @property {boolean} [isOpen] whether the room was unlocked, as even a full one can be; missing up to quorate 0.6
  * @property {number} [tickedAt] the Unix time of `elapsed`; missing up to quorate 0.6
+ * @property {import("../delivery/delivery.cjs").SavedDelivery} [delivery] missing up to quorate 0.6
  * @property {object[]} [deepParts] must precede the data that it is a part of; see `cloned-data.cjs`
  * @property {Array<[object, object]>} [prototypes] objects outside `contents`, each with the data that is its prototype
  * @property {string} [heir] the process to which the room is being handed

@@ -17,11 +17,15 @@ const { messageOf, warn } = require("../../warnings.cjs");
 /** Once a restored room has run for this long, it is assumed not to crash its process, and `failures` is reset. */
 const PROVEN_MS = 2_000;
 const RETRY_MS = 1_000;
+/** How often a save looks whether the async calls for which it waits have ended. */
+const CALLS_MS = 2;
 /**
  * How long the last good save is kept while the room cannot be saved. A note replaces it after this time, or as soon as
  * the players change.
  */
 const STALE_MS = 10_000;
+/** How long the inputs of reliable clients stay unsaved, whatever `saveEveryMs` says. */
+const INPUTS_MS = 5_000;
 /**
  * Preparing the search for changes costs half a save. A room that changes all the time does that ever more rarely, but at
  * least once in this many rounds.
@@ -153,9 +157,11 @@ class Saver {
       [this.#savedId, this.#blockedAt] = [nextId, undefined];
       this.hasCaptured = true;
       this.isUnrestorable = false;
+      const noteCommit = match.delivery.noteCapture();
       await match.claim?.save(bytes);
       [this.#stored, this.verifiedAt] = [stored, at];
       [this.#players, this.error] = [players, undefined];
+      noteCommit?.();
       if (!match.fleet.isLeaving) match.report(undefined);
     } catch (error) {
       // Rethrow cluster errors, and errors in rooms with `onCacheRoom` or `onRestoreRoom`. On the first save, this
@@ -192,12 +198,27 @@ class Saver {
     }));
   }
 
+  /** Like `save`, for a caller that may be one of the room's own async calls. */
+  saveForCall() {
+    const { calls } = this.match.delivery;
+    const saving = this.save();
+    calls.waitingForSave++;
+    outside(() => saving.finally(() => calls.waitingForSave--));
+    return saving;
+  }
+
+  /** Resolves when the save in progress has ended. */
+  async settled() {
+    await this.#saving;
+  }
+
   async #saveNow() {
     const { match } = this;
     // Wait for a move in progress. Even without one, the `await` lets the caller's synchronous code finish before the
     // room is captured.
     await match.frozen;
     if (match.claim?.lost.aborted) await match.owns();
+    while (match.delivery.delaysSave()) await sleep(CALLS_MS).then(() => match.frozen);
     if (match.stage !== "playing") return match.isHandedOver;
     try {
       await this.write();
@@ -219,7 +240,7 @@ class Saver {
   async saveOrFail() {
     const { match } = this;
     match.size.reset();
-    if (match.stage === "playing" && (await this.save())) return;
+    if (match.stage === "playing" && (await this.saveForCall())) return;
     if (match.stage === "playing") throw this.error;
     throw new QuorateError("LOST", `the room ${match.room.roomId} is ${match.stage}, so this process does not save it`);
   }
@@ -232,7 +253,9 @@ class Saver {
     if (isProven) this.failures = 0;
     const mustRetry = this.error && !(this.#schedule && this.#schedule.everyMs <= RETRY_MS);
     const hasManyIds = match.hasSchema && match.internals.trees.nextId(match.room.state) - this.#savedId > GAP / 2;
-    if (!isProven && (this.#saving || !(hasManyIds || mustRetry))) return false;
+    // Reliable clients keep their inputs until a save, and have room only for so many.
+    const hasInputs = match.delivery.hasChanged && performance.now() - this.savedAt > INPUTS_MS;
+    if (!isProven && (this.#saving || !(hasManyIds || mustRetry || hasInputs))) return false;
     this.save();
     return true;
   }

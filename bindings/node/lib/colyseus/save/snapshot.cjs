@@ -147,6 +147,7 @@ function capture(match, isOnlyState = match.hasHooks, onWritten = undefined) {
     shape: match.shape.description,
     isPlanned: false,
     ...common,
+    delivery: match.delivery.save(),
     elapsed: match.room.clock.elapsedTime,
     tickedAt: match.room.clock.currentTime,
     clocks: match.activity.clocks.read(),
@@ -267,6 +268,7 @@ async function restore(match, saved, idleMs) {
     await replay().then(undo);
   }
   seats.awaitPlayers(saved.seats, saved.isPlanned);
+  match.delivery.restore(saved, idleMs);
   if (!contents && !replay) await runRestoreHook(match, saved);
 }
 

@@ -28,6 +28,7 @@ const OWN_TOPICS = /^(ipc:|concurrent:|p:)/;
  * @typedef {object} Scope
  * @property {import("./activity.cjs").Activity} activity
  * @property {string} [seat] the session id of the player whose disconnect the code handles
+ * @property {() => void} [onSend] is called when the code sends a message to a player
  * @property {{ self: object, text: string }} [receiver] the running function's `this` and source text
  */
 /** @typedef {{ library?: import("../../graph/reflect/packages.cjs").Library, frames: NodeJS.CallSite[] }} Caller */

@@ -1,32 +1,54 @@
 // Buffers the messages that reach a room while it is paused. They are handled in order when it resumes, here or in its
-// next process.
+// next process. A *gate* can make the messages of players wait in a running room too.
 // Invariant: no message is lost silently to a full buffer. A player that exceeds `BYTES_MAX` is disconnected, and
 // exceeding `EVENTS_MAX` causes a warning.
 "use strict";
 
 const { OVERHEAD, closeWithoutReply } = require("../../internals/colyseus/player-socket.cjs");
+const { outside } = require("./async-context.cjs");
+const { sleep } = require("../wait.cjs");
 const { warnOnce } = require("../../warnings.cjs");
 
 /** The maximum number of buffered bytes per player. */
 const BYTES_MAX = 1024 * 1024;
 const EVENTS_MAX = 100_000;
 const CODE_MASK = 31;
+/** How often a closed gate is asked again. */
+const GATE_MS = 2;
 
 /** @typedef {import("../../internals/colyseus/core.cjs").Room} Room */
 /** @typedef {import("../../internals/colyseus/core.cjs").Client} Client */
 /** @typedef {import("./tasks.cjs").Task} Task */
-/** @typedef {{ client?: Client, bytes?: Buffer, task?: Task, words?: any[], run?: () => void }} Held */
+/**
+ * Identifies an input of a reliable client. A repeated one also has the room's time and the number of the last message
+ * that the player had got when it first sent it.
+ *
+ * @typedef {{ page: number, number: number, time?: number, seen?: number }} Ticket
+ */
+/**
+ * @typedef {object} Gate
+ * @property {(client: Client, ticket?: Ticket) => boolean} mustWait
+ * @property {(client: Client, ticket: Ticket, handle: () => void) => void} pass calls `handle` unless the input is known
+ */
+/** @typedef {{ client?: Client, bytes?: Buffer, ticket?: Ticket, task?: Task, words?: any[], run?: () => void }} Held */
 /**
  * What the previous owner received after its last save. The optional fields are missing up to quorate 0.6.
  *
  * @typedef {object} Tail
- * @property {Array<[string, Buffer]>} messages those of clients, each with its session id
+ * @property {Array<[string, Buffer, Ticket?]>} messages those of clients, each with its session id
  * @property {Array<[string, string]>} published
  * @property {Array<[string, number]>} [leaves] the session id and close code of each player that has left
  * @property {Record<string, import("../state/client-copies.cjs").Receipt>} [receipts]
  */
 
+/** The ticket of each frame that has one. @type {WeakMap<Buffer, Ticket>} */
+const tickets = new WeakMap();
+
 class Inbox {
+  /** @type {Gate | undefined} */
+  gate;
+  /** Whether messages wait for the gate. */
+  #isWaiting = false;
   /** @type {Held[]} */
   #held = [];
   /** @type {Map<unknown, number>} */
@@ -44,10 +66,12 @@ class Inbox {
     const { activity } = this;
     const { JOIN_ROOM, PING } = activity.internals.core.Protocol;
     this.#handle = activity.internals.divertMessages(room, (client, bytes) => {
-      if (!activity.isPaused || bytes[0] === JOIN_ROOM || bytes[0] === PING) {
+      const ticket = tickets.get(bytes);
+      if (!this.isHolding && this.gate?.mustWait(client, ticket)) this.#awaitGate();
+      if (!this.isHolding || bytes[0] === JOIN_ROOM || bytes[0] === PING) {
         let hasThrown = true;
         try {
-          activity.guard(() => this.#handle(client, bytes));
+          activity.guard(() => this.#pass(client, bytes, ticket));
           return void (hasThrown = false);
         } finally {
           if (hasThrown) closeWithoutReply(activity.internals, client);
@@ -56,8 +80,33 @@ class Inbox {
       const size = (this.#sizes.get(client.sessionId) ?? 0) + bytes.length + OVERHEAD;
       this.#sizes.set(client.sessionId, size);
       if (size > BYTES_MAX) client.ref.terminate();
-      else this.#held.push({ client, bytes: Buffer.from(bytes) });
+      else this.#held.push({ client, bytes: Buffer.from(bytes), ticket });
     });
+  }
+
+  /** Whether a player's message would have to wait. */
+  get isHolding() {
+    return this.activity.isPaused || this.#isWaiting;
+  }
+
+  /** @param {Client} client @param {Buffer} bytes @param {Ticket} [ticket] */
+  #pass(client, bytes, ticket) {
+    if (ticket && this.gate) this.gate.pass(client, ticket, () => this.#handle(client, bytes));
+    else this.#handle(client, bytes);
+  }
+
+  #awaitGate() {
+    this.#isWaiting = true;
+    outside(() => sleep(GATE_MS).then(() => this.#isWaiting && !this.activity.isPaused && this.release()));
+  }
+
+  tickets() {
+    return this.#held.map(({ ticket }) => ticket);
+  }
+
+  /** @param {(ticket?: Ticket) => number} rankOf */
+  sort(rankOf) {
+    this.#held.sort((a, b) => rankOf(a.ticket) - rankOf(b.ticket));
   }
 
   /** @param {Task} task @param {any[]} words */
@@ -90,10 +139,16 @@ class Inbox {
     const limit = room.maxMessagesPerSecond;
     // Lift the rate limit. These messages built up during the pause, and must not count as a burst.
     room.maxMessagesPerSecond = Infinity;
-    this.#sizes.clear();
-    for (const { client, bytes, task, words = [], run } of this.#held.splice(0)) {
+    this.#isWaiting = false;
+    const held = this.#held.splice(0);
+    for (const [at, { client, bytes, ticket, task, words = [], run }] of held.entries()) {
+      if (client && this.gate?.mustWait(client, ticket)) {
+        this.#held = held.slice(at).concat(this.#held);
+        this.#awaitGate();
+        break;
+      }
       try {
-        if (client && bytes) this.#handle(client, bytes);
+        if (client && bytes) this.#pass(client, bytes, ticket);
         else if (task?.isActive) task.call(words);
         else run?.();
       } catch (error) {
@@ -101,6 +156,7 @@ class Inbox {
       }
       if (client) activity.internals.forgetRate(client);
     }
+    if (!this.#isWaiting) this.#sizes.clear();
     if (room.maxMessagesPerSecond === Infinity) room.maxMessagesPerSecond = limit;
   }
 
@@ -120,20 +176,22 @@ class Inbox {
   }
 
   /**
-   * Returns the buffered messages to pass to the next owner. Requests and inputs are omitted, because a client abandons
-   * them when its connection closes.
+   * Returns the buffered messages to pass to the next owner. Requests and inputs are omitted, because a stock client
+   * abandons them when its connection closes.
    *
    * @returns {Tail}
    */
   tail() {
     const { ROOM_DATA, ROOM_DATA_BYTES, LEAVE_ROOM } = this.activity.internals.core.Protocol;
     const sent = this.#held.filter(
-      ({ bytes }) => bytes && [ROOM_DATA, ROOM_DATA_BYTES, LEAVE_ROOM].includes(bytes[0] & CODE_MASK),
+      ({ bytes, ticket }) =>
+        ticket || (bytes && [ROOM_DATA, ROOM_DATA_BYTES, LEAVE_ROOM].includes(bytes[0] & CODE_MASK)),
     );
     return {
-      messages: sent.map(({ client, bytes }) => [
+      messages: sent.map(({ client, bytes, ticket }) => [
         /** @type {Client} */ (client).sessionId,
         /** @type {Buffer} */ (bytes),
+        ticket,
       ]),
       published: this.#published(),
     };
@@ -160,11 +218,11 @@ class Inbox {
         .map((task) => ({ task, words: [JSON.parse(json)] })),
     );
     const sent = messages
-      .map(([sessionId, bytes]) => ({ client: activity.room.clients.getById(sessionId), bytes }))
+      .map(([sessionId, bytes, ticket]) => ({ client: activity.room.clients.getById(sessionId), bytes, ticket }))
       .filter(({ client }) => client);
     this.#held = [...events, ...sent, ...this.#held];
     if (!activity.isPaused) this.release();
   }
 }
 
-module.exports = { Inbox };
+module.exports = { Inbox, tickets };

@@ -643,6 +643,20 @@ class Internals {
     return room["_serializer"];
   }
 
+  /** Redirects the messages that the game sends to a client. @param {Client} client @param {Client["enqueueRaw"]} take */
+  divertSends(client, take) {
+    Object.defineProperty(client, "enqueueRaw", { value: take, configurable: true, writable: true });
+  }
+
+  /** Calls `sent` between a joining client's state and its queued messages. @param {Room} room @param {(client: Client) => void} sent */
+  afterFullState(room, sent) {
+    const send = room["sendFullState"];
+    room["sendFullState"] = (/** @type {Client} */ client) => {
+      send.call(room, client);
+      sent(client);
+    };
+  }
+
   /**
    * Calls `confirmed` when a client acknowledges its join, and then lets `copies` send it the state.
    *

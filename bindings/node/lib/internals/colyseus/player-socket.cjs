@@ -82,6 +82,25 @@ function watchClose(internals, socket) {
 }
 
 /**
+ * Makes an open socket look as if its close had begun. Returns a function that runs code which sees the real state.
+ *
+ * @param {Socket} socket
+ */
+function showAsClosing(socket) {
+  let least = CLOSING;
+  const get = () => Math.max(least, Reflect.get(Object.getPrototypeOf(socket), "readyState", socket));
+  Object.defineProperty(socket, "readyState", { get, configurable: true });
+  return (/** @type {() => void} */ code) => {
+    least = OPEN;
+    try {
+      code();
+    } finally {
+      least = CLOSING;
+    }
+  };
+}
+
+/**
  * After a handler has thrown, `ws` reads no more from that socket, not even the reply to a close frame. The player would
  * learn of a move or of the room's end only 30 s later. So this makes such a close end the connection too.
  *
@@ -170,6 +189,7 @@ module.exports = {
   CLOSED,
   CONSENTED,
   MAY_RECONNECT,
+  NOT_RECONNECTED,
   NO_STATUS,
   NoSocket,
   OPEN,
@@ -179,5 +199,6 @@ module.exports = {
   delayConfirmation,
   isBroken,
   keepEarlyMessages,
+  showAsClosing,
   watchClose,
 };

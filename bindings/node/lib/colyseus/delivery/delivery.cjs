@@ -1,0 +1,333 @@
+// Ties a room's inputs and outputs to its saves, for reliable clients and for `holdOutput`. The rest of the package calls
+// only this file. docs/internals/reliable-delivery.md has the design.
+//
+// Invariant: until a type of room has that option or meets such a client, its sockets and the times of its saves are
+// left alone.
+"use strict";
+
+const { randomInt } = require("node:crypto");
+const { NOT_RECONNECTED, NoSocket, OVERHEAD } = require("../../internals/colyseus/player-socket.cjs");
+const { outside } = require("../tasks/async-context.cjs");
+const { habitsOf } = require("../players/held-seats.cjs");
+const { endsForGood, leaveFarewell } = require("../players/last-messages.cjs");
+const { Connection } = require("./connection.cjs");
+const { JOIN, QUORATE, isMessage } = require("./frames.cjs");
+const { HeldOutput } = require("./held-output.cjs");
+const { Ledger, lastOf } = require("./ledger.cjs");
+const { PendingCalls } = require("./pending-calls.cjs");
+const { Replay } = require("./replay.cjs");
+const { warnOnce } = require("../../warnings.cjs");
+
+/** How many bytes of messages a save holds for all players together. */
+const SAVED_BYTES_MAX = 256 * 1024;
+
+/** @typedef {import("../../internals/colyseus/core.cjs").Client} Client */
+/**
+ * Players are named by their session ids.
+ *
+ * @typedef {object} SavedDelivery
+ * @property {number} [time]
+ * @property {Array<[string, import("./ledger.cjs").SavedLedger]>} [ledgers]
+ * @property {Array<[string, Uint8Array[], boolean]>} [queues] the messages that wait for a player's connection, and
+ *   whether earlier ones are left out
+ * @property {string[]} [uncounted]
+ * @property {string[]} [setBack]
+ */
+
+/** What the URL of each reliable client's reconnection says. @type {WeakMap<object, { page: number, seen: number }>} */
+const returns = new WeakMap();
+/** The plans of the room types that have had a reliable client in this process. */
+const expecting = new WeakSet();
+
+class Delivery {
+  /** By session id. @type {Map<string, Ledger>} */
+  ledgers = new Map();
+  /** Whether the next save must be written even if the room itself is unchanged. */
+  hasChanged = false;
+  /** Whether this copy of the room was restored after a crash. */
+  isSetBack = false;
+  /** The players who have not been back since a crash. @type {Set<string>} */
+  #setBack = new Set();
+  /** The players whose inputs a release without ledgers may have handled. @type {Set<string>} */
+  #uncounted = new Set();
+  /** @type {WeakMap<object, Connection>} */
+  #connections = new WeakMap();
+  #copy = randomInt(1, 2 ** 47);
+
+  /** @param {object} stream that of a reconnection @param {{ page: number, seen: number }} from */
+  static noteReturn(stream, from) {
+    returns.set(stream, from);
+  }
+
+  /** @param {import("../room/match.cjs").Match} match */
+  constructor(match) {
+    this.match = match;
+    this.output = match.plan.holdsOutput ? new HeldOutput(match) : undefined;
+    this.calls = new PendingCalls(match);
+    /** @type {Replay} */
+    this.replay = new Replay(this);
+    match.activity.inbox.gate = this;
+  }
+
+  get isInUse() {
+    return this.output !== undefined || this.ledgers.size > 0;
+  }
+
+  get #isExpected() {
+    return this.isInUse || expecting.has(this.match.plan);
+  }
+
+  /** @param {string} sessionId */
+  isReliable(sessionId) {
+    return Boolean(this.ledgers.get(sessionId)?.page);
+  }
+
+  /** Returns whether a player comes back from a crash, with a client that does not make up for it. @param {string} sessionId */
+  wasSetBack(sessionId) {
+    return this.#setBack.has(sessionId) && (!this.isReliable(sessionId) || this.#uncounted.has(sessionId));
+  }
+
+  /** Returns the messages that wait for a player's connection. @param {string} sessionId */
+  queueOf(sessionId) {
+    const seat = this.match.seats.all.get(sessionId);
+    return seat && this.match.internals.queueOf(seat.client);
+  }
+
+  /** Wraps the room's methods. It must be the last to do so, because its wrappers of a socket must be the innermost. */
+  watch() {
+    const { room, internals, seats } = this.match;
+    internals.divertJoins(room, (client, { reconnectionToken }, join) => {
+      const from = returns.get(internals.socketOf(client));
+      if (!from && !this.#isExpected) return join(client);
+      const connection = this.#connect(client);
+      if (reconnectionToken && seats.knows(client.sessionId, reconnectionToken)) {
+        if (from) connection.resume(from);
+        else this.#forgetPage(client.sessionId);
+      }
+      return join(client);
+    });
+    const handle = internals.divertMessages(room, (client, bytes) => {
+      if (bytes[0] === JOIN) this.#confirm(client, () => handle(client, bytes));
+      else if (bytes[0] !== QUORATE) handle(client, bytes);
+      else if (client.ref instanceof NoSocket)
+        this.isReliable(client.sessionId) || this.#uncounted.add(client.sessionId);
+      else if (!this.#connections.has(client.ref))
+        Object.assign(this.#connect(client), { isConfirmed: true }).receive(bytes);
+    });
+    internals.afterFullState(room, ({ ref }) => this.#connections.get(ref)?.sendMissed());
+  }
+
+  /** @param {Client} client */
+  #connect(client) {
+    const connection = new Connection(this, client);
+    this.#connections.set(client.ref, connection);
+    return connection;
+  }
+
+  /** Notes that a player has reloaded its page. @param {string} sessionId */
+  #forgetPage(sessionId) {
+    const ledger = this.ledgers.get(sessionId);
+    if (ledger) Object.assign(ledger, { connection: undefined }).turnTo(0);
+    this.noteCounted(sessionId);
+  }
+
+  /**
+   * Handles a client's confirmation of its join. A reliable client says hello right after it. The messages of `onJoin` need
+   * numbers too, so they wait for the client's next frame or its pong.
+   *
+   * @param {Client} client
+   * @param {() => void} handle
+   */
+  #confirm(client, handle) {
+    const { ref, sessionId } = client;
+    const connection = this.#connections.get(ref);
+    this.#setBack.delete(sessionId);
+    if (!connection || connection.isConfirmed) return handle();
+    const pass = () => {
+      connection.passConfirmation = undefined;
+      ref.off("pong", pass).off("close", pass);
+      if (client.ref !== ref) return;
+      if (!this.match.room.state) connection.sendMissed();
+      this.hasChanged ||= Boolean(this.queueOf(sessionId)?.length);
+      handle();
+    };
+    if (connection.ledger) return pass();
+    connection.passConfirmation = pass;
+    ref.on("pong", pass).prependListener("close", pass);
+    ref.ping?.();
+  }
+
+  /** @param {Connection} connection */
+  isSeated({ sessionId, socket }) {
+    return this.match.seats.all.get(sessionId)?.client.ref === socket;
+  }
+
+  /** @param {string} sessionId */
+  #ledgerOf(sessionId) {
+    const ledger = this.ledgers.get(sessionId) ?? new Ledger();
+    this.ledgers.set(sessionId, ledger);
+    return ledger;
+  }
+
+  /** Makes a reliable connection that of its seat, and returns the fields of its welcome. @param {Connection} connection @param {number} seen */
+  admit(connection, seen) {
+    const { sessionId, page } = connection;
+    const ledger = (connection.ledger = this.#ledgerOf(sessionId));
+    expecting.add(this.match.plan);
+    this.hasChanged = true;
+    if (!connection.isRepeating) this.noteCounted(sessionId);
+    ledger.connection = connection;
+    ledger.turnTo(page);
+    ledger.confirm(seen);
+    if (seen < ledger.sent - ledger.unseen.length) this.#warnOfLoss();
+    const handled = this.#uncounted.has(sessionId) ? -1 : ledger.handledOf();
+    return [handled, Math.min(seen, ledger.sent), this.#copy, Number(this.#setBack.has(sessionId))];
+  }
+
+  /** @param {string} sessionId */
+  noteCounted(sessionId) {
+    this.#uncounted.delete(sessionId);
+  }
+
+  #warnOfLoss() {
+    warnOnce(
+      "QUORATE_MESSAGES_NOT_KEPT",
+      `a player of a room '${this.match.room.roomName}' misses messages, because more were under way than the room keeps`,
+    );
+  }
+
+  /** @type {import("../tasks/inbox.cjs").Gate["mustWait"]} */
+  mustWait({ sessionId }, ticket) {
+    if (!this.isInUse || this.match.stage !== "playing") return false;
+    return this.calls.holdsInputs || this.replay.mustWait(this.ledgers.get(sessionId), ticket);
+  }
+
+  /** @type {import("../tasks/inbox.cjs").Gate["pass"]} */
+  pass(client, ticket, handle) {
+    const { internals } = this.match;
+    const { LEAVING, RECONNECTED } = internals.core.ClientState;
+    // The game has been told of the drop. The client repeats the input when it comes back.
+    if (client.state === LEAVING || client.state === RECONNECTED) return;
+    const ledger = this.#ledgerOf(client.sessionId);
+    if (ticket.number !== ledger.handledOf(ticket.page) + 1) return;
+    ledger.count(ticket.page, ticket.number);
+    this.hasChanged = true;
+    if (ticket.time !== undefined) internals.forgetRate(client);
+    this.replay.run(ledger, ticket, handle);
+  }
+
+  /** Keeps the messages of a reliable player who is about to drop or leave. @param {Client} client @param {number} given the close code */
+  noteLeave(client, given) {
+    const { fleet, room, internals, seats } = this.match;
+    const ledger = this.ledgers.get(client.sessionId);
+    if (!ledger?.page) return;
+    const keep = (/** @type {Uint8Array} */ bytes) => !isMessage(bytes) || ledger.postpone(bytes) || this.#warnOfLoss();
+    internals.queueOf(client)?.splice(0).forEach(keep);
+    // A handler that is still running replies to this object, and Colyseus would drop that reply.
+    internals.divertSends(client, (bytes, options) => {
+      const current = this.match.stage === "playing" && seats.all.get(client.sessionId)?.client;
+      if (current === client) keep(bytes);
+      else if (current) current.enqueueRaw(bytes, options);
+      this.hasChanged = true;
+    });
+    const code = client.ref.closing?.[0] ?? given;
+    if (!endsForGood(code) || code === NOT_RECONNECTED || (internals.hasPeerClosed(client.ref) && code === given))
+      return;
+    // The seat is about to go, but a crash or the network may yet lose the last messages and the close.
+    const frames = [...ledger.unseen, ...ledger.waiting];
+    for (const token of new Set([client.reconnectionToken, seats.all.get(client.sessionId)?.used]))
+      if (token) outside(() => leaveFarewell(fleet, room.roomId, token, frames, code));
+  }
+
+  /** Returns whether a save must wait. Ask until it need not, and then capture the room at once. */
+  delaysSave() {
+    const { room, activity, stage } = this.match;
+    if (this.calls.delaysSave()) return true;
+    if (!this.isInUse) return false;
+    if (stage !== "playing" || !room.patchRate || !(this.output || habitsOf(this.match).sendsAfterPatch)) return false;
+    // The patch would need a save of its own, and no save holds the messages that wait for it.
+    const wasPending = this.calls.isAnyPending;
+    try {
+      room.broadcastPatch();
+    } catch (error) {
+      activity.raise(error);
+    }
+    // A patch runs the timers of the room's clock.
+    return !wasPending && this.calls.delaysSave();
+  }
+
+  /** @returns {SavedDelivery} */
+  save() {
+    const { all } = this.match.seats;
+    for (const players of [this.ledgers, this.#setBack, this.#uncounted])
+      for (const sessionId of players.keys()) if (!all.has(sessionId)) players.delete(sessionId);
+    return {
+      ...(this.#uncounted.size > 0 && { uncounted: [...this.#uncounted] }),
+      ...(this.#setBack.size > 0 && { setBack: [...this.#setBack] }),
+      ...(this.#isExpected && this.#saveMessages()),
+    };
+  }
+
+  /** @returns {SavedDelivery} */
+  #saveMessages() {
+    const queues = new Map(
+      [...this.match.seats.all.keys()].map((id) => [id, this.queueOf(id)?.filter(isMessage) ?? []]),
+    );
+    const lists = [
+      ...queues.values(),
+      ...[...this.ledgers.values()].flatMap(({ unseen, waiting }) => [unseen, waiting]),
+    ];
+    const sizes = lists
+      .map((frames) => frames.reduce((sum, { length }) => sum + length + OVERHEAD, 0))
+      .sort((a, b) => b - a);
+    // Short lists are saved whole, and the long ones share the rest.
+    let left = SAVED_BYTES_MAX;
+    while (sizes.length > 0 && Number(sizes.at(-1)) * sizes.length <= left) left -= Number(sizes.pop());
+    const trim = (/** @type {Uint8Array[]} */ frames) =>
+      lastOf(frames, sizes.length > 0 ? left / sizes.length : Infinity);
+    return {
+      time: this.replay.stamp(),
+      ledgers: Array.from(this.ledgers, ([id, ledger]) => [id, ledger.save(trim)]),
+      queues: [...queues]
+        .filter(([, { length }]) => length > 0)
+        .map(([id, all]) => [id, trim(all), trim(all).length < all.length]),
+    };
+  }
+
+  /** Call this when a save is captured, and its result when that save is committed. */
+  noteCapture() {
+    this.hasChanged = false;
+    if (!this.isInUse) return undefined;
+    const { output, match } = this;
+    const last = output?.count ?? 0;
+    const counts = Array.from(this.ledgers.values(), (ledger) => ({
+      connection: ledger.connection,
+      handled: ledger.handledOf(),
+      sent: ledger.sent,
+    }));
+    return () => {
+      output?.noteSave(last);
+      match.fleet.durability.eventually(this, () => {
+        output?.noteSafe();
+        for (const { connection, handled, sent } of counts) connection?.tellSafe(handled, sent);
+      });
+    };
+  }
+
+  /** Call this once the restored players have their queues. @param {import("../save/format.cjs").Saved} saved @param {number} idleMs */
+  restore({ delivery, isPlanned }, idleMs) {
+    const players = [...this.match.seats.all.keys()];
+    const { time = 0, ledgers = [], queues = [], uncounted, setBack } = delivery ?? { uncounted: players };
+    this.#uncounted = new Set(uncounted);
+    this.#setBack = new Set(isPlanned ? setBack : players);
+    this.ledgers = new Map(ledgers.map(([sessionId, saved]) => [sessionId, new Ledger(saved)]));
+    this.replay.restore(time, idleMs);
+    // In a planned move, the seats bring their queues.
+    for (const [sessionId, frames, isCut] of isPlanned ? [] : queues) {
+      this.queueOf(sessionId)?.unshift(...frames);
+      if (isCut) this.#warnOfLoss();
+    }
+  }
+}
+
+module.exports = { Delivery };

@@ -1,0 +1,219 @@
+// The option `holdOutput`: keeps what a room sends until a save covers it. The wait is in the players' sockets, where it
+// looks like network latency to the game.
+//
+// Invariant: messages, patches and closes leave in order, and only when no crash can undo them, or after a warning.
+"use strict";
+
+const { setImmediate: nextTurn } = require("node:timers/promises");
+const { isOutage } = require("../../client/bookkeeping.cjs");
+const { MAY_RECONNECT, OPEN, OVERHEAD, showAsClosing } = require("../../internals/colyseus/player-socket.cjs");
+const { outside } = require("../tasks/async-context.cjs");
+const { PING, isMessage } = require("./frames.cjs");
+const { sleep, until, within } = require("../wait.cjs");
+const { messageOf, warnOnce } = require("../../warnings.cjs");
+
+const BYTES_MAX = 16 * 1024 * 1024;
+/** How long output waits for the store. */
+const UPLOAD_MAX_MS = 5_000;
+const RETRY_MS = 100;
+
+/** @typedef {import("../../internals/colyseus/core.cjs").Client["ref"]} Socket */
+/**
+ * @typedef {object} Held
+ * @property {number} number
+ * @property {Socket} socket
+ * @property {() => void} pass
+ * @property {() => void} [cancel]
+ * @property {Buffer} [bytes]
+ */
+
+/** @param {Held} held */
+const sizeOf = ({ bytes }) => (bytes?.length ?? 0) + OVERHEAD;
+
+class HeldOutput {
+  /** The number of the latest frame. */
+  count = 0;
+  /** @type {Held[]} */
+  #held = [];
+  #size = 0;
+  /** The last frame that a committed save covers. */
+  #committed = 0;
+  /** How many saves were committed, and how many of them are known to be safe. */
+  #saves = 0;
+  #safeSaves = 0;
+  #isSaving = false;
+  /** Whether output passes unsaved, which it does until a save is safe again. */
+  #playsOn = false;
+
+  /** @param {import("../room/match.cjs").Match} match */
+  constructor(match) {
+    this.match = match;
+  }
+
+  get isOn() {
+    return !this.#playsOn;
+  }
+
+  /** @param {Socket} socket @param {string} sessionId */
+  wrap(socket, sessionId) {
+    const { internals, delivery } = this.match;
+    const { send, close, ping } = socket;
+    /** Runs a method of the socket, which would refuse if it saw itself as closing. */
+    let unmasked = (/** @type {() => void} */ call) => call();
+    socket.send = (given, options, done) => {
+      if (given[0] === PING || socket.readyState !== OPEN) return send.call(socket, given, options, done);
+      // The encoder reuses its buffer.
+      const bytes = Buffer.from(given);
+      this.#hold({ socket, bytes, pass: () => unmasked(() => send.call(socket, bytes, options, done)) });
+    };
+    socket.close = (code, reason) => {
+      const closeWith = (/** @type {number | undefined} */ how) => unmasked(() => close.call(socket, how, reason));
+      if (internals.hasPeerClosed(socket)) return closeWith(code);
+      if (socket.readyState !== OPEN) return undefined;
+      if (code !== MAY_RECONNECT) {
+        unmasked = showAsClosing(socket);
+        return this.#hold({ socket, pass: () => closeWith(code), cancel: () => closeWith(MAY_RECONNECT) });
+      }
+      // An owner that is cut off must be able to send its players away. If they come back, they get these messages.
+      const messages = this.#take((held) => held.socket === socket).flatMap(({ bytes }) =>
+        bytes && isMessage(bytes) ? [bytes] : [],
+      );
+      const queue = delivery.queueOf(sessionId);
+      for (const bytes of [...messages, ...(queue?.splice(0) ?? [])]) queue?.push(bytes);
+      return closeWith(code);
+    };
+    // A pong confirms the patches before its ping. One without data only keeps the connection alive.
+    socket.ping = (...words) => {
+      const pass = () => ping?.apply(socket, words);
+      if (this.#held.length === 0 || typeof (/** @type {unknown[]} */ (words)[0]) !== "string") return pass();
+      unmasked(() => ping?.call(socket));
+      return this.#hold({ socket, pass }, this.count);
+    };
+  }
+
+  /** @param {Omit<Held, "number">} frame */
+  #hold(frame, number = ++this.count) {
+    const { stage, isHandedOver } = this.match;
+    if (stage === "moved" && !isHandedOver) return frame.cancel?.();
+    if (this.#playsOn || stage === "moved") return frame.pass();
+    const held = { ...frame, number };
+    this.#held.push(held);
+    this.#size += sizeOf(held);
+    if (this.#size > BYTES_MAX) this.#playOn(`more than ${BYTES_MAX / 2 ** 20} MiB wait for a save`);
+    else if (!this.#isSaving) outside(() => this.#save());
+  }
+
+  /** @param {(held: Held) => boolean} isTaken */
+  #take(isTaken) {
+    const taken = this.#held.filter(isTaken);
+    this.#held = this.#held.filter((held) => !isTaken(held));
+    for (const held of taken) this.#size -= sizeOf(held);
+    return taken;
+  }
+
+  /** @param {number} last */
+  #release(last) {
+    for (const { pass, socket } of this.#take(({ number }) => number <= last)) {
+      try {
+        pass();
+      } catch (error) {
+        // The game has given an invalid close code.
+        socket.terminate();
+        this.match.activity.raise(error);
+      }
+    }
+  }
+
+  /** @param {string} why */
+  #playOn(why) {
+    if (this.#held.length === 0) return;
+    const { roomName } = this.match.room;
+    warnOnce(
+      "QUORATE_OUTPUT_NOT_HELD",
+      `a room '${roomName}' sends output that a crash can undo, until it is saved again: ${why}`,
+      `not held ${roomName} ${why.slice(0, 20)}`,
+    );
+    this.#playsOn = true;
+    this.#release(Infinity);
+  }
+
+  /** Saves the room until all held frames are covered. */
+  async #save() {
+    const { fleet } = this.match;
+    this.#isSaving = true;
+    // The inputs of one turn share a save.
+    await nextTurn();
+    while (Number(this.#held.at(-1)?.number) > this.#committed) {
+      const attempt = this.#attempt().then(() => true);
+      while (!(await within(attempt, RETRY_MS)))
+        if (fleet.outage.isHalted && (fleet.settings.playsWhenCutOff || fleet.aside.isAside))
+          this.#playOn("this process cannot reach a majority of the cluster");
+    }
+    this.#isSaving = false;
+  }
+
+  async #attempt() {
+    const { match, count } = this;
+    const { saver } = match;
+    // The deletion of the save covers the end of a match.
+    if (match.stage === "over") return (await match.owns()) ? this.noteSave(count) : this.stop();
+    if (saver.isSaving) return saver.settled();
+    if (saver.verify()) return void this.#cover(count);
+    if ((await saver.save()) && !match.isHandedOver) return undefined;
+    const isPassing = isOutage(saver.error) || Object(saver.error).code === "LOST";
+    if (match.stage === "playing" && !isPassing) return this.#playOn(messageOf(saver.error));
+    return match.isEnding && match.stage !== "playing" ? nextTurn() : sleep(2 * RETRY_MS);
+  }
+
+  /** Notes a committed save that was captured after the frame `last`. @param {number} last */
+  noteSave(last) {
+    this.#saves++;
+    this.#cover(last);
+  }
+
+  /** Notes that a save has become safe. */
+  noteSafe() {
+    this.#playsOn &&= Boolean(this.match.saver.error);
+  }
+
+  /** Releases the frames up to `last` once the committed saves are safe. @param {number} last */
+  async #cover(last) {
+    const { durability } = this.match.fleet;
+    const saves = this.#saves;
+    const isWaiting = () => this.#held[0]?.number <= last;
+    this.#committed = Math.max(this.#committed, last);
+    if (!isWaiting()) return;
+    for (const end = performance.now() + UPLOAD_MAX_MS; durability.needsUpload && this.#safeSaves < saves; ) {
+      if (await within(durability.upload(), end - performance.now())) break;
+      if (!isWaiting()) return;
+      if (performance.now() >= end) return this.#playOn("the store does not take its save");
+      await sleep(RETRY_MS);
+    }
+    this.#safeSaves = Math.max(this.#safeSaves, saves);
+    this.#release(last);
+  }
+
+  /** Resolves when nothing is held, or when the store has had its time. */
+  flushed() {
+    return until(() => this.#held.length === 0, UPLOAD_MAX_MS + 2 * RETRY_MS, 1, 25);
+  }
+
+  /**
+   * Sends all that a frozen room holds, before its players are disconnected.
+   *
+   * @param {boolean} isSaved whether the cluster has the room as it is now
+   */
+  async finish(isSaved) {
+    if (this.#held.length === 0) return;
+    if (isSaved) this.noteSave(this.count);
+    else await this.match.saver.write().catch((error) => this.#playOn(messageOf(error)));
+    await this.flushed();
+  }
+
+  /** Drops the output of a copy whose match goes on elsewhere. */
+  stop() {
+    for (const { cancel } of this.#take(() => true)) cancel?.();
+  }
+}
+
+module.exports = { HeldOutput };

@@ -1,0 +1,72 @@
+// Makes saves fall between a room's async calls. A save in the middle of a handler would count its input as handled, and a
+// crash would then lose the rest of that handler.
+//
+// Invariant: neither a save nor an input waits for longer than `WAIT_MAX_MS`.
+"use strict";
+
+const { SHORT_MS, workOf } = require("../save/snapshot.cjs");
+const { warnOnce } = require("../../warnings.cjs");
+
+const WAIT_MAX_MS = 5_000;
+/** After a save has waited this long, new inputs wait too, because their handlers might overlap for ever. */
+const OVERLAP_MS = { held: 100, other: 2_000 };
+
+class PendingCalls {
+  /** How many calls of the game wait for a save, and so cannot end before it. */
+  waitingForSave = 0;
+  /** When the current save began to wait. @type {number | undefined} */
+  #since;
+  /** Whether waiting has been of no use since the last save between calls. */
+  #isFutile = false;
+
+  /** @param {import("../room/match.cjs").Match} match */
+  constructor(match) {
+    this.match = match;
+  }
+
+  get #handlers() {
+    const first = performance.now() - WAIT_MAX_MS;
+    return this.match.activity
+      .work()
+      .filter(({ what, since }) => typeof what === "object" && what.type === "handler" && since > first);
+  }
+
+  /** A room with `onCacheRoom` may have calls that last for the whole match, so only its message handlers count. */
+  get isAnyPending() {
+    return this.match.hasHooks ? this.#handlers.length > 0 : workOf(this.match) !== undefined;
+  }
+
+  get holdsInputs() {
+    if (this.#since === undefined) return false;
+    return (
+      performance.now() - this.#since >=
+      (this.match.plan.holdsOutput || this.waitingForSave ? OVERLAP_MS.held : OVERLAP_MS.other)
+    );
+  }
+
+  /** Returns whether a save must wait. Ask until it need not, and then capture the room at once. */
+  delaysSave() {
+    this.#since ??= performance.now();
+    if (this.#isWorthWaiting(performance.now() - this.#since)) return true;
+    this.#since = undefined;
+    return false;
+  }
+
+  /** @param {number} waitedMs */
+  #isWorthWaiting(waitedMs) {
+    const { activity, stage, room, delivery } = this.match;
+    if (!delivery.isInUse || stage !== "playing" || !this.isAnyPending) return (this.#isFutile = false);
+    // A room that awaits a long timer cannot be saved, which the save reports.
+    if (this.#isFutile || activity.sleeps().some((ms) => ms >= SHORT_MS)) return false;
+    if (this.waitingForSave > 0) return this.#handlers.length > this.waitingForSave && waitedMs < SHORT_MS;
+    if (waitedMs < WAIT_MAX_MS) return true;
+    this.#isFutile = true;
+    warnOnce(
+      "QUORATE_ROOM_NEVER_IDLE",
+      `a room '${room.roomName}' has had async calls under way for ${WAIT_MAX_MS / 1000} s without a break. A crash may cut one off`,
+    );
+    return false;
+  }
+}
+
+module.exports = { PendingCalls };

@@ -1,0 +1,131 @@
+// Decides when a restored room handles the inputs that its players repeat. A game ignores a move that comes out of turn, so
+// each must wait until the room is back where the player saw it. Each frame to a reliable client has the room's time, and
+// each repeated input has the time of the last frame before it.
+//
+// Invariant: whatever a client claims, no input waits later than `REPLAY_MAX_MS` after the room has resumed.
+"use strict";
+
+const { outside, scopes } = require("../tasks/async-context.cjs");
+const { GRACE_MS } = require("../players/reconnect-timeout.cjs");
+const { ANSWERED, REPLAYED } = require("./frames.cjs");
+const { sleep, until } = require("../wait.cjs");
+
+const REPLAY_MAX_MS = 10_000;
+/** How much longer than the first time an input waits for the messages and async calls that came before it. */
+const SLACK_MS = 500;
+/** For how long after the replay an input may still answer what the player saw before it. */
+const AFTERMATH_MS = 1_000;
+/** The least difference between the times of two frames. */
+const TICK_MS = 0.001;
+const LOOK_MS = 100;
+
+/** @typedef {import("../tasks/inbox.cjs").Ticket} Ticket */
+/** @typedef {import("./ledger.cjs").Ledger} Ledger */
+
+class Replay {
+  /** The room's time in the save from which it was restored. */
+  #savedTime = Infinity;
+  /** What `performance.now()` lacks of the room's time. Undefined until a restored room resumes. @type {number | undefined} */
+  #offset = -performance.now();
+  #stamp = 0;
+  #endsAt = 0;
+  /** The connections that are told which of their inputs the room answers. */
+  #reporting = new WeakSet();
+
+  /** @param {import("./delivery.cjs").Delivery} delivery */
+  constructor(delivery) {
+    this.delivery = delivery;
+    this.match = delivery.match;
+  }
+
+  get #now() {
+    return this.#offset === undefined ? this.#stamp : performance.now() + this.#offset;
+  }
+
+  /** Returns the room's time, which is later at each call. */
+  stamp() {
+    return (this.#stamp = Math.max(this.#stamp + TICK_MS, this.#now));
+  }
+
+  /** @param {number} time that of the save @param {number} idleMs */
+  restore(time, idleMs) {
+    this.#savedTime = time;
+    this.#stamp = time + idleMs;
+    this.#offset = undefined;
+  }
+
+  /** Returns whether an input answers something that the save lacks. @param {Ticket} [ticket] */
+  #isAhead(ticket) {
+    return Number(ticket?.time) > this.#savedTime;
+  }
+
+  /** Waits for the players whose inputs may have to come first, and then resumes the room. @param {() => void} resume */
+  async begin(resume) {
+    const { activity, seats } = this.match;
+    const isAnyAhead = () => activity.inbox.tickets().some((ticket) => this.#isAhead(ticket));
+    const isComplete = () => {
+      const players = [...this.delivery.ledgers].filter(([, { page }]) => page);
+      const missing = players.filter(([sessionId, { connection }]) =>
+        connection ? connection.isRepeating : seats.isAwaited(sessionId),
+      );
+      return (
+        missing.length === 0 || this.match.stage !== "playing" || (missing.length < players.length && !isAnyAhead())
+      );
+    };
+    if (this.delivery.isSetBack && !isComplete()) await until(isComplete, GRACE_MS);
+    if (isAnyAhead()) activity.inbox.sort((ticket) => ticket?.time ?? Number.MAX_VALUE);
+    this.#offset = this.#stamp - performance.now();
+    this.#endsAt = performance.now() + REPLAY_MAX_MS;
+    resume();
+  }
+
+  /** Returns whether an input is too early. @param {Ledger | undefined} ledger @param {Ticket} [ticket] */
+  mustWait(ledger, ticket) {
+    if (!ledger || !ticket || !this.#isAhead(ticket) || performance.now() >= this.#endsAt) return false;
+    const isBusy = this.delivery.calls.isAnyPending;
+    // Without timers, nothing would happen in the wait.
+    if (!isBusy && !this.match.activity.active().some(({ type }) => /timer|loop/.test(type))) return false;
+    const lacksMessages = ticket.page === ledger.page && ledger.sent < Number(ticket.seen);
+    return this.#now < Number(ticket.time) + (isBusy || lacksMessages ? SLACK_MS : Number(this.match.room.patchRate));
+  }
+
+  /**
+   * Runs an input's handler. Around a replay, it tells the client if that sends a message to anybody.
+   *
+   * @param {Ledger} ledger
+   * @param {Ticket} ticket
+   * @param {() => void} handle
+   */
+  run({ connection }, { page, number }, handle) {
+    if (connection?.page !== page || !(connection.isRepeating || this.#reporting.has(connection))) return handle();
+    /** @type {import("../tasks/async-context.cjs").Scope} */
+    const scope = { activity: this.match.activity };
+    scope.onSend = () => {
+      scope.onSend = undefined;
+      connection.tell(ANSWERED, [number]);
+    };
+    return scopes.run(scope, handle);
+  }
+
+  noteMessage() {
+    scopes.getStore()?.onSend?.();
+  }
+
+  /** Tells a client when the room has handled all repeated inputs. @param {import("./connection.cjs").Connection} connection */
+  reportTo(connection) {
+    const { match, delivery } = this;
+    const { ledger } = connection;
+    const isGone = () => ledger?.connection !== connection || match.stage !== "playing";
+    this.#reporting.add(connection);
+    outside(async () => {
+      await until(() => isGone() || !match.activity.inbox.isHolding, GRACE_MS + REPLAY_MAX_MS, LOOK_MS);
+      await sleep(AFTERMATH_MS, undefined, { ref: false });
+      const handled = Number(ledger?.handledOf());
+      await until(() => isGone() || !delivery.calls.isAnyPending, AFTERMATH_MS, LOOK_MS);
+      this.#reporting.delete(connection);
+      if (!isGone()) connection.tell(REPLAYED, [handled]);
+    });
+  }
+}
+
+module.exports = { Replay };

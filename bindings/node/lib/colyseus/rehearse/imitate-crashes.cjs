@@ -1,0 +1,33 @@
+// The setting `crashEveryMs`: sets rooms back to their last save, so that developers see what a crash does to their game.
+"use strict";
+
+const { sleep } = require("../wait.cjs");
+const { warnOnce } = require("../../warnings.cjs");
+
+/**
+ * Breaks a room's connections, and stops it without a last save. It is then restored like any room without an owner.
+ *
+ * @param {import("../room/match.cjs").Match} match
+ */
+async function crash(match) {
+  const { room, fleet, claim } = match;
+  for (const { ref } of room.clients) ref.terminate();
+  await match.stop();
+  if (claim) await fleet.release(claim, undefined);
+}
+
+/** @param {import("../fleet.cjs").Fleet} fleet @param {number} ms */
+async function keepCrashing(fleet, ms) {
+  warnOnce("QUORATE_IMITATED_CRASHES", `'crashEveryMs' sets each room back to its last save every ${ms} ms`);
+  while (!fleet.isLeaving) {
+    const matches = [...fleet.matches.values()];
+    await sleep(ms, undefined, { ref: false });
+    for (const match of fleet.isLeaving ? [] : matches) {
+      // A room is given up after several crashes in quick succession, and each would restart the wait for its players.
+      const hasRecovered = match.saver.failures === 0 && !match.seats.standIns.isAwaiting;
+      if (match.isOpen && hasRecovered && !match.isAboutToMove && !match.isEnding) fleet.track(crash(match));
+    }
+  }
+}
+
+module.exports = { keepCrashing };
