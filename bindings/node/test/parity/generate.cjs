@@ -123,9 +123,9 @@ const EVENTS = {
   move: 5,
 };
 
-function randomOf(seed) {
+function randomOf(seed, fraction) {
   let count = 0;
-  const fraction = () => createHash("sha1").update(`${seed} ${count++}`).digest().readUInt32LE() / 2 ** 32;
+  fraction ??= () => createHash("sha1").update(`${seed} ${count++}`).digest().readUInt32LE() / 2 ** 32;
   const below = (end) => Math.floor(fraction() * end);
   return { below, chance: (share) => fraction() < share, pick: (list) => list[below(list.length)] };
 }
@@ -255,4 +255,4 @@ function* smallerThan(scenario) {
     }
 }
 
-module.exports = { NAP_MS, PLAYERS, SEAT_SECONDS, TIMERS_MS, generate, membersOf, smallerThan, sourceOf };
+module.exports = { NAP_MS, PLAYERS, SEAT_SECONDS, TIMERS_MS, generate, membersOf, randomOf, smallerThan, sourceOf };

@@ -1,0 +1,140 @@
+// Stands in for the cluster and the store under one room, so that a test decides how long a save takes, and which one a
+// crash leaves behind. The real cluster gets only that one.
+"use strict";
+
+const time = require("./time.cjs");
+
+const UPLOAD_EVERY_MS = 1_000;
+
+const wait = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+
+class Machine {
+  /** The copy of the room that runs. */
+  match;
+  /** How long a commit or an upload takes. */
+  delayMs = () => 0;
+  hasStore = false;
+  isStoreDown = false;
+  /** Whether saves wait without an answer. */
+  isCut = false;
+  /** How many saves were committed, and how many uploads were asked for. */
+  saves = 0;
+  uploads = 0;
+  /** The last save that is committed, and the last that is safe. Its `bytes` are null if the match is over. */
+  #committed = { number: 0 };
+  #safe = this.#committed;
+  #uploadedAt = 0;
+  #claim;
+  #kills = 0;
+
+  constructor(world) {
+    this.world = world;
+    const machine = this;
+    const { prototype } = world.part("room/match").Match;
+    const { own } = prototype;
+    prototype.own = function (claim) {
+      own.call(this, machine.#adopt(this, claim));
+    };
+  }
+
+  #adopt(match, claim) {
+    const { fleet } = (this.match = match);
+    this.fleet = fleet;
+    Object.defineProperty(fleet.durability, "needsUpload", { get: () => this.hasStore, configurable: true });
+    fleet.node.durable = async () => {
+      if (this.#safe !== this.#committed) this.uploads++;
+      if (this.isStoreDown) throw Object.assign(new Error("the store is down"), { code: "NOTSTORED" });
+      await this.#upload();
+    };
+    if (claim.isStandIn) return claim;
+    this.#claim = claim;
+    this.#committed = this.#safe = { bytes: claim.saved, number: this.saves };
+    const kills = this.#kills;
+    const save = async (bytes, options) => {
+      await this.#commit(bytes, kills);
+      if (options?.durable && this.hasStore) await fleet.node.durable();
+    };
+    const { name, epoch, saved, lost } = claim;
+    return {
+      isStandIn: true,
+      name,
+      epoch,
+      saved,
+      lost,
+      save,
+      finish: () => save(null),
+      release: (bytes) => claim.release(bytes),
+    };
+  }
+
+  async #commit(bytes, kills) {
+    const travel = async () => {
+      await wait(this.delayMs() / 2);
+      while (this.isCut && kills === this.#kills) await wait(100);
+      if (kills !== this.#kills) throw Object.assign(new Error("the process is dead"), { code: "STOPPED" });
+    };
+    await travel();
+    if (this.#committed.bytes !== null || this.match.stage !== "over")
+      this.#committed = { bytes, number: ++this.saves };
+    if (!this.hasStore) this.#secure(this.#committed);
+    await travel();
+  }
+
+  async #upload() {
+    const [save, kills] = [this.#committed, this.#kills];
+    await wait(this.delayMs());
+    if (kills === this.#kills) this.#secure(save);
+  }
+
+  #secure(save) {
+    if (save.number <= this.#safe.number) return;
+    this.#safe = save;
+    if (save.bytes === null) this.#claim.finish().catch(() => {});
+  }
+
+  /** Starts the store's regular upload if it is due. */
+  tick() {
+    if (!this.hasStore || this.isStoreDown || time.now() - this.#uploadedAt < UPLOAD_EVERY_MS) return;
+    this.#uploadedAt = time.now();
+    this.#upload();
+  }
+
+  /** Lets the process learn that it has no majority. `isElsewhere` says whether one may be running. */
+  halt(isElsewhere) {
+    Object.assign(this.fleet.peers, { isOutOfAction: async () => !isElsewhere, isWaking: async () => false });
+    this.fleet.node.events.emit("halted");
+  }
+
+  heal() {
+    this.isCut = false;
+    if (this.fleet.outage.isHalted) this.fleet.node.events.emit("resumed");
+  }
+
+  /** Removes the room for good. */
+  async clear() {
+    this.kill();
+    await this.#claim.finish().catch(() => {});
+  }
+
+  /** Ends the room as a crash would. Returns the function that lets it be restored, from a save that `edit` may change. */
+  kill() {
+    const { pack, markOf, unpack } = this.world.part("save/format");
+    const [{ bytes }, claim] = [this.#safe, this.#claim];
+    const isBehind = this.isCut || this.#safe !== this.#committed;
+    this.#kills++;
+    this.#committed = this.#safe;
+    for (const link of this.world.links()) link.break();
+    this.match.stop();
+    this.heal();
+    return async (edit = {}) => {
+      if (!bytes) return false;
+      // The heartbeat is in the real cluster, and would be ahead of such a save.
+      const saved = { ...unpack(bytes), failures: 0, ...(isBehind && { owner: undefined }), ...edit };
+      await claim.save(bytes);
+      await claim.release(pack(markOf(bytes), saved));
+      return true;
+    };
+  }
+}
+
+module.exports = { Machine };
