@@ -17,8 +17,8 @@
   /** Messages are confirmed after this time, or after this many bytes. */
   const CONFIRM_MS = 1000;
   const CONFIRM_BYTES = 16 * 1024;
-  /** An input that was under way in this many crashes may be their cause, and is given up. */
-  const CRASHES_MAX = 3;
+  /** An input that was under way in this many crashes is given up, in case the server fails to find it as their cause. */
+  const CRASHES_MAX = 8;
   /** An older release of quorate exempts the inputs of this time from `maxMessagesPerSecond`. */
   const EXEMPT_MS = 10000;
   /** A type of input that is sent this often in a second answers no prompt. */
@@ -126,8 +126,10 @@
     time = 0;
     /** The copy of the room that has last welcomed this client, or 0. */
     copy = 0;
-    /** The last input that this connection's server had at its start, or -1 if it cannot tell. */
+    /** The last input that this connection's server had at its start, or a negative number if it cannot tell. */
     handled = -1;
+    /** The last such negative number. It comes again if a crash has undone all that the client sent since. */
+    doubt = 0;
     isJoined = true;
     isWelcome = false;
     unconfirmedBytes = 0;
@@ -258,7 +260,9 @@
       const { inputs, handled } = this;
       this.isJoined = true;
       // A server that has not counted may have handled all that was sent.
-      if (handled < 0) inputs.dropWhile(({ sentTo }) => sentTo !== undefined);
+      if (!this.isWelcome || (handled < 0 && handled !== this.doubt))
+        inputs.dropWhile(({ sentTo }) => sentTo !== undefined);
+      if (handled < 0) this.doubt = handled;
       if (!this.isWelcome) return this.resumePlainly();
       const missing = inputs.all.filter(({ number, crashes }) => number > handled && crashes < CRASHES_MAX);
       const lost = handled < 0 ? 0 : this.sent - handled - missing.length;
@@ -313,7 +317,7 @@
       const undone = shown.filter(({ number }) => number > seen);
       if (handled < 0 || undone.length === 0) return;
       this.replay.expected.unshift(...undone);
-      this.replay.state ??= this.describeState();
+      this.replay.state ??= this.room.state && this.describeState();
     }
 
     describeState() {

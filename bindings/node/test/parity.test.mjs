@@ -19,4 +19,10 @@ for (const line of ["0.17", "0.18"]) {
     run("parity/run.cjs", line, "1..15"),
   );
   test(`held seats do no harm on Colyseus ${line}`, { skip }, () => run("parity/scenes.cjs", line));
+  test(`a crash loses nothing of reliable clients on Colyseus ${line}`, { skip }, () =>
+    run("parity/crashes.cjs", line, "1..3"),
+  );
+  test(`reliable clients and held output keep their limits on Colyseus ${line}`, { skip }, () =>
+    run("parity/crash-scenes.cjs", line),
+  );
 }

@@ -120,8 +120,6 @@ class CrashPlay {
   isResting = false;
   #links = [];
   #stalled = new WeakSet();
-  /** The kills since the players' inputs were last safe. A client gives up an input at the third. */
-  #killsInRow = 0;
 
   constructor(world, machine, seed, holdOutput) {
     const { chance, pick, below } = (this.random = randomOf(seed, quickFractions(seed)));
@@ -206,18 +204,11 @@ class CrashPlay {
     await this.#until("the room is not restored", () => this.machine.match.isOpen || this.machine.match.isEnding);
   }
 
-  /** Waits until all that has happened is safe. */
-  async #secure() {
-    const { machine } = this;
-    await this.#finish("a save", machine.match.saver.save().then(machine.fleet.node.durable));
-  }
-
   async kill() {
     const { machine, random } = this;
     const { match } = machine;
     this.log("killed");
     this.counts.kills++;
-    this.#killsInRow++;
     const restart = machine.kill();
     await this.#pass(random.pick([50, 50, 600]));
     if (await this.world.finish(restart())) await this.#awaitSuccessor(match);
@@ -278,21 +269,12 @@ class CrashPlay {
     );
     for (const player of this.everybody)
       await this.#finish("a join", player.open(player.client.joinById(roomId, { plays: player.isReliable })));
-    // Without `holdOutput`, a join does not wait for the store.
-    if (rules.hasStore && !rules.holdOutput) await this.#secure();
     for (let left = 3 + random.below(3); left > 0; left--) {
       if (random.chance(0.5)) await this.#playTurns(1 + random.below(3));
       await this.#pass(random.below(8) * STEP_MS);
       const [fault, player] = [random.pick(FAULTS), random.pick(this.players)];
       this.log(fault, player.name);
       await this[fault](player);
-      if (this.#killsInRow < 2) continue;
-      await this.#awaitPlayers();
-      await this.#until("inputs are not repeated", () =>
-        [...this.machine.match.delivery.ledgers.values()].every(({ connection }) => !connection?.isRepeating),
-      );
-      await this.#secure();
-      this.#killsInRow = 0;
     }
     await this.#awaitPlayers();
     await this.#playTurns(rules.players + 1);

@@ -9,9 +9,8 @@ const { OPEN } = require("../../internals/colyseus/player-socket.cjs");
 const { tickets } = require("../tasks/inbox.cjs");
 const { HELLO, JOIN, QUORATE, READY, REPEAT, SAFE, SEEN, STATE, WELCOME } = require("./frames.cjs");
 const { decode, encode, isInput, isMessage, isState } = require("./frames.cjs");
+const { REPEATS_MAX } = require("./ledger.cjs");
 
-/** More inputs than a client keeps. Repeated ones do not count against `maxMessagesPerSecond`. */
-const REPEATS_MAX = 6_000;
 /** The least time between two frames that let a client forget its inputs. */
 const SAFE_EVERY_MS = 1_000;
 const BINARY = { binary: true };

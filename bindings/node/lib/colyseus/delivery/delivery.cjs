@@ -16,10 +16,13 @@ const { HeldOutput } = require("./held-output.cjs");
 const { Ledger, lastOf } = require("./ledger.cjs");
 const { PendingCalls } = require("./pending-calls.cjs");
 const { Replay } = require("./replay.cjs");
+const { within } = require("../wait.cjs");
 const { warnOnce } = require("../../warnings.cjs");
 
 /** How many bytes of messages a save holds for all players together. */
 const SAVED_BYTES_MAX = 256 * 1024;
+/** The matchmaker gives up on a reservation after 2 s. */
+const RESERVATION_MAX_MS = 1_000;
 
 /** @typedef {import("../../internals/colyseus/core.cjs").Client} Client */
 /**
@@ -30,7 +33,7 @@ const SAVED_BYTES_MAX = 256 * 1024;
  * @property {Array<[string, import("./ledger.cjs").SavedLedger]>} [ledgers]
  * @property {Array<[string, Uint8Array[], boolean]>} [queues] the messages that wait for a player's connection, and
  *   whether earlier ones are left out
- * @property {string[]} [uncounted]
+ * @property {Array<[string, number]>} [uncounted]
  * @property {string[]} [setBack]
  */
 
@@ -48,8 +51,8 @@ class Delivery {
   isSetBack = false;
   /** The players who have not been back since a crash. @type {Set<string>} */
   #setBack = new Set();
-  /** The players whose inputs a release without ledgers may have handled. @type {Set<string>} */
-  #uncounted = new Set();
+  /** The players whose inputs a release without ledgers may have handled, each with the copy that found that. @type {Map<string, number>} */
+  #uncounted = new Map();
   /** @type {WeakMap<object, Connection>} */
   #connections = new WeakMap();
   #copy = randomInt(1, 2 ** 47);
@@ -110,7 +113,7 @@ class Delivery {
       if (bytes[0] === JOIN) this.#confirm(client, () => handle(client, bytes));
       else if (bytes[0] !== QUORATE) handle(client, bytes);
       else if (client.ref instanceof NoSocket)
-        this.isReliable(client.sessionId) || this.#uncounted.add(client.sessionId);
+        this.isReliable(client.sessionId) || this.#uncounted.set(client.sessionId, this.#copy);
       else if (!this.#connections.has(client.ref))
         Object.assign(this.#connect(client), { isConfirmed: true }).receive(bytes);
     });
@@ -164,7 +167,9 @@ class Delivery {
 
   /** @param {string} sessionId */
   #ledgerOf(sessionId) {
-    const ledger = this.ledgers.get(sessionId) ?? new Ledger();
+    const ledger =
+      this.ledgers.get(sessionId) ??
+      new Ledger(undefined, this.#setBack.has(sessionId) || this.#uncounted.has(sessionId));
     this.ledgers.set(sessionId, ledger);
     return ledger;
   }
@@ -173,6 +178,7 @@ class Delivery {
   admit(connection, seen) {
     const { sessionId, page } = connection;
     const ledger = (connection.ledger = this.#ledgerOf(sessionId));
+    if (!expecting.has(this.match.plan)) this.secure();
     expecting.add(this.match.plan);
     this.hasChanged = true;
     if (!connection.isRepeating) this.noteCounted(sessionId);
@@ -180,7 +186,7 @@ class Delivery {
     ledger.turnTo(page);
     ledger.confirm(seen);
     if (seen < ledger.sent - ledger.unseen.length) this.#warnOfLoss();
-    const handled = this.#uncounted.has(sessionId) ? -1 : ledger.handledOf();
+    const handled = this.#uncounted.has(sessionId) ? -Number(this.#uncounted.get(sessionId)) : ledger.handledOf();
     return [handled, Math.min(seen, ledger.sent), this.#copy, Number(this.#setBack.has(sessionId))];
   }
 
@@ -212,7 +218,8 @@ class Delivery {
     if (ticket.number !== ledger.handledOf(ticket.page) + 1) return;
     ledger.count(ticket.page, ticket.number);
     this.hasChanged = true;
-    if (ticket.time !== undefined) internals.forgetRate(client);
+    if (ticket.time !== undefined && ledger.mayRepeat(this.match.room.maxMessagesPerSecond))
+      internals.forgetRate(client);
     this.replay.run(ledger, ticket, handle);
   }
 
@@ -254,6 +261,18 @@ class Delivery {
     }
     // A patch runs the timers of the room's clock.
     return !wasPending && this.calls.delaysSave();
+  }
+
+  /** Resolves to whether the committed saves are as safe as this room needs them for a player's seat and token. */
+  async secure() {
+    // Held output waits for the store anyway.
+    return !this.#isExpected || this.output !== undefined || outside(() => this.match.fleet.durability.uploadSoon());
+  }
+
+  /** Saves a reservation. One of the room's own async calls may be waiting for it, while the save waits for that call. */
+  saveReservation() {
+    const saving = this.match.saver.save();
+    return this.isInUse ? within(saving, RESERVATION_MAX_MS) : saving;
   }
 
   /** @returns {SavedDelivery} */
@@ -300,6 +319,7 @@ class Delivery {
     if (!this.isInUse) return undefined;
     const { output, match } = this;
     const last = output?.count ?? 0;
+    const isWithinCall = this.calls.waitingForSave > 0 && this.calls.isAnyPending;
     const counts = Array.from(this.ledgers.values(), (ledger) => ({
       connection: ledger.connection,
       handled: ledger.handledOf(),
@@ -307,7 +327,9 @@ class Delivery {
     }));
     return () => {
       output?.noteSave(last);
-      match.fleet.durability.eventually(this, () => {
+      // A restore from this save would lose the rest of that call, so replace it as soon as the call has ended.
+      if (isWithinCall) setImmediate(() => match.saver.save().then(() => this.secure()));
+      match.fleet.durability.eventually(match, () => {
         output?.noteSafe();
         for (const { connection, handled, sent } of counts) connection?.tellSafe(handled, sent);
       });
@@ -317,10 +339,10 @@ class Delivery {
   /** Call this once the restored players have their queues. @param {import("../save/format.cjs").Saved} saved @param {number} idleMs */
   restore({ delivery, isPlanned }, idleMs) {
     const players = [...this.match.seats.all.keys()];
-    const { time = 0, ledgers = [], queues = [], uncounted, setBack } = delivery ?? { uncounted: players };
-    this.#uncounted = new Set(uncounted);
+    const { time = 0, ledgers = [], queues = [], uncounted, setBack } = delivery ?? {};
+    this.#uncounted = new Map(delivery ? uncounted : players.map((sessionId) => [sessionId, this.#copy]));
     this.#setBack = new Set(isPlanned ? setBack : players);
-    this.ledgers = new Map(ledgers.map(([sessionId, saved]) => [sessionId, new Ledger(saved)]));
+    this.ledgers = new Map(ledgers.map(([sessionId, saved]) => [sessionId, new Ledger(saved, true)]));
     this.replay.restore(time, idleMs);
     // In a planned move, the seats bring their queues.
     for (const [sessionId, frames, isCut] of isPlanned ? [] : queues) {

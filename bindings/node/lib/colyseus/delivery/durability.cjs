@@ -2,16 +2,24 @@
 // and a store, that takes an upload, which costs money.
 "use strict";
 
-const { sleep } = require("../wait.cjs");
+const { sleep, within } = require("../wait.cjs");
 
 /** How often a process asks for an upload for which no player waits. Clients only keep their inputs for longer. */
 const LAZY_MS = 10_000;
+/** The least time between two uploads for joins, and how long a join waits for one. */
+const SOON_MS = 1_000;
+const SOON_MAX_MS = 2_000;
+
+/** @typedef {import("../room/match.cjs").Match} Match */
 
 class Durability {
-  /** The latest callback of each room. @type {Map<object, () => void>} */
+  /** The latest callback of each room. @type {Map<Match, () => void>} */
   #waiting = new Map();
   /** @type {Promise<void> | undefined} */
   #running;
+  /** @type {Promise<boolean> | undefined} */
+  #soon;
+  #soonAt = -Infinity;
 
   /** @param {import("../fleet.cjs").Fleet} fleet */
   constructor(fleet) {
@@ -33,20 +41,33 @@ class Durability {
     );
   }
 
-  /** Calls `done` some time after all committed saves are safe, unless a later call with that `key` replaces it. @param {object} key @param {() => void} done */
-  eventually(key, done) {
+  /** Like `upload`, but asks for at most one a second, and does not wait for a slow store. */
+  async uploadSoon() {
+    if (!this.needsUpload) return true;
+    this.#soon ??= sleep(Math.max(0, this.#soonAt + SOON_MS - performance.now())).then(() => {
+      [this.#soon, this.#soonAt] = [undefined, performance.now()];
+      return this.upload();
+    });
+    return Boolean(await within(this.#soon, SOON_MAX_MS));
+  }
+
+  /** Calls `done` some time after all committed saves are safe, unless a later call for that room replaces it. @param {Match} match @param {() => void} done */
+  eventually(match, done) {
     if (!this.needsUpload) return done();
-    this.#waiting.set(key, done);
+    this.#waiting.set(match, done);
     this.#running ??= this.#run();
   }
 
   async #run() {
     while (this.#waiting.size > 0) {
       await sleep(LAZY_MS, undefined, { ref: false });
-      const due = [...this.#waiting.values()];
-      this.#waiting.clear();
-      // The node reports a store that is down, and each room's next save asks again.
-      if (await this.upload()) for (const done of due) done();
+      const due = [...this.#waiting];
+      // The node itself reports a store that is down.
+      const isSafe = await this.upload();
+      for (const [match, done] of due) {
+        if (isSafe) done();
+        if (match.stage !== "playing" || (isSafe && this.#waiting.get(match) === done)) this.#waiting.delete(match);
+      }
     }
     this.#running = undefined;
   }

@@ -178,7 +178,7 @@ class HeldOutput {
 
   /** Releases the frames up to `last` once the committed saves are safe. @param {number} last */
   async #cover(last) {
-    const { durability } = this.match.fleet;
+    const { durability, failovers } = this.match.fleet;
     const saves = this.#saves;
     const isWaiting = () => this.#held[0]?.number <= last;
     this.#committed = Math.max(this.#committed, last);
@@ -188,6 +188,11 @@ class HeldOutput {
       if (!isWaiting()) return;
       if (performance.now() >= end) return this.#playOn("the store does not take its save");
       await sleep(RETRY_MS);
+    }
+    if (failovers !== this.match.fleet.failovers && this.match.stage === "playing" && !this.match.frozen) {
+      // The failover may have undone the save before the upload began.
+      this.#committed = 0;
+      return void (this.#isSaving || this.#save());
     }
     this.#safeSaves = Math.max(this.#safeSaves, saves);
     this.#release(last);

@@ -11,6 +11,10 @@ const { MESSAGE, encode } = require("./frames.cjs");
 const BYTES_MAX = 1024 * 1024;
 /** Inputs of an earlier page may still wait in the inbox. */
 const PAGES_MAX = 4;
+/** More inputs than a client keeps. */
+const REPEATS_MAX = 6_000;
+/** How long a player may have been sending before its room first hears of it. */
+const SLACK_MS = 10_000;
 
 /** @typedef {{ page: number, handled: Array<[number, number]>, sent: number, unseen: Uint8Array[], waiting: Uint8Array[] }} SavedLedger */
 
@@ -36,9 +40,13 @@ class Ledger {
   #handled = new Map();
   #unseenBytes = 0;
   #waitingBytes = 0;
+  /** How many repeated inputs are exempt from the rate limit, as of `#allowedAt`. */
+  #allowance;
+  #allowedAt = performance.now() - SLACK_MS;
 
-  /** @param {SavedLedger} [saved] */
-  constructor(saved) {
+  /** @param {SavedLedger | undefined} saved @param {boolean} isRestored whether the player has had to wait for the room */
+  constructor(saved, isRestored) {
+    this.#allowance = isRestored ? REPEATS_MAX : 0;
     if (!saved) return;
     Object.assign(this, { page: saved.page, sent: saved.sent });
     for (const bytes of saved.waiting) this.postpone(bytes);
@@ -60,6 +68,15 @@ class Ledger {
   count(page, number) {
     this.#handled.set(page, Math.max(number, this.handledOf(page)));
     if (this.#handled.size > PAGES_MAX) this.#handled.delete([...this.#handled.keys()][0]);
+  }
+
+  /** Returns whether the player has had the time to send one more repeated input. @param {number} perSecond */
+  mayRepeat(perSecond) {
+    if (perSecond === Infinity) return true;
+    const earned = ((performance.now() - this.#allowedAt) / 1000) * perSecond;
+    this.#allowedAt = performance.now();
+    this.#allowance = Math.min(REPEATS_MAX, this.#allowance + earned) - 1;
+    return this.#allowance >= 0;
   }
 
   /** Notes the player's page. A new one does not get what was sent to the one before. @param {number} page */
@@ -98,4 +115,4 @@ class Ledger {
   }
 }
 
-module.exports = { Ledger, lastOf };
+module.exports = { Ledger, REPEATS_MAX, lastOf };

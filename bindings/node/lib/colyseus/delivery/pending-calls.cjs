@@ -9,7 +9,8 @@ const { warnOnce } = require("../../warnings.cjs");
 
 const WAIT_MAX_MS = 5_000;
 /** After a save has waited this long, new inputs wait too, because their handlers might overlap for ever. */
-const OVERLAP_MS = { held: 100, other: 2_000 };
+const OVERLAP_MS = 2_000;
+const URGENT_OVERLAP_MS = 100;
 
 class PendingCalls {
   /** How many calls of the game wait for a save, and so cannot end before it. */
@@ -38,10 +39,12 @@ class PendingCalls {
 
   get holdsInputs() {
     if (this.#since === undefined) return false;
-    return (
-      performance.now() - this.#since >=
-      (this.match.plan.holdsOutput || this.waitingForSave ? OVERLAP_MS.held : OVERLAP_MS.other)
-    );
+    const { match } = this;
+    const waitedMs = performance.now() - this.#since;
+    if (match.delivery.output?.isOn || match.isAboutToMove) return waitedMs >= URGENT_OVERLAP_MS;
+    if (waitedMs < OVERLAP_MS || waitedMs >= OVERLAP_MS + SHORT_MS) return false;
+    // Nobody waits for this save, so one slow call must not stop the game.
+    return (workOf(match)?.ms ?? performance.now() - this.#handlers[0]?.since) < SHORT_MS;
   }
 
   /** Returns whether a save must wait. Ask until it need not, and then capture the room at once. */

@@ -17,6 +17,8 @@ const SLACK_MS = 500;
 const AFTERMATH_MS = 1_000;
 /** The least difference between the times of two frames. */
 const TICK_MS = 0.001;
+/** How far a client can set the room's time ahead. */
+const AHEAD_MAX_MS = 3_600_000;
 const LOOK_MS = 100;
 
 /** @typedef {import("../tasks/inbox.cjs").Ticket} Ticket */
@@ -96,7 +98,12 @@ class Replay {
    * @param {Ticket} ticket
    * @param {() => void} handle
    */
-  run({ connection }, { page, number }, handle) {
+  run({ connection }, { page, number, time = 0 }, handle) {
+    // The input may not have waited for its time. What follows it must still sort behind it after another crash.
+    if (this.#offset !== undefined && this.#savedTime < time && time < this.#savedTime + AHEAD_MAX_MS) {
+      this.#offset += Math.max(0, time - this.#now);
+      this.#stamp = Math.max(this.#stamp, time);
+    }
     if (connection?.page !== page || !(connection.isRepeating || this.#reporting.has(connection))) return handle();
     /** @type {import("../tasks/async-context.cjs").Scope} */
     const scope = { activity: this.match.activity };

@@ -271,7 +271,7 @@ class Seats {
   async saveNextToken(sessionId) {
     const next = { token: this.internals.core.generateId(), isSaved: false };
     Object.assign(this.all.get(sessionId) ?? {}, { next });
-    next.isSaved = await this.match.saver.save();
+    next.isSaved = (await this.match.saver.save()) && (await this.match.delivery.secure());
   }
 
   /** Returns the current token of the seat for which `token` is valid, or else `token`. @param {string} token */

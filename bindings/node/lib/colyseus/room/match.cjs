@@ -161,7 +161,7 @@ class Match {
       internals.saveReservations(
         room,
         () => fleet.driver.handle.batchWithSaves(),
-        () => this.saver.saveForCall(),
+        () => this.delivery.saveReservation(),
       );
       internals.delayReservations(room, (...words) => this.held.yieldTo(...words));
       this.calls.watch();

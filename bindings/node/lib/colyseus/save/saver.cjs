@@ -199,7 +199,7 @@ class Saver {
   }
 
   /** Like `save`, for a caller that may be one of the room's own async calls. */
-  saveForCall() {
+  #saveForCall() {
     const { calls } = this.match.delivery;
     const saving = this.save();
     calls.waitingForSave++;
@@ -240,7 +240,7 @@ class Saver {
   async saveOrFail() {
     const { match } = this;
     match.size.reset();
-    if (match.stage === "playing" && (await this.saveForCall())) return;
+    if (match.stage === "playing" && (await this.#saveForCall())) return;
     if (match.stage === "playing") throw this.error;
     throw new QuorateError("LOST", `the room ${match.room.roomId} is ${match.stage}, so this process does not save it`);
   }

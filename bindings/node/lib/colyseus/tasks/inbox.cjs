@@ -14,7 +14,7 @@ const BYTES_MAX = 1024 * 1024;
 const EVENTS_MAX = 100_000;
 const CODE_MASK = 31;
 /** How often a closed gate is asked again. */
-const GATE_MS = 2;
+const GATE_MS = 5;
 
 /** @typedef {import("../../internals/colyseus/core.cjs").Room} Room */
 /** @typedef {import("../../internals/colyseus/core.cjs").Client} Client */
@@ -77,9 +77,7 @@ class Inbox {
           if (hasThrown) closeWithoutReply(activity.internals, client);
         }
       }
-      const size = (this.#sizes.get(client.sessionId) ?? 0) + bytes.length + OVERHEAD;
-      this.#sizes.set(client.sessionId, size);
-      if (size > BYTES_MAX) client.ref.terminate();
+      if (this.#addSize(client, bytes.length + OVERHEAD) > BYTES_MAX) client.ref.terminate();
       else this.#held.push({ client, bytes: Buffer.from(bytes), ticket });
     });
   }
@@ -93,6 +91,13 @@ class Inbox {
   #pass(client, bytes, ticket) {
     if (ticket && this.gate) this.gate.pass(client, ticket, () => this.#handle(client, bytes));
     else this.#handle(client, bytes);
+  }
+
+  /** Returns the new size of a player's buffered messages. @param {Client} client @param {number} bytes */
+  #addSize({ sessionId }, bytes) {
+    const size = (this.#sizes.get(sessionId) ?? 0) + bytes;
+    this.#sizes.set(sessionId, size);
+    return size;
   }
 
   #awaitGate() {
@@ -147,6 +152,7 @@ class Inbox {
         this.#awaitGate();
         break;
       }
+      if (client && bytes) this.#addSize(client, -bytes.length - OVERHEAD);
       try {
         if (client && bytes) this.#pass(client, bytes, ticket);
         else if (task?.isActive) task.call(words);

@@ -1,0 +1,47 @@
+// The rooms of `crash-scenes.cjs`. In its own module, the test's variables would count as data of the game.
+"use strict";
+
+const { Room, State } = require("./pieces.cjs");
+
+module.exports = ({ save, wasSetBack }) => {
+  class Counter extends Room {
+    state = new State();
+    maxMessagesPerSecond = 30;
+    count = 0;
+
+    onCreate() {
+      this.onMessage("add", (client) => client.send("count", ++this.count));
+      this.onMessageBytes("b", (client, { length }) => client.send("length", length));
+      this.onMessage("query", async (client, ms) => {
+        for (let left = ms; left > 0; left -= 200) await new Promise((resolve) => setTimeout(resolve, 200));
+        client.send("count", ++this.count);
+      });
+      this.onMessage("save", async (client) => {
+        await save(this);
+        client.send("count", ++this.count);
+      });
+    }
+
+    onReconnect(client) {
+      if (wasSetBack(this, client)) client.send("prompt", "again");
+    }
+  }
+
+  class Cached extends Counter {
+    onCacheRoom() {
+      return this.count;
+    }
+
+    onRestoreRoom(count) {
+      this.count = count;
+    }
+  }
+
+  class Plain extends Counter {
+    onDrop(client) {
+      this.allowReconnection(client, 5).catch(() => {});
+    }
+  }
+
+  return { Cached, Counter, Plain };
+};

@@ -1,0 +1,275 @@
+// The cases of `reliable` and `holdOutput` that the seeds of `crashes.cjs` do not draw: limits, costs, bad input, and
+// servers without support.
+//
+//   node crash-scenes.cjs 0.17|0.18 [PART_OF_A_TITLE]
+"use strict";
+
+process.env.PARITY_LINE = process.argv[2];
+
+const { World } = require("./world.cjs");
+const assert = require("node:assert/strict");
+const { readFileSync } = require("node:fs");
+const { join } = require("node:path");
+const { runInNewContext } = require("node:vm");
+const { reliable } = require("../../client.js");
+const { Machine } = require("./machine.cjs");
+const { matchMaker } = require("./pieces.cjs");
+
+const world = new World(join(__dirname, "../.."));
+const machine = new Machine(world);
+const { movable, wasSetBack } = world.quorate;
+const { Cached, Counter, Plain } = require("./counter.cjs")(world.quorate);
+const { REPEAT, encode } = world.part("delivery/frames");
+let [links, warnings, rooms] = [[], [], []];
+
+async function until(condition) {
+  for (let ms = 0; !condition(); ms += 100) {
+    assert.ok(ms < 60_000, `never true: ${condition}`);
+    await world.pass(100);
+  }
+}
+
+/** Returns a client's room, whose `heard` has the data of its messages. */
+async function enter(name, wrap = reliable) {
+  const client = new world.sdk.Client("ws://game");
+  client.http.post = async () => ({ data: await matchMaker.joinOrCreate(name) });
+  let room;
+  client.joinOrCreate(name).then((joined) => (room = wrap(joined)));
+  await until(() => room);
+  rooms.push(Object.assign(room, { heard: [] }));
+  room.onMessage("*", (_, data) => room.heard.push(data));
+  room.onLeave((code) => (room.code = code));
+  await world.pass(100);
+  return room;
+}
+
+const stock = (room) => Object.assign(room.reconnection, { minUptime: 0 }) && room;
+const upTo = (length) => Array.from({ length }, (_, at) => at + 1);
+const expectWarning = (pattern) => assert.match(warnings.shift() ?? "none", pattern);
+
+/** Sends an input, and lets some time pass. */
+function add(room, ms = 50, ...input) {
+  room.send(...(input.length > 0 ? input : ["add"]));
+  return world.pass(ms);
+}
+
+async function awaitRestore(match) {
+  await world.until("the restore", () => machine.match !== match);
+  await until(() => !machine.match.activity.inbox.isHolding && !machine.match.seats.standIns.isAwaiting);
+}
+
+async function crash(edit) {
+  const { match } = machine;
+  await world.finish(machine.kill()(edit));
+  await awaitRestore(match);
+}
+
+const SCENES = {
+  async "the client works as a classic script and as a module"() {
+    const page = {};
+    runInNewContext(readFileSync(require.resolve("../../client.js"), "utf8"), page);
+    assert.throws(() => page.quorateClient.reliable(Promise.resolve()), /'await' missing/);
+    assert.equal((await import("quorate/client")).reliable, require("quorate/client").reliable);
+  },
+
+  async "a game that uses neither has untouched sockets, and asks for no upload"() {
+    machine.hasStore = true;
+    const room = await enter("unused", stock);
+    await add(room, 11_000);
+    const [{ ref }] = machine.match.room.clients;
+    assert.deepEqual(
+      [ref.send, machine.uploads, machine.match.delivery.save()],
+      [Object.getPrototypeOf(ref).send, 0, {}],
+    );
+  },
+
+  async "a room that is not movable gets nothing twice, and no burst above its rate limit"() {
+    const room = await enter("plain");
+    await add(room);
+    links.at(-1).break();
+    await world.pass();
+    for (let count = 0; count < 100; count++) room.send("add");
+    await world.pass(1_000);
+    assert.deepEqual([room.heard, room.code], [upTo(11), undefined]);
+  },
+
+  async "nothing is repeated to a room that an older release has saved"() {
+    machine.hasStore = true;
+    const room = await enter("unheld");
+    await add(room, 1_100);
+    await world.finish(machine.fleet.node.durable());
+    machine.hasStore = false;
+    await crash({ delivery: undefined });
+    await add(room);
+    await crash();
+    assert.equal(machine.match.room.count, 2);
+  },
+
+  async "the client alone makes no output wait, and asks for few uploads"() {
+    machine.hasStore = true;
+    const room = await enter("unheld");
+    Object.assign(machine, { uploads: 0, delayMs: () => 200 });
+    const { saves } = machine;
+    room.send("query", 4_000);
+    for (const count of upTo(100)) assert.ok(await add(room, 100).then(() => room.heard.length >= count));
+    assert.ok(machine.uploads <= 1 && machine.saves - saves <= 11);
+  },
+
+  async "the largest input still fits"() {
+    const room = await enter("held");
+    room.sendBytes("b", new Uint8Array(4_093));
+    await crash();
+    await until(() => room.heard[0] === 4_093);
+  },
+
+  async "inputs from an outage pass the rate limit in order, and a leave comes last"() {
+    const room = await enter("held");
+    const { match } = machine;
+    const restart = machine.kill();
+    for (let count = 0; count < 500; count++) room.send("add");
+    room.leave();
+    await world.finish(restart());
+    await awaitRestore(match);
+    await until(() => room.code);
+    assert.deepEqual([room.heard, room.code], [upTo(500), 4000]);
+  },
+
+  async "a client cannot pass the rate limit by calling its inputs repeated"() {
+    const room = await enter("unheld");
+    links.at(-1).break();
+    for (let count = 0; count < 1_000; count++) room.send("add");
+    await until(() => room.code === 4002);
+  },
+
+  async "frames that make no sense harm nobody"() {
+    const [room, other] = [await enter("held", stock), await enter("held")];
+    const { ws } = room.connection.transport;
+    for (const bytes of [[], [7], [7, REPEAT, 0]]) ws.send(Buffer.from(bytes));
+    for (const value of [NaN, -1, 0.5, 2 ** 52, Infinity])
+      for (const kind of upTo(17)) ws.send(encode(kind, [value, value, value]));
+    await add(other);
+    await crash();
+    await add(other);
+    assert.deepEqual(other.heard, [1, 2]);
+  },
+
+  async "an input that is under way in each crash is given up"() {
+    const room = await enter("unheld");
+    machine.hasStore = machine.isStoreDown = true;
+    await add(room);
+    for (let crashes = 0; crashes < 8; crashes++) {
+      await until(() => machine.match.room.count === 1);
+      await crash();
+    }
+    expectWarning(/1 inputs are not repeated/);
+    await add(room);
+    assert.equal(machine.match.room.count, 1);
+  },
+
+  async "only a stock client is prompted again, and only after a crash"() {
+    const [room, other] = [await enter("unheld", stock), await enter("unheld")];
+    assert.equal(wasSetBack(machine.match.room), false);
+    await crash();
+    for (const link of links) link.break();
+    await world.pass(1_000);
+    assert.deepEqual([room.heard, other.heard, wasSetBack(machine.match.room)], [["again"], [], true]);
+  },
+
+  async "a room that cannot be saved plays on, and holds its output again later"() {
+    const room = await enter("held");
+    machine.match.room.extra = new WeakSet();
+    await add(room);
+    expectWarning(/cannot move/);
+    expectWarning(/output that a crash can undo/);
+    delete machine.match.room.extra;
+    await world.pass(2_000);
+    machine.isCut = true;
+    await add(room, 1_000);
+    assert.deepEqual(room.heard, [1]);
+  },
+
+  async "a room plays on while its store is down"() {
+    const room = await enter("held");
+    machine.hasStore = machine.isStoreDown = true;
+    await add(room, 6_000);
+    await add(room);
+    expectWarning(/the store does not take/);
+    machine.isStoreDown = false;
+    await world.pass(11_000);
+    machine.isCut = true;
+    await add(room);
+    assert.deepEqual(room.heard, [1, 2]);
+  },
+
+  async "held output has a limit"() {
+    const room = await enter("held");
+    machine.isCut = true;
+    for (let count = 0; count < 17; count++) machine.match.room.broadcast("map", "x".repeat(2 ** 20));
+    await until(() => room.heard.length === 17);
+    expectWarning(/more than 16 MiB/);
+  },
+
+  async "a room with held output stands still without a majority, and a stock client misses nothing"() {
+    const room = await enter("held", stock);
+    await world.pass(6_000);
+    for (const isElsewhere of [false, true]) {
+      machine.isCut = true;
+      await add(room);
+      machine.halt(isElsewhere);
+      await world.pass(1_000);
+      assert.deepEqual([machine.match.activity.isPaused, room.heard.length], [true, Number(isElsewhere)]);
+      machine.heal();
+      await until(() => room.heard.length > Number(isElsewhere) && !machine.match.activity.isPaused);
+    }
+    assert.deepEqual(room.heard, [1, 2]);
+  },
+
+  async "handlers that always overlap are saved whole, also with onCacheRoom"() {
+    const room = await enter("cached");
+    for (let count = 0; count < 20; count++) await add(room, 100, "query", 400);
+    assert.ok(room.heard.length > 0);
+    await crash();
+    await until(() => room.heard.length >= 20);
+    assert.deepEqual(room.heard, upTo(20));
+  },
+
+  async "the save from within a handler is replaced when that has ended"() {
+    const room = await enter("unheld");
+    await add(room, 0, "save");
+    await crash();
+    assert.deepEqual([room.heard, machine.match.room.count], [[1], 1]);
+  },
+};
+
+async function playAll() {
+  console.info = () => {};
+  console.warn = (text) => warnings.push(text);
+  world.links = () => links;
+  world.on("link", (_, link) => links.push(link)).on("report", (_, text) => warnings.push(text));
+  world.server.define("plain", Plain);
+  for (const name of ["unused", "unheld", "held"])
+    world.server.define(name, movable(Counter, { holdOutput: name === "held" }));
+  world.server.define("cached", movable(Cached, { holdOutput: true }));
+  await world.start();
+  let failed = 0;
+  for (const [title, scene] of Object.entries(SCENES).filter(([title]) => title.includes(process.argv[3] ?? ""))) {
+    Object.assign(machine, { hasStore: false, isStoreDown: false, uploads: 0, delayMs: () => 0 });
+    try {
+      await scene();
+      assert.deepEqual(warnings, []);
+    } catch (error) {
+      failed++;
+      console.log(`FAILED ${title}\n${error.stack}`);
+    }
+    for (const room of rooms) room.connection.reconnect = () => {};
+    if (machine.match) await world.finish(machine.clear());
+    await world.pass(500);
+    [links, warnings, rooms] = [[], [], []];
+  }
+  return failed;
+}
+
+process.exitCode = 1;
+playAll()
+  .catch(console.error)
+  .then((failed) => process.exit(failed === 0 ? 0 : 1));
