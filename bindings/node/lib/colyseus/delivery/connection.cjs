@@ -85,14 +85,19 @@ class Connection {
   #put(bytes, options, done) {
     const { ledger, delivery } = this;
     if (isMessage(bytes)) delivery.replay.noteMessage();
+    // A message with `afterNextPatch` goes past Colyseus' queue for a joining client.
+    const queue = !this.isConfirmed && isMessage(bytes) && delivery.queueOf(this.sessionId);
+    if (queue) {
+      queue.push(Buffer.from(bytes));
+      delivery.hasChanged = true;
+      return void (done && setImmediate(done));
+    }
     if (ledger?.connection !== this) return this.#send(bytes, options, done);
     if (bytes[0] === JOIN && this.#welcome) this.tell(WELCOME, this.#welcome);
     if (isState(bytes)) return this.#send(encode(STATE, [delivery.replay.stamp()], bytes), options, done);
-    if (!isMessage(bytes)) return this.#send(bytes, options, done);
+    if (!isMessage(bytes) || !this.isConfirmed) return this.#send(bytes, options, done);
     delivery.hasChanged = true;
-    if (this.isConfirmed) return this.#send(ledger.number(bytes, delivery.replay.stamp()), options, done);
-    delivery.queueOf(this.sessionId)?.push(Buffer.from(bytes));
-    if (done) setImmediate(done);
+    return this.#send(ledger.number(bytes, delivery.replay.stamp()), options, done);
   }
 
   /** Sees each frame of the client before the room does. @param {Buffer} bytes */
