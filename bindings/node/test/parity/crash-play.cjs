@@ -269,10 +269,15 @@ class CrashPlay {
     );
     for (const player of this.everybody)
       await this.#finish("a join", player.open(player.client.joinById(roomId, { plays: player.isReliable })));
+    let hasJoined = false;
     for (let left = 3 + random.below(3); left > 0; left--) {
       if (random.chance(0.5)) await this.#playTurns(1 + random.below(3));
       await this.#pass(random.below(8) * STEP_MS);
       const [fault, player] = [random.pick(FAULTS), random.pick(this.players)];
+      // Colyseus keeps no seat for a connection that breaks before the client's confirmation of its join has arrived.
+      const isKnown = ({ room }) => this.room.clients.getById(room.sessionId)?.state !== core.ClientState.JOINING;
+      if (fault !== "kill" && this.counts.kills === 0 && !hasJoined)
+        await this.#until("a join is not confirmed", () => (hasJoined = this.everybody.every(isKnown)));
       this.log(fault, player.name);
       await this[fault](player);
     }

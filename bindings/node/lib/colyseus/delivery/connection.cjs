@@ -1,12 +1,13 @@
 // Speaks the protocol of `quorate/client` on one WebSocket. Until the client shows that it is reliable, frames pass
 // unchanged. Inputs carry no numbers: both sides count them.
 //
-// Invariant: a message gets its number only after the client has learnt where the numbers go on. After a crash, the client
+// Invariant: a message gets its number only behind the frame that says where the numbers go on. After a crash, the client
 // would otherwise take it for one that it has seen.
 "use strict";
 
-const { OPEN } = require("../../internals/colyseus/player-socket.cjs");
+const { NOT_RECONNECTED, OPEN } = require("../../internals/colyseus/player-socket.cjs");
 const { tickets } = require("../tasks/inbox.cjs");
+const { endsForGood } = require("../players/last-messages.cjs");
 const { HELLO, JOIN, QUORATE, READY, REPEAT, SAFE, SEEN, STATE, WELCOME } = require("./frames.cjs");
 const { decode, encode, isInput, isMessage, isState } = require("./frames.cjs");
 const { REPEATS_MAX } = require("./ledger.cjs");
@@ -16,6 +17,9 @@ const SAFE_EVERY_MS = 1_000;
 const BINARY = { binary: true };
 
 /** @typedef {import("../../internals/colyseus/core.cjs").Client} Client */
+
+/** Returns whether the game or the player ends a seat with this close code. @param {number} code */
+const isFinal = (code) => endsForGood(code) && code !== NOT_RECONNECTED;
 
 class Connection {
   /** Set if the client is reliable. @type {import("./ledger.cjs").Ledger | undefined} */
@@ -49,6 +53,11 @@ class Connection {
     delivery.output?.wrap(socket, sessionId);
     this.#send = socket.send.bind(socket);
     socket.send = (bytes, ...rest) => this.#put(bytes, ...rest);
+    const { close } = socket;
+    socket.close = (code, reason) => {
+      if (isFinal(Number(code))) this.flush();
+      close.call(socket, code, reason);
+    };
     // A client object can get another socket while this one still delivers, so the room's own listener cannot count.
     socket.prependListener("message", (/** @type {Buffer} */ bytes) => this.receive(bytes));
   }
@@ -75,10 +84,25 @@ class Connection {
 
   /** Sends the messages that the player lacks. Call it between the state and Colyseus' own queue. */
   sendMissed() {
+    if (this.isConfirmed) return;
     this.isConfirmed = true;
     const ledger = this.delivery.ledgers.get(this.sessionId);
     for (const frame of this.ledger?.unseen ?? []) this.#send(frame, BINARY);
     for (const bytes of ledger?.waiting.splice(0) ?? []) this.#put(bytes, BINARY);
+  }
+
+  /** Sends the messages that wait for the client's confirmation, because the room is about to close the connection. */
+  flush() {
+    if (this.isConfirmed || !(this.ledger || this.passConfirmation)) return;
+    if (this.socket.readyState !== OPEN || !this.delivery.isSeated(this)) return;
+    this.#sendWelcome();
+    this.sendMissed();
+    for (const bytes of this.delivery.queueOf(this.sessionId)?.splice(0) ?? []) this.#put(bytes, BINARY);
+  }
+
+  #sendWelcome() {
+    if (this.#welcome) this.tell(WELCOME, this.#welcome);
+    this.#welcome = undefined;
   }
 
   /** @type {Client["ref"]["send"]} */
@@ -93,7 +117,7 @@ class Connection {
       return void (done && setImmediate(done));
     }
     if (ledger?.connection !== this) return this.#send(bytes, options, done);
-    if (bytes[0] === JOIN && this.#welcome) this.tell(WELCOME, this.#welcome);
+    if (bytes[0] === JOIN) this.#sendWelcome();
     if (isState(bytes)) return this.#send(encode(STATE, [delivery.replay.stamp()], bytes), options, done);
     if (!isMessage(bytes) || !this.isConfirmed) return this.#send(bytes, options, done);
     delivery.hasChanged = true;
@@ -131,4 +155,4 @@ class Connection {
   }
 }
 
-module.exports = { Connection };
+module.exports = { Connection, isFinal };

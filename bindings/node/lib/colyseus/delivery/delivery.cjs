@@ -6,11 +6,11 @@
 "use strict";
 
 const { randomInt } = require("node:crypto");
-const { NOT_RECONNECTED, NoSocket, OVERHEAD } = require("../../internals/colyseus/player-socket.cjs");
+const { NoSocket, OVERHEAD, WITH_ERROR } = require("../../internals/colyseus/player-socket.cjs");
 const { outside } = require("../tasks/async-context.cjs");
 const { habitsOf } = require("../players/held-seats.cjs");
-const { endsForGood, leaveFarewell } = require("../players/last-messages.cjs");
-const { Connection } = require("./connection.cjs");
+const { leaveFarewell } = require("../players/last-messages.cjs");
+const { Connection, isFinal } = require("./connection.cjs");
 const { JOIN, QUORATE, isMessage } = require("./frames.cjs");
 const { HeldOutput } = require("./held-output.cjs");
 const { Ledger, lastOf } = require("./ledger.cjs");
@@ -227,6 +227,8 @@ class Delivery {
   noteLeave(client, given) {
     const { fleet, room, internals, seats } = this.match;
     const ledger = this.ledgers.get(client.sessionId);
+    const code = client.ref.closing?.[0] ?? given;
+    if (isFinal(code)) this.#connections.get(client.ref)?.flush();
     if (!ledger?.page) return;
     const keep = (/** @type {Uint8Array} */ bytes) => !isMessage(bytes) || ledger.postpone(bytes) || this.#warnOfLoss();
     internals.queueOf(client)?.splice(0).forEach(keep);
@@ -237,9 +239,9 @@ class Delivery {
       else if (current) current.enqueueRaw(bytes, options);
       this.hasChanged = true;
     });
-    const code = client.ref.closing?.[0] ?? given;
-    if (!endsForGood(code) || code === NOT_RECONNECTED || (internals.hasPeerClosed(client.ref) && code === given))
-      return;
+    // Colyseus also uses `WITH_ERROR` to close the old connection of a reloaded page.
+    if (!isFinal(code) || (code === WITH_ERROR && !client.ref.closing && !this.match.isEnding)) return;
+    if (internals.hasPeerClosed(client.ref) && code === given) return;
     // The seat is about to go, but a crash or the network may yet lose the last messages and the close.
     const frames = [...ledger.unseen, ...ledger.waiting];
     for (const token of new Set([client.reconnectionToken, seats.all.get(client.sessionId)?.used]))
