@@ -112,10 +112,7 @@ class Delivery {
     const handle = internals.divertMessages(room, (client, bytes) => {
       if (bytes[0] === JOIN) this.#confirm(client, () => handle(client, bytes));
       else if (bytes[0] !== QUORATE) handle(client, bytes);
-      else if (client.ref instanceof NoSocket)
-        this.isReliable(client.sessionId) || this.#uncounted.set(client.sessionId, this.#copy);
-      else if (!this.#connections.has(client.ref))
-        Object.assign(this.#connect(client), { isConfirmed: true }).receive(bytes);
+      else if (!this.#connections.has(client.ref)) this.#greet(client, bytes);
     });
     internals.afterFullState(room, ({ ref }) => this.#connections.get(ref)?.sendMissed());
   }
@@ -125,6 +122,14 @@ class Delivery {
     const connection = new Connection(this, client);
     this.#connections.set(client.ref, connection);
     return connection;
+  }
+
+  /** Handles the hello of a client that has joined before its room expected one. @param {Client} client @param {Buffer} bytes */
+  #greet(client, bytes) {
+    // The player is being rerouted, and the rest of its old connection cannot be counted.
+    const isRerouted = client.ref instanceof NoSocket;
+    if (!isRerouted) Object.assign(this.#connect(client), { isConfirmed: true }).receive(bytes);
+    else if (!this.isReliable(client.sessionId)) this.#uncounted.set(client.sessionId, this.#copy);
   }
 
   /** Notes that a player has reloaded its page. @param {string} sessionId */

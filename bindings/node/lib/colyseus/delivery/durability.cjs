@@ -15,8 +15,7 @@ const SOON_MAX_MS = 2_000;
 class Durability {
   /** The latest callback of each room. @type {Map<Match, () => void>} */
   #waiting = new Map();
-  /** @type {Promise<void> | undefined} */
-  #running;
+  #isRunning = false;
   /** @type {Promise<boolean> | undefined} */
   #soon;
   #soonAt = -Infinity;
@@ -27,7 +26,7 @@ class Durability {
   }
 
   get needsUpload() {
-    return Boolean(this.fleet.presence.handle.shared.native.needsUpload?.());
+    return this.fleet.presence.handle.needsUpload();
   }
 
   /** Resolves to whether all committed saves have become safe. */
@@ -55,10 +54,11 @@ class Durability {
   eventually(match, done) {
     if (!this.needsUpload) return done();
     this.#waiting.set(match, done);
-    this.#running ??= this.#run();
+    if (!this.#isRunning) this.#run();
   }
 
   async #run() {
+    this.#isRunning = true;
     while (this.#waiting.size > 0) {
       await sleep(LAZY_MS, undefined, { ref: false });
       const due = [...this.#waiting];
@@ -69,7 +69,7 @@ class Durability {
         if (match.stage !== "playing" || (isSafe && this.#waiting.get(match) === done)) this.#waiting.delete(match);
       }
     }
-    this.#running = undefined;
+    this.#isRunning = false;
   }
 }
 
