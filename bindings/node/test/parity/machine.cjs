@@ -17,7 +17,7 @@ class Machine {
   isStoreDown = false;
   /** Whether saves wait without an answer. */
   isCut = false;
-  /** How many saves were committed, and how many uploads were asked for. */
+  /** How many saves were written, and how many uploads were asked for. */
   saves = 0;
   uploads = 0;
   /** The last save that is committed, and the last that is safe. Its `bytes` are null if the match is over. */
@@ -73,9 +73,10 @@ class Machine {
       while (this.isCut && kills === this.#kills) await wait(100);
       if (kills !== this.#kills) throw Object.assign(new Error("the process is dead"), { code: "STOPPED" });
     };
+    const number = ++this.saves;
     await travel();
-    if (this.#committed.bytes !== null || this.match.stage !== "over")
-      this.#committed = { bytes, number: ++this.saves };
+    // The calls of a claim take effect in their order.
+    if (number > this.#committed.number) this.#committed = { bytes, number };
     if (!this.hasStore) this.#secure(this.#committed);
     await travel();
   }
