@@ -268,7 +268,10 @@ class CrashPlay {
       matchMaker.handleCreateRoom(`${rules.game} ${rules.holdOutput}`, rules),
     );
     for (const player of this.everybody)
-      await this.#finish("a join", player.open(player.client.joinById(roomId, { name: player.name, plays: player.isReliable })));
+      await this.#finish(
+        "a join",
+        player.open(player.client.joinById(roomId, { name: player.name, plays: player.isReliable })),
+      );
     let hasJoined = false;
     for (let left = 3 + random.below(3); left > 0; left--) {
       if (random.chance(0.5)) await this.#playTurns(1 + random.below(3));

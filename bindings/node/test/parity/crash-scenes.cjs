@@ -115,6 +115,15 @@ const SCENES = {
     assert.ok(machine.uploads <= 1 && machine.saves - saves <= 11);
   },
 
+  async "inputs keep their order if the players return long after the restore"() {
+    const players = [await enter("unheld"), await enter("unheld")];
+    machine.isCut = true;
+    for (const turn of upTo(4)) await add(players[turn % 2], 100, "turn", turn);
+    players.forEach(({ reconnection }, at) => (reconnection.minDelay = reconnection.maxDelay = 12_000 + 3_000 * at));
+    await crash();
+    await until(() => machine.match.room.count === 4);
+  },
+
   async "the largest input still fits"() {
     const room = await enter("held");
     room.sendBytes("b", new Uint8Array(4_093));

@@ -27,6 +27,8 @@ class Connection {
   page = 0;
   /** Whether the client is still sending the inputs that the room lacks. */
   isRepeating = false;
+  /** Whether this is the player's first return since a crash. */
+  isAfterCrash = false;
   /** Whether the client has confirmed its join. */
   isConfirmed = false;
   /** Set while Colyseus has not been given the client's confirmation. @type {(() => void) | undefined} */

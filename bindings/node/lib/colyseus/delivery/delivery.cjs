@@ -187,12 +187,13 @@ class Delivery {
     expecting.add(this.match.plan);
     this.hasChanged = true;
     if (!connection.isRepeating) this.noteCounted(sessionId);
+    connection.isAfterCrash = this.#setBack.has(sessionId);
     ledger.connection = connection;
     ledger.turnTo(page);
     ledger.confirm(seen);
     if (seen < ledger.sent - ledger.unseen.length) this.#warnOfLoss();
     const handled = this.#uncounted.has(sessionId) ? -Number(this.#uncounted.get(sessionId)) : ledger.handledOf();
-    return [handled, Math.min(seen, ledger.sent), this.#copy, Number(this.#setBack.has(sessionId))];
+    return [handled, Math.min(seen, ledger.sent), this.#copy, Number(connection.isAfterCrash)];
   }
 
   /** @param {string} sessionId */

@@ -2,7 +2,7 @@
 // each must wait until the room is back where the player saw it. Each frame to a reliable client has the room's time, and
 // each repeated input has the time of the last frame before it.
 //
-// Invariant: whatever a client claims, no input waits later than `REPLAY_MAX_MS` after the room has resumed.
+// Invariant: whatever a client claims, inputs wait only once after a restore, for `GRACE_MS` and `REPLAY_MAX_MS` at most.
 "use strict";
 
 const { outside, scopes } = require("../tasks/async-context.cjs");
@@ -30,7 +30,10 @@ class Replay {
   /** What `performance.now()` lacks of the room's time. Undefined until a restored room resumes. @type {number | undefined} */
   #offset = -performance.now();
   #stamp = 0;
+  /** When inputs stop waiting. It is 0 before the replay, and infinite while its inputs are gathered. */
   #endsAt = 0;
+  /** The session ids of the reliable players who were connected at the crash. @type {string[]} */
+  #players = [];
   /** The connections that are told which of their inputs the room answers. */
   #reporting = new WeakSet();
 
@@ -61,29 +64,40 @@ class Replay {
     return Number(ticket?.time) > this.#savedTime;
   }
 
-  /** Waits for the players whose inputs may have to come first, and then resumes the room. @param {() => void} resume */
+  /** Returns the players who may yet repeat inputs. */
+  #missing() {
+    const { ledgers } = this.delivery;
+    return this.#players.filter((id) => ledgers.get(id)?.page && (ledgers.get(id)?.connection?.isRepeating ?? true));
+  }
+
+  /** Keeps a restored room paused while its timers could run ahead of repeated inputs. @param {() => void} resume */
   async begin(resume) {
-    const { activity, seats } = this.match;
-    const isAnyAhead = () => activity.inbox.tickets().some((ticket) => this.#isAhead(ticket));
-    const isComplete = () => {
-      const players = [...this.delivery.ledgers].filter(([, { page }]) => page);
-      const missing = players.filter(([sessionId, { connection }]) =>
-        connection ? connection.isRepeating : seats.isAwaited(sessionId),
-      );
-      return (
-        missing.length === 0 || this.match.stage !== "playing" || (missing.length < players.length && !isAnyAhead())
-      );
-    };
-    if (this.delivery.isSetBack && !isComplete()) await until(isComplete, GRACE_MS);
-    if (isAnyAhead()) activity.inbox.sort((ticket) => ticket?.time ?? Number.MAX_VALUE);
+    const { delivery, match } = this;
+    const isAnyAhead = () => match.activity.inbox.tickets().some((ticket) => this.#isAhead(ticket));
+    const isAnyBack = () => this.#missing().length < this.#players.length || isAnyAhead() || match.stage !== "playing";
+    for (const [id, { page, connection }] of delivery.ledgers)
+      if (delivery.isSetBack && page && (connection || match.seats.isAwaited(id))) this.#players.push(id);
+    if (this.#players.length > 0) await until(isAnyBack, GRACE_MS);
+    if (isAnyAhead()) await this.#gather();
     this.#offset = this.#stamp - performance.now();
-    this.#endsAt = performance.now() + REPLAY_MAX_MS;
     resume();
+  }
+
+  /** Waits for the players whose inputs may have to come first, and puts all in order. */
+  async #gather() {
+    this.#endsAt = Infinity;
+    await until(() => this.#missing().length === 0 || this.match.stage !== "playing", GRACE_MS);
+    this.match.activity.inbox.sort((ticket) => ticket?.time ?? Number.MAX_VALUE);
+    this.#endsAt = performance.now() + REPLAY_MAX_MS;
   }
 
   /** Returns whether an input is too early. @param {Ledger | undefined} ledger @param {Ticket} [ticket] */
   mustWait(ledger, ticket) {
-    if (!ledger || !ticket || !this.#isAhead(ticket) || performance.now() >= this.#endsAt) return false;
+    if (!ledger || !ticket || !this.#isAhead(ticket)) return false;
+    // The players may come back long after the restore, as when the host is slow to send them to a new container.
+    if (this.#endsAt === 0 && ledger.connection?.isAfterCrash) outside(() => this.#gather());
+    if (this.#endsAt === Infinity) return true;
+    if (performance.now() >= this.#endsAt) return false;
     const isBusy = this.delivery.calls.isAnyPending;
     // Without timers, nothing would happen in the wait.
     if (!isBusy && !this.match.activity.active().some(({ type }) => /timer|loop/.test(type))) return false;
