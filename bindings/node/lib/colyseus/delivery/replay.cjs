@@ -32,8 +32,8 @@ class Replay {
   #stamp = 0;
   /** When inputs stop waiting. It is 0 before the replay, and infinite while its inputs are gathered. */
   #endsAt = 0;
-  /** The session ids of the reliable players who were connected at the crash. @type {string[]} */
-  #players = [];
+  /** The players who were connected at the crash, and not back at once. @type {import("../../internals/colyseus/core.cjs").Client[]} */
+  #awaited = [];
   /** The connections that are told which of their inputs the room answers. */
   #reporting = new WeakSet();
 
@@ -64,20 +64,22 @@ class Replay {
     return Number(ticket?.time) > this.#savedTime;
   }
 
-  /** Returns the players who may yet repeat inputs. */
-  #missing() {
-    const { ledgers } = this.delivery;
-    return this.#players.filter((id) => ledgers.get(id)?.page && (ledgers.get(id)?.connection?.isRepeating ?? true));
+  /** Whether a player may yet repeat inputs. A save from just after a join does not say whether that client is reliable. */
+  get #isAnyMissing() {
+    const { absent } = this.match.seats.standIns;
+    const isRepeating = [...this.delivery.ledgers.values()].some(({ connection }) => connection?.isRepeating);
+    return isRepeating || this.#awaited.some((client) => absent.has(client));
   }
 
   /** Keeps a restored room paused while its timers could run ahead of repeated inputs. @param {() => void} resume */
   async begin(resume) {
     const { delivery, match } = this;
     const isAnyAhead = () => match.activity.inbox.tickets().some((ticket) => this.#isAhead(ticket));
-    const isAnyBack = () => this.#missing().length < this.#players.length || isAnyAhead() || match.stage !== "playing";
-    for (const [id, { page, connection }] of delivery.ledgers)
-      if (delivery.isSetBack && page && (connection || match.seats.isAwaited(id))) this.#players.push(id);
-    if (this.#players.length > 0) await until(isAnyBack, GRACE_MS);
+    const isAnyBack = () => [...delivery.ledgers.values()].some(({ connection }) => connection?.isRepeating === false);
+    if (delivery.isSetBack)
+      this.#awaited = [...match.room.clients].filter(({ sessionId }) => match.seats.isAwaited(sessionId));
+    if (delivery.isSetBack && delivery.ledgers.size > 0)
+      await until(() => isAnyBack() || !this.#isAnyMissing || match.stage !== "playing", GRACE_MS);
     if (isAnyAhead()) await this.#gather();
     this.#offset = this.#stamp - performance.now();
     resume();
@@ -86,7 +88,7 @@ class Replay {
   /** Waits for the players whose inputs may have to come first, and puts all in order. */
   async #gather() {
     this.#endsAt = Infinity;
-    await until(() => this.#missing().length === 0 || this.match.stage !== "playing", GRACE_MS);
+    await until(() => !this.#isAnyMissing || this.match.stage !== "playing", GRACE_MS);
     this.match.activity.inbox.sort((ticket) => ticket?.time ?? Number.MAX_VALUE);
     this.#endsAt = performance.now() + REPLAY_MAX_MS;
   }
