@@ -14,8 +14,6 @@ const { GAP, Obstacle, capture } = require("./snapshot.cjs");
 const { sleep, timeSlice } = require("../wait.cjs");
 const { messageOf, warn } = require("../../warnings.cjs");
 
-/** Once a restored room has run for this long, it is assumed not to crash its process, and `failures` is reset. */
-const PROVEN_MS = 2_000;
 const RETRY_MS = 1_000;
 /** How often a save looks whether the async calls for which it waits have ended. */
 const CALLS_MS = 2;
@@ -36,8 +34,6 @@ class Saver {
   /** The savers of all running rooms, which share one timer. @type {Set<Saver>} */
   static #all = new Set();
   static #isPolling = false;
-  /** How many consecutive owners of this room have crashed or failed to restore it. */
-  failures = 0;
   /**
    * The accumulated time by which consecutive slow saves have exceeded one 60 Hz frame.
    *
@@ -73,7 +69,6 @@ class Saver {
   #stored;
   /** How many consecutive rounds of the schedule have saved the room. */
   #busyRounds = 0;
-  #begunAt = performance.now();
 
   /** @param {import("../room/match.cjs").Match} match */
   constructor(match) {
@@ -249,13 +244,11 @@ class Saver {
   #look() {
     const { match } = this;
     match.checkLoss();
-    const isProven = this.failures > 0 && performance.now() - this.#begunAt > PROVEN_MS;
-    if (isProven) this.failures = 0;
     const mustRetry = this.error && !(this.#schedule && this.#schedule.everyMs <= RETRY_MS);
     const hasManyIds = match.hasSchema && match.internals.trees.nextId(match.room.state) - this.#savedId > GAP / 2;
     // Reliable clients keep their inputs until a save, and have room only for so many.
     const hasInputs = match.delivery.hasChanged && performance.now() - this.savedAt > INPUTS_MS;
-    if (!isProven && (this.#saving || !(hasManyIds || mustRetry || hasInputs))) return false;
+    if (this.#saving || !(hasManyIds || mustRetry || hasInputs)) return false;
     this.save();
     return true;
   }

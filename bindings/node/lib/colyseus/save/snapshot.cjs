@@ -116,7 +116,7 @@ function captureCommon(match, isOnlyState) {
   seats.reservations = fittingReservations(match, seats.reservations);
   return {
     settings: isOnlyState ? undefined : Object.fromEntries(SETTINGS.map((name) => [name, room[name]])),
-    failures: match.saver.failures,
+    failures: 0,
     nextId: match.hasSchema ? internals.trees.nextId(room.state) : 0,
     seats,
     isLocked: !match.isLockedToStay && internals.isLockedByGame(room),
