@@ -198,9 +198,8 @@ class CrashPlay {
     );
   }
 
-  /** The real cluster tells of a vacant room in its own time, during which no time must pass here. */
   async #awaitSuccessor(match) {
-    await this.world.until("the restore", () => this.machine.match !== match);
+    await this.#until("the room is not taken", () => this.machine.match !== match);
     await this.#until("the room is not restored", () => this.machine.match.isOpen || this.machine.match.isEnding);
   }
 

@@ -5,6 +5,7 @@
 "use strict";
 
 process.env.PARITY_LINE = process.argv[2];
+process.env.NAPI_RS_NATIVE_LIBRARY_PATH = require.resolve("./no-addon.cjs");
 
 const { World } = require("./world.cjs");
 const assert = require("node:assert/strict");
@@ -124,6 +125,21 @@ const SCENES = {
     await until(() => machine.match.room.count === 4);
   },
 
+  async "a room that has to wait for its turn loses nothing"() {
+    machine.keepsEvidence = true;
+    const room = await enter("held");
+    for (let crashes = 0; crashes < 2; crashes++) {
+      // As if the room had just been restored on another machine, whose call log cannot be read.
+      const record = JSON.stringify({ stage: "probation", node: "elsewhere" });
+      await world.finish(machine.fleet.node.set(`colyseus:suspect:${room.roomId}`, record));
+      room.send("add");
+      await crash();
+    }
+    await until(() => room.heard.length >= 2);
+    expectWarning(/in turns now/);
+    assert.deepEqual(room.heard, [1, 2]);
+  },
+
   async "the largest input still fits"() {
     const room = await enter("held");
     room.sendBytes("b", new Uint8Array(4_093));
@@ -170,6 +186,7 @@ const SCENES = {
       await until(() => machine.match.room.count === 1);
       await crash();
     }
+    expectWarning(/the store is down/);
     expectWarning(/1 inputs are not repeated/);
     await add(room);
     assert.equal(machine.match.room.count, 1);
@@ -260,9 +277,11 @@ async function playAll() {
     world.server.define(name, movable(Counter, { holdOutput: name === "held" }));
   world.server.define("cached", movable(Cached, { holdOutput: true }));
   await world.start();
+  // The node warns that it has no addon.
+  warnings = [];
   let failed = 0;
   for (const [title, scene] of Object.entries(SCENES).filter(([title]) => title.includes(process.argv[3] ?? ""))) {
-    Object.assign(machine, { hasStore: false, isStoreDown: false, uploads: 0, delayMs: () => 0 });
+    Object.assign(machine, { hasStore: false, isStoreDown: false, keepsEvidence: false, uploads: 0, delayMs: () => 0 });
     try {
       await scene();
       assert.deepEqual(warnings, []);

@@ -15,6 +15,8 @@ class Machine {
   delayMs = () => 0;
   hasStore = false;
   isStoreDown = false;
+  /** Whether kills in quick succession make the room a suspect. */
+  keepsEvidence = false;
   /** Whether saves wait without an answer. */
   isCut = false;
   /** How many saves were written, and how many uploads were asked for. */
@@ -42,29 +44,20 @@ class Machine {
     this.fleet = fleet;
     Object.defineProperty(fleet.durability, "needsUpload", { get: () => this.hasStore, configurable: true });
     fleet.node.durable = async () => {
-      if (this.#safe !== this.#committed) this.uploads++;
+      if (this.#safe === this.#committed || this.match.stage === "moved") return;
+      this.uploads++;
       if (this.isStoreDown) throw Object.assign(new Error("the store is down"), { code: "NOTSTORED" });
       await this.#upload();
     };
     if (claim.isStandIn) return claim;
-    this.#claim = claim;
+    this.#claim = Object.fromEntries(["save", "release", "finish"].map((name) => [name, claim[name].bind(claim)]));
     this.#committed = this.#safe = { bytes: claim.saved, number: this.saves };
     const kills = this.#kills;
     const save = async (bytes, options) => {
       await this.#commit(bytes, kills);
       if (options?.durable && this.hasStore) await fleet.node.durable();
     };
-    const { name, epoch, saved, lost } = claim;
-    return {
-      isStandIn: true,
-      name,
-      epoch,
-      saved,
-      lost,
-      save,
-      finish: () => save(null),
-      release: (bytes) => claim.release(bytes),
-    };
+    return Object.assign(claim, { isStandIn: true, save, finish: () => save(null) });
   }
 
   async #commit(bytes, kills) {
@@ -130,7 +123,8 @@ class Machine {
     return async (edit = {}) => {
       if (!bytes) return false;
       // The heartbeat is in the real cluster, and would be ahead of such a save.
-      const saved = { ...unpack(bytes), failures: 0, ...(isBehind && { owner: undefined }), ...edit };
+      const saved = { ...unpack(bytes), ...(isBehind && { owner: undefined }), ...edit };
+      if (!this.keepsEvidence) await this.world.part("faults/suspect").acquit(this.fleet, this.match.room.roomId);
       await claim.save(bytes);
       await claim.release(pack(markOf(bytes), saved));
       return true;

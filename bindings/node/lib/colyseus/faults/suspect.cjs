@@ -17,6 +17,8 @@ const WATCH_MS = 60_000;
 const WATCH_RUNNING_MS = 600_000;
 /** How long the players may take to return. One of them may send the fatal message again. */
 const RETURN_MS = 6_000;
+/** Longer than all waits of `delivery/replay.cjs` together. */
+const REPLAY_MS = 30_000;
 /** A turn lasts for the room's `saveEveryMs` and this margin, in which the room reaches the moment of the crash again. */
 const MARGIN_MS = 1_000;
 const TURN_MAX_MS = 4_000;
@@ -39,9 +41,9 @@ const turnMsOf = ({ saveEveryMs }) => Math.min((saveEveryMs || Infinity) + MARGI
 
 /** Reads a key that any client of the cluster may have written. @param {Fleet} fleet @param {string} key */
 async function readRecord({ node }, key) {
-  const [text] = /** @type {string[]} */ (await node.command("MGET", key));
+  const text = await node.get(key).catch((error) => (error.code === "WRONGTYPE" ? null : Promise.reject(error)));
   try {
-    return JSON.parse(text) ?? undefined;
+    return JSON.parse(String(text)) ?? undefined;
   } catch {
     return undefined;
   }
@@ -148,6 +150,7 @@ class Suspect {
     this.#setUnsettled(true);
     if (stage) await this.#pass(match, RETURN_MS, () => match.seats.standIns.absent.size === 0);
     if (stage === "waiting") return this.#inTurn(false, (isAlone) => this.#playTurn(match, resume, isAlone));
+    if (stage) await this.#awaitInputs(match);
     if (stage) await this.#pass(match, turnMsOf(match) + STORE_LOSS_MS);
     return this.#clear(match);
   }
@@ -160,10 +163,15 @@ class Suspect {
     const sockets = clients.map((client) => match.internals.socketOf(client));
     for (const socket of sockets) socket?.cork();
     resume();
-    await until(() => !match.activity.isPaused || !this.#isHere(match), RETURN_MS);
+    await this.#awaitInputs(match);
     await this.#pass(match, turnMsOf(match));
     await this.#clear(match);
     for (const socket of sockets) socket?.uncork();
+  }
+
+  /** Waits until the room runs, and has handled the inputs that reliable clients repeat. @param {Match} match */
+  #awaitInputs(match) {
+    return until(() => !match.activity.inbox.isHolding || !this.#isHere(match), REPLAY_MS);
   }
 
   /** @param {Match} match */
@@ -203,4 +211,7 @@ class Suspect {
   }
 }
 
-module.exports = { Suspect };
+/** Drops the evidence against a room, before a crash that is only imitated. @param {Fleet} fleet @param {string} roomId */
+const acquit = ({ node }, roomId) => node.del(keyOf(roomId));
+
+module.exports = { Suspect, acquit };

@@ -1,6 +1,7 @@
 // The setting `crashEveryMs`: sets rooms back to their last save, so that developers see what a crash does to their game.
 "use strict";
 
+const { acquit } = require("../faults/suspect.cjs");
 const { sleep } = require("../wait.cjs");
 const { warnOnce } = require("../../warnings.cjs");
 
@@ -13,6 +14,8 @@ async function crash(match) {
   const { room, fleet, claim } = match;
   for (const { ref } of room.clients) ref.terminate();
   await match.stop();
+  // If the cluster is down, the release below waits for it.
+  await acquit(fleet, room.roomId).catch(() => {});
   if (claim) await fleet.release(claim, undefined);
 }
 
@@ -23,8 +26,8 @@ async function keepCrashing(fleet, ms) {
     const matches = [...fleet.matches.values()];
     await sleep(ms, undefined, { ref: false });
     for (const match of fleet.isLeaving ? [] : matches) {
-      // A room is given up after several crashes in quick succession, and each would restart the wait for its players.
-      const hasRecovered = match.saver.failures === 0 && !match.seats.standIns.isAwaiting;
+      // Each crash would restart the wait for the players, and the replay of their inputs.
+      const hasRecovered = !match.activity.inbox.isHolding && !match.seats.standIns.isAwaiting;
       if (match.isOpen && hasRecovered && !match.isAboutToMove && !match.isEnding) fleet.track(crash(match));
     }
   }
