@@ -96,6 +96,7 @@ app.post("/action", express.json(), ({ body }, response) => {
 });
 app.use(express.static(join(here, "web")));
 app.use("/sdk", express.static(join(here, "node_modules/@colyseus/sdk/dist")));
+app.get("/quorate/client.js", express.static(join(here, "node_modules")));
 app.use((request, response) => balancer.request(request, response));
 server.on("upgrade", (request, socket, head) => balancer.upgrade(request, socket, head));
 

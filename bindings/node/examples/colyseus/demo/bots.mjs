@@ -1,7 +1,8 @@
-// The demo's bots. Each is a stock Colyseus client that connects through the load balancer, like any player.
+// The demo's bots. Each is a Colyseus client that connects through the load balancer, like any player.
 // The page draws its small rooms from what the bots receive, so it shows each pause and loss that a player would see.
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "@colyseus/sdk";
+import { reliable } from "quorate/client";
 import { BOTS, nearest, ROOMS } from "../web/rules.js";
 
 const THINK_MS = 400;
@@ -41,9 +42,7 @@ export class Bots {
 
   /** @param {Client} client @param {string} title @param {string} bot */
   async #join(client, title, bot) {
-    const room = await client.joinOrCreate("coins", { title, bot });
-    // By default, a client does not reconnect in its first five seconds.
-    room.reconnection.minUptime = 0;
+    const room = reliable(await client.joinOrCreate("coins", { title, bot }));
     room.onStateChange(({ process }) => {
       const last = this.#news.get(title);
       if (last?.room.roomId === room.roomId && last.process !== process) {

@@ -1,4 +1,4 @@
-// Plays in one room, and connects the page's buttons. It uses the stock Colyseus client, which reconnects by itself.
+// Plays in one room, and connects the page's buttons. It uses the Colyseus client, which reconnects by itself.
 import { find, tint, write } from "./dom.js";
 import { animate, colorOf } from "./field.js";
 import { showProcess, showRoom } from "./processes.js";
@@ -6,6 +6,8 @@ import { HEIGHT, ROOMS, rulesOf, WIDTH } from "./rules.js";
 
 /** @type {typeof import("@colyseus/sdk")} */
 const { Client } = Reflect.get(globalThis, "Colyseus");
+/** @type {typeof import("quorate/client")} */
+const { reliable } = Reflect.get(globalThis, "quorateClient");
 /** @type {Record<string, number[]>} */
 const ARROWS = { ArrowLeft: [-12, 0], ArrowRight: [12, 0], ArrowUp: [0, -12], ArrowDown: [0, 12] };
 /** After this much silence from the room, the page says that it is waiting. */
@@ -21,8 +23,8 @@ const room = await new Client(location.origin).joinOrCreate("coins", { title }).
   notify(`Cannot join: ${error.message}. Reload the page to try again.`);
   throw error;
 });
-// By default, a client does not reconnect in its first five seconds.
-room.reconnection.minUptime = 0;
+// Repeats the inputs that a crash or a cut has lost.
+reliable(room);
 
 let playedMs = 0;
 let playedAt = performance.now();
