@@ -26,7 +26,7 @@ copies=$(mktemp -d "$packages/run.XXXXXX") || exit 1
 trap 'rm -rf "$copies"' EXIT
 copy_package() { # copy_package <name> <source> <addon>
   local folder=$copies/node_modules/$1
-  mkdir -p "$folder" && cp -r "$2"/{package.json,*.?js,bin,lib} "$folder/" && cp "$3" "$copies/$1.node" || exit 1
+  mkdir -p "$folder" && cp -r "$2"/{package.json,*js,bin,lib} "$folder/" && cp "$3" "$copies/$1.node" || exit 1
 }
 copy_package quorate "${QUORATE_TEST_SOURCE:-$root/bindings/node}" "$addon"
 copy_package quorate-checkout "$root/bindings/node" "$built/libquorate_node.so"

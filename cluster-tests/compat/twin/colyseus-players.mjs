@@ -1,22 +1,26 @@
-// The players of the Colyseus game, with the stock client: two in the match of each process, and friends who join them.
+// The players of the Colyseus game: two in the match of each process, and friends who join them.
 import { Client } from "@colyseus/sdk";
+import { reliable } from "quorate-checkout/client";
 import { Balancer } from "./balancer.mjs";
 import { Player } from "./player.mjs";
 import { expect, until } from "./waiting.mjs";
 
 const codeOf = (role) => `code-${role}`;
 
+/** They use the stock client. */
 export class ColyseusPlayers {
   static CALLS = ["joinById", "joinOrCreate"];
   /** The players of each match, by the role of the machine on which it began. */
   matches = [];
   #site;
+  #game;
   #balancer;
   #roomIds = [];
   #rooms = [];
 
-  constructor(site) {
+  constructor(site, { game }) {
     this.#site = site;
+    this.#game = game;
     this.#balancer = new Balancer(site, "colyseus");
   }
 
@@ -24,13 +28,13 @@ export class ColyseusPlayers {
     const { serving } = this.#site;
     for (const [role, machine] of serving.entries()) {
       machine.order("startNews");
-      machine.order("openMatch", { code: codeOf(role) });
-      await expect("a match opens", () => machine.roomId);
-      this.#roomIds.push(machine.roomId);
+      machine.order("openMatch", { game: this.#game, code: codeOf(role) });
+      await expect("a match opens", () => machine.roomIds[this.#game]);
+      this.#roomIds.push(machine.roomIds[this.#game]);
       // A join is a request and then a WebSocket. On quorate, the first player's WebSocket thus goes straight to the
       // room's process, and the second one's through the next process.
       const entries = [serving.at(role - 1), machine];
-      this.matches.push(await Promise.all(entries.map((entry) => this.#play(entry, machine.roomId))));
+      this.matches.push(await Promise.all(entries.map((entry) => this.#play(entry, this.#roomIds[role]))));
     }
     // The client does not reconnect in its first seconds.
     const isSettled = (room) => Date.now() - room.joinedAtTime > room.reconnection.minUptime;
@@ -39,6 +43,7 @@ export class ColyseusPlayers {
 
   async #play(entry, roomId) {
     const room = await new Client(await this.#balancer.urlFor(entry)).joinById(roomId);
+    if (this.#game !== "colyseus") reliable(room);
     const player = new Player((input) => room.send("input", input));
     room.onMessage("answer", (answer) => player.hear(answer));
     room.onLeave((code) => player.end(`close code ${code}`));
@@ -53,7 +58,7 @@ export class ColyseusPlayers {
     try {
       const room = await (kind === "joinById"
         ? client.joinById(roomId)
-        : client.joinOrCreate("arena", { code: codeOf(to) }));
+        : client.joinOrCreate(this.#game, { code: codeOf(to) }));
       room.leave();
       return room.roomId === roomId ? {} : { failure: "a second room", isDenial: true };
     } catch (error) {
@@ -83,7 +88,7 @@ export class ColyseusPlayers {
 
   /** Resolves when a new player has got an answer to an input, after entering at this machine. */
   async playAt(machine) {
-    const room = await new Client(await this.#balancer.urlFor(machine, { isSticky: true })).create("arena");
+    const room = await new Client(await this.#balancer.urlFor(machine, { isSticky: true })).create(this.#game);
     this.#rooms.push(room);
     await new Promise((resolve, reject) => {
       room.onMessage("answer", resolve);
@@ -97,5 +102,22 @@ export class ColyseusPlayers {
       room.reconnection.enabled = false;
       room.connection.close();
     }
+  }
+}
+
+/** They use `reliable`, on Redis too. They play beside `ColyseusPlayers`, whose row has the joins and the presence messages. */
+export class ReliablePlayers extends ColyseusPlayers {
+  static CALLS = [];
+
+  countLostMessages() {
+    return 0;
+  }
+
+  /** Stops the inputs, and resolves to the number of matches whose score does not count each of them once. */
+  async countWrongScores(limitMs) {
+    const lasting = this.matches.filter((players) => players.every((player) => !player.endedBy));
+    for (const player of lasting.flat()) player.stop();
+    await until(() => lasting.flat().every((player) => player.isAnswered), limitMs);
+    return lasting.filter(([one, other]) => Math.max(one.score, other.score) !== one.sent + other.sent).length;
   }
 }

@@ -1,5 +1,6 @@
 // The Colyseus game: each input adds one to the score of its match, and friends find a match by its code.
 // It runs on Redis as the documentation of Colyseus says, or on quorate with the lines of the README.
+// Each Colyseus game of a trial is a type of room, with that game's name.
 import { matchMaker, Room, Server } from "@colyseus/core";
 import { schema, t } from "@colyseus/schema";
 import { WebSocketTransport } from "@colyseus/ws-transport";
@@ -19,7 +20,7 @@ class Arena extends Room {
   }
 }
 
-async function onRedis(redisUrl, port) {
+async function onRedis(games, redisUrl, port) {
   const { RedisDriver } = await import("@colyseus/redis-driver");
   const { RedisPresence } = await import("@colyseus/redis-presence");
   const server = new Server({
@@ -28,12 +29,12 @@ async function onRedis(redisUrl, port) {
     driver: new RedisDriver(redisUrl),
     publicAddress: `127.0.0.1:${port}`,
   });
-  server.define("arena", Arena).filterBy(["code"]);
+  for (const game of games) server.define(game, Arena).filterBy(["code"]);
   server.define("faulty", FaultyRoom);
   return server;
 }
 
-async function onQuorate() {
+async function onQuorate(games) {
   // The machines of a test fleet pass no sockets, because their host names differ.
   if (process.env.TWIN_PASS_SOCKETS)
     (await import("./node_modules/quorate/lib/forwarding/socket-passing.cjs")).default.machineIdOf = async () =>
@@ -42,16 +43,19 @@ async function onQuorate() {
   const { attach, movable } = await import("quorate/colyseus");
   const presence = new ClusterPresence({ cluster: "my-game", isolateTests: true });
   const server = new Server({ transport: new WebSocketTransport(), presence, driver: new ClusterDriver(presence) });
-  server.define("arena", movable(Arena, { saveEveryMs: 1000 })).filterBy(["code"]);
+  for (const game of games) {
+    const options = { saveEveryMs: 1000, ...(game === "held" && { holdOutput: true }) };
+    server.define(game, movable(Arena, options)).filterBy(["code"]);
+  }
   server.define("faulty", movable(FaultyRoom, { saveEveryMs: 1000 }));
   attach(server);
   return server;
 }
 
 /** Resolves to the port, once the game listens. */
-export async function serve(redisUrl) {
+export async function serve(redisUrl, games) {
   const port = Number(process.env.PORT);
-  const server = redisUrl ? await onRedis(redisUrl, port) : await onQuorate();
+  const server = redisUrl ? await onRedis(games, redisUrl, port) : await onQuorate(games);
   await server.listen(port, "127.0.0.1");
   const last = {};
   await matchMaker.presence.subscribe("news", ({ pid, number }) => {
@@ -64,7 +68,7 @@ export async function serve(redisUrl) {
 export function startNews() {
   const publish = () => matchMaker.presence.publish("news", { pid: process.pid, number: ++news.sent });
   // A failure shows as a lost message.
-  newsTimer = setInterval(() => Promise.resolve(publish()).catch(() => {}), NEWS_INTERVAL_MS).unref();
+  newsTimer ??= setInterval(() => Promise.resolve(publish()).catch(() => {}), NEWS_INTERVAL_MS).unref();
 }
 
 /** Stops publishing, and returns the counts so far. */
@@ -74,7 +78,7 @@ export function endNews() {
 }
 
 /** Creates a room in this process, and resolves to its id. */
-export async function openMatch(code) {
-  const { roomId } = await matchMaker.handleCreateRoom("arena", { code });
+export async function openMatch(game, code) {
+  const { roomId } = await matchMaker.handleCreateRoom(game, { code });
   return roomId;
 }

@@ -8,7 +8,7 @@ import { parseArgs } from "node:util";
 import { cached } from "./cache.mjs";
 import { COLUMNS, compare, WAIT_TOLERANCE_MS } from "./compare.mjs";
 import { play } from "./play.mjs";
-import { GATE, KNOWN, rowName, TRIALS } from "./rows.mjs";
+import { GATE, LIMITS, RELIABLE_GAMES, rowName, TRIALS } from "./rows.mjs";
 import { STARVED } from "./slowdown.mjs";
 
 /** Starting a fleet takes most of its CPU time. Many starts at once would stall the fleets that are being measured. */
@@ -26,7 +26,7 @@ const { values: flags } = parseArgs({
 });
 const only = new RegExp(flags.only);
 const logFolder = join(process.env.TWIN_FOLDER, "logs", new Date().toISOString().replaceAll(":", "-"));
-const outcomes = { passed: 0, failed: 0, open: 0 };
+const outcomes = { passed: 0, failed: 0 };
 let nextStartAt = 0;
 
 function selectedRows(trial) {
@@ -59,13 +59,13 @@ function keepLogs({ game, name }, runs) {
   writeFileSync(join(logFolder, `${name.toLowerCase().replaceAll(/\W+/g, "-")}.log`), lines.join("\n"));
 }
 
-function judge({ game, name }, runs) {
+function judge(trial, { game, name }, runs) {
   const sides = Object.entries(runs);
   for (const [side, { error }] of sides) {
     if (error) return { cells: COLUMNS.map(() => ""), outcome: "failed", verdict: `**NOT RUN** on ${side}: ${error}` };
   }
-  const known = KNOWN.filter(({ rows }) => rows.test(name));
-  const row = compare(runs.redis.results[game], runs.quorate.results[game], known);
+  const limits = LIMITS.filter(({ rows }) => rows.test(name)).map((it) => ({ ...it, bounds: it.bounds(trial) }));
+  const row = compare(runs.redis.results[game], runs.quorate.results[game], limits, RELIABLE_GAMES.includes(game));
   for (const [side, { results, slowdown }] of sides) {
     if (slowdown >= STARVED) row.verdict += `; starved on ${side} (${slowdown.toFixed(1)} times slower)`;
     if (results[game].crashes > 0) row.verdict += `; ${results[game].crashes} crashed on ${side}`;
@@ -79,7 +79,7 @@ async function work(queue) {
     const redis = await cached(trial, () => playInTurn(trial, "redis"));
     const runs = { redis, quorate: await playInTurn(trial, "quorate") };
     for (const row of selectedRows(trial)) {
-      const { cells, outcome, verdict } = judge(row, runs);
+      const { cells, outcome, verdict } = judge(trial, row, runs);
       outcomes[outcome]++;
       printLine([row.name, ...cells, verdict]);
       if (outcome !== "passed" || process.env.QUORATE_TEST_KEEP) keepLogs(row, runs);
@@ -109,8 +109,7 @@ printLine(header);
 printLine(header.map(() => "---"));
 await Promise.all(Array.from({ length: Number(flags.jobs) }, () => work(queue)));
 console.log();
-if (outcomes.failed + outcomes.open > 0) console.log(`The logs of the worse rows are in ${logFolder}`);
-if (outcomes.open > 0) console.log(`${outcomes.open} open`);
+if (outcomes.failed > 0) console.log(`The logs of the failed rows are in ${logFolder}`);
 console.log(`${outcomes.passed} passed, ${outcomes.failed} failed`);
 // Clients that are between two attempts to reconnect would keep the process alive.
 process.exit(outcomes.failed > 0 ? 1 : 0);

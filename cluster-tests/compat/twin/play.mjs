@@ -3,14 +3,19 @@
 // Calls come in waves, at the same moments on both sides. A call has the same name on both, such as
 // "joinById from 1 to 0, at 0.5 s", in which the numbers are roles: 0 is the victim.
 import { setTimeout as sleep } from "node:timers/promises";
-import { ColyseusPlayers } from "./colyseus-players.mjs";
+import { ColyseusPlayers, ReliablePlayers } from "./colyseus-players.mjs";
 import { EVENTS } from "./events.mjs";
 import { Site } from "./site.mjs";
 import { measureSlowdown } from "./slowdown.mjs";
 import { SocketIoPlayers } from "./socketio-players.mjs";
 import { expect, until } from "./waiting.mjs";
 
-const PLAYERS = { colyseus: ColyseusPlayers, socketio: SocketIoPlayers };
+const PLAYERS = {
+  colyseus: ColyseusPlayers,
+  reliable: ReliablePlayers,
+  held: ReliablePlayers,
+  socketio: SocketIoPlayers,
+};
 const SECONDS_AFTER = [1, 5];
 /** How long after the last wave a call, a player or a new process may take. Clients retry every 5 s at the latest. */
 const RECOVERY_LIMIT_MS = 30_000;
@@ -35,7 +40,7 @@ class Game {
   constructor(name, site, options) {
     this.#name = name;
     this.#site = site;
-    this.#players = new PLAYERS[name](site, options);
+    this.#players = new PLAYERS[name](site, { ...options, game: name });
   }
 
   /** Rejects unless the game is flawless before the event, because its counts would then mean nothing. */
@@ -104,6 +109,7 @@ class Game {
     await until(() => this.#calls.every((call) => !call.isUnderWay), ARRIVAL_LIMIT_MS);
     for (const player of this.#everyone) if (!player.hasPlayedSince(since)) player.end("no answer");
     const lostMessages = (await this.#players.countLostMessages?.(ARRIVAL_LIMIT_MS)) ?? 0;
+    const wrongScores = (await this.#players.countWrongScores?.(RECOVERY_LIMIT_MS)) ?? 0;
     return {
       matches: this.#players.matches.map((players) => ({
         endedBy: players.find((player) => player.endedBy)?.endedBy,
@@ -118,6 +124,7 @@ class Game {
         waitMs: Math.round(call.endedAt - call.startedAt),
       })),
       lostMessages,
+      wrongScores,
       failedStarts: this.#starts.filter((start) => !start.hasPlayers).length,
       crashes: this.#site.machines.filter((machine) => machine.ends > machine.plannedEnds).length,
     };

@@ -1,6 +1,6 @@
 // A player of either game, who sends numbered inputs at a steady rate and notes what it sees.
 
-const INPUT_INTERVAL_MS = 200;
+export const INPUT_INTERVAL_MS = 200;
 
 export class Player {
   /** Set when the client has given up, to the reason. */
@@ -9,7 +9,7 @@ export class Player {
   undone = 0;
   /** The longest time from an input until the answer to it, or to a later input. */
   waitMs = 0;
-  #score = 0;
+  score = 0;
   #sentAt = [];
   /** The number of the first input that is newer than all answered ones. */
   #firstOpen = 0;
@@ -25,6 +25,15 @@ export class Player {
     return this.#firstOpen - this.#answered.size;
   }
 
+  get sent() {
+    return this.#sentAt.length;
+  }
+
+  /** Whether the latest input has its answer. */
+  get isAnswered() {
+    return this.#firstOpen === this.sent;
+  }
+
   hear({ input, score }) {
     this.#answered.add(input);
     if (input >= this.#firstOpen) {
@@ -33,8 +42,8 @@ export class Player {
     }
     if (score === undefined) return;
     // Each input adds one, so even the same score again means that an input was undone.
-    this.undone += Math.max(0, this.#score + 1 - score);
-    this.#score = score;
+    this.undone += Math.max(0, this.score + 1 - score);
+    this.score = score;
   }
 
   /** Returns whether an input that was sent after `time` has been answered. */
@@ -42,8 +51,12 @@ export class Player {
     return this.#sentAt[this.#firstOpen - 1] > time;
   }
 
+  stop() {
+    clearInterval(this.#timer);
+  }
+
   end(reason) {
     this.endedBy ??= reason;
-    clearInterval(this.#timer);
+    this.stop();
   }
 }

@@ -1,56 +1,81 @@
-// The table: which events are played at which sizes, and which rows are known to be worse.
+// The table: which events are played at which sizes, and by how much some rows may be worse.
 //
 // A trial is one event at one size, and is played once on each side. It gives one row for each of its games.
+import { INPUT_INTERVAL_MS } from "./player.mjs";
 import { BUG_TRIALS } from "./room-bugs.mjs";
 
+const inputsOf = (players, seconds) => (players * seconds * 1000) / INPUT_INTERVAL_MS;
+const waitsOf = (seconds) => ({ playWaitMs: seconds * 1000, callWaitMs: seconds * 1000 });
+
 /**
- * Rows that may be worse, each as `{ rows: /pattern of names/, kind, reason }`.
- * With the kind "open", a row may be worse in any way. With "longer wait", only its waits may be, and with
- * "lost inputs" only that count.
+ * The stated limits. `rows` is a pattern of names. For a trial, `bounds` returns by how much each measure of
+ * compare.mjs may be worse than on Redis. A measure without a bound may not be worse.
  */
-export const KNOWN = [
+export const LIMITS = [
   {
     rows: /^Colyseus: cut .* 3 processes/,
-    kind: "open",
-    reason: "the majority cannot tell a cut from a dead machine, so it restores the rooms from their saves",
+    bounds: () => ({ undone: inputsOf(2, 3), lostInputs: inputsOf(3, 3) }),
+    reason: "the majority restores the victim's room from its save, and the stock client repeats no input",
   },
   {
     rows: /^Colyseus: cut .* 2 processes/,
-    kind: "longer wait",
+    bounds: ({ seconds }) => ({ lostInputs: inputsOf(4, seconds + 3) }),
+    reason: "the stock client keeps only its last ten inputs while it waits",
+  },
+  {
+    rows: /^Colyseus: (exit|SIGKILL), .*[23] processes/,
+    bounds: () => ({ lostInputs: inputsOf(1, 2) }),
+    reason: "a forwarded player reconnects when its forwarder dies, and the stock client repeats no input",
+  },
+  {
+    rows: /^Colyseus with reliable: (cut .* 3 processes|exit|SIGKILL)/,
+    bounds: () => ({ undone: inputsOf(2, 3) }),
+    reason: "without holdOutput, players can see a restored room play its last moments again",
+  },
+  {
+    rows: /^Colyseus.*: cut .* 3 processes/,
+    bounds: () => waitsOf(6),
+    reason: "the majority cannot tell a cut from a dead machine, so it takes the rooms and their players reconnect",
+  },
+  {
+    rows: /^Colyseus.*: cut .* 2 processes/,
+    bounds: ({ seconds }) => waitsOf(seconds + 6),
     reason: "neither side has a majority that confirms its rooms, and forwarded players cannot reach theirs",
   },
   {
     rows: /^Colyseus: stop /,
-    kind: "longer wait",
+    bounds: () => waitsOf(Infinity),
     reason: "a process that was stopped must rejoin the cluster and claim its rooms again before they go on",
   },
   {
-    rows: /^Colyseus: SIGKILL, .*2 processes/,
-    kind: "longer wait",
+    rows: /^Colyseus.*: SIGKILL, .*2 processes/,
+    bounds: () => waitsOf(Infinity),
     reason:
-      "the survivor cannot tell a kill from a cut, so it confirms no join until the victim's machine proves the death",
+      "the survivor cannot tell a kill from a cut, so it confirms no join or save until the victim's machine proves the death",
   },
   {
     rows: /^Socket.IO: (exception|SIGTERM|SIGINT|SIGKILL), .*[23] processes/,
-    kind: "longer wait",
+    bounds: () => waitsOf(Infinity),
     reason: "a request waits until the process has closed its life sign, whereas Redis sees a closed connection",
   },
   {
     rows: /^Socket.IO: (exception|exit|SIGTERM|SIGKILL), with a start, 1 process/,
-    kind: "longer wait",
+    bounds: () => waitsOf(Infinity),
     reason: "the new process admits no player until the machine that has the only copy of the state is back",
-  },
-  {
-    rows: /^Colyseus: (cut|exit|SIGKILL)\b.*[23] processes/,
-    kind: "lost inputs",
-    reason: "a forwarded player reconnects when its forwarder dies or is cut off, and the client repeats no input",
   },
 ];
 
 /** The rows of `--gate`. */
 export const GATE = /Colyseus: (block all 3 s, 2|SIGTERM, 3) processes|Socket.IO: block one 3 s, 3 processes/;
 
-const GAMES = { colyseus: "Colyseus", socketio: "Socket.IO" };
+const GAMES = {
+  colyseus: "Colyseus",
+  reliable: "Colyseus with reliable",
+  held: "Colyseus with holdOutput",
+  socketio: "Socket.IO",
+};
+/** These join the trials in which the stock client can lose something that Redis keeps. */
+export const RELIABLE_GAMES = ["reliable", "held"];
 
 /** Each is played with one, two and three processes, unless it names its `sizes`. */
 const VARIANTS = [
@@ -85,16 +110,17 @@ const VARIANTS = [
 ];
 
 /**
- * Both games share their processes where that changes nothing, to save CPU time. Colyseus handles signals and
+ * The games share their processes where that changes nothing, to save CPU time. Colyseus handles signals and
  * exceptions, also those that a cut raises in a Redis client, and would do so for Socket.IO too.
  */
-function gamesTogether({ event }) {
-  const games = Object.keys(GAMES);
-  return ["block", "stop", "exit", "SIGKILL"].includes(event) ? [games] : games.map((game) => [game]);
+function gamesTogether({ event }, size) {
+  const canLose = size > 1 && ["cut", "exit", "SIGKILL"].includes(event);
+  const groups = [["colyseus", ...(canLose ? RELIABLE_GAMES : [])], ["socketio"]];
+  return ["block", "stop", "exit", "SIGKILL"].includes(event) ? [groups.flat()] : groups;
 }
 
 export const TRIALS = VARIANTS.flatMap(({ sizes = [1, 2, 3], ...variant }) =>
-  sizes.flatMap((size) => gamesTogether(variant).map((games) => ({ ...variant, size, games }))),
+  sizes.flatMap((size) => gamesTogether(variant, size).map((games) => ({ ...variant, size, games }))),
 ).concat(BUG_TRIALS);
 
 TRIALS.push(

@@ -10,9 +10,12 @@ const tell = (message) => test.write(`${JSON.stringify(message)}\n`);
 const orders = {
   /** Without `redisUrl`, the games run on quorate. */
   serve({ games, redisUrl }) {
-    for (const game of games) {
-      import(`./${game}-server.mjs`).then(({ serve }) => serve(redisUrl)).then((port) => tell({ game, port }));
-    }
+    const byServer = Map.groupBy(games, (game) => (game === "socketio" ? game : "colyseus"));
+    byServer.forEach(async (served, name) => {
+      const { serve } = await import(`./${name}-server.mjs`);
+      const port = await serve(redisUrl, served);
+      for (const game of served) tell({ game, port });
+    });
   },
 
   /** Holds the place of a process that starts later, because `Fleet.start` waits for a node on each machine. */
@@ -26,9 +29,9 @@ const orders = {
     });
   },
 
-  async openMatch({ code }) {
+  async openMatch({ game, code }) {
     const { openMatch } = await import("./colyseus-server.mjs");
-    tell({ roomId: await openMatch(code) });
+    tell({ game, roomId: await openMatch(game, code) });
   },
 
   async openFaultyRoom({ bug }) {

@@ -18,8 +18,8 @@ class Machine {
   /** The process and the connection to it, while it lives. */
   pid;
   connection;
-  /** The match that the process has opened. */
-  roomId;
+  /** The match that the process has opened for each game. */
+  roomIds = {};
   /** The counts of presence messages that the process has last reported. */
   news;
   redisUrl;
@@ -101,7 +101,7 @@ export class Site {
         machine.order(order, { games: this.#trial.games, redisUrl: machine.redisUrl });
       }
       if (message.port) machine.ports[message.game] = message.port;
-      if (message.roomId) machine.roomId = message.roomId;
+      if (message.roomId) machine.roomIds[message.game] = message.roomId;
       if (message.news) machine.news = message.news;
     });
     connection.on("close", () => {
