@@ -5,6 +5,7 @@
 # `edits` moves rooms between edited releases of a game; colyseus/edits.mjs lists its options.
 # `waiting` changes rooms that wait, by every route, and kills their process.
 # `play-cost` compares the CPU time of two games, and of joins, with that on Redis. It and `cost` are in benches/play.
+# `crashes` counts what players lose in kills and cuts, with and without `reliable` and `holdOutput`. `reliable-cost` has their price.
 # `recreate` replaces all processes and folders of a fleet with a store.
 # `upgrade` replaces the processes of a fleet of 0.4.0 while players join, and rolls it back.
 # `oldest` plays on the first version of each line; `tools` tries Vite, devMode, a test, a debugger and the deploy script of PM2.
@@ -12,7 +13,7 @@
 # Invariant: what cannot be installed or started fails; the redis-server beside which things are measured is the test's own.
 options="[--redis] [--line 0.18|0.17|0.16|0.15|CORE+TRANSPORT]... [--rounds N] [--rooms N]
   [port|play|counts|oldest|tools|compare|death|reload|overload|moves|shapes|deploys|stalls|browser|deploy|kill|kill-apart|freeze|cut|cost|saving|recreate|upgrade]...
-  [edits [-- OPTION...]] [waiting [-- SEED]] [play-cost [-- GAME[:ROOMS]...]]"
+  [edits [-- OPTION...]] [waiting [-- SEED]] [play-cost [-- GAME[:ROOMS]...]] [crashes [-- kill|container|cut [chromium]]] [reliable-cost]"
 
 words=() lines=() place=embedded rounds=2 rooms= wrapper=()
 while (($#)); do
@@ -23,7 +24,7 @@ while (($#)); do
     --rooms) rooms=${2:?$options} && shift ;;
     port | play | counts | oldest | tools | compare | death | reload | overload) words+=("$1") ;;
     moves | shapes | deploys | stalls | browser | deploy | kill | kill-apart | freeze | cut | cost | saving) words+=("$1") ;;
-    edits | recreate | upgrade | waiting | play-cost) words+=("$1") ;;
+    edits | recreate | upgrade | waiting | play-cost | crashes | reliable-cost) words+=("$1") ;;
     --) shift && break ;;
     *) usage "$options" ;;
   esac
@@ -83,6 +84,11 @@ for word in "${words[@]}"; do
     overload) QUORATE_TEST_ADDON=quorate run "$newest" 900 overload.mjs ;;
     play-cost) wrapper=(unshare --net --map-root-user env QUORATE_TEST_NETWORK=1) &&
       run "$newest" 3600 play-cost.mjs "$rounds" "$@" ;;
+    crashes | reliable-cost)
+      wrapper=(setpriv --pdeathsig KILL unshare --net --mount --pid --fork --mount-proc --kill-child --map-root-user)
+      # The WebSocket of Node.js 22 does not report a refused connection as browsers do, so the client would stop retrying.
+      NODE_OPTIONS=--no-experimental-websocket PATH=$PATH:/usr/sbin:/sbin run "$newest" $((300 + 200 * rounds)) "$word.mjs" "$rounds" "$@"
+      ;;
     saving) run "$newest" 200 saving.mjs ;;
     cost) run "$newest" 1000 moving-cost.mjs "${rooms:-1000}" ;;
     play) for line in "${lines[@]}"; do run "$line" 300 presence.mjs "$place"; done ;;

@@ -8,6 +8,7 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { Duplex } from "node:stream";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Callbacks, Client } from "@colyseus/sdk";
 import { start, until, within } from "./harness.mjs";
@@ -52,7 +53,24 @@ async function machine(slot) {
   return { enter, inside };
 }
 
+/** Returns a stream for a socket, whose bytes and whose end take `delayMs` in each direction. */
+function delayed(socket, delayMs) {
+  const later = (action) => setTimeout(action, delayMs);
+  const stream = new Duplex({
+    read() {},
+    write(bytes, _encoding, done) {
+      later(() => socket.write(bytes));
+      done();
+    },
+  });
+  socket.on("data", (bytes) => later(() => stream.push(bytes))).on("close", () => later(() => stream.destroy()));
+  stream.on("error", () => {}).on("close", () => later(() => socket.destroySoon()));
+  return Object.assign(stream, { destroySoon: () => stream.destroy() });
+}
+
 export class Fleet {
+  /** The round trip between the players and the balancer. */
+  roundTripMs = 0;
   /** The processes that the balancer knows. */
   sides = [];
   ended = [];
@@ -79,16 +97,17 @@ export class Fleet {
    * make those turns long, so on one port they would wait for this process and not for the fleet.
    */
   async listen() {
-    const listener = createServer({ noDelay: true }, (socket) => this.#pass(socket.on("error", () => {}))).listen(
-      0,
-      "127.0.0.1",
-    );
+    const listener = createServer({ noDelay: true }, (socket) => {
+      socket.on("error", () => {});
+      this.#pass(this.roundTripMs ? delayed(socket, this.roundTripMs / 2) : socket);
+    }).listen(0, "127.0.0.1");
     this.#listeners.push(listener);
     await once(listener, "listening");
     return `ws://127.0.0.1:${listener.address().port}`;
   }
 
-  async add({ slot, ...more } = {}) {
+  /** `options` are those of `start` in harness.mjs. */
+  async add({ slot, ...more } = {}, options = {}) {
     const { enter } = this.machines[slot] ?? {};
     const ip = enter ? `10.77.0.${slot + 1}` : "127.0.0.1";
     const seeds = this.machines.map((_, other) => `10.77.0.${other + 1}:7370`);
@@ -103,15 +122,8 @@ export class Fleet {
     };
     const { hangTimeoutMs, host } = { ...this.place, ...more };
     const cluster = { ...(enter ? apart : this.#together.place().cluster), hangTimeoutMs, ...(host && { host }) };
-    const side = await start({
-      file: "moving-game.mjs",
-      enter,
-      ip,
-      cluster,
-      journal: this.journal,
-      ...this.place,
-      ...more,
-    });
+    const place = { file: "moving-game.mjs", enter, ip, cluster, journal: this.journal, ...this.place, ...more };
+    const side = await start(place, options);
     this.sides.push(Object.assign(side, { slot, sockets: new Set() }));
     side.ended.then(() => {
       this.sides = this.sides.filter((other) => other !== side);
@@ -121,7 +133,7 @@ export class Fleet {
   }
 
   /** Waits until the cluster has made good for what it lost. */
-  whole() {
+  whole(everyMs) {
     return until(async () => {
       const { voters, members } = await this.sides[0].ask("status");
       const alive = members.filter((member) => member.alive && member.role);
@@ -132,7 +144,7 @@ export class Fleet {
         voters.length >= (this.sides.length < 3 ? 1 : 3) &&
         voters.every((id) => alive.some((member) => member.id === id))
       );
-    });
+    }, everyMs);
   }
 
   /** Round robin over TCP; the next process if one refuses. */
