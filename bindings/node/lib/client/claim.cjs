@@ -242,4 +242,6 @@ function survey(shared, names, tailLength) {
   );
 }
 
-module.exports = { ask, claim, data, follow, numberOfClaim: Claim.numberOf, survey };
+const numberOfClaim = Claim.numberOf;
+
+module.exports = { ask, claim, data, follow, numberOfClaim, survey };
