@@ -259,6 +259,17 @@ const SCENES = {
     assert.deepEqual(room.heard, upTo(20));
   },
 
+  async "handlers that wait for a slow store fail neither another save nor a move"() {
+    const room = await enter("unused", stock);
+    const { match, fleet } = machine;
+    const { outside } = world.part("tasks/async-context");
+    fleet.node.durable = () => outside(() => new Promise((resolve) => setTimeout(resolve, 5_500)));
+    for (let count = 0; count < 20; count++) await add(room, 300, "save");
+    const moving = new (world.part("move/departure").Departure)(match, true).inPlace();
+    await Promise.all([moving, until(() => match.stage === "moved" && room.heard.length === 20)]);
+    assert.deepEqual(room.heard, upTo(20));
+  },
+
   async "the save from within a handler is replaced when that has ended"() {
     const room = await enter("unheld");
     await add(room, 0, "save");

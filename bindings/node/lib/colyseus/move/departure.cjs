@@ -18,6 +18,8 @@ const { signal, until } = require("../wait.cjs");
 /** How long a hand-over waits for joins, leaves and async calls to end. */
 const SETTLE_MS = 3_000;
 const HURRIED_MS = 500;
+/** How much longer a paused room waits for a call that awaits `save(room)`. That gives the store 5 s. */
+const UPLOAD_MS = 5_000;
 /**
  * How long to wait for players' sockets to close, to collect their last messages. The new owner waits twice as long for
  * those messages.
@@ -88,7 +90,8 @@ class Departure {
     );
     await wait(() => this.isHurried || performance.now() - match.joinedAt >= YOUNG_MS, 2 * YOUNG_MS);
     if (!match.isOpen || match.isEnding || match.activity.isPaused) throw new Error(BUSY);
-    if ((workOf(match)?.ms ?? 0) >= SHORT_MS) throw new Obstacle(`${workOf(match)?.title} is still running. ${SPLIT}`);
+    if ((workOf(match)?.ownMs ?? 0) >= SHORT_MS)
+      throw new Obstacle(`${workOf(match)?.title} is still running. ${SPLIT}`);
   }
 
   /** Pauses the room, and returns its last save. @param {boolean} [isOnlyState] */
@@ -98,7 +101,9 @@ class Departure {
     activity.pause();
     match.calls.notePause();
     this.#hasPaused = true;
-    await until(() => !this.#isBusy && !workOf(match), SHORT_MS, 5);
+    const end = activity.callClock.now + SHORT_MS;
+    const spareMs = Math.max(0, Math.min(UPLOAD_MS, this.fleet.deadline - performance.now() - 2 * SHORT_MS));
+    await until(() => (!this.#isBusy && !workOf(match)) || activity.callClock.now >= end, SHORT_MS + spareMs, 5);
     if (workOf(match)) throw new Obstacle(`${workOf(match)?.title} is still running. ${SPLIT}`);
     if (!match.isOpen || match.isEnding) throw new Error(BUSY);
     room.broadcastPatch();

@@ -15,12 +15,13 @@ let warnedAt = -Infinity;
  */
 async function saveExplicitly(match, isStrict) {
   const { fleet } = match;
+  const { callClock } = match.activity;
   let failovers;
   do {
     failovers = fleet.failovers;
-    await match.saver.saveOrFail();
+    await callClock.stopFor(match.saver.saveOrFail());
     try {
-      await fleet.node.durable();
+      await callClock.stopFor(fleet.node.durable());
     } catch (error) {
       // A node that leaves passes its writes on, but can no longer confirm that.
       const isKept = error instanceof QuorateError && (error.code === "NOTSTORED" || error.code === "STOPPED");

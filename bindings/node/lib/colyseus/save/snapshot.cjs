@@ -44,13 +44,18 @@ const SPLIT = "Split that code into methods, and call them with after() or every
 /** @typedef {import("./format.cjs").Saved} Saved */
 /** @typedef {import("../../graph/serialize/baseline.cjs").Written} Written */
 
-/** Returns the oldest async call of a room that a move would cut off. @param {Match} match */
+/**
+ * Returns the oldest async call of a room that a move would cut off. `ownMs` is its age without the waits for `save(room)`.
+ *
+ * @param {Match} match
+ */
 function workOf({ activity, seats, hasHooks }) {
   const work = hasHooks ? undefined : activity.work().find(({ seat }) => !seats.all.get(seat ?? "")?.reconnection);
   return (
     work && {
       title: typeof work.what === "string" ? `${work.what}()` : work.what.title,
       ms: performance.now() - work.since,
+      ownMs: activity.callClock.now - work.ownSince,
     }
   );
 }
@@ -78,7 +83,7 @@ function captureContents(match, onWritten) {
   const work = workOf(match);
   if (work && match.activity.sleeps().some((ms) => ms >= SHORT_MS))
     throw new Obstacle(`${work.title} awaits a timer. ${SPLIT}`);
-  if (work && work.ms > LONG_MS) throw new Obstacle(`${work.title} is still running. ${SPLIT}`);
+  if (work && work.ownMs > LONG_MS) throw new Obstacle(`${work.title} is still running. ${SPLIT}`);
   const begin = performance.now();
   const usage = process.cpuUsage();
   const { contents, writer, obstacle = match.seats.obstacle } = match.contents.save();

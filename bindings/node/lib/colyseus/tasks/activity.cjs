@@ -9,6 +9,7 @@
 
 const { types } = require("node:util");
 const { callerIn, scopes } = require("./async-context.cjs");
+const { CallClock } = require("./call-clock.cjs");
 const { Clocks } = require("./clocks.cjs");
 const { ForeignTimers } = require("./foreign-timers.cjs");
 const { boundOf } = require("../../graph/serialize/functions.cjs");
@@ -27,8 +28,9 @@ const WORK_MAX = 10_000;
 /** @typedef {import("./tasks.cjs").Task} Task */
 /**
  * An async call that has not ended. For an `await`, `trace` has its stack, which is read only if it is still pending at a save.
+ * `ownSince` is its start by the `callClock`.
  *
- * @typedef {{ what: string | Task, since: number, seat?: string, trace?: import("./async-context.cjs").Trace }} Work
+ * @typedef {{ what: string | Task, since: number, ownSince: number, seat?: string, trace?: import("./async-context.cjs").Trace }} Work
  */
 
 class Activity {
@@ -45,6 +47,7 @@ class Activity {
   #work = new Set();
   foreignTimers = new ForeignTimers();
   clocks = new Clocks();
+  callClock = new CallClock();
   /**
    * The unwrapped versions of the room and clock methods that `watch` replaces, by name.
    *
@@ -332,7 +335,7 @@ class Activity {
    * @param {import("./async-context.cjs").Trace} [trace]
    */
   begin(what, seat, trace) {
-    const work = { what, since: performance.now(), seat, trace };
+    const work = { what, since: performance.now(), ownSince: this.callClock.now, seat, trace };
     if (this.#work.size === WORK_MAX - 1) this.work();
     if (this.#work.size < WORK_MAX) this.#work.add(work);
     return () => void this.#work.delete(work);
@@ -340,7 +343,8 @@ class Activity {
 
   /** Counts the time of a hook anew, because it has only been waiting for a player so far. @param {string} seat */
   restartWork(seat) {
-    for (const work of this.#work) if (work.seat === seat) work.since = performance.now();
+    for (const work of this.#work)
+      if (work.seat === seat) [work.since, work.ownSince] = [performance.now(), this.callClock.now];
   }
 
   /**
