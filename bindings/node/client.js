@@ -145,10 +145,12 @@
       this.room = room;
       this.write = transport.send.bind(transport);
       this.deliver = (/** @type {Uint8Array} */ bytes) => onmessage({ data: this.readdress(bytes).buffer });
-      transport.send = (/** @type {Uint8Array} */ bytes) => {
+      transport.send = (/** @type {Uint8Array | ArrayBuffer} */ data) => {
+        // The SDK's debug panel passes an ArrayBuffer when it simulates latency.
+        const bytes = ArrayBuffer.isView(data) ? data : new Uint8Array(data);
         if (INPUTS.includes(bytes[0])) return this.take(bytes);
         this.write(bytes);
-        if (bytes[0] === JOIN) this.resume();
+        if (bytes[0] === JOIN && !this.isJoined && transport.isOpen) this.resume();
       };
       events.onmessage = (/** @type {{ data: ArrayBuffer }} */ event) => {
         const bytes = new Uint8Array(event.data);

@@ -166,6 +166,21 @@ const SCENES = {
     await until(() => room.code === 4002);
   },
 
+  async "the latency of the SDK's debug panel loses nothing"() {
+    // The panel passes each frame on later, as an ArrayBuffer.
+    const room = await enter("held", (joined) => {
+      const send = joined.connection.send.bind(joined.connection);
+      joined.connection.send = (bytes) => setTimeout(send, 20, new Uint8Array(bytes).buffer);
+      return reliable(joined);
+    });
+    await add(room);
+    machine.isCut = true;
+    await add(room);
+    await crash();
+    await add(room, 1_000);
+    assert.deepEqual(room.heard, upTo(3));
+  },
+
   async "frames that make no sense harm nobody"() {
     const [room, other] = [await enter("held", stock), await enter("held")];
     const { ws } = room.connection.transport;
