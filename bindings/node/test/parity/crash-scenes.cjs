@@ -20,7 +20,7 @@ const world = new World(join(__dirname, "../.."));
 const machine = new Machine(world);
 const { movable, wasSetBack } = world.quorate;
 const { Cached, Counter, Plain } = require("./counter.cjs")(world.quorate);
-const { REPEAT, encode } = world.part("delivery/frames");
+const { REPEAT, SEEN, encode } = world.part("delivery/frames");
 let [links, warnings, rooms] = [[], [], []];
 
 async function until(condition) {
@@ -164,6 +164,27 @@ const SCENES = {
     links.at(-1).break();
     for (let count = 0; count < 1_000; count++) room.send("add");
     await until(() => room.code === 4002);
+  },
+
+  async "a flood of control frames counts towards the rate limit, but confirmations do not"() {
+    const room = await enter("unheld");
+    for (let count = 0; count < 50; count++) machine.match.room.broadcast("map", "x".repeat(2 ** 14));
+    await world.pass(100);
+    assert.deepEqual([room.heard.length, room.code], [50, undefined]);
+    for (const player of [await enter("unheld", stock), room]) {
+      for (let count = 0; count < 100; count++) player.connection.send(encode(SEEN, [count]));
+      await until(() => player.code === 4002);
+    }
+  },
+
+  async "a flood counts towards the rate limit while inputs wait for a slow handler"() {
+    const [room, other] = [await enter("held"), await enter("held")];
+    other.send("query", 3_000);
+    for (let count = 0; count < 50; count++) await add(other);
+    assert.ok(machine.match.activity.inbox.isHolding);
+    for (let count = 0; count < 100; count++) room.send("add");
+    await until(() => room.code === 4002 && other.heard.length === 51);
+    assert.ok(machine.match.room.count <= 51 + 31);
   },
 
   async "the latency of the SDK's debug panel loses nothing"() {

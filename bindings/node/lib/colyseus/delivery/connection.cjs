@@ -14,6 +14,8 @@ const { REPEATS_MAX } = require("./ledger.cjs");
 
 /** The least time between two frames that let a client forget its inputs. */
 const SAFE_EVERY_MS = 1_000;
+/** How many control frames a client may send besides one for each repeated input and each message. */
+const SPARE_CONTROLS = 4;
 const BINARY = { binary: true };
 
 /** @typedef {import("../../internals/colyseus/core.cjs").Client} Client */
@@ -36,6 +38,7 @@ class Connection {
   /** The number of the client's latest input. */
   #received = 0;
   #repeats = 0;
+  #controls = 0;
   /** The time of the latest repeated input. It never falls, so that sorting by it keeps a player's inputs in order. */
   #time = 0;
   /** What the client had seen when it first sent its next input. @type {{ time: number, seen: number } | undefined} */
@@ -62,6 +65,11 @@ class Connection {
     };
     // A client object can get another socket while this one still delivers, so the room's own listener cannot count.
     socket.prependListener("message", (/** @type {Buffer} */ bytes) => this.receive(bytes));
+  }
+
+  /** Whether the client has sent more control frames than the protocol needs. */
+  get isFlooding() {
+    return this.#controls > SPARE_CONTROLS + this.#repeats + (this.ledger?.sent ?? 0);
   }
 
   /** @param {number} kind @param {number[]} fields */
@@ -138,6 +146,7 @@ class Connection {
   /** @param {number[]} frame */
   #control([kind, number, time, seen]) {
     const { ledger, delivery } = this;
+    this.#controls++;
     if (kind === HELLO && !ledger && number > 0 && delivery.isSeated(this)) {
       this.page = number;
       this.tell(WELCOME, delivery.admit(this, 0));

@@ -111,7 +111,8 @@ class Delivery {
     });
     const handle = internals.divertMessages(room, (client, bytes) => {
       if (bytes[0] === JOIN) this.#confirm(client, () => handle(client, bytes));
-      else if (bytes[0] !== QUORATE) handle(client, bytes);
+      // Colyseus ignores a control frame, but counts it towards `maxMessagesPerSecond`.
+      else if (bytes[0] !== QUORATE || this.#connections.get(client.ref)?.isFlooding) handle(client, bytes);
       else if (!this.#connections.has(client.ref)) this.#greet(client, bytes);
     });
     internals.afterFullState(room, ({ ref }) => this.#connections.get(ref)?.sendMissed());

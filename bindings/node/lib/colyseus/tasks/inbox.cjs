@@ -15,6 +15,8 @@ const EVENTS_MAX = 100_000;
 const CODE_MASK = 31;
 /** How often a closed gate is asked again. */
 const GATE_MS = 5;
+/** A frame that Colyseus counts towards `maxMessagesPerSecond`, and then ignores. */
+const BLANK = Buffer.of(7);
 
 /** @typedef {import("../../internals/colyseus/core.cjs").Room} Room */
 /** @typedef {import("../../internals/colyseus/core.cjs").Client} Client */
@@ -77,6 +79,8 @@ class Inbox {
           if (hasThrown) closeWithoutReply(activity.internals, client);
         }
       }
+      // `release` lifts the rate limit, and a player can close the gate at will with a slow handler. So count it now.
+      if (!activity.isPaused && ticket?.time === undefined) activity.guard(() => this.#handle(client, BLANK));
       if (this.#addSize(client, bytes.length + OVERHEAD) > BYTES_MAX) client.ref.terminate();
       else this.#held.push({ client, bytes: Buffer.from(bytes), ticket });
     });
