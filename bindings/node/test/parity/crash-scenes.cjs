@@ -202,6 +202,19 @@ const SCENES = {
     assert.deepEqual(room.heard, upTo(3));
   },
 
+  async "the result of a match waits for as long as its player reconnects"() {
+    const room = await enter("held");
+    room.reconnection.minDelay = room.reconnection.maxDelay = 280_000;
+    links.at(-1).isStalled = true;
+    machine.match.room.broadcast("result", "won");
+    machine.match.room.disconnect();
+    await world.pass(100);
+    Object.assign(links.at(-1), { isStalled: false }).server.sent.length = 0;
+    links.at(-1).break();
+    await world.pass(281_000);
+    assert.deepEqual([room.heard, room.code], [["won"], 4000]);
+  },
+
   async "frames that make no sense harm nobody"() {
     const [room, other] = [await enter("held", stock), await enter("held")];
     const { ws } = room.connection.transport;

@@ -7,8 +7,8 @@ const { digestOf } = require("../../graph/reflect/source.cjs");
 const { MAY_RECONNECT, OVERHEAD, WITH_ERROR } = require("../../internals/colyseus/player-socket.cjs");
 const { messageOf, warnOnce } = require("../../warnings.cjs");
 
-/** A client gives up after about this long. */
-const KEEP_MS = 60_000;
+/** A reliable client gives up after about this long. */
+const KEEP_MS = 300_000;
 /** Earlier messages than fit into this are left out. */
 const BYTES_MAX = 64 * 1024;
 /** Stands for the token of any player. */
