@@ -283,7 +283,13 @@
     resumePlainly() {
       this.replay = new Replay();
       const first = this.sent - this.room.reconnection.maxEnqueuedMessages;
-      this.inputs.dropWhile(({ number, at }) => number <= first && !(this.copy && Date.now() - at < EXEMPT_MS));
+      const lost = this.inputs.dropWhile(
+        ({ number, at }) => number <= first && !(this.copy && Date.now() - at < EXEMPT_MS),
+      );
+      if (lost.length > 0)
+        console.warn(
+          `quorate: ${lost.length} inputs beyond 'maxEnqueuedMessages' are not sent: this room does not support reliable()`,
+        );
       for (const input of this.inputs.all) this.transmit(input);
     }
 

@@ -92,6 +92,7 @@ const SCENES = {
     for (let count = 0; count < 100; count++) room.send("add");
     await world.pass(1_000);
     assert.deepEqual([room.heard, room.code], [upTo(11), undefined]);
+    expectWarning(/90 inputs beyond/);
   },
 
   async "nothing is repeated to a room that an older release has saved"() {
