@@ -6,6 +6,7 @@ import { fileURLToPath } from "node:url";
 import { CallLog, markLog, readLastCall } from "../lib/colyseus/faults/call-log.cjs";
 import { judge } from "../lib/colyseus/faults/verdict.cjs";
 import { Fleet } from "../testing.cjs";
+import { place, until } from "./cluster.mjs";
 import { COLYSEUS, play, startGame } from "./colyseus/games.mjs";
 
 /** Returns the number of the crash after which a room is set aside, or 0. `stageAt` says how far the room gets. */
@@ -78,6 +79,30 @@ test("a process outlives a long job outside rooms, and a debugger's pause in one
     );
   }, room.roomId);
   assert.equal((await room.add()).count, 2);
+});
+
+const SLOW = { skip: COLYSEUS.skip || (Boolean(process.env.QUICK_TESTS) && "takes too long") };
+
+test("a room outlives a kill while it loads much data", SLOW, async (t) => {
+  const env = { NODE_OPTIONS: "--preserve-symlinks --max-old-space-size=450", QUORATE_RENDEZVOUS: place() };
+  const options = { quorate: { cluster: "loading" } };
+  const first = await startGame(t, options, env);
+  const { roomId } = await play(t, first, "counter");
+  const second = await startGame(t, options, env);
+  await first.run(({ matchMaker, seen }, id) => {
+    const room = matchMaker.getLocalRoomById(id);
+    setTimeout(() =>
+      room.run(() => {
+        seen.push(Buffer.alloc(200 * 2 ** 20, 1));
+        for (;;) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100);
+      }),
+    );
+  }, roomId);
+  const isAccused = async ({ node }, id) => /MiB of memory/.test(await node.get(`colyseus:accused:${id}`));
+  await until("the room is accused", () => second.run(isAccused, roomId), 30_000);
+  await first.kill();
+  const isHere = ({ matchMaker }, id) => Boolean(matchMaker.getLocalRoomById(id));
+  await until("the room is restored", () => second.run(isHere, roomId), 30_000);
 });
 
 const BUGS = [["exit", { message: "add" }], ["loop"], ["crash"], ["heap"]];

@@ -13,6 +13,11 @@ class Counter extends Room {
   onCreate() {
     this.onMessage("add", (client) => client.send("added", { count: ++this.count, pid: process.pid }));
   }
+
+  /** Runs a test's function as the room's code. */
+  run(code) {
+    code();
+  }
 }
 
 class Unsavable extends Counter {

@@ -112,7 +112,7 @@ async function handleBlock(call, isHung) {
   const fault = { ...details, cause: `its code has not returned for ${Math.round(call.ms / 1000)} s` };
   if (!isHung || !settings.exitsOnHang) {
     log(call.room, fault, "blocks this process");
-    if (!call.handled.has("memory")) await accuse(call, { ...fault, needsRepeat: !isHung });
+    if (!call.handled.has("fatal")) await accuse(call, { ...fault, needsRepeat: !isHung });
     return;
   }
   // The call must not go on after all, once its room is set aside.
@@ -123,8 +123,8 @@ async function handleBlock(call, isHung) {
   addon.abortProcess();
 }
 
-/** @param {Seen} call @param {number} bytes */
-async function handleGrowth(call, bytes) {
+/** @param {Seen} call @param {number} bytes @param {boolean} isFatal */
+async function handleGrowth(call, bytes, isFatal) {
   const cause = `one call of its code has taken ${Math.round(bytes / 2 ** 20)} MiB of memory without returning`;
   const examined = examine(call);
   // The game's thread waits meanwhile, or the process might end before the accusation is stored.
@@ -132,7 +132,7 @@ async function handleGrowth(call, bytes) {
   const details = await examined;
   if (details) {
     log(call.room, { ...details, cause }, "may end this process");
-    await accuse(call, { ...details, cause });
+    await accuse(call, { ...details, cause, needsRepeat: !isFatal });
   }
   answer();
 }
@@ -157,7 +157,11 @@ const isFirst = ({ handled }, condition) => !handled.has(condition) && Boolean(h
 /** Acts on the innermost call that explains a hang, or a growth of the memory. @param {number} memory */
 async function check(memory) {
   const greedy = calls.find((call) => call.ms > 0 && memory - call.memory >= settings.greedyBytes);
-  if (greedy && isFirst(greedy, "memory")) await handleGrowth(greedy, memory - greedy.memory);
+  if (greedy && !greedy.handled.has("fatal")) {
+    const bytes = memory - greedy.memory;
+    const isFatal = bytes >= settings.fatalBytes;
+    if (isFirst(greedy, isFatal ? "fatal" : "greedy")) await handleGrowth(greedy, bytes, isFatal);
+  }
   const blocked = calls.find(({ ms }) => ms >= (settings.isReplay ? REPLAY_BLOCKED_MS : BLOCKED_MS));
   if (blocked && isFirst(blocked, "blocked")) await handleBlock(blocked, settings.isReplay);
   const hung = settings.hangMs > 0 ? calls.find(({ ms }) => ms >= settings.hangMs / 2) : undefined;

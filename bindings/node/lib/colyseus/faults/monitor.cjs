@@ -49,7 +49,8 @@ const FATAL_SIGNALS = /** @type {const} */ (["SIGKILL", "SIGABRT", "SIGSEGV", "S
  * @property {boolean} exitsOnHang
  * @property {boolean} leavesAtExit
  * @property {boolean} isReplay
- * @property {number} greedyBytes
+ * @property {number} greedyBytes a call that takes this much is suspect, but may only be loading the game's data
+ * @property {number} fatalBytes a call that takes this much is the cause if the process ends during it
  * @property {number} memoryMax
  */
 
@@ -152,6 +153,7 @@ class Monitor {
       leavesAtExit: native.isShared,
       isReplay,
       greedyBytes: Math.min(heapMax() / 3, GREEDY_MAX),
+      fatalBytes: (heapMax() * 2) / 3,
       memoryMax: memoryMax(),
     });
     const stops = [followCallbacks(), watchHeap((...words) => this.#noteHeap(...words)), ...this.#watchEnds()];
