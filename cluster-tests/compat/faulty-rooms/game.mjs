@@ -36,9 +36,14 @@ class Game extends Room {
     this.onMessage("message", (_, bug) => strike(bug));
     this.onMessage("timer", (_, bug) => this.clock.setTimeout(() => strike(bug), ROUND_MS));
     this.onMessage("await", (_, bug) => this.clock.setTimeout(() => this.load(bug), ROUND_MS));
+    this.onMessage("leave", (_, bug) => (this.bugOfLeave = bug));
     this.onMessage("leak", () => this.clock.setInterval(() => this.history.push(numbers(200_000)), 200));
     this.onMessage("garbage", () => this.clock.setInterval(() => numbers(1_000_000), 500));
     this.onMessage("busy", () => this.setSimulationInterval(() => block(20), 25));
+  }
+
+  onLeave() {
+    strike(this.bugOfLeave);
   }
 
   async load(bug) {

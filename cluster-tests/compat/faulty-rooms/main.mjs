@@ -16,7 +16,10 @@ const MATCHES = 50;
 const JOINS_AT_ONCE = 7;
 const STEP_LIMIT_MS = 120_000;
 const SEARCH_LIMIT_MS = 600_000;
+/** Long enough for a change to be saved, and to reach a store. */
+const SAVE_MS = 4000;
 const WITH_ERROR = 4002;
+const MAY_RECONNECT = 4010;
 const CLUSTER = ["--cluster", "faulty-rooms"];
 
 async function freeUdpPort() {
@@ -67,9 +70,18 @@ async function checkReplay(site, roomId) {
   assert.equal(fixed.code, 0, fixed.text);
 }
 
-async function playBug({ bug, source, lostMax, isReplayed, options }, site, [{ room, player }, ...others]) {
+/** A second player joins a room, and then loses its connection for good. */
+async function joinAndVanish(client, roomId) {
+  const room = await client.joinById(roomId);
+  room.reconnection.maxRetries = 0;
+  await sleep(SAVE_MS);
+  room.connection.close(MAY_RECONNECT);
+}
+
+async function playBug({ bug, source, lostMax, isReplayed, options }, site, [{ room, player }, ...others], client) {
   if (source === "restore") site.machines[0].child.kill("SIGKILL");
   else room.send(source, bug);
+  if (source === "leave") await joinAndVanish(client, room.roomId);
   // Like a client that repeats its unanswered inputs.
   if (source === "message") room.onReconnect(() => setImmediate(() => room.send(source, bug)));
   // The room with the largest allocations is the likeliest to meet the limit.
@@ -93,7 +105,7 @@ async function playBug({ bug, source, lostMax, isReplayed, options }, site, [{ r
 /** One room's code runs most of the time. Kills come as soon as all matches answer, or a little later. */
 async function playKills({ kills }, site, matches) {
   matches[0].room.send("busy");
-  await sleep(4000);
+  await sleep(SAVE_MS);
   for (let done = 0; done < kills; done++) {
     site.machines[done % site.machines.length].child.kill("SIGKILL");
     await expect("the process is replaced", () => site.ends > done && site.isListening, STEP_LIMIT_MS);
@@ -116,7 +128,7 @@ async function play(row) {
     matches.push(...rooms.map(playIn));
     await expectPlay(matches);
     site.note("all matches play\n");
-    await (row.kills ? playKills : playBug)(row, site, matches);
+    await (row.kills ? playKills : playBug)(row, site, matches, client);
   } catch (error) {
     failure = error;
     site.note(`${error.stack}\n`);

@@ -15,6 +15,8 @@ const BUGS = [
   { ...ONE, bug: "loop", source: "timer", isReplayed: true },
   { ...ONE, bug: "fatal error", source: "timer", lostMax: 3 },
   { ...CONTAINER, bug: "full heap", source: "leak" },
+  // The first restore may give the absent player its whole time again, so the second crash comes too late to count.
+  { ...CONTAINER, bug: "native crash", source: "leave", lostMax: 6 },
   // These counts include the kill that causes the first restore.
   { ...ONE, bug: "native crash", source: "restore", lostMax: 3 },
   { ...CONTAINER, bug: "native crash", source: "restore", lostMax: 6 },

@@ -5,18 +5,17 @@
 "use strict";
 
 const { digestOf } = require("../../graph/reflect/source.cjs");
+const { GRACE_MS } = require("../players/reconnect-timeout.cjs");
 const { running } = require("../tasks/running.cjs");
 const { readLastCall } = require("./call-log.cjs");
 const { EVIDENCE_MS, accusationKey, explanationKey } = require("./set-aside.cjs");
 const { judge } = require("./verdict.cjs");
-const { sleep, until, within } = require("../wait.cjs");
+const { signal, sleep, until, within } = require("../wait.cjs");
 const { messageOf, warnOnce } = require("../../warnings.cjs");
 
 /** How long all calls of a restored room are logged, and how long if the crash came during one of them. */
 const WATCH_MS = 60_000;
 const WATCH_RUNNING_MS = 600_000;
-/** How long the players may take to return. One of them may send the fatal message again. */
-const RETURN_MS = 6_000;
 /** Longer than all waits of `delivery/replay.cjs` together. */
 const REPLAY_MS = 30_000;
 /** A turn lasts for the room's `saveEveryMs` and this margin, in which the room reaches the moment of the crash again. */
@@ -61,6 +60,7 @@ class Suspect {
   #suspicion = {};
   #save = "";
   #isUnsettled = false;
+  #start = signal();
 
   /** @param {Fleet} fleet @param {import("./turns.cjs").Turns} turns @param {string} roomId */
   constructor(fleet, turns, roomId) {
@@ -131,6 +131,7 @@ class Suspect {
   async restore(build) {
     const { stage, hit, wasRunning, restoresInTurn } = this.#suspicion;
     if (stage) running.log?.watch(this.roomId, wasRunning ? WATCH_RUNNING_MS : WATCH_MS);
+    if (stage === "restoring" || stage === "waiting") this.turns.starts.set(this.roomId, this.#start);
     this.#setUnsettled(true);
     await this.#store(this.#suspicion);
     if (!restoresInTurn) {
@@ -148,7 +149,8 @@ class Suspect {
     const { stage } = this.#suspicion;
     if (stage !== "waiting") resume();
     this.#setUnsettled(true);
-    if (stage) await this.#pass(match, RETURN_MS, () => match.seats.standIns.absent.size === 0);
+    // A player may return and send the fatal message again, or stay away and cause the fatal leave.
+    if (stage) await this.#pass(match, GRACE_MS, () => match.seats.standIns.absent.size === 0);
     if (stage === "waiting") return this.#inTurn(false, (isAlone) => this.#playTurn(match, resume, isAlone));
     if (stage) await this.#awaitInputs(match);
     if (stage) await this.#pass(match, turnMsOf(match) + STORE_LOSS_MS);
@@ -163,10 +165,16 @@ class Suspect {
     const sockets = clients.map((client) => match.internals.socketOf(client));
     for (const socket of sockets) socket?.cork();
     resume();
+    this.#endWait();
     await this.#awaitInputs(match);
     await this.#pass(match, turnMsOf(match));
     await this.#clear(match);
     for (const socket of sockets) socket?.uncork();
+  }
+
+  #endWait() {
+    if (this.turns.starts.get(this.roomId) === this.#start) this.turns.starts.delete(this.roomId);
+    this.#start.resolve();
   }
 
   /** Waits until the room runs, and has handled the inputs that reliable clients repeat. @param {Match} match */
@@ -206,6 +214,7 @@ class Suspect {
 
   /** Drops the record of a room that is not restored here. */
   dismiss() {
+    this.#endWait();
     this.#setUnsettled(false);
     return this.#store(undefined);
   }

@@ -26,6 +26,8 @@ const LOOK_MS = 50;
 class Turns {
   /** How many restored rooms are on probation, or not yet ready for their turn. */
   unsettled = 0;
+  /** Resolves when a room that waits for its turn may run, by its id. @type {Map<string, ReturnType<typeof signal>>} */
+  starts = new Map();
   /** @type {Array<Entrant & { done: ReturnType<typeof signal> }>} */
   #waiting = [];
   #isRunning = false;

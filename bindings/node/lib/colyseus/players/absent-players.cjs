@@ -209,6 +209,11 @@ class StandIns {
     return absence?.phase === "held" && client.ref === absence.socket ? absence.countdown?.leftMs() : undefined;
   }
 
+  /** Like `heldMsOf`, but 0 if the time is over, so that the next owner does not grant all of it again. @param {Client} client */
+  savedMsOf(client) {
+    return this.absent.get(client)?.phase === "over" ? 0 : this.heldMsOf(client);
+  }
+
   /**
    * Returns the client with this reconnection token, if it is still waiting for its player to reconnect.
    *

@@ -91,7 +91,7 @@ class Seats {
     this.standIns = new StandIns(match.fleet, match.room);
     this.standIns.onConfirmed = (client) => this.#confirm(client);
     this.standIns.copies.mayReturn = (sessionId) => this.all.has(sessionId);
-    this.standIns.mayDrop = () => match.ownership.prove();
+    this.standIns.mayDrop = () => this.#mayDrop();
     this.standIns.isReliable = ({ sessionId }) => match.delivery.isReliable(sessionId);
   }
 
@@ -248,9 +248,15 @@ class Seats {
     return leftMs;
   }
 
+  /** Resolves to whether the game may be told that a player has not come back. Its hook could be what crashes it. */
+  #mayDrop() {
+    const { fleet, ownership } = this.match;
+    return fleet.vacantRooms.turnOf(this.room.roomId)?.then(() => ownership.prove()) ?? ownership.prove();
+  }
+
   /** Ends the wait for a reconnection, which lets the game's `onLeave` run. @param {any} reconnection */
   async giveUp(reconnection) {
-    if (await this.match.ownership.prove()) reconnection.reject(false);
+    if (await this.#mayDrop()) reconnection.reject(false);
   }
 
   /** Notes that a player is back, and replaces the token that Colyseus has just made by a saved one. @param {Client} client */
@@ -379,7 +385,7 @@ class Seats {
         shape,
         ...(reconnection
           ? { hook, hasLeft, code }
-          : { queue, closing: client.ref.closing, heldMs: this.standIns.heldMsOf(client) }),
+          : { queue, closing: client.ref.closing, heldMs: this.standIns.savedMsOf(client) }),
       };
     });
     const reservations = internals.reservations(room).filter(([sessionId]) => !this.all.has(sessionId));

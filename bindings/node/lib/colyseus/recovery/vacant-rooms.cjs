@@ -88,6 +88,11 @@ class VacantRooms {
     return stop;
   }
 
+  /** If a restored room waits for its turn, returns a promise of that. @param {string} roomId */
+  turnOf(roomId) {
+    return this.#turns.starts.get(roomId)?.promise;
+  }
+
   /** Returns whether a process that runs now can restore a save. @param {Saved | undefined} saved */
   async canBeRestored(saved) {
     if (!saved || saved.lacks) return false;
