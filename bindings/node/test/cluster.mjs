@@ -17,14 +17,16 @@ if (IS_LIGHT) process.env.QUORATE_COPY = "never";
 
 /** A process with a presence and a node on it, or another program that answers calls. */
 export class Member {
-  /** `dataMax` is how many bytes the system lets the process use. */
-  constructor(options, env = {}, { program = MEMBER, dataMax = 0 } = {}) {
+  /** `dataMax` is how many bytes the system lets the process use. `keepsErrors` puts standard error in `errors`. */
+  constructor(options, env = {}, { program = MEMBER, dataMax = 0, keepsErrors = false } = {}) {
     const execArgv = ["-c", `ulimit -d ${Math.floor(dataMax / 1024)} && exec "$0" "$@"`, process.execPath];
     this.child = fork(program, [JSON.stringify(options)], {
       ...(dataMax ? { execPath: "sh", execArgv } : {}),
       env: { ...process.env, ...env },
-      stdio: ["ignore", "inherit", "inherit", "ipc"],
+      stdio: ["ignore", "inherit", keepsErrors ? "pipe" : "inherit", "ipc"],
     });
+    this.errors = "";
+    this.child.stderr?.on("data", (text) => (this.errors += text));
     this.calls = new Map();
     this.count = 0;
     this.ended = new Promise((resolve) => this.child.once("exit", (code, signal) => resolve(signal ?? code)));

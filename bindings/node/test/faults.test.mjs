@@ -1,6 +1,7 @@
 // The search for a faulty room. `cluster-tests/run compat faulty-rooms` plays it with 50 matches.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
+import { once } from "node:events";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { CallLog, markLog, readLastCall } from "../lib/colyseus/faults/call-log.cjs";
@@ -104,6 +105,19 @@ test("a room outlives a kill while it loads much data", SLOW, async (t) => {
   const isHere = ({ matchMaker }, id) => Boolean(matchMaker.getLocalRoomById(id));
   await until("the room is restored", () => second.run(isHere, roomId), 30_000);
 });
+
+for (const code of [0, 1]) {
+  test(`an exit with ${code} in onDispose is ${code ? "logged with its room" : "no fault"}`, SLOW, async (t) => {
+    const game = await startGame(t, { quorate: { alone: true } }, {}, { keepsErrors: true });
+    const room = await play(t, game, "exiting");
+    if (code) await room.add();
+    room.leave();
+    await once(game.child, "close");
+    assert.equal(await game.ended, code);
+    const faults = game.errors.match(/(?<=\[QUORATE_ROOM_FAULT\] QuorateWarning: ).*?(?= ends )/g);
+    assert.deepEqual(faults, code ? [`the room ${room.roomId} ('exiting')`] : null);
+  });
+}
 
 const BUGS = [["exit", { message: "add" }], ["loop"], ["crash"], ["heap"]];
 for (const [fault, options] of BUGS.slice(0, process.env.QUICK_TESTS ? 1 : undefined)) {

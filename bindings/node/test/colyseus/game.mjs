@@ -20,6 +20,12 @@ class Counter extends Room {
   }
 }
 
+class Exiting extends Counter {
+  onDispose() {
+    process.exit(this.count);
+  }
+}
+
 class Unsavable extends Counter {
   onJoin() {
     this.seen = new WeakSet();
@@ -32,6 +38,7 @@ const server = defineServer({
     counter: defineRoom(movable(Counter)),
     unscheduled: defineRoom(movable(Counter, { saveEveryMs: 0 })),
     unsavable: defineRoom(movable(Unsavable)),
+    exiting: defineRoom(movable(Exiting)),
     plain: defineRoom(Counter),
   },
   express: (app) => void app.get("/own", (_, response) => response.send("own")),

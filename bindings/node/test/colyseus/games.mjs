@@ -14,10 +14,10 @@ export const COLYSEUS = {
 };
 
 /** Starts a server with these options of `defineServer`, and waits until its health check passes. */
-export async function startGame(t, options, env = {}) {
+export async function startGame(t, options, env = {}, more = {}) {
   // The example's `quorate` is a link to this package, which must load the example's Colyseus.
   const own = { NODE_OPTIONS: "--preserve-symlinks", QUORATE_LOG: "off", TMPDIR: place() };
-  const game = new Member(options, { ...own, ...env }, { program: GAME });
+  const game = new Member(options, { ...own, ...env }, { program: GAME, ...more });
   t.after(() => game.kill());
   game.run = (act, ...args) => game.call("run", String(act), ...args);
   Object.assign(game, await game.call("listen"));

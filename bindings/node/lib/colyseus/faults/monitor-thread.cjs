@@ -80,8 +80,7 @@ async function examine(call) {
 }
 
 /** @param {number} number @param {import("./set-aside.cjs").Fault} fault @param {string} effect */
-function log(number, { cause, stack }, effect) {
-  const room = rooms.get(number);
+function log(number, { cause, stack, room = rooms.get(number) }, effect) {
   const which = room ? `the room ${room.roomId} ('${room.name}')` : "a room that is starting or has ended";
   warn("QUORATE_ROOM_FAULT", `${which} ${effect}: ${cause}${stack ? `\n${stack}` : ""}`);
 }

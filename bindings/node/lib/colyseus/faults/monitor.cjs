@@ -38,7 +38,7 @@ const UNCAUGHT_MS = 5_000;
 const FATAL_SIGNALS = /** @type {const} */ (["SIGKILL", "SIGABRT", "SIGSEGV", "SIGBUS", "SIGILL", "SIGFPE"]);
 
 /** @typedef {import("../tasks/activity.cjs").Activity} Activity */
-/** @typedef {{ stack: string, message?: string, isDebugged?: boolean }} Details */
+/** @typedef {{ stack: string, room?: { roomId: string, name: string }, message?: string, isDebugged?: boolean }} Details */
 /**
  * @typedef {object} ThreadSettings
  * @property {Int32Array} slots
@@ -84,7 +84,8 @@ function examine(level) {
   }
   const lines = frames.slice(0, FRAMES_SHOWN).map((frame) => `    at ${frame}`);
   const isDebugged = Boolean(process.features.inspector && require("node:inspector").url());
-  return { stack: lines.join("\n"), message: messageIn(activity), ...(isDebugged && { isDebugged }) };
+  const room = activity.room && { roomId: activity.room.roomId, name: activity.room.roomName };
+  return { stack: lines.join("\n"), room, message: messageIn(activity), ...(isDebugged && { isDebugged }) };
 }
 
 /** Records the room of each callback that the event loop runs. Returns the function that stops this. */
@@ -264,9 +265,11 @@ class Monitor {
     this.#isEnding = true;
     const details = examine(running.depth);
     const uncaught = mayBeFailure ? lastUncaught(UNCAUGHT_MS) : undefined;
-    if (details) {
+    const number = running.activities[running.depth]?.number ?? 0;
+    // A process that serves one match exits in its `onDispose`.
+    if (details && (mayBeFailure || this.#rooms.has(number))) {
       const cause = `its code has called ${call}`;
-      this.#tellAndWait("convict", running.activities[running.depth]?.number, { ...details, cause });
+      this.#tellAndWait("convict", number, { ...details, cause });
     } else if (uncaught && this.#rooms.has(uncaught.number)) {
       const cause = `it has thrown an error, after which the game has called ${call}`;
       const fault = { cause, stack: uncaught.stack, needsRepeat: true };

@@ -19,6 +19,7 @@ const BUFFERS = 1;
  * @typedef {object} Fault
  * @property {string} cause completes "the room is set aside, because …"
  * @property {string} [stack]
+ * @property {{ roomId: string, name: string }} [room] for the log, because the monitor forgets a room before `onDispose`
  * @property {string} [message] the result of `encodeMessage`, if the room was handling one
  * @property {boolean} [needsRepeat] whether the process may have been killed for another reason
  */
