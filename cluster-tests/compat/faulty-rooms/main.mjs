@@ -42,11 +42,14 @@ async function createRooms(client, { source, bug }) {
   return rooms;
 }
 
-function playIn(room) {
+function playIn(room, site) {
   // One input a second leaves CPU time for the restarts.
   const player = new Player((input) => input % 5 === 0 && room.send("input", input));
   room.onMessage("answer", (answer) => player.hear(answer));
-  room.onLeave((code) => player.end(code));
+  room.onLeave((code, reason) => {
+    if (!player.endedBy) site.note(`the player of ${room.roomId} has left with ${code}: ${reason}\n`);
+    player.end(code);
+  });
   return { room, player };
 }
 
@@ -125,7 +128,7 @@ async function play(row) {
     const rooms = await createRooms(client, row);
     // The client does not reconnect in its first seconds.
     await sleep(rooms[0].reconnection.minUptime + 100);
-    matches.push(...rooms.map(playIn));
+    matches.push(...rooms.map((room) => playIn(room, site)));
     await expectPlay(matches);
     site.note("all matches play\n");
     await (row.kills ? playKills : playBug)(row, site, matches, client);
