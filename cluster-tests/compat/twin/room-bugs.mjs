@@ -26,6 +26,8 @@ async function strike(site, bug) {
     await sleep(RESTART_DELAY_MS);
     await site.fleet.restart(machine.number);
     await until(() => machine.pid || machine.ends > ends, START_LIMIT_MS);
+    // The room is restored only after the start, which can take longer than `CALM_MS`.
+    await until(() => findEnded() || site.serving.every((one) => site.isListening(one)), START_LIMIT_MS);
   }
 }
 
