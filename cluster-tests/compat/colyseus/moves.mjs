@@ -504,6 +504,7 @@ await step("mistakes and unknown versions are refused at the start", async () =>
     "after",
     "every",
     "testMove",
+    "wasSetBack",
   ]);
   const [core, schema] = [require("@colyseus/core"), require("@colyseus/schema")];
   const { make } = require("./node_modules/quorate/lib/colyseus/index.cjs");
