@@ -9,14 +9,10 @@ const CHANGES = {
   async player(room) {
     room.scores = {};
     room.scores["__proto__"] = { points: 0 };
-    const options = JSON.parse(
-      `${'{"a":'.repeat(LEVELS)}0${"}".repeat(LEVELS)}`,
-    );
-    await matchMaker.controller
-      .invokeMethod("joinById", room.roomId, options, {})
-      .catch((error) => {
-        if (error.code !== 413) throw error;
-      });
+    const options = JSON.parse(`${'{"a":'.repeat(LEVELS)}0${"}".repeat(LEVELS)}`);
+    await matchMaker.controller.invokeMethod("joinById", room.roomId, options, {}).catch((error) => {
+      if (error.code !== 413) throw error;
+    });
   },
 
   buffer(room) {
