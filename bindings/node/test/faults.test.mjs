@@ -66,7 +66,9 @@ test("the call log has rare calls, and all calls of a watched room", (t) => {
   assert.equal(readLastCall(node), undefined);
 });
 
-test("a process outlives a long job outside rooms, and a debugger's pause in one", COLYSEUS, async (t) => {
+const SLOW = { skip: COLYSEUS.skip || (Boolean(process.env.QUICK_TESTS) && "takes too long") };
+
+test("a process outlives a long job outside rooms, and a debugger's pause in one", SLOW, async (t) => {
   const game = await startGame(t, { quorate: { alone: true, hangTimeoutMs: 2_000 } });
   const room = await play(t, game, "counter");
   await room.add();
@@ -81,8 +83,6 @@ test("a process outlives a long job outside rooms, and a debugger's pause in one
   }, room.roomId);
   assert.equal((await room.add()).count, 2);
 });
-
-const SLOW = { skip: COLYSEUS.skip || (Boolean(process.env.QUICK_TESTS) && "takes too long") };
 
 test("a room outlives a kill while it loads much data", SLOW, async (t) => {
   const env = { NODE_OPTIONS: "--preserve-symlinks --max-old-space-size=450", QUORATE_RENDEZVOUS: place() };

@@ -19,10 +19,11 @@ for (const line of ["0.17", "0.18"]) {
     run("parity/run.cjs", line, "1..15"),
   );
   test(`held seats do no harm on Colyseus ${line}`, { skip }, () => run("parity/scenes.cjs", line));
-  test(`a crash loses nothing of reliable clients on Colyseus ${line}`, { skip }, () =>
+  const olderIsSlow = { skip: skip || (line === "0.17" && Boolean(process.env.QUICK_TESTS) && "takes too long") };
+  test(`a crash loses nothing of reliable clients on Colyseus ${line}`, olderIsSlow, () =>
     run("parity/crashes.cjs", line, "1..3"),
   );
-  test(`reliable clients and held output keep their limits on Colyseus ${line}`, { skip }, () =>
+  test(`reliable clients and held output keep their limits on Colyseus ${line}`, olderIsSlow, () =>
     run("parity/crash-scenes.cjs", line),
   );
 }
