@@ -46,6 +46,7 @@ export class ColyseusPlayers {
     if (this.#game !== "colyseus") reliable(room);
     const player = new Player((input) => room.send("input", input));
     room.onMessage("answer", (answer) => player.hear(answer));
+    room.onStateChange((state) => player.see(state));
     room.onLeave((code) => player.end(`close code ${code}`));
     this.#rooms.push(room);
     return player;
@@ -113,11 +114,16 @@ export class ReliablePlayers extends ColyseusPlayers {
     return 0;
   }
 
-  /** Stops the inputs, and resolves to the number of matches whose score does not count each of them once. */
+  /** Stops the inputs, and resolves to the number of matches that lack one, in the room or on a screen, or have one twice. */
   async countWrongScores(limitMs) {
     const lasting = this.matches.filter((players) => players.every((player) => !player.endedBy));
     for (const player of lasting.flat()) player.stop();
-    await until(() => lasting.flat().every((player) => player.isAnswered), limitMs);
-    return lasting.filter(([one, other]) => Math.max(one.score, other.score) !== one.sent + other.sent).length;
+    const isWrong = ([one, other]) => {
+      const scores = [Math.max(one.score, other.score), one.shownScore, other.shownScore];
+      const lacksInputs = [one, other].some(({ handled, sent }) => handled !== sent);
+      return lacksInputs || scores.some((score) => score !== one.sent + other.sent);
+    };
+    await until(() => !lasting.some(isWrong), limitMs);
+    return lasting.filter(isWrong).length;
   }
 }

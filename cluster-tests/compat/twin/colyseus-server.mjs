@@ -14,9 +14,16 @@ const news = { sent: 0, received: {} };
 let newsTimer;
 
 class Arena extends Room {
+  /** By session id, how many inputs were handled. It is -1 for good after a gap, a repeat or a swap. */
+  handled = {};
+
   onCreate() {
     this.state = new State({ score: 0 });
-    this.onMessage("input", (client, input) => client.send("answer", { input, score: ++this.state.score }));
+    this.onMessage("input", (client, input) => {
+      const handled = input === (this.handled[client.sessionId] ?? 0) ? input + 1 : -1;
+      this.handled[client.sessionId] = handled;
+      client.send("answer", { input, score: ++this.state.score, handled });
+    });
   }
 }
 

@@ -5,11 +5,14 @@ export const INPUT_INTERVAL_MS = 200;
 export class Player {
   /** Set when the client has given up, to the reason. */
   endedBy;
-  /** The sum of the falls of the score. */
-  undone = 0;
   /** The longest time from an input until the answer to it, or to a later input. */
   waitMs = 0;
+  /** The score in the last answer, and in the room's state. */
   score = 0;
+  shownScore = 0;
+  /** How many of its inputs the room has handled once and in order, by the last answer. */
+  handled = 0;
+  #falls = { answers: 0, state: 0 };
   #sentAt = [];
   /** The number of the first input that is newer than all answered ones. */
   #firstOpen = 0;
@@ -18,6 +21,11 @@ export class Player {
 
   constructor(send) {
     this.#timer = setInterval(() => send(this.#sentAt.push(performance.now()) - 1), INPUT_INTERVAL_MS);
+  }
+
+  /** The sum of the falls of the score. */
+  get undone() {
+    return Math.max(this.#falls.answers, this.#falls.state);
   }
 
   /** How many inputs have no answer, although a later one has. */
@@ -29,12 +37,13 @@ export class Player {
     return this.#sentAt.length;
   }
 
-  /** Whether the latest input has its answer. */
-  get isAnswered() {
-    return this.#firstOpen === this.sent;
+  see({ score }) {
+    this.#falls.state += Math.max(0, this.shownScore - score);
+    this.shownScore = score;
   }
 
-  hear({ input, score }) {
+  hear({ input, score, handled }) {
+    this.handled = handled;
     this.#answered.add(input);
     if (input >= this.#firstOpen) {
       this.waitMs = Math.max(this.waitMs, performance.now() - this.#sentAt[this.#firstOpen]);
@@ -42,7 +51,7 @@ export class Player {
     }
     if (score === undefined) return;
     // Each input adds one, so even the same score again means that an input was undone.
-    this.undone += Math.max(0, this.score + 1 - score);
+    this.#falls.answers += Math.max(0, this.score + 1 - score);
     this.score = score;
   }
 

@@ -49,7 +49,8 @@ export const LIMITS = [
   },
   {
     rows: /^Colyseus.*: SIGKILL, .*2 processes/,
-    bounds: () => waitsOf(Infinity),
+    // Like a cut of 4 s: a second until the restart, and three for the start.
+    bounds: () => waitsOf(4 + 6),
     reason:
       "the survivor cannot tell a kill from a cut, so it confirms no join or save until the victim's machine proves the death",
   },
