@@ -102,6 +102,10 @@ fn format_table(response: &Value, lists_all: bool) -> String {
         let [id, reason] = ["id", "reason"].map(|key| format_value(room.get(key)));
         text.push_str(&format!("set aside {id}: {reason}\n"));
     }
+    if response.get("set_aside_unknown").is_some() {
+        let reason = field("/set_aside_unknown");
+        text.push_str(&format!("rooms     unknown whether any are set aside: {reason}\n"));
+    }
     format!("{text}\n{}", format_members(response, lists_all))
 }
 
@@ -179,6 +183,12 @@ fn format_value(value: Option<&Value>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn table_says_when_the_rooms_that_are_set_aside_are_unknown() {
+        let table = format_table(&serde_json::json!({"set_aside_unknown": "no gateway"}), false);
+        assert!(table.contains("unknown whether any are set aside: no gateway\n"), "{table}");
+    }
 
     #[test]
     fn table_shows_members_voters_leader_and_lag() {

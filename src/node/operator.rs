@@ -168,17 +168,19 @@ async fn execute(node: &Node, request: Option<Request>) -> Result<Body, String> 
     }
 }
 
-/// Returns the status, with the field `set_aside` if any room is set aside.
+/// Returns the status, with the field `set_aside` if any room is set aside. If those rooms cannot
+/// be read, `set_aside_unknown` has the reason.
 async fn status(node: &Node) -> String {
     let rooms = timeout(ROOMS_TIMEOUT, node.call_replica(&Call::SetAside)).await;
+    let rooms =
+        rooms.unwrap_or_else(|_| Err(format!("no replica answered within {ROOMS_TIMEOUT:?}")));
     let status = node.status_json(true);
-    if let Ok(Ok(rooms)) = rooms
-        && rooms != "[]"
-        && let Some(fields) = status.strip_suffix('}')
-    {
-        return format!("{fields},\"set_aside\":{rooms}}}");
+    let Some(fields) = status.strip_suffix('}') else { return status };
+    match rooms {
+        Ok(rooms) if rooms == "[]" => status,
+        Ok(rooms) => format!("{fields},\"set_aside\":{rooms}}}"),
+        Err(reason) => format!("{fields},\"set_aside_unknown\":{}}}", Value::from(reason)),
     }
-    status
 }
 
 async fn recover(node: &Node, mode: RecoveryMode) -> Result<Body, String> {
