@@ -6,13 +6,14 @@
 //! can come to mean another player or round. So a nested field lasts only while its object is unchanged.
 
 use bytes::Bytes;
-use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::rules::{Rules, from_json};
 use super::save::Save;
-use crate::api::{Arg, Json, Result};
+use super::state::{self, Tree};
+use crate::api::{Error, Result};
 use crate::base::ordered::{OrdMap, OrdSet};
 
 /// How often a state is read again to learn whether a field is skipped.
@@ -22,22 +23,16 @@ const NAMES_MAX: usize = 5;
 /// A text that no game's state contains.
 const PROBE: &str = "quorate:probe:5f0c9d2e";
 
-/// JSON that keeps the order of its fields.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(untagged)]
-enum Tree {
-    Object(IndexMap<String, Self>),
-    Array(Vec<Self>),
-    Leaf(serde_json::Value),
-}
-
 /// A field that the release which runs the room does not know.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Field {
     /// The keys and indexes that lead to its object.
     path: Vec<String>,
     name: String,
-    value: Tree,
+    value: Box<RawValue>,
+    /// The notes on `value`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    notes: String,
     /// The hash of its object, unless that is the room.
     object: Option<u64>,
 }
@@ -48,34 +43,39 @@ pub(super) struct Fitted {
     pub(super) unknown: Vec<Field>,
 }
 
-impl Tree {
-    fn hash(&self) -> u64 {
-        // A hash map writes its keys in a new order in each process.
-        let mut value = serde_json::to_value(self).unwrap_or_default();
-        value.sort_all_objects();
-        xxh3_64(value.to_string().as_bytes())
-    }
-
-    fn find(&mut self, path: &[String]) -> Option<&mut Self> {
-        path.iter().try_fold(self, |tree, step| match tree {
-            Self::Object(fields) => fields.get_mut(step),
-            Self::Array(items) => items.get_mut(step.parse::<usize>().ok()?),
-            Self::Leaf(_) => None,
+impl Field {
+    fn new(path: &[String], name: &str, value: &Tree, object: Option<u64>) -> Result<Self> {
+        let encoded = value.encode();
+        let (json, notes) = state::split(&encoded);
+        let notes = String::from_utf8_lossy(notes).into_owned();
+        Ok(Self {
+            path: path.to_vec(),
+            name: name.to_owned(),
+            value: from_json(json)?,
+            notes,
+            object,
         })
     }
 
-    fn insert(&mut self, field: &Field, value: Self) {
-        if let Some(Self::Object(fields)) = self.find(&field.path) {
-            fields.insert(field.name.clone(), value);
-        }
-    }
-
-    fn has_place_for(&mut self, field: &Field) -> bool {
-        self.find(&field.path).is_some_and(|object| {
-            matches!(object, Self::Object(fields) if !fields.contains_key(&field.name))
-                && field.object.is_none_or(|hash| hash == object.hash())
+    fn has_place_in(&self, tree: &mut Tree) -> bool {
+        tree.find(&self.path).is_some_and(|object| {
+            matches!(object, Tree::Object(fields) if !fields.contains_key(&self.name))
+                && self.object.is_none_or(|expected| expected == hash(object))
         })
     }
+}
+
+fn decode(state: &[u8]) -> Result<Tree> {
+    Tree::decode(state).map_err(Error::conversion)
+}
+
+/// Leaves out the notes, so that all releases agree on it.
+fn hash(object: &Tree) -> u64 {
+    let mut value: serde_json::Value =
+        from_json(state::split(&object.encode()).0).unwrap_or_default();
+    // A hash map writes its keys in a new order in each process.
+    value.sort_all_objects();
+    xxh3_64(value.to_string().as_bytes())
 }
 
 /// Fails if this release cannot read `save`.
@@ -87,10 +87,13 @@ pub(super) fn fit(rules: &Rules, save: &Save) -> Result<Fitted> {
         return Ok(Fitted { state: save.state.clone(), unknown });
     }
     if !annex.unknown.is_empty() {
-        let mut tree: Tree = from_json(&save.state)?;
-        let kept: Vec<_> = annex.unknown.iter().filter(|it| tree.has_place_for(it)).collect();
-        kept.iter().for_each(|field| tree.insert(field, field.value.clone()));
-        if let Ok(fitted) = read(rules, Json(tree).to_bytes()?, annex.version) {
+        let mut tree = decode(&save.state)?;
+        let kept: Vec<_> = annex.unknown.iter().filter(|it| it.has_place_in(&mut tree)).collect();
+        for field in kept {
+            let value = state::join(field.value.get().as_bytes(), field.notes.as_bytes());
+            tree.insert(&field.path, &field.name, decode(&value)?);
+        }
+        if let Ok(fitted) = read(rules, tree.encode().into(), annex.version) {
             return Ok(fitted);
         }
     }
@@ -105,8 +108,8 @@ pub(super) fn take_outdated(unknown: &mut Vec<Field>, state: &[u8]) -> Result<Ve
     if unknown.iter().all(|field| field.object.is_none()) {
         return Ok(Vec::new());
     }
-    let mut tree: Tree = from_json(state)?;
-    Ok(unknown.extract_if(.., |field| !tree.has_place_for(field)).collect())
+    let mut tree = decode(state)?;
+    Ok(unknown.extract_if(.., |field| !field.has_place_in(&mut tree)).collect())
 }
 
 /// Names some of `fields`, for a message.
@@ -123,8 +126,8 @@ fn read(rules: &Rules, mut state: Bytes, version: u32) -> Result<Fitted> {
     let rewritten = (rules.rewrite)(&state)?;
     let mut unknown = Vec::new();
     if rewritten != state {
-        let saved: Tree = from_json(&state)?;
-        find_missing(&saved, &from_json(&rewritten)?, &mut Vec::new(), &mut unknown);
+        let saved = decode(&state)?;
+        find_missing(&saved, &decode(&rewritten)?, &mut Vec::new(), &mut unknown)?;
         let mut verdicts = OrdMap::new();
         unknown.retain(|field| {
             let may_probe = verdicts.len() < PROBES_MAX;
@@ -136,42 +139,47 @@ fn read(rules: &Rules, mut state: Bytes, version: u32) -> Result<Fitted> {
 }
 
 /// Collects the fields that `saved` has, and `rewritten` lacks.
-fn find_missing(saved: &Tree, rewritten: &Tree, path: &mut Vec<String>, missing: &mut Vec<Field>) {
+fn find_missing(
+    saved: &Tree,
+    rewritten: &Tree,
+    path: &mut Vec<String>,
+    missing: &mut Vec<Field>,
+) -> Result<()> {
     match (saved, rewritten) {
         (Tree::Array(saved), Tree::Array(rewritten)) => {
             for (index, (saved, rewritten)) in saved.iter().zip(rewritten).enumerate() {
                 path.push(index.to_string());
-                find_missing(saved, rewritten, path, missing);
+                find_missing(saved, rewritten, path, missing)?;
                 path.pop();
             }
         }
         (Tree::Object(fields), Tree::Object(written)) => {
-            for (name, value) in fields {
+            for (name, member) in fields {
                 if let Some(written) = written.get(name) {
                     path.push(name.clone());
-                    find_missing(value, written, path, missing);
+                    find_missing(&member.value, &written.value, path, missing)?;
                     path.pop();
                     continue;
                 }
                 // A hash set writes its items in a new order. No object then matches the hash.
-                let is_same = fields.iter().all(|(name, value)| {
-                    !matches!(value, Tree::Leaf(_))
-                        || written.get(name).is_none_or(|it| it == value)
+                let is_same = fields.iter().all(|(name, member)| {
+                    !matches!(member.value, Tree::Leaf(_))
+                        || written.get(name).is_none_or(|it| it.value == member.value)
                 });
-                let object = (!path.is_empty()).then(|| if is_same { rewritten.hash() } else { 0 });
-                let value = value.clone();
-                missing.push(Field { path: path.clone(), name: name.clone(), value, object });
+                let object = (!path.is_empty()).then(|| if is_same { hash(rewritten) } else { 0 });
+                missing.push(Field::new(path, name, &member.value, object)?);
             }
         }
         _ => {}
     }
+    Ok(())
 }
 
 /// Returns `true` if the value of `field` makes no difference to this release. A field that is
 /// missing after a rewrite may also have been read under an alias, or left out as empty.
 fn is_skipped(rules: &Rules, saved: &Tree, field: &Field) -> bool {
     let mut probed = saved.clone();
-    probed.insert(field, Tree::Leaf(PROBE.into()));
-    let rewritten = Json(probed).to_bytes().and_then(|json| (rules.rewrite)(&json));
+    probed.insert(&field.path, &field.name, Tree::string(PROBE));
+    let rewritten = (rules.rewrite)(&probed.encode());
     rewritten.is_ok_and(|json| memchr::memmem::find(&json, PROBE.as_bytes()).is_none())
 }

@@ -71,6 +71,10 @@ pub trait Room: Serialize + DeserializeOwned + Send + 'static {
     /// Converts `saved`, which a release with another [`Room::VERSION`] has written, before it is
     /// deserialized. This also runs for rooms that are only offered, so it must have no effects.
     ///
+    /// What it leaves alone stays exact, including the order of maps. A map key that is no string
+    /// appears as its JSON, such as `"[1,2]"`. Numbers that a `Value` cannot hold appear as strings:
+    /// `"NaN"`, `"inf"`, `"-inf"`, and the digits of an integer beyond 64 bits.
+    ///
     /// # Errors
     /// An error refuses the room. By default, a save of a higher version is refused.
     fn migrate(saved: &mut serde_json::Value, version: u32) -> Result<()> {

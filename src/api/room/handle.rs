@@ -16,7 +16,7 @@ use super::kind::Kind;
 use super::listing::{self, Listing};
 use super::matchmaking::{self, Create};
 use super::queues::Line;
-use super::rules::{Rules, from_json};
+use super::rules::{Rules, from_json, write_state};
 use super::seat::Seat;
 use super::site::Resources;
 use super::wire::check_message;
@@ -79,7 +79,8 @@ impl<R: Room> Rooms<R> {
     /// # Cancel safety
     /// A cancelled call may still create the room.
     pub async fn create(&self, id: &str, room: R) -> Result<bool> {
-        let state = Json(room).to_bytes()?;
+        let state = write_state(&room)?;
+        drop(room);
         create(&self.kind, id, state).await
     }
 
@@ -128,7 +129,7 @@ impl<R: Room> Rooms<R> {
     ) -> Result<Seat<R>> {
         let options = Json(options).to_bytes()?;
         let filter = Json(filter).to_bytes()?;
-        let mut create = || Json(create()).to_bytes();
+        let mut create = || write_state(&create());
         join_or_create(&self.kind, player, options, filter, &mut create).await.map(Seat::new)
     }
 

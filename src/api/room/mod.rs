@@ -44,6 +44,7 @@ mod seat;
 mod site;
 mod socket;
 mod stage;
+mod state;
 mod trial;
 mod wire;
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::context::Context;
@@ -19,8 +20,9 @@ use super::game::{Event, Room};
 use super::save::Notice;
 use super::schedule::Step;
 use super::stage::Stage;
+use super::state::{self, Migration};
 use super::wire::{Ending, SEATS_MAX, shorten};
-use crate::api::{Arg, Error, Json, Result};
+use crate::api::{Error, Result};
 
 /// How much of the program identifies it. Its headers have the build id and the sizes of its parts.
 const PROGRAM_HEAD_LEN: u64 = 64 * 1024;
@@ -54,7 +56,7 @@ impl<R: Room> Game for Typed<R> {
     }
 
     fn state(&self) -> Result<Bytes> {
-        contain(|| Json(&self.room).to_bytes())
+        contain(|| write_state(self.room.as_ref().expect("the room is not being dropped")))
     }
 
     fn handle(&mut self, step: Step) -> BoxFuture<'_, Result<()>> {
@@ -120,11 +122,11 @@ pub(super) struct Rules {
 impl Rules {
     pub(super) fn of<R: Room>() -> Self {
         Self {
-            check: |json| contain(|| from_json::<R>(json).map(drop)),
-            rewrite: |json| contain(|| Json(from_json::<R>(json)?).to_bytes()),
+            check: |json| contain(|| read_state::<R>(json).map(drop)),
+            rewrite: |json| contain(|| write_state(&read_state::<R>(json)?)),
             migrate: |json, version| migrate_with(R::migrate, json, version),
             load: |json, stage| {
-                let room = Some(from_json::<R>(json)?);
+                let room = Some(read_state::<R>(json)?);
                 Ok(Box::new(Typed { room, context: Context::new(stage) }))
             },
             save_interval: R::SAVE_INTERVAL,
@@ -150,11 +152,20 @@ fn migrate_with(
     json: &[u8],
     version: u32,
 ) -> Result<Bytes> {
-    let before: serde_json::Value = from_json(json)?;
-    let mut after = before.clone();
+    let migration = Migration::begin(json).map_err(Error::conversion)?;
+    let mut after = migration.before.clone();
     contain(|| migrate(&mut after, version))?;
-    // A `Value` sorts its keys, so the original is kept where possible.
-    if after == before { Ok(Bytes::copy_from_slice(json)) } else { Json(after).to_bytes() }
+    Ok(if after == migration.before { json.to_vec() } else { migration.finish(&after) }.into())
+}
+
+pub(super) fn write_state<R: Serialize>(room: &R) -> Result<Bytes> {
+    let describe = |error| Error::conversion(format!("cannot write JSON: {error}"));
+    state::write(room).map(Bytes::from).map_err(describe)
+}
+
+fn read_state<R: DeserializeOwned>(saved: &[u8]) -> Result<R> {
+    let describe = |error| Error::conversion(format!("cannot read {}: {error}", type_name::<R>()));
+    contain(|| state::read(saved).map_err(describe))
 }
 
 fn identify_release(room_type: &str, version: u32) -> u64 {

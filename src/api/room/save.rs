@@ -12,6 +12,7 @@ use super::failure::History;
 use super::fields::Field;
 use super::roster::Roster;
 use super::rules::{Rules, from_json};
+use super::state;
 use super::wire::{Ending, OutputId};
 use crate::api::{Arg, Error, Json, Result};
 use crate::base::codec;
@@ -22,6 +23,8 @@ use crate::base::ordered::OrdMap;
 const ANNEX_ID: OutputId = (0, 0);
 /// A state with a version is stored in the same way, so that 0.5.0 refuses it.
 const STATE_ID: OutputId = (0, 1);
+/// So are the notes on the state, which releases up to 0.6.0 skip.
+const NOTES_ID: OutputId = (0, 2);
 /// An open call is stored with this failure, because 0.5.0 would take it for a player.
 const OPEN_CALL: &str = "its host runs quorate 0.5.0, which knows no calls";
 
@@ -30,7 +33,7 @@ pub(super) struct Save {
     /// Whether a host has agreed to take the room, so that it needs no recovery.
     pub(super) has_successor: bool,
     pub(super) is_finished: bool,
-    /// The game's value, as JSON.
+    /// The game's value, in the encoding of [`state`].
     pub(super) state: Bytes,
     pub(super) metadata: Bytes,
     pub(super) notices: Vec<Notice>,
@@ -126,6 +129,11 @@ impl Save {
     pub(super) fn encode(mut self) -> Bytes {
         let annex = Json(&self.annex).to_bytes().expect("an annex is plain data");
         self.outputs.insert(ANNEX_ID, annex);
+        let (json, notes) = state::split(&self.state);
+        if !notes.is_empty() {
+            self.outputs.insert(NOTES_ID, self.state.slice_ref(notes));
+            self.state = self.state.slice_ref(json);
+        }
         if self.annex.version > 0 {
             self.outputs.insert(STATE_ID, std::mem::take(&mut self.state));
         }
@@ -149,6 +157,9 @@ impl Save {
         }
         if let Some(state) = save.outputs.remove(&STATE_ID) {
             save.state = state;
+        }
+        if let Some(notes) = save.outputs.remove(&NOTES_ID) {
+            save.state = state::join(&save.state, &notes).into();
         }
         Ok(save)
     }

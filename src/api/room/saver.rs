@@ -109,12 +109,9 @@ impl Saver {
             return Ok(save);
         }
         let state = game.state()?;
-        // JSON writes some values that it cannot read, such as NaN.
-        (rules.check)(&state).map_err(|error| {
-            Error::conversion(format!(
-                "its JSON, which has null for NaN, does not read back: {error}"
-            ))
-        })?;
+        // A type may write what it cannot read, as when it skips a field that has no default.
+        (rules.check)(&state)
+            .map_err(|error| Error::conversion(format!("its JSON does not read back: {error}")))?;
         let stage = game.stage();
         let lost = fields::take_outdated(&mut stage.annex.unknown, &state)?;
         if !lost.is_empty() {

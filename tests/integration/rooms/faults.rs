@@ -36,6 +36,13 @@ impl Serialize for Trap {
     }
 }
 
+pub(super) fn write_nan_unreadably<S: serde::Serializer>(
+    value: &f64,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    (!value.is_nan()).then_some(value).serialize(serializer)
+}
+
 async fn check_only_the_seat_fails(input: &str, reason: &str) {
     let (_network, [node]) = fleet().await;
     open(&node).await;
@@ -58,12 +65,12 @@ async fn a_room_outlives_a_panic_in_a_save() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_room_does_not_wait_for_a_save_of_nan() {
+async fn a_room_does_not_wait_for_an_unreadable_save() {
     check_only_the_seat_fails("spoil", "expected f64").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_room_with_nan_moves_from_its_last_save() {
+async fn a_room_with_an_unreadable_state_moves_from_its_last_save() {
     let (_network, [old, new]) = fleet().await;
     open(&old).await;
     host(&new).await;

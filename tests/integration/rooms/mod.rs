@@ -11,6 +11,7 @@ mod releases;
 mod seats;
 mod seeded;
 mod sockets;
+mod states;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -41,6 +42,7 @@ const fn secs(count: u64) -> Duration {
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Echo {
     count: u64,
+    #[serde(serialize_with = "faults::write_nan_unreadably")]
     ratio: f64,
     #[serde(default)]
     trap: faults::Trap,

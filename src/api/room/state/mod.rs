@@ -1,0 +1,23 @@
+//! The encoding of a game's state: JSON, with notes on what JSON cannot express.
+//!
+//! ```text
+//! {"best":null,"grid":{"[1,2]":7}}   NUL   8p13k     byte 8 is infinity; the key 13 bytes on is JSON
+//! ```
+//!
+//! Invariant: whatever `serde_json` can write has exactly its bytes here. A save stores the notes
+//! apart, so a release that knows no notes reads all that it could have saved itself.
+
+mod migration;
+mod notes;
+mod reader;
+mod tree;
+mod writer;
+
+pub(super) use self::migration::Migration;
+pub(super) use self::notes::{join, split};
+pub(super) use self::reader::read;
+pub(super) use self::tree::Tree;
+pub(super) use self::writer::write;
+
+/// How the names begin under which `serde_json` passes text through, as for a `RawValue`.
+const VERBATIM_PREFIX: &str = "$serde_json::";
