@@ -95,8 +95,8 @@ pub(super) struct Entry {
     /// Is `None` for a room that has ended.
     row: Option<Bytes>,
     filter: Option<String>,
-    /// Whether `join_or_create` finds it.
-    is_open: bool,
+    /// How many places are taken, if `join_or_create` finds it.
+    taken: Option<usize>,
 }
 
 impl Entry {
@@ -116,11 +116,12 @@ impl Entry {
             quorate_obstacle: obstacle,
         };
         let row = Some(Json(row).to_bytes()?);
-        Ok(Self { row, filter: stage.annex.filter.clone(), is_open: stage.refusal().is_none() })
+        let taken = stage.refusal().is_none().then(|| stage.clients());
+        Ok(Self { row, filter: stage.annex.filter.clone(), taken })
     }
 
     pub(super) fn absent(stage: &Stage) -> Self {
-        Self { row: None, filter: stage.annex.filter.clone(), is_open: false }
+        Self { row: None, filter: stage.annex.filter.clone(), taken: None }
     }
 
     /// Writes what differs from `before`, or everything if that is unknown.
@@ -135,11 +136,11 @@ impl Entry {
         };
         // A player whose join has failed may have removed the field, so each change restores it.
         let is_outdated =
-            |it: &Self| it.is_open != self.is_open || it.is_open && it.row != self.row;
+            |it: &Self| it.taken != self.taken || it.taken.is_some() && it.row != self.row;
         let opening = async {
             match &self.filter {
                 Some(filter) if before.is_none_or(is_outdated) => {
-                    matchmaking::publish(kind, filter, id, self.is_open).await
+                    matchmaking::publish(kind, filter, id, self.taken).await
                 }
                 _ => Ok(()),
             }

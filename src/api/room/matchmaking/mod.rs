@@ -1,16 +1,22 @@
 //! Finds a room with a free place, or creates one.
 //!
 //! The rooms that take players are in one bound hash for each filter, which their owners keep up to
-//! date. Invariant: one process at a time creates a room for a filter, after it has found no open
-//! one. So players who come together meet in one room.
+//! date. One `matchmaker` for each filter reads it, and tells the players in its `queue` which room
+//! to join or create. Invariant: only the room decides who gets a seat. So a matchmaker that is
+//! wrong or ends costs a player another attempt, and never overfills a room.
+
+mod matchmaker;
+mod protocol;
+mod queue;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 use xxhash_rust::xxh3::xxh3_128;
 
+use self::protocol::{Conversation, Order, Report, Wish};
 use super::creation;
 use super::kind::Kind;
 use super::queues::Line;
@@ -18,7 +24,6 @@ use super::relay::{self, JOIN_TIMEOUT};
 use super::rules::from_json;
 use crate::api::{Arg, Error, ErrorKind, Json, Result};
 use crate::base::ordered::OrdSet;
-use crate::node;
 
 const RETRY_MIN: Duration = Duration::from_millis(5);
 const RETRY_MAX: Duration = Duration::from_millis(100);
@@ -40,11 +45,19 @@ fn key(kind: &Kind, filter: &str) -> String {
     format!("quorate:open:{}:{filter}", kind.name)
 }
 
-/// Tells the matchmaking whether the room `id` takes players.
-pub(super) async fn publish(kind: &Kind, filter: &str, id: &str, is_open: bool) -> Result<()> {
+/// Tells the matchmaking how many places of the room `id` are taken, or `None` if it takes nobody.
+pub(super) async fn publish(
+    kind: &Kind,
+    filter: &str,
+    id: &str,
+    taken: Option<usize>,
+) -> Result<()> {
     let db = kind.node.db().bound();
     let key = key(kind, filter);
-    if is_open { db.hset(key, id, "").await.map(drop) } else { db.hdel(key, id).await.map(drop) }
+    match taken {
+        Some(taken) => db.hset(key, id, taken).await.map(drop),
+        None => db.hdel(key, id).await.map(drop),
+    }
 }
 
 pub(super) async fn join_or_create(
@@ -54,8 +67,9 @@ pub(super) async fn join_or_create(
     filter: &str,
     create: &mut Create<'_>,
 ) -> Result<Line> {
-    let deadline = Instant::now() + JOIN_TIMEOUT;
-    let mut closed = OrdSet::new();
+    let began = Instant::now();
+    let deadline = began + JOIN_TIMEOUT;
+    let mut tried = OrdSet::new();
     let mut created = 0;
     let mut create = || {
         created += 1;
@@ -66,63 +80,65 @@ pub(super) async fn join_or_create(
         create()
     };
     let mut broken: Option<String> = None;
-    let mut delay = RETRY_MIN;
-    while Instant::now() < deadline {
-        let Some(id) = find_or_create(kind, filter, &closed, &mut create).await? else {
-            sleep(delay).await;
-            delay = RETRY_MAX.min(delay * 2);
-            continue;
+    while Instant::now() < deadline
+        && let Ok(answer) = timeout_at(deadline, ask(kind, filter, began, &tried)).await
+    {
+        let (order, mut matchmaker) = answer?;
+        let id = match order {
+            Order::Join(id) => id,
+            Order::Create(id) => {
+                creation::create(kind, &id, create()?, Some(filter.to_owned())).await?;
+                matchmaker.send(Report::Created).await;
+                id
+            }
+            Order::Fail(reason) => return Err(Error::new(ErrorKind::Unavailable, reason)),
         };
         let error = match relay::join(kind, &id, player, options.clone()).await {
             Ok(line) => {
+                matchmaker.send(Report::Joined).await;
                 // The fault was that room's, and not this player's.
                 if let Some(id) = broken {
-                    let _is_hidden = publish(kind, filter, &id, false).await.is_ok();
+                    let _is_hidden = publish(kind, filter, &id, None).await.is_ok();
                 }
                 return Ok(line);
             }
             Err(error) => error,
         };
         match error.code() {
-            Some("FULL" | "LOCKED") => {}
+            Some("FULL") => matchmaker.send(Report::Full).await,
+            Some("LOCKED") => matchmaker.send(Report::Locked).await,
             // A process that was stalled has restored the field of a room that has finished since.
-            Some("NOROOM") => publish(kind, filter, &id, false).await?,
+            Some("NOROOM") => publish(kind, filter, &id, None).await?,
             Some("FAILED") if broken.is_none() => broken = Some(id.clone()),
             None if error.kind() == ErrorKind::Unavailable => {
-                publish(kind, filter, &id, false).await?;
+                publish(kind, filter, &id, None).await?;
                 return Err(error);
             }
             _ => return Err(error),
         }
-        closed.insert(id);
+        tried.insert(id);
     }
     let name = &kind.name;
     let text = format!("no room of the kind '{name}' has had a free place in {JOIN_TIMEOUT:?}");
     Err(Error::new(ErrorKind::Unavailable, text))
 }
 
-/// Returns an open room outside of `closed`, or `None` while another player creates one.
-async fn find_or_create(
+/// Waits for an order, from one matchmaker after another.
+async fn ask(
     kind: &Kind,
     filter: &str,
-    closed: &OrdSet<String>,
-    create: &mut Create<'_>,
-) -> Result<Option<String>> {
-    let key = key(kind, filter);
-    // Ids begin with the time, so the oldest room fills first.
-    let find = async || {
-        let open: Vec<String> = kind.node.db().hkeys(&key).await?;
-        Result::<_>::Ok(open.into_iter().filter(|id| !closed.contains(id)).min())
-    };
-    if let Some(id) = find().await? {
-        return Ok(Some(id));
+    began: Instant,
+    tried: &OrdSet<String>,
+) -> Result<(Order, Conversation)> {
+    let mut delay = RETRY_MIN;
+    loop {
+        if let Some(mut matchmaker) = matchmaker::connect(kind, filter).await? {
+            matchmaker.send(Wish { waited: began.elapsed(), tried: tried.clone() }).await;
+            if let Some(order) = matchmaker.receive().await {
+                return Ok((order, matchmaker));
+            }
+        }
+        sleep(delay).await;
+        delay = RETRY_MAX.min(delay * 2);
     }
-    let Some(turn) = kind.node.claim(key.as_bytes()).await? else { return Ok(None) };
-    if let Some(id) = find().await? {
-        return Ok(Some(id));
-    }
-    let [a, b, c, d, ..] = node::random()?;
-    let id = format!("{:x}{:08x}", turn.epoch(), u32::from_be_bytes([a, b, c, d]));
-    creation::create(kind, &id, create()?, Some(filter.to_owned())).await?;
-    Ok(Some(id))
 }

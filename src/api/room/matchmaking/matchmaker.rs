@@ -1,0 +1,178 @@
+//! The task that gives out the places of one filter, for the whole fleet.
+//!
+//! The first process that needs it takes its claim, and runs it until it is idle. It stores nothing:
+//! if it ends, its players ask the next one.
+//!
+//! Release 0.6.0 asks no matchmaker, and creates rooms under another claim, the *turn*. Invariant:
+//! a room that the waiting players cannot fill is created only with the turn, so that the players
+//! of both releases meet.
+
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout};
+
+use super::protocol::{Conversation, Order, Report, Wish};
+use super::queue::{Queue, Ticket};
+use crate::api::Result;
+use crate::api::room::kind::Kind;
+use crate::base::ordered::{OrdMap, OrdSet};
+use crate::net::tunnel::Listener;
+use crate::node::{self, Claim, Node};
+
+const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How often the open rooms are read while players wait and nothing happens.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A place is given out again if its player reports nothing for this long.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
+const EVENTS_MAX: usize = 4096;
+
+enum Event {
+    Wish(Ticket, OrdSet<String>, oneshot::Sender<Order>),
+    Report(Ticket, Report),
+}
+
+struct Matchmaker {
+    node: Node,
+    /// The name of the hash of open rooms, and of the turn.
+    key: String,
+    queue: Queue,
+    replies: OrdMap<Ticket, oneshot::Sender<Order>>,
+    turn: Option<Claim>,
+    /// The first part of the last id. It grows, so that ids sort by age.
+    serial: u64,
+    rng: StdRng,
+}
+
+/// Connects to the matchmaker of `filter`, and starts it if there is none. Returns `None` while it
+/// is starting, ending or unreachable.
+pub(super) async fn connect(kind: &Kind, filter: &str) -> Result<Option<Conversation>> {
+    let node = &kind.node;
+    let name = format!("quorate:matchmaker:{}:{filter}", kind.name).into_bytes();
+    let owner = node.owner(&name).await?.map(|owner| owner.node);
+    if owner.is_none() {
+        // A service has one listener, so only one call of this process tries the claim.
+        let Ok(listener) = node.listen(&name) else { return Ok(None) };
+        let Some(claim) = node.take_claim(&name, Claim::KEEP, false).await? else {
+            return Ok(None);
+        };
+        let matchmaker = Matchmaker {
+            node: node.clone(),
+            key: super::key(kind, filter),
+            queue: Queue::new(kind.rules.max_clients),
+            replies: OrdMap::new(),
+            turn: None,
+            serial: claim.epoch(),
+            rng: StdRng::from_seed(node::random()?),
+        };
+        node.spawn_until_end("matchmaker", matchmaker.run(claim, listener));
+    }
+    Ok(node.connect(owner.unwrap_or(node.id()), &name).await.ok().map(Conversation::new))
+}
+
+impl Matchmaker {
+    async fn run(mut self, claim: Claim, mut listener: Listener) {
+        let (sender, events) = mpsc::channel(EVENTS_MAX);
+        let node = self.node.clone();
+        let accept = async {
+            for number in 0..u64::MAX {
+                let Some(stream) = listener.accept().await else { return };
+                let player = attend(Conversation::new(stream), number, sender.clone());
+                node.spawn_until_end("waiting player", player);
+            }
+        };
+        let outcome = tokio::select! {
+            biased;
+            () = claim.lost() => return,
+            () = accept => return,
+            outcome = self.serve(events) => outcome,
+        };
+        if let Err(error) = outcome {
+            for reply in self.replies.into_values() {
+                let _nobody_waits = reply.send(Order::Fail(error.to_string()));
+            }
+        }
+    }
+
+    async fn serve(&mut self, mut events: mpsc::Receiver<Event>) -> Result<()> {
+        loop {
+            let mut batch = Vec::new();
+            let wait = if self.queue.has_waiting() { POLL_INTERVAL } else { IDLE_TIMEOUT };
+            let is_quiet = timeout(wait, events.recv_many(&mut batch, EVENTS_MAX)).await.is_err();
+            if is_quiet && self.queue.is_idle() {
+                return Ok(());
+            }
+            for event in batch {
+                match event {
+                    Event::Wish(ticket, tried, reply) => {
+                        self.queue.add(ticket, tried);
+                        self.replies.insert(ticket, reply);
+                    }
+                    Event::Report(ticket, report) => {
+                        self.queue.report(ticket, report);
+                        self.replies.remove(&ticket);
+                    }
+                }
+            }
+            while self.queue.has_waiting()
+                && self.give_out_places().await?
+                && let Some(turn) =
+                    self.node.take_claim(self.key.as_bytes(), Claim::KEEP, false).await?
+            {
+                self.serial = self.serial.max(turn.epoch());
+                self.turn = Some(turn);
+            }
+            if !self.queue.needs_turn() {
+                self.turn = None;
+            }
+        }
+    }
+
+    /// Returns `true` if a creation waits for the turn.
+    async fn give_out_places(&mut self) -> Result<bool> {
+        let open: Vec<(String, String)> = self.node.db().hgetall(&self.key).await?;
+        let open = open.into_iter().map(|(id, taken)| (id, taken.parse().ok())).collect();
+        let mut new_id = || {
+            self.serial += 1;
+            format!("{:x}{:08x}", self.serial, self.rng.random::<u32>())
+        };
+        let plan = self.queue.plan(Instant::now(), &open, self.turn.is_some(), &mut new_id);
+        for (ticket, order) in plan.orders {
+            if let Some(reply) = self.replies.remove(&ticket) {
+                // A player who has gone reports that next.
+                let _nobody_waits = reply.send(order);
+            }
+        }
+        Ok(plan.wants_turn)
+    }
+}
+
+/// Passes on what one player says. Each wish is followed by a report that ends it.
+async fn attend(mut player: Conversation, number: u64, events: mpsc::Sender<Event>) {
+    let Ok(Some(Wish { waited, tried })) = timeout(REPORT_TIMEOUT, player.receive()).await else {
+        return;
+    };
+    let now = Instant::now();
+    let ticket = (now.checked_sub(waited).unwrap_or(now), number);
+    let attempt = async {
+        let (reply, order) = oneshot::channel();
+        events.send(Event::Wish(ticket, tried, reply)).await.ok()?;
+        let order = tokio::select! {
+            biased;
+            _end = player.receive::<Report>() => return None,
+            order = order => order.ok()?,
+        };
+        player.send(order).await;
+        loop {
+            let report: Report = timeout(REPORT_TIMEOUT, player.receive()).await.ok()??;
+            if report != Report::Created {
+                return Some(report);
+            }
+            events.send(Event::Report(ticket, report)).await.ok()?;
+        }
+    };
+    let report = attempt.await.unwrap_or(Report::Gone);
+    let _has_ended = events.send(Event::Report(ticket, report)).await.is_err();
+}
