@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::io::ReadBuf;
 use tokio::sync::{Notify, watch};
 
-use super::frame::{DATA_MAX, Frame, Message, WINDOW};
+use super::frame::{DATA_MAX, Frame, Message, WIDE_PREFIX, WIDE_WINDOW, WINDOW};
 use super::{ByteStream, Error, SERVICE_LEN_MAX, Services};
 use crate::base::ids::NodeId;
 use crate::base::ordered::OrdMap;
@@ -53,6 +53,7 @@ enum EndState {
 struct StreamState {
     /// The peer's reply to [`Message::Open`].
     open_result: Option<Result<(), String>>,
+    window: usize,
     inbox: BytesMut,
     /// Bytes read but not yet credited to the peer.
     credit_owed: usize,
@@ -73,6 +74,11 @@ struct StreamState {
 }
 
 impl StreamState {
+    fn new(service: &[u8]) -> Self {
+        let is_wide = service.starts_with(WIDE_PREFIX.as_bytes());
+        Self { window: if is_wide { WIDE_WINDOW } else { WINDOW }, ..Self::default() }
+    }
+
     fn wake(&mut self) {
         self.reader.take().into_iter().chain(self.writer.take()).for_each(Waker::wake);
     }
@@ -84,7 +90,7 @@ impl StreamState {
     }
 
     fn next_message(&mut self) -> Option<Message> {
-        // Credit is returned in batches of at least half a window, to save frames.
+        // Credit is returned in batches of at least half a usual window, to save frames.
         if self.credit_owed >= WINDOW / 2 {
             return u32::try_from(std::mem::take(&mut self.credit_owed)).ok().map(Message::Credit);
         }
@@ -112,7 +118,9 @@ impl StreamState {
             Message::Reset => self.reset(),
             Message::Accept => self.open_result = Some(Ok(())),
             Message::Refuse(reason) => self.open_result = Some(Err(reason)),
-            Message::Data(bytes) if self.inbox.len() + self.credit_owed + bytes.len() > WINDOW => {
+            Message::Data(bytes)
+                if self.inbox.len() + self.credit_owed + bytes.len() > self.window =>
+            {
                 return Err("sent more than its credit");
             }
             Message::Data(bytes) => self.inbox.extend_from_slice(&bytes),
@@ -274,7 +282,7 @@ impl Link {
             }
             table.last_id += 1;
             let id = table.last_id;
-            table.streams.insert(id, StreamState::default());
+            table.streams.insert(id, StreamState::new(&service));
             table.handshakes.push((id, Message::Open(service)));
             id
         };
@@ -332,7 +340,7 @@ impl Link {
                 let text = format!("the stream to node {} is closed", self.node);
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::BrokenPipe, text)));
             }
-            let count = bytes.len().min(WINDOW - state.window_used);
+            let count = bytes.len().min(state.window - state.window_used);
             if count == 0 && !bytes.is_empty() {
                 state.writer = Some(context.waker().clone());
                 return Poll::Pending;
@@ -350,17 +358,7 @@ impl Link {
         });
     }
 
-    /// Waits for the next batch of frames to send, serving the streams round-robin.
-    async fn outgoing(&self) -> Vec<Frame> {
-        loop {
-            let frames = self.next_batch();
-            if !frames.is_empty() {
-                return frames;
-            }
-            self.send_ready.notified().await;
-        }
-    }
-
+    /// Returns the next frames to send, serving the streams round-robin.
     pub(super) fn next_batch(&self) -> Vec<Frame> {
         let table = &mut *self.table.lock();
         let mut frames = std::mem::take(&mut table.handshakes);
@@ -405,7 +403,7 @@ impl Link {
         self.send_ready.notify_one();
         match permit {
             Ok(permit) => {
-                table.streams.insert(id, StreamState::default());
+                table.streams.insert(id, StreamState::new(&service));
                 table.handshakes.push((id, Message::Accept));
                 // Unlock first: if the listener is gone, dropping the stream locks the table.
                 drop(table);
@@ -424,19 +422,26 @@ impl Link {
 
 /// Forwards frames between two ends in this process until the link fails.
 pub(super) async fn run_loopback(near: Arc<Link>, far: Arc<Link>, services: Arc<Services>) {
+    let forward = |from: &Link, to: &Arc<Link>| {
+        from.next_batch()
+            .into_iter()
+            .try_fold(false, |_, frame| to.handle_frame(frame, Some(&services)).map(|()| true))
+    };
     let reason = loop {
-        let (frames, to) = tokio::select! {
-            biased;
-            () = near.failed() => break "this node has ended it",
-            frames = near.outgoing() => (frames, &far),
-            frames = far.outgoing() => (frames, &near),
-        };
-        if let Err(violation) =
-            frames.into_iter().try_for_each(|frame| to.handle_frame(frame, Some(&services)))
-        {
-            break violation;
+        if !near.is_up() {
+            break "this node has ended it";
         }
-        tokio::task::yield_now().await;
+        // Each turn serves both directions, or a busy one would starve the other.
+        match (forward(&near, &far), forward(&far, &near)) {
+            (Err(violation), _) | (_, Err(violation)) => break violation,
+            (Ok(false), Ok(false)) => tokio::select! {
+                biased;
+                () = near.failed() => {}
+                () = near.send_ready.notified() => {}
+                () = far.send_ready.notified() => {}
+            },
+            _ => tokio::task::yield_now().await,
+        }
     };
     near.fail(reason);
     far.fail(reason);

@@ -24,6 +24,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use self::carrier::{Carrier, End, Resumption};
+pub(crate) use self::frame::WIDE_PREFIX;
 use self::frame::{Frame, Message};
 use self::link::Link;
 pub use self::stream::ByteStream;
