@@ -54,6 +54,8 @@ pub enum ErrorKind {
     ClaimLost,
     /// A subscription has missed messages.
     MessagesLost,
+    /// The game's own code has failed. See [`Error::game`].
+    Game,
 }
 
 /// Whether a failed call changed the state.
@@ -89,6 +91,12 @@ impl Error {
         Self::new(ErrorKind::Conversion, text)
     }
 
+    /// Wraps an error of the game, so that a room or a singleton can return it. Use it with
+    /// `map_err`, or to implement `From` for your own type. Its effect is unknown.
+    pub fn game(error: impl Display) -> Self {
+        Self::new(ErrorKind::Game, format_args!("{error:#}")).with_effect(Effect::Unknown)
+    }
+
     /// Returns the category of this error.
     #[must_use]
     pub const fn kind(&self) -> ErrorKind {
@@ -112,6 +120,52 @@ impl Error {
     pub fn code(&self) -> Option<&str> {
         let word = self.text.split(' ').next()?;
         (!word.is_empty() && word.bytes().all(|byte| byte.is_ascii_uppercase())).then_some(word)
+    }
+}
+
+impl From<anyhow::Error> for Error {
+    fn from(error: anyhow::Error) -> Self {
+        let text = format!("{error:#}");
+        match error.downcast::<Self>() {
+            Ok(own) => Self { text, ..own },
+            Err(_) => Self::game(text),
+        }
+    }
+}
+
+impl From<Box<dyn std::error::Error + Send + Sync>> for Error {
+    fn from(error: Box<dyn std::error::Error + Send + Sync>) -> Self {
+        error.downcast().map_or_else(Self::game, |own| *own)
+    }
+}
+
+impl From<Box<dyn std::error::Error>> for Error {
+    fn from(error: Box<dyn std::error::Error>) -> Self {
+        error.downcast().map_or_else(Self::game, |own| *own)
+    }
+}
+
+impl From<std::io::Error> for Error {
+    fn from(error: std::io::Error) -> Self {
+        Self::game(error)
+    }
+}
+
+impl From<serde_json::Error> for Error {
+    fn from(error: serde_json::Error) -> Self {
+        Self::conversion(error)
+    }
+}
+
+impl From<std::num::ParseIntError> for Error {
+    fn from(error: std::num::ParseIntError) -> Self {
+        Self::conversion(error)
+    }
+}
+
+impl From<std::num::ParseFloatError> for Error {
+    fn from(error: std::num::ParseFloatError) -> Self {
+        Self::conversion(error)
     }
 }
 
