@@ -204,6 +204,7 @@ impl Node {
             leave_hook: OnceLock::new(),
             leave_steps: Default::default(),
             room_turns: Arc::default(),
+            room_paths: OnceLock::new(),
             stalled_since: Mutex::new(None),
         }));
         spawn_tasks(&node, incoming, backup);

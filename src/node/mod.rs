@@ -187,6 +187,7 @@ struct Inner {
     leave_hook: OnceLock<Box<dyn LeaveHook>>,
     leave_steps: leave_delay::LeaveSteps,
     room_turns: Arc<tokio::sync::RwLock<()>>,
+    room_paths: OnceLock<Box<dyn std::any::Any + Send + Sync>>,
     stalled_since: stall::StalledSince,
 }
 
@@ -227,6 +228,11 @@ impl Node {
     pub async fn stopped(&self) -> String {
         self.wait_for_life(|life| life.failure().is_some()).await;
         self.life().failure().unwrap_or_default().to_owned()
+    }
+
+    /// Returns the place for what the seats of all kinds share, whose type a higher layer defines.
+    pub(crate) fn room_paths(&self) -> &OnceLock<Box<dyn std::any::Any + Send + Sync>> {
+        &self.0.room_paths
     }
 
     /// Returns the lock by which restored rooms of all kinds take turns.

@@ -3,23 +3,30 @@
 //! Invariant: a player has at most one seat. A new one waits until the room has handled the inputs
 //! of the old one, and the game has been told of its end.
 
-use bytes::Bytes;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 
-use super::occupant::Occupant;
+use bytes::Bytes;
+use futures_util::FutureExt;
+
+use super::inbox::{Arrival, Post};
+use super::join::Join;
+use super::occupant::{Clearance, Occupant};
+use super::rules::describe_panic;
 use super::schedule::Step;
 use super::stage::{Sender, Stage};
-use super::wire::{Ending, SEATS_MAX, Ticket, ToSeat, Wire, shorten};
+use super::wire::{Ending, SEATS_MAX, ToSeat, shorten};
 
 impl Stage {
-    /// Connects a seat that is new or returns, or tells it why not. A seat of release 0.5.0 has no
-    /// `options`.
-    pub(super) fn attach(&mut self, ticket: Ticket, options: Option<Bytes>, wire: Wire) {
+    /// Connects a seat that is new or returns, or tells it why not.
+    pub(super) fn attach(&mut self, channel: u64, arrival: Arrival) {
+        let ticket = &arrival.ticket;
         let now = self.clock.now();
         let join = Sender { seat: ticket.seat, input: None };
         let refusal = if ticket.received > self.last_output {
             Ending::Diverged
         } else if let Some(seat) = self.seats.iter_mut().find(|it| it.seat == ticket.seat) {
-            return seat.attach(wire, ticket.received, now);
+            return seat.attach(channel, arrival, now);
         } else if ticket.is_returning {
             Ending::Forgotten
         } else if self.is_finished {
@@ -29,11 +36,12 @@ impl Stage {
         } else if self.seats.len() >= SEATS_MAX {
             Ending::Full
         } else {
-            let mut seat = Occupant::new(ticket.seat, ticket.player, options);
-            seat.attach(wire, ticket.received, now);
+            let mut seat =
+                Occupant::new(ticket.seat, ticket.player.clone(), arrival.options.clone());
+            seat.attach(channel, arrival, now);
             return self.seats.push(seat);
         };
-        wire.close_with(&ToSeat::End(refusal));
+        arrival.port.send(ToSeat::End(refusal));
     }
 
     pub(super) fn reason_to_bar(&self, sender: Sender) -> Option<String> {
@@ -58,7 +66,9 @@ impl Stage {
         self.seats.iter().position(|seat| {
             let waits_for_old_seat =
                 || self.seat_of(&seat.player).is_some_and(|old| self.seats[old].is_replaced());
-            !(seat.has_joined || seat.is_authorized && waits_for_old_seat())
+            !(seat.has_joined
+                || seat.is_being_authenticated()
+                || seat.is_authorized() && waits_for_old_seat())
         })
     }
 
@@ -80,7 +90,11 @@ impl Stage {
             return None;
         }
         let seat = &mut self.seats[index];
-        if seat.is_authorized
+        if matches!(seat.clearance, Clearance::None) {
+            self.authenticate(index);
+            return None;
+        }
+        if seat.is_authorized()
             && let Some(old) = old
         {
             seat.had_place = true;
@@ -89,11 +103,14 @@ impl Stage {
         }
         self.sender = Some(Sender { seat: seat.seat, input: None });
         self.options.clone_from(&seat.options);
-        if !seat.is_authorized {
+        if !seat.is_authorized() {
             return Some(Step::Auth(player));
         }
         // The seats of players stay in the order in which they joined.
         let mut seat = self.seats.remove(index);
+        // An earlier join whose check is slower must not replace this one afterwards.
+        let is_overtaken = |it: &mut Occupant| !it.has_joined && it.player == player;
+        self.seats.extract_if(..index, is_overtaken).for_each(|it| it.refuse(Ending::Replaced));
         seat.has_joined = true;
         seat.options = None;
         seat.earlier_inputs = self.annex.roster.inputs(&player);
@@ -105,11 +122,48 @@ impl Stage {
         Some(if was_kept { Step::Reconnected(player) } else { Step::Joined(player) })
     }
 
+    /// Starts `Room::authenticate`. It gets a task only if it has to wait.
+    fn authenticate(&mut self, index: usize) {
+        let seat = &self.seats[index];
+        let join = Join {
+            site: Arc::clone(&self.site),
+            room: self.id.clone(),
+            player: seat.player.clone(),
+            options: seat.options.clone().unwrap_or(Bytes::from_static(b"null")),
+        };
+        let check = AssertUnwindSafe((self.rules().authenticate)(join)).catch_unwind();
+        let mut check = check.map(|verdict| match verdict {
+            Ok(verdict) => verdict.map_err(|reason| Ending::Refused(shorten(reason))),
+            Err(panic) => Err(Ending::Failed(shorten(describe_panic(&*panic)))),
+        });
+        if let Some(verdict) = (&mut check).now_or_never() {
+            return self.conclude_authentication(index, verdict);
+        }
+        // A seat without a channel is removed before its verdict is needed.
+        let channel = seat.channel().unwrap_or_default();
+        let task = self.spawn(channel, check.map(Post::Authenticated).boxed());
+        self.seats[index].clearance = Clearance::Pending { _task: task };
+    }
+
+    pub(super) fn conclude_authentication(&mut self, index: usize, verdict: Result<Bytes, Ending>) {
+        if let Err(Ending::Failed(reason)) = &verdict {
+            tracing::error!(room = self.site.kind.path(&self.id), reason, "a join has failed");
+            self.site.note_failure();
+        }
+        match verdict {
+            Ok(options) => {
+                self.seats[index].options = Some(options);
+                self.seats[index].clearance = Clearance::Authenticated;
+            }
+            Err(ending) => self.seats.remove(index).refuse(ending),
+        }
+    }
+
     /// Takes the game's answer to [`Step::Auth`].
     pub(super) fn conclude_auth(&mut self, verdict: Result<(), String>) {
         let Some(index) = self.seat_of_sender() else { return };
         match verdict {
-            Ok(()) => self.seats[index].is_authorized = true,
+            Ok(()) => self.seats[index].clearance = Clearance::Authorized,
             Err(reason) => self.seats.remove(index).refuse(Ending::Refused(shorten(reason))),
         }
     }

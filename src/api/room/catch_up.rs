@@ -1,10 +1,11 @@
 //! The first steps of a restored room: it waits for its seats, and then handles the inputs that they
-//! send again, and its overdue timers, as a [trial](super::trial).
+//! send again, and the timers between them, as a [trial](super::trial).
 //!
 //! Invariant: no player sees an output of a trial before its mark is cleared.
 
 use std::time::Duration;
 
+use tokio::task::coop::consume_budget;
 use tokio::time::sleep;
 
 use super::occupant::Occupant;
@@ -18,8 +19,6 @@ use crate::node::ClaimError;
 
 /// How long the other players wait for a seat. Only deadlines wait longer.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(1);
-/// After a relapse, the ticks of this much time are replayed, in case one of them is fatal.
-const TICK_REPLAY_MAX: Duration = Duration::from_secs(2);
 /// How many later events of a watched room get a trial on one host.
 const WATCHED_MAX: usize = 32;
 
@@ -67,6 +66,7 @@ impl Runner {
             Step::Notice(Notice::Left(player)) => self.watched.insert(format!("left {player}")),
             Step::Dropped(player) => self.watched.insert(format!("dropped {player}")),
             Step::Disposing => true,
+            Step::Done(name) => self.watched.insert(format!("done {name}")),
             Step::Notice(_) | Step::Auth(_) | Step::Joined(_) | Step::Reconnected(_) => false,
             Step::Input(..) | Step::Call(_) => false,
         }
@@ -74,7 +74,8 @@ impl Runner {
 
     pub(super) async fn handle_suspect(&mut self, step: Step) -> Result<(), String> {
         let turn = self.begin_trial(Suspicion::Marked, Vec::new()).await;
-        self.handle_event(step).await?;
+        let now = self.game.stage().clock.now();
+        self.handle_event(step, now).await?;
         self.end_trial(turn).await;
         Ok(())
     }
@@ -105,34 +106,28 @@ impl Runner {
     }
 
     async fn replay(&mut self, suspicion: Suspicion) -> Result<(), String> {
-        let interval = self.site.kind.rules.save_interval;
-        let stage = self.game.stage();
-        stage.schedule.horizon = Some(stage.clock.now());
-        let ticks = stage.timers.values().filter(|timer| timer.period.is_some());
-        if suspicion > Suspicion::None
-            && let Some(first) = ticks.map(|timer| timer.due).min()
-        {
-            let span = interval.saturating_mul(2).min(TICK_REPLAY_MAX);
-            stage.schedule.replays_ticks_until = first.saturating_add(span);
-        }
+        let clock = self.game.stage().clock;
+        self.game.stage().begin_replay(suspicion > Suspicion::None);
         loop {
             while self.gathering.is_none()
-                && let Some(step) = self.game.stage().next_step()
+                && let Some(step) = self.game.stage().next_step(clock.now())
             {
-                self.handle_event(step).await?;
+                self.handle_event(step, clock.now()).await?;
+                consume_budget().await;
             }
             let stage = self.game.stage();
             if !stage.is_held || stage.is_finished || !self.save_now().await {
                 break;
             }
         }
-        self.game.stage().schedule.horizon = None;
+        self.game.stage().end_replay();
         Ok(())
     }
 
     /// Returns `false` if the save has failed.
     async fn save_now(&mut self) -> bool {
-        self.saver.begin_write(&mut *self.game);
+        let now = self.game.stage().clock.now();
+        self.saver.begin_write(&mut *self.game, now);
         self.await_write().await;
         !self.game.stage().is_held
     }

@@ -12,6 +12,7 @@ use super::game::Room;
 use super::rules::from_json;
 use super::stage::{Audience, Stage};
 use super::wire::{Ending, check_message};
+use super::work::Outcome;
 use crate::api::{Arg, Error, ErrorKind, Json, Result};
 use crate::node::Node;
 
@@ -51,10 +52,7 @@ impl<R: Room> Context<R> {
     /// # Errors
     /// Fails if that is no `T`.
     pub fn resources<T: Any + Send + Sync>(&self) -> Result<Arc<T>> {
-        Arc::clone(&self.stage.site.resources).downcast().map_err(|_| {
-            let text = format!("this host has not passed a {} to rooms_with", type_name::<T>());
-            Error::new(ErrorKind::Invalid, text)
-        })
+        self.stage.site.resources()
     }
 
     /// Returns the options of the player who joins, in [`Room::on_auth`], `Joined` and
@@ -87,6 +85,14 @@ impl<R: Room> Context<R> {
     /// See [`Context::send`].
     pub fn broadcast(&mut self, output: &R::Output) -> Result<()> {
         self.stage.send(Audience::All, Json(output).to_bytes()?)
+    }
+
+    /// Sends `output` to all players but `player`.
+    ///
+    /// # Errors
+    /// See [`Context::send`].
+    pub fn broadcast_except(&mut self, player: &str, output: &R::Output) -> Result<()> {
+        self.stage.send(Audience::AllExcept(player), Json(output).to_bytes()?)
     }
 
     /// Sends `output` to the sender of the call or the input that is being handled. Does nothing in
@@ -129,6 +135,41 @@ impl<R: Room> Context<R> {
     /// Removes the timer `name`, if it is set.
     pub fn cancel(&mut self, name: &str) {
         self.stage.timers.remove(name);
+    }
+
+    /// Returns the time until the timer `name` fires, if it is set.
+    #[must_use]
+    pub fn remaining(&self, name: &str) -> Option<Duration> {
+        self.stage.timers.get(name).map(|timer| timer.due.saturating_sub(self.stage.time()))
+    }
+
+    /// Runs `work` while the room plays on. Each call leads to one
+    /// [`Event::Done`](super::Event::Done) with this `name`, also if the work fails or is cancelled
+    /// by a move or a crash. If the room finishes first, the work goes on without an event.
+    ///
+    /// # Errors
+    /// Fails if the room has 1,024 such tasks already.
+    pub fn spawn<T: Any + Send + Sync>(
+        &mut self,
+        name: &str,
+        work: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> Result<()> {
+        self.stage.start_work(name, Box::pin(async { Outcome::Ok(Box::new(work.await?)) }))
+    }
+
+    /// Takes the result of the background work, in [`Event::Done`](super::Event::Done).
+    ///
+    /// # Errors
+    /// Returns the work's own error, or one with the [code](Error::code) `FAILED` after its panic, or
+    /// `INTERRUPTED` if the room has moved or was restored meanwhile. Also fails if the result is no
+    /// `T`, or there is none.
+    pub fn result<T: Any>(&mut self) -> Result<T> {
+        let missing =
+            || Error::new(ErrorKind::Invalid, "a result can be taken once, in Event::Done");
+        let value = self.stage.work.outcome.take().ok_or_else(missing)??;
+        value.downcast().map(|value| *value).map_err(|_| {
+            Error::conversion(format!("the result of the work is no {}", type_name::<T>()))
+        })
     }
 
     /// Sets what the room's [`Listing`](super::Listing) shows from the next save on.

@@ -113,7 +113,7 @@ pub(super) async fn hand_over(
     let (sender, failure) = oneshot::channel();
     let outcome = async {
         // A room that has ended drops the sender.
-        drop(mailbox.send(Mail::HandOver(order, sender)).await);
+        drop(mailbox.send(Mail::HandOver(Box::new(order), sender)).await);
         failure.await.map_or(Ok(()), Err)
     };
     // No time limit can cancel an event that blocks its thread.

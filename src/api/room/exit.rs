@@ -58,7 +58,7 @@ impl Finished {
         stage.is_held = false;
         stage.seats.iter_mut().for_each(Occupant::confirm_all);
         let serve = poll_fn(|context| {
-            stage.exchange(context);
+            stage.exchange(context, stage.clock.now());
             let is_done = !stage.seats.iter().any(Occupant::is_connected);
             if is_done { Poll::Ready(()) } else { Poll::Pending }
         });

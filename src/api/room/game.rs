@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::context::Context;
+use super::join::Join;
 use super::wire::SEATS_MAX;
 use crate::api::{Error, Result};
 
@@ -35,6 +36,9 @@ pub trait Room: Serialize + DeserializeOwned + Send + 'static {
     /// Whether the room goes on while its process cannot reach the cluster. Another process may then
     /// run a second copy, and that one lasts.
     const PLAYS_WHEN_CUT_OFF: bool = false;
+    /// Whether timers keep their deadlines while no process runs the room. By default they stand
+    /// still, so that no player loses on time during a restart.
+    const TIMERS_RUN_WHILE_DOWN: bool = false;
     /// The version of the saved data. Rooms go to the hosts with the highest version, and
     /// [`Room::migrate`] gets each save that has another.
     const VERSION: u32 = 0;
@@ -44,6 +48,7 @@ pub trait Room: Serialize + DeserializeOwned + Send + 'static {
     ///
     /// # Errors
     /// An error is logged. The room goes on, with the changes made up to that point.
+    /// [`Error::game`] converts the game's own errors.
     ///
     /// # Panics
     /// A panic takes the room back to its last save. If a player's input or join has caused it, that
@@ -54,8 +59,23 @@ pub trait Room: Serialize + DeserializeOwned + Send + 'static {
         event: Event<Self::Input>,
     ) -> impl Future<Output = Result<()>> + Send;
 
+    /// Checks a join or a reconnection before [`Room::on_auth`]. The room plays on while this
+    /// waits, so it is the place to ask a database or another service.
+    ///
+    /// The call is cancelled if the join times out. If the room moves or is restored first, it runs
+    /// again.
+    ///
+    /// # Errors
+    /// The join fails with the code `REFUSED`, followed by the returned reason.
+    fn authenticate(join: &mut Join) -> impl Future<Output = Result<(), String>> + Send {
+        let _unused = join;
+        ready(Ok(()))
+    }
+
     /// Decides whether `player` may join, or reconnect. [`Context::options`] has what the player
     /// has sent along. This runs before an older seat of the player is replaced.
+    ///
+    /// Like an event, it holds up the room until it returns. See [`Room::authenticate`].
     ///
     /// # Errors
     /// The join fails with the code `REFUSED`, followed by the returned reason.
@@ -97,7 +117,7 @@ pub enum Event<I> {
     /// The room was handed over to this process, and has lost nothing.
     Moved,
     /// The room continues from its last save. Players may have seen a later state, so send them
-    /// the present one. Their inputs since that save follow.
+    /// the present one. The inputs and timers since that save follow.
     Restored,
     /// This player has taken a seat.
     Joined(String),
@@ -116,4 +136,6 @@ pub enum Event<I> {
     Call(I),
     /// The last event of a room that [`Room::AUTO_DISPOSE`] ends.
     Disposing,
+    /// The [background work](Context::spawn) of this name has ended. See [`Context::result`].
+    Done(String),
 }

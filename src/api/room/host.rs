@@ -11,13 +11,16 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
+use super::inbox::Inbox;
 use super::kind::Kind;
+use super::paths::{self, Paths};
 use super::placement::Release;
 use super::runner::{Mail, Runner};
 use super::save::Save;
 use super::site::{Resources, Site};
 use super::stage::RoomClock;
-use super::wire::{Answer, Request, Ticket, Wire};
+use super::trunk::Pump;
+use super::wire::{Answer, Request, Wire};
 use super::{balance, departure, fields, recovery};
 use crate::api::{Error, ErrorKind, Json, Result};
 use crate::base::ordered::OrdMap;
@@ -25,9 +28,6 @@ use crate::net::tunnel::Listener;
 use crate::node::LeaveStep;
 
 const MAILBOX_LEN: usize = 64;
-/// How long a seat queues at a full mailbox before it must try again. Without this, the streams of
-/// abandoned joins would pile up at a room that is stuck in an event.
-const ATTACH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an offer waits for a room of the same id that is just ending here.
 const END_TIMEOUT: Duration = Duration::from_millis(200);
 /// The least time between two writes of the host's rows.
@@ -43,6 +43,7 @@ pub(super) struct Host {
 #[derive(Default)]
 struct Table {
     rooms: OrdMap<String, mpsc::Sender<Mail>>,
+    inboxes: OrdMap<String, Arc<Inbox>>,
     is_closed: bool,
 }
 
@@ -51,11 +52,16 @@ struct Place<'a> {
     host: &'a Host,
     id: &'a str,
     mailbox: mpsc::Receiver<Mail>,
+    inbox: Arc<Inbox>,
 }
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        self.host.table.lock().rooms.remove(self.id);
+        let mut table = self.host.table.lock();
+        table.rooms.remove(self.id);
+        table.inboxes.remove(self.id);
+        drop(table);
+        self.inbox.close();
         self.host.site.changed.notify_one();
     }
 }
@@ -67,18 +73,21 @@ impl Host {
         let mut leave = node.delay_leave(LeaveStep::Rooms);
         let listener = node.listen(kind.releases.as_bytes())?;
         let legacy_listener = node.listen(kind.hosts.as_bytes())?;
+        let trunk_listener = node.listen(&paths::service(&kind))?;
         let started = RoomClock::read(&node).await.now();
         let site = Arc::new(Site::new(Arc::clone(&kind), resources, started));
         let host = Arc::new(Self { site, table: Mutex::default() });
         let release = host.release();
         node.db().bound().hset(&kind.releases, node.id(), Json(release)).await?;
         node.db().bound().hset(&kind.hosts, node.id(), 0_usize).await?;
+        Paths::of(&node).add_host(&host);
         recovery::start(&kind)?;
         node.spawn_until_end("number of rooms", Arc::clone(&host).advertise(release));
         node.spawn_until_end("balance of rooms", balance::run(Arc::clone(&host)));
         node.spawn_until_end("pause of rooms", Arc::clone(&host.site).watch_leader());
         node.spawn("rooms", Arc::clone(&host).accept(listener, false));
         node.spawn("rooms", Arc::clone(&host).accept(legacy_listener, true));
+        node.spawn("trunks", Arc::clone(&host).accept_trunks(trunk_listener));
         node.spawn_until_end("departure of rooms", async move {
             leave.begun().await;
             host.table.lock().is_closed = true;
@@ -102,6 +111,10 @@ impl Host {
 
     pub(super) fn is_closed(&self) -> bool {
         self.table.lock().is_closed
+    }
+
+    pub(super) fn inbox(&self, id: &str) -> Option<Arc<Inbox>> {
+        self.table.lock().inboxes.get(id).cloned()
     }
 
     fn mailbox(&self, id: &str) -> Option<mpsc::Sender<Mail>> {
@@ -156,10 +169,21 @@ impl Host {
         }
     }
 
+    async fn accept_trunks(self: Arc<Self>, mut listener: Listener) {
+        while let Some(stream) = listener.accept().await {
+            let pump = Pump::new(Wire::new(stream, false), Some(Arc::clone(&self)), true);
+            self.kind().node.spawn("trunk", pump.run());
+        }
+    }
+
     async fn serve(self: Arc<Self>, mut wire: Wire) {
         match wire.receive().await {
-            Some(Request::Attach(ticket)) => self.attach(ticket, None, wire).await,
-            Some(Request::Join(ticket, options)) => self.attach(ticket, Some(options), wire).await,
+            Some(Request::Attach(ticket)) => {
+                Box::pin(Pump::serve_seat(self, wire, ticket, None)).await
+            }
+            Some(Request::Join(ticket, options)) => {
+                Box::pin(Pump::serve_seat(self, wire, ticket, Some(options))).await
+            }
             Some(Request::Offer { room, save }) => {
                 Box::pin(self.run_room(&room, Some(save), false, wire)).await;
             }
@@ -168,13 +192,6 @@ impl Host {
             }
             Some(Request::Vacate(room)) => wire.close_with(&self.vacate(&room).await),
             Some(Request::Take(_)) | None => {}
-        }
-    }
-
-    async fn attach(&self, ticket: Ticket, options: Option<Bytes>, wire: Wire) {
-        // If the room is not here, the stream closes and the seat looks for it again.
-        if let Some(mailbox) = self.mailbox(&ticket.room) {
-            drop(timeout(ATTACH_TIMEOUT, mailbox.send(Mail::Attach(ticket, options, wire))).await);
         }
     }
 
@@ -200,9 +217,9 @@ impl Host {
         let admit = async {
             self.check(id, save, needs_all_fields).await?;
             let place = self.reserve(id).await?;
-            Result::<_>::Ok((self.take(id, &mut wire).await?, place))
+            Result::<_>::Ok((self.take(id, &place.inbox, &mut wire).await?, place))
         };
-        let (runner, mut place) = match admit.await {
+        let (runner, mut place) = match Box::pin(admit).await {
             Ok(admitted) => admitted,
             Err(error) => return wire.close_with(&Answer::Err(error.to_string())),
         };
@@ -233,7 +250,7 @@ impl Host {
     }
 
     /// Answers further offers of a room until it is told to take it.
-    async fn take(&self, id: &str, wire: &mut Wire) -> Result<Runner> {
+    async fn take(&self, id: &str, inbox: &Arc<Inbox>, wire: &mut Wire) -> Result<Runner> {
         let clock = RoomClock::read(&self.kind().node).await;
         loop {
             wire.push(&Answer::Ok(self.load()));
@@ -244,7 +261,8 @@ impl Host {
                 }
                 Some(Request::Take(arrival)) => {
                     let site = Arc::clone(&self.site);
-                    return Box::pin(Runner::take(site, id, clock, arrival)).await;
+                    return Box::pin(Runner::take(site, id, clock, Arc::clone(inbox), arrival))
+                        .await;
                 }
                 Some(Request::Attach(_) | Request::Join(..) | Request::Vacate(_)) | None => {
                     return Err(Error::new(ErrorKind::Refused, "the offer was withdrawn"));
@@ -265,7 +283,9 @@ impl Host {
         }
         let (sender, mailbox) = mpsc::channel(MAILBOX_LEN);
         table.rooms.insert(id.to_owned(), sender);
+        let inbox = Arc::<Inbox>::default();
+        table.inboxes.insert(id.to_owned(), Arc::clone(&inbox));
         self.site.changed.notify_one();
-        Ok(Place { host: self, id, mailbox })
+        Ok(Place { host: self, id, mailbox, inbox })
     }
 }

@@ -3,10 +3,12 @@
 //! A game implements [`Room`], and each process calls [`Node::rooms`](crate::node::Node::rooms).
 //! Players reach a room through a [`Seat`]. In the repository, `docs/rust/rooms.md` is the guide.
 
-// A room is a claim, a seat is a byte stream to its owner, and the listing is a bound hash. Only
+// A room is a claim, a seat has a channel to its owner, and the listing is a bound hash. Only
 // `game`, `context`, `rules`, `handle` and `seat` know the game's types, so the rest is compiled once.
 //
-//   socket ─► Seat ─► relay ─► wire ─► host ─► runner ─► occupant ─► schedule ─► Room::handle
+//   socket ─► Seat ─► channel ─► (trunk) ─► inbox ─► occupant ─► schedule ─► runner ─► Room::handle
+//
+// `relay` finds each owner for a seat, by `paths`. `timeline` keeps a room's time across a crash.
 //
 // `placement` chooses a host: for new rooms (`creation`), in a deploy (`departure`), after a crash
 // (`recovery`), and to spread them (`balance`). `failure` contains a game's panics, `trial` what
@@ -16,6 +18,7 @@ mod absence;
 mod admission;
 mod balance;
 mod catch_up;
+mod channel;
 mod context;
 mod creation;
 mod departure;
@@ -25,12 +28,16 @@ mod fields;
 mod game;
 mod handle;
 mod host;
+mod inbox;
+mod join;
 mod kind;
 mod listing;
 mod matchmaking;
 mod occupant;
+mod paths;
 mod patience;
 mod placement;
+mod port;
 mod queues;
 mod recovery;
 mod relay;
@@ -45,12 +52,16 @@ mod site;
 mod socket;
 mod stage;
 mod state;
+mod timeline;
 mod trial;
+mod trunk;
 mod wire;
+mod work;
 
 pub use self::context::Context;
 pub use self::game::{Event, Room};
 pub use self::handle::Rooms;
+pub use self::join::Join;
 pub use self::listing::Listing;
 pub use self::seat::Seat;
 pub use self::socket::{CLIENT_JS, serve};

@@ -1,9 +1,10 @@
-//! The room's end of a seat. `relay.rs` is the player's end.
+//! The room's end of a seat. `channel.rs` is the player's end.
 //!
 //! Invariants: an output is kept until the seat confirms it. The seat hears that it has joined or
 //! ended only once that is saved, so every later owner of the room agrees.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -11,9 +12,15 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use super::absence;
+use super::inbox::Arrival;
+use super::port::SeatPort;
 use super::roster::Roster;
 use super::save::{Progress, SavedSeat};
-use super::wire::{BACKLOG_MAX, Ending, FromSeat, MESSAGE_MAX, OutputId, ToSeat, Wire, cost};
+use super::trunk::Trunk;
+use super::wire::{
+    BACKLOG_MAX, BURST_MAX, Ending, Frame, FromSeat, MESSAGE_MAX, OutputId, ToSeat, cost,
+};
+use super::work::SideTask;
 use crate::base::ids::NodeId;
 use crate::base::ordered::OrdMap;
 use crate::node::Node;
@@ -21,7 +28,7 @@ use crate::node::Node;
 /// A seat's inputs wait while this much output is unconfirmed. Otherwise a burst of inputs could
 /// cause outputs faster than they can be sent.
 const CONGESTED: usize = 64 * 1024;
-/// How long the room waits for the inputs of a seat that has lost its stream, if its process is
+/// How long the room waits for the inputs of a seat that has lost its channel, if its process is
 /// still in the cluster. That needs a broken link between just these two.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
 /// A seat of release 0.5.0 does not say when it has sent its inputs again.
@@ -29,14 +36,27 @@ const LEGACY_RESEND_TIME: Duration = Duration::from_millis(250);
 /// How long a replaced seat has to send its last inputs.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How far the game has checked a join.
+#[derive(Debug, Default)]
+pub(super) enum Clearance {
+    #[default]
+    None,
+    /// `Room::authenticate` runs in this task.
+    Pending {
+        _task: SideTask,
+    },
+    Authenticated,
+    /// `Room::on_auth` has accepted the player too.
+    Authorized,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Occupant {
     pub(super) seat: u64,
     /// Is empty for a call.
     pub(super) player: String,
     pub(super) options: Option<Bytes>,
-    /// Whether `on_auth` has accepted the player.
-    pub(super) is_authorized: bool,
+    pub(super) clearance: Clearance,
     /// Whether this seat replaces another, and so needs no free place.
     pub(super) had_place: bool,
     /// Whether the game has been told of this seat.
@@ -50,7 +70,7 @@ pub(super) struct Occupant {
     /// The node that holds the other end.
     node: NodeId,
     /// While there is no connection, the task that finds out whether the seat has ended.
-    absence: JoinSet<()>,
+    absence: Option<JoinSet<()>>,
     /// Until when deadlines wait for the inputs that the seat may send again.
     awaited_until: Option<Duration>,
     /// Once the player has joined again, when this seat ends at the latest.
@@ -66,16 +86,23 @@ pub(super) struct Occupant {
     /// The largest burst so far. A player who has had no time to read it is not slow.
     allowance: usize,
     connection: Option<Connection>,
+    /// Whether the seat may have to be told something other than outputs.
+    has_news: bool,
 }
 
-/// The state of one stream. The seat sends its unhandled inputs again on the next one.
+/// The state of one channel. The seat sends its unhandled inputs again on the next one.
 #[derive(Debug)]
 struct Connection {
-    wire: Wire,
+    /// The number of its posts in the inbox.
+    number: u64,
+    port: SeatPort,
+    /// Whether the seat runs release 0.5.0.
+    is_legacy: bool,
     inputs: VecDeque<Input>,
     input_cost: usize,
     farewell: Option<Farewell>,
-    written: OutputId,
+    /// How many of the kept outputs have been sent.
+    written: usize,
     /// What the seat has been told is saved. `None` before the welcome.
     told: Option<Progress>,
     told_allowance: usize,
@@ -142,6 +169,7 @@ impl Occupant {
 
     pub(super) fn confirm_save(&mut self) {
         self.saved = self.saving.take();
+        self.has_news = true;
     }
 
     /// Returns `true` if the seat has yet to hear that it has joined or ended.
@@ -152,6 +180,7 @@ impl Occupant {
     /// Lets the seat hear its whole progress, in a room that has been deleted.
     pub(super) fn confirm_all(&mut self) {
         self.saved = Some(self.progress.clone());
+        self.has_news = true;
     }
 
     pub(super) const fn is_seated(&self) -> bool {
@@ -164,6 +193,18 @@ impl Occupant {
 
     pub(super) const fn is_connected(&self) -> bool {
         self.connection.is_some()
+    }
+
+    pub(super) fn channel(&self) -> Option<u64> {
+        self.connection.as_ref().map(|connection| connection.number)
+    }
+
+    pub(super) const fn is_being_authenticated(&self) -> bool {
+        matches!(self.clearance, Clearance::Pending { .. })
+    }
+
+    pub(super) const fn is_authorized(&self) -> bool {
+        matches!(self.clearance, Clearance::Authorized)
     }
 
     /// Returns `true` if the seat is expected to send inputs again.
@@ -190,6 +231,7 @@ impl Occupant {
     /// Asks the seat for its last inputs, because its player has joined again.
     pub(super) fn replace(&mut self, now: Duration) {
         self.replaced_at = Some(now + REPLACE_TIMEOUT);
+        self.has_news = true;
     }
 
     pub(super) const fn is_replaced(&self) -> bool {
@@ -209,25 +251,37 @@ impl Occupant {
         if self.connection.is_some() {
             return Poll::Pending;
         }
-        if self.absence.is_empty() {
-            let end = absence::await_end(host.clone(), self.node, self.seat, timeout);
-            self.absence.spawn(host.task("absent seat").watch(end));
+        if self.is_being_authenticated() {
+            return Poll::Ready(());
         }
-        self.absence.poll_join_next(context).map(drop)
+        let absence = self.absence.get_or_insert_default();
+        if absence.is_empty() {
+            let end = absence::await_end(host.clone(), self.node, self.seat, timeout);
+            absence.spawn(host.task("absent seat").watch(end));
+        }
+        absence.poll_join_next(context).map(drop)
     }
 
-    pub(super) fn attach(&mut self, wire: Wire, received: OutputId, now: Duration) {
-        self.confirm_outputs(received);
-        self.absence = JoinSet::new();
-        self.node = wire.peer();
-        let wait = if wire.is_legacy { LEGACY_RESEND_TIME } else { RETURN_TIMEOUT };
+    pub(super) fn attach(&mut self, number: u64, arrival: Arrival, now: Duration) {
+        let is_legacy = arrival.options.is_none();
+        self.confirm_outputs(arrival.ticket.received);
+        self.absence = None;
+        self.node = arrival.node;
+        self.has_news = true;
+        // The verdict would come under the number of the old channel.
+        if self.is_being_authenticated() {
+            self.clearance = Clearance::None;
+        }
+        let wait = if is_legacy { LEGACY_RESEND_TIME } else { RETURN_TIMEOUT };
         self.awaited_until = self.has_joined.then(|| now + wait);
         self.connection = Some(Connection {
-            wire,
+            number,
+            port: arrival.port,
+            is_legacy,
             inputs: VecDeque::new(),
             input_cost: 0,
             farewell: None,
-            written: received,
+            written: 0,
             told: None,
             told_allowance: MESSAGE_MAX,
             is_told_of_successor: false,
@@ -236,23 +290,27 @@ impl Occupant {
 
     /// Ends the seat at once. The room's save must not say otherwise.
     pub(super) fn refuse(self, ending: Ending) {
-        let Some(Connection { wire, .. }) = self.connection else { return };
-        let ending = if wire.is_legacy { ending.for_legacy_seat() } else { ending };
-        wire.close_with(&ToSeat::End(ending));
+        let Some(Connection { port, is_legacy, .. }) = self.connection else { return };
+        port.send(ToSeat::End(if is_legacy { ending.for_legacy_seat() } else { ending }));
     }
 
     /// Points the seat to the room's next owner. A seat that misses this looks the owner up.
     pub(super) fn redirect(&mut self, successor: Option<NodeId>) {
-        self.write();
-        let Some(Connection { wire, .. }) = self.connection.take() else { return };
-        wire.close_with(&successor.map_or(ToSeat::Saved(self.progress.handled), ToSeat::Moved));
+        flush(std::slice::from_mut(self));
+        let Some(Connection { port, .. }) = self.connection.take() else { return };
+        port.send(successor.map_or(ToSeat::Saved(self.progress.handled), ToSeat::Moved));
     }
 
-    /// Queues an output. Returns `false`, and drops all of them, if the seat is too far behind.
-    pub(super) fn push_output(&mut self, id: OutputId, output: Bytes) -> bool {
+    /// Queues an output. Returns `false`, and drops all of them, if the seat is too far behind. The
+    /// outputs of a replay count as one burst, because they are sent together.
+    pub(super) fn push_output(&mut self, id: OutputId, output: Bytes, is_replay: bool) -> bool {
         self.output_cost += cost(&output);
         self.burst += cost(&output);
-        self.allowance = self.allowance.max(self.burst);
+        let burst = if is_replay { self.output_cost.min(BURST_MAX) } else { self.burst };
+        if burst > self.allowance {
+            self.allowance = burst;
+            self.has_news = true;
+        }
         self.outputs.push_back((id, output));
         let fits = self.output_cost <= BACKLOG_MAX + self.allowance;
         if !fits {
@@ -264,6 +322,9 @@ impl Occupant {
     fn confirm_outputs(&mut self, received: OutputId) {
         while let Some((_, output)) = self.outputs.pop_front_if(|(id, _)| *id <= received) {
             self.output_cost -= cost(&output);
+            if let Some(connection) = &mut self.connection {
+                connection.written = connection.written.saturating_sub(1);
+            }
         }
     }
 
@@ -275,6 +336,10 @@ impl Occupant {
         self.first_input().map(|input| input.arrival)
     }
 
+    pub(super) fn arrivals(&self) -> impl Iterator<Item = Duration> {
+        self.connection.iter().flat_map(|it| &it.inputs).map(|input| input.arrival)
+    }
+
     pub(super) fn has_resent_input(&self) -> bool {
         self.first_input().is_some_and(|input| input.is_resent)
     }
@@ -282,7 +347,7 @@ impl Occupant {
     /// Returns how the seat is to end after the inputs that have arrived, if no more will.
     pub(super) fn farewell(&self, now: Duration) -> Option<Farewell> {
         let said = self.connection.as_ref().and_then(|connection| connection.farewell);
-        let will_answer = self.connection.as_ref().is_some_and(|it| !it.wire.is_legacy);
+        let will_answer = self.connection.as_ref().is_some_and(|it| !it.is_legacy);
         let is_over = |at| at <= now || !will_answer && !self.is_awaited();
         said.or_else(|| self.replaced_at.is_some_and(is_over).then_some(Farewell::Drop))
     }
@@ -306,76 +371,132 @@ impl Occupant {
         Some(input)
     }
 
-    /// Reads what has come from the seat since `arrival`.
-    pub(super) fn read(&mut self, context: &mut Context<'_>, arrival: Duration, now: Duration) {
-        while let Some(connection) = &mut self.connection {
-            connection.wire.flush(context);
-            let Poll::Ready(message) = connection.wire.poll_receive(context) else { return };
-            // A seat stops sending at this limit, so only a faulty one is disconnected.
-            let has_space = connection.input_cost < BACKLOG_MAX;
-            match message {
-                Some(FromSeat::Input(json)) if has_space => {
-                    let is_resent = connection.wire.is_legacy && self.awaited_until.is_some();
-                    let arrival = if is_resent { Duration::ZERO } else { arrival };
-                    connection.push(Input { json, arrival, is_resent });
-                }
-                Some(FromSeat::Resent(age, json)) if has_space => {
-                    let arrival = now.saturating_sub(age);
-                    connection.push(Input { json, arrival, is_resent: true });
-                }
-                Some(FromSeat::CaughtUp) => self.awaited_until = None,
-                Some(FromSeat::Received(id)) => self.confirm_outputs(id),
-                Some(FromSeat::Leave) => connection.farewell = Some(Farewell::Leave),
-                Some(FromSeat::Drop) => connection.farewell = Some(Farewell::Drop),
-                Some(FromSeat::Gone) => self.is_gone = true,
-                Some(FromSeat::Input(_) | FromSeat::Resent(..)) | None => {
-                    self.connection = None;
-                    self.awaited_until = Some(now + RETURN_TIMEOUT);
-                }
+    /// Takes a message that has come since `arrival`. An age in it counts back from `now`.
+    pub(super) fn receive(&mut self, message: FromSeat, arrival: Duration, now: Duration) {
+        let Some(connection) = &mut self.connection else { return };
+        // A seat stops sending at this limit, so only a faulty one is disconnected.
+        let has_space = connection.input_cost < BACKLOG_MAX;
+        match message {
+            FromSeat::Input(json) if has_space => {
+                let is_resent = connection.is_legacy && self.awaited_until.is_some();
+                let arrival = if is_resent { Duration::ZERO } else { arrival };
+                connection.push(Input { json, arrival, is_resent });
+            }
+            FromSeat::Resent(age, json) if has_space => {
+                connection.push(Input { json, arrival: now.saturating_sub(age), is_resent: true });
+            }
+            FromSeat::Input(_) | FromSeat::Resent(..) => self.disconnect(now),
+            FromSeat::CaughtUp => self.awaited_until = None,
+            FromSeat::Received(id) | FromSeat::LastOutput(id, _) => self.confirm_outputs(id),
+            FromSeat::Leave => connection.farewell = Some(Farewell::Leave),
+            FromSeat::Drop => connection.farewell = Some(Farewell::Drop),
+            FromSeat::Gone => self.is_gone = true,
+        }
+    }
+
+    pub(super) fn disconnect(&mut self, now: Duration) {
+        self.connection = None;
+        self.awaited_until = Some(now + RETURN_TIMEOUT);
+    }
+
+    /// Sends what must come before the outputs.
+    fn send_welcome(&mut self) {
+        let Some(connection) = self.connection.as_mut().filter(|_| self.saved.is_some()) else {
+            return;
+        };
+        let Connection { port, is_legacy, told, told_allowance, .. } = connection;
+        if told.is_none() {
+            *told = Some(Progress::default());
+            let handled = self.progress.handled;
+            let admitted = ToSeat::Admitted { handled, earlier: self.earlier_inputs };
+            port.send(if *is_legacy { ToSeat::Welcome(handled) } else { admitted });
+        }
+        if !*is_legacy && self.allowance > *told_allowance {
+            *told_allowance = self.allowance;
+            port.send(ToSeat::Allowance(self.allowance));
+        }
+    }
+
+    /// Returns the next output to send, and its port.
+    fn unsent(&self) -> Option<(OutputId, &Bytes, &SeatPort)> {
+        let connection = self.connection.as_ref()?;
+        let (id, output) = self.outputs.get(connection.written)?;
+        connection.told.is_some().then_some((*id, output, &connection.port))
+    }
+
+    const fn mark_sent(&mut self) {
+        if let Some(connection) = &mut self.connection {
+            connection.written += 1;
+        }
+    }
+
+    fn send_local_outputs(&mut self) {
+        while let Some((id, output, port @ SeatPort::Local(..))) = self.unsent() {
+            if port.send(ToSeat::Output(id, output.clone())) {
+                self.confirm_outputs(id);
+            } else {
+                self.mark_sent();
             }
         }
     }
 
-    /// Writes what is due.
-    pub(super) fn flush(&mut self, context: &mut Context<'_>) {
-        self.write();
-        if let Some(connection) = &mut self.connection {
-            connection.wire.flush(context);
-        }
+    /// Returns the seat's channel, and counts the output `id` as sent, if that is next on `trunk`.
+    fn share_output(&mut self, id: OutputId, trunk: &Arc<Trunk>) -> Option<u64> {
+        let (next, _, SeatPort::Remote(own, channel)) = self.unsent()? else { return None };
+        let channel = (next == id && Arc::ptr_eq(own, trunk)).then_some(*channel)?;
+        self.mark_sent();
+        Some(channel)
     }
 
-    fn write(&mut self) {
-        let Some(connection) = &mut self.connection else { return };
-        let Connection { wire, written, told, told_allowance, is_told_of_successor, .. } =
-            connection;
-        let Some(saved) = &self.saved else { return };
-        let told = told.get_or_insert_with(|| {
-            let handled = self.progress.handled;
-            let admitted = ToSeat::Admitted { handled, earlier: self.earlier_inputs };
-            wire.push(&if wire.is_legacy { ToSeat::Welcome(handled) } else { admitted });
-            Progress::default()
-        });
-        if !wire.is_legacy && self.allowance > *told_allowance {
-            *told_allowance = self.allowance;
-            wire.push(&ToSeat::Allowance(self.allowance));
-        }
-        let first = self.outputs.partition_point(|(id, _)| *id <= *written);
-        for (id, output) in self.outputs.range(first..) {
-            wire.push(&ToSeat::Output(*id, output.clone()));
-            *written = *id;
-        }
+    /// Sends what must come after the outputs.
+    fn send_progress(&mut self) {
+        self.has_news = false;
+        let (Some(connection), Some(saved)) = (&mut self.connection, &self.saved) else { return };
+        let Connection { port, is_legacy, told, is_told_of_successor, .. } = connection;
+        let Some(told) = told else { return };
         if told.handled < saved.handled {
-            wire.push(&ToSeat::Saved(saved.handled));
+            port.send(ToSeat::Saved(saved.handled));
         }
-        if !wire.is_legacy && self.replaced_at.is_some() && !*is_told_of_successor {
+        if !*is_legacy && self.replaced_at.is_some() && !*is_told_of_successor {
             *is_told_of_successor = true;
-            wire.push(&ToSeat::Replaced);
+            port.send(ToSeat::Replaced);
         }
         if let (None, Some(ending)) = (&told.ending, &saved.ending) {
-            wire.push(&ToSeat::End(ending.clone()));
+            port.send(ToSeat::End(ending.clone()));
         }
         told.clone_from(saved);
     }
+}
+
+/// Sends the seats what is due. An output crosses each trunk once, however many seats get it.
+pub(super) fn flush(seats: &mut [Occupant]) {
+    let mut has_more = false;
+    for seat in &mut *seats {
+        if seat.has_news {
+            seat.send_welcome();
+        }
+        seat.send_local_outputs();
+        has_more |= seat.has_news || seat.unsent().is_some();
+    }
+    if !has_more {
+        return;
+    }
+    while let Some(oldest) = seats.iter().filter_map(|seat| Some(seat.unsent()?.0)).min() {
+        let mut rest = &mut *seats;
+        while let Some((seat, others)) = rest.split_first_mut() {
+            if let Some((id, output, SeatPort::Remote(trunk, channel))) = seat.unsent()
+                && id == oldest
+            {
+                let first = (*channel, Frame::ToSeat(ToSeat::Output(id, output.clone())));
+                let channels = others.iter_mut().filter_map(|it| it.share_output(id, trunk));
+                trunk
+                    .send(std::iter::once(first).chain(channels.map(|it| (it, Frame::SameOutput))));
+                seat.mark_sent();
+            }
+            rest = others;
+        }
+    }
+    seats.iter_mut().filter(|seat| seat.has_news).for_each(Occupant::send_progress);
 }
 
 impl Connection {

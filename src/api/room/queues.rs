@@ -1,4 +1,4 @@
-//! The queues that a seat shares with its task in `relay.rs`.
+//! The queues between a player and the room. `channel.rs` serves their other side.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::wire::{BACKLOG_MAX, check_message, cost};
+use super::channel::{Break, Channel};
+use super::wire::{BACKLOG_MAX, OutputId, check_message, cost};
 use crate::api::{Error, ErrorKind, Result};
 
 /// A seat without the game's types. Dropping it ends the seat, after the inputs sent so far.
@@ -52,7 +53,18 @@ pub(super) struct QueueState {
     pub(super) earlier: Option<u64>,
     pub(super) outputs: VecDeque<Bytes>,
     pub(super) output_cost: usize,
-    pub(super) is_connected: bool,
+    /// How far the player may be behind, beyond [`BACKLOG_MAX`].
+    pub(super) allowance: usize,
+    /// The last output, and when it came.
+    pub(super) received: OutputId,
+    pub(super) received_at: Option<Instant>,
+    pub(super) channel: Option<Channel>,
+    /// Tells the messages of the present channel from those of earlier ones.
+    pub(super) channel_number: u64,
+    /// See [`Queues::poll_break`].
+    pub(super) last_break: Option<(Break, bool)>,
+    /// Whether an owner has said that the player has joined again.
+    pub(super) is_replaced: bool,
     /// Counts the room's messages.
     pub(super) heard: u64,
     /// Why no host runs the room, if that is known.
@@ -65,11 +77,18 @@ pub(super) struct QueueState {
     is_end_read: bool,
 }
 
+impl QueueState {
+    pub(super) const fn has_ended(&self) -> bool {
+        self.end.is_some()
+    }
+}
+
 impl Queues {
-    /// Accepts no more inputs, and has the relay end the seat.
+    /// Accepts no more inputs, and has the room end the seat.
     pub(super) fn close(&self) {
-        self.state.lock().is_closed = true;
-        self.relay.wake();
+        let mut state = self.state.lock();
+        state.is_closed = true;
+        state.send_farewell();
     }
 
     /// Like [`Queues::close`], but the player gives up the place.
@@ -79,7 +98,10 @@ impl Queues {
     }
 
     pub(super) fn end(&self, outcome: Result<()>) {
-        self.state.lock().end = Some(outcome);
+        let mut state = self.state.lock();
+        state.end = Some(outcome);
+        state.channel = None;
+        drop(state);
         self.reader.wake();
         self.writer.wake();
     }
@@ -112,9 +134,8 @@ impl Queues {
             return Err(Error::new(ErrorKind::Refused, format!("the seat has ended{reason}")));
         }
         state.input_cost += cost(&input);
+        state.send_input(&input);
         state.inputs.push_back((input, Instant::now()));
-        drop(state);
-        self.relay.wake();
         Ok(())
     }
 

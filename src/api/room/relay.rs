@@ -1,24 +1,25 @@
 //! The task behind a seat, which connects it to each owner of its room in turn.
 //!
-//! Invariant: an input is kept until it is in the room's save. Each owner says how many inputs it
-//! has, and gets the rest, so an input takes effect once even if the room goes back to that save.
+//! It takes no part in the messages, which `channel.rs` handles.
 
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::absence;
+use super::channel::{Break, Dialect};
+use super::inbox::{Arrival, Post};
 use super::kind::Kind;
+use super::paths::{Path, Paths};
 use super::patience;
-use super::queues::{Line, QueueState, Queues};
+use super::port::RoomPort;
+use super::queues::{Line, Queues};
 use super::save::{Save, SavedSeat};
-use super::wire::{BACKLOG_MAX, BURST_MAX, Ending, FromSeat, Request, Ticket, ToSeat, Wire, cost};
+use super::wire::{BACKLOG_MAX, Ending, Request, Ticket};
 use crate::api::{Effect, Error, ErrorKind, Result};
 use crate::base::ids::NodeId;
 use crate::base::ordered::OrdSet;
@@ -34,8 +35,6 @@ const RETRY_MAX: Duration = Duration::from_millis(250);
 const INSPECT_INTERVAL: Duration = Duration::from_secs(3);
 /// A join is given up when this many hosts have died after they got it, because it may be fatal.
 const DEATHS_MAX: usize = 2;
-/// Outputs are confirmed along with an input, or else when their cost reaches this.
-const CONFIRM_AT: usize = 1024;
 
 struct Relay {
     kind: Arc<Kind>,
@@ -43,27 +42,8 @@ struct Relay {
     ticket: Ticket,
     options: Bytes,
     leave: LeaveDelay,
-    /// How far the player may be behind, beyond [`BACKLOG_MAX`].
-    allowance: usize,
-    /// Whether an owner has said that the player has joined again.
-    is_replaced: bool,
-    /// Whether the room had no owner at the last look.
-    has_no_host: bool,
-}
-
-struct Connection {
-    wire: Wire,
-    /// How many of the queued inputs this owner has been given.
-    sent: usize,
-    has_sent_farewell: bool,
-    unconfirmed_cost: usize,
-}
-
-/// Why a connection is over.
-enum Break {
-    /// The stream is over. The owner may have named its successor.
-    Moved(Option<NodeId>),
-    Ended(Ending),
+    /// Why the last attempt has reached no owner, if that is known.
+    hindrance: Option<String>,
 }
 
 /// Starts a relay, and waits until the room has saved the seat.
@@ -82,16 +62,7 @@ pub(super) async fn join(kind: &Arc<Kind>, id: &str, player: &str, options: Byte
     let listener = kind.node.listen(&absence::service(ticket.seat))?;
     let line = Line::new(id);
     let queues = Arc::clone(&line.queues);
-    let relay = Relay {
-        kind: Arc::clone(kind),
-        queues,
-        ticket,
-        options,
-        leave,
-        allowance: 0,
-        is_replaced: false,
-        has_no_host: false,
-    };
+    let relay = Relay { kind: Arc::clone(kind), queues, ticket, options, leave, hindrance: None };
     kind.node.spawn("seat", relay.run(listener));
     poll_fn(|context| line.queues.poll_joined(context)).await?;
     Ok(line)
@@ -118,12 +89,10 @@ impl Relay {
                 _reason = kind.node.stopped() => None,
             }
         };
-        // In this set, it is polled only when it has been woken, and not for each message.
-        let mut interruption = FuturesUnordered::from_iter([interruption]);
         let outcome = tokio::select! {
             biased;
             outcome = self.follow_room() => Some(outcome),
-            outcome = interruption.next() => outcome.flatten(),
+            outcome = interruption => outcome,
         };
         // A node that leaves ends its seats with an error, so that their players join elsewhere.
         let outcome = outcome.filter(|_| !self.leave.has_begun());
@@ -139,68 +108,60 @@ impl Relay {
     }
 
     async fn follow_room(&mut self) -> Result<()> {
-        let mut owner = None;
-        loop {
-            let has_joined = self.ticket.is_returning;
-            let connect = Box::pin(self.connect(owner));
-            let answer =
-                if has_joined { Ok(connect.await) } else { timeout(JOIN_TIMEOUT, connect).await };
-            let mut connection = match answer {
-                Ok(Ok(connection)) => connection,
-                Ok(Err(ending)) => return self.outcome(ending),
-                Err(_) => {
-                    let room = self.kind.path(&self.ticket.room);
-                    let why = if self.has_no_host {
-                        "; no host takes it, and their logs say why"
-                    } else {
-                        ""
-                    };
-                    let text =
-                        format!("the room '{room}' has not answered in {JOIN_TIMEOUT:?}{why}");
-                    let error = Error::new(ErrorKind::Unavailable, text);
-                    return Err(error.with_effect(Effect::Unknown));
-                }
-            };
-            let end = poll_fn(|context| self.exchange(&mut connection, context)).await;
-            self.queues.state.lock().is_connected = false;
-            match end {
-                // If only the link has broken, the same owner is reached without a leader.
-                Break::Moved(successor) => owner = successor.or(Some(connection.wire.peer())),
-                Break::Ended(ending) => {
-                    connection.wire.close_with(&FromSeat::Gone);
-                    return self.outcome(ending);
-                }
+        let queues = Arc::clone(&self.queues);
+        let join_times_out = async {
+            sleep(JOIN_TIMEOUT).await;
+            let has_joined = queues.state.lock().earlier.is_some();
+            if has_joined {
+                std::future::pending::<()>().await;
             }
+        };
+        let ending = tokio::select! {
+            biased;
+            Err(ending) = self.visit_owners() => Some(ending),
+            () = join_times_out => None,
+        };
+        if let Some(ending) = ending {
+            return self.outcome(ending);
         }
+        let room = self.kind.path(&self.ticket.room);
+        let why = self.hindrance.as_ref().map(|why| format!("; {why}")).unwrap_or_default();
+        let text = format!("the room '{room}' has not answered in {JOIN_TIMEOUT:?}{why}");
+        Err(Error::new(ErrorKind::Unavailable, text).with_effect(Effect::Unknown))
     }
 
-    /// Tries until an owner welcomes or refuses the seat. It starts with `hint`, if there is one.
-    async fn connect(&mut self, mut hint: Option<NodeId>) -> Result<Connection, Ending> {
+    /// Connects to one owner after the other, until the seat ends. The steps are boxed, so that they
+    /// take no memory during play.
+    async fn visit_owners(&mut self) -> Result<Infallible, Ending> {
+        let mut hint = None;
         let mut delay = RETRY_MIN;
         let mut inspected_at = Instant::now();
         let mut asked = OrdSet::new();
         loop {
-            let owner = if hint.is_some() { hint.take() } else { self.look_up().await? };
+            let owner = if hint.is_some() { hint.take() } else { Box::pin(self.look_up()).await? };
             let deaths = asked.iter().filter(|host| !absence::is_member(&self.kind.node, **host));
             if !self.ticket.is_returning && deaths.count() >= DEATHS_MAX {
                 return Err(Ending::Failed("two hosts have ended during this join".to_owned()));
             }
             if let Some(owner) = owner
-                && let Ok(mut wire) = self.kind.connect(owner).await
+                && Box::pin(self.open_channel(owner)).await?
             {
-                asked.insert(owner);
-                wire.push(&self.request(&wire)?);
-                match wire.receive().await {
-                    Some(ToSeat::Welcome(handled)) => return self.resume(wire, handled, 0),
-                    Some(ToSeat::Admitted { handled, earlier }) => {
-                        return self.resume(wire, handled, earlier);
+                match poll_fn(|context| self.queues.poll_break(context)).await {
+                    (Break::Ended(ending), _) => return Err(ending),
+                    (Break::Moved(successor), true) => {
+                        self.ticket.is_returning = true;
+                        // If only the link has broken, the same owner is reached without a leader.
+                        hint = successor.or(Some(owner));
+                        delay = RETRY_MIN;
+                        inspected_at = Instant::now();
+                        asked = OrdSet::new();
+                        continue;
                     }
-                    Some(ToSeat::End(ending)) => return Err(ending),
-                    Some(ToSeat::Moved(successor)) => hint = Some(successor),
-                    _ => {}
+                    (Break::Moved(successor), false) => hint = successor,
                 }
+                asked.insert(owner);
             } else if owner.is_none() && inspected_at.elapsed() >= INSPECT_INTERVAL {
-                self.inspect_save().await?;
+                Box::pin(self.inspect_save()).await?;
                 inspected_at = Instant::now();
             }
             sleep(delay).await;
@@ -208,8 +169,40 @@ impl Relay {
         }
     }
 
-    fn request(&self, wire: &Wire) -> Result<Request, Ending> {
-        if !wire.is_legacy {
+    /// Presents the ticket to `owner`. Returns `false` if that cannot be done now.
+    async fn open_channel(&mut self, owner: NodeId) -> Result<bool, Ending> {
+        let path = Paths::of(&self.kind.node).find(&self.kind, owner).await;
+        self.hindrance = path.as_ref().err().map(ToString::to_string);
+        self.ticket.received = self.queues.state.lock().received;
+        match path {
+            Ok(Path::Local(host)) => {
+                let Some(inbox) = host.inbox(&self.ticket.room) else { return Ok(false) };
+                let Some(channel) = inbox.reserve() else { return Ok(false) };
+                let room = RoomPort::Local(Arc::clone(&inbox), channel);
+                let arrival = Arrival {
+                    ticket: self.ticket.clone(),
+                    options: Some(self.options.clone()),
+                    node: owner,
+                    port: self.queues.connect(room, Dialect::Current),
+                };
+                inbox.post(channel, Post::Attach(Box::new(arrival)));
+            }
+            Ok(Path::Remote(trunk, dialect)) => {
+                let request = self.request(dialect)?;
+                let Some(channel) = trunk.reserve() else {
+                    self.hindrance = Some(format!("the link to node {owner} is congested"));
+                    return Ok(false);
+                };
+                let room = RoomPort::Remote(Arc::clone(&trunk), channel);
+                trunk.open(channel, request, self.queues.connect(room, dialect));
+            }
+            Err(_) => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    fn request(&self, dialect: Dialect) -> Result<Request, Ending> {
+        if dialect != Dialect::V0_5 {
             return Ok(Request::Join(self.ticket.clone(), self.options.clone()));
         }
         let is_new = !self.ticket.is_returning;
@@ -224,7 +217,8 @@ impl Relay {
     async fn look_up(&mut self) -> Result<Option<NodeId>, Ending> {
         let id = &self.ticket.room;
         let owner = self.kind.node.owner(&self.kind.claim_name(id)).await;
-        self.has_no_host = owner == Ok(None);
+        self.hindrance =
+            (owner == Ok(None)).then(|| "no host takes it, and their logs say why".to_owned());
         match owner {
             Ok(Some(owner)) => return Ok(Some(owner.node)),
             Ok(None) => {}
@@ -235,10 +229,15 @@ impl Relay {
             let state = self.queues.state.lock();
             state.inputs.is_empty() && (state.is_dropped || self.leave.has_begun())
         };
-        if is_done {
+        if is_done || self.leave.has_begun() && self.has_no_other_host().await {
             return Err(Ending::Done);
         }
         if self.kind.exists(id).await == Ok(false) { Err(Ending::NoRoom) } else { Ok(None) }
+    }
+
+    async fn has_no_other_host(&self) -> bool {
+        let hosts = self.kind.read_hosts().await;
+        hosts.is_ok_and(|hosts| hosts.keys().all(|host| *host == self.kind.node.id()))
     }
 
     /// Fails if the room has failed, unless the seat is in its save and can wait for a rollback.
@@ -257,88 +256,13 @@ impl Relay {
         Ok(())
     }
 
-    /// Sends the inputs after the first `handled` again.
-    fn resume(&mut self, mut wire: Wire, handled: u64, earlier: u64) -> Result<Connection, Ending> {
-        let mut state = self.queues.state.lock();
-        let sent = handled.checked_sub(state.saved).and_then(|count| usize::try_from(count).ok());
-        let Some(mut sent) = sent.filter(|sent| *sent <= state.inputs.len()) else {
-            wire.close_with(&FromSeat::Gone);
-            return Err(Ending::Diverged);
-        };
-        if !wire.is_legacy {
-            for (input, queued_at) in state.inputs.range(sent..) {
-                wire.push(&FromSeat::Resent(queued_at.elapsed(), input.clone()));
-            }
-            sent = state.inputs.len();
-            wire.push(&FromSeat::CaughtUp);
-        }
-        self.ticket.is_returning = true;
-        state.earlier.get_or_insert(earlier);
-        state.is_connected = true;
-        state.obstacle = None;
-        state.heard += 1;
-        self.queues.writer.wake();
-        Ok(Connection { wire, sent, has_sent_farewell: false, unconfirmed_cost: 0 })
-    }
-
-    /// Moves messages between the queues and the stream. It reads even if the player does not,
-    /// because news of saves and moves comes on the same stream.
-    fn exchange(&mut self, connection: &mut Connection, context: &mut Context<'_>) -> Poll<Break> {
-        self.queues.relay.register(context.waker());
-        let mut state = self.queues.state.lock();
-        while let Poll::Ready(message) = connection.wire.poll_receive(context) {
-            state.heard += 1;
-            match message {
-                Some(ToSeat::Output(..)) if state.output_cost > BACKLOG_MAX + self.allowance => {
-                    return Poll::Ready(Break::Ended(Ending::TooSlow));
-                }
-                Some(ToSeat::Output(id, output)) => {
-                    self.ticket.received = id;
-                    connection.unconfirmed_cost += cost(&output);
-                    if !state.is_dropped {
-                        state.output_cost += cost(&output);
-                        state.outputs.push_back(output);
-                        self.queues.reader.wake();
-                    }
-                }
-                Some(ToSeat::Saved(count)) => {
-                    while state.saved < count
-                        && connection.sent > 0
-                        && let Some((input, _)) = state.inputs.pop_front()
-                    {
-                        state.input_cost -= cost(&input);
-                        state.saved += 1;
-                        connection.sent -= 1;
-                    }
-                    self.queues.writer.wake();
-                }
-                Some(ToSeat::Allowance(cost)) => {
-                    self.allowance = self.allowance.max(cost.min(BURST_MAX));
-                }
-                Some(ToSeat::Replaced) => {
-                    self.is_replaced = !state.is_leaving;
-                    state.is_closed = true;
-                }
-                Some(ToSeat::Moved(successor)) => {
-                    return Poll::Ready(Break::Moved(Some(successor)));
-                }
-                Some(ToSeat::End(ending)) => return Poll::Ready(Break::Ended(ending)),
-                Some(ToSeat::Welcome(_) | ToSeat::Admitted { .. }) | None => {
-                    return Poll::Ready(Break::Moved(None));
-                }
-            }
-        }
-        connection.write(&state, &self.ticket);
-        connection.wire.flush(context);
-        Poll::Pending
-    }
-
     fn outcome(&self, ending: Ending) -> Result<()> {
         use ErrorKind::{Conversion, MessagesLost, Refused};
         let room = self.kind.path(&self.ticket.room);
         let limit = self.kind.rules.max_clients;
+        let is_replaced = self.queues.state.lock().is_replaced;
         let (kind, text) = match ending {
-            Ending::Done if self.is_replaced => return self.outcome(Ending::Replaced),
+            Ending::Done if is_replaced => return self.outcome(Ending::Replaced),
             Ending::Done => return Ok(()),
             Ending::NoRoom => (Refused, format!("NOROOM there is no room '{room}'")),
             Ending::Full => (Refused, format!("FULL '{room}' has its limit of {limit} players")),
@@ -356,24 +280,5 @@ impl Relay {
             }
         };
         Err(Error::new(kind, text))
-    }
-}
-
-impl Connection {
-    /// Queues what the room has yet to hear.
-    fn write(&mut self, state: &QueueState, ticket: &Ticket) {
-        let has_input = self.sent < state.inputs.len();
-        if self.unconfirmed_cost >= CONFIRM_AT || has_input && self.unconfirmed_cost > 0 {
-            self.unconfirmed_cost = 0;
-            self.wire.push(&FromSeat::Received(ticket.received));
-        }
-        for (input, _) in state.inputs.range(self.sent..) {
-            self.wire.push(&FromSeat::Input(input.clone()));
-        }
-        self.sent = state.inputs.len();
-        if state.is_closed && !std::mem::replace(&mut self.has_sent_farewell, true) {
-            let is_leave = state.is_leaving || self.wire.is_legacy;
-            self.wire.push(&if is_leave { FromSeat::Leave } else { FromSeat::Drop });
-        }
     }
 }

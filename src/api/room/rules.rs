@@ -1,6 +1,6 @@
 //! The adapter that hides a game's types from the rest of this module.
 //!
-//! Invariant: no panic of the game's code leaves this file, except from [`Game::handle`].
+//! Invariant: no panic of the game's code leaves this file, except from the futures that it returns.
 
 use std::any::{Any, type_name};
 use std::fs::File;
@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 
 use super::context::Context;
 use super::game::{Event, Room};
+use super::join::Join;
 use super::save::Notice;
 use super::schedule::Step;
 use super::stage::Stage;
@@ -77,6 +78,7 @@ impl<R: Room> Game for Typed<R> {
                 Step::Dropped(player) => Event::Dropped(player),
                 Step::Reconnected(player) => Event::Reconnected(player),
                 Step::Timer(name) => Event::Timer(name),
+                Step::Done(name) => Event::Done(name),
                 Step::Disposing => Event::Disposing,
                 Step::Input(player, json) => Event::Input(player, read(json)?),
                 Step::Call(json) => Event::Call(read(json)?),
@@ -107,6 +109,8 @@ pub(super) struct Rules {
     pub(super) rewrite: fn(&[u8]) -> Result<Bytes>,
     pub(super) migrate: fn(&[u8], u32) -> Result<Bytes>,
     pub(super) load: Load,
+    /// Returns the options that the room is to see, or why the player is refused.
+    pub(super) authenticate: fn(Join) -> BoxFuture<'static, Result<Bytes, String>>,
     pub(super) save_interval: Duration,
     pub(super) seat_timeout: Duration,
     pub(super) event_timeout: Duration,
@@ -114,6 +118,7 @@ pub(super) struct Rules {
     pub(super) auto_dispose: Option<Duration>,
     pub(super) max_clients: usize,
     pub(super) plays_when_cut_off: bool,
+    pub(super) timers_run_while_down: bool,
     pub(super) version: u32,
     /// Is the same in all processes that run the same program, and differs otherwise.
     pub(super) release: u64,
@@ -129,6 +134,12 @@ impl Rules {
                 let room = Some(read_state::<R>(json)?);
                 Ok(Box::new(Typed { room, context: Context::new(stage) }))
             },
+            authenticate: |mut join| {
+                Box::pin(async move {
+                    R::authenticate(&mut join).await?;
+                    Ok(join.options)
+                })
+            },
             save_interval: R::SAVE_INTERVAL,
             seat_timeout: R::SEAT_TIMEOUT,
             event_timeout: R::EVENT_TIMEOUT,
@@ -136,6 +147,7 @@ impl Rules {
             auto_dispose: R::AUTO_DISPOSE,
             max_clients: R::MAX_CLIENTS.min(SEATS_MAX),
             plays_when_cut_off: R::PLAYS_WHEN_CUT_OFF,
+            timers_run_while_down: R::TIMERS_RUN_WHILE_DOWN,
             version: R::VERSION,
             release: identify_release(type_name::<R>(), R::VERSION),
         }

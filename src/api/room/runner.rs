@@ -6,18 +6,21 @@ use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::FutureExt;
+use futures_util::future::poll_immediate;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Sleep, sleep, timeout};
 
 use super::catch_up::Gathering;
-use super::exit::{Exit, Finished, Move};
+use super::exit::{Exit, Finished, Move, Reset};
 use super::failure::failed;
 use super::fields;
+use super::inbox::Inbox;
 use super::listing;
 use super::rules::{Game, describe_panic};
 use super::save::{Notice, Save};
@@ -25,15 +28,19 @@ use super::saver::Saver;
 use super::schedule::Step;
 use super::site::Site;
 use super::stage::{RoomClock, Stage};
+use super::timeline::Phase;
 use super::trial::{self, Suspicion};
-use super::wire::{OutputId, Ticket, Wire, shorten};
+use super::wire::{OutputId, shorten};
 use crate::api::{Error, ErrorKind, Result};
 use crate::base::ordered::OrdSet;
 use crate::node::Claim;
 
-/// After this many events, or this much time, the room reads its streams and its mail again.
-const BATCH_MAX: usize = 16;
+/// After this many events, or this much time in them, the room lets other tasks run.
+const BATCH_MAX: usize = 64;
 const BATCH_TIME_MAX: Duration = Duration::from_millis(1);
+/// For how long a room takes its process to be busy, after it has had to wait for its turn.
+const BUSY_FOR: Duration = Duration::from_secs(1);
+const SLOW_AUTH: Duration = Duration::from_millis(50);
 /// How many events that have caused a panic are remembered.
 const BARRED_MAX: usize = 1024;
 /// How often a room that handles no events checks whether it can go on.
@@ -41,13 +48,12 @@ const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A message to a room's task.
 pub(super) enum Mail {
-    Attach(Ticket, Option<Bytes>, Wire),
     /// The listing has been deleted, as by `FLUSHALL`.
     Relist,
     /// The room should move, but cannot for this reason.
     Stuck(String),
     /// The sender gets an error if the room stays, and is dropped otherwise.
-    HandOver(Move, oneshot::Sender<Error>),
+    HandOver(Box<Move>, oneshot::Sender<Error>),
     /// Deletes the room if it has finished. The sender gets a message if it has not.
     Vacate(oneshot::Sender<()>),
 }
@@ -65,6 +71,13 @@ pub(super) struct Runner {
     pub(super) is_arriving: bool,
     /// Names the suspect events that have had a trial on this host.
     pub(super) watched: OrdSet<String>,
+    /// The number and the time of the events since the task last waited.
+    batch: (usize, Duration),
+    busy_until: Duration,
+    /// How much of [`Site::cut_off_ms`] the timers have skipped.
+    skipped_ms: u64,
+    /// An order to move that waits for background work, and until when.
+    departure: Option<(Box<Move>, oneshot::Sender<Error>, Duration)>,
 }
 
 impl Runner {
@@ -74,6 +87,7 @@ impl Runner {
         site: Arc<Site>,
         id: &str,
         clock: RoomClock,
+        inbox: Arc<Inbox>,
         arrival: Notice,
     ) -> Result<Self> {
         let refused = |text| Error::new(ErrorKind::Refused, text);
@@ -88,7 +102,9 @@ impl Runner {
         let mut stored = claim.saved().ok_or_else(|| refused("the room is gone"))?.clone();
         let mut save = Save::decode(&stored)?;
         let is_created = !is_move && save.is_new();
-        let is_restored = arrival != Notice::Moved && !is_created;
+        // A room can be handed over before it has caught up.
+        let is_behind = arrival != Notice::Moved || save.notices.contains(&Notice::Restored);
+        let is_restored = is_behind && !is_created;
         let suspicion = trial::judge(&kind, &mut save, &path, clock.now()).await;
         let verdict = save.annex.history.check(kind.rules.release, site.started);
         if suspicion == Suspicion::Marked {
@@ -99,13 +115,17 @@ impl Runner {
             return Err(error);
         }
         let notice = if is_restored { Notice::Restored } else { Notice::Moved };
-        let mut game = load(&site, id, clock, (claim.epoch(), 0), &stored, notice)?;
+        let mut game = load(&site, id, clock, (claim.epoch(), 0), inbox, &stored, notice)?;
         let has_work = is_restored && !game.stage().is_finished;
         let mut runner = Self {
             saver: Saver::new(kind, Arc::clone(&claim), stored, clock.now()),
             gathering: has_work.then(|| Gathering::new(suspicion, clock.now())),
             is_arriving: true,
             watched: OrdSet::new(),
+            batch: (0, Duration::ZERO),
+            busy_until: Duration::ZERO,
+            skipped_ms: site.cut_off_ms(),
+            departure: None,
             site,
             claim,
             path,
@@ -127,33 +147,36 @@ impl Runner {
     }
 
     async fn begin_new_room(&mut self) -> Result<(), String> {
-        if let Some(step) = self.game.stage().next_step() {
-            self.handle_event(step).await?;
+        let clock = self.game.stage().clock;
+        if let Some(step) = self.game.stage().next_step(clock.now()) {
+            self.handle_event(step, clock.now()).await?;
         }
         self.game.stage().is_held = true;
-        self.saver.begin_write(&mut *self.game);
+        self.saver.begin_write(&mut *self.game, clock.now());
         self.await_write().await;
         self.check_saves()
     }
 
     /// Runs the room until it has finished, failed or moved, or its claim is lost.
     pub(super) async fn run(mut self, mailbox: &mut mpsc::Receiver<Mail>) -> Option<Finished> {
-        let mut lost = pin!(self.claim.lost());
+        // In this set, it is polled only when it has been woken, and not for each message.
+        let mut lost = FuturesUnordered::from_iter([self.claim.lost()]);
         loop {
             let exit = tokio::select! {
                 biased;
-                () = &mut lost => break,
+                _ = lost.next() => break,
                 exit = self.play(mailbox).boxed() => exit,
             };
             self.await_write().await;
             match exit {
-                Exit::Delete => return Some(self.delete().await),
+                Exit::Delete => return Some(self.delete().boxed().await),
                 Exit::Fail(reason) => {
-                    self.fail(&reason).await;
+                    self.fail(&reason).boxed().await;
                     return None;
                 }
                 Exit::HandOver(order, failure) => {
-                    let error = self.hand_over(order).await.err()?;
+                    self.skip_pause();
+                    let error = self.hand_over(order).boxed().await.err()?;
                     // The attempt has used up any request for a save.
                     self.saver.save_at = Some(Duration::ZERO);
                     let _nobody_waits = failure.send(error);
@@ -175,10 +198,19 @@ impl Runner {
                     Exit::Fail(reason)
                 };
             }
-            match poll_fn(|context| self.poll_work(context, mailbox, alarm.as_mut())).await {
-                Some(Mail::Attach(ticket, options, wire)) => {
-                    self.game.stage().attach(ticket, options, wire);
+            let stage = self.game.stage();
+            let is_due = |until| stage.work.count() == 0 || until <= stage.clock.now();
+            if let Some((order, failure, _)) = self.departure.take_if(|it| is_due(it.2)) {
+                return Exit::HandOver(*order, failure);
+            }
+            let work = poll_fn(|context| {
+                let work = self.poll_work(context, mailbox, alarm.as_mut());
+                if work.is_pending() {
+                    self.batch = (0, Duration::ZERO);
                 }
+                work
+            });
+            match work.await {
                 Some(Mail::Relist) => self.saver.listed = None,
                 Some(Mail::Stuck(reason)) => {
                     let earlier = self.saver.move_failure.replace(reason.clone());
@@ -187,9 +219,10 @@ impl Runner {
                         self.saver.listed = None;
                     }
                 }
-                Some(Mail::HandOver(order, failure)) => {
-                    return Exit::HandOver(order, failure);
+                Some(Mail::HandOver(order, failure)) if self.game.stage().work.count() == 0 => {
+                    return Exit::HandOver(*order, failure);
                 }
+                Some(Mail::HandOver(order, failure)) => self.await_work(order, failure),
                 Some(Mail::Vacate(_)) if self.game.stage().is_finished => return Exit::Delete,
                 Some(Mail::Vacate(refusal)) => {
                     let _nobody_waits = refusal.send(());
@@ -198,6 +231,28 @@ impl Runner {
             }
         }
         Exit::Delete
+    }
+
+    /// Puts a move off, because it would interrupt background work. One that can wait is refused.
+    fn await_work(&mut self, order: Box<Move>, failure: oneshot::Sender<Error>) {
+        let can_wait = order.successor.is_some() && matches!(order.reset, Reset::Never);
+        if can_wait || self.departure.is_some() {
+            let error = Error::new(ErrorKind::Unavailable, "it has background work");
+            let _nobody_waits = failure.send(error);
+        } else {
+            let until = self.site.work_deadline(self.game.stage().clock.now());
+            self.departure = Some((order, failure, until));
+        }
+    }
+
+    /// Takes the time for which the host has paused its rooms out of the timers.
+    fn skip_pause(&mut self) {
+        let total = self.site.cut_off_ms();
+        let pause = total - std::mem::replace(&mut self.skipped_ms, total);
+        let has_paused = pause > 0 && !self.site.kind.rules.plays_when_cut_off;
+        if has_paused && self.game.stage().skip(Duration::from_millis(pause)) {
+            self.saver.save_at = Some(Duration::ZERO);
+        }
     }
 
     fn is_over(&mut self) -> bool {
@@ -211,14 +266,18 @@ impl Runner {
 
     /// Handles some events, and starts a write. Fails if the room cannot go on in this process.
     async fn advance(&mut self) -> Result<(), String> {
-        if !self.is_paused() {
+        let is_paused = self.is_paused();
+        self.skip_pause();
+        // The inbox has only just been read, so this saves a look at the clock.
+        let mut now = self.game.stage().schedule.read_at;
+        if !is_paused {
             match self.gathering {
                 Some(_) => Box::pin(self.catch_up_when_gathered()).await?,
-                None => self.handle_events().await?,
+                None => self.handle_events(&mut now).await?,
             }
         }
         self.check_saves()?;
-        self.saver.begin_write(&mut *self.game);
+        self.saver.begin_write(&mut *self.game, now);
         Ok(())
     }
 
@@ -227,44 +286,70 @@ impl Runner {
         error.map_or(Ok(()), |error| Err(format!("it cannot be saved: {error}")))
     }
 
-    async fn handle_events(&mut self) -> Result<(), String> {
+    /// Handles events up to the end of a batch, and keeps `now` up to date.
+    async fn handle_events(&mut self, now: &mut Duration) -> Result<(), String> {
         let clock = self.game.stage().clock;
-        let end = clock.now() + BATCH_TIME_MAX;
-        let mut must_yield = false;
-        for _ in 0..BATCH_MAX {
-            let Some(step) = self.game.stage().next_step() else { return Ok(()) };
+        let mut has_sent = false;
+        while self.batch.0 < BATCH_MAX && self.batch.1 <= BATCH_TIME_MAX && self.gathering.is_none()
+        {
+            let Some(step) = self.game.stage().next_step(*now) else { return Ok(()) };
             if self.is_suspect(&step) {
                 return Box::pin(self.handle_suspect(step)).await;
             }
-            if must_yield {
-                // The task that sends the last event's outputs may be waiting for this thread.
-                tokio::task::yield_now().await;
+            // The task that sends the last event's outputs may be waiting for this thread. But in a
+            // busy process, one event for each turn would be fewer than the players send.
+            if has_sent && *now >= self.busy_until {
+                self.yield_turn(now).await;
             }
-            must_yield = self.handle_event(step).await?;
-            if must_yield {
-                let stage = self.game.stage();
-                let flush = poll_fn(|context| {
-                    stage.flush(context);
-                    Poll::Ready(())
-                });
-                flush.await;
+            let is_auth = matches!(step, Step::Auth(_));
+            has_sent = self.handle_event(step, *now).await?;
+            if has_sent {
+                self.game.stage().flush();
             }
-            if clock.now() > end || self.gathering.is_some() {
-                break;
+            let began_at = std::mem::replace(now, clock.now());
+            let time = now.saturating_sub(began_at);
+            self.batch = (self.batch.0 + 1, self.batch.1 + time);
+            if is_auth && time > SLOW_AUTH {
+                self.warn_of_slow_auth(time);
             }
         }
-        tokio::task::yield_now().await;
+        self.batch = (0, Duration::ZERO);
+        self.yield_turn(now).await;
         Ok(())
+    }
+
+    async fn yield_turn(&mut self, now: &mut Duration) {
+        tokio::task::yield_now().await;
+        let before = std::mem::replace(now, self.game.stage().clock.now());
+        if *now > before + BATCH_TIME_MAX {
+            self.busy_until = *now + BUSY_FOR;
+        }
+    }
+
+    fn warn_of_slow_auth(&self, time: Duration) {
+        if !self.site.has_warned_of_slow_auth.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                room = self.path,
+                ?time,
+                "Room::on_auth has held up a room; move what it waits for to Room::authenticate"
+            );
+        }
     }
 
     /// Returns `true` if the event has sent something. Fails if the game panics or takes too long,
     /// and no seat is to blame.
-    pub(super) async fn handle_event(&mut self, step: Step) -> Result<bool, String> {
+    pub(super) async fn handle_event(&mut self, step: Step, now: Duration) -> Result<bool, String> {
         let rules = &self.site.kind.rules;
-        let clock = self.game.stage().clock;
-        self.saver.save_at.get_or_insert_with(|| clock.now().saturating_add(rules.save_interval));
-        let event = AssertUnwindSafe(self.game.handle(step)).catch_unwind();
-        let reason = match timeout(rules.event_timeout, event).await {
+        self.saver.note_event(&self.site, now);
+        let outcome = {
+            let mut event = AssertUnwindSafe(self.game.handle(step)).catch_unwind();
+            // Most events never wait, and need no timer.
+            match poll_immediate(&mut event).await {
+                Some(outcome) => Ok(outcome),
+                None => Box::pin(timeout(rules.event_timeout, event)).await,
+            }
+        };
+        let reason = match outcome {
             Ok(Ok(outcome)) => {
                 if let Err(error) = outcome {
                     tracing::warn!(room = self.path, %error, "an event has failed");
@@ -286,14 +371,19 @@ impl Runner {
         );
         Box::pin(self.await_write()).await;
         let old = self.game.stage();
+        let clock = old.clock;
+        let stopped_at = old.stop_time(now);
+        let inbox = Arc::clone(&old.inbox);
         let mut barred = std::mem::take(&mut old.barred);
         barred.truncate(BARRED_MAX - 1);
         barred.push_front((sender, shorten(reason)));
-        // Dropping the old game closes the streams. The seats return, and send their inputs again.
+        // Dropping the old game closes the channels. The seats return, and send their inputs again.
         let stored = &self.saver.stored;
-        let game = load(&self.site, &old.id, clock, old.last_output, stored, Notice::Restored);
+        let game =
+            load(&self.site, &old.id, clock, old.last_output, inbox, stored, Notice::Restored);
         self.game = game.map_err(|error| error.to_string())?;
         self.game.stage().barred = barred;
+        self.game.stage().phase = Phase::Stopped(stopped_at);
         self.gathering = Some(Gathering::new(Suspicion::None, clock.now()));
         Ok(false)
     }
@@ -311,18 +401,21 @@ impl Runner {
         if is_paused {
             stage.restart_waits();
         }
-        stage.exchange(context);
+        let clock = stage.clock;
+        let now = clock.now();
+        stage.exchange(context, now);
         if let Poll::Ready(Some(mail)) = mailbox.poll_recv(context) {
             return Poll::Ready(Some(mail));
         }
-        let clock = stage.clock;
         let next_event = match &self.gathering {
             Some(gathering) if !is_paused && gathering.is_done(stage) => Some(Duration::ZERO),
-            None if !is_paused => stage.next_work(),
-            _ => Some(clock.now() + PAUSE_CHECK_INTERVAL),
+            None if !is_paused => stage.next_work(now),
+            _ => Some(now + PAUSE_CHECK_INTERVAL),
         };
-        let next = next_event.into_iter().chain(self.saver.next_write(stage)).min();
-        let is_due = next.is_some_and(|time| time <= clock.now());
+        let departure = self.departure.as_ref().map(|(.., until)| *until);
+        let next =
+            next_event.into_iter().chain(self.saver.next_write(stage)).chain(departure).min();
+        let is_due = next.is_some_and(|time| time <= now);
         if is_due || self.saver.dead_end(stage).is_some() || self.is_over() {
             return Poll::Ready(None);
         }
@@ -336,6 +429,7 @@ impl Runner {
     }
 
     pub(super) async fn await_write(&mut self) {
+        self.saver.hurry();
         poll_fn(|context| self.saver.poll_write(context, self.game.stage())).await;
     }
 }
@@ -346,6 +440,7 @@ fn load(
     id: &str,
     clock: RoomClock,
     last_output: OutputId,
+    inbox: Arc<Inbox>,
     stored: &[u8],
     arrival: Notice,
 ) -> Result<Box<dyn Game>> {
@@ -365,12 +460,11 @@ fn load(
     save.annex.version = rules.version;
     save.annex.history.trial = None;
     let is_restored = arrival == Notice::Restored;
-    if !save.is_new() {
+    if !save.is_new() && save.notices.first() != Some(&arrival) {
         save.notices.insert(0, arrival);
     }
-    let mut stage = Stage::restore(Arc::clone(site), id.to_owned(), clock, last_output, save);
-    if is_restored {
-        stage.restart_waits();
-    }
+    let mut stage =
+        Stage::restore(Arc::clone(site), id.to_owned(), clock, last_output, inbox, save);
+    stage.arrive(is_restored);
     (rules.load)(&fitted.state, stage)
 }

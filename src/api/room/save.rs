@@ -13,6 +13,7 @@ use super::fields::Field;
 use super::roster::Roster;
 use super::rules::{Rules, from_json};
 use super::state;
+use super::timeline::Stamp;
 use super::wire::{Ending, OutputId};
 use crate::api::{Arg, Error, Json, Result};
 use crate::base::codec;
@@ -67,6 +68,11 @@ pub(super) struct Annex {
     pub(super) roster: Roster,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) history: History,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) stamp: Option<Stamp>,
+    /// The names of the background work that is under way.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) work: Vec<String>,
 }
 
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
+use tokio::time::timeout_at;
 
 use super::failure::{History, PROBATION};
 use super::fields;
@@ -17,6 +19,7 @@ use super::listing::Entry;
 use super::occupant::Occupant;
 use super::rules::Game;
 use super::save::Save;
+use super::site::Site;
 use super::stage::Stage;
 use crate::api::{Error, ErrorKind, Result};
 use crate::node::{Claim, ClaimError, DurableError};
@@ -60,6 +63,10 @@ pub(super) struct Saver {
     /// After a failure, no write begins before this time.
     retry_at: Duration,
     write: Option<JoinHandle<Written>>,
+    /// Dropping this ends the wait of that write for the saves of other rooms.
+    batching: Option<oneshot::Sender<()>>,
+    /// Whether an event has come since the last save began.
+    is_dirty: bool,
     /// What is listed, or `None` if that must be written.
     pub(super) listed: Option<Entry>,
     save_failure: Option<Error>,
@@ -78,11 +85,26 @@ impl Saver {
             save_at: None,
             retry_at: Duration::ZERO,
             write: None,
+            batching: None,
+            is_dirty: false,
             listed: None,
             save_failure: None,
             gives_up_at: None,
             move_failure: None,
         }
+    }
+
+    /// Has the room saved within `Room::SAVE_INTERVAL` of an event at `now`.
+    pub(super) fn note_event(&mut self, site: &Site, now: Duration) {
+        if !std::mem::replace(&mut self.is_dirty, true) {
+            let due = now.saturating_add(self.kind.rules.save_interval - site.save_beat());
+            self.save_at = Some(self.save_at.map_or(due, |at| at.min(due)));
+        }
+    }
+
+    /// Lets a write begin at once that waits for those of other rooms.
+    pub(super) fn hurry(&mut self) {
+        self.batching = None;
     }
 
     pub(super) fn next_write(&self, stage: &Stage) -> Option<Duration> {
@@ -134,9 +156,8 @@ impl Saver {
     }
 
     /// Starts to write the save and the listing, as far as they are due.
-    pub(super) fn begin_write(&mut self, game: &mut dyn Game) {
+    pub(super) fn begin_write(&mut self, game: &mut dyn Game, now: Duration) {
         let stage = game.stage();
-        let now = stage.clock.now();
         if self.next_write(stage).is_none_or(|time| time > now) {
             return;
         }
@@ -148,15 +169,22 @@ impl Saver {
         let is_durable = stage.needs_durable_save;
         let is_awaited = stage.needs_save();
         let input_cost = stage.unsaved_input_cost;
+        let beat = (!is_awaited && self.listed.is_some()).then(|| stage.site.next_save_beat());
+        let (batching, hurried) = oneshot::channel();
+        self.batching = Some(batching);
         let mut snapshot = None;
         if stage.needs_save() || self.save_at.is_some_and(|time| time <= now) {
-            self.save_at = None;
+            self.save_at = stage.next_stamp(now);
+            self.is_dirty = false;
             snapshot = Some(self.snapshot(game).map(Save::encode));
         }
         let before = self.listed.clone();
         let claim = Arc::clone(&self.claim);
         let kind = Arc::clone(&self.kind);
         self.write = Some(self.kind.node.task("save of a room").spawn(async move {
+            if let Some(beat) = beat {
+                let _is_hurried = timeout_at(beat, hurried).await.is_ok();
+            }
             let saved = match snapshot {
                 Some(Ok(save)) => Some(write_save(&claim, save, is_durable).await),
                 unsaved => unsaved,
@@ -173,6 +201,9 @@ impl Saver {
 
     /// Is ready when no write is under way.
     pub(super) fn poll_write(&mut self, context: &mut Context<'_>, stage: &mut Stage) -> Poll<()> {
+        if stage.needs_save() {
+            self.hurry();
+        }
         let Some(write) = &mut self.write else { return Poll::Ready(()) };
         let written = std::task::ready!(write.poll_unpin(context));
         self.write = None;

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::occupant::{Farewell, Occupant};
 use super::save::Notice;
 use super::stage::{Sender, Stage};
+use super::timeline::Phase;
 use super::wire::{Ending, cost};
 
 /// How long a new room waits for its first player before it can be disposed of.
@@ -28,17 +29,14 @@ pub(super) enum Step {
     Input(String, Bytes),
     Call(Bytes),
     Timer(String),
+    Done(String),
     Disposing,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
-    /// When the seats' streams were last read.
+    /// When the inbox was last read.
     pub(super) read_at: Duration,
-    /// While the room catches up, it admits nobody, and fires only the timers due before this time.
-    pub(super) horizon: Option<Duration>,
-    /// Ticks that were due before this time are not skipped.
-    pub(super) replays_ticks_until: Duration,
     /// The index of the seat that had the last turn.
     turn: usize,
     /// Since when the timer that is due has waited for inputs.
@@ -61,12 +59,12 @@ enum Alarm {
 
 impl Stage {
     /// Returns when there is next something to do, if no message arrives before.
-    pub(super) fn next_work(&self) -> Option<Duration> {
+    pub(super) fn next_work(&self, now: Duration) -> Option<Duration> {
         if self.is_held || self.is_finished {
             return None;
         }
-        let now = self.clock.now();
         if !self.notices.is_empty()
+            || self.work.has_outcome()
             || self.seats.iter().any(|seat| seat.has_request(now))
             || self.next_candidate().is_some()
         {
@@ -74,6 +72,10 @@ impl Stage {
         }
         let waits = self.seats.iter().any(|seat| seat.is_awaited() || seat.is_replaced());
         let check = waits.then(|| now + RETURN_CHECK_INTERVAL);
+        let first = self.first_due();
+        if first.is_none_or(|due| due > now) {
+            return first.into_iter().chain(check).min();
+        }
         let ticks = self.timers.values().filter(|it| it.period.is_some()).map(|it| it.due);
         let timers = self.timers.values().filter(|it| it.period.is_none()).map(|it| it.due);
         let expiry = self.annex.roster.next_expiry().map(|(due, _)| due);
@@ -83,6 +85,12 @@ impl Stage {
         ticks.chain(deadlines.filter(|due| *due > now)).chain(overdue).chain(check).min()
     }
 
+    /// Returns the earliest time of any alarm.
+    fn first_due(&self) -> Option<Duration> {
+        let expiry = self.annex.roster.next_expiry().map(|(due, _)| due);
+        self.timers.values().map(|timer| timer.due).chain(expiry).chain(self.annex.dispose_at).min()
+    }
+
     /// Returns `true` if an input from before `time` may still come, or waits for space.
     fn expects_input(&self, time: Duration) -> bool {
         let is_earlier = |seat: &Occupant| seat.first_arrival().is_some_and(|at| at < time);
@@ -90,18 +98,22 @@ impl Stage {
     }
 
     /// Takes the next event, which the caller must pass to the game before it saves.
-    pub(super) fn next_step(&mut self) -> Option<Step> {
+    pub(super) fn next_step(&mut self, now: Duration) -> Option<Step> {
         while !self.is_held && !self.is_finished {
             if let Some(notice) = self.notices.pop_front() {
                 return Some(self.step_of(notice));
             }
-            let now = self.clock.now();
+            if let Some(name) = self.work.next_done() {
+                return Some(Step::Done(name));
+            }
             let alarm = self.first_alarm(now);
             let step = if let Some(index) = self.choose_seat(alarm.as_ref(), now) {
                 self.serve_seat(index, now)
             } else {
                 self.schedule.deferred_since = None;
-                self.fire(alarm?.1, now)
+                let (due, alarm) = alarm?;
+                self.reach(due);
+                self.fire(alarm, now)
             };
             if step.is_some() {
                 return step;
@@ -129,16 +141,24 @@ impl Stage {
 
     /// Returns the alarm that has been due longest, and does not wait for an absent seat.
     fn first_alarm(&self, now: Duration) -> Option<(Duration, Alarm)> {
-        let is_due = |due: Duration| self.schedule.horizon.map_or(due <= now, |end| due < end);
-        let is_free = |due| is_due(due) && !self.expects_input(due);
+        self.first_due().filter(|due| *due <= now)?;
+        let is_due = |due: Duration, repeats| match &self.phase {
+            Phase::Replaying(replay) => replay.includes(due, repeats),
+            Phase::Running | Phase::Stopped(_) => due <= now,
+        };
+        let is_free = |due| is_due(due, false) && !self.expects_input(due);
         let timers = self.timers.iter();
         let timer = timers
-            .filter(|(_, it)| if it.period.is_some() { is_due(it.due) } else { is_free(it.due) })
+            .filter(
+                |(_, it)| if it.period.is_some() { is_due(it.due, true) } else { is_free(it.due) },
+            )
             .min_by_key(|(_, timer)| timer.due)
             .map(|(name, timer)| (timer.due, Alarm::Timer(name.clone())));
         // A player who is joining just now is in time.
         let is_settled = |due| is_free(due) && self.seats.iter().all(|seat| seat.has_joined);
-        let expiry = self.annex.roster.next_expiry().filter(|(due, _)| is_settled(*due));
+        let is_joining = |player| self.seats.iter().any(|it| !it.has_joined && it.player == player);
+        let expiry = self.annex.roster.next_expiry();
+        let expiry = expiry.filter(|(due, player)| is_free(*due) && !is_joining(*player));
         let expiry = expiry.map(|(due, player)| (due, Alarm::Expiry(player.to_owned())));
         let disposal = self.annex.dispose_at.filter(|due| is_settled(*due));
         let disposal = disposal.map(|due| (due, Alarm::Disposal));
@@ -147,6 +167,9 @@ impl Stage {
 
     /// Returns the seat that goes before `alarm`, if there is one.
     fn choose_seat(&mut self, alarm: Option<&(Duration, Alarm)>, now: Duration) -> Option<usize> {
+        if self.is_replaying() {
+            return self.choose_replayed_seat(alarm.map(|(due, _)| *due), now);
+        }
         if let Some((_, Alarm::Timer(name))) = alarm {
             let since = *self.schedule.deferred_since.get_or_insert(now);
             if now - since >= self.timers.get(name)?.period? {
@@ -155,14 +178,13 @@ impl Stage {
         }
         let due = alarm.map_or(Duration::MAX, |(due, _)| *due);
         let is_early = |seat: &Occupant| seat.first_arrival().is_none_or(|at| at < due);
-        let admits = self.schedule.horizon.is_none();
         let count = self.seats.len();
         for index in (1..=count).map(|step| (self.schedule.turn + step) % count) {
             let seat = &self.seats[index];
             let chosen = if !seat.has_joined {
-                if admits { self.next_candidate() } else { None }
+                self.next_candidate()
             } else if seat.has_request(now) && is_early(seat) {
-                let catches_up = !admits || seat.has_resent_input();
+                let catches_up = seat.has_resent_input();
                 Some(catches_up.then(|| self.oldest_resent(now)).flatten().unwrap_or(index))
             } else {
                 None
@@ -173,6 +195,14 @@ impl Stage {
             }
         }
         None
+    }
+
+    /// A replay goes strictly by time, and admits nobody. Seats end last, because that has no time.
+    fn choose_replayed_seat(&self, due: Option<Duration>, now: Duration) -> Option<usize> {
+        let seats = self.seats.iter().enumerate().filter(|(_, seat)| seat.has_request(now));
+        let times = seats.map(|(index, it)| (it.first_arrival().unwrap_or(Duration::MAX), index));
+        let (time, index) = times.min()?;
+        due.is_none_or(|due| time < due).then_some(index)
     }
 
     /// Inputs that are sent again keep their order across the seats.
@@ -187,19 +217,20 @@ impl Stage {
         if !seat.has_joined {
             return self.admit(index);
         }
-        if seat.first_arrival().is_none() {
+        let Some(arrival) = seat.first_arrival() else {
             match seat.farewell(now)? {
                 Farewell::Leave => self.end_seat(index, Ending::Done, Duration::ZERO),
                 Farewell::Drop if seat.is_replaced() => self.drop_seat(index, Ending::Replaced),
                 Farewell::Drop => self.drop_seat(index, Ending::Done),
             }
             return None;
-        }
+        };
         let sender = Sender { seat: seat.seat, input: Some(seat.progress.handled) };
         if let Some(reason) = self.reason_to_bar(sender) {
             self.drop_seat(index, Ending::Failed(reason));
             return None;
         }
+        self.reach(arrival);
         let seat = &mut self.seats[index];
         let input = seat.take_input()?;
         // The client suspects an input that is unsaved at several crashes.
@@ -223,10 +254,11 @@ impl Stage {
                 return Some(Step::Disposing);
             }
         };
+        let is_replaying = self.is_replaying();
         let timer = self.timers.get_mut(&name)?;
         if let Some(period) = timer.period {
             let next = timer.due.saturating_add(period);
-            let is_kept = next > now || next < self.schedule.replays_ticks_until;
+            let is_kept = next > now || is_replaying;
             timer.due = if is_kept { next } else { now.saturating_add(period) };
         } else {
             self.timers.remove(&name);

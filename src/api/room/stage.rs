@@ -10,17 +10,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::occupant::Occupant;
+use super::inbox::{Inbox, Post};
+use super::occupant::{self, Occupant};
 use super::rules::Rules;
 use super::save::{Annex, Notice, Save, Timer};
 use super::schedule::Schedule;
 use super::site::Site;
-use super::wire::{BACKLOG_MAX, BURST_MAX, Ending, OutputId, check_message, cost};
+use super::timeline::Phase;
+use super::wire::{BACKLOG_MAX, BURST_MAX, Ending, FromSeat, OutputId, check_message, cost};
+use super::work::Work;
 use crate::api::{Error, ErrorKind, Result};
 use crate::base::ordered::OrdMap;
 use crate::node::Node;
-
-const PERIOD_MIN: Duration = Duration::from_millis(1);
 
 /// The cluster's Unix time, read once and continued by the monotonic clock.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +49,7 @@ impl RoomClock {
 #[derive(Clone, Copy)]
 pub(super) enum Audience<'a> {
     All,
+    AllExcept(&'a str),
     Player(&'a str),
     /// The seat that has caused the present event.
     Sender,
@@ -73,6 +75,11 @@ pub(super) struct Stage {
     pub(super) timers: OrdMap<String, Timer>,
     pub(super) annex: Annex,
     pub(super) schedule: Schedule,
+    pub(super) phase: Phase,
+    pub(super) work: Work,
+    pub(super) inbox: Arc<Inbox>,
+    /// An empty buffer, which takes turns with that of the inbox.
+    posts: Vec<(u64, Post)>,
     pub(super) sender: Option<Sender>,
     /// The options of the player who is joining.
     pub(super) options: Option<Bytes>,
@@ -98,9 +105,11 @@ impl Stage {
         id: String,
         clock: RoomClock,
         last_output: OutputId,
-        save: Save,
+        inbox: Arc<Inbox>,
+        mut save: Save,
     ) -> Self {
         let now = clock.now();
+        let work = Work::interrupted(std::mem::take(&mut save.annex.work));
         let roster = &save.annex.roster;
         let restore = |seat| Occupant::restore(seat, &save.outputs, roster, now);
         Self {
@@ -114,6 +123,10 @@ impl Stage {
             timers: save.timers,
             annex: save.annex,
             schedule: Schedule::new(now),
+            phase: Phase::Running,
+            work,
+            inbox,
+            posts: Vec::new(),
             sender: None,
             options: None,
             barred: VecDeque::new(),
@@ -139,6 +152,7 @@ impl Stage {
     pub(super) fn begin_save(&mut self, state: Bytes) -> Save {
         self.has_seat_change = false;
         self.unsaved_input_cost = 0;
+        self.stamp();
         let mut outputs = OrdMap::new();
         let joined = self.seats.iter_mut().filter(|seat| seat.has_joined);
         Save {
@@ -150,7 +164,7 @@ impl Stage {
             timers: self.timers.clone(),
             seats: joined.map(|seat| seat.begin_save(&mut outputs)).collect(),
             outputs,
-            annex: self.annex.clone(),
+            annex: Annex { work: self.work.names(), ..self.annex.clone() },
         }
     }
 
@@ -172,6 +186,7 @@ impl Stage {
         let sender = self.sender.map(|sender| sender.seat);
         let is_addressed = |seat: &Occupant| match audience {
             Audience::All => seat.is_player(),
+            Audience::AllExcept(player) => seat.is_player() && seat.player != player,
             Audience::Player(player) => seat.is_player() && seat.player == player,
             Audience::Sender => seat.is_seated() && Some(seat.seat) == sender,
         };
@@ -181,9 +196,12 @@ impl Stage {
         }
         self.last_output.1 += 1;
         self.has_output = true;
+        self.count_replayed_output(cost(&output));
+        let is_replay = self.is_replaying();
         for index in 0..self.seats.len() {
             let seat = &mut self.seats[index];
-            if is_addressed(seat) && !seat.push_output(self.last_output, output.clone()) {
+            if is_addressed(seat) && !seat.push_output(self.last_output, output.clone(), is_replay)
+            {
                 self.drop_seat(index, Ending::TooSlow);
             }
         }
@@ -194,16 +212,20 @@ impl Stage {
     pub(super) fn end_event(&mut self) -> bool {
         self.sender = None;
         self.options = None;
+        self.work.outcome = None;
+        if self.is_finished {
+            self.work.detach();
+        }
         if self.has_output {
             self.seats.iter_mut().for_each(|seat| seat.burst = 0);
         }
         std::mem::take(&mut self.has_output)
     }
 
-    /// Writes the outputs to the seats' streams, unless they wait for a save.
-    pub(super) fn flush(&mut self, context: &mut Context<'_>) {
+    /// Sends the outputs to the seats, unless they wait for a save.
+    pub(super) fn flush(&mut self) {
         if !self.is_held {
-            self.seats.iter_mut().for_each(|seat| seat.flush(context));
+            occupant::flush(&mut self.seats);
         }
     }
 
@@ -257,26 +279,49 @@ impl Stage {
         self.annex.is_locked = is_locked;
     }
 
-    pub(super) fn set_timer(&mut self, name: &str, delay: Duration, repeats: bool) {
-        let due = self.clock.now().saturating_add(delay);
-        let period = repeats.then_some(delay.max(PERIOD_MIN));
-        self.timers.insert(name.to_owned(), Timer { due, period });
-    }
-
-    /// Serves the seats' streams, and removes the seats that are gone.
-    pub(super) fn exchange(&mut self, context: &mut Context<'_>) {
-        let now = self.clock.now();
+    /// Reads the inbox, sends what is due, and removes the seats that are gone.
+    pub(super) fn exchange(&mut self, context: &mut Context<'_>, now: Duration) {
         // What arrives now has waited since the last read at most.
         let arrival = std::mem::replace(&mut self.schedule.read_at, now);
         let seat_timeout = self.rules().seat_timeout;
-        self.flush(context);
+        let mut posts = std::mem::take(&mut self.posts);
+        self.inbox.take(context, &mut posts);
+        for (number, post) in posts.drain(..) {
+            self.receive(number, post, arrival, now);
+        }
+        self.posts = posts;
+        self.flush();
         for index in (0..self.seats.len()).rev() {
             let seat = &mut self.seats[index];
-            seat.read(context, arrival, now);
             seat.check_return(&self.node, now);
             if seat.poll_gone(context, &self.node, seat_timeout).is_ready() {
                 self.drop_seat(index, Ending::Forgotten);
                 self.seats.remove(index);
+            }
+        }
+    }
+
+    fn receive(&mut self, number: u64, post: Post, arrival: Duration, now: Duration) {
+        let index = self.seats.iter().position(|seat| seat.channel() == Some(number));
+        match (post, index) {
+            (Post::Attach(seat), _) => self.attach(number, *seat),
+            (Post::Done(outcome), _) => self.work.conclude(number, outcome),
+            // The room has closed that channel.
+            (_, None) => {}
+            (Post::Closed, Some(index)) => self.seats[index].disconnect(now),
+            (Post::Authenticated(verdict), Some(index)) => {
+                self.conclude_authentication(index, verdict)
+            }
+            (Post::Message(message), Some(index)) => {
+                self.seats[index].receive(message, arrival, now)
+            }
+            (Post::Dated(dated), Some(index)) => {
+                let (message, posted_at) = *dated;
+                let posted_at = self.clock.now().saturating_sub(posted_at.elapsed());
+                if let FromSeat::LastOutput(id, age) = message {
+                    self.note_last_output(id, posted_at.saturating_sub(age));
+                }
+                self.seats[index].receive(message, arrival, posted_at);
             }
         }
     }

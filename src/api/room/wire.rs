@@ -30,6 +30,8 @@ pub(super) const SEATS_MAX: usize = 1024;
 /// The reason for a failure is saved once for each seat.
 const REASON_CHARS_MAX: usize = 300;
 const HEADER_LEN: usize = 4;
+/// An empty buffer keeps at most this much memory.
+const SPARE_MAX: usize = 256 * 1024;
 
 /// Returns about how much memory a queued message takes.
 pub(super) const fn cost(message: &Bytes) -> usize {
@@ -76,7 +78,7 @@ pub(super) enum Request {
 pub(super) type Answer = Result<usize, String>;
 
 /// What a seat presents to each owner of its room.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Ticket {
     pub(super) room: String,
     /// Is empty for a call.
@@ -88,7 +90,19 @@ pub(super) struct Ticket {
     pub(super) received: OutputId,
 }
 
+/// A message on a trunk, where it follows the number of its channel.
 #[derive(Serialize, Deserialize)]
+pub(super) enum Frame {
+    /// Begins a channel with [`Request::Join`].
+    Open(Box<Request>),
+    Close,
+    FromSeat(FromSeat),
+    ToSeat(ToSeat),
+    /// This seat also gets the trunk's last output.
+    SameOutput,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) enum FromSeat {
     Input(Bytes),
     Received(OutputId),
@@ -103,6 +117,8 @@ pub(super) enum FromSeat {
     CaughtUp,
     /// Like `Leave`, but the player may reconnect.
     Drop,
+    /// The last output arrived this long ago. Release 0.6 lacks this.
+    LastOutput(OutputId, Duration),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -156,6 +172,15 @@ impl Ending {
     }
 }
 
+/// Appends `message` to `buffer`, behind its length.
+pub(super) fn append(message: &impl Serialize, buffer: &mut BytesMut) {
+    let start = buffer.len();
+    buffer.put_u32(0);
+    codec::encode_into(message, buffer);
+    let (header, body) = buffer[start..].split_at_mut(HEADER_LEN);
+    header.copy_from_slice(&u32::try_from(body.len()).unwrap_or(u32::MAX).to_be_bytes());
+}
+
 /// A byte stream that carries messages, each behind its length.
 #[derive(Debug)]
 pub(super) struct Wire {
@@ -177,11 +202,19 @@ impl Wire {
 
     /// Queues a message. The caller bounds how much it queues without an answer.
     pub(super) fn push(&mut self, message: &impl Serialize) {
-        let start = self.outgoing.len();
-        self.outgoing.put_u32(0);
-        codec::encode_into(message, &mut self.outgoing);
-        let (header, body) = self.outgoing[start..].split_at_mut(HEADER_LEN);
-        header.copy_from_slice(&u32::try_from(body.len()).unwrap_or(u32::MAX).to_be_bytes());
+        append(message, &mut self.outgoing);
+    }
+
+    pub(super) fn is_flushed(&self) -> bool {
+        self.outgoing.is_empty()
+    }
+
+    /// Queues `messages` on a flushed wire, and leaves an empty buffer in their place.
+    pub(super) fn swap_outgoing(&mut self, messages: &mut BytesMut) {
+        std::mem::swap(&mut self.outgoing, messages);
+        if messages.try_reclaim(SPARE_MAX) {
+            *messages = BytesMut::new();
+        }
     }
 
     /// Writes as much as the stream takes. Only reading reports a broken stream, so that the
@@ -206,8 +239,10 @@ impl Wire {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<T>> {
-        let Some(frame) = ready!(self.poll_frame(context)) else { return Poll::Ready(None) };
-        Poll::Ready(codec::decode(&frame).inspect_err(|error| self.report(error)).ok())
+        let Some(end) = ready!(self.poll_frame(context)) else { return Poll::Ready(None) };
+        let message = codec::decode(&self.incoming[HEADER_LEN..end]);
+        self.incoming.advance(end);
+        Poll::Ready(message.inspect_err(|error| self.report(error)).ok())
     }
 
     /// Writes the queued messages while it waits for the next one.
@@ -219,7 +254,8 @@ impl Wire {
         .await
     }
 
-    fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<Option<BytesMut>> {
+    /// Reads until a whole message is there, and returns where it ends.
+    fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<Option<usize>> {
         loop {
             if let Some((header, rest)) = self.incoming.split_first_chunk::<HEADER_LEN>() {
                 let size = u32::from_be_bytes(*header) as usize;
@@ -228,8 +264,7 @@ impl Wire {
                     return Poll::Ready(None);
                 }
                 if rest.len() >= size {
-                    self.incoming.advance(HEADER_LEN);
-                    return Poll::Ready(Some(self.incoming.split_to(size)));
+                    return Poll::Ready(Some(HEADER_LEN + size));
                 }
             }
             let mut space = [MaybeUninit::uninit(); 4096];
@@ -244,5 +279,23 @@ impl Wire {
 
     fn report(&self, error: &dyn Display) {
         tracing::warn!(node = %self.peer(), %error, "a message about a room cannot be read");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bytes_on_a_trunk_never_change() {
+        let frames = [
+            Frame::Close,
+            Frame::FromSeat(FromSeat::LastOutput((1, 2), Duration::from_secs(3))),
+            Frame::ToSeat(ToSeat::Output((1, 2), "7".into())),
+            Frame::SameOutput,
+        ];
+        let golden: [&[u8]; 4] =
+            [&[1, 9, 1], &[1, 9, 2, 7, 1, 2, 3, 0], &[1, 9, 3, 1, 1, 2, 1, b'7'], &[1, 9, 4]];
+        assert_eq!(frames.map(|frame| codec::encode(&(9_u64, frame))), golden);
     }
 }

@@ -8,6 +8,7 @@ use super::*;
 pub(super) const KIND: &str = "counter";
 pub(super) const FAILS_TO_START: u8 = 1;
 pub(super) const FAILS_IN_TICK: u8 = 2;
+pub(super) const KEEPS_DEADLINES: u8 = 3;
 
 /// A resource through which a room has the test kill its node, as a stack overflow would.
 #[derive(Clone)]
@@ -85,7 +86,7 @@ impl<const FAULT: u8> Counter<FAULT> {
             }
             Event::Input(_, order) | Event::Call(order) => self.obey(room, order).await?,
             Event::Joined(_) | Event::Left(_) | Event::Dropped(_) => {}
-            Event::Reconnected(_) | Event::Disposing | _ => {}
+            Event::Reconnected(_) | Event::Disposing | Event::Done(_) | _ => {}
         }
         Ok(())
     }
@@ -145,6 +146,7 @@ async fn abort<R: Room>(room: &mut Context<R>) -> Result<()> {
 impl<const FAULT: u8> Room for Counter<FAULT> {
     type Input = Order;
     type Output = u64;
+    const TIMERS_RUN_WHILE_DOWN: bool = FAULT == KEEPS_DEADLINES;
 
     async fn handle(&mut self, room: &mut Context<Self>, event: Event<Order>) -> Result<()> {
         self.apply(room, event).await
@@ -173,10 +175,14 @@ pub(super) async fn fill(fleet: &Fleet, machine: usize, count: usize) -> Vec<Sea
 
 /// Runs a room on machine 0, with machine 1 as a spare host, and a seat on machine 2.
 pub(super) async fn one_room() -> (Fleet, Seat<Good>) {
+    one_room_of::<Good>().await
+}
+
+pub(super) async fn one_room_of<R: Room>() -> (Fleet, Seat<Good>) {
     let fleet = Fleet::start(3).await.unwrap();
-    run::<Good>(&fleet, 0).await;
+    run::<R>(&fleet, 0).await;
     let seat = fill(&fleet, 2, 1).await.remove(0);
-    run::<Good>(&fleet, 1).await;
+    run::<R>(&fleet, 1).await;
     (fleet, seat)
 }
 

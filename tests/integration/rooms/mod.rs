@@ -13,6 +13,8 @@ mod seats;
 mod seeded;
 mod sockets;
 mod states;
+mod time;
+mod work;
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -7,7 +7,7 @@ use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn a_deadline_comes_between_the_inputs_that_are_sent_again() {
-    let (mut fleet, mut seat) = one_room().await;
+    let (mut fleet, mut seat) = one_room_of::<Counter<KEEPS_DEADLINES>>().await;
     order(&mut seat, Order::Deadline(3000)).await;
     sleep(ms(2500)).await;
     assert_eq!(order(&mut seat, Order::Add).await, 1);

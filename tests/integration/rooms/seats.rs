@@ -103,3 +103,28 @@ async fn a_burst_beyond_all_queues_is_slowed_down_and_arrives_whole() {
     assert_eq!(sent, Ok(()));
     assert!(outputs.into_iter().eq((1..=300).map(|number| Ok(format!("{input} {number}")))));
 }
+
+#[tokio::test(start_paused = true)]
+async fn seats_need_no_byte_streams_of_their_own() {
+    let (_network, [owner, front]) = fleet().await;
+    open(&owner).await;
+    let mut seats = vec![join(&front, "first").await];
+    let mut listener = owner.listen(b"filler").unwrap();
+    let mut streams = Vec::new();
+    for node in [&owner, &front] {
+        let mut is_full = false;
+        while !is_full {
+            for stream in join_all((0..2048).map(|_| node.connect(owner.id(), b"filler"))).await {
+                match stream {
+                    Ok(stream) => streams.push((stream, listener.accept().await)),
+                    Err(_) => is_full = true,
+                }
+            }
+        }
+        seats.push(join(node, &node.id().to_string()).await);
+    }
+    seats[0].send("a".into()).await.unwrap();
+    for seat in &mut seats {
+        while hear(seat).await != "a 1" {}
+    }
+}

@@ -1,0 +1,89 @@
+//! Finds the path from a seat to a host: within this process, or on a trunk.
+//!
+//! Invariant: all handles of a node share one trunk to each host of a kind, and one attempt to dial it.
+
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+
+use super::channel::Dialect;
+use super::host::Host;
+use super::kind::Kind;
+use super::patience::Watchlist;
+use super::trunk::{Pump, Trunk};
+use super::wire::Wire;
+use crate::base::ids::NodeId;
+use crate::base::ordered::OrdMap;
+use crate::net::tunnel::{self, WIDE_PREFIX};
+use crate::node::Node;
+
+type Dial = OnceCell<Result<Arc<Trunk>, tunnel::Error>>;
+
+/// What the seats of one node share. The node owns this, so nothing in it may own the node.
+#[derive(Debug, Default)]
+pub(super) struct Paths {
+    /// By the name of the kind.
+    hosts: Mutex<OrdMap<String, Weak<Host>>>,
+    trunks: Mutex<OrdMap<(String, NodeId), Arc<Dial>>>,
+    pub(super) watchlist: Watchlist,
+}
+
+pub(super) enum Path {
+    Local(Arc<Host>),
+    Remote(Arc<Trunk>, Dialect),
+}
+
+/// Returns the name of the service on which the hosts of `kind` accept trunks.
+pub(super) fn service(kind: &Kind) -> Vec<u8> {
+    format!("{WIDE_PREFIX}seats:{}", kind.name).into_bytes()
+}
+
+impl Paths {
+    pub(super) fn of(node: &Node) -> &Self {
+        let paths = node.room_paths().get_or_init(|| Box::new(Self::default()));
+        paths.downcast_ref().expect("only the line above sets it")
+    }
+
+    pub(super) fn add_host(&self, host: &Arc<Host>) {
+        self.hosts.lock().insert(host.kind().name.clone(), Arc::downgrade(host));
+    }
+
+    pub(super) async fn find(&self, kind: &Kind, host: NodeId) -> Result<Path, tunnel::Error> {
+        let own = self.hosts.lock().get(&kind.name).and_then(Weak::upgrade);
+        if let Some(own) = own.filter(|_| host == kind.node.id()) {
+            return Ok(Path::Local(own));
+        }
+        let connect = || async {
+            let stream = kind.node.connect(host, &service(kind)).await?;
+            Ok(start(kind, Wire::new(stream, false), true))
+        };
+        match self.dial(kind, host).get_or_init(connect).await.clone() {
+            Err(error) if error.is_no_listener() => {}
+            trunk => return Ok(Path::Remote(trunk?, Dialect::Current)),
+        }
+        let wire = kind.connect(host).await?;
+        let dialect = if wire.is_legacy { Dialect::V0_5 } else { Dialect::V0_6 };
+        Ok(Path::Remote(start(kind, wire, false), dialect))
+    }
+
+    fn dial(&self, kind: &Kind, host: NodeId) -> Arc<Dial> {
+        let is_usable = |dial: &Arc<Dial>| match dial.get() {
+            Some(outcome) => outcome.as_ref().is_ok_and(|trunk| !trunk.has_ended()),
+            None => Arc::strong_count(dial) > 1,
+        };
+        let key = (kind.name.clone(), host);
+        let mut trunks = self.trunks.lock();
+        if !trunks.get(&key).is_some_and(is_usable) {
+            trunks.retain(|_, dial| is_usable(dial));
+        }
+        Arc::clone(trunks.entry(key).or_default())
+    }
+}
+
+fn start(kind: &Kind, wire: Wire, is_shared: bool) -> Arc<Trunk> {
+    let pump = Pump::new(wire, None, is_shared);
+    let trunk = Arc::clone(&pump.trunk);
+    kind.node.spawn("trunk", pump.run());
+    trunk
+}
