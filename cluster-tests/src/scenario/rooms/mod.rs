@@ -44,6 +44,9 @@ pub struct RoomsArgs {
     /// The same for the hosts after the deploy, as in a rollback
     #[arg(long)]
     new_hosts: Option<PathBuf>,
+    /// The same for the process that holds the seats
+    #[arg(long)]
+    seats: Option<PathBuf>,
     /// Be one of the hosts, which meet in this folder
     #[arg(long, hide = true)]
     host_in: Option<PathBuf>,
@@ -88,6 +91,9 @@ pub async fn run(args: &RoomsArgs) -> Outcome {
     if let Some(folder) = &args.host_in {
         return host(folder).await;
     }
+    if let Some(program) = &args.seats {
+        return run_in(program, args).await;
+    }
     let folder = tempfile::tempdir()?;
     let mut hosts = Vec::new();
     for number in 0..args.hosts {
@@ -99,6 +105,19 @@ pub async fn run(args: &RoomsArgs) -> Outcome {
     let outcome = Box::pin(play(args, &node, folder.path(), &mut hosts)).await;
     node.leave().await;
     outcome.inspect_err(|_| hosts.iter().for_each(|host| figures::note(host.log_tail())))
+}
+
+/// Lets `program` run the scenario, with the hosts that this one would have started.
+async fn run_in(program: &Path, args: &RoomsArgs) -> Outcome {
+    let own = std::env::current_exe()?;
+    let RoomsArgs { rooms, hosts, time, .. } = args;
+    let words = format!("scenario rooms --rooms {rooms} --hosts {hosts} --time {time}");
+    let mut command = tokio::process::Command::new(program);
+    command.args(words.split(' ')).kill_on_drop(true);
+    command.arg("--old-hosts").arg(args.old_hosts.as_ref().unwrap_or(&own));
+    command.arg("--new-hosts").arg(args.new_hosts.as_ref().unwrap_or(&own));
+    let status = command.status().await?;
+    ensure(status.success(), || format!("the process of the seats has ended with {status}"))
 }
 
 async fn play(args: &RoomsArgs, node: &Node, folder: &Path, hosts: &mut Vec<Process>) -> Outcome {
