@@ -6,7 +6,7 @@
 "use strict";
 
 const { compileFunction } = require("node:vm");
-const { firstScopesOf, scopeWith, scopesOf } = require("../../internals/node/inspector.cjs");
+const { firstScopesOf, scopeWith, scopesOf, scopesOfEach } = require("../../internals/node/inspector.cjs");
 const { Site } = require("./closure-site.cjs");
 const { bareWordsIn, methodsOf, textOf } = require("../reflect/source.cjs");
 const { hasIdentity } = require("../reflect/values.cjs");
@@ -20,6 +20,7 @@ const { hasIdentity } = require("../reflect/values.cjs");
  */
 /** @typedef {import("./closure-site.cjs").Declaration & { name: string, value: any, scope?: Scope, cell?: Cell }} Variable */
 /** @typedef {{ site: Site, home?: Home, variables: Variable[], written?: string, self?: object }} Closure `written` is a module's variable that it assigns. */
+/** @typedef {{ callbacks: Function[], ms: number }} Inspections */
 
 /**
  * What each recreated closure has captured, by the scope object that `make` built for it.
@@ -93,6 +94,14 @@ class Closures {
    * @type {Map<Site, Closure>}
    */
   #bare = new Map();
+  /** Caches the descriptions of all other closures during `atOnce`. @type {Map<Function, Closure> | undefined} */
+  #current;
+  /** The sites of such closures. @type {Set<Site | undefined>} */
+  #changing = new Set();
+  /** The home of the closures at each location. @type {Map<string, Home>} */
+  #homes = new Map();
+  /** The functions that the current `atOnce` has inspected, and how long that took. @type {Inspections | undefined} */
+  inspections;
   /**
    * The `this` of each arrow function for which it is known. The inspector does not expose it.
    *
@@ -113,20 +122,62 @@ class Closures {
 
   /** Returns where a closure is from, and the present values of its variables. @param {Function} callback @returns {Closure} */
   describe(callback) {
-    const known = this.#constant.get(callback);
-    if (known) return known;
-    const site = this.siteOf(textOf(callback));
-    const closure = this.#bare.get(site) ?? this.#inspect(callback, site);
-    if (closure.variables.every(({ isMutable, value }) => !isMutable && value !== undefined))
-      this.#constant.set(callback, closure);
-    return closure;
+    return this.cached(callback) ?? this.describeEach([callback])[0];
   }
 
-  /** @param {Function} callback @param {Site} site @returns {Closure} */
-  #inspect(callback, site) {
-    const { scopes, location } = scopesOf(callback);
+  /** Like `describe`, but returns undefined if that would need the inspector. @param {Function} callback */
+  cached(callback) {
+    const known = this.#constant.get(callback) ?? this.#current?.get(callback);
+    if (known) return known;
+    const bare = this.#bare.get(this.siteOf(textOf(callback)));
+    if (bare) this.#constant.set(callback, bare);
+    return bare;
+  }
+
+  /** Inspects closures in one batch, and caches the results. @param {Function[]} callbacks */
+  describeEach(callbacks) {
+    return scopesOfEach(callbacks).map((found, at) => {
+      const closure = this.#interpret(found, this.siteOf(textOf(callbacks[at])));
+      const isConstant = closure.variables.every(({ isMutable, value }) => !isMutable && value !== undefined);
+      (isConstant ? this.#constant : this.#current)?.set(callbacks[at], closure);
+      if (!isConstant) this.#changing.add(closure.site);
+      return closure;
+    });
+  }
+
+  /** Returns whether closures with this text have had to be inspected again for each save. @param {Function} callback */
+  mayChange(callback) {
+    return this.#changing.size > 0 && this.#changing.has(this.#sites.get(textOf(callback)));
+  }
+
+  /**
+   * Runs `work`, and inspects each closure at most once for it.
+   *
+   * @template T
+   * @param {(inspections: Inspections) => T} work must not run the game's code
+   */
+  atOnce(work) {
+    if (this.inspections) return work(this.inspections);
+    this.#current = new Map();
+    try {
+      return work((this.inspections = { callbacks: [], ms: 0 }));
+    } finally {
+      this.#current = this.inspections = undefined;
+    }
+  }
+
+  /** @param {Site} site @param {import("../../internals/node/inspector.cjs").Location | undefined} location */
+  #homeAt(site, location) {
+    const key = `${site.digest} ${location?.scriptId} ${location?.lineNumber} ${location?.columnNumber}`;
+    const home = this.#homes.get(key) ?? nearestHome(site, location);
+    if (home) this.#homes.set(key, home);
+    return home;
+  }
+
+  /** @param {ReturnType<typeof scopesOf>} found @param {Site} site @returns {Closure} */
+  #interpret({ scopes, location }, site) {
     const made = scopes.map(({ object }) => environments.get(object)).find(Boolean);
-    const home = made ? made.home : nearestHome(site, location);
+    const home = made ? made.home : this.#homeAt(site, location);
     const outer = made || !home ? 1 : firstScopesOf(home.code).scopes.length;
     /** @type {Closure} */
     const closure = { site, home, variables: [], self: made?.self };
@@ -137,19 +188,20 @@ class Closures {
       if (cell || scopes.indexOf(scope) < scopes.length - outer) {
         const value = scope.object[name];
         // If the enclosing code is unknown, assume that it may reassign any variable that holds a primitive.
-        const declaration = (home && site.placeIn(home)?.variables.get(name)) ?? {
+        const { isMutable, id, position } = (home && site.placeIn(home)?.variables.get(name)) ?? {
           isMutable: site.assigned.has(name) || (!home && !hasIdentity(value)),
           id: "",
           position: 0,
         };
-        closure.variables.push({ ...declaration, name, value, scope, cell });
+        closure.variables.push({ isMutable, id, position, name, value, scope, cell });
       } else if (site.assigned.has(name)) {
         closure.written = name;
       }
     }
+    if (made || closure.variables.length > 0) return closure;
     const isOnlyOne =
       home && site.homes.length === 1 && home.text.indexOf(site.text) === home.text.lastIndexOf(site.text);
-    if (isOnlyOne && !made && closure.variables.length === 0) this.#bare.set(site, closure);
+    if (isOnlyOne) this.#bare.set(site, closure);
     return closure;
   }
 

@@ -1,6 +1,6 @@
 // Reads what JavaScript hides: the variables of a closure, the parts of a bound function, and private fields.
 // It uses a session of `node:inspector` inside this process, which opens no port and never pauses it.
-// A call takes about 0.3 ms, so callers cache the results.
+// A call takes about 0.2 ms, and a third of that for each further object, so callers batch them and cache the results.
 "use strict";
 
 const { promiseHooks } = require("node:v8");
@@ -48,66 +48,85 @@ function canInspect() {
   return boxId !== "";
 }
 
-/**
- * Converts an inspector `RemoteObject` to the actual value.
- *
- * @param {any} remote
- */
-function fetchValue({ objectId, unserializableValue, value }) {
-  if (!objectId && !unserializableValue) return value;
+/** Returns the inspector's id for each object. @param {object[]} objects @returns {string[]} */
+function idsOf(objects) {
+  box.value = objects.length === 1 ? objects[0] : objects;
+  const { objectId } = post("Runtime.callFunctionOn", {
+    objectId: boxId,
+    functionDeclaration: "function () { return this.value; }",
+    objectGroup: GROUP,
+  }).result;
+  if (objects.length === 1) return [objectId];
+  const { result } = post("Runtime.getProperties", { objectId, ownProperties: true });
+  return objects.map((_, at) => result[at].value.objectId);
+}
+
+/** @param {object[]} objects @param {string[]} names */
+function readHidden(objects, names) {
+  /** The values that JSON cannot carry. @type {Array<{ hidden: Record<string, any>, name: string, remote: object }>} */
+  const missing = [];
+  const all = idsOf(objects).map((id) => {
+    const answer = post("Runtime.getProperties", { objectId: id, ownProperties: true });
+    /** @type {Record<string, any>} */
+    const hidden = {};
+    for (const { name, value } of [...(answer.internalProperties ?? []), ...(answer.privateProperties ?? [])]) {
+      if (!value || !names.includes(name)) continue;
+      const { objectId, unserializableValue } = value;
+      hidden[name] = value.value;
+      if (objectId || unserializableValue) missing.push({ hidden, name, remote: { objectId, unserializableValue } });
+    }
+    return hidden;
+  });
+  if (missing.length === 0) return all;
+  box.value = undefined;
   post("Runtime.callFunctionOn", {
     objectId: boxId,
-    functionDeclaration: "function (value) { this.value = value; }",
-    arguments: [{ objectId, unserializableValue }],
+    functionDeclaration: "function (...values) { this.value = values; }",
+    arguments: missing.map(({ remote }) => remote),
   });
-  return box.value;
+  missing.forEach(({ hidden, name }, at) => (hidden[name] = box.value[at]));
+  return all;
 }
 
 /**
- * Returns hidden properties of an object, such as `[[Scopes]]` or `#count`.
+ * Returns hidden properties of each object, such as `[[Scopes]]` or `#count`.
  *
- * @param {object} object
+ * @param {object[]} objects at most a few hundred, because their values become the arguments of one call
  * @param {string[]} names
- * @returns {Record<string, any>}
+ * @returns {Array<Record<string, any>>}
  */
-function hiddenOf(object, names) {
-  if (!canInspect()) return {};
-  box.value = object;
+function hiddenOfEach(objects, names) {
+  if (objects.length === 0 || !canInspect()) return objects.map(() => ({}));
   try {
-    const { objectId } = post("Runtime.callFunctionOn", {
-      objectId: boxId,
-      functionDeclaration: "function () { return this.value; }",
-      objectGroup: GROUP,
-    }).result;
-    const { internalProperties = [], privateProperties = [] } = post("Runtime.getProperties", {
-      objectId,
-      ownProperties: true,
-    });
-    const found = [...internalProperties, ...privateProperties].filter(
-      ({ name, value }) => value && names.includes(name),
-    );
-    return Object.fromEntries(found.map(({ name, value }) => [name, fetchValue(value)]));
+    return readHidden(objects, names);
   } finally {
     box.value = undefined;
     post("Runtime.releaseObjectGroup", { objectGroup: GROUP });
   }
 }
 
+/** @param {object} object @param {string[]} names */
+const hiddenOf = (object, names) => hiddenOfEach([object], names)[0];
+
 /**
- * Returns where a function is defined, and copies of its scopes: the innermost first, without the global one.
+ * Returns where each function is defined, and copies of its scopes: the innermost first, without the global one.
  *
- * @param {Function} callback
- * @returns {{ scopes: Scope[], location?: Location }}
+ * @param {Function[]} callbacks
+ * @returns {Array<{ scopes: Scope[], location?: Location }>}
  */
-function scopesOf(callback) {
-  const hidden = hiddenOf(callback, ["[[Scopes]]", "[[FunctionLocation]]"]);
-  /** @type {Scope[]} */
-  const scopes = Array.from(hidden["[[Scopes]]"] ?? []);
-  return {
-    scopes: scopes.filter(({ description }) => description !== "Global" && description !== "Script"),
-    location: hidden["[[FunctionLocation]]"],
-  };
+function scopesOfEach(callbacks) {
+  return hiddenOfEach(callbacks, ["[[Scopes]]", "[[FunctionLocation]]"]).map((hidden) => {
+    /** @type {Scope[]} */
+    const scopes = Array.from(hidden["[[Scopes]]"] ?? []);
+    return {
+      scopes: scopes.filter(({ description }) => description !== "Global" && description !== "Script"),
+      location: hidden["[[FunctionLocation]]"],
+    };
+  });
 }
+
+/** @param {Function} callback */
+const scopesOf = (callback) => scopesOfEach([callback])[0];
 
 /** @type {WeakMap<Function, ReturnType<typeof scopesOf>>} */
 const inspected = new WeakMap();
@@ -164,17 +183,19 @@ function scriptOf(scriptId) {
 const sourceOfScript = (scriptId) =>
   withDebugger(() => post("Debugger.getScriptSource", { scriptId })?.scriptSource ?? "");
 
-/** Returns the target, the `this` and the arguments of a bound function. @param {Function} callback @returns {any[] | undefined} */
-function partsOfBound(callback) {
-  const hidden = hiddenOf(callback, ["[[TargetFunction]]", "[[BoundThis]]", "[[BoundArgs]]"]);
-  return (
-    hidden["[[TargetFunction]]"] && [
-      hidden["[[TargetFunction]]"],
-      hidden["[[BoundThis]]"],
-      ...Array.from(hidden["[[BoundArgs]]"]),
-    ]
+/** Returns the target, the `this` and the arguments of each bound function. @param {Function[]} callbacks @returns {Array<any[] | undefined>} */
+const partsOfEachBound = (callbacks) =>
+  hiddenOfEach(callbacks, ["[[TargetFunction]]", "[[BoundThis]]", "[[BoundArgs]]"]).map(
+    (hidden) =>
+      hidden["[[TargetFunction]]"] && [
+        hidden["[[TargetFunction]]"],
+        hidden["[[BoundThis]]"],
+        ...Array.from(hidden["[[BoundArgs]]"]),
+      ],
   );
-}
+
+/** @param {Function} callback */
+const partsOfBound = (callback) => partsOfEachBound([callback])[0];
 
 /**
  * Runs code that uses private fields outside their class. The code finds `job` as `JOB`. It must have no function and no
@@ -248,8 +269,10 @@ module.exports = {
   listScripts,
   loadedScripts,
   partsOfBound,
+  partsOfEachBound,
   sampleHeap,
   scopesOf,
+  scopesOfEach,
   scriptOf,
   setPrivate,
   sourceOfScript,
