@@ -15,9 +15,11 @@
 // http.cjs       emit and listen of the game's server          answer before its listeners; prepare before it opens
 // stack.cjs      Error.prepareStackTrace, during one call      tell whose code calls
 // inspector.cjs  V8's internal properties                      read closures and private fields
+// v8-format.cjs  the bytes of v8.serialize                     write a save without copying the room first
 //
 // The inspector is opened and checked only for movable rooms. Without it, such a room reports that it cannot move.
-// A handle exists only while its socket is open, so `plainHandle` checks each one.
+// A handle exists only while its socket is open, so `plainHandle` checks each one. If `canEncode` finds another format,
+// the runtime's own serializer writes the saves.
 "use strict";
 
 const { Socket } = require("node:net");
