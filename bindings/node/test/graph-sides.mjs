@@ -1,5 +1,5 @@
 // Creates, saves and restores a game's object as the contents of a room are, without Colyseus.
-import { deserialize, serialize } from "node:v8";
+import { deserialize } from "node:v8";
 import { Baseline, scanObjects } from "../lib/graph/serialize/baseline.cjs";
 import { Classes } from "../lib/graph/serialize/classes.cjs";
 import { misfits } from "../lib/graph/compatibility/fit.cjs";
@@ -7,6 +7,7 @@ import { Origin } from "../lib/graph/analyze/origin.cjs";
 import { Program } from "../lib/graph/analyze/program.cjs";
 import { Reader } from "../lib/graph/serialize/reader.cjs";
 import { Writer } from "../lib/graph/serialize/writer.cjs";
+import { assertSameSave } from "./saves/cross-check.cjs";
 
 const indexes = new Map();
 
@@ -30,17 +31,21 @@ export function create(Game, leaveOut = []) {
 
 export function save({ classes, origin, host, roots }) {
   const writer = new Writer(classes, origin, host);
-  const graph = writer.write(roots);
-  writer.keepRows();
-  const bytes = serialize(graph);
+  const { bytes } = classes.closures.atOnce(() => writer.encode(roots, {}));
   const obstacle = writer.obstacle ?? classes.outside.obstacle(host.leaveOut, writer.values, true);
   if (obstacle) throw new Error(obstacle);
   return bytes;
 }
 
+/** Throws unless `save` has the same result as the general writer. */
+export function crossCheck({ classes, origin, host, roots }) {
+  const [direct, general] = [0, 1].map(() => new Writer(classes, origin, host));
+  assertSameSave({ writer: direct, ...direct.encode(roots, {}) }, { writer: general, graph: general.write(roots) });
+}
+
 export function move(side, Game = side.self.constructor) {
   const next = create(Game, side.host.leaveOut);
-  const reader = new Reader(next.classes, next.origin, next.host, deserialize(save(side)));
+  const reader = new Reader(next.classes, next.origin, next.host, deserialize(save(side)).graph);
   const found = misfits(reader, reader.read(), true);
   if (found.length > 0) throw new Error(found.map(({ message }) => message).join("; "));
   return next;

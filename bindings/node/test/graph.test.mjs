@@ -8,7 +8,7 @@ import { isDeepStrictEqual } from "node:util";
 import { deserialize, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { differences } from "../lib/graph/serialize/compare.cjs";
-import { create, move, save, watch } from "./graph-sides.mjs";
+import { create, crossCheck, move, save, watch } from "./graph-sides.mjs";
 
 const GRAPHS = 300;
 const WEAPONS = [{ id: "bow" }, { id: "axe" }];
@@ -132,7 +132,9 @@ test("random graphs are the same after each of three moves", () => {
     // The random numbers are the test's, and no part of the game.
     let side = create(Random, ["state"]);
     for (let round = 0; round < 3; round++) {
+      if (round === 1) save(side);
       side.self.grow(pick(30));
+      if (round === 1) crossCheck(side);
       const [before, next] = [flatten(side.self), move(side)];
       assert.deepEqual(flatten(next.self), before, process.env.SEED ? undefined : `SEED=${number}`);
       assert.deepEqual(
@@ -180,7 +182,7 @@ test("the private fields of a collection are read together, without a call of an
   class Body {
     #place;
     get #mood() {
-      throw new Error("a save has called an accessor");
+      throw new Error("an accessor was called");
     }
     put(place) {
       this.#place = place;
@@ -450,7 +452,7 @@ test("objects keep their rows from save to save, and unused rows do not pile up"
   }
   const side = create(Game);
   const { units } = side.self;
-  const rows = () => deserialize(save(side)).rows.map((row) => JSON.stringify(row));
+  const rows = () => deserialize(save(side)).graph.rows.map((row) => JSON.stringify(row));
   const before = rows();
   const gone = units.shift();
   assert.equal(rows().filter((row, at) => row !== before[at]).length, 3);

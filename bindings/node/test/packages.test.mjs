@@ -134,7 +134,7 @@ test("unchanged code is the same build to and from quorate 0.6, which takes ever
     ["library", "game"],
     ["game", "library"],
   ]) {
-    const graph = deserialize(save(begin(from)));
+    const { graph } = deserialize(save(begin(from)));
     delete graph.code.whole;
     const { classes, origin, host } = create(load(to));
     assert.ok(new Reader(classes, origin, host, graph).isSameBuild);

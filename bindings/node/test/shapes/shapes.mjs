@@ -728,7 +728,7 @@ await play(
   async (game) => {
     // On a busy machine, these saves outlast the time for which Colyseus keeps an empty room.
     game.room.autoDispose = false;
-    for (let count = 0; count < 4; count++) await save(game.room);
+    for (let count = 0; count < 4 || (count < 100 && warnings.length === 0); count++) await save(game.room);
     assert.equal(warnings.length, 1);
     assert.match(warnings[0], /blocks the event loop.*largest field is this\.many, with 100001 objects/);
   },

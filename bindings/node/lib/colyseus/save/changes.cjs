@@ -7,6 +7,7 @@ const { serialize } = require("node:v8");
 const { readsClocks } = require("../tasks/clocks.cjs");
 const { Baseline } = require("../../graph/serialize/baseline.cjs");
 const { ClonedData, bytesLeftAfter } = require("../../graph/serialize/cloned-data.cjs");
+const { cloneToPieces } = require("../../graph/serialize/cloner.cjs");
 const { captureCommon, captureState, namedTimers, workOf } = require("./snapshot.cjs");
 
 /** How far the room's clock may drift from that of the process, as it does when the system time is set. */
@@ -17,10 +18,20 @@ const DRIFT_MAX_MS = 100;
 /** Returns the lead of a room's clock over the process' clock, even between two of its ticks. @param {Match} match */
 const leadOf = ({ room: { clock } }) => clock.elapsedTime + (clock["now"]() - clock.currentTime) - performance.now();
 
-/** @param {Baseline} baseline @param {Match} match @param {Partial<import("./format.cjs").Saved>} captured */
-function scanState(baseline, match, { state, cached, timedMethods }, isFirst = false) {
+/**
+ * @param {Baseline} baseline
+ * @param {Match} match
+ * @param {Partial<import("./format.cjs").Saved>} captured
+ * @param {{ isFirst: boolean, isOrdinary: boolean }} scan
+ */
+function scanState(baseline, match, { state, cached, timedMethods }, { isFirst, isOrdinary }) {
   const timers = namedTimers(match).map((task) => [task.settings, task.callback, task.args, task.schedule]);
   const { expectedBytes, bytesMax } = match.size;
+  if (isOrdinary) {
+    const pieces = cloneToPieces({ state, cached, timers, timedMethods }, expectedBytes);
+    for (const piece of pieces ?? []) baseline.noteData(piece);
+    return void (baseline.hasChanged ||= !pieces);
+  }
   if (!isFirst && bytesLeftAfter(cached, expectedBytes) < 0) {
     // V8 would copy data of any size, and overlook a new prototype.
     const { bytes, prototypes } = new ClonedData(bytesMax).add(cached);
@@ -32,20 +43,21 @@ function scanState(baseline, match, { state, cached, timedMethods }, isFirst = f
 class Changes {
   #match;
   #written;
+  #isOrdinary;
   #lead;
   #baseline;
 
   /**
-   * Must be called right after `capture`, with its results.
+   * Must be called right after `captureInPlay`, with its result.
    *
    * @param {Match} match
-   * @param {import("./format.cjs").Saved} saved
-   * @param {import("../../graph/serialize/baseline.cjs").Written | undefined} written undefined for a room with hooks
+   * @param {ReturnType<typeof import("./snapshot.cjs").captureInPlay>} captured
    */
-  constructor(match, saved, written) {
+  constructor(match, { saved, written, isOrdinary }) {
     const { activity, contents, internals, room } = match;
     this.#match = match;
     this.#written = written;
+    this.#isOrdinary = isOrdinary;
     this.#lead = leadOf(match);
     // A scan covers neither deep parts nor prototypes, so a room with those always counts as changed.
     this.#baseline = saved.deepParts ? undefined : new Baseline((baseline) => this.#scan(baseline, saved));
@@ -64,7 +76,9 @@ class Changes {
     if (match.activity.isPaused || Math.abs(leadOf(match) - this.#lead) > DRIFT_MAX_MS) return true;
     try {
       if (workOf(match) || !this.#baseline?.matches((baseline) => this.#scan(baseline))) return true;
-      return Boolean(this.#written && (match.seats.obstacle ?? match.contents.obstacleBeside(this.#written.values)));
+      return Boolean(
+        this.#written && (match.seats.obstacle ?? match.contents.obstacleBeside(this.#written.values, true)),
+      );
     } catch {
       // The save meets the same error, and reports it.
       return true;
@@ -75,8 +89,13 @@ class Changes {
   #scan(baseline, saved) {
     const match = this.#match;
     baseline.noteData(captureCommon(match, match.hasHooks));
-    if (this.#written) match.contents.scan(baseline, this.#written);
-    else scanState(baseline, match, saved ?? captureState(match), saved !== undefined);
+    const written = this.#written;
+    if (written) written.classes.closures.atOnce(() => match.contents.scan(baseline, written));
+    else
+      scanState(baseline, match, saved ?? captureState(match), {
+        isFirst: Boolean(saved),
+        isOrdinary: this.#isOrdinary,
+      });
   }
 }
 

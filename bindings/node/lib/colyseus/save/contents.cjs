@@ -5,13 +5,15 @@
 // deployed version of the game.
 "use strict";
 
+const { serialize } = require("node:v8");
+const { canEncode } = require("../../internals/node/v8-format.cjs");
 const { birthsOf, pairBirths } = require("../tasks/initial-tasks.cjs");
 const { scanObjects } = require("../../graph/serialize/baseline.cjs");
 const { differences } = require("../../graph/serialize/compare.cjs");
 const { comparable } = require("../../graph/serialize/package-owners.cjs");
 const { Facts } = require("../../graph/analyze/facts.cjs");
 const { misfits } = require("../../graph/compatibility/fit.cjs");
-const { boundOf } = require("../../graph/serialize/functions.cjs");
+const { boundOf, inspectAll } = require("../../graph/serialize/functions.cjs");
 const { Holdings } = require("../../graph/compatibility/value-index.cjs");
 const { Origin } = require("../../graph/analyze/origin.cjs");
 const { Reader, isOtherRelease } = require("../../graph/serialize/reader.cjs");
@@ -61,6 +63,8 @@ class Contents {
    * @type {Map<string, any>}
    */
   anchors = new Map();
+  /** The objects of the state by their ids, as of the current save or scan. @type {Record<number, { ref: unknown }>} */
+  attached = {};
   /** The keys of the saved tasks that this release's `onCreate` no longer starts. @type {Set<string>} */
   gone = new Set();
   /** Whether the save was written by a different release of the game. */
@@ -85,6 +89,8 @@ class Contents {
   /** The `outlineOf` digest right after `onCreate`, which `isOnlyState` compares against. */
   #firstOutline = "";
   #rewound = 0;
+  /** The last `rewoundCount`. @type {number | undefined} */
+  #lastRewound;
   /** The hashes of the data that `onCreate` has made, by path, until the room is restored. @type {Map<string, string>} */
   #hashes = new Map();
   /** @type {string[]} */
@@ -176,7 +182,11 @@ class Contents {
 
   #tasks() {
     const { activity } = this.match;
-    return activity.active().filter((task) => !task.isFixed && task.sleepMs === undefined && activity.concerns(task));
+    const tasks = activity.active().filter((task) => !task.isFixed);
+    // Whether a timer of Node.js is saved depends on what it has captured.
+    const timers = tasks.filter(({ type }) => type === "timer").map(({ callback }) => callback);
+    if (timers.length > 1) inspectAll(timers, this.classes);
+    return tasks.filter((task) => task.sleepMs === undefined && activity.concerns(task));
   }
 
   /**
@@ -215,6 +225,7 @@ class Contents {
   #roots(tasks = this.#tasks()) {
     const { self } = this;
     this.#updateAnchors();
+    this.attached = this.match.internals.trees.all(self.state);
     let count = 0;
     return /** @type {Array<[string, any]>} */ ([
       ["this.state", self.state],
@@ -248,7 +259,7 @@ class Contents {
       if (pairs.has(birth)) this.#paired.add(tasks[at].callback);
     });
     this.#born = new Map(tasks.map((task) => [String(task.key), task]));
-    this.#rewound = this.match.internals.rewoundCount(this.self);
+    this.#rewound = this.match.internals.rewoundCount(this.self) ?? 0;
     this.match.size.begin(true);
     const first = this.#write(true);
     this.#firstOutline = outlineOf(first);
@@ -324,21 +335,37 @@ class Contents {
     return pairs;
   }
 
-  #write(isFirst = false) {
+  #beginWrite() {
     const roots = this.#roots();
     const writer = new Writer(this.classes, this.#origin, this);
     this.match.size.watch(writer);
     for (const { registry } of this.#entries()) writer.nameOf(registry);
-    return { graph: isFirst ? writer.writeFirst(roots) : writer.write(roots), writer };
+    return { roots, writer };
   }
 
-  /** Serializes the room. If the result is incomplete, `obstacle` describes the first thing that a move would lose. */
-  save() {
-    const { graph, writer } = this.#write();
-    writer.keepRows();
+  #write(isFirst = false) {
+    return this.classes.closures.atOnce(() => {
+      const { roots, writer } = this.#beginWrite();
+      return { graph: isFirst ? writer.writeFirst(roots) : writer.write(roots), writer };
+    });
+  }
+
+  /**
+   * Serializes the room as `SavedContents`. There are no bytes if the writer has an obstacle.
+   *
+   * @param {boolean} isDirect whether to write the bytes without V8's serializer, if the room's data allows that
+   * @returns {{ bytes?: Buffer, graph: Graph, writer: Writer }}
+   */
+  save(isDirect = canEncode()) {
+    const { roots, writer } = this.#beginWrite();
     const born = [...this.#born.keys()];
-    const contents = { graph, born, births: this.#births, leftOut: [...this.leaveOut], firsts: this.#firsts };
-    return { contents, writer, obstacle: writer.obstacle ?? this.obstacleBeside(writer.values) };
+    const others = { born, births: this.#births, leftOut: [...this.leaveOut], firsts: this.#firsts };
+    if (isDirect) {
+      const { graph, bytes } = writer.encode(roots, others);
+      return bytes || writer.obstacle ? { bytes, graph, writer } : this.save(false);
+    }
+    const graph = writer.write(roots);
+    return { bytes: writer.obstacle ? undefined : serialize({ graph, ...others }), graph, writer };
   }
 
   /**
@@ -360,10 +387,13 @@ class Contents {
    * timer, or module-level data.
    *
    * @param {any[]} objects all objects in the save
+   * @param {boolean} isUnchanged whether a scan has found the saved fields as they were
    */
-  obstacleBeside(objects) {
+  obstacleBeside(objects, isUnchanged = false) {
     const { activity, internals } = this.match;
-    if (internals.rewoundCount(this.self) > this.#rewound)
+    if (!isUnchanged || this.#lastRewound !== undefined || this.leaveOut.size > 0)
+      this.#lastRewound = internals.rewoundCount(this.self);
+    if ((this.#lastRewound ?? 0) > this.#rewound)
       return "its rewind was attached to something after onCreate. Call attachAll there";
     const ofServices = activity
       .active()

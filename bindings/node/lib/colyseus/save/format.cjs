@@ -81,11 +81,11 @@ const markOf = (bytes) => bytes.toString("latin1", 0, MARK_LENGTH);
 /** @param {Partial<Saved>} saved */
 const hasSeats = ({ isLocked, seats, maxClients = 0 }) => !isLocked && Number(seats?.players.length) < maxClients;
 
-/** @param {string} mark @param {Partial<Saved>} saved */
-function pack(mark, saved) {
+/** @param {string} mark @param {Partial<Saved>} saved @param {Uint8Array[]} pieces its serialized form */
+function pack(mark, saved, pieces = [serialize(saved)]) {
   const { family, kind, lacks } = saved;
   const summary = family && kind && !lacks ? family + kind + (hasSeats(saved) ? "open" : "full") : "";
-  return Buffer.concat([Buffer.from(mark, "latin1"), serialize(saved), Buffer.from(summary, "latin1")]);
+  return Buffer.concat([Buffer.from(mark, "latin1"), ...pieces, Buffer.from(summary, "latin1")]);
 }
 
 /** @param {Buffer} tail the end of a save @returns {Summary | undefined} */

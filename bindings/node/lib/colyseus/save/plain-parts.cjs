@@ -6,9 +6,11 @@
 
 const { deserialize, serialize } = require("node:v8");
 const { ClonedData, bytesLeftAfter } = require("../../graph/serialize/cloned-data.cjs");
+const { cloneToPieces } = require("../../graph/serialize/cloner.cjs");
 const { GraphSize } = require("../../graph/serialize/size.cjs");
 const { isRecord } = require("../../graph/reflect/values.cjs");
 const { showBytes } = require("./cluster-limits.cjs");
+const { pack } = require("./format.cjs");
 const { Obstacle } = require("./obstacle.cjs");
 const { warnOnce } = require("../../warnings.cjs");
 
@@ -19,6 +21,8 @@ const CHECKED_DEPTH = 500;
 /** That check adds this many levels, because the next owner may have less of its stack left. */
 const MARGIN_LEVELS = 100;
 const NAMED_FIELDS_MAX = 100;
+/** How many saves leave a room to V8 once it has had unusual data, which it probably keeps. */
+const UNUSUAL_SAVES = 15;
 
 /** @typedef {import("./format.cjs").Saved} Saved */
 /** @typedef {import("../room/match.cjs").Match} Match */
@@ -126,9 +130,27 @@ function prepare({ size }, saved, writer) {
   return prepared;
 }
 
-/** Throws if a finished save is too large, which `prepare` has only estimated. @param {Match} match @param {Saved} saved @param {Buffer} bytes */
-function checkPacked({ size, contents }, saved, bytes) {
-  size.check(bytes.length, () => fieldsOf(saved, size.bytesMax, saved.contents && contents.save().writer));
+/** How many of `UNUSUAL_SAVES` each room has left. @type {WeakMap<Match, number>} */
+const unusual = new WeakMap();
+
+/**
+ * Like `pack` after `prepare`, but takes only one pass over ordinary data. Throws if the save is too large.
+ *
+ * @param {Match} match
+ * @param {Saved} saved
+ * @param {import("../../graph/serialize/writer.cjs").Writer} [writer]
+ */
+function prepareAndPack(match, saved, writer) {
+  const { size } = match;
+  const mark = match.markFor(saved);
+  const savesLeft = unusual.get(match) ?? 0;
+  const pieces = savesLeft > 0 || size.isInDoubt ? undefined : cloneToPieces(saved, size.bytesMax);
+  if (!pieces) unusual.set(match, savesLeft > 0 ? savesLeft - 1 : UNUSUAL_SAVES);
+  const prepared = pieces ? saved : prepare(match, saved, writer);
+  const bytes = pack(mark, prepared, pieces);
+  size.check(bytes.length, () => fieldsOf(saved, size.bytesMax, writer));
+  if (pieces) size.accept(bytes.length);
+  return { saved: prepared, bytes, isOrdinary: pieces !== undefined };
 }
 
-module.exports = { checkPacked, fittingReservations, prepare };
+module.exports = { fittingReservations, prepare, prepareAndPack };

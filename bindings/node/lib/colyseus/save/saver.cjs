@@ -8,9 +8,7 @@
 const { QuorateError } = require("../../error.cjs");
 const { outside } = require("../tasks/async-context.cjs");
 const { Changes } = require("./changes.cjs");
-const { pack } = require("./format.cjs");
-const { checkPacked } = require("./plain-parts.cjs");
-const { GAP, Obstacle, capture } = require("./snapshot.cjs");
+const { GAP, Obstacle, captureInPlay } = require("./snapshot.cjs");
 const { sleep, timeSlice } = require("../wait.cjs");
 const { messageOf, warn } = require("../../warnings.cjs");
 
@@ -127,16 +125,13 @@ class Saver {
   /** Returns the room's save, and what `verify` needs once the cluster has it. */
   #capture() {
     const { match } = this;
-    /** @type {import("../../graph/serialize/baseline.cjs").Written | undefined} */
-    let written;
-    const saved = capture(match, match.hasHooks, (objects) => (written = objects));
     const owner = { ...match.ownership.owner, heartbeat: this.#schedule?.heartbeat, at: this.savedAt };
-    const bytes = pack(match.markFor(saved), { ...saved, owner });
-    checkPacked(match, saved, bytes);
+    const captured = captureInPlay(match, owner);
+    const { saved, bytes } = captured;
     const rounds = this.#busyRounds;
     const isBusy = rounds > 0 && !Number.isInteger(Math.log2(rounds)) && rounds % BUSY_ROUNDS_MAX !== 0;
     const mayStay = this.#schedule && !isBusy && !match.activity.isPaused && !saved.underWay;
-    const stored = mayStay ? { version: this.#version, changes: new Changes(match, saved, written) } : undefined;
+    const stored = mayStay ? { version: this.#version, changes: new Changes(match, captured) } : undefined;
     return { bytes, nextId: saved.nextId, stored };
   }
 

@@ -19,31 +19,35 @@ const contentsOf = ({ host }) => /** @type {import("./contents.cjs").Contents} *
  * Returns the id of a schema object, or undefined if it is detached from the state. A detached object gets a new id
  * when it is attached again.
  *
- * @param {Trees} trees
+ * @param {number} id
  * @param {any} ref
  * @param {{ host: unknown }} writer
  */
-function idInState(trees, ref, writer) {
-  const id = trees.idOf(ref);
-  return trees.all(contentsOf(writer).self.state)[id]?.ref === ref ? id : undefined;
-}
+const idInState = (id, ref, writer) => (contentsOf(writer).attached[id]?.ref === ref ? id : undefined);
 
 /** @param {Trees} trees @returns {Kind} */
 function schemaKind(trees) {
   const Base = trees.schema.Schema;
-  /** @type {WeakMap<object, string[]>} */
-  const cache = new WeakMap();
-  const namesOf = (/** @type {object} */ { constructor }) => {
-    if (!cache.has(constructor))
-      cache.set(
-        constructor,
-        trees
-          .fieldsOf(constructor)
-          .filter((field) => !field.deprecated)
-          .map(({ name }) => name),
-      );
-    return /** @type {string[]} */ (cache.get(constructor));
+  const describe = (/** @type {Function} */ Class) => {
+    const names = trees.fieldsOf(Class).flatMap((field) => (field.deprecated ? [] : [field.name]));
+    const readColumns = trees.columnReaderOf(names);
+    /** @type {import("../../graph/serialize/runs.cjs").Columns} */
+    const columns = {
+      keys: ["", ...names],
+      arrange: ([id, ...cells], writer) => [id, writer.putShared(names), ...cells],
+      read: (run, values, from, limit, { attached }) => readColumns(run, values, from, limit, attached),
+    };
+    return { Class, names, columns, read: trees.readerOf(names) };
   };
+  /** @type {WeakMap<object, ReturnType<typeof describe>>} */
+  const cache = new WeakMap();
+  let last = describe(Base);
+  const typedOf = (/** @type {object} */ { constructor }) => {
+    if (last.Class === constructor) return last;
+    if (!cache.has(constructor)) cache.set(constructor, describe(constructor));
+    return (last = /** @type {typeof last} */ (cache.get(constructor)));
+  };
+  const namesOf = (/** @type {object} */ ref) => typedOf(ref).names;
   /**
    * For each object being restored, the initial values of the fields that this release of the game has added.
    *
@@ -55,16 +59,20 @@ function schemaKind(trees) {
     Base,
     test: (value) => value instanceof Base,
     keys: (ref) => trees.untypedKeys(ref, Base),
-    // All instances of a class share one array of names, so V8's serializer writes it only once.
+    columns: (ref) => typedOf(ref).columns,
     write(ref, writer) {
-      const names = namesOf(ref);
-      const data = [idInState(trees, ref, writer), names];
-      for (const name of names) data.push(writer.put(ref[name], name));
+      const { names, read } = typedOf(ref);
+      const data = read(ref);
+      data[0] = idInState(data[0], ref, writer);
+      data[1] = writer.putShared(names);
+      for (let at = 0; at < names.length; at++)
+        if (typeof data[at + 2] !== "number") data[at + 2] = writer.put(data[at + 2], names[at]);
       return data;
     },
     scan(ref, baseline, written) {
-      baseline.note(idInState(trees, ref, written));
-      for (const name of namesOf(ref)) baseline.note(ref[name]);
+      const data = typedOf(ref).read(ref);
+      baseline.note(idInState(data[0], ref, written));
+      for (let at = 2; at < data.length; at++) baseline.note(data[at]);
     },
     make: blank(Base),
     clear(ref, [id, names], reader) {
@@ -143,7 +151,7 @@ function renew(trees, ref, state) {
  */
 function collectionKind(trees, name) {
   const Base = trees.schema[name];
-  const { entries, set, push, add } = Base.prototype;
+  const { entries, values, set, push, add } = Base.prototype;
   return {
     name,
     Base,
@@ -151,13 +159,14 @@ function collectionKind(trees, name) {
     keys: (ref) => trees.untypedKeys(ref, Base),
     write(ref, writer) {
       if (!writer.admits(push ? ref.length : ref.size)) return undefined;
-      const children = [];
-      const keys = [];
-      for (const [key, child] of entries.call(ref)) {
-        children.push(writer.put(child, children.length));
-        if (!push) keys.push(key);
-      }
-      return [idInState(trees, ref, writer), children, keys, set ? trees.mapIndexes(ref) : add && trees.nextIndex(ref)];
+      const children = writer.putEach([...values.call(ref)]);
+      const keys = push ? [] : set ? [...Base.prototype.keys.call(ref)] : Array.from(entries.call(ref), ([key]) => key);
+      return [
+        idInState(trees.idOf(ref), ref, writer),
+        children,
+        keys,
+        set ? trees.mapIndexes(ref) : add && trees.nextIndex(ref),
+      ];
     },
     elements: (ref) => [Base.prototype.values.call(ref), set ? Base.prototype.keys.call(ref) : []],
     make: blank(Base),

@@ -76,6 +76,16 @@ class SizeGuard {
     this.#usage = process.cpuUsage();
   }
 
+  /** How long the current attempt has taken, including the time of other processes. */
+  get elapsedMs() {
+    return performance.now() - this.#begunAt;
+  }
+
+  /** Like `elapsedMs`, but at most the CPU time of this process, which includes that of its other threads. */
+  get spentMs() {
+    return Math.min(this.elapsedMs, process.cpuUsage(this.#usage).user / 1000);
+  }
+
   /** Gives the next attempt the whole limit. */
   reset() {
     this.#failures = [];
@@ -111,10 +121,7 @@ class SizeGuard {
   /** @param {Field[]} fields @param {boolean} hasTooManyObjects */
   #refuse(fields, hasTooManyObjects) {
     const { fleet, hasHooks } = this.#match;
-    const at = performance.now();
-    // The elapsed time includes that of other processes, and the CPU time that of other threads.
-    const ms = Math.min(at - this.#begunAt, process.cpuUsage(this.#usage).user / 1000);
-    this.#failures[this.#step] = { at, ms };
+    this.#failures[this.#step] = { at: performance.now(), ms: this.spentMs };
     if (this.#step > 0 && this.#refusal) return this.#refusal;
     fleet.limits.refresh();
     const { name, bytes, objects } = largestOf(fields, (field) => (hasTooManyObjects ? field.objects : field.bytes));

@@ -4,16 +4,14 @@
 // Invariant: `capture` returns a complete save or throws.
 "use strict";
 
-const { deserialize, serialize } = require("node:v8");
+const { deserialize } = require("node:v8");
 const { ADVICE } = require("../../process/bundle.cjs");
-const { GraphSize } = require("../../graph/serialize/size.cjs");
 const { IS_BUNDLED } = require("../../location.cjs");
 const { READS_CLOCK } = require("../tasks/clocks.cjs");
 const { refuseMisfit } = require("./migration.cjs");
-const { showBytes } = require("./cluster-limits.cjs");
 const { Obstacle } = require("./obstacle.cjs");
-const { fittingReservations, prepare } = require("./plain-parts.cjs");
-const { largestOf } = require("./size-guard.cjs");
+const { fittingReservations, prepare, prepareAndPack } = require("./plain-parts.cjs");
+const { noteDuration } = require("./slow-saves.cjs");
 const { within } = require("../wait.cjs");
 const { warnOnce } = require("../../warnings.cjs");
 
@@ -30,11 +28,6 @@ const SHORT_MS = 1_000;
  */
 const LONG_MS = 5_000;
 const HOOK_PAUSED_MS = 50;
-const FRAME_MS = 1_000 / 60;
-/** A warning is emitted once consecutive slow saves have exceeded `FRAME_MS` by this much in total. */
-const OVERRUN_MAX_MS = 100;
-/** Saving an object takes about as long as copying this many bytes. */
-const BYTES_PER_OBJECT = 1_000;
 const SETTINGS = /** @type {const} */ (["patchRate", "seatReservationTimeout", "maxMessagesPerSecond"]);
 /** The fields of a listing that each owner sets for itself. */
 const OF_OWNER = ["roomId", "processId", "publicAddress", "clients", "locked"];
@@ -60,39 +53,22 @@ function workOf({ activity, seats, hasHooks }) {
   );
 }
 
-/** Warns of a type of room whose saves block the event loop for more than a frame. @param {Match} match @param {number} ms @param {import("../../graph/serialize/writer.cjs").Writer} writer */
-function noteDuration({ room, saver }, ms, writer) {
-  // Ignore the first save, which runs before JIT warm-up. Cap the others, so that one garbage collection cannot trigger
-  // the warning.
-  const overrunMs = Math.min(ms - FRAME_MS, OVERRUN_MAX_MS / 2);
-  saver.overrunMs = saver.overrunMs !== undefined && overrunMs > 0 ? saver.overrunMs + overrunMs : 0;
-  if (saver.overrunMs < OVERRUN_MAX_MS) return;
-  saver.overrunMs = -Infinity;
-  const { fields } = new GraphSize(writer, Infinity);
-  const { name, objects, bytes } = largestOf(fields, (field) => field.bytes + field.objects * BYTES_PER_OBJECT);
-  warnOnce(
-    "QUORATE_SLOW_SAVE",
-    `a save of the room '${room.roomName}' blocks the event loop for ${Math.round(ms)} ms. Its largest field is ${name}, with ${objects} objects and at least ${showBytes(bytes)}. Name what onCreate makes anew in 'leaveOut', or save less with onCacheRoom and onRestoreRoom`,
-    `slow ${room.roomName}`,
-  );
-}
-
-/** @param {Match} match @param {(written: Written) => void} [onWritten] */
-function captureContents(match, onWritten) {
+/**
+ * @param {Match} match
+ * @param {import("../../graph/analyze/closures.cjs").Inspections} inspections
+ */
+function captureContents(match, inspections) {
   if (IS_BUNDLED) throw new Obstacle(`quorate is a part of the game's bundle. ${ADVICE}`);
   const work = workOf(match);
   if (work && match.activity.sleeps().some((ms) => ms >= SHORT_MS))
     throw new Obstacle(`${work.title} awaits a timer. ${SPLIT}`);
   if (work && work.ownMs > LONG_MS) throw new Obstacle(`${work.title} is still running. ${SPLIT}`);
-  const begin = performance.now();
-  const usage = process.cpuUsage();
-  const { contents, writer, obstacle = match.seats.obstacle } = match.contents.save();
+  const { bytes, graph, writer } = match.contents.save();
+  const writtenAt = performance.now();
+  const obstacle = writer.obstacle ?? match.contents.obstacleBeside(writer.values) ?? match.seats.obstacle;
   if (obstacle) throw new Obstacle(obstacle);
-  match.activity.clocks.noteClasses(contents.graph.classes);
-  const bytes = serialize(contents);
-  // Cap the elapsed time by the CPU time, because on a busy machine it includes time spent on other processes.
-  noteDuration(match, Math.min(performance.now() - begin, process.cpuUsage(usage).user / 1000), writer);
-  onWritten?.({ classes: writer.classes, host: writer.host, values: writer.values, constants: writer.constants });
+  match.activity.clocks.noteClasses(graph.classes);
+  noteDuration(match, { writer, inspections, besideMs: performance.now() - writtenAt });
   return { saved: { contents: bytes, underWay: work?.title }, writer };
 }
 
@@ -132,32 +108,56 @@ function captureCommon(match, isOnlyState) {
   };
 }
 
-/**
- * @param {Match} match
- * @param {boolean} isOnlyState
- * @param {(written: Written) => void} [onWritten] gets the objects of a room without hooks. Only a save during play has it, and
- *   such a save may be put off for longer if the room was too large.
- * @returns {Saved}
- */
-function capture(match, isOnlyState = match.hasHooks, onWritten = undefined) {
-  match.size.begin(!onWritten);
+/** @param {Match} match @param {boolean} isOnlyState */
+function captureParts(match, isOnlyState) {
   const common = captureCommon(match, isOnlyState);
-  const graph = isOnlyState ? undefined : captureContents(match, onWritten);
+  const graph = isOnlyState
+    ? undefined
+    : match.contents.classes.closures.atOnce((inspections) => captureContents(match, inspections));
+  const data = graph?.saved ?? captureState(match);
+  /** @type {Saved} */
   const saved = {
-    ...(graph?.saved ?? captureState(match)),
     name: match.room.roomName,
     options: match.options,
     family: match.family,
     kind: match.kind,
     shape: match.shape.description,
     isPlanned: false,
-    ...common,
     delivery: match.delivery.save(),
     elapsed: match.room.clock.elapsedTime,
     tickedAt: match.room.clock.currentTime,
     clocks: match.activity.clocks.read(),
+    ...common,
+    ...data,
   };
-  return prepare(match, saved, graph?.writer);
+  return { saved, writer: graph?.writer };
+}
+
+/** Captures a room for a move. @param {Match} match @param {boolean} isOnlyState */
+function capture(match, isOnlyState = match.hasHooks) {
+  match.size.begin(true);
+  const { saved, writer } = captureParts(match, isOnlyState);
+  return prepare(match, saved, writer);
+}
+
+/**
+ * Captures and packs a room that plays on. Such a save may be put off for longer if the room was too large.
+ *
+ * @param {Match} match
+ * @param {Saved["owner"]} owner
+ * @returns {ReturnType<typeof prepareAndPack> & { written?: Written }} a room with hooks has no `written`
+ */
+function captureInPlay(match, owner) {
+  match.size.begin(false);
+  const { saved, writer } = captureParts(match, match.hasHooks);
+  saved.owner = owner;
+  const written = writer && {
+    classes: writer.classes,
+    host: writer.host,
+    values: writer.values,
+    constants: writer.constants,
+  };
+  return { written, ...prepareAndPack(match, saved, writer) };
 }
 
 /**
@@ -277,4 +277,16 @@ async function restore(match, saved, idleMs) {
   if (!contents && !replay) await runRestoreHook(match, saved);
 }
 
-module.exports = { GAP, Obstacle, SHORT_MS, SPLIT, capture, captureCommon, captureState, namedTimers, restore, workOf };
+module.exports = {
+  GAP,
+  Obstacle,
+  SHORT_MS,
+  SPLIT,
+  capture,
+  captureCommon,
+  captureInPlay,
+  captureState,
+  namedTimers,
+  restore,
+  workOf,
+};

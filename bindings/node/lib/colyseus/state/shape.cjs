@@ -17,6 +17,8 @@ const shapes = new WeakMap();
 class Shape {
   /** @type {Map<string, import("./evolution.cjs").Counterpart[]>} */
   #matches = new Map();
+  /** The `readerOf` each class, by its number. @type {Array<(ref: any) => any[]>} */
+  #readers = [];
 
   /** @param {Trees} trees @param {any} State */
   static of(trees, State) {
@@ -127,17 +129,33 @@ class Shape {
     const id = trees.idOf(value);
     if (seen.has(id)) return [id];
     seen.add(id);
-    const save = (/** @type {unknown} */ child) => this.save(child, seen);
     const number = this.numbers.get(value.constructor);
-    if (number !== undefined)
-      return [
-        id,
-        number,
-        this.classes[number][1].map((field) => (field.deprecated ? undefined : save(value[field.name]))),
-      ];
+    return number === undefined
+      ? this.#saveCollection(id, value, seen)
+      : [id, number, this.#saveFields(number, value, seen)];
+  }
+
+  /** @param {number} number that of the object's class @param {any} value @param {Set<number>} seen */
+  #saveFields(number, value, seen) {
+    this.#readers[number] ??= this.trees.readerOf(
+      Array.from(this.classes[number][1], (field) => (field?.deprecated ? undefined : field?.name)),
+    );
+    const fields = this.#readers[number](value).slice(2);
+    for (let at = 0; at < fields.length; at++)
+      if (typeof fields[at] === "object") fields[at] = this.save(fields[at], seen);
+    return fields;
+  }
+
+  /** @param {number} id @param {any} value @param {Set<number>} seen */
+  #saveCollection(id, value, seen) {
+    const { trees } = this;
+    const save = (/** @type {unknown} */ child) => this.save(child, seen);
     const { MapSchema, ArraySchema, SetSchema, CollectionSchema } = trees.schema;
-    if (value instanceof MapSchema)
-      return [id, "map", Array.from(value, ([key, child]) => [key, save(child)]), trees.mapIndexes(value)];
+    if (value instanceof MapSchema) {
+      const entries = [];
+      for (const [key, child] of value) entries.push([key, save(child)]);
+      return [id, "map", entries, trees.mapIndexes(value)];
+    }
     if (value instanceof ArraySchema) return [id, "array", Array.from(value, save)];
     if (!(value instanceof SetSchema || value instanceof CollectionSchema))
       throw new TypeError(`the state holds a ${value.constructor?.name}, which its schema does not know`);

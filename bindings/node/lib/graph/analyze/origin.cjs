@@ -66,13 +66,8 @@ class Origin {
   classes = new Map();
   /** The number of instances for each prototype. @type {Map<object, number>} */
   counts = new Map();
-  /**
-   * A save is a table with one row for each object, and this is the row that each object last had. The next save puts
-   * it in the same row, so that few bytes change. That matters because only the changed bytes are replicated.
-   *
-   * @type {WeakMap<object, number>}
-   */
-  rows = new WeakMap();
+  /** The rows of the last save. @type {import("../serialize/row-table.cjs").Numbering | undefined} */
+  numbering;
   #number = ++origins;
 
   /** @param {any} value @param {number} label @param {import("../serialize/classes.cjs").Info} info */

@@ -58,4 +58,11 @@ function listAt(map, key) {
   return /** @type {V[]} */ (map.get(key));
 }
 
-module.exports = { dataOf, entriesOf, hasIdentity, isRecord, kindOf, listAt, savedKindOf };
+/** Returns whether `list` has just the first `count` of `names`. @param {string[]} list @param {string[]} names @param {number} count */
+function isStartOf(list, names, count) {
+  if (list.length !== count) return false;
+  for (let at = 0; at < count; at++) if (list[at] !== names[at]) return false;
+  return true;
+}
+
+module.exports = { dataOf, entriesOf, hasIdentity, isRecord, isStartOf, kindOf, listAt, savedKindOf };

@@ -8,8 +8,10 @@
 
 const { types } = require("node:util");
 const { serialize } = require("node:v8");
+const { inspectAll } = require("./functions.cjs");
 const { ownKeys } = require("./kinds.cjs");
 const { PrivateFields } = require("./private-fields.cjs");
+const { Run, nextModelAfter } = require("./runs.cjs");
 const { hasIdentity, isRecord } = require("../reflect/values.cjs");
 const { leftOutOf } = require("./writer.cjs");
 
@@ -17,8 +19,12 @@ const { leftOutOf } = require("./writer.cjs");
 const DEPTH_MAX = 6;
 /** A shorter list is always read. It may be sparse, and so have fewer values than its length. */
 const LONG_LIST = 100_000;
+/** Closures are inspected this many objects ahead. A scan ends at the first change, so more would often be wasted. */
+const LOOK_AHEAD = 32;
 /** Stands for an object in the result of `Kind.write`. */
 const REFERENCE = Symbol("reference");
+/** Stands for a list in that result. @type {unknown[]} */
+const NOTED = [];
 const LIST = Symbol("list");
 const RECORD = Symbol("record");
 
@@ -59,6 +65,24 @@ class Baseline {
   note(value) {
     if (this.#at < 0) this.#values.push(value);
     else if (!Object.is(this.#values[this.#at++], value)) this.hasChanged = true;
+  }
+
+  /** @param {unknown[]} list */
+  noteEach(list) {
+    this.note(list.length);
+    for (let at = 0; at < list.length; at++) this.note(list[at]);
+  }
+
+  /** Notes the objects that a run has just read. @param {Run} run @param {number} count */
+  noteCells({ numbers, others, width }, count) {
+    this.note(Run);
+    this.note(count);
+    for (let first = 0; first < count * width; first += width) {
+      for (let cell = first + 1; cell < first + width; cell++) {
+        if (Number.isNaN(numbers[cell])) this.note(others[cell]);
+        else this.note(numbers[cell]);
+      }
+    }
   }
 
   /** Notes the contents of a value that V8 can serialize. @param {any} data */
@@ -117,12 +141,15 @@ function scanObjects(baseline, written) {
   const writer = {
     host,
     put: (/** @type {unknown} */ value) => (hasIdentity(value) ? (baseline.note(value), REFERENCE) : value),
+    putEach: (/** @type {unknown[]} */ list) => (baseline.noteEach(list), NOTED),
     putBytes: (/** @type {Uint8Array} */ bytes) => bytes,
     admits: (/** @type {number} */ count) => baseline.admits(count),
     refuse: () => void (baseline.hasChanged = true),
   };
-  for (let at = 0; at < values.length && !baseline.hasChanged; at++) {
+  for (let at = 0, inspected = 0, nextModel = 0; at < values.length && !baseline.hasChanged; at++) {
     const value = values[at];
+    if (typeof value === "function" && at >= inspected)
+      inspectAll(values.slice(at, (inspected = at + LOOK_AHEAD)), classes);
     const info = classes.infoOf(value);
     const { kind } = info;
     baseline.note(info);
@@ -131,7 +158,19 @@ function scanObjects(baseline, written) {
     if (data !== undefined) baseline.noteData(data);
     if (baseline.hasChanged) return;
     const isLeftOut = leftOutOf(host, value, info);
-    for (const key of kind.keys?.(value, data) ?? ownKeys(value)) if (!isLeftOut(key)) scanField(baseline, value, key);
+    const fields = [];
+    let isModel = at >= nextModel && value !== host.self;
+    for (const key of kind.keys?.(value, data) ?? ownKeys(value)) {
+      if (isLeftOut(key)) continue;
+      if (scanField(baseline, value, key) && typeof key === "string") fields.push(key);
+      else isModel = false;
+    }
+    const run = isModel && Run.from(values, at, info, fields);
+    if (run) {
+      const end = scanRun(baseline, run, written, at + 1);
+      nextModel = nextModelAfter(at + 1, end);
+      at = end - 1;
+    }
     if (info.privateFields.length + info.tables.length === 0) continue;
     for (const [name, field] of classes.hiddenFields(value, info, privateFields.read(at, info.privateFields))) {
       baseline.note(name);
@@ -141,12 +180,21 @@ function scanObjects(baseline, written) {
   baseline.hasChanged ||= constants.some(([value, key]) => classes.outside.isChangedConstant(value, key));
 }
 
-/** @param {Baseline} baseline @param {object} object @param {string | symbol} key */
+/** Returns the index after the run. @param {Baseline} baseline @param {Run} run @param {Written} written @param {number} at */
+function scanRun(baseline, run, { values, host }, at) {
+  for (let count; !baseline.hasChanged && (count = run.read(values, at, host)) > 0; at += count)
+    baseline.noteCells(run, count);
+  return at;
+}
+
+/** Returns whether the field is an ordinary one. @param {Baseline} baseline @param {object} object @param {string | symbol} key */
 function scanField(baseline, object, key) {
   const field = /** @type {PropertyDescriptor} */ (Object.getOwnPropertyDescriptor(object, key));
+  const isOrdinary = field.writable && field.enumerable && field.configurable;
   baseline.note(key);
-  if (field.writable && field.enumerable && field.configurable) baseline.note(field.value);
+  if (isOrdinary) baseline.note(field.value);
   else for (const part of [RECORD, ...Object.values(field)]) baseline.note(part);
+  return isOrdinary;
 }
 
 module.exports = { Baseline, scanObjects };

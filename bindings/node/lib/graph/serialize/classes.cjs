@@ -38,6 +38,10 @@ const { digestOf, isNative, textOf } = require("../reflect/source.cjs");
 class Classes {
   /** @type {WeakMap<object, Info>} */
   #infos = new WeakMap();
+  /** The last entry that was found in `#infos`. @type {object | undefined} */
+  #lastPrototype;
+  /** @type {Info | undefined} */
+  #lastInfo;
   /** @type {WeakMap<object, Traits>} */
   #traits = new WeakMap();
   /** Whether each prototype without a `constructor` is data. @type {WeakMap<object, boolean>} */
@@ -114,8 +118,17 @@ class Classes {
   /** @param {any} value @returns {Info} */
   infoOf(value) {
     const prototype = Object.getPrototypeOf(value);
+    return prototype === this.#lastPrototype ? /** @type {Info} */ (this.#lastInfo) : this.#findInfo(value, prototype);
+  }
+
+  /** @param {any} value @param {any} prototype @returns {Info} */
+  #findInfo(value, prototype) {
     let info = this.#infos.get(prototype ?? OBJECT);
     if (!prototype && Array.isArray(value)) return this.#inheritingInfo(INHERITING_ARRAY);
+    if (info && prototype) {
+      this.#lastPrototype = prototype;
+      this.#lastInfo = info;
+    }
     if (info) return info;
     const Class = prototype?.constructor;
     const isClass = typeof Class === "function" && Class.prototype === prototype;

@@ -8,7 +8,7 @@
 // with its role.
 "use strict";
 
-const { canInspect, partsOfBound } = require("../../internals/node/inspector.cjs");
+const { canInspect, partsOfBound, partsOfEachBound } = require("../../internals/node/inspector.cjs");
 const { findClosure, findEdited } = require("../analyze/closure-site.cjs");
 const { isNative, textOf } = require("../reflect/source.cjs");
 
@@ -31,6 +31,8 @@ const { isNative, textOf } = require("../reflect/source.cjs");
  */
 
 const REMEDY = "Use a method, and for a timer after() or every()";
+/** A batch holds copies of all scopes of its closures, and those of a bundle are large. */
+const BATCH_MAX = 64;
 
 /** @type {WeakMap<Function, any[] | undefined>} */
 const bounds = new WeakMap();
@@ -44,6 +46,44 @@ function boundOf(callback) {
   if (!bounds.has(callback))
     bounds.set(callback, isNative(textOf(callback)) ? (partsOfBound(callback) ?? []) : undefined);
   return bounds.get(callback);
+}
+
+/**
+ * Returns the functions among `values` for which a save would need the inspector.
+ *
+ * @param {unknown[]} values
+ * @param {import("./classes.cjs").Classes} classes
+ */
+function uninspected(values, { closures, program }) {
+  /** @type {Set<Function>} */
+  const found = new Set();
+  for (const value of values) {
+    if (typeof value !== "function" || program.names.has(value) || bounds.get(value)) continue;
+    if (!bounds.has(value) && !isNative(textOf(value))) bounds.set(value, undefined);
+    if (!bounds.has(value) || !closures.cached(value)) found.add(value);
+  }
+  return [...found];
+}
+
+/**
+ * Inspects the functions among `values` in batches, so that `boundOf` and `describe` find them cached.
+ *
+ * @param {unknown[]} values
+ * @param {import("./classes.cjs").Classes} classes
+ */
+function inspectAll(values, classes) {
+  const { closures } = classes;
+  const callbacks = uninspected(values, classes);
+  for (let at = 0; at < callbacks.length; at += BATCH_MAX) {
+    const begin = performance.now();
+    const batch = callbacks.slice(at, at + BATCH_MAX);
+    const natives = batch.filter((one) => !bounds.has(one));
+    closures.describeEach(batch.filter((one) => bounds.has(one)));
+    partsOfEachBound(natives).forEach((parts, index) => bounds.set(natives[index], parts ?? []));
+    if (!closures.inspections) continue;
+    closures.inspections.callbacks.push(...batch);
+    closures.inspections.ms += performance.now() - begin;
+  }
 }
 
 /**
@@ -80,7 +120,8 @@ function selvesOf(callback, { site, home, self }, writer) {
   if (self) return [self];
   // In a method of an object literal or of a local class, `this` is not that of the class around it.
   const locals = writer.memo("local methods", () => {
-    const all = [...writer.values, ...writer.origin.classes.values()].filter(
+    /** @type {any[]} */
+    const all = [...writer.functions, ...writer.origin.classes.values()].filter(
       (value) => typeof value === "function" && !writer.classes.program.names.has(value),
     );
     return [...new Set(all.map(textOf))].filter((text) => !writer.classes.closures.siteOf(text).isArrow);
@@ -128,7 +169,12 @@ function write(callback, writer) {
     variables: [],
   };
   const { form, exact, role, effects } = (home && site.placeIn(home)) ?? {};
-  if (!home?.library) Object.assign(saved, { form }, exact && { exact }, role && !isBorn && { role, effects });
+  if (!home?.library) saved.form = form;
+  if (exact) saved.exact = exact;
+  if (role && effects && !isBorn) {
+    saved.role = writer.putShared(role);
+    saved.effects = writer.putShared(effects);
+  }
   for (const variable of closure.variables) {
     saved.variables.push([
       variable.name,
@@ -360,4 +406,4 @@ const FUNCTION = {
   },
 };
 
-module.exports = { FUNCTION, boundOf, rebind, versionOf };
+module.exports = { FUNCTION, boundOf, inspectAll, rebind, uninspected, versionOf };

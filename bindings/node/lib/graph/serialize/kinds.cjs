@@ -1,7 +1,7 @@
 // The serializers for JavaScript's built-in object types. `functions.cjs` has the one for functions.
 "use strict";
 
-const { types } = require("node:util");
+const { inspect, types } = require("node:util");
 const { hiddenOf } = require("../../internals/node/inspector.cjs");
 const { hasIdentity } = require("../reflect/values.cjs");
 
@@ -16,6 +16,7 @@ const { hasIdentity } = require("../reflect/values.cjs");
  *   properties, such as a map's entries
  * @property {(value: any, baseline: import("./baseline.cjs").Baseline, written: import("./baseline.cjs").Written) => void} [scan]
  *   notes what can change in the result of `write`; by default, a scan calls `write` itself
+ * @property {(value: any) => import("./runs.cjs").Columns} [columns] lets many objects of this one's class be read at once
  * @property {(data: any, Class: any, reader: import("./reader.cjs").Reader, twin: any) => any} make returns an empty
  *   object
  * @property {(value: any, data: any, reader: import("./reader.cjs").Reader) => void} [clear] empties a twin before
@@ -50,6 +51,16 @@ const [sizeOfMap, sizeOfSet] = [Map, Set].map(
   ({ prototype }) => /** @type {() => number} */ (Object.getOwnPropertyDescriptor(prototype, "size")?.get),
 );
 
+const LONG_ARRAY = 128;
+const ONLY_FIELDS = {
+  showHidden: true,
+  maxArrayLength: 0,
+  maxStringLength: 0,
+  depth: 0,
+  customInspect: false,
+  getters: false,
+};
+
 const noKeys = () => [];
 
 /** Makes an instance of a subclass without running its constructor. @param {Function} Base @returns {Kind["make"]} */
@@ -60,6 +71,13 @@ const numbered = (elements) => Array.from(elements, (element, at) => [`[${at}]`,
 
 /** Returns whether an array has neither holes nor fields. @param {any[]} array */
 function isDense(array) {
+  const { length } = array;
+  // Listing the keys makes a string of each index. Only `inspect` can list the other keys alone.
+  const isLong = length >= LONG_ARRAY && Object.getPrototypeOf(array) === Array.prototype;
+  if (isLong && inspect(array, ONLY_FIELDS) === `[ ... ${length} more items, [length]: ${length} ]`) {
+    for (let at = 0; at < length; at++) if (!(at in array)) return false;
+    return true;
+  }
   const keys = ownKeys(array);
   return keys.length === array.length + 1 && keys.at(-1) === "length";
 }
@@ -89,8 +107,8 @@ const KINDS = [
       if (array.length >>> 1 in array && !writer.admits(array.length)) return [];
       if (!isDense(array)) return array.length;
       const elements = [];
-      for (let at = 0; at < array.length; at++) elements.push(writer.put(array[at], at));
-      return elements;
+      for (let at = 0; at < array.length; at++) elements.push(array[at]);
+      return writer.putEach(elements);
     },
     keys: (array, written) =>
       Array.isArray(written) || isDense(array) ? [] : Reflect.ownKeys(array).filter((key) => key !== "length"),
@@ -107,12 +125,19 @@ const KINDS = [
     test: types.isMap,
     // Put an object's position in its path, not its key. Keys are often random ids, which differ when `onCreate` runs
     // again.
-    write: (map, writer) =>
-      writer.admits(sizeOfMap.call(map)) &&
-      Array.from(Map.prototype.entries.call(map), ([key, value], at) => [
-        writer.put(key, `keys()[${at}]`),
-        writer.put(value, typeof value === "function" && typeof key === "string" ? key : at),
-      ]),
+    write(map, writer) {
+      /** @type {unknown[][]} */
+      const entries = [];
+      if (!writer.admits(sizeOfMap.call(map))) return entries;
+      Map.prototype.forEach.call(map, (value, key) => {
+        const at = entries.length;
+        entries.push([
+          writer.put(key, hasIdentity(key) && `keys()[${at}]`),
+          writer.put(value, typeof value === "function" && typeof key === "string" ? key : at),
+        ]);
+      });
+      return entries;
+    },
     elements: (map) => [Map.prototype.keys.call(map), Map.prototype.values.call(map)],
     make: blank(Map),
     fill(map, entries, reader) {
@@ -131,9 +156,7 @@ const KINDS = [
   {
     name: "set",
     test: types.isSet,
-    write: (set, writer) =>
-      writer.admits(sizeOfSet.call(set)) &&
-      Array.from(Set.prototype.values.call(set), (element, at) => writer.put(element, at)),
+    write: (set, writer) => writer.admits(sizeOfSet.call(set)) && writer.putEach([...Set.prototype.values.call(set)]),
     elements: (set) => [Set.prototype.values.call(set)],
     make: blank(Set),
     fill(set, elements, reader) {

@@ -158,6 +158,8 @@ class Reader {
    */
   read() {
     this.#reached.clear();
+    // It has copies of the labels, which may change now.
+    this.origin.numbering = undefined;
     // Raise the id counters to their saved values, so that new objects do not reuse the ids of restored ones.
     for (const [name, count] of this.#graph.ids) {
       const key = name.slice(name.lastIndexOf(".") + 1);

@@ -10,12 +10,15 @@
 const { types } = require("node:util");
 const { editionsOf } = require("./package-owners.cjs");
 const { canInspect } = require("../../internals/node/inspector.cjs");
+const { inspectAll } = require("./functions.cjs");
 const { OBJECT, ownKeys } = require("./kinds.cjs");
 const { labelOf } = require("../analyze/origin.cjs");
 const { PrivateFields } = require("./private-fields.cjs");
 const { INHERITED } = require("./prototypes.cjs");
+const { RowTable, Shared } = require("./row-table.cjs");
+const { Run, nextModelAfter } = require("./runs.cjs");
 const { isLogger, isService, isSingleton } = require("../reflect/services.cjs");
-const { dataOf, hasIdentity } = require("../reflect/values.cjs");
+const { dataOf, hasIdentity, isStartOf } = require("../reflect/values.cjs");
 
 const OBJECTS_MAX = 500_000;
 /** The fewest bytes that V8 writes for a row and the first reference to it. */
@@ -79,8 +82,12 @@ const LEAVE_OUT =
  *
  * @typedef {{ layout?: number, next: Map<string, Layouts> }} Layouts
  */
+/** @typedef {Layouts & { info: Info, number: number, last?: number }} Seen A class in the save. `last` is the layout of its last row. */
 
 const nothing = () => false;
+
+/** @param {object} object @param {string[] | undefined} keys */
+const hasAll = (object, keys) => keys?.every((key) => Object.hasOwn(object, key));
 
 /** @param {Host} host @param {any} object @param {Info} info @returns {(key: string | symbol) => boolean} */
 function leftOutOf({ leaveOut, self }, object, { chain }) {
@@ -102,6 +109,8 @@ const identityOf = (value) =>
 class Writer {
   /** The object of each row. @type {any[]} */
   values = [];
+  /** The functions among `values`. @type {Function[]} */
+  functions = [];
   /** The unmodified module-level data that is saved by name, each with the key that holds it. @type {Array<[any, unknown]>} */
   constants = [];
   /** The first thing that cannot move, with its path and a remedy. @type {string | undefined} */
@@ -115,19 +124,31 @@ class Writer {
   /** @type {() => string | undefined} */
   #check = () => undefined;
   #spareValues = SPARE_VALUES;
-  /** @type {Map<any, any[]>} */
+  /** The references, except for those that `#table` has. @type {Map<any, any>} */
   #references = new Map();
+  /** Takes the rows instead of the graph during `encode`. @type {RowTable | undefined} */
+  #table;
+  /** The rows that `#table` gets last, because `later` completes them. @type {Array<[number, Row]>} */
+  #unfinished = [];
+  /** How many of `functions` have been inspected. */
+  #inspected = 0;
   /**
-   * For each row, the row through which it was first reached, or -1 for a root.
+   * How the objects were first reached: the index of each in `values`, that of its holder or -1 for a root, and its key.
+   * An object without an entry is the next element of the same list as the one before it.
    *
-   * @type {number[]}
+   * @type {Array<{ at: number, holder: number, key: any }>}
    */
-  #parents = [];
-  /** @type {any[]} */
-  #keys = [];
+  #routes = [];
   #at = -1;
+  #isAtRoom = false;
+  /** @type {Shared | undefined} */
+  #lastShared;
+  /** The class of the last row. @type {Seen | undefined} */
+  #lastSeen;
+  /** The index in `values` from which to look for a `Run`. */
+  #nextModel = 0;
   #privateFields = new PrivateFields(this.values);
-  /** @type {Map<Info, Layouts & { number: number }>} */
+  /** @type {Map<Info, Seen>} */
   #seen = new Map();
   /** @type {Array<[number, () => void]>} */
   #later = [];
@@ -202,54 +223,100 @@ class Writer {
 
   /** Returns the graph, which is incomplete if there is an `obstacle`. @param {Array<[string, any]>} roots */
   write(roots) {
-    const { rows } = this.#graph;
+    const { values } = this;
+    let done = 0;
     this.roots = roots;
     this.#graph.roots = roots.map(([name, value]) => [name, this.put(value, name)]);
     do {
-      while (rows.length < this.values.length) {
-        rows.push(this.#tryRow(this.values[(this.#at = rows.length)]));
-        if (!this.admits(1) || (this.obstacle && !this.#isFirst)) return this.#graph;
+      while (done < values.length) {
+        this.#goTo(done++);
+        if (!this.#writeRow()) return this.#graph;
+        if (this.#table && this.#at >= this.#nextModel) done = this.#writeRun(this.#table, done);
       }
       for (const [at, work] of this.#later.splice(0)) {
-        this.#at = at;
+        this.#goTo(at);
         work();
       }
-    } while (rows.length < this.values.length);
+    } while (done < values.length);
     return this.#graph;
   }
 
   /**
-   * Moves each object of the written graph to the row that it had in the last save, and leaves null in unused rows. Otherwise
-   * one new object would change all later references, and the difference between two saves would be large.
+   * Like `write`, but much faster than serializing its result. The returned graph has no rows. `bytes` has the whole of
+   * `{ graph, ...others }`, and is undefined if there is an `obstacle`, or data that only V8 can write.
+   *
+   * @param {Array<[string, any]>} roots
+   * @param {object} others
    */
-  keepRows() {
-    if (this.obstacle) return;
-    const { values, origin } = this;
-    const written = this.#graph.rows;
-    // Limit the table to twice the number of objects, so that it does not stay sparse after the room shrinks.
-    const rows = new Array(2 * written.length).fill(null);
-    let free = 0;
+  encode(roots, others) {
+    const table = (this.#table = new RowTable(this.origin, this.classes.program.names.size));
+    for (const [value, anchor] of this.#references) this.#remember(value, anchor);
+    const graph = this.write(roots);
+    if (this.obstacle) return { graph };
+    for (const [at, row] of this.#unfinished) table.set(at, row, row.length);
+    return { graph, bytes: table.serialize(graph, others) };
+  }
+
+  /** @param {number} at */
+  #goTo(at) {
+    this.#at = at;
+    this.#isAtRoom = this.values[at] === this.host.self;
+  }
+
+  /** Writes the row of the current object, and returns whether to go on. */
+  #writeRow() {
+    const waiting = this.#later.length;
     let length = 0;
-    const place = (/** @type {number} */ from, /** @type {number} */ to) => {
-      rows[to] = written[from];
-      // All references to an object share one array, so this updates them all.
-      /** @type {any[]} */ (this.#references.get(values[from]))[0] = to;
-      length = Math.max(length, to + 1);
-    };
-    const added = [];
-    for (let at = 0; at < values.length; at++) {
-      const last = origin.rows.get(values[at]);
-      if (last !== undefined && rows[last] === null) place(at, last);
-      else added.push(at);
+    try {
+      length = this.#fillParts(this.values[this.#at]);
+    } catch (error) {
+      this.#refuseUnreadable(error);
     }
-    for (const at of added) {
-      free = rows.indexOf(null, free);
-      origin.rows.set(values[at], free);
-      place(at, free);
+    const goesOn = this.admits(1) && (!this.obstacle || this.#isFirst);
+    if (this.#table && this.#later.length === waiting) {
+      if (goesOn) this.#table.set(this.#at, this.#parts, length);
+    } else {
+      const row = /** @type {Row} */ (length > 0 ? this.#parts.slice(0, length) : [0, 0, undefined, undefined]);
+      if (this.#table) this.#unfinished.push([this.#at, row]);
+      else this.#graph.rows.push(row);
     }
-    // Build the array with `push`, because V8 serializes packed arrays more compactly than holey ones.
-    this.#graph.rows = [];
-    for (let at = 0; at < length; at++) this.#graph.rows.push(rows[at]);
+    return goesOn;
+  }
+
+  /** Writes the objects that are like the current one, and returns the index after them. @param {RowTable} table @param {number} from */
+  #writeRun(table, from) {
+    const layout = this.#parts[0];
+    const fields = this.#graph.layouts[layout][1];
+    const { info } = /** @type {Seen} */ (this.#lastSeen);
+    const run = this.#parts[3] || this.#isAtRoom ? undefined : Run.from(this.values, from - 1, info, fields);
+    if (!run) return from;
+    const end = run.write(this, table, layout, from);
+    this.#nextModel = nextModelAfter(from, end);
+    return end;
+  }
+
+  /**
+   * Applies `put` to one object's cells of a run, and returns whether to go on.
+   *
+   * @param {number} index that of the object in `values`
+   * @param {Run} run
+   * @param {number} cell the object's first
+   */
+  putCells(index, { numbers, others, keys }, cell) {
+    this.#at = index;
+    this.#bytesLeft -= 2 * keys.length;
+    try {
+      for (let at = 1; others.length > 0 && at < keys.length; at++)
+        if (Number.isNaN(numbers[cell + at])) others[cell + at] = this.put(others[cell + at], keys[at]);
+    } catch (error) {
+      this.#refuseUnreadable(error);
+    }
+    return this.admits(1) && !this.obstacle;
+  }
+
+  /** @param {any} error */
+  #refuseUnreadable(error) {
+    this.refuse(`holds something that cannot be read: ${error?.message}`);
   }
 
   /**
@@ -262,11 +329,54 @@ class Writer {
    */
   put(value, key, isCaptured = false) {
     this.#bytesLeft -= typeof value === "string" ? value.length : 2;
-    if (!hasIdentity(value)) return value;
+    return hasIdentity(value) ? this.#putObject(value, key, isCaptured) : value;
+  }
+
+  /** Replaces each element of a new list by the result of `put`, with its index as the key. @param {any[]} list */
+  putEach(list) {
+    const { values } = this;
+    const table = values.length + list.length <= OBJECTS_MAX ? this.#table : undefined;
+    for (let at = 0; at < list.length; at++) {
+      const first = values.length;
+      list[at] = this.put(list[at], at);
+      if (!table || values.length !== first + 1) continue;
+      at = table.addExpected(list, at + 1, values) - 1;
+      this.#bytesLeft -= (values.length - first - 1) * ROW_BYTES;
+    }
+    return list;
+  }
+
+  /** @param {any} value @param {unknown} key @param {boolean} isCaptured */
+  #putObject(value, key, isCaptured) {
+    const table = this.#table;
+    const row = table ? table.rowOf(value) : -1;
+    if (table?.has(row)) return table.referTo(row);
+    // An object in a field of the room may have become shared with other rooms.
+    if (table?.isCertain(row) && !this.#isAtRoom && this.values.length < OBJECTS_MAX)
+      return this.#queue(value, key, row);
     if (isCaptured && this.#isFirst && typeof value === "object") this.origin.captured.add(value);
-    let reference = this.#references.get(value);
-    if (!reference) this.#references.set(value, (reference = this.#refer(value, key) ?? []));
+    const known = this.#references.get(value);
+    if (known) return known;
+    const reference = this.#refer(value, key, row) ?? [];
+    if (Array.isArray(reference)) return this.#remember(value, reference);
+    if (this.classes.program.names.has(value)) table?.doubt(value);
     return reference;
+  }
+
+  /** Records a reference that `#table` does not have. @param {unknown} value @param {unknown[]} reference */
+  #remember(value, reference) {
+    const held = this.#table && !reference.some(hasIdentity) ? new Shared(reference) : reference;
+    this.#table?.doubt(value);
+    this.#references.set(value, held);
+    return held;
+  }
+
+  /** Like `put`, for a list of primitives that many rows have, and that is saved as it is. @param {unknown[]} list @returns {any} */
+  putShared(list) {
+    if (!this.#table) return list;
+    if (this.#lastShared?.list === list) return this.#lastShared;
+    if (!this.#memos.has(list)) this.#memos.set(list, new Shared(list, 0));
+    return (this.#lastShared = this.#memos.get(list));
   }
 
   /** Like `put`, for bytes that are saved as they are. @param {Uint8Array} bytes */
@@ -304,6 +414,7 @@ class Writer {
    */
   needsRow(value, key, holder) {
     const { origin, classes, host } = this;
+    if (this.#table?.has(this.#table.rowOf(value))) return true;
     const known = this.#references.get(value);
     if (known) return this.values[known[0]] === value;
     if (classes.program.names.has(value)) return classes.outside.isChangedConstant(value, key);
@@ -313,8 +424,8 @@ class Writer {
     return !origin.services.has(value) && !this.#isChildLogger(value);
   }
 
-  /** @param {any} value @param {unknown} key */
-  #refer(value, key) {
+  /** @param {any} value @param {unknown} key @param {number} row its row in the last save, or -1 */
+  #refer(value, key, row) {
     const { origin, classes } = this;
     const current = this.host.currentOf?.(value) ?? value;
     if (current !== value) return this.put(current, key);
@@ -334,10 +445,7 @@ class Writer {
       return this.refuse(`leads to more than ${OBJECTS_MAX} objects`);
     }
     if (this.#isFirst) this.#note(value, key);
-    const isShared =
-      this.values[this.#at] === this.host.self &&
-      origin.isCommon(value) &&
-      ![Object, Array].includes(value.constructor);
+    const isShared = this.#isAtRoom && origin.isCommon(value) && ![Object, Array].includes(value.constructor);
     if (origin.services.has(value) || (isShared && origin.labels.has(value)))
       return [
         "twin",
@@ -345,10 +453,16 @@ class Writer {
         `${this.#path()}.${String(key)}`,
         origin.services.has(value) ? undefined : identityOf(value),
       ];
+    return this.#queue(value, key, row);
+  }
+
+  /** Gives an object a row, and returns the reference to it. @param {any} value @param {unknown} key @param {number} row */
+  #queue(value, key, row) {
     this.#bytesLeft -= ROW_BYTES;
-    this.#parents.push(this.#at);
-    this.#keys.push(key);
-    return [this.values.push(value) - 1];
+    this.#routes.push({ at: this.values.length, holder: this.#at, key });
+    this.values.push(value);
+    if (typeof value === "function") this.functions.push(value);
+    return this.#table ? this.#table.add(value, row) : [this.values.length - 1];
   }
 
   /**
@@ -385,26 +499,22 @@ class Writer {
     );
   }
 
-  /** @param {any} value @returns {Row} */
-  #tryRow(value) {
-    try {
-      return this.#row(value);
-    } catch (error) {
-      this.refuse(`holds something that cannot be read: ${/** @type {Error} */ (error)?.message}`);
-      return [0, 0, undefined, undefined];
-    }
-  }
-
-  /** @param {any} value @returns {Row} */
-  #row(value) {
+  /** Puts an object's row into `#parts`, and returns its length, or 0 if it cannot be read. @param {any} value */
+  #fillParts(value) {
     const { origin, classes } = this;
+    if (typeof value === "function" && this.#inspected < this.functions.length) {
+      inspectAll(this.functions.slice(this.#inspected), classes);
+      this.#inspected = this.functions.length;
+    }
     const info = classes.infoOf(value);
     const { kind } = info;
     const isProxy = !kind.Base && types.isProxy(value);
     if (info.isOpaque || isProxy) {
       this.refuse(`is a ${isProxy ? "Proxy" : info.Class?.name || "native object"}, whose contents cannot be read`);
-      return [0, 0, undefined, undefined];
+      return 0;
     }
+    // Such an object may be a client, which a reconnection replaces, or a function, which `#queue` has to see.
+    if (kind.isFinal) this.#table?.doubt(value);
     const data = kind.write?.(value, this);
     const isLeftOut = leftOutOf(this.host, value, info);
     const names = this.#names;
@@ -413,30 +523,36 @@ class Writer {
     let extras;
     let count = 0;
     const keys = kind.keys?.(value, data) ?? ownKeys(value);
-    for (const key of this.admits(keys.length) ? keys : []) {
+    for (let at = 0, end = this.admits(keys.length) ? keys.length : 0; at < end; at++) {
+      const key = keys[at];
       if (isLeftOut(key)) continue;
       const field = /** @type {PropertyDescriptor} */ (Object.getOwnPropertyDescriptor(value, key));
       if (field.writable && field.enumerable && typeof key === "string") {
         row[HEAD + count] = this.put(field.value, key);
         names[count++] = key;
       } else {
-        const parts = Object.entries(field).map(([part, held]) => [
-          part,
-          this.put(held, part === "value" ? key : `${part} ${String(key)}`),
-        ]);
-        ((extras ??= {}).special ??= []).push([this.put(key, key), parts, count]);
+        ((extras ??= {}).special ??= []).push(this.#special(key, field, count));
       }
     }
     if (info.privates.length + info.tables.length > 0) (extras ??= {}).hidden = this.#hidden(value, info, isLeftOut);
     if (!Object.isExtensible(value))
       (extras ??= {}).lock = Object.isFrozen(value) ? "freeze" : Object.isSealed(value) ? "seal" : "preventExtensions";
-    const label = origin.labels.get(value) ?? 0;
-    if (label && origin.records.get(value)?.every((key) => Object.hasOwn(value, key))) (extras ??= {}).isRecord = true;
+    const label = this.#table ? this.#table.labelOf(this.#at) : (origin.labels.get(value) ?? 0);
+    if (label && !kind.Base && hasAll(value, origin.records.get(value))) (extras ??= {}).isRecord = true;
     row[0] = this.#layout(info, count);
     row[1] = label;
     row[2] = data;
     row[3] = extras;
-    return /** @type {Row} */ (row.slice(0, HEAD + count));
+    return HEAD + count;
+  }
+
+  /** Returns an entry of `Extras.special`. @param {string | symbol} key @param {PropertyDescriptor} field @param {number} position */
+  #special(key, field, position) {
+    const parts = Object.entries(field).map(([part, held]) => [
+      part,
+      this.put(held, part === "value" ? key : `${part} ${String(key)}`),
+    ]);
+    return [this.put(key, key), parts, position];
   }
 
   /** @param {object} value @param {Info} info @param {(key: string) => boolean} isLeftOut */
@@ -471,11 +587,13 @@ class Writer {
    */
   #layout(info, count) {
     const { classes, layouts } = this.#graph;
-    let seen = this.#seen.get(info);
+    let seen = this.#lastSeen?.info === info ? this.#lastSeen : this.#seen.get(info);
     if (!seen) {
       const number = classes.push({ kind: info.kind.name, where: this.#whereIs(info), ...info.saved }) - 1;
-      this.#seen.set(info, (seen = { number, next: new Map() }));
+      this.#seen.set(info, (seen = { info, number, last: undefined, layout: undefined, next: new Map() }));
     }
+    this.#lastSeen = seen;
+    if (seen.last !== undefined && isStartOf(layouts[seen.last][1], this.#names, count)) return seen.last;
     /** @type {Layouts} */
     let step = seen;
     for (let at = 0; at < count; at++) {
@@ -487,7 +605,7 @@ class Writer {
       }
       step = next;
     }
-    return (step.layout ??= layouts.push([seen.number, this.#names.slice(0, count)]) - 1);
+    return (seen.last = step.layout ??= layouts.push([seen.number, this.#names.slice(0, count)]) - 1);
   }
 
   /**
@@ -514,12 +632,15 @@ class Writer {
 
   #path() {
     const steps = [];
-    for (let at = this.#at; at >= 0; at = this.#parents[at]) {
+    for (let at = this.#at, index = this.#routes.length - 1; at >= 0; ) {
       const title = this.host.titleOf?.(this.values[at]);
-      const key = this.#keys[at];
+      index = Math.min(at, index);
+      while (this.#routes[index].at > at) index--;
+      const route = this.#routes[index];
+      const key = route.at === at ? route.key : route.key + at - route.at;
+      at = route.holder;
       steps.push(
-        title ??
-          (this.#parents[at] < 0 ? key : typeof key === "number" ? `[${key}]` : key && `.${String(key).slice(0, 40)}`),
+        title ?? (at < 0 ? key : typeof key === "number" ? `[${key}]` : key && `.${String(key).slice(0, 40)}`),
       );
       if (title) break;
     }
@@ -530,6 +651,11 @@ class Writer {
   /** Notes that the current object cannot move. @param {string} why @returns {undefined} */
   refuse(why, remedy = LEAVE_OUT) {
     this.obstacle ??= `${this.#path()} ${why}. ${remedy}`;
+  }
+
+  /** Returns the number of an object's row after `encode`. @param {object} value */
+  rowOf(value) {
+    return this.#table?.rowOf(value);
   }
 
   /** Returns whether a part of a row refers to another row. @param {unknown} part */

@@ -216,13 +216,18 @@ class Internals {
   /**
    * Counts the collections and objects whose history the room records with `Rewind`, Colyseus' lag compensation. A
    * restored room tracks only those that `onCreate` attaches, so a room cannot move if this count has grown since.
+   * Returns undefined if no field of the room holds a `Rewind`.
    *
    * @param {Room} room
    */
   rewoundCount(room) {
     const { Rewind } = this.core;
-    const fields = Rewind ? Object.keys(room).map((key) => Object.getOwnPropertyDescriptor(room, key)?.value) : [];
-    return fields.reduce((sum, field) => sum + (field instanceof Rewind ? field.groups.length : 0), 0);
+    let count;
+    for (const key of Rewind ? Object.keys(room) : []) {
+      const field = this.#roomKeys?.has(key) ? undefined : Object.getOwnPropertyDescriptor(room, key)?.value;
+      if (field instanceof Rewind) count = (count ?? 0) + field.groups.length;
+    }
+    return count;
   }
 
   /** Creates a room in this process. @param {string} name @param {object} options */

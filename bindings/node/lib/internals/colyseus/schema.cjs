@@ -4,6 +4,7 @@
 // Invariant: no other file names a private field of the schema library.
 "use strict";
 
+const { compileFunction } = require("node:vm");
 const { missingInSource, missingMembers } = require("../members.cjs");
 
 /** How many elements a collection is assumed to gain or lose, at most, in patches that only one side knows. */
@@ -19,6 +20,7 @@ const NEXT_INDEX = "~__numFields";
 const COLLECTIONS = { map: "MapSchema", array: "ArraySchema", set: "SetSchema", collection: "CollectionSchema" };
 
 /** @typedef {any} Ref A schema object or collection. */
+/** @typedef {{ Class: Function, own: Set<string>, names: string[], keys: string[] }} OwnKeys */
 /** @typedef {{ iterable: boolean, items: number[], visible: number[], tags: Array<[number, number]>, subscribed: number[] }} SavedView */
 
 /** @param {string[]} left @param {string[]} right */
@@ -34,9 +36,11 @@ class Trees {
   /**
    * For each class: the properties that are not the game's untyped fields, and the last result of `untypedKeys`.
    *
-   * @type {WeakMap<object, { own: Set<string>, names: string[], keys: string[] }>}
+   * @type {WeakMap<object, OwnKeys>}
    */
   #ownKeys = new WeakMap();
+  /** @type {OwnKeys | undefined} */
+  #lastKeys;
   /** @type {WeakSet<object>} */
   #renumbered = new WeakSet();
   /** Where each 0.17 map has skipped `UNSEEN_MAX` indexes after a crash. @type {WeakMap<object, number[]>} */
@@ -98,6 +102,52 @@ class Trees {
     return all;
   }
 
+  /**
+   * Returns a function that lists an object's id, a free element, and the values of `names`. Each class gets its own
+   * code, in which V8 inlines the getters. That is several times faster than a loop over the names.
+   *
+   * @param {Array<string | undefined>} names typed fields of one class; undefined gives undefined
+   * @returns {(ref: Ref) => any[]}
+   */
+  readerOf(names) {
+    const reads = names.map((name) => (name === undefined ? "undefined" : `ref[${JSON.stringify(name)}]`));
+    return compileFunction(`return (ref) => [ref[$refId], undefined, ${reads}];`, ["$refId"])(this.schema.$refId);
+  }
+
+  /**
+   * Like `readerOf`, for the `read` of `Columns` in `runs.cjs`. The first column has the id, if that is one of `trees`.
+   * The loops are short, so that the processor fetches many objects from memory at once.
+   *
+   * @param {string[]} names
+   * @returns {(run: object, values: any[], from: number, limit: number, trees: object) => number}
+   */
+  columnReaderOf(names) {
+    const reads = names.map(
+      (name, at) => `value = ref[${JSON.stringify(name)}];
+        if (typeof value === "number" && value === value) numbers[cell + ${at}] = value;
+        else run.setOther(cell + ${at}, value);`,
+    );
+    const body = `return (run, values, from, limit, trees) => {
+      const { prototype, numbers, width } = run;
+      let end = from;
+      while (end < limit && values[end] instanceof Schema) end++;
+      for (let at = from, cell = 1; at < end; at++, cell += width) {
+        const ref = values[at];
+        const id = ref[$refId];
+        if (Object.getPrototypeOf(ref) !== prototype) end = at;
+        else if (trees[id]?.ref === ref) numbers[cell] = id;
+        else run.setOther(cell, undefined);
+      }
+      for (let at = from, cell = 2; at < end; at++, cell += width) {
+        const ref = values[at];
+        let value;
+        ${reads.join("\n")}
+      }
+      return end;
+    };`;
+    return compileFunction(body, ["Schema", "$refId"])(this.schema.Schema, this.schema.$refId);
+  }
+
   /** The schema classes of a state in the order of their ids, each with its fields. @param {any} State @returns {Array<[any, any[]]>} */
   classes(State) {
     return Object.values(this.schema.TypeContext.cache(State).types).map((Class) => [Class, this.fieldsOf(Class)]);
@@ -112,14 +162,20 @@ class Trees {
    */
   untypedKeys(ref, Base) {
     const names = Object.getOwnPropertyNames(ref);
-    let known = this.#ownKeys.get(ref.constructor);
+    let known = this.#lastKeys?.Class === ref.constructor ? this.#lastKeys : this.#ownKeys.get(ref.constructor);
     if (!known) {
       const typed = this.fieldsOf(ref.constructor).flatMap(({ name }) =>
         this.line === "0.17" ? [name, `_${name}`] : [name],
       );
-      known = { own: new Set([...Object.getOwnPropertyNames(new Base()), ...typed]), names: [], keys: [] };
+      known = {
+        Class: ref.constructor,
+        own: new Set([...Object.getOwnPropertyNames(new Base()), ...typed]),
+        names: [],
+        keys: [],
+      };
       this.#ownKeys.set(ref.constructor, known);
     }
+    this.#lastKeys = known;
     // Most instances of a class have the same properties as the previous one.
     if (!areSame(names, known.names)) {
       const { own } = known;
@@ -243,11 +299,10 @@ class Trees {
   mapIndexes(map) {
     if (this.line !== "0.17") return undefined;
     const { indexes } = map[this.schema.$changes];
-    return [
-      ...Array.from(map.$items.keys(), (key) => indexes[key]),
-      ...(this.#gaps.get(map) ?? []),
-      this.nextIndex(map),
-    ];
+    const all = [];
+    for (const key of map.$items.keys()) all.push(indexes[key]);
+    all.push(...(this.#gaps.get(map) ?? []), this.nextIndex(map));
+    return all;
   }
 
   /**
