@@ -9,13 +9,16 @@
 "use strict";
 
 const { randomBytes } = require("node:crypto");
+const { setImmediate: nextTurn } = require("node:timers/promises");
 const { outside } = require("../tasks/async-context.cjs");
-const { timeSlice } = require("../wait.cjs");
+const { stepsAhead } = require("./read-ahead.cjs");
 
 const PREFIX = "colyseus:heartbeat:";
 const ID_BYTES = 9;
 /** How long a round works before it lets the game run. */
-const SLICE_MS = 4;
+const SLICE_MS = 1;
+/** In a busy process, a slice is as long as the wait before it, up to this. The round would otherwise take too long. */
+const SLICE_MAX_MS = 8;
 /** How far a crash may set back the clock of a room that has no timer and does not read it. */
 const CLOCK_LAG_MAX_MS = 30_000;
 /** How long the cluster keeps the save of a room without an owner. */
@@ -43,6 +46,7 @@ class Schedule {
   /** @type {NodeJS.Timeout | undefined} */
   #timer;
   #isInRound = false;
+  #sliceEnd = 0;
   /** @type {Promise<import("../../../index.js").Claim | null> | undefined} */
   #claim;
   #isWriting = false;
@@ -77,6 +81,13 @@ class Schedule {
 
   async #runRound() {
     this.#isInRound = true;
+    this.#sliceEnd = performance.now() + SLICE_MS;
+    for (const { match } of this.#savers) {
+      for (const step of stepsAhead(match)) {
+        step();
+        if (performance.now() >= this.#sliceEnd) await this.#nextSlice();
+      }
+    }
     const at = performance.now();
     // quorate 0.5 ignores heartbeats. Without them, the passing of time is a change.
     const hasHeartbeat = !this.#hasFailed && !this.fleet.processes.someIgnoreHeartbeats;
@@ -105,14 +116,20 @@ class Schedule {
    * @param {(saver: Saver) => void} work
    */
   async #inSlices(savers, work) {
-    let sliceEnd = performance.now() + SLICE_MS;
     for (const saver of savers) {
       if (saver.isSaving || !this.#savers.has(saver) || this.fleet.outage.isCutOff) continue;
       work(saver);
       // A save captures its room in the next microtask, which must count towards this slice.
       if (saver.isSaving) await undefined;
-      if (performance.now() >= sliceEnd) sliceEnd = await timeSlice().then(() => performance.now() + SLICE_MS);
+      if (performance.now() >= this.#sliceEnd) await this.#nextSlice();
     }
+  }
+
+  async #nextSlice() {
+    const begin = performance.now();
+    await nextTurn();
+    const now = performance.now();
+    this.#sliceEnd = now + Math.min(Math.max(SLICE_MS, now - begin), SLICE_MAX_MS);
   }
 
   async #readTable() {
