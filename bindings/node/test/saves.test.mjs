@@ -10,6 +10,7 @@ import { ClusterPresence } from "../index.cjs";
 import { ClusterLimits } from "../lib/colyseus/save/cluster-limits.cjs";
 import { SizeGuard } from "../lib/colyseus/save/size-guard.cjs";
 import { ClonedData } from "../lib/graph/serialize/cloned-data.cjs";
+import { cloneToPieces } from "../lib/graph/serialize/cloner.cjs";
 import { GraphSize } from "../lib/graph/serialize/size.cjs";
 import { Writer } from "../lib/graph/serialize/writer.cjs";
 import { create, move, save } from "./graph-sides.mjs";
@@ -50,6 +51,48 @@ test("sizes are never overestimated, and plain V8 reads data of any depth", () =
     const cloned = serialize([deepParts, message]);
     assert.ok(measured <= written && bytes <= cloned.length, `seed ${seed}`);
     assert.deepEqual(describe(deserialize(cloned)[1]), describe(message), `seed ${seed}`);
+  }
+});
+
+const clone = (record, bytesMax = 16 * MIB) => {
+  const pieces = cloneToPieces(record, bytesMax);
+  return pieces && deserialize(Buffer.concat(pieces));
+};
+
+test("data that is written without V8 is read as V8's own bytes are", () => {
+  let count = 0;
+  for (let seed = 1; seed <= 100; seed++) {
+    const odd = new OddData(seed);
+    const parts = [
+      odd.message(),
+      odd.json(600),
+      new Game(),
+      new Int16Array(odd.below(1_500)).fill(seed),
+      odd.message(),
+    ];
+    parts.push(odd.oneOf(parts), parts, -(7n ** BigInt(seed)), "é".repeat(seed));
+    const record = { parts, again: odd.oneOf(parts), state: [seed, [[0.5], "map"]] };
+    const cloned = clone(record);
+    if (!cloned) continue;
+    assert.deepEqual(describe(cloned), describe(deserialize(serialize(record))), `seed ${seed}`);
+    count++;
+  }
+  assert.ok(count > 60);
+});
+
+test("unusual or large data is left to V8", () => {
+  const unusual = [() => {}, Symbol("a"), new Proxy({}, {}), new WeakMap(), new Error("a"), Object(1), new Array(2)];
+  unusual.push(Object.assign([], { a: 1 }), Object.create({ a: 1 }), new (class extends Map {})(), new URL("a:b"));
+  unusual.push("x".repeat(MIB), new Uint8Array(MIB), new Array(MIB / 4).fill(0.5));
+  for (const [at, value] of unusual.entries()) assert.equal(clone({ value }, MIB), undefined, `value ${at}`);
+});
+
+test("a long array keeps its holes and fields", () => {
+  const changes = [() => {}, (list) => delete list[99], (list) => (list.a = 1), (list) => (list[Symbol.for("a")] = 1)];
+  for (const change of [...changes, (list) => Object.defineProperty(list, "a", { value: 1 })]) {
+    const side = create(Game);
+    change((side.self.list = new Array(300).fill(0)));
+    assert.deepEqual(...[move(side), side].map(({ self }) => Object.getOwnPropertyDescriptors(self.list)));
   }
 });
 

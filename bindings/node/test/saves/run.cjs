@@ -5,13 +5,17 @@ process.env.PARITY_LINE = process.argv[2];
 
 const { World } = require("../parity/world.cjs");
 const assert = require("node:assert/strict");
+const { isDeepStrictEqual } = require("node:util");
 const { join } = require("node:path");
-const { MapSchema, Room, Seat, State, matchMaker } = require("../parity/pieces.cjs");
+const { Card, MapSchema, Room, Seat, State, matchMaker } = require("../parity/pieces.cjs");
 const { Player } = require("../parity/player.cjs");
+const { crossCheckSaves } = require("./cross-check.cjs");
+const { changesOf } = require("./crowds.cjs");
 const { OddData, describe } = require("./odd-data.cjs");
 
 const MIB = 2 ** 20;
 const world = new World(join(__dirname, "../.."));
+crossCheckSaves(world);
 
 /** Keeps what its players send in every place that a game has for it. */
 class Keeper extends Room {
@@ -43,6 +47,35 @@ class Hooked extends Keeper {
 
   onRestoreRoom(data) {
     this.data = data;
+  }
+}
+
+class Unit {
+  speed = 1;
+  path = [];
+}
+
+class Crowded extends Room {
+  state = new State().assign({ seats: new MapSchema() });
+  crowd = Array.from({ length: 10 }, () => ({ speed: 0 }));
+  teams = Object.fromEntries([..."abcdef"].map((name) => [name, { speed: 0 }]));
+  fired = [];
+
+  newUnit() {
+    return new Unit();
+  }
+
+  /** Starts a timer of each kind that needs the inspector. */
+  fire(id) {
+    let hits = id;
+    this.clock.setTimeout(() => this.fired.push(`clock ${id}`), 5_000);
+    this.clock.setTimeout(this.note.bind(this, `bound ${id}`), 5_000);
+    this.clock.setTimeout(() => this.note(`hits ${hits}`), 5_000);
+    return () => (hits += 100);
+  }
+
+  note(text) {
+    this.fired.push(text);
   }
 }
 
@@ -178,6 +211,15 @@ const LARGE = {
 for (const name of ["keeper", "hooked"]) {
   for (let seed = first; seed <= last; seed++) check(`${name}, seed ${seed}`, (it) => playSeed(it, name, seed));
 
+  check(`${name}: ordinary data with a cycle needs no second pass, and counts as unchanged`, async (it) => {
+    await it.enter("create", name);
+    it.room.keep("self", it.room.data);
+    await it.save();
+    assert.ok(world.part("save/snapshot").captureInPlay(it.match).isOrdinary);
+    assert.ok(name === "hooked" || it.match.contents.save().graph.rows.length === 0);
+    assert.ok(it.match.saver.verify());
+  });
+
   check(`${name}: a room that grows too large names the field, and is saved when it has shrunk`, async (it) => {
     await it.enter("create", name);
     it.room.data.list = listOf(500, () => ({}));
@@ -195,6 +237,81 @@ for (const name of ["keeper", "hooked"]) {
     assert.equal(it.room.large ?? it.room.data.large, holder.large);
   });
 }
+
+for (let seed = first; seed <= last; seed++) {
+  check(`a crowd is saved and scanned as its members would be, seed ${seed}`, async (it) => {
+    const odd = new OddData(seed);
+    await it.enter("create", "crowded");
+    const graph = () => it.match.contents.save(false).graph;
+    for (let round = 0; round < 30; round++) {
+      await it.save();
+      assert.ok(it.match.saver.verify(), `round ${round}`);
+      const before = graph();
+      const changes = changesOf(odd, it.room, { Card, Seat });
+      (round < 2 ? changes[2 * round] : odd.oneOf(changes))();
+      if (!isDeepStrictEqual(graph(), before)) assert.ok(!it.match.saver.verify(), `round ${round}`);
+    }
+    await it.save();
+    const before = seatsOf(it.room);
+    await it.crash();
+    assert.deepEqual(seatsOf(it.room), before);
+  });
+}
+
+check("many new timers keep what they have captured, and are inspected before the save", async (it) => {
+  await it.enter("create", "crowded");
+  const { contents } = it.match;
+  const { save } = contents;
+  const counts = [];
+  contents.save = () => {
+    const saved = save.call(contents);
+    counts.push(contents.classes.closures.inspections.callbacks.length);
+    return saved;
+  };
+  const raises = listOf(70, (id) => it.room.fire(id));
+  await world.pass(1_100);
+  await world.until("the save", () => counts.length > 0);
+  raises.forEach((raise) => raise());
+  await it.save();
+  // Only the callbacks with a variable that changes are left to the save.
+  assert.deepEqual([...new Set(counts)], [70]);
+  await it.crash();
+  await world.pass(6_000);
+  assert.deepEqual(
+    it.room.fired.sort(),
+    listOf(70, (id) => [`clock ${id}`, `bound ${id}`, `hits ${id + 100}`])
+      .flat()
+      .sort(),
+  );
+});
+
+check("a slow save is blamed on what takes its time", async (it) => {
+  await it.enter("create", "crowded");
+  const { contents } = it.match;
+  const blame = (ms, besideMs = 0) =>
+    contents.classes.closures.atOnce(({ callbacks }) =>
+      world
+        .part("save/slow-saves")
+        .causeOf({ writer: contents.save().writer, inspections: { callbacks, ms }, besideMs }, 50),
+    );
+  listOf(20, (id) => it.room.fire(id));
+  assert.match(blame(40), /20 new functions `\(\) => this.fired.push.*a timer's arguments/);
+  assert.match(blame(40), /20 functions .* their variable 'hits' may change/);
+  assert.match(blame(1), /largest field is the clock timer .* with 40 objects/);
+  assert.match(blame(1, 40), /modules/);
+  it.room.crowd.unshift(...listOf(90, () => ({})));
+  assert.match(blame(1), /largest field is this.crowd, with 101 objects/);
+});
+
+check("an obstacle in a crowd has its path, and a timer may have any delay", async (it) => {
+  await it.enter("create", "crowded");
+  it.room.crowd[7].speed = new WeakMap();
+  await assert.rejects(it.save(), /this\.crowd\[7\]\.speed is a WeakMap/);
+  it.room.crowd[7].speed = 7;
+  it.room.clock.setTimeout(Math.random, 60_000).time = /only V8 writes this/;
+  await it.move();
+  assert.equal(it.room.crowd[7].speed, 7);
+});
 
 check("a room that is too large from its creation moves when it has shrunk", async (it) => {
   class Wasteful extends Keeper {
@@ -270,6 +387,7 @@ async function main() {
   console.info = console.warn = console.error = () => {};
   world.server.define("keeper", world.quorate.movable(Keeper, { leaveOut: ["given"] }));
   world.server.define("hooked", world.quorate.movable(Hooked));
+  world.server.define("crowded", world.quorate.movable(Crowded));
   await world.start();
   const { limits } = world.part("room/room-types").RoomTypes.latest.fleet;
   limits.refresh = () => {};
