@@ -7,6 +7,9 @@ const SILENCE_MAX_MS = 12_000;
 const JOIN_MAX_MS = 40_000;
 const INPUT_MAX_BYTES = 256 * 1024;
 const UNSAVED_MAX_BYTES = 4 * 1024 * 1024;
+/** How many saved inputs are kept. A store lags behind the saves, so a crash of the last server can undo some. */
+const HISTORY_MAX = 2048;
+const HISTORY_MAX_BYTES = 1024 * 1024;
 /** A join or an input during which this many sockets broke may be what kills the servers, and is given up. */
 const BREAKS_MAX = 3;
 /** Before their last try, clients wait for different times, so that one fatal input does not end them all. */
@@ -24,7 +27,7 @@ const LAST_TRY_WITHIN_MS = 5000;
  * @property {(output: Output) => void} onOutput
  * @property {(roomId: string) => void} [onJoin] Is called again after each reconnection.
  * @property {() => void} [onDrop] The socket has closed, and the client is reconnecting.
- * @property {(error: RoomError) => void} [onError] The room has skipped an input. The default logs it.
+ * @property {(error: RoomError) => void} [onError] The room has skipped or lost inputs. The default logs it.
  * @property {(error?: RoomError) => void} [onLeave] The last call.
  * @property {number} [timeoutMs] How long to try to connect. The default is five minutes.
  */
@@ -49,6 +52,9 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
   /** @type {{ text: string, size: number, isSent: boolean, breaks: number }[]} */
   const unsaved = [];
   let unsavedBytes = 0;
+  /** The inputs just before the unsaved ones. @type {typeof unsaved} */
+  const history = [];
+  let historyBytes = 0;
   /** How many inputs of this player the room has saved. */
   let saved = 0;
   /** @type {WebSocket} */
@@ -65,6 +71,8 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
   let isLeaving = false;
   let hasEnded = false;
   let droppedAt = Date.now();
+
+  const inputBreaks = () => unsaved.reduce((most, input) => Math.max(most, input.breaks), 0);
 
   function open() {
     let isOpen = false;
@@ -108,7 +116,7 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
   function reconnect(reason) {
     const wasJoined = isJoined;
     if (wasJoined) droppedAt = Date.now();
-    if (Math.max(joinBreaks, unsaved[0]?.breaks ?? 0) >= BREAKS_MAX)
+    if (Math.max(joinBreaks, inputBreaks()) >= BREAKS_MAX)
       return stop({ code: "BROKEN", error: `${BREAKS_MAX} connections have broken during the same join or input` });
     if (Date.now() - droppedAt > timeoutMs) return stop({ code: "TIMEOUT", error: reason });
     close();
@@ -133,23 +141,58 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
 
   /** @param {number} count */
   function confirm(count) {
-    for (const input of unsaved.splice(0, count - saved)) unsavedBytes -= input.size;
+    for (const input of unsaved.splice(0, count - saved)) {
+      unsavedBytes -= input.size;
+      historyBytes += input.size;
+      history.push(input);
+    }
+    while (history.length > HISTORY_MAX || historyBytes > HISTORY_MAX_BYTES) historyBytes -= history.shift()?.size ?? 0;
     saved = count;
+  }
+
+  /** Goes on from a count that the history does not lead to. @param {number} count */
+  function countFrom(count) {
+    history.length = historyBytes = 0;
+    saved = count;
+  }
+
+  /**
+   * Follows a room that has gone back to an earlier save. Returns how many inputs cannot be sent again.
+   * @param {number} count
+   * @param {number} sent
+   */
+  function rewind(count, sent) {
+    const undone = saved - count;
+    // A room that has forgotten this player also counts 0, although it has handled the inputs.
+    if (count === 0 || undone > history.length) {
+      confirm(saved + sent);
+      countFrom(count);
+      return undone + sent;
+    }
+    for (const input of history.splice(-undone).reverse()) {
+      historyBytes -= input.size;
+      unsavedBytes += input.size;
+      unsaved.unshift({ ...input, breaks: 0 });
+    }
+    saved = count;
+    return 0;
   }
 
   /** @param {{ roomId: string, saved: number }} joined */
   function resume(joined) {
     const sent = unsaved.filter((input) => input.isSent).length;
-    if (sent === 0) saved = joined.saved;
-    if (joined.saved < saved || joined.saved > saved + sent)
+    const lost = joined.saved < saved ? rewind(joined.saved, sent) : 0;
+    if (sent === 0 && joined.saved > saved) countFrom(joined.saved);
+    if (joined.saved > saved + sent)
       return stop({ code: "LOST", error: `the room cannot tell whether the last ${sent} inputs have arrived` });
     confirm(joined.saved);
     target.searchParams.set("room", joined.roomId);
     isJoined = true;
     joinBreaks = 0;
-    if (unsaved[0]?.breaks === BREAKS_MAX - 1) lastTry = setTimeout(catchUp, LAST_TRY_WITHIN_MS * Math.random());
+    if (inputBreaks() === BREAKS_MAX - 1) lastTry = setTimeout(catchUp, LAST_TRY_WITHIN_MS * Math.random());
     else catchUp();
     onJoin?.(joined.roomId);
+    if (lost > 0) onError(errorOf({ code: "UNDONE", error: `the room may have lost the last ${lost} inputs` }));
   }
 
   function catchUp() {

@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{Sink, SinkExt, Stream, StreamExt};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::queues::Line;
 use super::rules::from_json;
@@ -113,13 +113,14 @@ async fn pass(
     let mut told = queues.saved_inputs();
     send(outgoing, &ToClient::Joined { room_id: &line.room, saved: told }).await?;
     let mut reads_first = false;
+    let mut heartbeat = pin!(sleep(HEARTBEAT_INTERVAL));
     loop {
         // The directions take turns, so that neither starves the other.
         reads_first = !reads_first;
         let next = poll_fn(|context| {
             let has_space = queues.poll_space(context).is_ready();
             let saved = queues.saved_inputs();
-            if saved > told {
+            if saved > told || heartbeat.as_mut().poll(context).is_ready() {
                 return Poll::Ready(Next::Saved(saved));
             }
             for reads in [reads_first, !reads_first] {
@@ -136,9 +137,10 @@ async fn pass(
             }
             Poll::Pending
         });
-        match timeout(HEARTBEAT_INTERVAL, next).await.unwrap_or(Next::Saved(told)) {
+        match next.await {
             Next::Saved(saved) => {
                 told = saved;
+                heartbeat.as_mut().reset(Instant::now() + HEARTBEAT_INTERVAL);
                 send(outgoing, &ToClient::Saved(saved)).await?;
             }
             Next::Output(None) => return Some(Ok(())),

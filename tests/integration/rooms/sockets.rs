@@ -114,3 +114,16 @@ async fn a_client_is_told_why_its_seat_has_ended() {
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_keeps_sending_hears_heartbeats_while_nothing_is_saved() {
+    let (mut fleet, _ann) = one_room().await;
+    let mut browser = Socket::connect(&mut fleet, 1, "0");
+    browser.hear("joined").await;
+    fleet.isolate(1);
+    for _ in 0..11 {
+        browser.send(&json!({"input": Order::Add}));
+        sleep(ms(1000)).await;
+    }
+    assert_eq!(browser.receiver.len(), 2);
+}
