@@ -16,6 +16,11 @@ export class Matches {
   hasEnded = false;
   #client = new Client(ADDRESS);
 
+  /** @param {string} recipe the recipe's command @param {import("./service.mjs").Release} release */
+  command(recipe, { number, flaw }) {
+    return { words: recipe.split(" "), variables: { NODE_ENV: "production", RELEASE: number, FLAW: flaw } };
+  }
+
   async join() {
     for (let index = 0; index < MATCHES; index++) {
       const room = await this.#client.create("counter");

@@ -1,5 +1,5 @@
 // Deploys on one host while matches run, and checks them after each step:
-// `node run.mjs HOST FOLDER INSTANCES DEPLOYS OVERLAP_SECONDS store|none MEGABYTES`.
+// `node run.mjs HOST FOLDER INSTANCES DEPLOYS OVERLAP_SECONDS store|none MEGABYTES node|rust`.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { mkdirSync } from "node:fs";
@@ -8,6 +8,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { finish, step, within } from "../harness.mjs";
 import { Network } from "../machines.mjs";
 import { startEdge } from "./edge.mjs";
+import { FourInARow } from "./four-in-a-row.mjs";
 import { Matches, MOVE_INTERVAL_MS } from "./matches.mjs";
 import { PLATFORMS } from "./platforms.mjs";
 import { SECRET, faults } from "./processes.mjs";
@@ -19,7 +20,7 @@ const BETWEEN_STEPS_MS = 2000;
 const UNDONE_MAX_MS = 5000;
 const ORDER = ["deploy", "killed", "crash", "throws", "deploy", "rollback", "deploy", "deploy", "deploy", "deploy"];
 
-const [host, folder, instances, deploys, overlap, store, megabytes] = process.argv.slice(2);
+const [host, folder, instances, deploys, overlap, store, megabytes, language] = process.argv.slice(2);
 const platform = PLATFORMS[host]();
 const { settings } = platform;
 platform.overlapSeconds = Math.min(platform.overlapSeconds ?? 0, Number(overlap));
@@ -28,8 +29,8 @@ if (store === "none") delete settings.QUORATE_STORE;
 if (settings.QUORATE_STORE) settings.QUORATE_STORE = `file://${folder}/store`;
 
 const network = new Network(folder, platform.families);
-const service = new Service(platform, network);
-const matches = new Matches();
+const matches = language === "rust" ? new FourInARow() : new Matches();
+const service = new Service(platform, network, matches);
 /** The releases that have served, with the current one last. @type {import("./service.mjs").Release[]} */
 const history = [{ number: 0 }];
 

@@ -53,8 +53,10 @@ class Container {
     const { platform, release, machine, slot, deploy } = this;
     const { command, port, healthPath, healthSeconds = healthPath ? 1 : PORT_CHECK_SECONDS } = platform;
     const variables = platform.variables?.({ release: release.number, deploy, number: machine.number, slot });
-    const ofGame = { NODE_ENV: "production", PORT: port, RELEASE: release.number, FLAW: release.flaw };
-    this.child = launch(machine, command.split(" "), { ...platform.settings, ...variables, ...ofGame });
+    const { game } = this.service;
+    const { words, variables: ofGame } = game.command(command, release);
+    this.child = launch(machine, words, { ...platform.settings, ...variables, ...ofGame, PORT: port });
+    game.watch?.(this);
     this.isRunning = true;
     this.isStopping = this.isHealthy = false;
     this.child.stderr.on("data", (text) => {
@@ -99,8 +101,8 @@ export class Service {
   drops = new Map();
 
   /** @param {import("./platforms.mjs").Platform} platform @param {import("../machines.mjs").Network} network */
-  constructor(platform, network) {
-    Object.assign(this, { platform, network });
+  constructor(platform, network, game) {
+    Object.assign(this, { platform, network, game });
   }
 
   get targets() {
