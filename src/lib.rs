@@ -21,6 +21,7 @@
 //!
 //! | to | see |
 //! |---|---|
+//! | run a game on a host, through its deploys | [`Builder::serve`], [`Builder::run`] |
 //! | start a node, with its page and its Redis port | [`Builder`] |
 //! | read and write the shared state | [`Db`], [`Json`], [`Watch`] |
 //! | know whether a failed call had an effect | [`Error`] |
@@ -87,6 +88,8 @@ pub use self::command::StreamId;
 pub use self::consensus::Receipt;
 #[doc(inline)]
 pub use self::node::{Config, Node};
+#[doc(inline)]
+pub use self::server::http::Routes;
 
 /// Runs the manual's examples as doctests.
 #[cfg(doctest)]
@@ -95,6 +98,8 @@ mod manual {
     struct Rust;
     #[doc = include_str!("../docs/rust/rooms.md")]
     struct RustRooms;
+    #[doc = include_str!("../docs/rust/hosting.md")]
+    struct RustHosting;
     #[doc = include_str!("../docs/rust/presence.md")]
     struct Presence;
     #[doc = include_str!("../docs/guides/testing-your-game.md")]

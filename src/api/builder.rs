@@ -8,12 +8,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
+use super::program::embedded;
 use super::start::{Discovery, Preference, read_config_file};
 use super::{Error, ErrorKind, Result, TickHandle};
 use crate::node::config::Url;
 use crate::node::rendezvous;
-use crate::node::{Config, Node};
+use crate::node::{Config, DeploySetup, Node};
 use crate::server::{Ports, Tls};
 
 /// Configures and starts a [`Node`]. Invalid options are reported by [`Builder::start`].
@@ -52,6 +54,8 @@ pub struct Builder {
     http_tls: Option<Tls>,
     redis_tls: Option<Tls>,
     redis_socket: Option<PathBuf>,
+    /// Whether [`Builder::serve`] will say when the game listens.
+    has_server: bool,
     first_error: Option<Error>,
 }
 
@@ -62,12 +66,12 @@ impl Node {
     }
 }
 
-fn config_error(text: impl Display) -> Error {
+pub(super) fn config_error(text: impl Display) -> Error {
     Error::new(ErrorKind::Config, text)
 }
 
 /// Resolves `address`, preferring IPv4, which every client of `localhost` can reach.
-fn resolve(option: &str, address: impl ToSocketAddrs) -> Result<SocketAddr> {
+pub(super) fn resolve(option: &str, address: impl ToSocketAddrs) -> Result<SocketAddr> {
     let invalid =
         |why: &dyn Display| config_error(format_args!("{option}: {why}; the form is IP:PORT"));
     let addresses = address.to_socket_addrs().map_err(|error| invalid(&error))?;
@@ -176,6 +180,10 @@ impl Builder {
     /// A fleet node waits until it finds its peers, and reports the reason in its log and status
     /// page. Stop the node with [`Node::leave`], which also closes its ports.
     ///
+    /// On a multi-threaded runtime, the node and its rooms get their own threads, and the node
+    /// leaves when that runtime shuts down, as when `main` fails. On a current-thread runtime,
+    /// everything shares the caller's thread and its clock.
+    ///
     /// # Errors
     /// Returns [`ErrorKind::Config`] if an option, file or port is unusable, and
     /// [`ErrorKind::Unavailable`] if this machine's processes do not reply within 30 s or the node
@@ -184,19 +192,29 @@ impl Builder {
     /// # Cancel safety
     /// This method is not cancel safe: a node that has started keeps running.
     // Not an `async fn`, so that the body is compiled once here instead of in each dependent crate.
-    pub fn start(mut self) -> BoxFuture<'static, Result<Node>> {
+    pub fn start(self) -> BoxFuture<'static, Result<Node>> {
+        Box::pin(async move {
+            if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+                return self.launch().await?.ready().await;
+            }
+            embedded::start(self).await
+        })
+    }
+
+    pub(super) const fn with_server(mut self) -> Self {
+        self.has_server = true;
+        self
+    }
+
+    /// Starts the node on the caller's runtime.
+    pub(super) fn launch(mut self) -> BoxFuture<'static, Result<Launched>> {
         Box::pin(async move {
             let mut ports = std::mem::take(&mut self.ports);
             ports = self.http.into_iter().fold(ports, Ports::http);
             ports = self.redis.into_iter().fold(ports, Ports::redis);
             self.apply_access_options(&mut ports)?;
             ports.check().map_err(config_error)?;
-            let node = self.start_node(&ports).await?;
-            if let Err(error) = serve(&node, &ports).await {
-                node.leave().await;
-                return Err(error);
-            }
-            Ok(node)
+            self.start_node(ports).await
         })
     }
 
@@ -221,7 +239,7 @@ impl Builder {
         outcome.map_err(|error| self.first_error.get_or_insert(error)).ok()
     }
 
-    async fn start_node(self, ports: &Ports) -> Result<Node> {
+    async fn start_node(self, ports: Ports) -> Result<Launched> {
         let Self { mut config, cluster, url, is_alone, folder, keep_state, first_error, .. } = self;
         first_error.map_or(Ok(()), Err)?;
         config.node.restore = self.restore.or(config.node.restore);
@@ -245,7 +263,18 @@ impl Builder {
         let mut options = rendezvous::Options::default();
         options = folder.as_deref().into_iter().fold(options, rendezvous::Options::folder);
         options = keep_state.into_iter().fold(options, rendezvous::Options::keep_state);
-        Ok(discovery.start(config, options, ports, None).await?)
+        let (is_shared, has_store) = match &discovery {
+            Discovery::Fleet(url) => (true, url.store_or_variable()?.is_some()),
+            Discovery::Configured => (config.can_be_joined(), false),
+            Discovery::Local => (false, false),
+        };
+        let setup = DeploySetup { is_shared, has_store, ..DeploySetup::default() };
+        let is_deployed = !is_alone && Url::of_test_fleet()?.is_none();
+        let node = discovery.start(config, options, &ports, None).await?;
+        if self.has_server {
+            node.note_listening(false);
+        }
+        Ok(Launched { node, ports, setup: is_deployed.then_some(setup) })
     }
 
     fn apply_access_options(&mut self, ports: &mut Ports) -> Result<()> {
@@ -261,6 +290,39 @@ impl Builder {
         resp.tls = self.redis_tls.take().or(resp.tls.take());
         resp.unix_socket = self.redis_socket.take().or(resp.unix_socket.take());
         Ok(())
+    }
+}
+
+/// A node that runs, but may not be ready.
+pub(super) struct Launched {
+    pub(super) node: Node,
+    ports: Ports,
+    /// `None` in a test.
+    setup: Option<DeploySetup>,
+}
+
+impl Launched {
+    /// Returns the node once it is ready. After an error, it has left.
+    pub(super) fn ready(&self) -> BoxFuture<'_, Result<Node>> {
+        Box::pin(async move {
+            if let Err(error) = serve(&self.node, &self.ports).await {
+                self.node.leave().await;
+                return Err(error);
+            }
+            if let Some(text) = self.setup.and_then(|it| it.with_node(&self.node).warning()) {
+                warn_of_deploy(&text);
+            }
+            Ok(self.node.clone())
+        })
+    }
+}
+
+#[expect(clippy::print_stderr, reason = "a program without a log must see this too")]
+fn warn_of_deploy(text: &str) {
+    if tracing::enabled!(tracing::Level::WARN) {
+        tracing::warn!("{text}");
+    } else {
+        eprintln!("quorate: {text}");
     }
 }
 

@@ -14,6 +14,7 @@
 //! | `presence/redis` | the presence against a real Redis: reconnecting, and which calls may be retried |
 //! | `presence/driver` | the listing of game rooms: the calls of a matchmaker, and ownership of rows |
 //! | `commands` | one typed method for each common command; one file for each type |
+//! | `program` | a node in the life of its program: signals, the exit, and a hang |
 //! | `room` | rooms of Rust games: their seats, saves, placement, hand-over and recovery |
 //!
 //! | where is | place |
@@ -32,6 +33,7 @@ mod error;
 mod follower;
 mod job;
 pub mod presence;
+mod program;
 pub mod room;
 mod singleton;
 pub mod start;

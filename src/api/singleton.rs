@@ -51,7 +51,9 @@ fn spawn(node: &Node, name: &str, start: Start) -> Result<()> {
         let text = format!("a name of {size} bytes exceeds cluster.key_max of {limit} bytes");
         return Err(Error::new(ErrorKind::Invalid, text));
     }
-    node.spawn_until_end("singleton", compete(node.clone(), name.to_owned(), start));
+    let work = compete(node.clone(), name.to_owned(), start).boxed();
+    let owner = node.clone();
+    node.spawn_game(format!("singleton {name}"), async move { owner.run_until_end(work).await });
     Ok(())
 }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 use futures_util::future::BoxFuture;
 
 use crate::base::codec;
+pub use crate::base::signals::Signals;
 use crate::node::config::{self, File, Url};
 use crate::node::rendezvous;
 use crate::node::{Config, Node};

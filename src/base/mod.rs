@@ -4,13 +4,14 @@
 //! |---|---|
 //! | `ids` | the ids of nodes, clusters, their formations, sessions and waits |
 //! | `time` | timestamps, the wall clock and the monotonic clock, durations as text |
-//! | `task` | spawning tasks without generating code for each, and reporting their panics |
+//! | `task` | spawning tasks without generating code for each, and reporting their panics; the threads of a Rust game |
 //! | `tier` | for tests: the quick tier or the full counts |
 //! | `diagram` | for tests: compares a state machine with its diagram in ARCHITECTURE.md |
 //! | `codec` | the encoding of values as bytes |
 //! | `ordered` | ordered maps, sets and sorting that generate little code |
 //! | `variables` | environment variables: those of the process, or JavaScript's `process.env` |
 //! | `log_filter.rs` | the targets of log filters that earlier releases had |
+//! | `signals.rs` | the signals that end a program |
 //!
 //! | where is | place |
 //! |---|---|
@@ -23,6 +24,7 @@ pub(crate) mod diagram;
 pub mod ids;
 pub(crate) mod log_filter;
 pub(crate) mod ordered;
+pub(crate) mod signals;
 pub(crate) mod task;
 #[cfg(test)]
 pub(crate) mod tier;

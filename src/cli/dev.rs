@@ -13,14 +13,14 @@ use quorate::transport::Secret;
 use super::arguments::Dev;
 use super::serve::{RunningNode, runtime, second_signal_error};
 use super::settings::Settings;
-use super::signals::Signals;
+use super::signals::listen_for_shutdown;
 use super::{Failure, file_limit};
 
 pub(crate) fn dev(flags: &Dev) -> Result<(), Failure> {
     let configs = settings(flags, &new_secret()?, &free_addresses(flags.nodes)?)?;
     file_limit::raise(configs.iter().map(|config| config.resp.files_needed()).sum());
     runtime(None)?.block_on(async {
-        let mut signals = Signals::listen()?;
+        let mut signals = listen_for_shutdown()?;
         let starts = try_join_all(
             configs
                 .into_iter()

@@ -17,7 +17,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::arguments::Serve;
 use super::settings::Settings;
-use super::signals::{Hangups, Signals};
+use super::signals::{Hangups, listen_for_shutdown};
 use super::{Failure, file_limit, settings};
 
 pub(crate) fn serve(flags: &Serve) -> Result<(), Failure> {
@@ -36,7 +36,7 @@ pub(crate) fn run(
     file_limit::raise(settings.resp.files_needed().saturating_mul(files_per_client));
     let has_certificate_files = settings.node.certificate_file.is_some();
     runtime(Some(flags.threads.unwrap_or(1)))?.block_on(async {
-        let mut signals = Signals::listen()?;
+        let mut signals = listen_for_shutdown()?;
         let hangups = has_certificate_files.then(Hangups::listen).transpose()?;
         let start = Box::pin(RunningNode::start(settings, discovery, flags.keep_state));
         let Some(started) = signals.interruptible(start).await else { return Ok(()) };

@@ -3,76 +3,14 @@
 use std::convert::Infallible;
 use std::io;
 
+use quorate::start::Signals;
 #[cfg(unix)]
 use tokio::signal::unix::{Signal, SignalKind, signal};
-#[cfg(windows)]
-use tokio::signal::windows;
 
 use super::Failure;
 
-/// Graceful shutdown signals: SIGTERM and SIGINT.
-#[cfg(unix)]
-pub(crate) struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
-#[cfg(unix)]
-impl Signals {
-    pub(crate) fn listen() -> Result<Self, Failure> {
-        Ok(Self {
-            terminate: signal(SignalKind::terminate()).map_err(cannot_listen)?,
-            interrupt: signal(SignalKind::interrupt()).map_err(cannot_listen)?,
-        })
-    }
-
-    async fn next(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-        }
-    }
-}
-
-/// Graceful shutdown signals: Ctrl-C, Ctrl-Break, console close and system shutdown.
-#[cfg(windows)]
-pub(crate) struct Signals {
-    ctrl_c: windows::CtrlC,
-    ctrl_break: windows::CtrlBreak,
-    close: windows::CtrlClose,
-    shutdown: windows::CtrlShutdown,
-}
-
-#[cfg(windows)]
-impl Signals {
-    pub(crate) fn listen() -> Result<Self, Failure> {
-        Ok(Self {
-            ctrl_c: windows::ctrl_c().map_err(cannot_listen)?,
-            ctrl_break: windows::ctrl_break().map_err(cannot_listen)?,
-            close: windows::ctrl_close().map_err(cannot_listen)?,
-            shutdown: windows::ctrl_shutdown().map_err(cannot_listen)?,
-        })
-    }
-
-    async fn next(&mut self) {
-        tokio::select! {
-            _ = self.ctrl_c.recv() => {}
-            _ = self.ctrl_break.recv() => {}
-            _ = self.close.recv() => {}
-            _ = self.shutdown.recv() => {}
-        }
-    }
-}
-
-impl Signals {
-    /// Runs `work`. Returns `None` if a signal arrives first.
-    pub(crate) async fn interruptible<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
-        tokio::select! {
-            biased;
-            () = self.next() => None,
-            output = work => Some(output),
-        }
-    }
+pub(crate) fn listen_for_shutdown() -> Result<Signals, Failure> {
+    Signals::listen().map_err(cannot_listen)
 }
 
 /// SIGHUP. Windows has no such signal.

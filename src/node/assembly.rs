@@ -203,6 +203,8 @@ impl Node {
             abrupt_stop: tokio::sync::OnceCell::new(),
             leave_hook: OnceLock::new(),
             leave_steps: Default::default(),
+            readiness: super::hosting::Readiness::default(),
+            service: super::hosting::Service::default(),
             room_turns: Arc::default(),
             room_paths: OnceLock::new(),
             stalled_since: Mutex::new(None),

@@ -114,6 +114,7 @@ impl Node {
 
     pub(super) fn emit(&self, event: Event) {
         self.record_event(&event);
+        self.0.readiness.note(&event);
         let _no_receivers = self.0.events.send(event);
     }
 }

@@ -19,9 +19,9 @@ pub(crate) enum LeaveStep {
 /// Whether each [`LeaveStep`] has begun. Each delay is a receiver.
 pub(super) type LeaveSteps = [watch::Sender<bool>; 3];
 
-/// Keeps the node from leaving until it is dropped.
+/// Keeps the node from leaving, or from stepping aside, until it is dropped.
 #[derive(Clone, Debug)]
-pub(crate) struct LeaveDelay(watch::Receiver<bool>);
+pub(crate) struct LeaveDelay(pub(super) watch::Receiver<bool>);
 
 impl LeaveDelay {
     pub(crate) fn has_begun(&self) -> bool {

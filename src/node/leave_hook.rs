@@ -34,7 +34,12 @@ impl Node {
     }
 
     pub(super) async fn before_leave(&self) -> bool {
-        self.await_leave_delays(&[LeaveStep::Rooms, LeaveStep::Seats]).await;
+        self.await_leave_delays(&[LeaveStep::Rooms]).await;
+        if !self.has_peers() {
+            // No room is left that could take their last inputs.
+            self.end_seats();
+        }
+        self.await_leave_delays(&[LeaveStep::Seats]).await;
         match self.0.leave_hook.get() {
             Some(hook) => hook.before_leave(self).await,
             None => false,

@@ -34,7 +34,7 @@ impl Node {
     }
 
     /// Stops the node because it cannot keep its guarantees. Only the first reason is kept.
-    pub(super) fn fail(&self, why: &str) {
+    pub(crate) fn fail(&self, why: &str) {
         self.transition(&LifeEvent::Failure(why.to_owned()));
         if self.has_failed() {
             let node = self.clone();

@@ -8,6 +8,7 @@
 // |---|---|
 // | `fleet` | seeds and their DNS names, when a node bootstraps, network problems, merging keys after a split |
 // | `follow` | the snapshot and changes of a followed key, from this node's copy or its gateway |
+// | `hosting` | the health check, the grace period, the warning about the next deploy, and a game that steps aside |
 // | `overview` | the status page's data: reports of nodes, rooms, names of processes, recent events, and what light nodes tell their gateway |
 // | `deferred` | counts of clients that stay out of the log until somebody reads them |
 // | `config` | the settings of all modules as a TOML file, and the relations between them |
@@ -46,7 +47,7 @@ mod fleet;
 pub(crate) mod follow;
 mod functions;
 mod gossip;
-mod hand_over;
+mod hosting;
 mod idle_time;
 mod kill;
 mod leave_delay;
@@ -107,8 +108,9 @@ pub use self::error::{Error, StartError};
 pub use self::events::{Event, Events};
 use self::fleet::Fleet;
 pub(crate) use self::fleet::{Hosting, Machine};
+pub use self::hosting::Health;
 #[doc(hidden)]
-pub use self::hand_over::{ServerState, Stance};
+pub use self::hosting::{DeploySetup, ServerState, Stance, grace_period};
 pub(crate) use self::leave_delay::{LeaveDelay, LeaveStep};
 pub(crate) use self::leave_hook::LeaveHook;
 use self::life::Life;
@@ -186,6 +188,8 @@ struct Inner {
     /// An optional hook that preserves the state when this node leaves.
     leave_hook: OnceLock<Box<dyn LeaveHook>>,
     leave_steps: leave_delay::LeaveSteps,
+    readiness: hosting::Readiness,
+    service: hosting::Service,
     room_turns: Arc<tokio::sync::RwLock<()>>,
     room_paths: OnceLock<Box<dyn std::any::Any + Send + Sync>>,
     stalled_since: stall::StalledSince,
@@ -248,6 +252,16 @@ impl Node {
         self.wait_for_life(|life| !life.is_running()).await;
     }
 
+    /// Waits until the node has left or failed.
+    pub(crate) async fn has_ended(&self) {
+        self.wait_for_life(|life| matches!(life, Life::Left { .. } | Life::Failed { .. })).await;
+    }
+
+    /// Returns `true` if another node has a session.
+    pub(crate) fn has_peers(&self) -> bool {
+        self.consensus().sessions().borrow().values().any(|peer| peer.node != self.0.id)
+    }
+
     async fn wait_for_life(&self, condition: fn(&Life) -> bool) {
         let mut life = self.0.life.subscribe();
         // Cannot fail: the node owns the sender.
@@ -255,7 +269,7 @@ impl Node {
     }
 
     /// Runs `work`, and cancels it when the node starts leaving or fails.
-    async fn run_until_end(&self, work: impl Future<Output = ()>) {
+    pub(crate) async fn run_until_end(&self, work: impl Future<Output = ()>) {
         tokio::select! {
             biased;
             () = self.ends() => {}

@@ -32,7 +32,7 @@ impl Node {
     pub fn stall_program(&self, since: Instant) {
         self.report_blocked_program(since);
         let consensus = self.consensus();
-        let has_peers = consensus.sessions().borrow().values().any(|peer| peer.node != self.0.id);
+        let has_peers = self.has_peers();
         if has_peers {
             self.0.deferred.set_hidden(true);
         }

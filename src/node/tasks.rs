@@ -69,6 +69,16 @@ impl Node {
         self.task(name).spawn(work);
     }
 
+    /// Like [`Self::spawn`], for `work` that runs the game's code, and so may block its thread. The
+    /// log then calls it `label`.
+    pub(crate) fn spawn_game(
+        &self,
+        label: String,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
+        self.task("game").spawn_game(label, work.boxed());
+    }
+
     /// Like [`Self::spawn`], but cancels `work` when the node starts leaving or fails.
     pub(crate) fn spawn_until_end(
         &self,

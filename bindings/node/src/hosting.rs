@@ -1,4 +1,5 @@
-//! What a process on a hosting platform needs: a leave at its exit, and hand-overs through the store.
+//! What a process on a hosting platform needs: a leave at its exit, hand-overs through the store,
+//! and the crate's knowledge of platforms.
 //!
 //! Invariant: `leave_now` is the only call of the addon that blocks a JavaScript thread.
 
@@ -8,7 +9,8 @@ use std::time::Duration;
 use napi::Result;
 use napi_derive::napi;
 use quorate::Node;
-use quorate::node::{ServerState, Stance};
+use quorate::node::{DeploySetup, ServerState, Stance, grace_period};
+use quorate::variables::Variables;
 use tokio::sync::watch;
 
 use crate::call_queue::Stage;
@@ -61,8 +63,42 @@ async fn await_start(stage: &mut watch::Receiver<Stage>) -> Option<Node> {
     Some(node.clone())
 }
 
+/// Returns the milliseconds between the signal and the kill of a process with these `variables`.
+///
+/// # Errors
+/// Fails if `QUORATE_GRACE_SECONDS` is invalid.
+#[napi]
+pub fn grace_period_ms(
+    variables: Vec<(String, String)>,
+    may_be_raised: bool,
+) -> Result<Option<f64>> {
+    let period = Variables::new(variables).with(|| grace_period(may_be_raised));
+    let period = period.map_err(|error| napi::Error::from_reason(error.to_string()))?;
+    Ok(period.map(|time| time.as_secs_f64() * 1000.0))
+}
+
+/// Returns the warning about the next deploy for a process with these `variables`, if there is one.
+///
+/// # Errors
+/// Fails unless `setup` is the JSON of a [`DeploySetup`].
+#[napi]
+pub fn deploy_warning(variables: Vec<(String, String)>, setup: String) -> Result<Option<String>> {
+    let setup = serde_json::from_str::<DeploySetup>(&setup);
+    let setup = setup.map_err(|error| napi::Error::from_reason(error.to_string()))?;
+    Ok(Variables::new(variables).with(|| setup.warning()))
+}
+
 #[napi]
 impl NativeNode {
+    /// Resolves to the text with which a health check is answered.
+    ///
+    /// # Errors
+    /// Fails if the runtime cannot be started.
+    #[napi]
+    pub fn health(&self, call: u32) -> Result<()> {
+        self.with_node(call, async |node| Value::text(node.health().text()))
+    }
+
     pub(crate) fn started(&self) -> Option<Node> {
         let (Stage::Joining(node) | Stage::Ready(node)) = &*self.stage.borrow() else {
             return None;

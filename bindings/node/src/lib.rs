@@ -12,7 +12,7 @@ pub mod classes;
 pub mod command_line;
 mod driver_call;
 pub mod follow;
-mod hosting;
+pub mod hosting;
 pub mod lending;
 mod life_sign;
 mod listen;

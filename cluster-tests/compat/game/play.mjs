@@ -27,14 +27,20 @@ await once(probe.close(), "close");
 
 async function start() {
   const env = { ...process.env, QUORATE_RENDEZVOUS: folder, QUORATE_URL: "" };
-  const child = spawn(program, ["127.0.0.1:0", clusterPage], { env, stdio: ["ignore", "pipe", "inherit"] });
+  const child = spawn(program, ["127.0.0.1:0", clusterPage], { env, stdio: ["ignore", "pipe", "pipe"] });
   children.push(child);
   const ended = once(child, "exit");
-  for await (const line of createInterface(child.stdout)) {
-    const [, id, port] = line.match(/^node (\w+) plays at http:.*:(\d+)$/);
-    return { child, ended, id, port: Number(port) };
-  }
-  throw new Error("the game ended before it was ready");
+  const log = createInterface(child.stderr).on("line", (line) => console.error(line));
+  const find = (lines, pattern) =>
+    new Promise((resolve, reject) => {
+      lines.on("line", (line) => pattern.test(line) && resolve(line.match(pattern)[1]));
+      lines.on("close", () => reject(new Error("the game ended before it was ready")));
+    });
+  const [id, port] = await Promise.all([
+    find(createInterface(child.stdout), /^this is node (\w+)$/),
+    find(log, /the game listens on http:.*:(\d+)$/),
+  ]);
+  return { child, ended, id, port: Number(port) };
 }
 
 /** Opens the game through a port that leads to `player.server`, as a load balancer's would. */

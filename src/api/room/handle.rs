@@ -20,7 +20,7 @@ use super::rules::{Rules, from_json, write_state};
 use super::seat::Seat;
 use super::site::Resources;
 use super::wire::check_message;
-use super::{creation, relay};
+use super::{aside, creation, relay};
 use crate::api::{Arg, Effect, Error, ErrorKind, Json, Result};
 use crate::node::Node;
 
@@ -220,7 +220,7 @@ fn join<'a>(
     Box::pin(async move {
         check_name("room id", id)?;
         check_name("player name", player)?;
-        relay::join(kind, id, player, check_message(options)?).await
+        aside::visit(kind, relay::join(kind, id, player, check_message(options)?)).await
     })
 }
 
@@ -234,7 +234,9 @@ fn join_or_create<'a>(
     Box::pin(async move {
         check_name("player name", player)?;
         let filter = matchmaking::name_filter(&filter)?;
-        matchmaking::join_or_create(kind, player, check_message(options)?, &filter, create).await
+        let options = check_message(options)?;
+        let join = matchmaking::join_or_create(kind, player, options, &filter, create);
+        aside::visit(kind, Box::pin(join)).await
     })
 }
 

@@ -21,11 +21,11 @@ use super::site::{Resources, Site};
 use super::stage::RoomClock;
 use super::trunk::Pump;
 use super::wire::{Answer, Request, Wire};
-use super::{balance, departure, fields, recovery};
+use super::{aside, balance, departure, fields, recovery};
 use crate::api::{Error, ErrorKind, Json, Result};
 use crate::base::ordered::OrdMap;
 use crate::net::tunnel::Listener;
-use crate::node::LeaveStep;
+use crate::node::{LeaveDelay, LeaveStep};
 
 const MAILBOX_LEN: usize = 64;
 /// How long an offer waits for a room of the same id that is just ending here.
@@ -70,7 +70,7 @@ impl Host {
     /// Hosts rooms of `kind` until the node leaves.
     pub(super) async fn start(kind: Arc<Kind>, resources: Resources) -> Result<()> {
         let node = kind.node.clone();
-        let mut leave = node.delay_leave(LeaveStep::Rooms);
+        let leave = node.delay_leave(LeaveStep::Rooms);
         let listener = node.listen(kind.releases.as_bytes())?;
         let legacy_listener = node.listen(kind.hosts.as_bytes())?;
         let trunk_listener = node.listen(&paths::service(&kind))?;
@@ -88,13 +88,35 @@ impl Host {
         node.spawn("rooms", Arc::clone(&host).accept(listener, false));
         node.spawn("rooms", Arc::clone(&host).accept(legacy_listener, true));
         node.spawn("trunks", Arc::clone(&host).accept_trunks(trunk_listener));
-        node.spawn_until_end("departure of rooms", async move {
-            leave.begun().await;
-            host.table.lock().is_closed = true;
-            host.site.changed.notify_one();
-            departure::run(host.kind(), host.rooms()).await;
-        });
+        node.spawn_until_end("departure of rooms", host.give_up_rooms(leave));
         Ok(())
+    }
+
+    /// Releases the rooms each time that the game steps aside, and hands them over at the leave.
+    async fn give_up_rooms(self: Arc<Self>, mut leave: LeaveDelay) {
+        let node = &self.kind().node;
+        loop {
+            let mut pass = node.host_pass();
+            let depart = async {
+                leave.begun().await;
+                self.table.lock().is_closed = true;
+                self.site.changed.notify_one();
+                departure::run(self.kind(), self.rooms()).await;
+            };
+            tokio::select! {
+                biased;
+                () = pass.begun() => {}
+                () = depart => return,
+            }
+            aside::release_rooms(&self).await;
+            drop(pass);
+            tokio::select! {
+                biased;
+                // The node may have a new state, which lacks this host's rows.
+                () = node.serves() => self.site.changed.notify_one(),
+                () = leave.begun() => return,
+            }
+        }
     }
 
     pub(super) fn kind(&self) -> &Kind {
@@ -184,11 +206,9 @@ impl Host {
             Some(Request::Join(ticket, options)) => {
                 Box::pin(Pump::serve_seat(self, wire, ticket, Some(options))).await
             }
-            Some(Request::Offer { room, save }) => {
-                Box::pin(self.run_room(&room, Some(save), false, wire)).await;
-            }
+            Some(Request::Offer { room, save }) => self.spawn_room(room, Some(save), false, wire),
             Some(Request::Propose { room, save, needs_all_fields }) => {
-                Box::pin(self.run_room(&room, save, needs_all_fields, wire)).await;
+                self.spawn_room(room, save, needs_all_fields, wire);
             }
             Some(Request::Vacate(room)) => wire.close_with(&self.vacate(&room).await),
             Some(Request::Take(_)) | None => {}
@@ -204,6 +224,19 @@ impl Host {
         }
         mailbox.closed().await;
         Ok(self.load())
+    }
+
+    fn spawn_room(
+        self: Arc<Self>,
+        id: String,
+        save: Option<Bytes>,
+        needs_all_fields: bool,
+        wire: Wire,
+    ) {
+        let node = self.kind().node.clone();
+        node.spawn_game(format!("room {}", self.kind().path(&id)), async move {
+            Box::pin(self.run_room(&id, save, needs_all_fields, wire)).await;
+        });
     }
 
     /// Answers an offer, and runs the room if it is told to take it.
@@ -276,8 +309,9 @@ impl Host {
             let _has_ended = timeout(END_TIMEOUT, mailbox.closed()).await.is_ok();
         }
         let mut table = self.table.lock();
-        if table.is_closed || table.rooms.contains_key(id) {
-            let reason = if table.is_closed { "is leaving" } else { "still has the room" };
+        let is_closed = table.is_closed || self.kind().node.is_aside();
+        if is_closed || table.rooms.contains_key(id) {
+            let reason = if is_closed { "is leaving" } else { "still has the room" };
             let text = format!("node {} {reason}", self.kind().node.id());
             return Err(Error::new(ErrorKind::Refused, text));
         }

@@ -16,6 +16,7 @@
 
 mod absence;
 mod admission;
+mod aside;
 mod balance;
 mod catch_up;
 mod channel;

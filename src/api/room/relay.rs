@@ -74,6 +74,7 @@ impl Relay {
         let room = kind.path(&self.ticket.room);
         let queues = Arc::clone(&self.queues);
         let mut leave = self.leave.clone();
+        let mut pass = kind.node.seat_pass();
         let closed_by_leave = async {
             leave.begun().await;
             queues.close();
@@ -84,6 +85,7 @@ impl Relay {
             tokio::select! {
                 biased;
                 error = patience::await_end(&kind, &room, &queues) => Some(Err(error)),
+                () = pass.begun() => Some(Err(super::aside::error())),
                 () = closed_by_leave => None,
                 () = show_existence => None,
                 _reason = kind.node.stopped() => None,

@@ -96,8 +96,9 @@ impl Stage {
                 inbox.post(number, post);
             }
         };
+        let label = format!("background work of room {}", self.site.kind.path(&self.id));
         // The game's future can also panic when a cancellation drops it.
-        self.node.spawn("work of a room", AssertUnwindSafe(deliver).catch_unwind().map(drop));
+        self.node.spawn_game(label, AssertUnwindSafe(deliver).catch_unwind().map(drop));
         SideTask(Some(task))
     }
 

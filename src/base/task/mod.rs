@@ -6,6 +6,8 @@
 #[cfg(test)]
 mod faults;
 mod owner;
+mod pool;
+mod threads;
 
 use std::any::Any;
 use std::marker::PhantomData;
@@ -16,6 +18,7 @@ use futures_util::future::BoxFuture;
 use tokio::task::{JoinError, JoinHandle};
 
 pub(crate) use self::owner::{Owner, Task};
+pub(crate) use self::threads::Threads;
 
 type AnyOutput = Box<dyn Any + Send>;
 

@@ -12,12 +12,16 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
+use super::Threads;
+
 /// Gets the name of a task that has panicked.
 type Handler = Box<dyn FnOnce(&'static str) + Send>;
 
 /// Hears of the panics in one node's tasks. Without a handler, it only logs them.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct Owner {
+    /// Is set if the node has started on these threads. Its tasks run there, whoever spawns them.
+    threads: Option<&'static Threads>,
     state: Arc<Mutex<State>>,
     #[cfg(test)]
     pub(crate) faults: Arc<super::faults::Faults>,
@@ -27,6 +31,17 @@ pub(crate) struct Owner {
 struct State {
     first_panic: Option<&'static str>,
     handler: Option<Handler>,
+}
+
+impl Default for Owner {
+    fn default() -> Self {
+        Self {
+            threads: Threads::current(),
+            state: Arc::default(),
+            #[cfg(test)]
+            faults: Arc::default(),
+        }
+    }
 }
 
 impl fmt::Debug for Owner {
@@ -76,7 +91,18 @@ impl Task {
         self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        tokio::spawn(self.watch(work))
+        match self.owner.threads {
+            Some(threads) => threads.node.spawn(self.watch(work)),
+            None => tokio::spawn(self.watch(work)),
+        }
+    }
+
+    /// Like [`Self::spawn`], for a game's code. If that blocks its thread, the log names `label`.
+    pub(crate) fn spawn_game(self, label: String, work: BoxFuture<'static, ()>) {
+        match self.owner.threads {
+            Some(threads) => threads.pool.spawn(label, self.watch_boxed(work)),
+            None => drop(tokio::spawn(self.watch_boxed(work))),
+        }
     }
 
     /// Like [`Self::spawn`], but returns the future, for example to spawn it in a `JoinSet`.

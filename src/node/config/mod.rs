@@ -23,7 +23,7 @@ pub use self::bridge::BridgeConfig;
 pub use self::error::Error;
 pub use self::extended::{Extended, Extension};
 pub use self::password::Password;
-pub(crate) use self::platform::Platform;
+pub(crate) use self::platform::{Deploys, Platform, seconds_in};
 pub use self::tables::{ClusterConfig, LostMajority, NodeConfig};
 pub use self::url::Url;
 pub(super) use self::validation::FRAME_MARGIN;

@@ -3,6 +3,8 @@
 //! Invariant: a platform is recognized only by a variable of its running containers. Its command
 //! line tool passes others to a developer's machine too.
 
+use std::time::Duration;
+
 use crate::base::variables::text;
 use crate::cluster::{OWNER_VARIABLE, Service, ServiceKind};
 
@@ -23,6 +25,34 @@ pub(crate) struct Platform {
     pub(crate) deployment: Option<String>,
     /// Whether the old container always ends first. One that starts beside it is then no successor.
     pub(crate) stops_first: bool,
+    pub(crate) deploys: Option<Deploys>,
+}
+
+/// How a known platform replaces a container.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Deploys {
+    /// The platform's name in messages.
+    pub(crate) host: &'static str,
+    /// The default time between its signal and its kill.
+    pub(crate) grace: Option<Duration>,
+    /// Whether users cannot raise that time.
+    pub(crate) is_grace_fixed: bool,
+    /// Whether the old container gets no time after its signal.
+    pub(crate) kills_at_once: bool,
+    /// Whether no packet passes between the old and the new container.
+    pub(crate) is_isolated: bool,
+    /// Whether, with this service's settings, the old container ends before the new one starts.
+    pub(crate) stops_first: bool,
+    /// Whether it has no disk that outlasts a container.
+    pub(crate) is_ephemeral: bool,
+    /// Whether it restarts each machine in turn.
+    pub(crate) updates_in_place: bool,
+}
+
+/// Returns the variable `name`, if it is a positive number of seconds.
+pub(crate) fn seconds_in(name: &str) -> Option<Duration> {
+    let seconds = text(name)?.trim().parse::<f64>().ok().filter(|it| *it > 0.0)?;
+    Some(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX))
 }
 
 impl Platform {
@@ -71,6 +101,12 @@ fn railway() -> Option<Platform> {
         ),
         name: text("RAILWAY_PRIVATE_DOMAIN"),
         deployment: text("RAILWAY_DEPLOYMENT_ID"),
+        deploys: Some(Deploys {
+            host: "Railway",
+            kills_at_once: seconds_in("RAILWAY_DEPLOYMENT_DRAINING_SECONDS").is_none(),
+            stops_first: text("RAILWAY_VOLUME_MOUNT_PATH").is_some(),
+            ..Deploys::default()
+        }),
         ..Platform::default()
     })
 }
@@ -86,6 +122,12 @@ fn render() -> Option<Platform> {
         service: service(format!("render/{}", value("RENDER_SERVICE_ID")), kind),
         legacy_service: legacy_service("Render", &["RENDER_SERVICE_ID"]),
         name: text("RENDER_DISCOVERY_SERVICE").filter(|_| !is_free),
+        deploys: (value("RENDER") == "true").then_some(Deploys {
+            host: if is_free { "Render's free plan" } else { "Render" },
+            grace: Some(Duration::from_secs(30)),
+            is_isolated: is_free,
+            ..Deploys::default()
+        }),
         ..Platform::default()
     })
 }
@@ -98,6 +140,7 @@ fn fly() -> Option<Platform> {
         name: Some(format!("{app}.internal")),
         group_name: text("FLY_PROCESS_GROUP").map(|it| format!("{it}.process.{app}.internal")),
         deployment: text("FLY_IMAGE_REF"),
+        deploys: Some(Deploys { host: "Fly.io", updates_in_place: true, ..Deploys::default() }),
         ..Platform::default()
     })
 }
@@ -118,6 +161,14 @@ fn heroku() -> Option<Platform> {
         legacy_service: Some(format!("Heroku {process_type}")),
         deployment: text("HEROKU_RELEASE_VERSION"),
         stops_first: true,
+        deploys: Some(Deploys {
+            host: "Heroku",
+            grace: Some(Duration::from_secs(30)),
+            is_grace_fixed: true,
+            stops_first: true,
+            is_ephemeral: true,
+            ..Deploys::default()
+        }),
         ..Platform::default()
     })
 }
@@ -127,6 +178,14 @@ fn cloud_run() -> Option<Platform> {
         deployment: Some(text("K_REVISION")?),
         service: service(format!("cloud-run/{}", value("K_SERVICE")), ServiceKind::Server),
         legacy_service: legacy_service("Cloud Run", &["K_SERVICE"]),
+        // Knative sets the same variables on Kubernetes.
+        deploys: text("KUBERNETES_SERVICE_HOST").is_none().then_some(Deploys {
+            host: "Cloud Run",
+            grace: Some(Duration::from_secs(10)),
+            is_grace_fixed: true,
+            is_isolated: true,
+            ..Deploys::default()
+        }),
         ..Platform::default()
     })
 }

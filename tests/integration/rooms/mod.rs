@@ -3,6 +3,7 @@
 mod bugs;
 mod counter;
 mod faults;
+mod hosting;
 mod matchmaking;
 mod moves;
 mod order;

@@ -2,8 +2,8 @@
 
 use tokio::sync::watch;
 
-use super::Node;
 pub use crate::cluster::{ServerState, Stance};
+use crate::node::Node;
 
 impl Node {
     /// Watches for hand-overs. From now on, each waits up to 15 s for [`Node::hand_over_ready`].

@@ -1,0 +1,52 @@
+//! The last work of a game, and the leave of a program that has already ended.
+
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use crate::node::{LeaveStep, Node};
+
+/// How long the rooms of a program that has ended may take to move.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long its exit waits in all. After that it is like a kill.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Leaves within a few seconds, because the process is restarted only once it has ended.
+pub(super) async fn leave_now(node: &Node) {
+    if timeout(EXIT_TIMEOUT, node.leave_within(MOVE_TIMEOUT)).await.is_err() {
+        node.fail("the program has ended before its node could hand over");
+    }
+}
+
+impl Node {
+    /// Runs `work` when this node begins to leave, while it still serves. Use it to save what is
+    /// not in a room. The leave waits for it, in [`Builder::run`](crate::Builder::run) until
+    /// shortly before the grace period ends.
+    pub fn on_leave(&self, work: impl Future<Output = ()> + Send + 'static) {
+        run_on_leave(self, Box::pin(work));
+    }
+}
+
+fn run_on_leave(node: &Node, work: BoxFuture<'static, ()>) {
+    let mut leave = node.delay_leave(LeaveStep::Rooms);
+    let owner = node.clone();
+    node.spawn_until_end("wait for on_leave", async move {
+        leave.begun().await;
+        let (done, finished) = oneshot::channel::<()>();
+        owner.spawn_game("on_leave".to_owned(), async move {
+            if AssertUnwindSafe(work).catch_unwind().await.is_err() {
+                tracing::error!("the work of on_leave has panicked");
+            }
+            drop(done);
+        });
+        tokio::select! {
+            biased;
+            _ = finished => {}
+            () = owner.leave_is_overdue() => tracing::warn!("on_leave has not finished in time"),
+        }
+    });
+}

@@ -1,0 +1,28 @@
+//! Ties a node to the life of a Rust program.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `run.rs` | `Builder::run` and `Builder::serve`, which own the process: its signals and its exit |
+//! | `embedded.rs` | a node beside the program's own runtime, which leaves when that ends |
+//! | `watchdog.rs` | a program that hangs while its node runs |
+//! | `exit.rs` | the game's last work, and the leave of a program that has ended |
+//!
+//! `src/base/task/threads.rs` has the threads, and `src/node/hosting` what Node.js uses too.
+
+pub(super) mod embedded;
+mod exit;
+mod run;
+mod watchdog;
+
+use super::{Error, ErrorKind, Result};
+use crate::base::task::Threads;
+
+fn threads() -> Result<&'static Threads> {
+    Threads::get().map_err(|error| {
+        Error::new(ErrorKind::Unavailable, format_args!("cannot start the node's threads: {error}"))
+    })
+}
+
+fn panicked() -> Error {
+    Error::new(ErrorKind::Stopped, "the task that runs the node has panicked")
+}

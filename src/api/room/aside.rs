@@ -1,0 +1,50 @@
+//! The part of rooms and joins when a game steps aside; see `src/node/hosting/service.rs`.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::timeout;
+
+use super::departure;
+use super::exit::{Move, Reset};
+use super::host::Host;
+use super::kind::Kind;
+use super::queues::Line;
+use crate::api::{Effect, Error, ErrorKind, Result};
+
+/// When no room has gone for this long, the rest are stuck. All other players wait meanwhile.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the error of a seat or a join, at which a client connects again.
+pub(super) fn error() -> Error {
+    Error::new(ErrorKind::Unavailable, "another instance takes over; connect again")
+}
+
+/// Reports a player's arrival, and runs its `join` unless the game steps aside.
+pub(super) async fn visit(kind: &Kind, join: impl Future<Output = Result<Line>>) -> Result<Line> {
+    kind.node.note_visitor();
+    tokio::select! {
+        biased;
+        () = kind.node.steps_aside() => Err(error().with_effect(Effect::Unknown)),
+        joined = join => joined,
+    }
+}
+
+/// Saves and releases all rooms. They go together, because none continues before the last has gone.
+pub(super) async fn release_rooms(host: &Host) {
+    let kind = host.kind();
+    let rooms = host.rooms();
+    let mut releases = FuturesUnordered::new();
+    for (id, mailbox) in &rooms {
+        let order = Move { successor: None, reset: Reset::Always };
+        releases.push(departure::hand_over(kind, id, mailbox, order));
+    }
+    let mut unsaved = releases.len();
+    while let Ok(Some(outcome)) = timeout(PROGRESS_TIMEOUT, releases.next()).await {
+        unsaved -= usize::from(outcome.is_ok());
+    }
+    if unsaved > 0 {
+        tracing::warn!(kind = kind.name, unsaved, "rooms are left to their last saves");
+    }
+}

@@ -1,0 +1,52 @@
+//! The threads on which the nodes of a Rust program run, apart from the game's code.
+//!
+//! Invariants: no code of a game runs on the nodes' runtime. The threads live as long as the
+//! process, so a node can still leave when the program's own runtime has ended.
+
+use std::io;
+use std::sync::{Arc, LazyLock};
+
+use tokio::runtime::{Builder, Handle, Runtime};
+
+use super::pool::Pool;
+
+static THREADS: LazyLock<io::Result<Threads>> = LazyLock::new(Threads::start);
+
+pub(crate) struct Threads {
+    /// Runs the tasks of the nodes.
+    pub(crate) node: Runtime,
+    /// Drives the timers and sockets of the pool's tasks, and runs the tasks that they spawn.
+    pub(crate) game: Runtime,
+    /// Runs rooms and singletons.
+    pub(crate) pool: Arc<Pool>,
+}
+
+impl Threads {
+    /// Returns the threads, which the first call starts.
+    pub(crate) fn get() -> Result<&'static Self, &'static io::Error> {
+        THREADS.as_ref()
+    }
+
+    /// Returns the threads if the caller runs on the nodes' runtime.
+    pub(super) fn current() -> Option<&'static Self> {
+        let threads = LazyLock::get(&THREADS)?.as_ref().ok()?;
+        (Handle::try_current().ok()?.id() == threads.node.handle().id()).then_some(threads)
+    }
+
+    fn start() -> io::Result<Self> {
+        let game = Builder::new_multi_thread().thread_name("quorate-game").enable_all().build()?;
+        let cores = game.metrics().num_workers();
+        let mut node = Builder::new_multi_thread();
+        match node.worker_threads(cores.div_ceil(2)).thread_name("quorate").enable_all().build() {
+            Ok(node) => {
+                let pool = Pool::new(cores, game.handle().clone(), node.handle().clone());
+                Ok(Self { node, game, pool })
+            }
+            Err(error) => {
+                // A plain drop would panic in an async caller.
+                game.shutdown_background();
+                Err(error)
+            }
+        }
+    }
+}

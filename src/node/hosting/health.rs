@@ -1,0 +1,82 @@
+//! The answer to a platform's health check on the game's own port.
+//!
+//! Invariant: anyone can reach that port, so each answer is one of the fixed texts of this file.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::node::status::State;
+use crate::node::{Event, Node};
+
+/// How long a halt may last before the check fails. An election takes less.
+const HALT_MAX: Duration = Duration::from_secs(5);
+
+/// Whether a process should get new players. See [`Node::health`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Health(&'static str);
+
+impl Health {
+    const READY: Self = Self("ready");
+
+    /// Returns `true` if the health check should pass.
+    #[must_use]
+    pub fn is_ready(self) -> bool {
+        self == Self::READY
+    }
+
+    /// Returns a short text for the response, which reveals nothing about the cluster.
+    #[must_use]
+    pub const fn text(self) -> &'static str {
+        self.0
+    }
+}
+
+/// What a node remembers between two checks.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Readiness(Mutex<History>);
+
+#[derive(Debug, Default)]
+struct History {
+    has_been_ready: bool,
+    unready_since: Option<Instant>,
+}
+
+impl Readiness {
+    pub(in crate::node) fn note(&self, event: &Event) {
+        if matches!(event, Event::Halted) {
+            self.0.lock().unready_since.get_or_insert_with(Instant::now);
+        } else if matches!(event, Event::Resumed) {
+            self.0.lock().unready_since = None;
+        }
+    }
+
+    fn judge(&self, state: State) -> Health {
+        let mut history = self.0.lock();
+        let text = match state {
+            State::Ready => {
+                *history = History { has_been_ready: true, unready_since: None };
+                return Health::READY;
+            }
+            State::Leaving => return Health("not ready: shutting down"),
+            State::Joining => "not ready: joining the cluster",
+            State::Syncing => "not ready: copying the cluster's data",
+            State::Halted => "not ready: the cluster is unavailable",
+        };
+        let time = history.unready_since.get_or_insert_with(Instant::now).elapsed();
+        if history.has_been_ready && time < HALT_MAX { Health::READY } else { Health(text) }
+    }
+}
+
+impl Node {
+    /// Returns the answer to a health check, for a server that routes `/__ready` itself. A halt of
+    /// less than 5 s, as in an election, does not fail the check.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        if self.is_aside() && !self.is_leaving() {
+            return Health("not ready: another instance has taken over");
+        }
+        self.0.readiness.judge(self.node_status().state)
+    }
+}

@@ -1,0 +1,21 @@
+//! What a game's process needs of its node on a hosting platform, in Rust and in Node.js.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `deploys.rs` | the grace period, and the warning about the next deploy |
+//! | `health.rs` | the answer of `/__ready` |
+//! | `hand_over.rs` | the calls of a hand-over through the store |
+//! | `service.rs` | how Rust rooms and seats follow that hand-over, and a leave with a deadline |
+//!
+//! `src/node/config/platform.rs` recognizes the platforms.
+
+mod deploys;
+mod hand_over;
+mod health;
+mod service;
+
+pub use self::deploys::{DeploySetup, grace_period};
+pub use self::hand_over::{ServerState, Stance};
+pub use self::health::Health;
+pub(super) use self::health::Readiness;
+pub(super) use self::service::Service;

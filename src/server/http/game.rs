@@ -1,0 +1,52 @@
+//! The HTTP server of a Rust game: its own routes, behind the health check `/__ready`.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::serve::ListenerExt;
+use futures_util::future::BoxFuture;
+use tokio::net::TcpListener;
+use tower_service::Service;
+
+use crate::node::Node;
+
+/// The HTTP routes of a game: a `Router` of axum, or another tower service that cannot fail.
+pub trait Routes {
+    /// Serves the routes and the health check of `node`.
+    #[doc(hidden)]
+    fn serve_on(self, listener: TcpListener, node: Node) -> BoxFuture<'static, io::Result<()>>;
+}
+
+impl<S> Routes for S
+where
+    S: Service<Request, Error = Infallible> + Clone + Send + Sync + 'static,
+    S::Response: IntoResponse,
+    S::Future: Send + 'static,
+{
+    fn serve_on(self, listener: TcpListener, node: Node) -> BoxFuture<'static, io::Result<()>> {
+        serve(Router::new().fallback_service(self), listener, node)
+    }
+}
+
+fn serve(game: Router, listener: TcpListener, node: Node) -> BoxFuture<'static, io::Result<()>> {
+    let check = get(answer_check).with_state(node);
+    let routes = game.route("/__ready", check.clone()).route("/__ready/", check);
+    let listener = listener.tap_io(|socket| {
+        // Without this, a frame can wait 40 ms for the acknowledgement of the one before.
+        let _is_closed = socket.set_nodelay(true).is_err();
+    });
+    let service = routes.into_make_service_with_connect_info::<SocketAddr>();
+    Box::pin(axum::serve(listener, service).into_future())
+}
+
+async fn answer_check(State(node): State<Node>) -> Response {
+    let health = node.health();
+    let status = if health.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (status, [(header::CACHE_CONTROL, "no-store")], format!("{}\n", health.text())).into_response()
+}

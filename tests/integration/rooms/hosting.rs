@@ -1,0 +1,88 @@
+//! A game's process on a host: its threads, its exit and its health.
+
+use std::sync::{Arc, Barrier};
+
+use tokio::runtime::{Builder, Runtime};
+
+use super::counter::*;
+use super::*;
+
+/// The runtime of `#[tokio::main]` in a container with one CPU.
+fn one_worker() -> Runtime {
+    Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
+}
+
+/// Answers each input. At `true`, it first blocks its thread at a barrier.
+#[derive(Serialize, Deserialize)]
+struct Blocker {}
+
+impl Room for Blocker {
+    type Input = bool;
+    type Output = ();
+
+    async fn handle(&mut self, room: &mut Context<Self>, event: Event<bool>) -> Result<()> {
+        let Event::Input(_, blocks) = event else { return Ok(()) };
+        if blocks {
+            room.resources::<Arc<Barrier>>()?.wait();
+        }
+        room.reply(&())
+    }
+}
+
+#[test]
+fn rooms_that_block_every_core_stop_no_other_room() {
+    let blocked = std::thread::available_parallelism().unwrap().get() + 2;
+    let play = async move {
+        let node = Node::builder().alone().start().await.unwrap();
+        let barrier = Arc::new(Barrier::new(blocked + 1));
+        let rooms = node.rooms_with::<Blocker>(KIND, barrier).await.unwrap();
+        let mut seats = Vec::new();
+        // Each room starts and plays while all earlier ones block. The last frees them.
+        for id in (0..=blocked).map(|id| id.to_string()) {
+            rooms.create(&id, Blocker {}).await.unwrap();
+            let mut seat = rooms.join(&id, "ann").await.unwrap();
+            seat.send(false).await.unwrap();
+            in_time(seat.next()).await.unwrap().unwrap();
+            seat.send(true).await.unwrap();
+            seats.push(seat);
+        }
+        for seat in &mut seats {
+            in_time(seat.next()).await.unwrap().unwrap();
+        }
+        node.leave().await;
+    };
+    let runtime = one_worker();
+    runtime.block_on(runtime.spawn(play)).unwrap();
+}
+
+#[test]
+fn a_node_leaves_when_the_runtime_of_its_program_ends() {
+    let folder = tempfile::tempdir().unwrap();
+    let start = || Node::builder().folder(folder.path()).keep_state(Duration::ZERO).start();
+    let staying = one_worker();
+    let failing = one_worker();
+    let old = staying.block_on(start()).unwrap();
+    let new = failing.block_on(start()).unwrap();
+    let db = new.db();
+    new.on_leave(async move { drop(db.incr("leaves").await) });
+    drop(failing);
+    assert!(!new.health().is_ready());
+    assert_eq!(staying.block_on(old.db().get("leaves").into_future()), Ok(Some(1_u32)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn health_fails_in_a_lasting_halt_and_in_a_leave() {
+    let mut fleet = Fleet::start(3).await.unwrap();
+    let node = fleet.node(0);
+    assert!(node.health().is_ready());
+    fleet.isolate(0);
+    sleep(secs(4)).await;
+    assert!(node.health().is_ready());
+    sleep(secs(10)).await;
+    assert_eq!(node.health().text(), "not ready: the cluster is unavailable");
+    fleet.heal();
+    fleet.settle().await.unwrap();
+    assert!(node.health().is_ready());
+    fleet.stop(0).await;
+    assert_eq!(node.health().text(), "not ready: shutting down");
+}
