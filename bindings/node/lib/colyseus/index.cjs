@@ -7,7 +7,7 @@
 const { COLYSEUS_ADVICE } = require("../process/bundle.cjs");
 const { QuorateError } = require("../error.cjs");
 const { checkInspector } = require("../internals/node/check.cjs");
-const { outside, scopes } = require("./tasks/async-context.cjs");
+const { leaveScope, outside } = require("./tasks/async-context.cjs");
 const { leftOutOfBuiltIn } = require("./move/built-in-rooms.cjs");
 const { defineServer } = require("./define-server.cjs");
 const { stepsAside } = require("./room/dev-mode.cjs");
@@ -159,7 +159,7 @@ function make(core, schema, coreVersion) {
     if (fleet && !fleet.hasEnded) throw wrong("attach() was called already in this process");
     // If one room's code creates another room, leave the creator's async context, so that the new room's timers are not
     // attributed to the creator.
-    if (!fleet) internals.beforeEachRoom(() => scopes.getStore() && scopes.enterWith(undefined));
+    if (!fleet) internals.beforeEachRoom(leaveScope);
     if (fleet?.server !== server)
       fleet = new Fleet(
         internals,

@@ -18,6 +18,7 @@ const { IS_BUNDLED, LIB_FOLDER } = require("../../location.cjs");
 const { runsTests } = require("../../process/context.cjs");
 const { scopes } = require("../tasks/async-context.cjs");
 const { SLOT, running } = require("../tasks/running.cjs");
+const { isEntry } = require("../tasks/shortcuts.cjs");
 const { lastUncaught } = require("../tasks/uncaught-errors.cjs");
 const { CallLog, markLog } = require("./call-log.cjs");
 const { heapMax, memoryMax, watchHeap } = require("./heap-owners.cjs");
@@ -73,11 +74,13 @@ function examine(level) {
   const activity = running.activities[level];
   const callee = running.callees[level];
   if (!activity || (typeof callee === "object" && !activity.concerns(callee))) return null;
-  const frames = currentFrames(FRAMES_MAX).filter((frame) => {
+  const all = currentFrames(FRAMES_MAX);
+  const frames = all.filter((frame) => {
     const file = frame.getFileName();
     return file && !file.startsWith("node:") && !file.startsWith(LIB_FOLDER);
   });
-  if (level === 0) {
+  // A method that was called by its shortcut has no level of its own.
+  if (level === 0 && !all.some(isEntry)) {
     const file = frames.at(-1)?.getFileName();
     if (!file || scopes.getStore()?.activity !== activity) return null;
     if (!activity.owns({ library: libraryOfFile(file), frames: [...frames].reverse() })) return null;

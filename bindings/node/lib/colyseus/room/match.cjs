@@ -7,7 +7,8 @@
 
 const { QuorateError } = require("../../error.cjs");
 const { throwWithStatus } = require("../../internals/colyseus/matchmaker.cjs");
-const { outside, watchPromises } = require("../tasks/async-context.cjs");
+const { outside } = require("../tasks/async-context.cjs");
+const { watchPromises } = require("../tasks/awaits.cjs");
 const { Calls } = require("../matchmaker/remote-calls.cjs");
 const { Contents } = require("../save/contents.cjs");
 const { Delivery } = require("../delivery/delivery.cjs");
@@ -94,7 +95,7 @@ class Match {
         .filter((name) => name && name !== room.constructor.name),
     );
     activity.tracksPromises = !this.hasHooks;
-    if (!this.hasHooks) watchPromises();
+    watchPromises();
     this.family = familyFor(internals.line, room.roomName, plan.version);
     this.shape = Shape.of(internals.trees, plan.State);
     /** @type {Seats} */

@@ -5,6 +5,7 @@
 const { types } = require("node:util");
 const { Activity } = require("../tasks/activity.cjs");
 const { scopes } = require("../tasks/async-context.cjs");
+const { compileEntries, shortcuts } = require("../tasks/shortcuts.cjs");
 const { plainRoom, stepsAside } = require("./dev-mode.cjs");
 const { intercept } = require("./hooks.cjs");
 const { Match } = require("./match.cjs");
@@ -25,18 +26,26 @@ function methodNames(Game, Room) {
     .map(([name]) => name);
 }
 
-/** @param {any} Game @param {string} name */
-function wrap(Game, name) {
-  /** @this {object} @param {any[]} words @returns {unknown} */
-  function method(...words) {
-    const [match, own] = [matches.get(this), Game.prototype[name]];
-    if (!match) return own.apply(this, words);
-    const deferred = match.calls.defer(method, name, words);
-    if (deferred) return deferred;
-    if (match.stage === "moved" && !match.hasHooks) return types.isAsyncFunction(own) ? Promise.resolve() : undefined;
-    return match.activity.runMethod(name, () => own.apply(this, words));
-  }
-  return Object.defineProperties(method, { name: { value: name }, length: { value: Game.prototype[name].length } });
+/** Returns the replacements of a game's methods, by name. @param {{ prototype: any }} Game @param {string[]} names */
+function wrapMethods({ prototype }, names) {
+  /** @type {Parameters<typeof compileEntries>[2]} */
+  const wrap = (name, shortcut) =>
+    /** @this {object} @param {any[]} words */
+    function (...words) {
+      const match = matches.get(this);
+      const own = prototype[name];
+      if (!match) return own.apply(this, words);
+      const deferred = match.calls.defer(/** @type {Function} */ (entries.get(name)), name, words);
+      if (deferred) return deferred;
+      if (match.stage === "moved" && !match.hasHooks) return types.isAsyncFunction(own) ? Promise.resolve() : undefined;
+      const { activity } = match;
+      if (scopes.getStore()?.activity === activity) shortcuts.noteCall(shortcut, activity);
+      return activity.runMethod(name, () => own.apply(this, words));
+    };
+  const entries = compileEntries(prototype, names, wrap, (room, name, promise) =>
+    matches.get(room)?.activity.follow(name, promise, scopes.getStore()?.seat),
+  );
+  return entries;
 }
 
 /**
@@ -71,8 +80,8 @@ function movableClass(internals, plan, fleetOf) {
       return room;
     }
   }
-  for (const name of methodNames(Game, internals.core.Room))
-    Object.defineProperty(Movable.prototype, name, { value: wrap(Game, name), writable: true, configurable: true });
+  for (const [name, value] of wrapMethods(Game, methodNames(Game, internals.core.Room)))
+    Object.defineProperty(Movable.prototype, name, { value, writable: true, configurable: true });
   return (plan.Movable = Object.defineProperty(Movable, "name", { value: Game.name }));
 }
 

@@ -9,6 +9,7 @@
 
 const { types } = require("node:util");
 const { callerIn, scopes } = require("./async-context.cjs");
+const { markAsCall } = require("./awaits.cjs");
 const { CallClock } = require("./call-clock.cjs");
 const { Clocks } = require("./clocks.cjs");
 const { ForeignTimers } = require("./foreign-timers.cjs");
@@ -17,6 +18,7 @@ const { textOf } = require("../../graph/reflect/source.cjs");
 const { hasIdentity } = require("../../graph/reflect/values.cjs");
 const { Inbox } = require("./inbox.cjs");
 const { running } = require("./running.cjs");
+const { shortcuts } = require("./shortcuts.cjs");
 const { TASKS, taskOf } = require("./tasks.cjs");
 const { errorCount, noteError } = require("./uncaught-errors.cjs");
 const { messageOf, warnOnce } = require("../../warnings.cjs");
@@ -24,13 +26,15 @@ const { messageOf, warnOnce } = require("../../warnings.cjs");
 const SWEEP_MIN = 64;
 /** The maximum number of tracked async calls, so that promises that never settle cannot leak memory. */
 const WORK_MAX = 10_000;
+/** In a room that has moved, `performance.now` captures a stack. */
+const realNow = performance.now.bind(performance);
 
 /** @typedef {import("./tasks.cjs").Task} Task */
 /**
  * An async call that has not ended. For an `await`, `trace` has its stack, which is read only if it is still pending at a save.
  * `ownSince` is its start by the `callClock`.
  *
- * @typedef {{ what: string | Task, since: number, ownSince: number, seat?: string, trace?: import("./async-context.cjs").Trace }} Work
+ * @typedef {{ activity: Activity, what: string | Task, since: number, ownSince: number, seat?: string, trace?: import("./async-context.cjs").Trace }} Work
  */
 
 class Activity {
@@ -163,6 +167,12 @@ class Activity {
     taskOf.set(delayed, task);
   }
 
+  /** Returns whether a callback is written in the room's class, and so is its own whoever passes it. @param {Function} callback */
+  defines(callback) {
+    const homes = this.isOver ? undefined : this.classes?.closures.siteOf(textOf(callback)).homes;
+    return homes?.some(({ Class }) => Class.prototype && this.room instanceof Class) ?? false;
+  }
+
   /**
    * Returns whether a timer, listener or promise that was created in this room's async context belongs to the room.
    * Libraries, services and other rooms inherit that context when the room calls them, so this checks where the
@@ -173,12 +183,8 @@ class Activity {
    */
   owns({ library, frames }, callback) {
     if (this.isOver) return false;
-    const { classes, room } = this;
-    if (
-      callback &&
-      classes?.closures.siteOf(textOf(callback)).homes.some(({ Class }) => Class.prototype && room instanceof Class)
-    )
-      return true;
+    if (callback && this.defines(callback)) return true;
+    const { classes } = this;
     for (const frame of library ? [] : frames) {
       const type = frame.getTypeName() ?? "";
       if (this.strangers.has(type)) return false;
@@ -293,6 +299,7 @@ class Activity {
     /** @type {any} */
     let result;
     this.#hook = name;
+    shortcuts.close();
     try {
       const tracked = this.run(name, () => (result = code()), seat);
       if (tracked !== result) tracked.catch(() => {});
@@ -312,10 +319,33 @@ class Activity {
   /** @param {string | Task} what @param {() => any} code @param {string} [seat] */
   #track(what, code, seat) {
     const since = errorCount();
-    const result = this.guard(code, what);
+    const { owner } = shortcuts;
+    try {
+      shortcuts.setOwner(this);
+      return this.follow(what, this.guard(code, what), seat, since);
+    } finally {
+      shortcuts.setOwner(owner);
+    }
+  }
+
+  /**
+   * Tracks the result of a call as pending work if it is a promise. Returns what the caller must get.
+   *
+   * @param {string | Task} what
+   * @param {any} result
+   * @param {string | undefined} seat
+   * @param {number} since the `errorCount` at the start of the call
+   */
+  follow(what, result, seat, since = errorCount()) {
     if (typeof result?.then !== "function" || !types.isPromise(result) || Object.keys(result).length > 0) return result;
-    const end = this.begin(what, seat);
-    return result.then(
+    const work = this.beginWork(what, seat);
+    const end = () => {
+      this.endWork(work);
+      markAsCall(result, undefined);
+      markAsCall(followed, undefined);
+    };
+    markAsCall(result, work);
+    const followed = result.then(
       (value) => {
         end();
         return value;
@@ -325,20 +355,29 @@ class Activity {
         throw noteError(this, error, since);
       },
     );
+    markAsCall(followed, work);
+    return followed;
   }
 
   /**
-   * Records a pending async call, and returns the function that marks it as finished.
+   * Records a pending async call.
    *
    * @param {string | Task} what
    * @param {string} [seat]
    * @param {import("./async-context.cjs").Trace} [trace]
+   * @returns {Work}
    */
-  begin(what, seat, trace) {
-    const work = { what, since: performance.now(), ownSince: this.callClock.now, seat, trace };
+  beginWork(what, seat, trace) {
+    const since = realNow();
+    const work = { activity: this, what, since, ownSince: this.callClock.at(since), seat, trace };
     if (this.#work.size === WORK_MAX - 1) this.work();
     if (this.#work.size < WORK_MAX) this.#work.add(work);
-    return () => void this.#work.delete(work);
+    return work;
+  }
+
+  /** @param {Work} work */
+  endWork(work) {
+    this.#work.delete(work);
   }
 
   /** Counts the time of a hook anew, because it has only been waiting for a player so far. @param {string} seat */
@@ -397,6 +436,7 @@ class Activity {
   pause() {
     if (this.isPaused) return;
     this.isPaused = true;
+    shortcuts.close();
     this.clocks.pause(this.classes?.program);
     for (const task of this.tasks) task.pause();
   }
@@ -424,6 +464,7 @@ class Activity {
   /** Permanently stops this instance of the room, after it has moved away or was discarded. */
   stop() {
     this.isPaused = this.isStopped = this.isCopy = true;
+    shortcuts.close();
     this.onError = (error) =>
       warnOnce(
         "QUORATE_ROOM_ERROR",

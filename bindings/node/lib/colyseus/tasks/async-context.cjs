@@ -1,16 +1,16 @@
 // Uses `AsyncLocalStorage` to track which movable room the running code belongs to. Wraps Node.js timers, presence
-// subscriptions and event emitters, and observes promises, to report them to that room's `Activity`.
+// subscriptions and event emitters, to report them to that room's `Activity`.
 //
 // Invariant: for code that belongs to no movable room, each wrapped function behaves as before.
 "use strict";
 
 const { AsyncLocalStorage } = require("node:async_hooks");
-const { promiseHooks } = require("node:v8");
 const { isIpcTimeout } = require("../../internals/colyseus/ipc.cjs");
 const { patchTimers } = require("../../internals/node/timers.cjs");
 const { FRAMES, framesBelow, framesIn, traceOf } = require("../../internals/node/stack.cjs");
 const { IS_BUNDLED, LIB_FOLDER } = require("../../location.cjs");
 const { libraryOfFile } = require("../../graph/reflect/packages.cjs");
+const { shortcuts } = require("./shortcuts.cjs");
 const { clearNumbered } = require("./timer-ids.cjs");
 
 const OWN_FOLDER = IS_BUNDLED ? "" : LIB_FOLDER;
@@ -46,7 +46,21 @@ let prolongs;
  * @template T
  * @param {() => T} work
  */
-const outside = (work) => scopes.run(undefined, work);
+function outside(work) {
+  const { owner } = shortcuts;
+  shortcuts.setOwner(undefined);
+  try {
+    return scopes.run(undefined, work);
+  } finally {
+    shortcuts.setOwner(owner);
+  }
+}
+
+/** Takes the rest of the running code out of its room's async context. */
+function leaveScope() {
+  shortcuts.setOwner(undefined);
+  if (scopes.getStore()) scopes.enterWith(undefined);
+}
 
 /**
  * Returns the caller at the top of a stack trace, or undefined if that is Node.js or this package.
@@ -72,40 +86,18 @@ const callingFile = () =>
     .find((file) => !file.startsWith("node:") && !file.startsWith(OWN_FOLDER));
 
 /**
- * Installs promise hooks that track each `await` and `then` in a room's code until it settles. A suspended function
- * cannot be saved, so a move must wait for it.
- */
-function watchPromises() {
-  if (!promiseHooks || watched.has(promiseHooks)) return;
-  watched.add(promiseHooks);
-  /** @type {WeakMap<object, () => void>} */
-  const ends = new WeakMap();
-  const init = (/** @type {object} */ promise, /** @type {object | undefined} */ parent) => {
-    const scope = parent && scopes.getStore();
-    if (scope?.activity.tracksPromises)
-      ends.set(promise, scope.activity.begin("a callback", scope.seat, traceOf(init)));
-  };
-  try {
-    promiseHooks.createHook({ init, settled: (promise) => ends.get(promise)?.() });
-  } catch {
-    // Bun has no promise hooks. It cannot inspect closures either, so its rooms move only with `onCacheRoom` and
-    // `onRestoreRoom`.
-  }
-}
-
-/**
  * Wraps a timer function, so that calls in a room's async context go to `take` first.
  *
  * @param {Function} original
- * @param {(activity: Scope["activity"], caller: Caller, words: any[]) => unknown} take returns
- *   undefined to fall back to the original
+ * @param {(activity: Scope["activity"], callee: Function, words: any[]) => unknown} take gets the wrapper as
+ *   `callee`, and returns undefined to fall back to the original
  */
 function divert(original, take) {
-  const diverted = (/** @type {any[]} */ ...words) => {
+  /** @type {(...words: any[]) => unknown} */
+  const diverted = (...words) => {
     if (prolongs && isIpcTimeout(words[0])) return prolongedTimeout(words[0], words[1], prolongs);
     const activity = scopes.getStore()?.activity;
-    const caller = activity && callerOf(diverted);
-    return (caller && take(activity, caller, words)) ?? original(...words);
+    return (activity && take(activity, diverted, words)) ?? original(...words);
   };
   return diverted;
 }
@@ -143,20 +135,24 @@ function watchProcess() {
   patchTimers({
     clear: acceptNumbers,
     set: (original, name) =>
-      divert(original, (activity, caller, [callback, ms, ...args]) => {
+      divert(original, (activity, callee, [callback, ms, ...args]) => {
         if (typeof callback !== "function") return undefined;
-        if (activity.owns(caller, callback)) return activity.start("timer", [name, ms], callback, args).handle;
+        const start = () => activity.start("timer", [name, ms], callback, args).handle;
+        if (!IS_BUNDLED && activity.defines(callback)) return start();
+        const caller = callerOf(callee);
+        if (!caller) return undefined;
+        if (activity.owns(caller)) return start();
         const timeout = original(callback, ms, ...args);
         if (activity.tracksPromises && !activity.isOver && !FRAMEWORK.test(caller.library?.name ?? ""))
           activity.foreignTimers.add(timeout, [callback, ...args], caller);
         return timeout;
       }),
     sleep: (original) =>
-      divert(original, (activity, caller, [ms, value, options]) =>
-        !options && activity.owns(caller)
-          ? new Promise((resolve) => activity.start("timer", ["setTimeout", ms], resolve, [value]))
-          : undefined,
-      ),
+      divert(original, (activity, callee, [ms, value, options]) => {
+        const caller = !options && callerOf(callee);
+        if (!caller || !activity.owns(caller)) return undefined;
+        return new Promise((resolve) => activity.start("timer", ["setTimeout", ms], resolve, [value]));
+      }),
   });
 }
 
@@ -201,11 +197,11 @@ module.exports = {
   callerIn,
   callerOf,
   callingFile,
+  leaveScope,
   outside,
   prolongNextTimeout,
   scopes,
   watchEmitter,
   watchPresence,
   watchProcess,
-  watchPromises,
 };

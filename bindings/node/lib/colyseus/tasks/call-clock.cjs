@@ -8,7 +8,12 @@ class CallClock {
   #stoppedMs = 0;
 
   get now() {
-    return (this.#waits > 0 ? this.#stoppedAt : performance.now()) - this.#stoppedMs;
+    return this.at(performance.now());
+  }
+
+  /** Like `now`, for a caller that has just read the time. @param {number} time */
+  at(time) {
+    return (this.#waits > 0 ? this.#stoppedAt : time) - this.#stoppedMs;
   }
 
   /** Stops the clock until a promise has settled. @param {Promise<unknown>} promise */

@@ -1,0 +1,113 @@
+// Tracks each `await` and `then` in a room's async context until it goes on. A suspended function cannot be saved, so a
+// move must wait for it.
+//
+// Libraries inherit that context, and only a stack tells their waits from the game's. It cannot be captured later, and
+// costs several times as much as all the rest.
+//
+// Invariant: a wait goes without a stack only if it cannot outlast a call that is known to be the room's.
+"use strict";
+
+const { promiseHooks } = require("node:v8");
+const { traceOf } = require("../../internals/node/stack.cjs");
+const { scopes } = require("./async-context.cjs");
+const { shortcuts } = require("./shortcuts.cjs");
+
+/** @typedef {import("./activity.cjs").Work} Work */
+
+/** Lets a subclass add its private fields to any object. */
+class Extension {
+  /** @param {object} object */
+  constructor(object) {
+    return object;
+  }
+}
+
+/** Attaches work to a promise. Like a `WeakMap`, this is invisible to the game, but it is much faster. */
+class Mark extends Extension {
+  /** The wait that ends with this promise. @type {Work | undefined} */
+  #wait;
+  /** The call of a room that has returned this promise. @type {Work | undefined} */
+  #call;
+
+  /** @param {object} promise a new one @param {Work} wait */
+  static setWait(promise, wait) {
+    new Mark(promise).#wait = wait;
+  }
+
+  /** @param {object} promise */
+  static takeWait(promise) {
+    if (!(#wait in promise)) return undefined;
+    const wait = promise.#wait;
+    promise.#wait = undefined;
+    return wait;
+  }
+
+  /** @param {object} promise @param {Work | undefined} call */
+  static setCall(promise, call) {
+    if (#call in promise) promise.#call = call;
+    else if (Object.isExtensible(promise)) new Mark(promise).#call = call;
+  }
+
+  /** @param {object} promise */
+  static callOf(promise) {
+    return #call in promise ? promise.#call : undefined;
+  }
+}
+
+let isWatching = false;
+/** The promise of the latest wait that has begun in this callback. @type {object | undefined} */
+let latest;
+/**
+ * The wait of `latest`, if that promise was resolved at once. V8 does that only for an `await` of something that is no
+ * native promise, and then makes a second promise for the same `await`.
+ *
+ * @type {Work | undefined}
+ */
+let resolvedAtOnce;
+
+/** @param {object} promise @param {object | undefined} parent the awaited promise, or that of the awaiting function */
+function init(promise, parent) {
+  const scope = parent && scopes.getStore();
+  if (!parent || !scope?.activity.tracksPromises) return;
+  const { activity, seat } = scope;
+  let trace;
+  if (resolvedAtOnce && parent === latest) {
+    trace = resolvedAtOnce.trace;
+  } else {
+    const call = Mark.callOf(parent);
+    if (call?.activity !== activity || call.seat !== seat) trace = traceOf(init);
+  }
+  latest = promise;
+  resolvedAtOnce = undefined;
+  Mark.setWait(promise, activity.beginWork("a callback", seat, trace));
+}
+
+/** @param {object} promise */
+function settled(promise) {
+  const wait = Mark.takeWait(promise);
+  wait?.activity.endWork(wait);
+  if (promise === latest) resolvedAtOnce = wait;
+}
+
+function before() {
+  latest = resolvedAtOnce = undefined;
+  shortcuts.isAfterAwait = true;
+}
+
+function after() {
+  shortcuts.isAfterAwait = false;
+  shortcuts.setOwner(undefined);
+}
+
+function watchPromises() {
+  if (!promiseHooks || isWatching) return;
+  isWatching = true;
+  try {
+    promiseHooks.createHook({ init, settled, before, after });
+  } catch {
+    // Bun has no promise hooks. It cannot inspect closures either, so its rooms move only with `onCacheRoom` and
+    // `onRestoreRoom`.
+  }
+}
+
+module.exports = { markAsCall: Mark.setCall, watchPromises };
