@@ -39,6 +39,11 @@ export interface AttachOptions {
    */
   passSockets?: boolean;
   /**
+   * Whether Fly.io's proxy is asked to connect a player directly to the room's Machine. Default `true`. With `false`, a
+   * player who enters at another Machine is forwarded.
+   */
+  flyReplay?: boolean;
+  /**
    * Says whose code a package is, by its name or `"@scope/*"`. Only the timers and module-level data of the game's code
    * move with a room. By default, that includes private packages and those installed from a workspace or a folder.
    */

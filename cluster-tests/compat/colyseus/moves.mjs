@@ -11,6 +11,7 @@ import { promisify } from "node:util";
 import { Room } from "@colyseus/core";
 import { Client } from "@colyseus/sdk";
 import { attach, movable } from "quorate/colyseus";
+import { startFlyProxy } from "./fly-proxy.mjs";
 import { finish, step, until, within } from "./harness.mjs";
 import { FORWARDING, Fleet, Player, complaints } from "./moving-fleet.mjs";
 import { freePort, start } from "./launch.mjs";
@@ -218,6 +219,30 @@ await play("no socket is passed between processes with different host names", 1,
     areForwarded.push(await (await enter(address, "joinById", roomId, { name: "far" })).ask("isForwarded"));
   assert.deepEqual(areForwarded, [false, true]);
 });
+
+await play(
+  "Fly.io's proxy is sent to the room's Machine, and a failed replay is forwarded",
+  1,
+  {},
+  async (fleet, enter) => {
+    const [entrance] = fleet.sides;
+    const machines = new Map();
+    for (const id of ["a", "b"])
+      machines.set(id, await fleet.add(FORWARDING, { env: { ...process.env, FLY_MACHINE_ID: id } }));
+    await fleet.whole();
+    const proxy = await startFlyProxy(entrance, machines);
+    const { roomId } = await machines.get("a").ask("create", "game", {});
+    const join = (address) => enter(address, "joinById", roomId, { name: "far" });
+    const direct = await join(proxy);
+    assert.equal(await direct.ask("isForwarded"), false);
+    assert.equal(await (await join(entrance.address)).ask("isForwarded"), true, "without the proxy");
+    machines.delete("a");
+    assert.equal(await (await join(proxy)).ask("isForwarded"), true, "to a Machine that gets no traffic");
+    await move(fleet, direct, "SIGTERM");
+    await direct.agrees();
+    assert.equal(await direct.ask("isForwarded"), false, "after a move");
+  },
+);
 
 await play("HAProxy sends each player straight to its room, which can still move", 1, {}, async (fleet, enter) => {
   const bind = `127.0.0.1:${await freePort()}`;

@@ -37,6 +37,7 @@ function defineServer(internals, attach, { quorate = {}, rooms = {}, ...options 
     moveEveryMs,
     packages,
     passSockets,
+    flyReplay,
     saveEveryMs = SAVE_EVERY_MS,
     whenCutOff,
     ...ofNode
@@ -57,6 +58,7 @@ function defineServer(internals, attach, { quorate = {}, rooms = {}, ...options 
     moveEveryMs,
     packages,
     passSockets,
+    flyReplay,
     saveEveryMs,
     whenCutOff,
   });

@@ -74,6 +74,7 @@ const REROUTE_MS = 3_000;
  * @property {boolean} exitsOnHang
  * @property {boolean} keepsPublicAddress
  * @property {boolean} passesSockets
+ * @property {boolean} replaysOnFly
  * @property {Record<string, "game" | "library">} packages
  * @property {number} moveEveryMs
  * @property {number} crashEveryMs

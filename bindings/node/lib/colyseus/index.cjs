@@ -135,6 +135,7 @@ function make(core, schema, coreVersion) {
       saveEveryMs = 0,
       keepPublicAddress = false,
       passSockets = true,
+      flyReplay = true,
       packages = {},
       ...rest
     } = {},
@@ -148,7 +149,7 @@ function make(core, schema, coreVersion) {
     checkPeriod("moveEveryMs", moveEveryMs, MOVE_EVERY_MIN_MS);
     checkPeriod("crashEveryMs", crashEveryMs, MOVE_EVERY_MIN_MS);
     checkPeriod("saveEveryMs", saveEveryMs, SAVE_EVERY_MIN_MS);
-    checkSwitches({ exitOnHang, keepPublicAddress, passSockets });
+    checkSwitches({ exitOnHang, keepPublicAddress, passSockets, flyReplay });
     checkPackages(packages);
     if (stepsAside(core)) return;
     if (!(server instanceof core.Server))
@@ -169,6 +170,7 @@ function make(core, schema, coreVersion) {
           exitsOnHang: exitOnHang,
           keepsPublicAddress: keepPublicAddress,
           passesSockets: passSockets,
+          replaysOnFly: flyReplay,
           packages,
           moveEveryMs,
           crashEveryMs,

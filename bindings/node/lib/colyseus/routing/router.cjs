@@ -10,6 +10,7 @@
 const { forwardUpgrade, markAsTaken, receiveUpgrade, replaceSocket, unmark } = require("../../forwarding/requests.cjs");
 const { isStalled, readSign } = require("../../client/life-sign.cjs");
 const { machineIdOf, takeSocket } = require("../../forwarding/socket-passing.cjs");
+const { replayHere } = require("./fly-replay.cjs");
 const { ForwardedPlayers } = require("./forwarded-players.cjs");
 const { deliverFarewell } = require("../players/last-messages.cjs");
 const { Delivery } = require("../delivery/delivery.cjs");
@@ -432,6 +433,12 @@ class Router {
         this.#accept(wish, request, socket, Buffer.alloc(0));
         return true;
       }
+    }
+    const replay = this.fleet.settings.replaysOnFly && this.http?.listening && replayHere(request);
+    if (replay && !(await this.#awaitRoom(wish, stream, () => true))) return false;
+    if (replay && !this.fleet.isLeaving) {
+      stream.resume().end(replay);
+      return true;
     }
     if (!(await this.#admit(wish, request, stream, Buffer.alloc(0)))) return false;
     this.forwardedPlayers.add(stream, { ...wish, from: matureAt(wish) });
