@@ -120,6 +120,11 @@ export interface MovableOptions<Room = any> {
    * seen. Each then costs a save, and with one container an upload to the store. Default `false`.
    */
   holdOutput?: boolean;
+  /**
+   * Whether a waiting room is searched for changes only every 30 s, which halves its cost. A crash can then lose that much
+   * of what outside code has written directly to its untyped fields. Default `false`.
+   */
+  deepSleep?: boolean;
   /** With `true`, the fleet has one room of this type. Creating another returns the first. */
   singleton?: boolean;
   /**

@@ -20,6 +20,7 @@ for (const line of ["0.17", "0.18"]) {
   );
   test(`held seats do no harm on Colyseus ${line}`, { skip }, () => run("parity/scenes.cjs", line));
   const olderIsSlow = { skip: skip || (line === "0.17" && Boolean(process.env.QUICK_TESTS) && "takes too long") };
+  test(`sleep and shortcuts go unnoticed on Colyseus ${line}`, olderIsSlow, () => run("parity/cost-scenes.cjs", line));
   test(`a crash loses nothing of reliable clients on Colyseus ${line}`, olderIsSlow, () =>
     run("parity/crashes.cjs", line, "1..3"),
   );

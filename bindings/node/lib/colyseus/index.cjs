@@ -191,6 +191,7 @@ function make(core, schema, coreVersion) {
       version = "",
       holdSeats = true,
       holdOutput = false,
+      deepSleep = false,
       singleton = false,
       leaveOut = [],
       classes = [],
@@ -213,7 +214,7 @@ function make(core, schema, coreVersion) {
       throw wrong(`reconnectSeconds is from 1 to ${SECONDS_MAX}, not ${reconnectSeconds}`);
     if (!(typeof maxOptionsBytes === "number" && maxOptionsBytes >= ORDINARY_BYTES))
       throw wrong(`maxOptionsBytes is at least ${ORDINARY_BYTES}, not ${maxOptionsBytes}`);
-    checkSwitches({ holdSeats, holdOutput, singleton });
+    checkSwitches({ holdSeats, holdOutput, deepSleep, singleton });
     checkList("leaveOut", leaveOut, "string", "names of fields");
     checkList("classes", classes, "function", "classes");
     if (migrate !== undefined && typeof migrate !== "function") throw wrong("'migrate' is a function");
@@ -229,6 +230,7 @@ function make(core, schema, coreVersion) {
       version: String(version),
       holdsSeats: holdSeats,
       holdsOutput: holdOutput,
+      sleepsDeeply: deepSleep,
       asksToHold: Boolean(options.holdSeats ?? options.reconnectSeconds),
       isSingleton: singleton,
       leaveOut: left,

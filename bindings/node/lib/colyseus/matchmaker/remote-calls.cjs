@@ -57,6 +57,7 @@ class Calls {
    */
   defer(callee, name, words) {
     const { match } = this;
+    match.activity.sleeper?.wake();
     if (!match.frozen) return undefined;
     if (isRemoteRoomCall(callee)) {
       return match.frozen.then(() =>

@@ -32,6 +32,7 @@ const PLAN = Symbol("quorate.plan");
  * @property {string} version
  * @property {boolean} holdsSeats
  * @property {boolean} holdsOutput
+ * @property {boolean} sleepsDeeply
  * @property {boolean} asksToHold whether the game has set `holdSeats` or `reconnectSeconds` itself
  * @property {boolean} isSingleton
  * @property {Set<string>} leaveOut

@@ -5,6 +5,7 @@
 // restored.
 "use strict";
 
+const { randomInt } = require("node:crypto");
 const { QuorateError } = require("../../error.cjs");
 const { outside } = require("../tasks/async-context.cjs");
 const { Changes } = require("./changes.cjs");
@@ -27,6 +28,8 @@ const INPUTS_MS = 5_000;
  * least once in this many rounds.
  */
 const BUSY_ROUNDS_MAX = 16;
+/** How long a room with `deepSleep` goes without a search for changes, at most. */
+const DEEP_SLEEP_MS = 30_000;
 
 class Saver {
   /** The savers of all running rooms, which share one timer. @type {Set<Saver>} */
@@ -67,6 +70,10 @@ class Saver {
   #stored;
   /** How many consecutive rounds of the schedule have saved the room. */
   #busyRounds = 0;
+  /** When the room was last compared with its save. */
+  #scannedAt = 0;
+  /** Differs between rooms, so that those of one restore are not all scanned in the same round. */
+  #deepSleepMs = DEEP_SLEEP_MS - randomInt(DEEP_SLEEP_MS / 3);
 
   /** @param {import("../room/match.cjs").Match} match */
   constructor(match) {
@@ -113,11 +120,25 @@ class Saver {
     return `${claim?.epoch} ${fleet.failovers} ${this.#schedule?.heartbeat}`;
   }
 
+  /** Returns whether `deepSleep` lets the room count as unchanged without a scan. @param {number} now */
+  isInDeepSleep(now) {
+    const { plan, activity, delivery, seats, room } = this.match;
+    if (!plan.sleepsDeeply || !activity.sleeper || delivery.hasChanged) return false;
+    const readAt = Math.max(this.#scannedAt, this.savedAt);
+    // The seat of an absent player counts down without waking the room.
+    const areAllPresent = seats.standIns.absent.size === 0 && seats.all.size === room.clients.length;
+    return activity.sleeper.since < readAt && now - readAt < this.#deepSleepMs && areAllPresent;
+  }
+
   /** Returns whether the cluster is known to have the room as it is now. */
   verify() {
-    const stored = this.#stored;
-    const isCurrent = stored?.version === this.#version && !this.match.claim?.lost.aborted && !stored.changes.exist();
-    if (isCurrent) this.verifiedAt = performance.now();
+    const now = performance.now();
+    let isCurrent = this.#stored?.version === this.#version && !this.match.claim?.lost.aborted;
+    if (isCurrent && !this.isInDeepSleep(now)) {
+      isCurrent = !this.#stored?.changes.exist();
+      if (isCurrent) this.#scannedAt = now;
+    }
+    if (isCurrent) this.verifiedAt = now;
     this.#busyRounds = isCurrent ? 0 : this.#busyRounds + 1;
     return isCurrent;
   }
@@ -125,6 +146,7 @@ class Saver {
   /** Returns the room's save, and what `verify` needs once the cluster has it. */
   #capture() {
     const { match } = this;
+    match.activity.sleeper?.look();
     const owner = { ...match.ownership.owner, heartbeat: this.#schedule?.heartbeat, at: this.savedAt };
     const captured = captureInPlay(match, owner);
     const { saved, bytes } = captured;

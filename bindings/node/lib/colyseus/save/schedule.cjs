@@ -81,9 +81,11 @@ class Schedule {
 
   async #runRound() {
     this.#isInRound = true;
-    this.#sliceEnd = performance.now() + SLICE_MS;
-    for (const { match } of this.#savers) {
-      for (const step of stepsAhead(match)) {
+    const begin = performance.now();
+    this.#sliceEnd = begin + SLICE_MS;
+    for (const saver of this.#savers) {
+      if (saver.isInDeepSleep(begin)) continue;
+      for (const step of stepsAhead(saver.match)) {
         step();
         if (performance.now() >= this.#sliceEnd) await this.#nextSlice();
       }

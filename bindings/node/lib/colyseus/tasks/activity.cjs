@@ -8,6 +8,7 @@
 "use strict";
 
 const { types } = require("node:util");
+const { hasPlainPatches } = require("../../internals/colyseus/patch-timer.cjs");
 const { callerIn, scopes } = require("./async-context.cjs");
 const { markAsCall } = require("./awaits.cjs");
 const { CallClock } = require("./call-clock.cjs");
@@ -19,6 +20,7 @@ const { hasIdentity } = require("../../graph/reflect/values.cjs");
 const { Inbox } = require("./inbox.cjs");
 const { running } = require("./running.cjs");
 const { shortcuts } = require("./shortcuts.cjs");
+const { Sleeper } = require("./sleeper.cjs");
 const { TASKS, taskOf } = require("./tasks.cjs");
 const { errorCount, noteError } = require("./uncaught-errors.cjs");
 const { messageOf, warnOnce } = require("../../warnings.cjs");
@@ -97,6 +99,8 @@ class Activity {
   isOver = false;
   scope = { activity: this };
   inbox = new Inbox(this);
+  /** Undefined for a room that never sleeps. @type {Sleeper | undefined} */
+  sleeper;
   #sweepAt = SWEEP_MIN;
   /** The hook that `runHook` is about to enter. @type {string | undefined} */
   #hook;
@@ -150,10 +154,12 @@ class Activity {
       );
     }
     for (const delayed of [...clock.delayed]) this.#adopt(delayed);
+    const maySleep = hasPlainPatches(this.internals.core, room);
     const tick = clock.tick.bind(clock);
     clock.tick = () => (this.isPaused ? this.#skipTime() : tick());
     const patch = room.broadcastPatch.bind(room);
     room.broadcastPatch = () => !this.isStopped && !this.isFrozen() && this.guard(patch);
+    if (maySleep) this.sleeper = new Sleeper(this);
     this.inbox.watch(room);
   }
 
@@ -220,6 +226,7 @@ class Activity {
 
   /** @param {string} type @param {any[]} settings @param {unknown} callback @param {any[]} args */
   start(type, settings, callback, args = []) {
+    this.sleeper?.wake();
     const task = new TASKS[type](this, type, settings, callback, args);
     const { seat, receiver } = scopes.getStore() ?? {};
     task.seat = seat;
@@ -407,6 +414,7 @@ class Activity {
    * @param {string | Task} [what]
    */
   guard(code, what) {
+    this.sleeper?.wake();
     if (!this.onError) return running.call(this, what, code);
     const since = errorCount();
     try {
@@ -435,6 +443,7 @@ class Activity {
 
   pause() {
     if (this.isPaused) return;
+    this.sleeper?.wake();
     this.isPaused = true;
     shortcuts.close();
     this.clocks.pause(this.classes?.program);
@@ -463,6 +472,7 @@ class Activity {
 
   /** Permanently stops this instance of the room, after it has moved away or was discarded. */
   stop() {
+    this.sleeper?.wake();
     this.isPaused = this.isStopped = this.isCopy = true;
     shortcuts.close();
     this.onError = (error) =>
@@ -489,6 +499,7 @@ class Activity {
    * @param {boolean} isForced
    */
   end(isForced) {
+    this.sleeper?.wake();
     this.isOver = true;
     if (isForced) for (const task of this.active()) if (task.sleepMs === undefined) this.#leave(task);
     this.resume();

@@ -2,14 +2,12 @@
 // and listeners. Each calls whatever its `callback` is at that time, so that a restore can replace it.
 "use strict";
 
-const { hasEnded, periodOf, rearm } = require("../../internals/node/timers.cjs");
+const { NEVER_MS, hasEnded, periodOf, rearm } = require("../../internals/node/timers.cjs");
 const { outside } = require("./async-context.cjs");
 const { excerpt, isNative, textOf } = require("../../graph/reflect/source.cjs");
 const { running } = require("./running.cjs");
 const { numberTimer } = require("./timer-ids.cjs");
 
-/** The longest delay that Node.js supports. A paused timer is set to this, so that it does not fire. */
-const NEVER_MS = 2 ** 31 - 1;
 const FAST_LOOP_MS = 100;
 /** An interval up to this long may fire without causing a save. After a crash, it may then fire early once. */
 const FAST_INTERVAL_MS = 1_000;

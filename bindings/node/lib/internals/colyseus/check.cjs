@@ -8,6 +8,7 @@
 //                    the global WebSocket, before Node.js 22      let Colyseus reconnect a client
 // schema.cjs         ids, change trees and views                  restore a state under its old ids
 // patches.cjs        the encoding of patches                      send a returning client the difference
+// patch-timer.cjs    a room's patch timer, encoder and queues     stop the empty patches of a waiting room
 // player-socket.cjs  a player's WebSocket                         wait for the cluster; note a deliberate close
 // matchmaker.cjs     invokeMethod, getAvailableRooms              retry joins, and give their errors a status
 //                    function names on the stack                  tell Colyseus' own calls from the game's
@@ -94,6 +95,8 @@ function checkFeatures(core, missingOfSchema) {
       [matchMaker.stats, ["local", "persist"]],
     ),
     ...missingInSource(Room, "defineInput" in Room.prototype ? ["_inputController"] : []),
+    ...missingInSource(Room, "_flushPendingClientFrames" in Room.prototype ? ["_pendingFrameClients"] : []),
+    ...missingInSource(SchemaSerializer, ["hasFilters"]),
     ...missingInSource(Rewind, ["groups"]),
     // Each version has one of the two.
     ...(queues.length === 2 ? queues : []),

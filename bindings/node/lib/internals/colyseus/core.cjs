@@ -564,16 +564,24 @@ class Internals {
   /** Sends a frame after the room's next patch, to a client that Colyseus has not set up. @param {any} room @param {Pick<Client, "raw">} client @param {Uint8Array} bytes */
   sendAfterPatch(room, client, bytes) {
     if (room._afterNextPatchQueue) return void room._afterNextPatchQueue.push([client, [bytes]]);
+    if (!room._flushPendingClientFrames || !room.state || !room.patchRate) return client.raw(bytes);
+    this.lateFramesOf(room).push(() => client.raw(bytes));
+  }
+
+  /** Returns the list of the calls that follow a room's next patch. @param {any} room */
+  lateFramesOf(room) {
+    const known = this.#lateFrames.get(room);
+    if (known) return known;
+    /** @type {Array<() => void>} */
+    const sends = [];
+    this.#lateFrames.set(room, sends);
     const flush = room._flushPendingClientFrames;
-    if (!flush || !room.state || !room.patchRate) return client.raw(bytes);
-    if (!this.#lateFrames.has(room)) {
-      this.#lateFrames.set(room, []);
+    if (flush)
       room._flushPendingClientFrames = () => {
-        for (const send of this.#lateFrames.get(room)?.splice(0) ?? []) send();
+        if (sends.length > 0) for (const send of sends.splice(0)) send();
         flush.call(room);
       };
-    }
-    this.#lateFrames.get(room)?.push(() => client.raw(bytes));
+    return sends;
   }
 
   /** @param {Client} client @returns {Uint8Array[] | undefined} */

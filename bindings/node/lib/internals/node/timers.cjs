@@ -6,10 +6,26 @@ const os = require("node:os");
 const timers = require("node:timers");
 const promises = require("node:timers/promises");
 
+/** The longest delay that Node.js supports. A timer is set to this so that it does not fire. */
+const NEVER_MS = 2 ** 31 - 1;
+
 /** Makes a timer of Node.js fire next in `ms`. An interval then goes on with its own period. @param {any} timeout @param {number} ms */
 function rearm(timeout, ms) {
   timeout._idleTimeout = Math.max(1, Math.round(ms));
   Object.getPrototypeOf(timeout).refresh?.call(timeout);
+}
+
+/**
+ * Makes an interval fire in `ms`, which may be 0, and then every `periodMs`. In its own callback, only `periodMs` counts.
+ *
+ * @param {any} interval
+ * @param {number} ms
+ * @param {number} periodMs
+ */
+function reschedule(interval, ms, periodMs) {
+  interval._repeat = periodMs;
+  interval._idleTimeout = ms;
+  interval.refresh();
 }
 
 /** Returns whether a timer has fired or was cleared; undefined for a fake one. @param {any} timeout @returns {boolean | undefined} */
@@ -49,4 +65,4 @@ function patchClocks({ now, timeOrigin, uptime, osUptime, hrtime }) {
   syncBuiltinESMExports();
 }
 
-module.exports = { hasEnded, patchClocks, patchTimers, periodOf, rearm };
+module.exports = { NEVER_MS, hasEnded, patchClocks, patchTimers, periodOf, rearm, reschedule };

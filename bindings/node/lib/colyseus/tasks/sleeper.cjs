@@ -1,0 +1,157 @@
+// Stops the patch timer of a room that only waits. Twenty empty patches a second are most of what such a room costs.
+//
+// The room wakes before any of its code runs. Other code can change it unseen, so one timer looks at all sleeping rooms
+// with the same `patchRate`, and advances their clocks.
+//
+// Invariant: the room's own code sees the clock, timers and patches that it would see without sleep. A change from
+// outside is still sent within one `patchRate`.
+"use strict";
+
+const { PatchProbe, followPatchTimer } = require("../../internals/colyseus/patch-timer.cjs");
+const { NEVER_MS, hasEnded, periodOf, reschedule } = require("../../internals/node/timers.cjs");
+const { outside } = require("./async-context.cjs");
+
+/** After how many patches a quiet room that could not sleep tries again. */
+const RETRY_PATCHES = 20;
+
+/** The sleeping rooms and their shared timer, by period. @type {Map<number, { sleepers: Set<Sleeper>, timer: NodeJS.Timeout }>} */
+const groups = new Map();
+/** @type {WeakMap<object, boolean>} */
+const rewinders = new WeakMap();
+
+/** @param {number} periodMs */
+function groupOf(periodMs) {
+  let group = groups.get(periodMs);
+  if (group) return group;
+  /** @type {Set<Sleeper>} */
+  const sleepers = new Set();
+  const look = () => {
+    const now = Date.now();
+    for (const sleeper of sleepers) sleeper.look(now);
+  };
+  group = { sleepers, timer: outside(() => setInterval(look, periodMs).unref()) };
+  groups.set(periodMs, group);
+  return group;
+}
+
+/** Returns whether a game may use lag compensation, which records each patch. @param {import("../../graph/analyze/program.cjs").Program} program */
+function mayRewind(program) {
+  if (!rewinders.has(program))
+    rewinders.set(
+      program,
+      program.gameHomes.some(({ text }) => text.includes("allowRewindState")),
+    );
+  return rewinders.get(program);
+}
+
+class Sleeper {
+  /** When the room last fell asleep, by `performance.now()`. Infinity while it is awake. */
+  since = Infinity;
+  #activity;
+  #clock;
+  /** The wrappers of `Activity`. A game that replaces one expects its calls. */
+  #wrappers;
+  /** Set while the room sleeps. @type {PatchProbe | undefined} */
+  #probe;
+  /** @type {NodeJS.Timeout | undefined} */
+  #timer;
+  #periodMs = 0;
+  /** How often the room was entered since its last patch. The next patch counts too. */
+  #calls = 0;
+  #quietPatches = 0;
+
+  /** @param {import("./activity.cjs").Activity} activity */
+  constructor(activity) {
+    const { clock, broadcastPatch } = activity.room;
+    this.#activity = activity;
+    this.#clock = clock;
+    this.#wrappers = { broadcastPatch, tick: clock.tick };
+  }
+
+  /** Lets the room sleep from now on. Colyseus must have started its patch timer. */
+  start() {
+    const { room, classes } = this.#activity;
+    if (classes && !mayRewind(classes.program))
+      followPatchTimer(
+        room,
+        () => this.wake(),
+        (timer, hasSent) => this.#afterPatch(timer, hasSent),
+      );
+  }
+
+  /** Must be called before anything that may use the room's clock, or that waits for a patch. */
+  wake() {
+    this.#calls++;
+    if (this.#probe) this.#wakeAt(Date.now());
+  }
+
+  /** Brings the clock of a sleeping room up to date, or wakes the room if its next patch has work. */
+  look(now = Date.now()) {
+    if (!this.#probe) return;
+    const ticks = Math.floor((now - this.#clock.currentTime) / this.#periodMs);
+    if (ticks >= 0 && !this.#hasWorkWithin(ticks + 1)) this.#skip(ticks);
+    else this.#wakeAt(now);
+  }
+
+  /** @param {NodeJS.Timeout} timer @param {boolean} hasSent */
+  #afterPatch(timer, hasSent) {
+    this.#quietPatches = hasSent || this.#calls > 1 ? 0 : this.#quietPatches + 1;
+    this.#calls = 0;
+    if (this.#quietPatches % RETRY_PATCHES !== 1 || !this.#maySleep()) return;
+    this.#timer = timer;
+    this.#periodMs = Math.trunc(Number(periodOf(timer)));
+    this.#probe = PatchProbe.of(this.#activity.internals, this.#activity.room);
+    if (!this.#probe || this.#hasWorkWithin(2)) return void (this.#probe = undefined);
+    this.since = performance.now();
+    reschedule(timer, NEVER_MS, NEVER_MS);
+    groupOf(this.#periodMs).sleepers.add(this);
+  }
+
+  #maySleep() {
+    const activity = this.#activity;
+    const { clock, broadcastPatch } = activity.room;
+    if (broadcastPatch !== this.#wrappers.broadcastPatch || clock.tick !== this.#wrappers.tick) return false;
+    // The code after an `await` would run without waking the room.
+    return clock["now"] === Date.now && !activity.isPaused && !activity.isOver && activity.work().length === 0;
+  }
+
+  /** @param {number} ticks */
+  #hasWorkWithin(ticks) {
+    if (hasEnded(this.#timer) !== false || this.#probe?.hasWork) return true;
+    const ms = ticks * this.#periodMs;
+    for (const { active, paused, elapsedTime, time } of this.#clock.delayed)
+      if (active && !paused && elapsedTime + ms >= time) return true;
+    return false;
+  }
+
+  /** Does to the clock what so many empty patches would have done. @param {number} ticks */
+  #skip(ticks) {
+    if (ticks <= 0) return;
+    const clock = this.#clock;
+    const ms = ticks * this.#periodMs;
+    clock.deltaTime = this.#periodMs;
+    clock.currentTime += ms;
+    clock.elapsedTime += ms;
+    for (const delayed of clock.delayed) if (delayed.active && !delayed.paused) delayed.elapsedTime += ms;
+  }
+
+  /** Restarts the patch timer in its old phase, or at once if a patch is overdue. @param {number} now */
+  #wakeAt(now) {
+    const periodMs = this.#periodMs;
+    const missed = Math.ceil((now - this.#clock.currentTime) / periodMs) - 1;
+    if (missed > 0) this.#skip(this.#hasWorkWithin(missed) ? missed - 1 : missed);
+    this.#probe = undefined;
+    this.since = Infinity;
+    this.#quietPatches = 0;
+    // The system time may have been set back.
+    const leftMs = Math.min(this.#clock.currentTime + periodMs - now, periodMs);
+    if (!hasEnded(this.#timer)) reschedule(this.#timer, leftMs > 0 ? leftMs : 0, periodMs);
+    const { sleepers, timer } = groupOf(periodMs);
+    sleepers.delete(this);
+    if (sleepers.size > 0) return;
+    clearInterval(timer);
+    groups.delete(periodMs);
+  }
+}
+
+module.exports = { Sleeper };

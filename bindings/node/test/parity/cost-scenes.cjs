@@ -1,0 +1,195 @@
+// What quorate skips to save time, and that nobody can tell: `node cost-scenes.cjs 0.17|0.18`.
+"use strict";
+
+const { playScenes, scene, world } = require("./scene.cjs");
+const assert = require("node:assert/strict");
+const { Room, Seat, State, StateView, matchMaker } = require("./pieces.cjs");
+
+const PATCH_MS = 50;
+const LATE = { afterNextPatch: true };
+
+class Table extends Room {
+  state = new State();
+  notes = { count: 0 };
+
+  onCreate() {
+    this.state.seats = new Map([["a", new Seat().assign({ secret: 7 })]]);
+    this.limit = this.clock.setTimeout(() => (this.state.round = 1), 100_000);
+    this.onMessage("count", () => this.notes.count++);
+  }
+
+  onJoin(client) {
+    client.view = new StateView();
+  }
+}
+
+async function fallAsleep(it) {
+  await world.pass(2_020);
+  assert.ok(it.match.activity.sleeper.since < Infinity);
+}
+
+const seesRound = ({ room }) => room.state.round === 1;
+const hearsNews = ({ heard }) => heard.includes("message news 1");
+const OUTSIDE_CHANGES = {
+  "a typed field": [(room) => (room.state.round = 1), seesRound],
+  "a new state": [(room) => (room.state = new State().assign({ round: 1 })), seesRound],
+  "a view": [
+    (room) => room.clients[0].view.add(room.state.seats.get("a")),
+    ({ room }) => room.state.seats.get("a").secret === 7,
+  ],
+  "a late message": [(room) => room.clients[0].send("news", 1, { ...LATE }), hearsNews],
+  "a late broadcast": [(room) => room.broadcast("news", 1, { ...LATE }), hearsNews],
+  "a shortened timer": [(room) => (room.limit.time = 1), seesRound],
+  "a wait for its clock": [(room) => room.clock.duration(1).then(() => room.broadcast("news", 1)), hearsNews],
+  "a new loop": [(room) => room.setSimulationInterval(() => (room.state.round = 1), 10), seesRound],
+  "a new onBeforePatch": [(room) => (room.onBeforePatch = () => (room.state.round = 1)), seesRound],
+  "a new patchRate": [(room) => (Object.assign(room, { patchRate: 20 }).state.round = 1), seesRound],
+};
+
+for (const [name, [change, isSeen]] of Object.entries(OUTSIDE_CHANGES))
+  scene(`a sleeping room notices ${name} by its next patch`, Table, async (it) => {
+    await fallAsleep(it);
+    assert.ok(!isSeen(it.stays));
+    change(it.room);
+    await world.pass(PATCH_MS);
+    assert.ok(isSeen(it.stays));
+  });
+
+class Alarm extends Room {
+  autoDispose = false;
+  readings = [];
+
+  read() {
+    this.readings.push([Date.now(), this.clock.currentTime, this.clock.elapsedTime, this.clock.deltaTime]);
+  }
+
+  set(ms) {
+    this.read();
+    this.clock.setTimeout(() => this.read(), ms);
+  }
+}
+
+scene("sleeping rooms in any phase keep the time of plain ones", Table, async (it) => {
+  await fallAsleep(it);
+  world.server.define("plain", Alarm);
+  world.server.define("movable", world.quorate.movable(Alarm));
+  const create = async (name) =>
+    matchMaker.getLocalRoomById((await world.finish(matchMaker.handleCreateRoom(name, {}))).roomId);
+  const pairs = [];
+  for (; pairs.length < 3; await world.pass(14)) pairs.push([await create("plain"), await create("movable")]);
+  // The calls come at odd times and the patches at even ones, because their order would otherwise be open.
+  await world.pass(1);
+  for (let step = 0; step < 60; step++) {
+    for (const room of pairs[step % pairs.length]) room.set((step * 137) % 900);
+    await world.pass((step * 86) % 400);
+  }
+  for (const [plain, movable] of pairs) assert.deepEqual(movable.readings, plain.readings);
+});
+
+for (const [deepSleep, route, ms] of [
+  [false, "outside", 1_000],
+  [true, "outside", 31_000],
+  [true, "a message", 1_000],
+  [true, "outside, with a typed field", 1_100],
+])
+  scene(
+    `with deepSleep: ${deepSleep}, a change from ${route} is saved in ${ms} ms`,
+    Table,
+    async (it) => {
+      await fallAsleep(it);
+      if (route === "a message") it.stays.room.send("count");
+      else it.room.notes.count++;
+      if (route.includes("typed")) it.room.state.round = 2;
+      await world.pass(ms);
+      const { elapsedTime } = it.room.limit;
+      await it.crash();
+      assert.equal(it.room.notes.count, 1);
+      assert.ok(it.room.limit.elapsedTime >= elapsedTime - 1_000 - PATCH_MS);
+    },
+    { deepSleep },
+  );
+
+scene(
+  "a room in deep sleep is seldom read",
+  Table,
+  async (it) => {
+    await fallAsleep(it);
+    const scans = countCalls(it.match.contents, "scan");
+    await world.pass(10_000);
+    assert.ok(scans() <= 1);
+  },
+  { deepSleep: true },
+);
+
+/** Returns a function that tells how often a method has been called. */
+function countCalls(holder, name) {
+  const method = holder[name];
+  let count = 0;
+  holder[name] = (...words) => {
+    count++;
+    return method.apply(holder, words);
+  };
+  return () => count;
+}
+
+class Looper extends Table {
+  run(code) {
+    return code();
+  }
+
+  repeat(last = () => {}) {
+    for (let at = 0; at < 100; at++) this.run(() => {});
+    this.run(last);
+  }
+
+  async repeatLater() {
+    for (let at = 0; at < 100; at++) await null;
+    await this.run(async () => {});
+    for (let at = 0; at < 100; at++) this.run(() => {});
+  }
+}
+
+const { scopes } = world.part("tasks/async-context");
+
+for (const method of ["repeat", "repeatLater"])
+  scene(
+    `${method}() needs few wrappers and stacks, and a later call still enters the room`,
+    Looper,
+    async ({ room, match }) => {
+      const counts = [countCalls(match.activity, "runMethod"), countCalls(Error, "captureStackTrace")];
+      await room[method]();
+      for (const count of counts) assert.ok(count() < 10);
+      assert.equal(
+        room.run(() => scopes.getStore()?.activity),
+        match.activity,
+      );
+    },
+  );
+
+scene("a room that is called back by another one is entered again", Looper, async (it) => {
+  const other = matchMaker.getLocalRoomById((await it.enter("create")).room.roomId);
+  let entered;
+  it.room.repeat(() => other.repeat(() => it.room.run(() => (entered = scopes.getStore().activity))));
+  assert.equal(entered, it.match.activity);
+});
+
+const WAITS = {
+  "the promise of a frequent method": (room, gate) => room.repeat(() => gate),
+  "a function that outlasts the method that it has awaited": (room, gate) =>
+    room.run(() => void room.repeatLater().then(async () => void (await gate))),
+  "a function that awaits something with a then method": (room, gate) =>
+    room.run(() => void (async () => await { then: (resolve) => void gate.then(resolve) })()),
+};
+
+for (const [name, begin] of Object.entries(WAITS))
+  scene(`${name} is pending work`, Looper, async ({ room, match }) => {
+    const gate = world.part("wait").signal();
+    begin(room, gate.promise);
+    await world.pass();
+    assert.ok(match.activity.work().length > 0);
+    gate.resolve();
+    await world.pass();
+    assert.equal(match.activity.work().length, 0);
+  });
+
+playScenes();
