@@ -1,4 +1,4 @@
-// A game process for play-cost.mjs, on Redis or with the README's lines.
+// A game process for play-cost.mjs, with plain Colyseus or with the README's lines.
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { Room, Server, matchMaker } from "@colyseus/core";
 import { ArraySchema, Encoder, MapSchema, Schema, type } from "@colyseus/schema";
@@ -8,7 +8,8 @@ import { services } from "./place.mjs";
 const place = JSON.parse(process.argv[2]);
 const ENTITIES = 200;
 const TICK_MS = 50;
-const TURN_LIMIT_MS = 60_000;
+const TURN_LIMIT_MS = 600_000;
+const BULLET_MS = 2_000;
 const WARM_UP_TICKS = 300;
 Encoder.BUFFER_SIZE = 64 * ENTITIES;
 
@@ -18,7 +19,7 @@ function typed(fields) {
   return Typed;
 }
 const Entity = typed({ x: "float32", y: "float32", angle: "float32", health: "uint8" });
-const World = typed({ players: { map: Entity }, entities: { map: Entity } });
+const World = typed({ players: { map: Entity }, entities: { map: Entity }, bullets: { map: Entity } });
 const Card = typed({ rank: "uint8", suit: "uint8", place: "uint8" });
 const Board = typed({ cards: [Card], scores: { map: "number" }, turn: "uint16" });
 
@@ -34,7 +35,7 @@ class Arena extends Room {
   made = 0;
 
   onCreate() {
-    this.state = new World().assign({ players: new MapSchema(), entities: new MapSchema() });
+    this.state = new World().assign({ players: new MapSchema(), entities: new MapSchema(), bullets: new MapSchema() });
     while (this.made < ENTITIES) this.addEntity();
     this.onMessage("input", (client, [vx, vy, wantsAnswer]) => {
       Object.assign(this.state.players.get(client.sessionId), { vx: vx - 4.5, vy: vy - 4.5 });
@@ -66,6 +67,61 @@ class Arena extends Room {
   }
 }
 
+/** Fires a bullet at each tick, and tests each bullet against each entity. */
+class Shooter extends Arena {
+  hits = 0;
+
+  step(ms) {
+    super.step(ms);
+    const { bullets, entities } = this.state;
+    const key = String(this.ticks);
+    if (bullets.size < BULLET_MS / TICK_MS) {
+      bullets.set(key, newEntity(false));
+      this.clock.setTimeout(() => this.state.bullets.delete(key), BULLET_MS);
+    }
+    const places = [...entities.values()].map((entity) => [entity.x, entity.y]);
+    bullets.forEach(({ x, y }) => {
+      for (const place of places) if (this.isHit(place[0] - x, place[1] - y)) this.hits++;
+    });
+  }
+
+  isHit(dx, dy) {
+    return dx * dx + dy * dy < 100;
+  }
+}
+
+/** Each method with a parameter `count` repeats one step. */
+class Calls extends Room {
+  autoDispose = false;
+  sum = 0;
+
+  add(number) {
+    this.sum += number & 1;
+  }
+
+  async load() {}
+
+  callMethod(count) {
+    while (count-- > 0) this.add(count);
+  }
+
+  async awaitValue(count) {
+    while (count-- > 0) await count;
+  }
+
+  async awaitMethod(count) {
+    while (count-- > 0) await this.load();
+  }
+
+  async awaitPromise(count) {
+    while (count-- > 0) await Promise.resolve();
+  }
+
+  startTimer(count) {
+    while (count-- > 0) clearTimeout(setTimeout(() => this.load(), TICK_MS));
+  }
+}
+
 /** A card game. Nothing happens between moves, but each turn has a time limit. */
 class Table extends Room {
   autoDispose = false;
@@ -88,6 +144,10 @@ class Table extends Room {
     this.state.scores.set(sessionId, 0);
   }
 
+  onLeave({ sessionId }) {
+    this.state.scores.delete(sessionId);
+  }
+
   nextTurn() {
     this.state.turn++;
     this.timer?.clear();
@@ -95,15 +155,16 @@ class Table extends Room {
   }
 }
 
-const moving = place.package && (await import(`${place.package}/colyseus`));
+const moving = place.cluster && (await import("quorate/colyseus"));
 const { presence, driver } = await services(place);
 const server = new Server({ greet: false, transport: new WebSocketTransport(), presence, driver });
-for (const [name, Game] of Object.entries({ arena: Arena, tables: Table }))
-  if (name === place.game) server.define(name, moving ? moving.movable(Game, { saveEveryMs: 1_000 }) : Game);
+const Game = { Arena, Calls, Shooter, Table }[place.game];
+server.define(place.game, moving ? moving.movable(Game, { saveEveryMs: 1_000, ...place.options }) : Game);
 moving?.attach(server);
-await server.listen(0, place.ip);
+await server.listen(place.port, place.ip);
 
 const roomIds = [];
+const tickDelays = [];
 const methods = {
   /** Spreads the creations over a second, so that the rooms' timers do not fire together. */
   async open(count) {
@@ -121,6 +182,23 @@ const methods = {
       room.broadcastPatch();
       await (moving && at % 10 === 0 ? moving.save(room) : nextTurn());
     }
+  },
+  watchTicks() {
+    for (const { clock, step } of roomIds.map((id) => matchMaker.getLocalRoomById(id))) {
+      const tick = clock.tick.bind(clock);
+      if (!step) continue;
+      clock.tick = () => {
+        tick();
+        tickDelays.push(clock.deltaTime - TICK_MS);
+      };
+    }
+  },
+  tickDelays: () => tickDelays,
+  /** Returns the microseconds of one step of `Calls`. */
+  async time(method, count) {
+    const begin = performance.now();
+    await matchMaker.getLocalRoomById(roomIds[0])[method](count);
+    return (1000 * (performance.now() - begin)) / count;
   },
   status: () => presence.handle.status(),
 };

@@ -1,41 +1,67 @@
-// What playing costs with quorate, as a multiple of the same game on Redis: `node play-cost.mjs ROUNDS [GAME[:ROOMS]]...`.
+// What playing costs with quorate, as a multiple of plain Colyseus: `node play-cost.mjs ROUNDS [FLEET/GAME[:ROOMS]|calls]...`.
 // It must run in a network namespace of its own, in which it makes three machines.
 //
-// Each side has three game processes. With Redis, a player connects to its room's process. With quorate, the players take
-// turns among the processes, as behind a balancer. QUORATE_TEST_BEFORE names an addon, and adds a side with the JavaScript
-// of release 0.5.0 on it.
+// With Redis alone, a player connects to its room's process. On the other sides, the players take turns among the
+// processes, as behind a balancer.
 // Invariant: a side fails if a player is dropped or an answer is missing, and never by a time.
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { loadavg, tmpdir } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import WebSocket from "ws";
+import { Bucket } from "./bucket.mjs";
 import { finish, start, step, until } from "./harness.mjs";
-import { startRedis } from "./launch.mjs";
+import { start as startProgram, startRedis } from "./launch.mjs";
 import { BRIDGE_IP, Network } from "./machines.mjs";
 
 /**
- * `everyMs` is the time between two inputs of a player, and `answered` the share of inputs that get an answer. In `joins`,
+ * `everyMs` is the time between two inputs of a player, and `answered` the share of inputs that get an answer. In `visits`,
  * each input is a friend who joins the player's room and leaves.
  */
 const GAMES = {
-  arena: { type: "arena", rooms: 12, players: 8, everyMs: 50, answered: 0.05, warmUpInputs: 9_000 },
-  tables: { type: "tables", rooms: 150, players: 2, everyMs: 20_000, answered: 1, warmUpInputs: 600 },
-  joins: { type: "tables", rooms: 12, players: 2, everyMs: 800, hasVisitors: true, warmUpInputs: 600 },
+  arena: { type: "Arena", rooms: 12, players: 8, everyMs: 50, answered: 0.05, warmUpInputs: 3_000 },
+  shooter: { type: "Shooter", rooms: 6, players: 8, everyMs: 50, answered: 0.05, warmUpInputs: 3_000 },
+  tables: { type: "Table", rooms: 150, players: 2, everyMs: 20_000, answered: 1, warmUpInputs: 200, waits: true },
+  waiting: { type: "Table", rooms: 300, players: 2, everyMs: 120_000, answered: 1, warmUpInputs: 200, waits: true },
+  visits: { type: "Table", rooms: 12, players: 2, everyMs: 800, hasVisitors: true, warmUpInputs: 200 },
 };
-const before = process.env.QUORATE_TEST_BEFORE;
-const SIDES = {
-  Redis: { isApart: true },
-  "one machine": { package: "quorate" },
-  "three machines": { package: "quorate", isApart: true },
-  ...(before && { "0.5.0, one machine": { package: "quorate-0.5.0", env: { NAPI_RS_NATIVE_LIBRARY_PATH: before } } }),
+const REDIS = { name: "Redis", size: 3, hasRedis: true, isApart: true };
+const APART = { name: "three machines", size: 3, hasQuorate: true, isApart: true };
+/** The sides of each fleet. The first is the reference. */
+const FLEETS = {
+  one: [
+    { name: "plain Colyseus", size: 1 },
+    { name: "with a store", size: 1, hasQuorate: true, hasStore: true },
+  ],
+  three: [REDIS, { name: "one machine", size: 3, hasQuorate: true }],
+  apart: [
+    REDIS,
+    { ...REDIS, name: "Redis behind HAProxy", hasProxy: true },
+    APART,
+    { ...APART, name: "fly-replay", isOnFly: true },
+  ],
 };
-const PROCESSES = 3;
+const DEFAULT_WORDS = [
+  "calls",
+  "one/arena",
+  "one/shooter",
+  "one/waiting",
+  "three/tables",
+  "three/visits",
+  "apart/arena",
+];
+/** How often each method of the game `Calls` repeats its step in one sample. */
+const CALLS = { callMethod: 100_000, awaitValue: 300, awaitMethod: 300, awaitPromise: 300, startTimer: 300 };
+const CALL_SAMPLES = 100;
+const GAME_PORT = 2567;
+const FIRST_PROXY_PORT = 8000;
 const JOINS_AT_ONCE = 12;
 const WARM_UP_MS = 3_000;
 const MEASURE_MS = 8_000;
+/** Waiting rooms warm up and are measured for this long, so that the scans of `deepSleep` count in full. */
+const WAITING_MS = 25_000;
 /** A side whose answers take longer has not kept pace, so its figures are too low. */
 const ANSWER_MAX_MS = 20;
 const JOIN_MAX_MS = 100;
@@ -49,10 +75,24 @@ const INPUT = [ROOM_DATA, 0xa5, ...Buffer.from("input"), 0x93];
 const range = (length) => Array.from({ length }, (_, at) => at);
 const sum = (numbers) => numbers.reduce((total, number) => total + number, 0);
 const median = (numbers) => numbers.toSorted((a, b) => a - b)[numbers.length >> 1];
+const percentile99 = (numbers) => numbers.toSorted((a, b) => a - b)[Math.floor(0.99 * numbers.length)] ?? 0;
 const proc = (path) => readFileSync(`/proc/${path}`, "utf8");
 const cpuMsOf = (pid) => CLOCK_TICK_MS * sum(proc(`${pid}/stat`).split(") ")[1].split(" ").slice(11, 13).map(Number));
 const mibOf = (pid) => /VmRSS:\s+(\d+)/.exec(proc(`${pid}/status`))[1] / 1024;
 const udpPacketsOf = ({ holder }) => Number(/^Udp: (\d+)/m.exec(proc(`${holder.pid}/net/snmp`))[1]);
+
+/** Resolves to a socket that has got its first message. Follows `fly-replay`, where a Machine's id is its address. */
+function openSocket(address, path) {
+  return new Promise((resolve, reject) => {
+    const socket = new WebSocket(address + path, { headers: { "fly-forwarded-port": "443" } });
+    socket.on("error", reject).once("message", () => resolve(socket));
+    socket.on("unexpected-response", (_, { headers, statusCode }) => {
+      const machine = /instance=([^;]+)/.exec(headers["fly-replay"])?.[1];
+      if (machine) resolve(openSocket(`ws://${machine}:${GAME_PORT}`, path));
+      else reject(new Error(`a connection is refused with ${statusCode}`));
+    });
+  });
+}
 
 /** The players of one side. They do not decode the state, so that they leave the processors to the servers. */
 class Players {
@@ -72,9 +112,8 @@ class Players {
     const seat = await reply.json();
     if (reply.status === 503) return sleep(500).then(() => this.#connect(roomId, owner, entrance));
     assert.ok(seat.sessionId, JSON.stringify(seat));
-    const socket = new WebSocket(`${entrance.address}/${seat.processId}/${roomId}?sessionId=${seat.sessionId}`);
-    await once(socket, "message");
-    socket.on("error", () => {}).send(Buffer.of(JOIN_ROOM));
+    const socket = await openSocket(entrance, `/${seat.processId}/${roomId}?sessionId=${seat.sessionId}`);
+    socket.send(Buffer.of(JOIN_ROOM));
     return socket;
   }
 
@@ -107,8 +146,8 @@ class Players {
     });
   }
 
-  async warmUp() {
-    for (const at of range(this.game.warmUpInputs)) {
+  async warmUp(processCount) {
+    for (const at of range(processCount * this.game.warmUpInputs)) {
       this.inputs[at % this.inputs.length]();
       while (this.unanswered > 10 && this.dropped === 0) await sleep(1);
     }
@@ -118,6 +157,8 @@ class Players {
   async play(ms) {
     const { everyMs } = this.game;
     const turns = this.inputs.map((send) => ({ send, phase: Math.random() })).sort((a, b) => a.phase - b.phase);
+    // Few of the rare inputs fall into a measurement, and each side must get as many.
+    if (this.game.waits) turns.forEach((turn, at) => (turn.phase = at / turns.length));
     const begin = performance.now();
     for (let at = 0; ; at++) {
       const { send, phase } = turns[at % turns.length];
@@ -130,12 +171,31 @@ class Players {
   }
 }
 
-async function seat(game, processes, isDirect) {
+/** Starts a TCP proxy on a machine, with a port for each process. */
+function startProxy({ enter, ip }, processes) {
+  const routes = processes.map(
+    ({ address }, at) => `listen p${at}\n  bind ${ip}:${FIRST_PROXY_PORT + at}\n  server s ${new URL(address).host}`,
+  );
+  const timeouts = ["connect", "client", "server"].map((name) => `  timeout ${name} 10m`);
+  const file = `${folder}/haproxy-${ip}.cfg`;
+  writeFileSync(file, ["global", "  maxconn 4000", "  nbthread 1", "defaults", ...timeouts, ...routes, ""].join("\n"));
+  return startProgram(
+    enter[0],
+    [...enter.slice(1), "haproxy", "-W", "-db", "-f", file],
+    /New worker \((\d+)\)[^]*Loading success/,
+  );
+}
+
+async function seat(game, processes, side) {
+  const entranceOf = (first, owner) => {
+    if (side.hasProxy && first !== owner) return `ws://${machines[first].ip}:${FIRST_PROXY_PORT + owner}`;
+    return processes[side.hasQuorate ? first : owner].address;
+  };
   const seats = [];
-  const opened = await Promise.all(processes.map((one) => one.ask("open", Math.ceil(game.rooms / PROCESSES))));
+  const opened = await Promise.all(processes.map((one) => one.ask("open", Math.ceil(game.rooms / side.size))));
   for (const [at, owner] of processes.entries())
     for (const roomId of opened[at].flatMap((id) => Array(game.players).fill(id)))
-      seats.push([roomId, owner, isDirect ? owner : processes[seats.length % PROCESSES]]);
+      seats.push([roomId, owner, entranceOf(seats.length % side.size, at)]);
   const players = new Players(game);
   const waiting = seats.values();
   await Promise.all(
@@ -146,61 +206,108 @@ async function seat(game, processes, isDirect) {
   return players;
 }
 
-function startProcesses(game, side, redis) {
+async function startProcesses(type, side, redis) {
   const own = mkdtempSync(`${folder}/side-`);
-  const url = `quorate://${randomBytes(32).toString("hex")}@${machines.map(({ ip }) => ip)}`;
-  const startOn = ({ enter, ip, name }) => {
-    const place = { file: "play-cost-game.mjs", game: game.type, package: side.package, enter, ip };
-    const shared = redis ? { redis: `${BRIDGE_IP}:${redis.port}` } : { cluster: { cluster: "play" } };
-    const env = { ...process.env, ...side.env, QUORATE_TEST_ADDON: side.package, QUORATE_RENDEZVOUS: `${own}/${name}` };
-    return start({ ...place, ...shared }, { env: side.isApart ? { ...env, QUORATE_URL: url } : env });
+  const secret = randomBytes(32).toString("hex");
+  const common = {
+    ...process.env,
+    QUORATE_TEST_ADDON: "quorate",
+    ...(side.isApart && { QUORATE_URL: `quorate://${secret}@${machines.map(({ ip }) => ip)}` }),
+    ...(side.hasStore && { QUORATE_SECRET: secret, ...(await Bucket.start(BRIDGE_IP, 0)).env }),
   };
-  return Promise.all(machines.map((machine) => startOn(side.isApart ? machine : machines[0])));
+  const startOn = ({ enter, ip, name }) => {
+    const place = {
+      file: "play-cost-game.mjs",
+      game: type,
+      options: side.options,
+      enter,
+      ip,
+      port: side.isApart ? GAME_PORT : 0,
+    };
+    const shared = side.hasQuorate
+      ? { cluster: { cluster: "play" } }
+      : { redis: redis && `${BRIDGE_IP}:${redis.port}` };
+    const env = { ...common, QUORATE_RENDEZVOUS: `${own}/${name}`, FLY_MACHINE_ID: side.isOnFly && ip };
+    return start({ ...place, ...shared }, { env });
+  };
+  return Promise.all(range(side.size).map((at) => startOn(machines[side.isApart ? at : 0])));
 }
 
+const killAll = (processes) => Promise.all(processes.map((one) => (one.kill(), one.ended)));
+
 async function measure(game, side) {
-  const redis = side.package ? undefined : await startRedis(["--bind", BRIDGE_IP, "--protected-mode", "no"]);
-  const processes = await startProcesses(game, side, redis);
+  const redis = side.hasRedis && (await startRedis(["--bind", BRIDGE_IP, "--protected-mode", "no"]));
+  const processes = await startProcesses(game.type, side, redis);
+  const proxies = side.hasProxy ? await Promise.all(machines.map((machine) => startProxy(machine, processes))) : [];
+  const askAll = (method) => Promise.all(processes.map((one) => one.ask(method)));
   try {
-    const status = async () => side.package && processes[0].ask("status");
-    await until(async () => !side.package || (await status()).voters.length === PROCESSES);
-    const players = await seat(game, processes, !side.package);
-    await Promise.all(processes.map((one) => one.ask("warmUp")));
-    await players.warmUp();
-    await players.play(WARM_UP_MS);
+    const status = async () => side.hasQuorate && processes[0].ask("status");
+    await until(async () => !side.hasQuorate || (await status()).voters.length === side.size);
+    const players = await seat(game, processes, side);
+    await askAll("warmUp");
+    await players.warmUp(side.size);
+    await players.play(game.waits ? WAITING_MS : WARM_UP_MS);
+    await askAll("watchTicks");
     const pids = processes.map(({ pid }) => pid);
     const count = async () => ({
       entries: (await status())?.raft.applied ?? 0,
-      cpuMs: sum([...pids, ...(redis ? [redis.pid] : [])].map(cpuMsOf)),
+      cpuMs: sum([...pids, ...proxies.map(({ match }) => match[1]), ...(redis ? [redis.pid] : [])].map(cpuMsOf)),
       packets: sum(machines.map(udpPacketsOf)) / players.inputs.length,
       at: performance.now(),
     });
     const first = await count();
     players.answerMs = [];
-    await players.play(MEASURE_MS);
+    await players.play(game.waits ? WAITING_MS : MEASURE_MS);
     const last = await count();
     await until(() => players.unanswered === 0 || players.dropped > 0);
     assert.equal(players.dropped, 0, "players were dropped");
+    const tickMs = percentile99((await askAll("tickDelays")).flat());
     const rates = Object.keys(last).map((key) => [key, (1000 * (last[key] - first[key])) / (last.at - first.at)]);
-    return { ...Object.fromEntries(rates), mib: median(pids.map(mibOf)), answerMs: median(players.answerMs) };
+    return {
+      ...Object.fromEntries(rates),
+      mib: median(pids.map(mibOf)),
+      answerMs: median(players.answerMs) ?? 0,
+      tickMs,
+    };
   } finally {
-    await Promise.all(processes.map((one) => (one.kill(), one.ended)));
+    await killAll(processes);
+    await Promise.all(proxies.map((proxy) => proxy.stop()));
     await redis?.stop("SIGKILL");
   }
 }
 
-async function compare(game, rounds) {
-  const results = Object.fromEntries(Object.keys(SIDES).map((name) => [name, []]));
-  for (const round of range(rounds)) {
-    const sides = Object.entries(SIDES);
-    for (const [name, side] of round % 2 ? sides.reverse() : sides) results[name].push(await measure(game, side));
+async function compareCalls() {
+  const processes = (await Promise.all(FLEETS.one.map((side) => startProcesses("Calls", side)))).flat();
+  try {
+    for (const one of processes) await one.ask("open", 1);
+    console.log(`| step, µs | ${FLEETS.one.map(({ name }) => name).join(" | ")} |`);
+    for (const [method, count] of Object.entries(CALLS)) {
+      const samples = processes.map(() => []);
+      while (samples[0].length < CALL_SAMPLES)
+        for (const [at, one] of processes.entries()) samples[at].push(await one.ask("time", method, count));
+      console.log(`| ${method} | ${samples.map((all) => median(all).toPrecision(2)).join(" | ")} |`);
+    }
+  } finally {
+    await killAll(processes);
   }
+}
+
+async function compare(game, fleet, rounds) {
+  const last = fleet.at(-1);
+  const sides = game.waits
+    ? [...fleet, { ...last, name: `${last.name}, deepSleep`, options: { deepSleep: true } }]
+    : fleet;
+  const results = Object.fromEntries(sides.map(({ name }) => [name, []]));
+  for (const round of range(rounds))
+    for (const side of round % 2 ? sides.toReversed() : sides) results[side.name].push(await measure(game, side));
   console.log(
-    `| ${game.name}, ${game.rooms} rooms | CPU time, times Redis | ms a second | MiB a process | entries a second | packets a player-second | answer, ms |`,
+    `| ${game.name}, ${game.rooms} rooms | CPU time, as a multiple | ms a second | MiB a process | entries a second | packets a player-second | answer, ms | tick delay p99, ms |`,
   );
   for (const [name, all] of Object.entries(results)) {
-    const ratios = all.map(({ cpuMs }, round) => (cpuMs / results.Redis[round].cpuMs).toFixed(2));
-    const medians = ["cpuMs", "mib", "entries", "packets", "answerMs"].map((key) => median(all.map((one) => one[key])));
+    const ratios = all.map(({ cpuMs }, round) => (cpuMs / results[sides[0].name][round].cpuMs).toFixed(2));
+    const medians = ["cpuMs", "mib", "entries", "packets", "answerMs", "tickMs"].map((key) =>
+      median(all.map((one) => one[key])),
+    );
     const maxMs = game.hasVisitors ? JOIN_MAX_MS : ANSWER_MAX_MS;
     const remark = all.some(({ answerMs }) => answerMs > maxMs) ? " (has not kept pace)" : "";
     console.log(
@@ -214,16 +321,27 @@ const [rounds, ...words] = process.argv.slice(2);
 assert.ok(process.env.QUORATE_TEST_NETWORK, "this needs a private network: use compat colyseus");
 const folder = mkdtempSync(`${tmpdir()}/quorate-play-`);
 const network = new Network(folder);
-const machines = range(PROCESSES).map(() => network.add());
+const machines = range(APART.size).map(() => network.add());
 process.once("exit", () => {
   for (const { holder } of machines) holder?.kill("SIGKILL");
   rmSync(folder, { recursive: true, force: true, maxRetries: 3 });
 });
-for (const machine of machines) await machine.boot().then(() => machine.run("ip link set lo mtu 1500"));
-for (const word of words.length > 0 ? words : Object.keys(GAMES)) {
-  const [name, rooms] = word.split(":");
-  assert.ok(name in GAMES, `the games are ${Object.keys(GAMES).join(", ")}`);
+for (const machine of machines) {
+  await machine.boot();
+  // A node without a URL finds its own address by this route.
+  await machine.run(`ip link set lo mtu 1500; ip route replace default via ${BRIDGE_IP}`);
+}
+for (const word of words.length > 0 ? words : DEFAULT_WORDS) {
+  if (word === "calls") {
+    await step(word, compareCalls, 300_000);
+    continue;
+  }
+  const [fleet, name, rooms] = word.split(/[/:]/);
+  assert.ok(
+    fleet in FLEETS && name in GAMES,
+    `name one of ${Object.keys(FLEETS)}, a slash, and one of ${Object.keys(GAMES)}`,
+  );
   const game = { ...GAMES[name], name, ...(rooms && { rooms: Number(rooms) }) };
-  await step(word, () => compare(game, Number(rounds)), rounds * (300_000 + 600 * game.rooms));
+  await step(word, () => compare(game, FLEETS[fleet], Number(rounds)), rounds * (400_000 + 600 * game.rooms));
 }
 finish();

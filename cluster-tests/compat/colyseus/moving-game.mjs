@@ -37,7 +37,6 @@ const State = fields(class extends Schema {}, {
   marks: { set: "number" },
   first: Spot,
   weather: "string",
-  filler: ["string"],
   ...(place.isAppended && { bonus: Spot }),
 });
 
@@ -52,14 +51,13 @@ class Game extends Room {
   async onCreate(options, { restored } = {}) {
     if (restored && options.poison) throw new Error("poisoned");
     this.options = options;
-    const filler = Array.from({ length: options.filler ?? 0 }, (_, at) => `${at}`.padEnd(100, "x"));
     const collections = {
       players: new MapSchema(),
       shots: new MapSchema(),
       log: new ArraySchema(),
       marks: new SetSchema(),
     };
-    this.state = new State().assign({ tick: 0, ...collections, filler: new ArraySchema(...filler) });
+    this.state = new State().assign({ tick: 0, ...collections });
     this.autoDispose = !options.stays;
     if (options.tickMs) this.clock.setInterval(() => this.isStill || this.tick(), options.tickMs);
     this.onMessage("move", (client) => client.send("moved", ++this.state.players.get(client.sessionId).moves));
@@ -196,7 +194,6 @@ class Quiet extends Room {
 }
 
 const savesByName = {};
-let saves = 0;
 {
   const now = () => Number(process.hrtime.bigint() / 1000n);
   const note = (what, claim, at) =>
@@ -211,7 +208,6 @@ let saves = 0;
     made.save = async (bytes) => {
       const sent = now();
       await save.call(made, bytes);
-      saves++;
       savesByName[made.name] = (savesByName[made.name] ?? 0) + 1;
       note("saved", made, sent);
     };
@@ -244,7 +240,7 @@ const methods = {
   create: (name, options) => matchMaker.handleCreateRoom(name, options),
   reserve: (roomId, options) => matchMaker.joinById(roomId, options),
   isShuttingDown: async () => !(matchMaker.processId in (await presence.hgetall("roomcount"))),
-  saves: (roomId) => (roomId ? savesByName[`room:${roomId}`] : saves),
+  saves: (roomId) => savesByName[`room:${roomId}`],
   change: (roomId) => void (matchMaker.getLocalRoomById(roomId).isChanged = true),
   save: (roomId) => save(matchMaker.getLocalRoomById(roomId)),
   hset: (key, fields) => node.hset(key, fields),
