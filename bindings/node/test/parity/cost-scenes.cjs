@@ -192,4 +192,38 @@ for (const [name, begin] of Object.entries(WAITS))
     assert.equal(match.activity.work().length, 0);
   });
 
+class Fuse {
+  burnt = 0;
+
+  light(clock, next) {
+    next?.light(clock);
+    clock.setTimeout(() => clock.setTimeout(() => this.burnt++, 5_000), 100);
+  }
+
+  async lightLater(clock) {
+    await null;
+    clock.setTimeout(() => (this.burnt += 10), 5_000);
+  }
+}
+
+class Mine extends Table {
+  fuses = [new Fuse(), new Fuse(), new Fuse()];
+
+  light() {
+    this.fuses[0].light(this.clock, this.fuses[1]);
+    this.fuses[2].lightLater(this.clock);
+  }
+}
+
+scene("the timers of helper objects keep their this, with or without an async context", Mine, async (it) => {
+  it.room.light();
+  await world.pass(2_000);
+  await it.crash();
+  await world.pass(7_000);
+  assert.deepEqual(
+    it.room.fuses.map(({ burnt }) => burnt),
+    [1, 1, 10],
+  );
+});
+
 playScenes();

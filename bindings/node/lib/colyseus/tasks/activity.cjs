@@ -12,6 +12,7 @@ const { hasPlainPatches } = require("../../internals/colyseus/patch-timer.cjs");
 const { callerIn, scopes } = require("./async-context.cjs");
 const { markAsCall } = require("./awaits.cjs");
 const { CallClock } = require("./call-clock.cjs");
+const { runWithReceiver, thisOf } = require("./callback-this.cjs");
 const { Clocks } = require("./clocks.cjs");
 const { ForeignTimers } = require("./foreign-timers.cjs");
 const { boundOf } = require("../../graph/serialize/functions.cjs");
@@ -228,12 +229,11 @@ class Activity {
   start(type, settings, callback, args = []) {
     this.sleeper?.wake();
     const task = new TASKS[type](this, type, settings, callback, args);
-    const { seat, receiver } = scopes.getStore() ?? {};
-    task.seat = seat;
+    task.seat = scopes.getStore()?.seat;
     if (typeof callback === "string") this.timedMethods.add(callback);
     const selves = this.classes?.closures.selves;
-    if (typeof callback === "function" && receiver?.text.includes(textOf(callback)) && !selves?.has(callback))
-      selves?.set(callback, receiver.self);
+    const self = typeof callback === "function" && !selves?.has(callback) && thisOf(callback);
+    if (self) selves?.set(callback, self);
     const other = this.substitute?.(task);
     if (other) return other;
     task.start();
@@ -288,9 +288,12 @@ class Activity {
   run(what, code, seat) {
     const now = scopes.getStore();
     const self = typeof what === "object" && this.classes?.closures.selves.get(what.callback);
+    if (self) {
+      const receiver = { self, text: textOf(what.callback) };
+      return runWithReceiver({ activity: this, receiver }, () => this.#track(what, code, seat));
+    }
     /** @type {import("./async-context.cjs").Scope} */
-    let scope = seat ? { activity: this, seat } : now?.activity === this ? now : this.scope;
-    if (self) scope = { activity: this, receiver: { self, text: textOf(what.callback) } };
+    const scope = seat ? { activity: this, seat } : now?.activity === this ? now : this.scope;
     return scope === now ? this.#track(what, code, scope.seat) : scopes.run(scope, () => this.#track(what, code, seat));
   }
 

@@ -2,7 +2,8 @@
 // `clock.setTimeout(() => this.next())`.
 //
 // Restoring such a callback needs its `this`, which the inspector does not expose. So each game method that contains
-// such a call is wrapped to store its `this` in the async context.
+// such a call is wrapped to record its `this`: in a variable if it passes each callback on before it returns, and
+// otherwise in the async context, which is slower.
 "use strict";
 
 const { scopes } = require("./async-context.cjs");
@@ -10,7 +11,44 @@ const { calleeOf } = require("../../graph/reflect/expressions.cjs");
 const { isNative, textOf, wrapped } = require("../../graph/reflect/source.cjs");
 const { Syntax, enclosing, isFunction } = require("../../graph/reflect/syntax.cjs");
 
+const STARTS_TIMER = /^set(Timeout|Interval)$/;
 const STARTS_TASK = /^(setTimeout|setInterval|setSimulationInterval|set(Fixed)?Timestep|onMessage|subscribe|on|once)$/;
+
+/** The `this` and the source text of the running method that has a plain wrapper. @type {{ self: any, text: string }} */
+const current = { self: undefined, text: "" };
+
+/**
+ * Runs `code` in an async context whose receiver takes the place of any other.
+ *
+ * @param {import("./async-context.cjs").Scope} scope
+ * @param {() => any} code
+ */
+function runWithReceiver(scope, code) {
+  const { text } = current;
+  current.text = "";
+  try {
+    return scopes.run(scope, code);
+  } finally {
+    current.text = text;
+  }
+}
+
+/** Returns the `this` of a callback that the running code has just made, if it is known. @param {Function} callback */
+function thisOf(callback) {
+  return [current, scopes.getStore()?.receiver].find((one) => one?.text && one.text.includes(textOf(callback)))?.self;
+}
+
+/** Returns whether each function in a method that uses `this` goes to a timer before the method returns. @param {string} text */
+function startsTimersAtOnce(text) {
+  const { nodes, root } = new Syntax(text);
+  const method = isFunction(root) ? root : root.value;
+  if (!method || method.async || method.generator) return false;
+  return nodes.every((node) => {
+    if (node.type !== "ThisExpression") return true;
+    const outermost = enclosing(node, (one) => isFunction(one) && enclosing(one, isFunction) === method);
+    return !outermost || STARTS_TIMER.test(calleeOf(outermost.parent));
+  });
+}
 
 /**
  * Returns whether a method both registers a timer, handler or listener, and has an arrow function that uses `this`.
@@ -31,12 +69,25 @@ function mayGiveAwayThis(method) {
 function noting(method) {
   const text = textOf(method);
   /** @this {object} @param {unknown[]} words */
-  function wrapper(...words) {
+  function plain(...words) {
+    const { self: outerSelf, text: outerText } = current;
+    current.self = this;
+    current.text = text;
+    try {
+      return method.apply(this, words);
+    } finally {
+      current.self = outerSelf;
+      current.text = outerText;
+    }
+  }
+  /** @this {object} @param {unknown[]} words */
+  function lasting(...words) {
     const scope = scopes.getStore();
     return scope
-      ? scopes.run({ ...scope, receiver: { self: this, text } }, () => method.apply(this, words))
+      ? runWithReceiver({ ...scope, receiver: { self: this, text } }, () => method.apply(this, words))
       : method.apply(this, words);
   }
+  const wrapper = startsTimersAtOnce(text) ? plain : lasting;
   wrapped.set(wrapper, method);
   return Object.defineProperties(wrapper, { name: { value: method.name }, length: { value: method.length } });
 }
@@ -61,4 +112,4 @@ function watchReceivers(program, Room) {
   }
 }
 
-module.exports = { watchReceivers };
+module.exports = { runWithReceiver, thisOf, watchReceivers };
