@@ -152,7 +152,9 @@ class Saver {
     const { saved, bytes } = captured;
     const rounds = this.#busyRounds;
     const isBusy = rounds > 0 && !Number.isInteger(Math.log2(rounds)) && rounds % BUSY_ROUNDS_MAX !== 0;
-    const mayStay = this.#schedule && !isBusy && !match.activity.isPaused && !saved.underWay;
+    // The join that follows a reservation saves the room again, usually before the next round.
+    const awaitsJoin = rounds === 0 && saved.seats.reservations.length > 0;
+    const mayStay = this.#schedule && !isBusy && !awaitsJoin && !match.activity.isPaused && !saved.underWay;
     const stored = mayStay ? { version: this.#version, changes: new Changes(match, captured) } : undefined;
     return { bytes, nextId: saved.nextId, stored };
   }
