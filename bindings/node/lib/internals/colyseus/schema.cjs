@@ -4,7 +4,7 @@
 // Invariant: no other file names a private field of the schema library.
 "use strict";
 
-const { compileFunction } = require("node:vm");
+const { runInThisContext } = require("node:vm");
 const { missingInSource, missingMembers } = require("../members.cjs");
 
 /** How many elements a collection is assumed to gain or lose, at most, in patches that only one side knows. */
@@ -29,6 +29,9 @@ function areSame(left, right) {
   for (let at = 0; at < left.length; at++) if (left[at] !== right[at]) return false;
   return true;
 }
+
+/** Like `vm.compileFunction`, which not all versions of Bun and Deno have. @param {string} body @param {string[]} parameters */
+const compile = (body, parameters) => runInThisContext(`(${parameters}) => { "use strict"; ${body} }`);
 
 class Trees {
   /** @type {WeakMap<object, any[]>} */
@@ -111,7 +114,7 @@ class Trees {
    */
   readerOf(names) {
     const reads = names.map((name) => (name === undefined ? "undefined" : `ref[${JSON.stringify(name)}]`));
-    return compileFunction(`return (ref) => [ref[$refId], undefined, ${reads}];`, ["$refId"])(this.schema.$refId);
+    return compile(`return (ref) => [ref[$refId], undefined, ${reads}];`, ["$refId"])(this.schema.$refId);
   }
 
   /**
@@ -145,7 +148,7 @@ class Trees {
       }
       return end;
     };`;
-    return compileFunction(body, ["Schema", "$refId"])(this.schema.Schema, this.schema.$refId);
+    return compile(body, ["Schema", "$refId"])(this.schema.Schema, this.schema.$refId);
   }
 
   /** The schema classes of a state in the order of their ids, each with its fields. @param {any} State @returns {Array<[any, any[]]>} */
