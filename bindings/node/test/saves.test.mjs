@@ -65,7 +65,7 @@ test("data that is written without V8 is read as V8's own bytes are", () => {
     const odd = new OddData(seed);
     const parts = [
       odd.message(),
-      odd.json(600),
+      odd.json(300),
       new Game(),
       new Int16Array(odd.below(1_500)).fill(seed),
       odd.message(),
@@ -85,6 +85,14 @@ test("unusual or large data is left to V8", () => {
   unusual.push(Object.assign([], { a: 1 }), Object.create({ a: 1 }), new (class extends Map {})(), new URL("a:b"));
   unusual.push("x".repeat(MIB), new Uint8Array(MIB), new Array(MIB / 4).fill(0.5));
   for (const [at, value] of unusual.entries()) assert.equal(clone({ value }, MIB), undefined, `value ${at}`);
+});
+
+test("deep data is written as it is only if it has a cycle", () => {
+  const last = {};
+  const first = new Array(800).fill(0).reduce((next) => ({ next }), last);
+  assert.equal(clone({ first }), undefined);
+  last.next = first;
+  assert.deepEqual(describe(clone({ first }).first), describe(first));
 });
 
 test("a long array keeps its holes and fields", () => {

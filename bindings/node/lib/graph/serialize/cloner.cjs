@@ -9,7 +9,7 @@ const { deserialize, serialize } = require("node:v8");
 const { Encoder, canEncode } = require("../../internals/node/v8-format.cjs");
 const { isNative, textOf } = require("../reflect/source.cjs");
 
-/** Data of this depth is read without doubt. */
+/** Data of this depth is read without doubt. Deeper data is better cut into parts, unless a cycle prevents that. */
 const SAFE_DEPTH = 500;
 /** V8 reads about 1,900 levels with the default stack. */
 const DEPTH_MAX = 1_400;
@@ -55,7 +55,9 @@ function isOrdinary(prototype) {
 }
 
 class Cloner extends Encoder {
-  depth = 0;
+  /** The objects that are being written, by their depth. Its length is the greatest so far. @type {object[]} */
+  path = [];
+  hasDeepCycle = false;
   /** V8's number for each object. @type {Map<object, number>} */
   #ids = new Map();
   #tree;
@@ -71,9 +73,12 @@ class Cloner extends Encoder {
   object(object, depth) {
     if ((this.#isInTree ||= object === this.#tree)) return super.object(object, depth);
     const id = this.#ids.get(object);
-    if (id !== undefined) return this.earlierObject(id);
+    if (id !== undefined) {
+      if (depth > SAFE_DEPTH) this.hasDeepCycle ||= this.path.lastIndexOf(object, depth - 1) >= 0;
+      return this.earlierObject(id);
+    }
     this.#ids.set(object, this.#ids.size);
-    if (depth > this.depth) this.depth = depth;
+    this.path[depth] = object;
     if (depth > DEPTH_MAX || types.isProxy(object)) return this.giveUp();
     const prototype = Object.getPrototypeOf(object);
     if (Array.isArray(object)) {
@@ -100,7 +105,8 @@ function cloneToPieces({ state, ...others }, bytesMax) {
   try {
     // The tree comes last, so that its arrays need no numbers.
     const pieces = cloner.finish(state === undefined ? others : { ...others, state });
-    return cloner.depth <= SAFE_DEPTH || (isDeepReadable ??= readsDeepData()) ? pieces : undefined;
+    if (cloner.path.length <= SAFE_DEPTH) return pieces;
+    return cloner.hasDeepCycle && (isDeepReadable ??= readsDeepData()) ? pieces : undefined;
   } catch (error) {
     if (error instanceof RangeError) return undefined;
     throw error;
