@@ -213,7 +213,7 @@ for (const name of ["keeper", "hooked"]) {
 
   check(`${name}: ordinary data with a cycle needs no second pass, and counts as unchanged`, async (it) => {
     await it.enter("create", name);
-    it.room.keep("self", it.room.data);
+    it.room.data.table.self = it.room.data;
     await it.save();
     assert.ok(world.part("save/snapshot").captureInPlay(it.match).isOrdinary);
     assert.ok(name === "hooked" || it.match.contents.save().graph.rows.length === 0);

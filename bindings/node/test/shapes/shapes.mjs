@@ -721,13 +721,13 @@ await play(
 await play(
   "a room whose saves are slow is warned of once, with its largest field",
   class extends Room {
+    // On a busy machine, its creation outlasts the time for which Colyseus keeps an empty room.
+    autoDispose = false;
     few = [{}];
     many = Array.from({ length: 100_000 }, (_, at) => ({ at }));
   },
   {},
   async (game) => {
-    // On a busy machine, these saves outlast the time for which Colyseus keeps an empty room.
-    game.room.autoDispose = false;
     for (let count = 0; count < 4 || (count < 100 && warnings.length === 0); count++) await save(game.room);
     assert.equal(warnings.length, 1);
     assert.match(warnings[0], /blocks the event loop.*largest field is this\.many, with 100001 objects/);
