@@ -194,11 +194,12 @@ const methods = {
     }
   },
   tickDelays: () => tickDelays,
-  /** Returns the microseconds of one step of `Calls`. */
+  /** Returns the CPU time in microseconds of one step of `Calls`. */
   async time(method, count) {
-    const begin = performance.now();
+    const begin = process.cpuUsage();
     await matchMaker.getLocalRoomById(roomIds[0])[method](count);
-    return (1000 * (performance.now() - begin)) / count;
+    const { user, system } = process.cpuUsage(begin);
+    return (user + system) / count;
   },
   status: () => presence.handle.status(),
 };

@@ -121,7 +121,7 @@ export interface MovableOptions<Room = any> {
    */
   holdOutput?: boolean;
   /**
-   * Whether a waiting room is searched for changes only every 30 s, which halves its cost. A crash can then lose that much
+   * Whether a waiting room is searched for changes only every 30 s. A crash can then lose that much
    * of what outside code has written directly to its untyped fields. Default `false`.
    */
   deepSleep?: boolean;

@@ -47,13 +47,19 @@ const OUTSIDE_CHANGES = {
 };
 
 for (const [name, [change, isSeen]] of Object.entries(OUTSIDE_CHANGES))
-  scene(`a sleeping room notices ${name} by its next patch`, Table, async (it) => {
-    await fallAsleep(it);
-    assert.ok(!isSeen(it.stays));
-    change(it.room);
-    await world.pass(PATCH_MS);
-    assert.ok(isSeen(it.stays));
-  });
+  for (const deepSleep of [false, true])
+    scene(
+      `with deepSleep: ${deepSleep}, a sleeping room notices ${name} in time`,
+      Table,
+      async (it) => {
+        await fallAsleep(it);
+        assert.ok(!isSeen(it.stays));
+        change(it.room);
+        await world.pass(deepSleep && !/typed|broadcast|loop|patchRate/.test(name) ? 1_000 : PATCH_MS);
+        assert.ok(isSeen(it.stays));
+      },
+      { deepSleep },
+    );
 
 class Alarm extends Room {
   autoDispose = false;
@@ -73,17 +79,20 @@ scene("sleeping rooms in any phase keep the time of plain ones", Table, async (i
   await fallAsleep(it);
   world.server.define("plain", Alarm);
   world.server.define("movable", world.quorate.movable(Alarm));
+  world.server.define("deep", world.quorate.movable(Alarm, { deepSleep: true }));
   const create = async (name) =>
     matchMaker.getLocalRoomById((await world.finish(matchMaker.handleCreateRoom(name, {}))).roomId);
-  const pairs = [];
-  for (; pairs.length < 3; await world.pass(14)) pairs.push([await create("plain"), await create("movable")]);
+  const groups = [];
+  for (; groups.length < 3; await world.pass(14))
+    groups.push([await create("plain"), await create("movable"), await create("deep")]);
   // The calls come at odd times and the patches at even ones, because their order would otherwise be open.
   await world.pass(1);
   for (let step = 0; step < 60; step++) {
-    for (const room of pairs[step % pairs.length]) room.set((step * 137) % 900);
+    for (const room of groups[step % groups.length]) room.set((step * 137) % 900);
     await world.pass((step * 86) % 400);
   }
-  for (const [plain, movable] of pairs) assert.deepEqual(movable.readings, plain.readings);
+  for (const [plain, ...others] of groups)
+    for (const { readings } of others) assert.deepEqual(readings, plain.readings);
 });
 
 for (const [deepSleep, route, ms] of [

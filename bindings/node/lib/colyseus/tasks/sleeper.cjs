@@ -4,7 +4,7 @@
 // with the same `patchRate`, and advances their clocks.
 //
 // Invariant: the room's own code sees the clock, timers and patches that it would see without sleep. A change from
-// outside is still sent within one `patchRate`.
+// outside is still sent within one `patchRate`; in deep sleep, only a change of the typed state is.
 "use strict";
 
 const { PatchProbe, followPatchTimer } = require("../../internals/colyseus/patch-timer.cjs");
@@ -13,6 +13,8 @@ const { outside } = require("./async-context.cjs");
 
 /** After how many patches a quiet room that could not sleep tries again. */
 const RETRY_PATCHES = 20;
+/** How often a room in deep sleep is looked at. */
+const DEEP_LOOK_MS = 1_000;
 
 /** The sleeping rooms and their shared timer, by period. @type {Map<number, { sleepers: Set<Sleeper>, timer: NodeJS.Timeout }>} */
 const groups = new Map();
@@ -27,7 +29,7 @@ function groupOf(periodMs) {
   const sleepers = new Set();
   const look = () => {
     const now = Date.now();
-    for (const sleeper of sleepers) sleeper.look(now);
+    for (const sleeper of sleepers) if (now >= sleeper.lookAt || now < sleeper.lookAt - DEEP_LOOK_MS) sleeper.look(now);
   };
   group = { sleepers, timer: outside(() => setInterval(look, periodMs).unref()) };
   groups.set(periodMs, group);
@@ -45,6 +47,8 @@ function mayRewind(program) {
 }
 
 class Sleeper {
+  /** The system time of the next look at a room in deep sleep. That time may be set back. */
+  lookAt = 0;
   /** When the room last fell asleep, by `performance.now()`. Infinity while it is awake. */
   since = Infinity;
   #activity;
@@ -56,6 +60,7 @@ class Sleeper {
   /** @type {NodeJS.Timeout | undefined} */
   #timer;
   #periodMs = 0;
+  #isDeep = false;
   /** How often the room was entered since its last patch. The next patch counts too. */
   #calls = 0;
   #quietPatches = 0;
@@ -68,8 +73,9 @@ class Sleeper {
     this.#wrappers = { broadcastPatch, tick: clock.tick };
   }
 
-  /** Lets the room sleep from now on. Colyseus must have started its patch timer. */
-  start() {
+  /** Lets the room sleep from now on. Colyseus must have started its patch timer. @param {boolean} isDeep */
+  start(isDeep) {
+    this.#isDeep = isDeep;
     const { room, classes } = this.#activity;
     if (classes && !mayRewind(classes.program))
       followPatchTimer(
@@ -89,8 +95,11 @@ class Sleeper {
   look(now = Date.now()) {
     if (!this.#probe) return;
     const ticks = Math.floor((now - this.#clock.currentTime) / this.#periodMs);
-    if (ticks >= 0 && !this.#hasWorkWithin(ticks + 1)) this.#skip(ticks);
-    else this.#wakeAt(now);
+    const emptyAhead = this.#emptyPatches() - ticks;
+    if (!(ticks >= 0 && emptyAhead > 0)) return this.#wakeAt(now);
+    this.#skip(ticks);
+    if (this.#isDeep)
+      this.lookAt = this.#clock.currentTime + Math.min(emptyAhead * this.#periodMs, DEEP_LOOK_MS - this.#periodMs);
   }
 
   /** @param {NodeJS.Timeout} timer @param {boolean} hasSent */
@@ -101,7 +110,9 @@ class Sleeper {
     this.#timer = timer;
     this.#periodMs = Math.trunc(Number(periodOf(timer)));
     this.#probe = PatchProbe.of(this.#activity.internals, this.#activity.room);
-    if (!this.#probe || this.#hasWorkWithin(2)) return void (this.#probe = undefined);
+    if (!this.#probe || this.#emptyPatches() < 2) return void (this.#probe = undefined);
+    this.#isDeep &&= this.#probe.reportChanges(() => this.wake());
+    this.lookAt = 0;
     this.since = performance.now();
     reschedule(timer, NEVER_MS, NEVER_MS);
     groupOf(this.#periodMs).sleepers.add(this);
@@ -115,13 +126,13 @@ class Sleeper {
     return clock["now"] === Date.now && !activity.isPaused && !activity.isOver && activity.work().length === 0;
   }
 
-  /** @param {number} ticks */
-  #hasWorkWithin(ticks) {
-    if (hasEnded(this.#timer) !== false || this.#probe?.hasWork) return true;
-    const ms = ticks * this.#periodMs;
+  /** Returns how many patches after the clock's last tick have nothing to do. */
+  #emptyPatches() {
+    if (hasEnded(this.#timer) !== false || this.#probe?.hasWork) return 0;
+    let ms = Infinity;
     for (const { active, paused, elapsedTime, time } of this.#clock.delayed)
-      if (active && !paused && elapsedTime + ms >= time) return true;
-    return false;
+      if (active && !paused && time - elapsedTime < ms) ms = time - elapsedTime;
+    return Math.ceil(ms / this.#periodMs) - 1;
   }
 
   /** Does to the clock what so many empty patches would have done. @param {number} ticks */
@@ -139,7 +150,7 @@ class Sleeper {
   #wakeAt(now) {
     const periodMs = this.#periodMs;
     const missed = Math.ceil((now - this.#clock.currentTime) / periodMs) - 1;
-    if (missed > 0) this.#skip(this.#hasWorkWithin(missed) ? missed - 1 : missed);
+    if (missed > 0) this.#skip(this.#emptyPatches() < missed ? missed - 1 : missed);
     this.#probe = undefined;
     this.since = Infinity;
     this.#quietPatches = 0;

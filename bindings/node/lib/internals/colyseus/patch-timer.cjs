@@ -71,6 +71,19 @@ class PatchProbe {
       lateFrames;
   }
 
+  /** Calls `notify` at each change of the room's typed state. Returns false if it cannot. @param {() => void} notify */
+  reportChanges(notify) {
+    const root = this.serializer.encoder?.root;
+    if (!root || Object.hasOwn(root, "enqueueChangeTree")) return true;
+    const { enqueueChangeTree } = root;
+    if (!enqueueChangeTree) return false;
+    root.enqueueChangeTree = (/** @type {unknown[]} */ ...words) => {
+      notify();
+      return enqueueChangeTree.apply(root, words);
+    };
+    return true;
+  }
+
   get hasWork() {
     const { room, serializer } = this;
     if (room._serializer !== serializer || room.onBeforePatch) return true;
