@@ -87,6 +87,8 @@ function compileEntries(prototype, names, wrap, follow) {
     names.map((name, at) => {
       const shortcut = { room: NO_ROOM, period: 0, calls: 0 };
       const entry = makers[at](shortcut, wrap(name, shortcut));
+      // Under Jest, compiled code belongs to another realm than the game.
+      Object.setPrototypeOf(entry, Function.prototype);
       return [name, Object.defineProperty(entry, "length", { value: prototype[name].length })];
     }),
   );

@@ -8,7 +8,7 @@
 "use strict";
 
 const { PatchProbe, followPatchTimer } = require("../../internals/colyseus/patch-timer.cjs");
-const { NEVER_MS, hasEnded, periodOf, reschedule } = require("../../internals/node/timers.cjs");
+const { CAN_RESCHEDULE, NEVER_MS, hasEnded, periodOf, reschedule } = require("../../internals/node/timers.cjs");
 const { outside } = require("./async-context.cjs");
 
 /** After how many patches a quiet room that could not sleep tries again. */
@@ -77,7 +77,7 @@ class Sleeper {
   start(isDeep) {
     this.#isDeep = isDeep;
     const { room, classes } = this.#activity;
-    if (classes && !mayRewind(classes.program))
+    if (CAN_RESCHEDULE && classes && !mayRewind(classes.program))
       followPatchTimer(
         room,
         () => this.wake(),

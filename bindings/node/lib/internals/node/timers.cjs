@@ -8,6 +8,8 @@ const promises = require("node:timers/promises");
 
 /** The longest delay that Node.js supports. A timer is set to this so that it does not fire. */
 const NEVER_MS = 2 ** 31 - 1;
+/** Bun and Deno imitate the fields that `reschedule` writes, but need not obey them. */
+const CAN_RESCHEDULE = !process.versions.bun && !process.versions.deno;
 
 /** Makes a timer of Node.js fire next in `ms`. An interval then goes on with its own period. @param {any} timeout @param {number} ms */
 function rearm(timeout, ms) {
@@ -65,4 +67,4 @@ function patchClocks({ now, timeOrigin, uptime, osUptime, hrtime }) {
   syncBuiltinESMExports();
 }
 
-module.exports = { NEVER_MS, hasEnded, patchClocks, patchTimers, periodOf, rearm, reschedule };
+module.exports = { CAN_RESCHEDULE, NEVER_MS, hasEnded, patchClocks, patchTimers, periodOf, rearm, reschedule };
