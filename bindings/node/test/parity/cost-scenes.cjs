@@ -3,7 +3,9 @@
 
 const { playScenes, scene, world } = require("./scene.cjs");
 const assert = require("node:assert/strict");
-const { Room, Seat, State, StateView, matchMaker } = require("./pieces.cjs");
+const { dirname, join } = require("node:path");
+const { compileFunction } = require("node:vm");
+const { Room, Seat, State, StateView, load, matchMaker } = require("./pieces.cjs");
 
 const PATCH_MS = 50;
 const LATE = { afterNextPatch: true };
@@ -183,6 +185,7 @@ scene("a room that is called back by another one is entered again", Looper, asyn
 });
 
 const WAITS = {
+  "a write that follows a method": (room, gate) => room.run(() => void room.repeatLater().then(() => gate)),
   "the promise of a frequent method": (room, gate) => room.repeat(() => gate),
   "a function that outlasts the method that it has awaited": (room, gate) =>
     room.run(() => void room.repeatLater().then(async () => void (await gate))),
@@ -200,6 +203,15 @@ for (const [name, begin] of Object.entries(WAITS))
     await world.pass();
     assert.equal(match.activity.work().length, 0);
   });
+
+scene("a library's wait that follows a call of the room is no pending work", Looper, async ({ room, match }) => {
+  const filename = join(dirname(load.resolve("ws")), "limiter.js");
+  const coolDown = compileFunction("job.then(() => new Promise(() => {}))", ["job"], { filename });
+  const shared = Promise.resolve();
+  room.run(() => [room.run(() => shared), shared].forEach((job) => coolDown(job)));
+  await world.pass();
+  assert.equal(match.activity.work().length, 0);
+});
 
 class Fuse {
   burnt = 0;

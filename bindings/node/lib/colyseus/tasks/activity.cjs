@@ -352,10 +352,9 @@ class Activity {
     const end = () => {
       this.endWork(work);
       markAsCall(result, undefined);
-      markAsCall(followed, undefined);
     };
     markAsCall(result, work);
-    const followed = result.then(
+    return result.then(
       (value) => {
         end();
         return value;
@@ -365,8 +364,6 @@ class Activity {
         throw noteError(this, error, since);
       },
     );
-    markAsCall(followed, work);
-    return followed;
   }
 
   /**

@@ -4,7 +4,8 @@
 // Libraries inherit that context, and only a stack tells their waits from the game's. It cannot be captured later, and
 // costs several times as much as all the rest.
 //
-// Invariant: a wait goes without a stack only if it cannot outlast a call that is known to be the room's.
+// Invariant: a wait goes without a stack only if it depends on a call that is known to be the room's, and then ends with
+// its callback.
 "use strict";
 
 const { promiseHooks } = require("node:v8");
@@ -26,12 +27,21 @@ class Extension {
 class Mark extends Extension {
   /** The wait that ends with this promise. @type {Work | undefined} */
   #wait;
-  /** The call of a room that has returned this promise. @type {Work | undefined} */
+  /** Whether that wait has no stack. */
+  #isBrief = false;
+  /** The call of a room whose own promise this is. Its caller gets another one. @type {Work | undefined} */
   #call;
 
   /** @param {object} promise a new one @param {Work} wait */
   static setWait(promise, wait) {
-    new Mark(promise).#wait = wait;
+    const mark = new Mark(promise);
+    mark.#wait = wait;
+    mark.#isBrief = !wait.trace;
+  }
+
+  /** @param {object} promise */
+  static isBrief(promise) {
+    return #isBrief in promise && promise.#isBrief;
   }
 
   /** @param {object} promise */
@@ -94,7 +104,10 @@ function before() {
   shortcuts.isAfterAwait = true;
 }
 
-function after() {
+/** @param {object} promise */
+function after(promise) {
+  // The callback may be a library's, and may have returned a promise that never settles.
+  if (Mark.isBrief(promise)) settled(promise);
   shortcuts.isAfterAwait = false;
   shortcuts.setOwner(undefined);
 }
