@@ -160,7 +160,7 @@ const { presence, driver } = await services(place);
 const server = new Server({ greet: false, transport: new WebSocketTransport(), presence, driver });
 const Game = { Arena, Calls, Shooter, Table }[place.game];
 server.define(place.game, moving ? moving.movable(Game, { saveEveryMs: 1_000, ...place.options }) : Game);
-moving?.attach(server);
+moving?.attach(server, process.env.FLY_MACHINE_ID ? { flyReplay: true } : {});
 await server.listen(place.port, place.ip);
 
 const roomIds = [];

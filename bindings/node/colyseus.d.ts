@@ -39,8 +39,8 @@ export interface AttachOptions {
    */
   passSockets?: boolean;
   /**
-   * Whether Fly.io's proxy is asked to connect a player directly to the room's Machine. Default `true`. With `false`, a
-   * player who enters at another Machine is forwarded.
+   * Whether Fly.io's proxy is asked to connect a player directly to the room's Machine. That saves CPU time, but
+   * no forwarder then helps the player if that Machine freezes, or crashes within 5 s of the join. Default `false`.
    */
   flyReplay?: boolean;
   /**

@@ -227,8 +227,9 @@ await play(
   async (fleet, enter) => {
     const [entrance] = fleet.sides;
     const machines = new Map();
+    const attach = { passSockets: false, flyReplay: true };
     for (const id of ["a", "b"])
-      machines.set(id, await fleet.add(FORWARDING, { env: { ...process.env, FLY_MACHINE_ID: id } }));
+      machines.set(id, await fleet.add({ attach }, { env: { ...process.env, FLY_MACHINE_ID: id } }));
     await fleet.whole();
     const proxy = await startFlyProxy(entrance, machines);
     const { roomId } = await machines.get("a").ask("create", "game", {});

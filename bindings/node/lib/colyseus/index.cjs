@@ -135,7 +135,7 @@ function make(core, schema, coreVersion) {
       saveEveryMs = 0,
       keepPublicAddress = false,
       passSockets = true,
-      flyReplay = true,
+      flyReplay = false,
       packages = {},
       ...rest
     } = {},
