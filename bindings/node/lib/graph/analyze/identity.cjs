@@ -259,6 +259,8 @@ class Identities {
     const found = [...new Set(votes)];
     if (found.length !== 1 || file === "." || this.#fileOf(found[0]) === file || this.contentOf(found[0]) === content)
       return found;
+    // The wrapper of a room's method is this package's code, whose text and file change with its version.
+    if (this.program.routes.get(found[0])?.some(({ role }) => role?.startsWith("method "))) return found;
     // Only the name matches; the content and the file differ. If the original file is still loaded, assume an unrelated
     // value with the same name.
     return [...loadedScripts.values()].some(({ url }) => this.#relative(url) === file) ? [] : found;
