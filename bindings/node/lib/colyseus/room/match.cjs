@@ -108,7 +108,7 @@ class Match {
     this.ownership = new Ownership(this);
     activity.isFrozen = () => this.frozen !== undefined || (this.stage === "restoring" && activity.isPaused);
     activity.classes = fleet.types.classesOf(room.roomName);
-    activity.sleeper?.start(plan.sleepsDeeply);
+    activity.sleeper?.start(plan.sleepsDeeply && !this.hasHooks);
     /** @type {Contents} */
     this.contents = new Contents(this, activity.classes);
     /** @type {SizeGuard} */

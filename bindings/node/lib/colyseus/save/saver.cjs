@@ -122,8 +122,8 @@ class Saver {
 
   /** Returns whether `deepSleep` lets the room count as unchanged without a scan. @param {number} now */
   isInDeepSleep(now) {
-    const { plan, activity, delivery, seats, room } = this.match;
-    if (!plan.sleepsDeeply || !activity.sleeper || delivery.hasChanged) return false;
+    const { plan, activity, delivery, seats, room, hasHooks } = this.match;
+    if (!plan.sleepsDeeply || hasHooks || !activity.sleeper || delivery.hasChanged) return false;
     const readAt = Math.max(this.#scannedAt, this.savedAt);
     // The seat of an absent player counts down without waking the room.
     const areAllPresent = seats.standIns.absent.size === 0 && seats.all.size === room.clients.length;
