@@ -1,10 +1,12 @@
 // The search for a faulty room. `cluster-tests/run compat faulty-rooms` plays it with 50 matches.
 import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
+import { rmSync } from "node:fs";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { CallLog, markLog, readLastCall } from "../lib/colyseus/faults/call-log.cjs";
+import { CallLog, markLog, readTrace } from "../lib/colyseus/faults/call-log.cjs";
 import { judge } from "../lib/colyseus/faults/verdict.cjs";
 import { Fleet } from "../testing.cjs";
 import { place, until } from "./cluster.mjs";
@@ -22,6 +24,7 @@ function convictedAt(evidenceOf, stageAt = (stage) => stage) {
 }
 
 const during = (more) => () => ({ call: { label: "deal", share: 0, ...more } });
+const witnessed = (end, more) => () => ({ ...during(more)(), end });
 const unknown = () => ({});
 const inItsTurn = (stage) => (stage === "probation" ? stage : "alone");
 
@@ -33,6 +36,8 @@ test("a room is set aside when the crashes follow it", () => {
   assert.equal(convictedAt(during({ share: 0.01 })), 3);
   assert.equal(convictedAt(during({ share: 0.8 }), inItsTurn), 5);
   assert.equal(convictedAt(unknown, inItsTurn), 5);
+  assert.equal(convictedAt(witnessed({ crash: "SIGSEGV" }, { share: 0.8, isLong: true })), 1);
+  assert.equal(convictedAt(witnessed({ crash: "SIGSEGV" }, { share: 0.8, mayBeForeign: true })), 2);
 });
 
 test("no number of other crashes sets a room aside", () => {
@@ -41,6 +46,8 @@ test("no number of other crashes sets a room aside", () => {
     assert.equal(convictedAt(evidenceOf), 0);
   for (const evidenceOf of [() => ({ call: null }), () => ({ isExplained: true })])
     assert.equal(convictedAt(evidenceOf, inItsTurn), 0);
+  assert.equal(convictedAt(witnessed({ wasKilled: true })), 0);
+  assert.equal(convictedAt(() => ({ call: null, end: { crash: "SIGSEGV" } })), 0);
   for (const stageAt of [() => "turn", (_, crash) => (crash % 3 ? "alone" : "waiting")])
     assert.equal(convictedAt(unknown, stageAt), 0);
 });
@@ -51,9 +58,9 @@ test("the call log has rare calls, and all calls of a watched room", (t) => {
   t.after(() => log.remove());
   const isLogged = (activity) => {
     const entry = log.begin(activity, "step", true);
-    const call = readLastCall(node);
+    const { call } = readTrace(node);
     if (entry) log.end(entry);
-    assert.equal(readLastCall(node), null);
+    assert.equal(readTrace(node).call, null);
     return call?.roomId === activity.room.roomId;
   };
   const rooms = Array.from({ length: 100 }, (_, number) => ({ room: { roomId: `r${number}` } }));
@@ -63,7 +70,35 @@ test("the call log has rare calls, and all calls of a watched room", (t) => {
   log.watch("r0", 60_000);
   assert.ok(oneRoom.every(isLogged));
   markLog(log.descriptor, "isMemoryLow", 1);
-  assert.equal(readLastCall(node), undefined);
+  assert.equal(readTrace(node), undefined);
+});
+
+const ENDS = [
+  ["process.abort()", { crash: "SIGABRT" }],
+  ["process.kill(process.pid, 'SIGSEGV')", { crash: "SIGSEGV" }],
+  ["process.kill(process.pid, 'SIGKILL')", { wasKilled: true }],
+  ["process.exit(11)", {}],
+  ["new worker_threads.Worker(`require('../lib/native.cjs').abortProcess()`, { eval: true })", {}],
+];
+
+test("the witness tells a crash of the game's thread from other ends", { skip: process.platform !== "linux" }, async (t) => {
+  for (const [code, end] of ENDS) {
+    const node = randomUUID();
+    const program = `
+      process.title = "a) 1 (b";
+      const log = require("../lib/colyseus/faults/call-log.cjs").CallLog.open("${node}");
+      log.begin({ room: { roomId: "r" } }, "step", true);
+      fs.writeSync(1, log.path);
+      ${code}`;
+    // This parent never collects the process, so the witness cannot come too late.
+    const words = ["-c", 'ulimit -c 0; "$0" -e "$1" & exec cat', process.execPath, program];
+    const parent = spawn("/bin/sh", words, { cwd: new URL(".", import.meta.url) });
+    t.after(() => parent.kill());
+    const [path] = await once(parent.stdout, "data");
+    t.after(() => rmSync(path));
+    assert.deepEqual(await until("the witness writes", () => readTrace(node).end, 30_000), end, code);
+    assert.equal(readTrace(node).call.label, "step");
+  }
 });
 
 const SLOW = { skip: COLYSEUS.skip || (Boolean(process.env.QUICK_TESTS) && "takes too long") };

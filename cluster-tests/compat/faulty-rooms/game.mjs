@@ -36,6 +36,11 @@ class Game extends Room {
     this.onMessage("message", (_, bug) => strike(bug));
     this.onMessage("timer", (_, bug) => this.clock.setTimeout(() => strike(bug), ROUND_MS));
     this.onMessage("await", (_, bug) => this.clock.setTimeout(() => this.load(bug), ROUND_MS));
+    this.onMessage("slow timer", (_, bug) => this.clock.setTimeout(() => block(500) && strike(bug), ROUND_MS));
+    this.onMessage("busy loop", (_, bug) => {
+      const dueAt = this.clock.elapsedTime + ROUND_MS;
+      this.setSimulationInterval(() => block(20) && this.clock.elapsedTime > dueAt && strike(bug), 25);
+    });
     this.onMessage("leave", (_, bug) => (this.bugOfLeave = bug));
     this.onMessage("leak", () => this.clock.setInterval(() => this.history.push(numbers(200_000)), 200));
     this.onMessage("garbage", () => this.clock.setInterval(() => numbers(1_000_000), 500));

@@ -81,7 +81,9 @@ async function joinAndVanish(client, roomId) {
   room.connection.close(MAY_RECONNECT);
 }
 
-async function playBug({ bug, source, lostMax, isReplayed, options }, site, [{ room, player }, ...others], client) {
+async function playBug({ bug, source, lostMax, isReplayed, options, delaysMs }, site, [{ room, player }, ...others], client) {
+  // The faulty match is the first whose player is back.
+  if (delaysMs) Object.assign(room.reconnection, { maxDelay: 200, maxRetries: Infinity });
   if (source === "restore") site.machines[0].child.kill("SIGKILL");
   else room.send(source, bug);
   if (source === "leave") await joinAndVanish(client, room.roomId);

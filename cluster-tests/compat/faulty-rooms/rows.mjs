@@ -1,6 +1,7 @@
 // The rows of the suite. `lostMax` is how many processes a bug may cost.
 
 const THREE = { place: "three processes", processes: 3 };
+const MACHINES = { place: "three machines", processes: 3, hasOwnDisks: true };
 const ONE = { place: "one process", processes: 1 };
 const CONTAINER = { place: "a container", processes: 1, isContainer: true };
 
@@ -11,6 +12,11 @@ const BUGS = [
     ),
   ),
   ...["async loop", "native hang", "abort", "native crash"].map((bug) => ({ ...ONE, bug, source: "await" })),
+  ...[THREE, MACHINES, ONE].flatMap((place) =>
+    ["slow timer", "busy loop"].map((source) => ({ ...place, bug: "native crash", source })),
+  ),
+  // A stock client outlasts one of these restarts, but not both.
+  { ...CONTAINER, place: "a slow container", bug: "native crash", source: "message", delaysMs: [25_000, 25_000] },
   { ...ONE, bug: "exit", source: "message", isReplayed: true },
   { ...ONE, bug: "loop", source: "timer", isReplayed: true },
   { ...ONE, bug: "fatal error", source: "timer", lostMax: 3 },
@@ -29,5 +35,5 @@ export const ROWS = [
     lostMax: row.bug !== "native crash" ? 1 : row.isContainer ? 5 : 2,
     ...row,
   })),
-  ...[THREE, ONE, CONTAINER].map((row) => ({ ...row, name: `20 kills, ${row.place}`, kills: 20 })),
+  ...[THREE, MACHINES, ONE, CONTAINER].map((row) => ({ ...row, name: `20 kills, ${row.place}`, kills: 20 })),
 ];

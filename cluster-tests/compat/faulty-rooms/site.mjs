@@ -1,4 +1,4 @@
-// The processes of one row, with a supervisor that restarts them at once.
+// The processes of one row, with a supervisor that restarts them at once, or after the row's `delaysMs`.
 import { execFile, fork } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
@@ -19,35 +19,42 @@ export class Site {
   #begunAt = performance.now();
   #isClosed = false;
   #isContainer;
+  #delaysMs;
   #env;
   #logFile;
 
   /** A container gets a new disk at each start, so that only its store remains. */
-  constructor({ name, processes, isContainer, options = {} }, udpPort) {
+  constructor({ name, processes, isContainer, hasOwnDisks, delaysMs = [], options = {} }, udpPort) {
     this.#isContainer = isContainer;
+    this.#delaysMs = delaysMs;
     this.#logFile = join(process.env.FAULTY_ROOMS_LOGS, `${name.replaceAll(/\W+/g, "-")}.log`);
     rmSync(this.#logFile, { force: true });
     const store = join(this.#folder, "store");
     mkdirSync(store);
+    const addresses = Array.from({ length: processes }, (_, number) => `127.0.0.${number + 1}:${udpPort}`);
+    const secret = randomBytes(32).toString("hex");
+    // A node listens at the first seed that is an address of its machine.
+    const urlFor = (own) => `quorate://${secret}@${[...new Set([own, ...addresses])]}/faulty-rooms`;
     this.#env = {
       ...process.env,
       NODE_ENV: "production",
       NODE_OPTIONS: "--max-old-space-size=256",
       OPTIONS: JSON.stringify(options),
-      ...(isContainer && {
-        QUORATE_URL: `quorate://${randomBytes(32).toString("hex")}@127.0.0.1:${udpPort}/faulty-rooms`,
-        QUORATE_STORE: `file://${store}`,
-      }),
+      ...(isContainer && { QUORATE_URL: urlFor(addresses[0]), QUORATE_STORE: `file://${store}` }),
     };
-    this.machines = Array.from({ length: processes }, () => ({ ports: {} }));
+    this.machines = addresses.map((address, number) => ({
+      ports: {},
+      disk: hasOwnDisks ? number : 0,
+      env: hasOwnDisks ? { QUORATE_URL: urlFor(address) } : {},
+    }));
     for (const machine of this.machines) this.#start(machine);
   }
 
   #start(machine) {
-    const disk = join(this.#folder, `disk-${this.#isContainer ? this.ends : 0}`);
+    const disk = join(this.#folder, `disk-${this.#isContainer ? this.ends : machine.disk}`);
     mkdirSync(disk, { recursive: true });
     Object.assign(this.#env, { TMPDIR: disk, QUORATE_RENDEZVOUS: join(disk, "meeting") });
-    const child = (machine.child = fork(GAME, { env: this.#env, silent: true }));
+    const child = (machine.child = fork(GAME, { env: { ...this.#env, ...machine.env }, silent: true }));
     for (const output of [child.stdout, child.stderr]) output.on("data", (text) => this.note(`[${child.pid}] ${text}`));
     child.on("message", ({ port }) => (machine.ports.game = port));
     child.on("exit", (code, signal) => {
@@ -56,7 +63,7 @@ export class Site {
       if (this.#isClosed) return;
       this.ends++;
       if (this.#isContainer) rmSync(disk, { recursive: true });
-      this.#start(machine);
+      setTimeout(() => this.#isClosed || this.#start(machine), this.#delaysMs[this.ends - 1] ?? 0);
     });
   }
 

@@ -28,6 +28,7 @@ const { OptionsLimit } = require("./matchmaker/options-limit.cjs");
 const { matches } = require("./room/movable-class.cjs");
 const { injectFaults } = require("./faults/injected.cjs");
 const { Monitor } = require("./faults/monitor.cjs");
+const { offerTraces } = require("./faults/traces.cjs");
 const { Outage } = require("./recovery/outage.cjs");
 const { RateLimit } = require("./move/rate-limit.cjs");
 const { Peers } = require("./recovery/stalled-peers.cjs");
@@ -262,7 +263,7 @@ class Fleet {
     }
     if (this.hasCluster) this.#stops.push(...(await this.router.listen()), await offerSamples(this));
     await Promise.all([this.listings, this.lockedRooms].map((one) => this.#begin(() => one.listen())));
-    await this.#begin(() => this.peers.listen());
+    await Promise.all([this.#begin(() => this.peers.listen()), this.#begin(() => offerTraces(this))]);
     await this.processes.enter();
     await this.#begin(() => this.vacantRooms.watch());
     this.peers.greet();

@@ -4,13 +4,15 @@
 // A write is a system call, so only *rare* calls are logged, such as a round's timer. All calls of a room are logged only
 // while it is *watched*, for a while after a crash.
 //
-// The file has three 32-bit numbers (see `OFFSET`), and then one line of JSON with a `Call`.
+// The file has three 32-bit numbers (see `OFFSET`), and then one line of JSON with a `Call`. `witness.cjs` appends
+// how the process has ended.
 "use strict";
 
 const fs = require("node:fs");
 const { tmpdir } = require("node:os");
 const { join } = require("node:path");
 const { SLOT, running } = require("../tasks/running.cjs");
+const { parseEnd, startWitness } = require("./witness.cjs");
 const { messageOf, warnOnce } = require("../../warnings.cjs");
 
 /** `long` has the serial number of the latest call that has taken long, and `serial` that of the running one, or 0. */
@@ -33,8 +35,16 @@ const now = performance.now.bind(performance);
  * @property {string} label
  * @property {number} [share] for a watched room, the part of the time that it has spent in calls with this label
  * @property {boolean} [isLong] whether it had been running for a whole check of the monitor
+ * @property {boolean} [mayBeForeign] whether it may be a library's or a service's, which the room has only started
  */
-/** @typedef {{ second: number, count: number, wasFrequent: boolean, busyMs: number }} Usage */
+/**
+ * What the log of a dead process says.
+ *
+ * @typedef {object} Trace
+ * @property {Call | null} call the call during which it has ended, or null if none was logged then
+ * @property {import("./witness.cjs").End} [end]
+ */
+/** @typedef {{ second: number, count: number, wasFrequent: boolean, busyMs: number, isOwn?: boolean }} Usage */
 /** @typedef {{ bytes: Buffer, usage: Usage, since: number, outer: Entry | undefined }} Entry */
 
 /** Returns the folder of this user's logs. Throws if another user could write there. */
@@ -78,6 +88,7 @@ class CallLog {
   /** Since when each room is watched, by its id. @type {Map<string, { since: number }>} */
   #watched = new Map();
   #isRemoved = false;
+  #stopWitness;
 
   /** Returns a new log, or undefined with a warning. @param {string} node */
   static open(node) {
@@ -94,6 +105,7 @@ class CallLog {
     this.path = path;
     fs.writeFileSync(path, Buffer.alloc(OFFSET.call), { mode: 0o600 });
     this.descriptor = fs.openSync(path, "r+");
+    this.#stopWitness = startWitness(path, warnOfFailure);
   }
 
   /** Logs all calls of a room for `ms`. @param {string} roomId @param {number} ms */
@@ -148,7 +160,9 @@ class CallLog {
     // A loop that has not finished a step yet may be about to take all the time.
     const isUnknown = isTask && callee.type === "loop" && usage.busyMs === 0;
     const share = isUnknown ? 1 : watch && usage.busyMs / (since - watch.since);
-    const bytes = Buffer.from(`    ${JSON.stringify({ roomId: activity.room?.roomId, label, share })}\n`);
+    const isOwn = isTask ? (usage.isOwn ??= activity.concerns(callee)) : Boolean(callee) || running.depth > 0;
+    const call = { roomId: activity.room?.roomId, label, share, mayBeForeign: !isOwn };
+    const bytes = Buffer.from(`    ${JSON.stringify(call)}\n`);
     bytes.writeInt32LE((this.#serial = (this.#serial % 2 ** 30) + 1));
     this.#show({ bytes, usage, since, outer: this.#current });
     return this.#current;
@@ -178,6 +192,7 @@ class CallLog {
   /** Removes the file, so that nobody relies on it. The descriptor stays open for the monitor's thread. */
   remove() {
     this.#isRemoved = true;
+    this.#stopWitness();
     try {
       fs.rmSync(this.path, { force: true });
     } catch (error) {
@@ -198,23 +213,23 @@ function markLog(descriptor, field, value) {
 }
 
 /**
- * Returns the call during which a process has ended, or null if none was logged then. Returns undefined if this machine
- * has no such log, or if memory was low, because any call can then be the last.
+ * Reads the log of a dead process. Returns undefined if this machine has none, or if memory was low, because any call can
+ * then be the last.
  *
  * @param {string} node
- * @returns {Call | null | undefined}
+ * @returns {Trace | undefined}
  */
-function readLastCall(node) {
+function readTrace(node) {
   try {
     const bytes = fs.readFileSync(pathOf(node));
     if (bytes.readInt32LE(OFFSET.isMemoryLow)) return undefined;
     const serial = bytes.readInt32LE(OFFSET.serial);
-    if (serial === 0) return null;
-    const call = JSON.parse(bytes.toString("utf8", OFFSET.call, bytes.indexOf("\n", OFFSET.call)));
-    return { ...call, isLong: bytes.readInt32LE(OFFSET.long) === serial };
+    const text = bytes.toString("utf8", OFFSET.call);
+    const isLong = bytes.readInt32LE(OFFSET.long) === serial;
+    return { call: serial === 0 ? null : { ...JSON.parse(text.split("\n")[0]), isLong }, end: parseEnd(text) };
   } catch {
     return undefined;
   }
 }
 
-module.exports = { CallLog, markLog, readLastCall };
+module.exports = { CallLog, markLog, readTrace };

@@ -7,13 +7,13 @@
 const { digestOf } = require("../../graph/reflect/source.cjs");
 const { GRACE_MS } = require("../players/reconnect-timeout.cjs");
 const { running } = require("../tasks/running.cjs");
-const { readLastCall } = require("./call-log.cjs");
 const { EVIDENCE_MS, accusationKey, explanationKey } = require("./set-aside.cjs");
+const { findTrace } = require("./traces.cjs");
 const { judge } = require("./verdict.cjs");
 const { signal, sleep, until, within } = require("../wait.cjs");
 const { messageOf, warnOnce } = require("../../warnings.cjs");
 
-/** How long all calls of a restored room are logged, and how long if the crash came during one of them. */
+/** How long all calls of a restored room are logged, and how long if the process has ended during one of them. */
 const WATCH_MS = 60_000;
 const WATCH_RUNNING_MS = 600_000;
 /** Longer than all waits of `delivery/replay.cjs` together. */
@@ -59,6 +59,7 @@ class Suspect {
   /** @type {Suspicion} */
   #suspicion = {};
   #save = "";
+  #watchMs = WATCH_MS;
   #isUnsettled = false;
   #start = signal();
 
@@ -81,13 +82,21 @@ class Suspect {
     const node = this.isRetaken ? record.node : writer;
     // No process has ended if the room was released in order, or was last in this one.
     if (node ? node === (await fleet.id) : !hasOwner) return;
-    const call = node ? readLastCall(node) : undefined;
-    const verdict = judge(record && record.node === node ? record : {}, {
+    const before = record && record.node === node ? record : {};
+    const isExplained = Boolean(node) && (await fleet.node.exists(explanationKey(node)));
+    // Without a trace, a second crash leads to turns, which take longer than a restart.
+    const awaitsRestart = before.stage === "probation";
+    const trace = node && !isExplained ? await findTrace(fleet, node, { roomId, saved, awaitsRestart }) : undefined;
+    const verdict = judge(before, {
       accusation: accusation?.node === node ? accusation : undefined,
-      isExplained: Boolean(node) && (await fleet.node.exists(explanationKey(node))),
-      call: call && (call.roomId === roomId ? call : null),
+      isExplained,
+      call: trace && (trace.call?.roomId === roomId ? trace.call : null),
+      end: trace?.end,
     });
     [this.fault, this.#suspicion] = [verdict.fault, verdict.suspicion];
+    if (verdict.suspicion.wasRunning) this.#watchMs = WATCH_RUNNING_MS;
+    // This crash has no culprit yet, and may take long to come again.
+    if (trace?.end?.crash && !trace.call) this.#watchMs = EVIDENCE_MS;
   }
 
   /** Never rejects, because the match is worth more than the evidence. @param {Suspicion | undefined} suspicion */
@@ -130,7 +139,7 @@ class Suspect {
   /** Calls `build`, which restores the room without opening it. @param {() => Promise<void>} build */
   async restore(build) {
     const { stage, hit, wasRunning, restoresInTurn } = this.#suspicion;
-    if (stage) running.log?.watch(this.roomId, wasRunning ? WATCH_RUNNING_MS : WATCH_MS);
+    if (stage) running.log?.watch(this.roomId, this.#watchMs);
     if (stage === "restoring" || stage === "waiting") this.turns.starts.set(this.roomId, this.#start);
     this.#setUnsettled(true);
     await this.#store(this.#suspicion);

@@ -1,7 +1,9 @@
 // Decides from the evidence of a crash whether a room is set aside, needs a turn of its own, or is simply restored.
 //
-// A crash in native code leaves the same traces as a SIGKILL. So a room is set aside only if the crashes have followed it
-// in a way that kills would hardly do. Invariant: no number of crashes alone counts against a room.
+// Without a witness, a crash in native code leaves the same traces as a SIGKILL. A room is then set aside only if the
+// crashes have followed it in a way that kills would hardly do.
+//
+// Invariant: no number of crashes alone counts against a room.
 "use strict";
 
 /** A call that takes this part of the time is no evidence, because kills hit it too. */
@@ -40,6 +42,7 @@ const STRIKES_ALONE = 2;
  * @property {boolean} [isExplained] whether the process has accused any room
  * @property {import("./call-log.cjs").Call | null} [call] the last call of the process. Null if that was not this room's,
  *   and missing if it is unknown
+ * @property {import("./witness.cjs").End} [end]
  */
 /** @typedef {{ fault?: import("./set-aside.cjs").Fault, suspicion: Suspicion }} Verdict */
 
@@ -63,12 +66,15 @@ function hitAfter({ hit }, { label, share, isLong }) {
 }
 
 /** @param {Suspicion} before @param {Evidence} evidence @returns {Verdict} */
-function judge(before, { accusation, isExplained, call }) {
+function judge(before, { accusation, isExplained, call, end }) {
   if (accusation?.needsRepeat && !before.wasAccused) return { suspicion: { wasAccused: true } };
   if (accusation || isExplained) return { fault: accusation, suspicion: {} };
   if (call === undefined) return judgeStage(before);
   if (call === null) return judgeStage({});
-  const hit = hitAfter(before, call);
+  if (end?.crash && (!call.mayBeForeign || before.wasRunning))
+    return { fault: { cause: `its process has crashed with ${end.crash} in ${call.label}` }, suspicion: {} };
+  // The turns still apply after kills, which a room can cause by taking memory faster than the monitor looks.
+  const hit = end?.wasKilled ? undefined : hitAfter(before, call);
   if (hit && hit.chance <= CHANCE_MAX)
     return { fault: { cause: `one process after another has crashed in ${call.label}` }, suspicion: {} };
   const { fault, suspicion } = judgeStage(before.wasRunning ? before : {});
