@@ -18,6 +18,13 @@ const WATCH_MS = 60_000;
 const WATCH_RUNNING_MS = 600_000;
 /** Longer than all waits of `delivery/replay.cjs` together. */
 const REPLAY_MS = 30_000;
+/** A stock client tries to reconnect for 56 s. After an outage this long, it might not outlast a second one. */
+const LONG_OUTAGE_MS = 15_000;
+/** It tries at least every 5 s. */
+const RETURN_MS = 6_000;
+/** How long a room waits for the players of other rooms, whose restores may be slow. */
+const ALL_RETURN_MAX_MS = 30_000;
+const LOOK_MS = 100;
 /** A turn lasts for the room's `saveEveryMs` and this margin, in which the room reaches the moment of the crash again. */
 const MARGIN_MS = 1_000;
 const TURN_MAX_MS = 4_000;
@@ -60,6 +67,8 @@ class Suspect {
   #suspicion = {};
   #save = "";
   #watchMs = WATCH_MS;
+  /** The Unix time at which the room is last known to have run. */
+  #ranAt = Infinity;
   #isUnsettled = false;
   #start = signal();
 
@@ -70,12 +79,19 @@ class Suspect {
     this.roomId = roomId;
   }
 
-  /** Judges the room by what its last process has left. @param {Buffer} bytes @param {import("../save/format.cjs").Saved} saved */
-  async examine(bytes, saved) {
+  /**
+   * Judges the room by what its last process has left.
+   *
+   * @param {Buffer} bytes
+   * @param {import("../save/format.cjs").Saved} saved
+   * @param {number} idleMs for how long the room went on unchanged after the save
+   */
+  async examine(bytes, saved, idleMs) {
     const { fleet, roomId } = this;
     const keys = [keyOf(roomId), accusationKey(roomId)];
     const [record, accusation] = await Promise.all(keys.map((key) => readRecord(fleet, key)));
     this.#save = digestOf(bytes);
+    this.#ranAt = (saved.clocks?.at ?? Infinity) + idleMs;
     this.isRetaken = record?.save === this.#save;
     const hasOwner = !saved.isPlanned && !saved.failedIn;
     const writer = hasOwner ? (saved.owner?.sign?.node ?? accusation?.node ?? record?.node) : accusation?.node;
@@ -141,6 +157,7 @@ class Suspect {
     const { stage, hit, wasRunning, restoresInTurn } = this.#suspicion;
     if (stage) running.log?.watch(this.roomId, this.#watchMs);
     if (stage === "restoring" || stage === "waiting") this.turns.starts.set(this.roomId, this.#start);
+    if (stage && !restoresInTurn) this.turns.returning.add(this);
     this.#setUnsettled(true);
     await this.#store(this.#suspicion);
     if (!restoresInTurn) {
@@ -156,14 +173,29 @@ class Suspect {
   /** Lets an open room go on, at once or in its turn. @param {Match} match @param {() => void} resume */
   async play(match, resume) {
     const { stage } = this.#suspicion;
-    if (stage !== "waiting") resume();
     this.#setUnsettled(true);
+    until(() => !match.seats.standIns.isAwaiting, RETURN_MS, LOOK_MS).then(() => this.turns.returning.delete(this));
+    const isAfterSlowRestart = this.#ranAt < performance.timeOrigin && Date.now() - this.#ranAt > LONG_OUTAGE_MS;
+    if (stage === "probation" && isAfterSlowRestart) await this.#awaitAllPlayers(match);
+    if (stage !== "waiting") resume();
     // A player may return and send the fatal message again, or stay away and cause the fatal leave.
     if (stage) await this.#pass(match, GRACE_MS, () => match.seats.standIns.absent.size === 0);
     if (stage === "waiting") return this.#inTurn(false, (isAlone) => this.#playTurn(match, resume, isAlone));
     if (stage) await this.#awaitInputs(match);
     if (stage) await this.#pass(match, turnMsOf(match) + STORE_LOSS_MS);
     return this.#clear(match);
+  }
+
+  /**
+   * Keeps the room from crashing this process before the players of all rooms are back. Only a reconnection gives a client
+   * its attempts again.
+   *
+   * @param {Match} match
+   */
+  async #awaitAllPlayers(match) {
+    this.turns.starts.set(this.roomId, this.#start);
+    await until(() => this.turns.returning.size === 0 || !this.#isHere(match), ALL_RETURN_MAX_MS, LOOK_MS);
+    this.#endWait();
   }
 
   /** @param {Match} match @param {() => void} resume @param {boolean} isAlone */
@@ -223,6 +255,7 @@ class Suspect {
 
   /** Drops the record of a room that is not restored here. */
   dismiss() {
+    this.turns.returning.delete(this);
     this.#endWait();
     this.#setUnsettled(false);
     return this.#store(undefined);

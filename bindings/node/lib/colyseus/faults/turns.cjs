@@ -26,6 +26,8 @@ const LOOK_MS = 50;
 class Turns {
   /** How many restored rooms are on probation, or not yet ready for their turn. */
   unsettled = 0;
+  /** The restored rooms whose players have not had their chance to reconnect yet. @type {Set<object>} */
+  returning = new Set();
   /** Resolves when a room that waits for its turn may run, by its id. @type {Map<string, ReturnType<typeof signal>>} */
   starts = new Map();
   /** @type {Array<Entrant & { done: ReturnType<typeof signal> }>} */

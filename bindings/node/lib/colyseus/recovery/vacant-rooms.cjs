@@ -205,7 +205,7 @@ class VacantRooms {
     );
     const idleMs = await idleMsAfter(fleet.node, roomId, saved);
     const suspect = new Suspect(fleet, this.#turns, roomId);
-    if (saved) await suspect.examine(bytes, saved);
+    if (saved) await suspect.examine(bytes, saved, idleMs);
     if (this.#mayTake && !attempt.isStale) await fleet.track(this.#take(name, suspect, bytes, idleMs));
   }
 
