@@ -3,7 +3,8 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
-import { rmSync } from "node:fs";
+import { rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { CallLog, markLog, readTrace } from "../lib/colyseus/faults/call-log.cjs";
@@ -117,6 +118,30 @@ test("a process outlives a long job outside rooms, and a debugger's pause in one
     );
   }, room.roomId);
   assert.equal((await room.add()).count, 2);
+});
+
+test("a search waits for a blocked process only if its filter stands for one room", SLOW, async (t) => {
+  const env = { QUORATE_RENDEZVOUS: place() };
+  const options = { quorate: { cluster: "parties" } };
+  const [blocked, other] = [await startGame(t, options, env), await startGame(t, options, env)];
+  const create = async ({ matchMaker }, code) => {
+    const { roomId } = await matchMaker.handleCreateRoom("party", { code });
+    matchMaker.getLocalRoomById(roomId).autoDispose = false;
+    return roomId;
+  };
+  const ids = await Promise.all(["friends", "mode", "mode"].map((code) => blocked.run(create, code)));
+  const file = join(env.QUORATE_RENDEZVOUS, "go on");
+  const block = blocked.run(({ require }, path) => {
+    while (!require("node:fs").existsSync(path)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50);
+  }, file);
+  const isSilent = ({ matchMaker }, id) => matchMaker.remoteRoomCall(id, "roomId").then(() => false, Boolean);
+  await until("the process is blocked", () => other.run(isSilent, ids[0]), 30_000);
+  const search = async ({ matchMaker }, code) => (await matchMaker.joinOrCreate("party", { code })).roomId;
+  const friend = other.run(search, "friends");
+  assert.ok(!ids.includes(await other.run(search, "mode")));
+  writeFileSync(file, "");
+  await block;
+  assert.equal(await friend, ids[0]);
 });
 
 test("a room outlives a kill while it loads much data", SLOW, async (t) => {

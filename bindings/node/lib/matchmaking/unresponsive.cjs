@@ -37,10 +37,16 @@ class Unresponsive {
     return this.#since.size === 0;
   }
 
+  /** Returns how long ago a process has failed its health check, unless it has answered or ended. @param {string} processId */
+  silentMsOf(processId) {
+    const since = this.#since.get(processId);
+    return since === undefined ? undefined : performance.now() - since;
+  }
+
   /** Returns whether a search for a seat should not take a room. @param {{ processId: string }} row @param {object} conditions */
   passesOver({ processId }, conditions) {
-    const since = this.#since.get(processId);
-    return since !== undefined && (!isFiltered(conditions) || performance.now() - since >= INSIST_MS);
+    const silentMs = this.silentMsOf(processId);
+    return silentMs !== undefined && (!isFiltered(conditions) || silentMs >= INSIST_MS);
   }
 
   /** Repeats the health check until the process answers or is gone. Never rejects. @param {string} processId */

@@ -36,6 +36,7 @@ const server = defineServer({
   greet: false,
   rooms: {
     counter: defineRoom(movable(Counter)),
+    party: defineRoom(movable(Counter)).filterBy(["code"]),
     unscheduled: defineRoom(movable(Counter, { saveEveryMs: 0 })),
     unsavable: defineRoom(movable(Unsavable)),
     exiting: defineRoom(movable(Exiting)),

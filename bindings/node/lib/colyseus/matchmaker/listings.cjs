@@ -7,6 +7,7 @@
 const { isInJoinById } = require("../../internals/colyseus/matchmaker.cjs");
 const { prolongNextTimeout, scopes } = require("../tasks/async-context.cjs");
 const { Gaps } = require("./waiting-searches.cjs");
+const { awaitOnlyRoom } = require("./only-room.cjs");
 const { Reservations } = require("./reservations.cjs");
 const { until } = require("../wait.cjs");
 
@@ -54,7 +55,8 @@ class Listings {
       let row = await this.find(conditions, sort);
       // A room that is being restored must not wait for itself.
       const mayWait = !row && !fleet.arrivals.has(scopes.getStore()?.activity.room?.roomId ?? "");
-      if (mayWait && (await this.#gaps.awaitMissed(conditions))) row = await this.find(conditions, sort);
+      if (mayWait && (await awaitOnlyRoom(fleet, conditions))) row = await this.find(conditions, sort);
+      if (!row && mayWait && (await this.#gaps.awaitMissed(conditions))) row = await this.find(conditions, sort);
       if (row?.locked && isJoinById) row = (await fleet.lockedRooms.open(row)) ?? row;
       // Colyseus always asks for `private: false`. A further filter, such as a room code, may stand for one room.
       if (!row && mayWait && locked === false && Object.keys(filters).length > 1)

@@ -3,6 +3,7 @@
 
 const { LATER, WAIT_MAX_MS, identityOf } = require("../players/held-seats.cjs");
 const { MAKE_WAY, OFFER_WAY } = require("../../internals/colyseus/core.cjs");
+const { findOnly } = require("./only-room.cjs");
 const { until } = require("../wait.cjs");
 
 /** The channel on which locked rooms announce the seats that they hold. */
@@ -60,12 +61,8 @@ class LockedRooms {
 
   /** Like `open`, for a search that fits exactly one locked room. @param {string} name @param {object} filters */
   async openOnly(name, filters, method = OFFER_WAY) {
-    const { types, driver } = this.fleet;
-    if (!types.isMovable(name)) return undefined;
-    const conditions = { name, private: false, ...filters, locked: true };
-    const first = await driver.first(conditions, { roomId: 1 }, false);
-    const last = first && (await driver.first(conditions, { roomId: -1 }, false));
-    return first && first.roomId === last?.roomId ? this.open(first, method) : undefined;
+    const row = await findOnly(this.fleet, { name, private: false, ...filters, locked: true });
+    return row && this.open(row, method);
   }
 
   /** Unlocks the room that holds a seat for a player with these options. Returns undefined if none does. @param {any} name @param {any} options */
