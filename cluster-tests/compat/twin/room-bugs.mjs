@@ -34,5 +34,5 @@ async function strike(site, bug) {
 export const BUG_EVENTS = Object.fromEntries(BUGS.map((bug) => [`a room's ${bug}`, (site) => strike(site, bug)]));
 
 export const BUG_TRIALS = Object.keys(BUG_EVENTS).flatMap((event) =>
-  [1, 3].map((size) => ({ event, size, games: ["colyseus"], flags: ["--max-old-space-size=256"] })),
+  [1, 3].map((size) => ({ event, size, flags: ["--max-old-space-size=256"] })),
 );

@@ -23,7 +23,7 @@ export const LIMITS = [
     reason: "the stock client keeps only its last ten inputs while it waits",
   },
   {
-    rows: /^Colyseus: (exit|SIGKILL), .*[23] processes/,
+    rows: /^Colyseus: (exit|SIGKILL|a room's .*), .*[23] processes/,
     bounds: () => ({ lostInputs: inputsOf(1, 2) }),
     reason: "a forwarded player reconnects when its forwarder dies, and the stock client repeats no input",
   },
@@ -122,7 +122,7 @@ function gamesTogether({ event }, size) {
 
 export const TRIALS = VARIANTS.flatMap(({ sizes = [1, 2, 3], ...variant }) =>
   sizes.flatMap((size) => gamesTogether(variant, size).map((games) => ({ ...variant, size, games }))),
-).concat(BUG_TRIALS);
+).concat(BUG_TRIALS.map((trial) => ({ ...trial, games: ["colyseus", ...(trial.size > 1 ? RELIABLE_GAMES : [])] })));
 
 TRIALS.push(
   { event: "an odd player and SIGTERM", size: 2, games: ["colyseus"] },
