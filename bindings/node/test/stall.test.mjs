@@ -4,10 +4,11 @@ import assert from "node:assert/strict";
 import { execFile, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
+import { createServer } from "node:net";
 import { setPriority } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { Worker } from "node:worker_threads";
 import { Node } from "quorate";
@@ -34,6 +35,17 @@ test("a blocked process keeps its rooms and claims", async (t) => {
   assert.deepEqual(await woke, [true, ["stays"]]);
   await until("it runs", async () => (await readSign(sign)) === "running");
   assert.equal((await blocked.call("node.status")).node.stalled_ms, null);
+});
+
+test("a closed life sign is gone for a busy reader too", async () => {
+  const server = createServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const sign = { host: "127.0.0.1", port: server.address().port, node: "dead", limitMs: 1_000 };
+  await once(server.close(), "close");
+  await nextTurn();
+  const state = readSign(sign);
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300);
+  assert.equal(await state, "gone");
 });
 
 test("a life sign tells a hung, a stopped and a dead process apart", async (t) => {

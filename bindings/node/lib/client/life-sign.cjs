@@ -52,7 +52,9 @@ class Probe {
     socket.on("connect", () => (this.#isConnected = true));
     socket.on("data", (more) => (text += more).length > ANSWER_LENGTH_MAX && socket.destroy());
     socket.on("error", (/** @type {NodeJS.ErrnoException} */ { code }) => {
-      if (code !== "ECONNREFUSED" && code !== "ECONNRESET") this.#state = "unreachable";
+      // After a long turn of the event loop, `#awaitSilence` ends between this event and `close`.
+      if (code === "ECONNREFUSED") this.#state ??= "gone";
+      else if (code !== "ECONNRESET") this.#state = "unreachable";
     });
     const closed = new Promise((resolve) => socket.once("close", resolve)).then(() => {
       // Another program may have got the port of a dead process.
