@@ -102,7 +102,8 @@ class Suspect {
     const isExplained = Boolean(node) && (await fleet.node.exists(explanationKey(node)));
     // Without a trace, a second crash leads to turns, which take longer than a restart.
     const awaitsRestart = before.stage === "probation";
-    const trace = node && !isExplained ? await findTrace(fleet, node, { roomId, saved, awaitsRestart }) : undefined;
+    const about = { roomId, saved, sign: before.sign ?? saved.owner?.sign, awaitsRestart };
+    const trace = node && !isExplained ? await findTrace(fleet, node, about) : undefined;
     const verdict = judge(before, {
       accusation: accusation?.node === node ? accusation : undefined,
       isExplained,
@@ -121,7 +122,7 @@ class Suspect {
     const isTurn = [suspicion?.stage, this.#suspicion.stage].some((stage) => stage === "turn" || stage === "alone");
     this.#suspicion = suspicion ?? {};
     const write = async () => {
-      const text = JSON.stringify({ ...suspicion, node: await fleet.id, save: this.#save });
+      const text = JSON.stringify({ ...suspicion, node: await fleet.id, sign: fleet.peers.own, save: this.#save });
       await (suspicion ? fleet.node.set(keyOf(roomId), text, { ttlMs: EVIDENCE_MS }) : fleet.node.del(keyOf(roomId)));
       await fleet.node.durable();
     };

@@ -53,11 +53,14 @@ function ask(fleet, { host, node }) {
  *
  * @param {Fleet} fleet
  * @param {string} node
- * @param {{ roomId: string, saved: import("../save/format.cjs").Saved, awaitsRestart: boolean }} room
+ * @param {object} about
+ * @param {string} about.roomId
+ * @param {import("../save/format.cjs").Saved} about.saved
+ * @param {import("../../client/life-sign.cjs").Sign} [about.sign] that of the process
+ * @param {boolean} about.awaitsRestart whether to wait until its machine has a process again
  */
-async function findTrace(fleet, node, { roomId, saved, awaitsRestart }) {
+async function findTrace(fleet, node, { roomId, saved, sign, awaitsRestart }) {
   const trace = await readOwn(node, roomId);
-  const sign = saved.owner?.sign;
   if (trace || sign?.node !== node || sign.host === fleet.peers.own?.host) return trace;
   if ((await readSign(sign)) !== "gone") return undefined;
   let answer = await ask(fleet, sign);
