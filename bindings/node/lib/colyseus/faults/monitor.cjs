@@ -13,6 +13,7 @@ const { Worker, isMainThread } = require("node:worker_threads");
 const { numberOfClaim } = require("../../client/claim.cjs");
 const { libraryOfFile } = require("../../graph/reflect/packages.cjs");
 const { interceptAbort, interceptEvents, interceptKill } = require("../../internals/node/process.cjs");
+const { closePorts } = require("../../internals/node/sockets.cjs");
 const { currentFrames } = require("../../internals/node/stack.cjs");
 const { IS_BUNDLED, LIB_FOLDER } = require("../../location.cjs");
 const { runsTests } = require("../../process/context.cjs");
@@ -144,7 +145,7 @@ class Monitor {
     const ticket = `quorate.monitor.${randomUUID()}`;
     const log = (running.log = isReplay ? undefined : CallLog.open(node));
     // The monitor's thread calls these through the inspector, in the middle of the game's code.
-    const interrupts = { examine, wait: this.#wait, stop: () => this.#wait(undefined, Infinity) };
+    const interrupts = { examine, wait: this.#wait, stop: () => this.#stopForGood() };
     Object.defineProperty(globalThis, Symbol.for(ticket), { value: interrupts, configurable: true });
     native.lend(ticket);
     this.#startThread({
@@ -197,6 +198,15 @@ class Monitor {
   /** Blocks until the monitor's thread has given more than `answered` answers. */
   #wait(answered = Atomics.load(running.slots, SLOT.answered), ms = WAIT_MAX_MS) {
     Atomics.wait(running.slots, SLOT.answered, answered, ms);
+  }
+
+  /** Blocks until the process ends. Its players need not wait for that, while its node leaves. */
+  #stopForGood() {
+    try {
+      closePorts();
+    } finally {
+      this.#wait(undefined, Infinity);
+    }
   }
 
   /** @param {unknown[]} words */
