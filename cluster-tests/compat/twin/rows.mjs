@@ -28,7 +28,7 @@ export const LIMITS = [
     reason: "a forwarded player reconnects when its forwarder dies, and the stock client repeats no input",
   },
   {
-    rows: /^Colyseus with reliable: (cut .* 3 processes|exit|SIGKILL)/,
+    rows: /^Colyseus with reliable: (cut .* 3 processes|exit|SIGKILL|a room's)/,
     bounds: () => ({ undone: inputsOf(2, 3) }),
     reason: "without holdOutput, players can see a restored room play its last moments again",
   },
