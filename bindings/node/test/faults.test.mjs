@@ -48,7 +48,10 @@ test("no number of other crashes sets a room aside", () => {
   for (const evidenceOf of [() => ({ call: null }), () => ({ isExplained: true })])
     assert.equal(convictedAt(evidenceOf, inItsTurn), 0);
   assert.equal(convictedAt(witnessed({ wasKilled: true })), 0);
-  assert.equal(convictedAt(() => ({ call: null, end: { crash: "SIGSEGV" } })), 0);
+  assert.equal(
+    convictedAt(() => ({ call: null, end: { crash: "SIGSEGV" } })),
+    0,
+  );
   for (const stageAt of [() => "turn", (_, crash) => (crash % 3 ? "alone" : "waiting")])
     assert.equal(convictedAt(unknown, stageAt), 0);
 });
@@ -82,25 +85,29 @@ const ENDS = [
   ["new worker_threads.Worker(`require('../lib/native.cjs').abortProcess()`, { eval: true })", {}],
 ];
 
-test("the witness tells a crash of the game's thread from other ends", { skip: process.platform !== "linux" }, async (t) => {
-  for (const [code, end] of ENDS) {
-    const node = randomUUID();
-    const program = `
+test(
+  "the witness tells a crash of the game's thread from other ends",
+  { skip: process.platform !== "linux" },
+  async (t) => {
+    for (const [code, end] of ENDS) {
+      const node = randomUUID();
+      const program = `
       process.title = "a) 1 (b";
       const log = require("../lib/colyseus/faults/call-log.cjs").CallLog.open("${node}");
       log.begin({ room: { roomId: "r" } }, "step", true);
       fs.writeSync(1, log.path);
       ${code}`;
-    // This parent never collects the process, so the witness cannot come too late.
-    const words = ["-c", 'ulimit -c 0; "$0" -e "$1" & exec cat', process.execPath, program];
-    const parent = spawn("/bin/sh", words, { cwd: new URL(".", import.meta.url) });
-    t.after(() => parent.kill());
-    const [path] = await once(parent.stdout, "data");
-    t.after(() => rmSync(path));
-    assert.deepEqual(await until("the witness writes", () => readTrace(node).end, 30_000), end, code);
-    assert.equal(readTrace(node).call.label, "step");
-  }
-});
+      // This parent never collects the process, so the witness cannot come too late.
+      const words = ["-c", 'ulimit -c 0; "$0" -e "$1" & exec cat', process.execPath, program];
+      const parent = spawn("/bin/sh", words, { cwd: new URL(".", import.meta.url) });
+      t.after(() => parent.kill());
+      const [path] = await once(parent.stdout, "data");
+      t.after(() => rmSync(path));
+      assert.deepEqual(await until("the witness writes", () => readTrace(node).end, 30_000), end, code);
+      assert.equal(readTrace(node).call.label, "step");
+    }
+  },
+);
 
 const SLOW = { skip: COLYSEUS.skip || (Boolean(process.env.QUICK_TESTS) && "takes too long") };
 

@@ -81,7 +81,12 @@ async function joinAndVanish(client, roomId) {
   room.connection.close(MAY_RECONNECT);
 }
 
-async function playBug({ bug, source, lostMax, isReplayed, options, delaysMs }, site, [{ room, player }, ...others], client) {
+async function playBug(
+  { bug, source, lostMax, isReplayed, options, delaysMs },
+  site,
+  [{ room, player }, ...others],
+  client,
+) {
   // The faulty match is the first whose player is back.
   if (delaysMs) Object.assign(room.reconnection, { maxDelay: 200, maxRetries: Infinity });
   if (source === "restore") site.machines[0].child.kill("SIGKILL");
