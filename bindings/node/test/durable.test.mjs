@@ -1,11 +1,13 @@
 // What a game has waited for survives the loss of its only container, and an outage of the store does not stop the game.
 import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { renameSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath, pathToFileURL } from "node:url";
+import { Bucket } from "../../../cluster-tests/compat/colyseus/bucket.mjs";
 import { IS_LIGHT, Member, NO_TEST, place, until } from "./cluster.mjs";
 
 const program = fileURLToPath(new URL("colyseus/treasury.mjs", import.meta.url));
@@ -13,18 +15,19 @@ const OPTIONS = { skip: IS_LIGHT, timeout: 240_000 };
 const WAIT_MS = 90_000;
 const WAYS = ["room", "claim", "key"];
 
-/** Starts a container with an empty disk, and one process for each value of `QUORATE_COPY` in `copies`. */
+/** Starts a container with an empty disk, and one process for each value of `QUORATE_COPY` in `copies`. `store` is a folder or a bucket. */
 async function container(t, store, copies) {
   const socket = createSocket("udp4").bind(0, "127.0.0.1");
   await once(socket, "listening");
-  const url = `quorate://${"5d".repeat(32)}@127.0.0.1:${socket.address().port}/durable?store=${pathToFileURL(store)}`;
+  const address = store.env?.QUORATE_STORE ?? pathToFileURL(store);
+  const url = `quorate://${"5d".repeat(32)}@127.0.0.1:${socket.address().port}/durable?store=${address}`;
   await once(socket.close(), "close");
   const NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ""} --preserve-symlinks`;
   const env = { ...NO_TEST, NODE_OPTIONS, QUORATE_URL: url, TMPDIR: place(), QUORATE_RENDEZVOUS: place() };
   const members = [];
   t.after(() => Promise.all(members.map((member) => member.kill())));
   for (const copy of copies) {
-    members.push(new Member({}, { ...env, QUORATE_COPY: copy }, { program }));
+    members.push(new Member({}, { ...env, ...store.env, QUORATE_COPY: copy }, { program }));
     assert.equal(await members.at(-1).call("needsUpload"), true);
   }
   return members;
@@ -45,6 +48,24 @@ for (const [who, way, copies] of process.env.QUICK_TESTS === "1" ? SCENES.slice(
 
     const [successor] = await container(t, store, ["always"]);
     await until(`the ${way} has all gold`, async () => (await successor.call("read", id))[way] === 3, WAIT_MS);
+  });
+
+if (process.env.QUICK_TESTS !== "1")
+  test("a save waits for a slow upload, while later ones keep the store behind", OPTIONS, async (t) => {
+    const bucket = await Bucket.start("127.0.0.1", 0);
+    const [member] = await container(t, bucket, ["always"]);
+    const id = await member.call("open");
+    await member.call("room", 0);
+    bucket.transferMs = ({ length }) => (length > 50_000 ? 6_000 : 0);
+    const saveMuch = () => member.call("room", randomBytes(100_000).toString("base64"));
+    const timer = setInterval(() => saveMuch().catch(() => {}), 1_000);
+    await saveMuch().finally(() => clearInterval(timer));
+    assert.ok(!(await member.call("warnings")).includes("QUORATE_SAVE_NOT_STORED"));
+    await member.kill();
+
+    bucket.transferMs = () => 0;
+    const [successor] = await container(t, bucket, ["always"]);
+    await until("the room has the gold", async () => (await successor.call("read", id)).room, WAIT_MS);
   });
 
 test("while the store is down, a room plays on with a warning, and strict calls fail", OPTIONS, async (t) => {

@@ -9,6 +9,8 @@ const ABSENT = { status: 404, body: "<Error><Code>NoSuchKey</Code></Error>" };
 
 export class Bucket {
   requests = 0;
+  /** Returns how much longer a request with this body takes. @type {(body: Buffer) => number} */
+  transferMs = () => 0;
   /** The variables with which a game uses this bucket as its store. */
   env;
   #objects = new Map();
@@ -22,13 +24,13 @@ export class Bucket {
       const bytes = await buffer(request).catch(() => undefined);
       // The sender was killed in the middle of its request.
       if (!bytes) return;
-      await sleep(requestMs / 2);
+      await sleep(requestMs / 2 + bucket.transferMs(bytes));
       const { status = 200, etag, body } = bucket.#answer(request, bytes);
       await sleep(requestMs / 2);
       response.writeHead(status, etag && { etag }).end(body);
     });
     server.keepAliveTimeout = 0;
-    await once(server.listen(0, ip), "listening");
+    await once(server.listen(0, ip).unref(), "listening");
     bucket.env = {
       QUORATE_STORE: `s3:/${PATH}game`,
       AWS_ENDPOINT_URL_S3: `http://${ip}:${server.address().port}`,

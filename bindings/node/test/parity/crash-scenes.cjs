@@ -13,6 +13,7 @@ const { readFileSync } = require("node:fs");
 const { join } = require("node:path");
 const { runInNewContext } = require("node:vm");
 const { reliable } = require("../../client.js");
+const { QuorateError } = require("../../lib/error.cjs");
 const { Machine } = require("./machine.cjs");
 const { matchMaker } = require("./pieces.cjs");
 
@@ -63,6 +64,21 @@ async function crash(edit) {
   const { match } = machine;
   await world.finish(machine.kill()(edit));
   await awaitRestore(match);
+}
+
+/** Lets each request for an upload time out with the reason `why`. The store has all from before `completeAt`. */
+function slowStore() {
+  const { node, presence } = machine.fleet;
+  const { durable } = node;
+  const mend = () => Object.assign(node, { durable }) && delete presence.handle.status;
+  const store = { why: "an upload takes more than 5 s", completeAt: performance.now() - 1, mend };
+  machine.hasStore = true;
+  presence.handle.status = async () => ({ store: { copy_age_ms: performance.now() - store.completeAt } });
+  node.durable = async () => {
+    await new Promise((resolve) => setTimeout(resolve, 5_000));
+    throw new QuorateError("NOTSTORED", store.why);
+  };
+  return store;
 }
 
 const SCENES = {
@@ -277,6 +293,51 @@ const SCENES = {
     assert.deepEqual(room.heard, [1, 2]);
   },
 
+  async "output and save() wait for a slow store, until it has the save or fails"() {
+    for (const [name, input, warning] of [
+      ["slow", "add", /the store does not take/],
+      ["unused", "save", /could undo its save/],
+    ]) {
+      const room = await enter(name, stock);
+      const store = slowStore();
+      await add(room, 15_000, input);
+      assert.deepEqual(room.heard, []);
+      store.completeAt = performance.now() - 14_000;
+      await add(room, 7_000, input);
+      assert.deepEqual([room.heard, warnings], [[1], []]);
+      store.why = "the store did not answer";
+      await until(() => room.heard.length === 2);
+      expectWarning(warning);
+      store.mend();
+      room.leave();
+      await until(() => room.code);
+    }
+  },
+
+  async "a slow store does not keep a room from moving"() {
+    const room = await enter("cached", stock);
+    const { match } = machine;
+    const store = slowStore();
+    await add(room, 6_000);
+    const moving = new (world.part("move/departure").Departure)(match, true).inPlace();
+    await Promise.all([moving, until(() => match.stage === "moved")]);
+    assert.deepEqual(room.heard, [1]);
+    expectWarning(/output that a crash can undo/);
+    store.mend();
+  },
+
+  async "output that waits for the store stays held in a halt"() {
+    const room = await enter("held");
+    machine.hasStore = machine.isStoreDown = true;
+    await add(room);
+    machine.halt(false);
+    await world.pass(7_000);
+    assert.deepEqual(room.heard, []);
+    machine.isStoreDown = false;
+    machine.heal();
+    await until(() => room.heard.length === 1);
+  },
+
   async "held output has a limit"() {
     const room = await enter("held");
     machine.isCut = true;
@@ -336,6 +397,8 @@ async function playAll() {
   world.server.define("plain", Plain);
   for (const name of ["unused", "unheld", "held"])
     world.server.define(name, movable(Counter, { holdOutput: name === "held" }));
+  // A type of room gives each warning only once.
+  world.server.define("slow", movable(Counter, { holdOutput: true }));
   world.server.define("cached", movable(Cached, { holdOutput: true }));
   await world.start();
   // The node warns that it has no addon.

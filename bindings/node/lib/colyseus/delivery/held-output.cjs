@@ -13,7 +13,7 @@ const { sleep, until, within } = require("../wait.cjs");
 const { messageOf, warnOnce } = require("../../warnings.cjs");
 
 const BYTES_MAX = 16 * 1024 * 1024;
-/** How long output waits for the store. */
+/** How long output waits for a store that fails, and for a slow one if the room has to leave. */
 const UPLOAD_MAX_MS = 5_000;
 const RETRY_MS = 100;
 
@@ -52,6 +52,11 @@ class HeldOutput {
 
   get isOn() {
     return !this.#playsOn;
+  }
+
+  get #playsInHalt() {
+    const { outage, settings, aside } = this.match.fleet;
+    return outage.isHalted && (settings.playsWhenCutOff || aside.isAside);
   }
 
   /** @param {Socket} socket @param {string} sessionId */
@@ -103,6 +108,11 @@ class HeldOutput {
     else if (!this.#isSaving) outside(() => this.#save());
   }
 
+  /** Returns whether a frame up to `last` still waits. @param {number} last */
+  #holds(last) {
+    return this.#held[0]?.number <= last;
+  }
+
   /** @param {(held: Held) => boolean} isTaken */
   #take(isTaken) {
     const taken = this.#held.filter(isTaken);
@@ -139,15 +149,13 @@ class HeldOutput {
 
   /** Saves the room until all held frames are covered. */
   async #save() {
-    const { fleet } = this.match;
     this.#isSaving = true;
     // The inputs of one turn share a save.
     await nextTurn();
     while (Number(this.#held.at(-1)?.number) > this.#committed) {
       const attempt = this.#attempt().then(() => true);
       while (!(await within(attempt, RETRY_MS)))
-        if (fleet.outage.isHalted && (fleet.settings.playsWhenCutOff || fleet.aside.isAside))
-          this.#playOn("this process cannot reach a majority of the cluster");
+        if (this.#playsInHalt) this.#playOn("this process cannot reach a majority of the cluster");
     }
     this.#isSaving = false;
   }
@@ -178,14 +186,15 @@ class HeldOutput {
 
   /** Releases the frames up to `last` once the committed saves are safe. @param {number} last */
   async #cover(last) {
-    const { durability, failovers } = this.match.fleet;
+    const { durability, failovers, outage } = this.match.fleet;
     const saves = this.#saves;
-    const isWaiting = () => this.#held[0]?.number <= last;
     this.#committed = Math.max(this.#committed, last);
-    if (!isWaiting()) return;
-    for (const end = performance.now() + UPLOAD_MAX_MS; durability.needsUpload && this.#safeSaves < saves; ) {
-      if (await within(durability.upload(), end - performance.now())) break;
-      if (!isWaiting()) return;
+    if (!this.#holds(last)) return;
+    for (let end = performance.now() + UPLOAD_MAX_MS; durability.needsUpload && this.#safeSaves < saves; ) {
+      if (await durability.upload(this.match)) break;
+      if (!this.#holds(last)) return;
+      // The room pauses for a halt, which says nothing about the store.
+      if (outage.isHalted && !this.#playsInHalt) end = performance.now() + UPLOAD_MAX_MS;
       if (performance.now() >= end) return this.#playOn("the store does not take its save");
       await sleep(RETRY_MS);
     }
@@ -198,9 +207,11 @@ class HeldOutput {
     this.#release(last);
   }
 
-  /** Resolves when nothing is held, or when the store has had its time. */
-  flushed() {
-    return until(() => this.#held.length === 0, UPLOAD_MAX_MS + 2 * RETRY_MS, 1, 25);
+  /** Resolves when the frames up to `last` are sent, or when the store has had its time. A room that has to leave then sends them. */
+  async flushed(last = Infinity) {
+    if (await until(() => !this.#holds(last), UPLOAD_MAX_MS, 1, 25)) return;
+    if (this.match.isAboutToMove || this.match.fleet.isLeaving)
+      this.#playOn("it has to leave this process before its save is safe");
   }
 
   /**
@@ -210,9 +221,17 @@ class HeldOutput {
    */
   async finish(isSaved) {
     if (this.#held.length === 0) return;
-    if (isSaved) this.noteSave(this.count);
-    else await this.match.saver.write().catch((error) => this.#playOn(messageOf(error)));
-    await this.flushed();
+    // No save covers later frames, such as the state for a player who is just returning. The next owner sends that.
+    const last = this.count;
+    if (isSaved) this.noteSave(last);
+    else {
+      const { isDisturbed } = this.match;
+      const writing = this.match.saver.write();
+      // The save has called `onCacheRoom`, which is no call from outside.
+      this.match.isDisturbed = isDisturbed;
+      await writing.catch((error) => this.#playOn(messageOf(error)));
+    }
+    await this.flushed(last);
   }
 
   /** Drops the output of a copy whose match goes on elsewhere. */

@@ -4,6 +4,7 @@
 "use strict";
 
 const { QuorateError } = require("../../error.cjs");
+const { outside } = require("../tasks/async-context.cjs");
 const { warn } = require("../../warnings.cjs");
 
 const WARNING_INTERVAL_MS = 60_000;
@@ -21,7 +22,7 @@ async function saveExplicitly(match, isStrict) {
     failovers = fleet.failovers;
     await callClock.stopFor(match.saver.saveOrFail());
     try {
-      await callClock.stopFor(fleet.node.durable());
+      await callClock.stopFor(isStrict ? fleet.node.durable() : outside(() => fleet.durability.confirm(match)));
     } catch (error) {
       // A node that leaves passes its writes on, but can no longer confirm that.
       const isKept = error instanceof QuorateError && (error.code === "NOTSTORED" || error.code === "STOPPED");
