@@ -112,7 +112,8 @@ test("a deploy and a crash", async () => {
   const reloaded = seen.length;
   await until("the new code", () => seen.length > reloaded + 2);
   const steps = seen.slice(1).map((now, at) => now.count - seen[at].count);
-  assert.ok(steps.every((step) => step > 0) && steps.at(-1) === 10, `${steps}`);
+  if (!steps.every((step) => step > 0) || steps.at(-1) !== 10)
+    assert.fail(`the count has changed by ${steps}\n${run("tail -n 40 pm2/pm2.log pm2/logs/*error*")}`);
 
   const last = seen.at(-1);
   process.kill(last.pid, "SIGKILL");
