@@ -37,7 +37,7 @@
    * @property {number} crashes
    * @property {number} [sentTo] the copy of the room to which it was last sent
    */
-  /** @typedef {{ number: number, bytes: Uint8Array, after: number }} Message `after` counts the inputs sent before it came. */
+  /** @typedef {{ number: number, bytes: Uint8Array, time: number, after: number }} Message `after` counts the inputs sent before it came. */
 
   /** @param {Uint8Array} a @param {Uint8Array} b */
   const areEqual = (a, b) => a.length === b.length && a.every((byte, at) => byte === b[at]);
@@ -243,7 +243,10 @@
     /** @param {Uint8Array} bytes an input, in a buffer that the SDK reuses */
     take(bytes) {
       if (this.isMuted) return;
-      const { time, seen } = this;
+      // During a replay, the player answers what it saw before the crash, which the room has yet to reach.
+      const ahead = this.replay.expected[this.replay.expected.length - 1];
+      const time = Math.max(this.time, ahead?.time ?? 0);
+      const seen = Math.max(this.seen, ahead?.number ?? 0);
       const input = { number: ++this.sent, bytes: new Uint8Array(bytes), time, seen, at: Date.now(), crashes: 0 };
       this.inputs.add(input);
       this.transmit(input);
@@ -352,7 +355,7 @@
       this.unconfirmedBytes += bytes.length + OVERHEAD;
       if (this.unconfirmedBytes >= CONFIRM_BYTES) this.confirm();
       else this.timer ??= setTimeout(() => this.confirm(), CONFIRM_MS);
-      const message = { number, bytes, after: this.sent };
+      const message = { number, bytes, time: this.time, after: this.sent };
       const old = this.replay.match(message, handled);
       this.messages.add({ ...(old ?? message), number });
       if (!old) this.deliver(bytes);

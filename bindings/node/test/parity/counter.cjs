@@ -12,6 +12,7 @@ module.exports = ({ save, wasSetBack }) => {
     onCreate() {
       this.onMessage("add", (client) => client.send("count", ++this.count));
       this.onMessage("turn", (_, turn) => turn === this.count + 1 && this.broadcast("count", ++this.count));
+      this.onMessage("later", (_, ms) => this.clock.setTimeout(() => this.broadcast("count", ++this.count), ms));
       this.onMessageBytes("b", (client, { length }) => client.send("length", length));
       this.onMessage("query", async (client, ms) => {
         for (let left = ms; left > 0; left -= 200) await new Promise((resolve) => setTimeout(resolve, 200));

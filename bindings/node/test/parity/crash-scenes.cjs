@@ -142,6 +142,20 @@ const SCENES = {
     await until(() => machine.match.room.count === 4);
   },
 
+  async "an answer that is sent between two crashes waits for its prompt"() {
+    const room = await enter("unheld");
+    machine.isCut = true;
+    await add(room, 1_000, "later", 800);
+    await crash();
+    const { match } = machine;
+    const restart = machine.kill();
+    room.send("turn", 2);
+    await world.finish(restart());
+    await awaitRestore(match);
+    await until(() => room.heard.length === 2);
+    assert.deepEqual(room.heard, [1, 2]);
+  },
+
   async "a room that has to wait for its turn loses nothing"() {
     machine.keepsEvidence = true;
     const room = await enter("held");
