@@ -80,6 +80,7 @@ pub(super) async fn join_or_create(
         create()
     };
     let mut broken: Option<String> = None;
+    let mut fault = String::new();
     while Instant::now() < deadline
         && let Ok(answer) = timeout_at(deadline, ask(kind, filter, began, &tried)).await
     {
@@ -91,7 +92,11 @@ pub(super) async fn join_or_create(
                 matchmaker.send(Report::Created).await;
                 id
             }
-            Order::Fail(reason) => return Err(Error::new(ErrorKind::Unavailable, reason)),
+            Order::Fail(reason) => {
+                fault = format!("; a matchmaker has failed: {reason}");
+                sleep(RETRY_MAX).await;
+                continue;
+            }
         };
         let error = match relay::join(kind, &id, player, options.clone()).await {
             Ok(line) => {
@@ -119,7 +124,8 @@ pub(super) async fn join_or_create(
         tried.insert(id);
     }
     let name = &kind.name;
-    let text = format!("no room of the kind '{name}' has had a free place in {JOIN_TIMEOUT:?}");
+    let text =
+        format!("no room of the kind '{name}' has had a free place in {JOIN_TIMEOUT:?}{fault}");
     Err(Error::new(ErrorKind::Unavailable, text))
 }
 

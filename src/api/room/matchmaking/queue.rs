@@ -202,11 +202,11 @@ impl Queue {
 
     /// Returns the player who may begin an empty room, and how many have no place in sight.
     fn next_founder(&self, now: Instant) -> Option<(Ticket, usize)> {
-        let provided_for = self.creations() * (self.size() - 1);
+        // A room or a creator that hangs must not hold up the others.
+        let busy = || self.rooms.values().filter(|room| now < room.ordered_at + PATIENCE);
+        let provided_for = busy().filter(|room| room.creator.is_some()).count() * (self.size() - 1);
         let ticket = *self.waiting.keys().nth(provided_for)?;
         let players = self.waiting.len() - provided_for;
-        // A room that hangs must not hold up the others.
-        let busy = || self.rooms.values().filter(|room| now < room.ordered_at + PATIENCE);
         if self.locking.is_some_and(|it| busy().count() >= it.rooms) {
             return None;
         }
