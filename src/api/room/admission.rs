@@ -5,9 +5,11 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use tokio::time::timeout;
 
 use super::inbox::{Arrival, Post};
 use super::join::Join;
@@ -16,6 +18,9 @@ use super::rules::describe_panic;
 use super::schedule::Step;
 use super::stage::{Sender, Stage};
 use super::wire::{Ending, SEATS_MAX, ToSeat, shorten};
+
+/// Is shorter than the timeout of a join, which matchmaking takes for a fault of the room.
+const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Stage {
     /// Connects a seat that is new or returns, or tells it why not.
@@ -139,8 +144,9 @@ impl Stage {
         if let Some(verdict) = (&mut check).now_or_never() {
             return self.conclude_authentication(index, verdict);
         }
-        // A seat without a channel is removed before its verdict is needed.
         let channel = seat.channel().unwrap_or_default();
+        let check =
+            timeout(AUTHENTICATION_TIMEOUT, check).map(|it| it.unwrap_or(Err(Ending::Unchecked)));
         let task = self.spawn(channel, check.map(Post::Authenticated).boxed());
         self.seats[index].clearance = Clearance::Pending { _task: task };
     }

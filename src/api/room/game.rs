@@ -62,8 +62,8 @@ pub trait Room: Serialize + DeserializeOwned + Send + 'static {
     /// Checks a join or a reconnection before [`Room::on_auth`]. The room plays on while this
     /// waits, so it is the place to ask a database or another service.
     ///
-    /// The call is cancelled if the join times out. If the room moves or is restored first, it runs
-    /// again.
+    /// After 10 s the call is cancelled, and the join fails with the code `TIMEOUT`. If the room moves
+    /// or is restored first, the call runs again.
     ///
     /// # Errors
     /// The join fails with the code `REFUSED`, followed by the returned reason.

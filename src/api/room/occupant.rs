@@ -251,7 +251,8 @@ impl Occupant {
         if self.connection.is_some() {
             return Poll::Pending;
         }
-        if self.is_being_authenticated() {
+        // The game knows nothing of this join yet, so it can begin anew if the seat returns.
+        if !self.has_joined && !self.is_authorized() {
             return Poll::Ready(());
         }
         let absence = self.absence.get_or_insert_default();
@@ -291,6 +292,11 @@ impl Occupant {
     /// Ends the seat at once. The room's save must not say otherwise.
     pub(super) fn refuse(self, ending: Ending) {
         let Some(Connection { port, is_legacy, .. }) = self.connection else { return };
+        // The seat of an earlier release tries again instead, until its join times out.
+        if ending == Ending::Unchecked && matches!(&port, SeatPort::Remote(it, _) if !it.is_shared)
+        {
+            return;
+        }
         port.send(ToSeat::End(if is_legacy { ending.for_legacy_seat() } else { ending }));
     }
 

@@ -259,7 +259,7 @@ impl Relay {
     }
 
     fn outcome(&self, ending: Ending) -> Result<()> {
-        use ErrorKind::{Conversion, MessagesLost, Refused};
+        use ErrorKind::{Conversion, MessagesLost, Refused, Unavailable};
         let room = self.kind.path(&self.ticket.room);
         let limit = self.kind.rules.max_clients;
         let is_replaced = self.queues.state.lock().is_replaced;
@@ -270,6 +270,9 @@ impl Relay {
             Ending::Full => (Refused, format!("FULL '{room}' has its limit of {limit} players")),
             Ending::Locked => (Refused, format!("LOCKED '{room}' takes no more players")),
             Ending::Refused(why) => (Refused, format!("REFUSED {why}")),
+            Ending::Unchecked => {
+                (Unavailable, format!("TIMEOUT '{room}' has not authenticated the player in time"))
+            }
             Ending::Replaced => (Refused, format!("REPLACED the player has joined '{room}' again")),
             Ending::TooSlow => {
                 (MessagesLost, format!("unread outputs of '{room}' exceed {BACKLOG_MAX} bytes"))

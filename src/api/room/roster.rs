@@ -78,9 +78,9 @@ impl Roster {
         self.0.values().filter(|record| record.kept_until.is_some()).count()
     }
 
-    /// Returns the kept place that expires first.
-    pub(super) fn next_expiry(&self) -> Option<(Duration, &str)> {
-        self.0.iter().filter_map(|(player, it)| Some((it.kept_until?, player.as_str()))).min()
+    /// Returns when each kept place expires.
+    pub(super) fn expiries(&self) -> impl Iterator<Item = (Duration, &str)> {
+        self.0.iter().filter_map(|(player, it)| Some((it.kept_until?, player.as_str())))
     }
 
     /// Keeps each kept place at least until `time`.

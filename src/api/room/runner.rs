@@ -219,7 +219,7 @@ impl Runner {
                         self.saver.listed = None;
                     }
                 }
-                Some(Mail::HandOver(order, failure)) if self.game.stage().work.count() == 0 => {
+                Some(Mail::HandOver(order, failure)) if !self.waits_for_work() => {
                     return Exit::HandOver(*order, failure);
                 }
                 Some(Mail::HandOver(order, failure)) => self.await_work(order, failure),
@@ -231,6 +231,11 @@ impl Runner {
             }
         }
         Exit::Delete
+    }
+
+    /// A game that steps aside has no time to wait, because all of its players are paused.
+    fn waits_for_work(&mut self) -> bool {
+        self.game.stage().work.count() > 0 && !self.site.kind.node.is_aside()
     }
 
     /// Puts a move off, because it would interrupt background work. One that can wait is refused.

@@ -78,7 +78,7 @@ impl Stage {
         }
         let ticks = self.timers.values().filter(|it| it.period.is_some()).map(|it| it.due);
         let timers = self.timers.values().filter(|it| it.period.is_none()).map(|it| it.due);
-        let expiry = self.annex.roster.next_expiry().map(|(due, _)| due);
+        let expiry = self.annex.roster.expiries().map(|(due, _)| due);
         let deadlines = timers.chain(expiry).chain(self.annex.dispose_at);
         // A deadline that has passed may still have to wait for a seat.
         let overdue = self.first_alarm(now).map(|(due, _)| due);
@@ -87,7 +87,7 @@ impl Stage {
 
     /// Returns the earliest time of any alarm.
     fn first_due(&self) -> Option<Duration> {
-        let expiry = self.annex.roster.next_expiry().map(|(due, _)| due);
+        let expiry = self.annex.roster.expiries().map(|(due, _)| due);
         self.timers.values().map(|timer| timer.due).chain(expiry).chain(self.annex.dispose_at).min()
     }
 
@@ -157,8 +157,8 @@ impl Stage {
         // A player who is joining just now is in time.
         let is_settled = |due| is_free(due) && self.seats.iter().all(|seat| seat.has_joined);
         let is_joining = |player| self.seats.iter().any(|it| !it.has_joined && it.player == player);
-        let expiry = self.annex.roster.next_expiry();
-        let expiry = expiry.filter(|(due, player)| is_free(*due) && !is_joining(*player));
+        let expiry = self.annex.roster.expiries();
+        let expiry = expiry.filter(|(due, player)| is_free(*due) && !is_joining(*player)).min();
         let expiry = expiry.map(|(due, player)| (due, Alarm::Expiry(player.to_owned())));
         let disposal = self.annex.dispose_at.filter(|due| is_settled(*due));
         let disposal = disposal.map(|due| (due, Alarm::Disposal));
@@ -172,7 +172,7 @@ impl Stage {
         }
         if let Some((_, Alarm::Timer(name))) = alarm {
             let since = *self.schedule.deferred_since.get_or_insert(now);
-            if now - since >= self.timers.get(name)?.period? {
+            if now.saturating_sub(since) >= self.timers.get(name)?.period? {
                 return None;
             }
         }

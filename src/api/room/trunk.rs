@@ -35,7 +35,7 @@ const ONLY_CHANNEL: u64 = 1;
 
 #[derive(Debug)]
 pub(super) struct Trunk {
-    is_shared: bool,
+    pub(super) is_shared: bool,
     state: Mutex<State>,
 }
 

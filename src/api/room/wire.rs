@@ -161,6 +161,8 @@ pub(super) enum Ending {
     /// Release 0.5.0 lacks this and the following. They refuse a join, so no save has them.
     Refused(String),
     Locked,
+    /// `Room::authenticate` has taken too long. Release 0.6 lacks this.
+    Unchecked,
 }
 
 impl Ending {

@@ -121,5 +121,6 @@ async fn a_join_that_has_timed_out_leaves_no_player_behind() {
     seat.send("sleep".into()).await.unwrap();
     sleep(NAP).await;
     rooms.join("1", "bob").await.unwrap_err();
-    while hear(&mut seat).await != "Left(bob)" {}
+    assert_eq!([hear(&mut seat).await, ask(&mut seat, "a").await], ["sleep 0", "a 1"]);
+    assert_eq!(ask(&mut seat, "b").await, "b 2");
 }

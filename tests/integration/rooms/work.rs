@@ -99,3 +99,12 @@ async fn background_work_outlives_a_room_that_finishes() {
     rooms.remote_room_call("1", "reports".into()).await.unwrap();
     eventually(async || fleet.node(0).db().exists("reports").await == Ok(true)).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_check_that_times_out_does_not_hide_the_room() {
+    let (_fleet, rooms, _seat) = shop(1).await;
+    let join = async |player, token| rooms.join_or_create(player, token, (), || Shop).await;
+    let ann = join("ann", "0").await.unwrap();
+    assert_eq!(join("bob", "50000").await.unwrap_err().code(), Some("TIMEOUT"));
+    assert_eq!(join("cy", "0").await.unwrap().room_id(), ann.room_id());
+}
