@@ -9,3 +9,4 @@ mod follow;
 mod membership;
 mod room_calls;
 mod rooms;
+mod run;
