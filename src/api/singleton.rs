@@ -40,11 +40,14 @@ impl Node {
     where
         F: Future<Output = Result<()>> + Send + 'static,
     {
-        spawn(self, name, Box::new(move |claim| Box::pin(task(claim))))
+        let work = prepare(self, name, Box::new(move |claim| Box::pin(task(claim))))?;
+        self.spawn_game(format!("singleton {name}"), work);
+        Ok(())
     }
 }
 
-fn spawn(node: &Node, name: &str, start: Start) -> Result<()> {
+/// Returns the work of this node for the singleton `name`, which ends when the node does.
+pub(super) fn prepare(node: &Node, name: &str, start: Start) -> Result<BoxFuture<'static, ()>> {
     let size = name.len();
     let limit = node.key_max();
     if size > limit {
@@ -53,8 +56,7 @@ fn spawn(node: &Node, name: &str, start: Start) -> Result<()> {
     }
     let work = compete(node.clone(), name.to_owned(), start).boxed();
     let owner = node.clone();
-    node.spawn_game(format!("singleton {name}"), async move { owner.run_until_end(work).await });
-    Ok(())
+    Ok(Box::pin(async move { owner.run_until_end(work).await }))
 }
 
 async fn compete(node: Node, name: String, mut start: Start) {

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
+use crate::base::task::Threads;
 use crate::node::{LeaveStep, Node};
 
 /// How long the rooms of a program that has ended may take to move.
@@ -19,6 +21,24 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) async fn leave_now(node: &Node) {
     if timeout(EXIT_TIMEOUT, node.leave_within(MOVE_TIMEOUT)).await.is_err() {
         node.fail("the program has ended before its node could hand over");
+    }
+}
+
+/// Calls `action` now, or after the time for a leave if the caller's runtime is shutting down.
+pub(in crate::api) fn defer_in_exit(action: impl FnOnce() + Send + 'static) {
+    // Such a runtime cancels each new task at once, and does so before it drops its old ones.
+    let is_exiting = Handle::try_current().is_ok_and(|it| {
+        it.runtime_flavor() == RuntimeFlavor::MultiThread
+            && matches!(it.spawn(async {}.boxed()).now_or_never(), Some(Err(_)))
+    });
+    if is_exiting && let Ok(threads) = Threads::get() {
+        let later = async move {
+            sleep(EXIT_TIMEOUT).await;
+            action();
+        };
+        threads.node.spawn(later.boxed());
+    } else {
+        action();
     }
 }
 

@@ -10,7 +10,7 @@
 //! `src/base/task/threads.rs` has the threads, and `src/node/hosting` what Node.js uses too.
 
 pub(super) mod embedded;
-mod exit;
+pub(super) mod exit;
 mod run;
 mod watchdog;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use tokio::net::TcpListener;
-use tokio::runtime::Handle;
+use tokio::runtime::{self, Handle};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -70,7 +70,11 @@ impl Builder {
                 let address = listener.local_addr()?;
                 tracing::info!("the game listens on http://{address}");
                 node.note_listening(true);
-                routes.serve_on(listener, node).await
+                tokio::select! {
+                    served = routes.serve_on(listener, node.clone()) => served,
+                    // A route may call `leave`.
+                    () = node.has_ended() => Ok(()),
+                }
             };
             let unusable = |error| config_error(format!("cannot listen on {address}: {error}"));
             Ok(serve.await.map_err(unusable)?)
@@ -123,12 +127,17 @@ fn run(builder: Builder, game: Game<'_>) -> Result<()> {
         ));
     }
     let threads = threads()?;
+    // The rooms' timers need a runtime that no route can block.
+    let runtime = runtime::Builder::new_multi_thread().enable_all().build().map_err(|error| {
+        Error::new(ErrorKind::Unavailable, format!("cannot start the runtime: {error}"))
+    })?;
+    let program = runtime.handle().clone();
     let (ready, node) = oneshot::channel();
     let (game_ends, game_end) = oneshot::channel();
     let (node_ends, mut node_end) = oneshot::channel();
     let (_returns, returned) = oneshot::channel::<()>();
     let supervisor = async move {
-        drop(node_ends.send(supervise(builder, threads, ready, game_end).await));
+        drop(node_ends.send(supervise(builder, threads, &program, ready, game_end).await));
         if timeout(RETURN_TIMEOUT, returned).await.is_err() {
             tracing::error!(
                 "the process exits, because its node has ended and its game is blocked"
@@ -142,13 +151,14 @@ fn run(builder: Builder, game: Game<'_>) -> Result<()> {
         let has_succeeded = game(node).await;
         let _is_leaving = game_ends.send(has_succeeded).is_err();
     };
-    let ended = threads.game.block_on(async {
+    let ended = runtime.block_on(async {
         tokio::select! {
             biased;
             ended = &mut node_end => ended,
             () = play => node_end.await,
         }
     });
+    runtime.shutdown_background();
     ended.map_err(|_| panicked())?
 }
 
@@ -156,6 +166,7 @@ fn run(builder: Builder, game: Game<'_>) -> Result<()> {
 async fn supervise(
     builder: Builder,
     threads: &Threads,
+    program: &Handle,
     ready: oneshot::Sender<Node>,
     game_end: oneshot::Receiver<bool>,
 ) -> Result<()> {
@@ -174,12 +185,15 @@ async fn supervise(
                 Err(Error::new(ErrorKind::Stopped, format!("the node has stopped: {why}")))
             }
             has_succeeded = game_end => Ok(has_succeeded == Ok(true)),
-            never = watchdog::run(node, threads, threads.game.handle(), true) => match never {},
+            never = watchdog::run(node, threads, program, true) => match never {},
         }
     };
     if signals.interruptible(serve).await.transpose()? == Some(false) {
         node.note_crash();
         exit::leave_now(node).await;
+        return Ok(());
+    }
+    if node.has_ended().now_or_never().is_some() {
         return Ok(());
     }
     tokio::select! {

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::channel::{Break, Channel};
 use super::wire::{BACKLOG_MAX, OutputId, check_message, cost};
+use crate::api::program::exit::defer_in_exit;
 use crate::api::{Error, ErrorKind, Result};
 
 /// A seat without the game's types. Dropping it ends the seat, after the inputs sent so far.
@@ -29,7 +30,9 @@ impl Line {
 impl Drop for Line {
     fn drop(&mut self) {
         self.queues.state.lock().is_dropped = true;
-        self.queues.close();
+        // The end of `main` drops all seats. The rooms must go first, or they might finish.
+        let queues = Arc::clone(&self.queues);
+        defer_in_exit(move || queues.close());
     }
 }
 

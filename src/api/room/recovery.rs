@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::kind::Kind;
 use super::placement::Offer;
 use super::save::{Notice, Save};
-use crate::api::Result;
+use crate::api::{Result, singleton};
 use crate::base::ordered::{OrdMap, OrdSet};
 
 const RESTORES_MAX: usize = 32;
@@ -25,7 +25,10 @@ const SUCCESSOR_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) fn start(kind: &Arc<Kind>) -> Result<()> {
     let shared = Arc::clone(kind);
-    kind.node.singleton(&kind.hosts, move |_claim| run(Arc::clone(&shared)))
+    let start = Box::new(move |_claim| run(Arc::clone(&shared)).boxed());
+    // The whole fleet depends on it, so it runs where no game can block it.
+    kind.node.spawn("recovery of rooms", singleton::prepare(&kind.node, &kind.hosts, start)?);
+    Ok(())
 }
 
 async fn run(kind: Arc<Kind>) -> Result<()> {

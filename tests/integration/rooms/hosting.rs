@@ -12,7 +12,7 @@ fn one_worker() -> Runtime {
     Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
 }
 
-/// Answers each input. At `true`, it first blocks its thread at a barrier.
+/// Answers each input. At `true`, it first blocks its thread at a barrier. Ends with a player.
 #[derive(Serialize, Deserialize)]
 struct Blocker {}
 
@@ -21,6 +21,9 @@ impl Room for Blocker {
     type Output = ();
 
     async fn handle(&mut self, room: &mut Context<Self>, event: Event<bool>) -> Result<()> {
+        if matches!(event, Event::Left(_)) {
+            room.finish();
+        }
         let Event::Input(_, blocks) = event else { return Ok(()) };
         if blocks {
             room.resources::<Arc<Barrier>>()?.wait();
@@ -68,6 +71,22 @@ fn a_node_leaves_when_the_runtime_of_its_program_ends() {
     drop(failing);
     assert!(!new.health().is_ready());
     assert_eq!(staying.block_on(old.db().get("leaves").into_future()), Ok(Some(1_u32)));
+}
+
+#[test]
+fn the_end_of_a_program_does_not_look_to_its_rooms_as_if_their_players_left() {
+    let folder = tempfile::tempdir().unwrap();
+    let host = async || {
+        let node = Node::builder().folder(folder.path()).start().await.unwrap();
+        node.rooms::<Blocker>(KIND).await.unwrap()
+    };
+    one_worker().block_on(async {
+        let rooms = host().await;
+        rooms.create("0", Blocker {}).await.unwrap();
+        let mut seat = rooms.join("0", "ann").await.unwrap();
+        tokio::spawn(async move { seat.next().await });
+    });
+    one_worker().block_on(async { drop(host().await.join("0", "bob").await.unwrap()) });
 }
 
 #[tokio::test(start_paused = true)]
