@@ -38,8 +38,8 @@ test("the warning has each remedy that a deploy needs, and no other", () => {
     [{ FLY_APP_NAME: "game" }, { ...SECRET, hasOtherMachine: true }],
     [{ DYNO: "web.1" }, { ...SECRET, hasDataDir: true }, "QUORATE_STORE"],
     [{ DYNO: "web.1" }, BOTH],
-    [{ K_SERVICE: "game" }, SECRET, "QUORATE_STORE"],
-    [{ K_SERVICE: "game", KUBERNETES_SERVICE_HOST: "10.0.0.1" }, SECRET],
+    [{ K_REVISION: "game-1" }, SECRET, "QUORATE_STORE"],
+    [{ K_REVISION: "game-1", KUBERNETES_SERVICE_HOST: "10.0.0.1" }, SECRET],
     [{ COLYSEUS_CLOUD: "1", ...NPM }, NOTHING],
   ]) {
     const found = deployWarning(env, setup)?.match(REMEDIES) ?? [];
@@ -68,7 +68,7 @@ test("rooms that cannot move end within the host's grace period", () => {
   const drainMs = (env, drainSeconds) => drainTimes(drainSeconds, env).drainMs;
   assert.equal(drainMs(RENDER), 22_000);
   assert.equal(drainMs({ DYNO: "web.1" }), 22_000);
-  assert.equal(drainMs({ K_SERVICE: "game" }), 7_000);
+  assert.equal(drainMs({ K_REVISION: "game-1" }), 7_000);
   assert.equal(drainMs({ ...RENDER, QUORATE_GRACE_SECONDS: "100" }), 92_000);
   // Render's period can be raised, and no variable shows that.
   assert.equal(drainMs(RENDER, 120), 120_000);

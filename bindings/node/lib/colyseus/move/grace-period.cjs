@@ -3,8 +3,9 @@
 "use strict";
 
 const { QuorateError } = require("../../error.cjs");
-const { hostOf } = require("../../hosting/hosts.cjs");
-const { warnOnce } = require("../../warnings.cjs");
+const addon = require("../../native.cjs");
+const { entriesOf } = require("../../process/variables.cjs");
+const { messageOf, warnOnce } = require("../../warnings.cjs");
 
 const DEFAULT_DRAIN_MS = 12_000;
 /** The time for the last saves, the game's `onLeave` and `onDispose`, and leaving the cluster. */
@@ -17,16 +18,15 @@ const RESERVE_MIN_MS = 3_000;
  *
  * @param {NodeJS.ProcessEnv} env
  * @param {boolean} mayBeRaised whether the game has set `drainSeconds`, and so may have raised the platform's default
+ * @returns {number | undefined}
  */
 function graceOf(env, mayBeRaised) {
-  const own = env.QUORATE_GRACE_SECONDS;
-  if (own && !(Number(own) > 0))
-    throw new QuorateError("CONFIG", `QUORATE_GRACE_SECONDS is a number of seconds above 0, not ${own}`);
-  const ofPm2 = env.pm_id === undefined ? undefined : env.kill_timeout;
-  const ofRailway = env.RAILWAY_DEPLOYMENT_DRAINING_SECONDS;
-  const host = hostOf(env);
-  const ofHost = host?.isGraceFixed || !mayBeRaised ? host?.graceMs : undefined;
-  return [Number(own) * 1000, Number(ofPm2), Number(ofRailway) * 1000, Number(ofHost)].find((ms) => ms > 0);
+  try {
+    // On a platform without the addon, no room moves.
+    return addon.gracePeriodMs?.(entriesOf(env), mayBeRaised) ?? undefined;
+  } catch (error) {
+    throw new QuorateError("CONFIG", messageOf(error));
+  }
 }
 
 /**
