@@ -6,6 +6,7 @@
 
 const { types } = require("node:util");
 const { deserialize, serialize } = require("node:v8");
+const { isBareArray } = require("../../internals/node/hidden-classes.cjs");
 const { Encoder, canEncode } = require("../../internals/node/v8-format.cjs");
 const { isNative, textOf } = require("../reflect/source.cjs");
 
@@ -84,7 +85,9 @@ class Cloner extends Encoder {
     if (Array.isArray(object)) {
       // `array` notices holes, so an equal count rules out fields beside the elements.
       const isPlain =
-        prototype === Array.prototype && this.admits(object.length) && Object.values(object).length === object.length;
+        prototype === Array.prototype &&
+        this.admits(object.length) &&
+        (isBareArray(object) || Object.values(object).length === object.length);
       return isPlain ? this.array(object, object.length, depth) : this.giveUp();
     }
     const isRecord = prototype === null ? !(Symbol.toStringTag in object) : isOrdinary(prototype);

@@ -2,6 +2,7 @@
 "use strict";
 
 const { inspect, types } = require("node:util");
+const { isBareArray } = require("../../internals/node/hidden-classes.cjs");
 const { hiddenOf } = require("../../internals/node/inspector.cjs");
 const { hasIdentity } = require("../reflect/values.cjs");
 
@@ -74,7 +75,10 @@ function isDense(array) {
   const { length } = array;
   // Listing the keys makes a string of each index. Only `inspect` can list the other keys alone.
   const isLong = length >= LONG_ARRAY && Object.getPrototypeOf(array) === Array.prototype;
-  if (isLong && inspect(array, ONLY_FIELDS) === `[ ... ${length} more items, [length]: ${length} ]`) {
+  if (
+    isBareArray(array) ||
+    (isLong && inspect(array, ONLY_FIELDS) === `[ ... ${length} more items, [length]: ${length} ]`)
+  ) {
     for (let at = 0; at < length; at++) if (!(at in array)) return false;
     return true;
   }

@@ -6,6 +6,7 @@
 "use strict";
 
 const { types } = require("node:util");
+const { Model } = require("../../internals/node/hidden-classes.cjs");
 const { OBJECT } = require("./kinds.cjs");
 const { isStartOf } = require("../reflect/values.cjs");
 
@@ -35,6 +36,8 @@ class Run {
   /** @type {unknown[]} */
   others = [];
   #rowsMax = 4 * RUN_MIN;
+  /** The last object that was checked field by field. @type {Model | undefined} */
+  #checked;
   #ownNames;
   #fields;
 
@@ -85,17 +88,17 @@ class Run {
    */
   read(values, from, host) {
     const { columns, width } = this;
+    const fields = this.#fields;
     const limit = Math.min(values.length, from + this.#rowsMax);
     let at = from;
     try {
       const end = columns ? columns.read(this, values, from, limit, host) : limit;
-      for (; at < end; at++) {
-        const value = values[at];
-        if (!columns && (value === host.self || !this.#isPlain(value))) break;
-        if (!this.#readFields(value, (at - from + 1) * width - this.#fields.length)) break;
-      }
+      while (at < end && this.#isLikeModel(values[at], host)) at++;
+      for (let index = 0; index < fields.length; index++)
+        this.#readField(fields[index], width - fields.length + index, values, from, at);
     } catch {
       // The general way meets the same error, and reports it.
+      at = from;
     }
     this.#rowsMax = at < limit ? 0 : ROWS_MAX;
     return at - from;
@@ -149,19 +152,28 @@ class Run {
     return Object.getPrototypeOf(value) === this.prototype && Object.getOwnPropertySymbols(value).length === 0;
   }
 
-  /** Returns whether an object has the fields of the model. @param {object} value @param {number} cell that of the first */
-  #readFields(value, cell) {
+  /** Returns whether an object has just the ordinary fields of the model. @param {object} value @param {{ self: unknown }} host */
+  #isLikeModel(value, host) {
+    if (value === host.self) return false;
+    if (this.#checked?.matches(value)) return true;
+    if (!this.columns && !this.#isPlain(value)) return false;
     const names = Object.getOwnPropertyNames(value);
     if (!isStartOf(this.#ownNames, names, names.length) || !Object.isExtensible(value)) return false;
-    const fields = this.#fields;
-    for (let at = 0; at < fields.length; at++) {
-      const field = /** @type {PropertyDescriptor} */ (Object.getOwnPropertyDescriptor(value, fields[at]));
+    for (const key of this.#fields) {
+      const field = /** @type {PropertyDescriptor} */ (Object.getOwnPropertyDescriptor(value, key));
       if (!field.writable || !field.enumerable) return false;
-      const held = field.value;
-      if (typeof held === "number" && !Number.isNaN(held)) numbers[cell + at] = held;
-      else this.setOther(cell + at, held);
     }
+    this.#checked = Model.of(value) ?? this.#checked;
     return true;
+  }
+
+  /** Fills a column. @param {string} key @param {number} cell its first @param {any[]} values @param {number} from @param {number} end */
+  #readField(key, cell, values, from, end) {
+    for (let at = from; at < end; at++, cell += this.width) {
+      const held = values[at][key];
+      if (typeof held === "number" && !Number.isNaN(held)) numbers[cell] = held;
+      else this.setOther(cell, held);
+    }
   }
 }
 

@@ -19,7 +19,8 @@
 //
 // The inspector is opened and checked only for movable rooms. Without it, such a room reports that it cannot move.
 // A handle exists only while its socket is open, so `plainHandle` checks each one. If `canEncode` finds another format,
-// the runtime's own serializer writes the saves.
+// the runtime's own serializer writes the saves. `hidden-classes.cjs` compares objects through three intrinsics of V8,
+// which it checks itself. Without them, saves are only slower.
 "use strict";
 
 const { Socket } = require("node:net");
