@@ -15,6 +15,7 @@ const { Facts } = require("../../graph/analyze/facts.cjs");
 const { misfits } = require("../../graph/compatibility/fit.cjs");
 const { boundOf, inspectAll } = require("../../graph/serialize/functions.cjs");
 const { Holdings } = require("../../graph/compatibility/value-index.cjs");
+const { keepWarm } = require("../../graph/serialize/keep-warm.cjs");
 const { Origin } = require("../../graph/analyze/origin.cjs");
 const { Reader, isOtherRelease } = require("../../graph/serialize/reader.cjs");
 const { Writer } = require("../../graph/serialize/writer.cjs");
@@ -361,6 +362,7 @@ class Contents {
     const born = [...this.#born.keys()];
     const others = { born, births: this.#births, leftOut: [...this.leaveOut], firsts: this.#firsts };
     if (isDirect) {
+      keepWarm(this.classes);
       const { graph, bytes } = writer.encode(roots, others);
       return bytes || writer.obstacle ? { bytes, graph, writer } : this.save(false);
     }
