@@ -80,6 +80,13 @@ test("data that is written without V8 is read as V8's own bytes are", () => {
   assert.ok(count > 60);
 });
 
+test("a record keeps each kind of key while the buffer grows, and cannot exceed the limit", () => {
+  const keyOf = (at) => ["k", "é", "€"][at % 3].repeat(at % 70) + at;
+  const table = Object.fromEntries(Array.from({ length: 20_000 }, (_, at) => [keyOf(at), at % 5 ? at / 2 : keyOf(at)]));
+  assert.equal(JSON.stringify(clone({ table })), JSON.stringify({ table }));
+  assert.equal(clone({ ...new Array(1_000).fill(0.5) }, 1_000), undefined);
+});
+
 test("unusual or large data is left to V8", () => {
   const unusual = [() => {}, Symbol("a"), new Proxy({}, {}), new WeakMap(), new Error("a"), Object(1), new Array(2)];
   unusual.push(Object.assign([], { a: 1 }), Object.create({ a: 1 }), new (class extends Map {})(), new URL("a:b"));

@@ -55,7 +55,15 @@ function isOrdinary(prototype) {
   return Boolean(areOrdinary.get(prototype));
 }
 
+/** `Encoder.array` notices holes, so an equal count rules out fields beside the elements. @param {unknown[]} array */
+const isPlainArray = (array) =>
+  isBareArray(array) ||
+  (Object.getPrototypeOf(array) === Array.prototype && Object.values(array).length === array.length);
+
 class Cloner extends Encoder {
+  /** Keeps this class's optimized code alive between saves, as `keep-warm.cjs` explains. */
+  static idle = new Cloner(undefined, 0);
+
   /** The objects that are being written, by their depth. Its length is the greatest so far. @type {object[]} */
   path = [];
   hasDeepCycle = false;
@@ -81,15 +89,11 @@ class Cloner extends Encoder {
     this.#ids.set(object, this.#ids.size);
     this.path[depth] = object;
     if (depth > DEPTH_MAX || types.isProxy(object)) return this.giveUp();
+    if (Array.isArray(object))
+      return this.admits(object.length) && isPlainArray(object)
+        ? this.array(object, object.length, depth)
+        : this.giveUp();
     const prototype = Object.getPrototypeOf(object);
-    if (Array.isArray(object)) {
-      // `array` notices holes, so an equal count rules out fields beside the elements.
-      const isPlain =
-        prototype === Array.prototype &&
-        this.admits(object.length) &&
-        (isBareArray(object) || Object.values(object).length === object.length);
-      return isPlain ? this.array(object, object.length, depth) : this.giveUp();
-    }
     const isRecord = prototype === null ? !(Symbol.toStringTag in object) : isOrdinary(prototype);
     return isRecord ? this.record(object, depth) : this.builtIn(object, depth);
   }

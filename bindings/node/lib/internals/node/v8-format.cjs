@@ -35,6 +35,8 @@ const HOST_OBJECT = 0x5c;
 const TAG_BYTES_MAX = 16;
 /** A longer string is copied by native code. */
 const SHORT_STRING = 64;
+/** The most bytes of a short key with a number. */
+const FIELD_BYTES_MAX = SHORT_STRING + 2 * TAG_BYTES_MAX;
 /** A range of this length becomes a piece of the result as it is, which spares a copy. */
 const LONG_RANGE = 2_048;
 const DEPTH_MAX = 64;
@@ -102,6 +104,25 @@ function putNumber(view, at, number) {
   view.setUint8(at, DOUBLE);
   view.setFloat64(at + 1, number, true);
   return at + 9;
+}
+
+/**
+ * Writes a string if it is short and has only Latin-1, and returns where it ends. Otherwise returns 0.
+ *
+ * @param {DataView} view
+ * @param {number} at
+ * @param {string} text
+ */
+function putShortString(view, at, text) {
+  const { length } = text;
+  if (length > SHORT_STRING) return 0;
+  view.setUint16(at, LATIN1 | (length << 8), true);
+  for (let index = 0; index < length; index++) {
+    const code = text.charCodeAt(index);
+    if (code > 0xff) return 0;
+    view.setUint8(at + 2 + index, code);
+  }
+  return at + 2 + length;
 }
 
 /** @param {DataView} view @param {number} at @param {number} length */
@@ -226,17 +247,15 @@ class Encoder {
 
   /** @param {string} text */
   #string(text) {
+    this.#reserve(SHORT_STRING);
+    const end = putShortString(this.#view, this.length, text);
+    if (end > 0) this.length = end;
+    else this.#otherString(text);
+  }
+
+  /** @param {string} text */
+  #otherString(text) {
     const { length } = text;
-    if (length <= SHORT_STRING) {
-      this.#reserve(length);
-      const bytes = this.#bytes;
-      let end = this.length;
-      let bits = 0;
-      bytes[end++] = LATIN1;
-      bytes[end++] = length;
-      for (let at = 0; at < length; at++) bits |= bytes[end++] = text.charCodeAt(at);
-      if (bits <= 0xff) return void (this.length = end);
-    }
     if (!this.admits(length)) return;
     const isWide = WIDE.test(text);
     const count = isWide ? 2 * length : length;
@@ -372,15 +391,28 @@ class Encoder {
   record(object, depth) {
     let count = 0;
     this.#tag(BEGIN_RECORD);
-    // V8 reads the fields fastest in a loop of just this form.
+    let view = this.#view;
+    let limit = this.#capacity - FIELD_BYTES_MAX;
+    let end = this.length;
+    // V8 reads the fields fastest in a loop of just this form. As in `array`, it writes the commonest ones itself.
     for (const key in object) {
       if (!Object.prototype.hasOwnProperty.call(object, key)) continue;
       const value = object[key];
-      this.#string(key);
-      this.value(value, depth + 1);
+      const keyEnd = end <= limit ? putShortString(view, end, key) : 0;
       count++;
+      if (keyEnd > 0 && typeof value === "number") {
+        end = putNumber(view, keyEnd, value);
+        continue;
+      }
+      this.length = keyEnd || end;
+      if (keyEnd === 0) this.#otherString(key);
+      this.value(value, depth + 1);
       if (!this.admits(0)) return;
+      end = this.length;
+      view = this.#view;
+      limit = this.#capacity - FIELD_BYTES_MAX;
     }
+    this.length = end;
     this.#tagWith(END_RECORD, count);
   }
 
