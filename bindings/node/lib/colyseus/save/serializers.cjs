@@ -58,7 +58,7 @@ function schemaKind(trees) {
     name: "schema",
     Base,
     test: (value) => value instanceof Base,
-    keys: (ref) => trees.untypedKeys(ref, Base),
+    keys: (ref, _, listed) => trees.untypedKeys(ref, Base, listed),
     columns: (ref) => typedOf(ref).columns,
     write(ref, writer) {
       const { names, read } = typedOf(ref);
@@ -156,13 +156,14 @@ function collectionKind(trees, name) {
     name,
     Base,
     test: (value) => value instanceof Base,
-    keys: (ref) => trees.untypedKeys(ref, Base),
+    keys: (ref, _, listed) => trees.untypedKeys(ref, Base, listed),
     write(ref, writer) {
-      if (!writer.admits(push ? ref.length : ref.size)) return undefined;
-      const children = writer.putEach([...values.call(ref)]);
+      const target = trees.targetOf(ref, Base);
+      if (!writer.admits(push ? target.length : ref.size)) return undefined;
+      const children = writer.putEach([...values.call(target)]);
       const keys = push ? [] : set ? [...Base.prototype.keys.call(ref)] : Array.from(entries.call(ref), ([key]) => key);
       return [
-        idInState(trees.idOf(ref), ref, writer),
+        idInState(trees.idOf(target), ref, writer),
         children,
         keys,
         set ? trees.mapIndexes(ref) : add && trees.nextIndex(ref),

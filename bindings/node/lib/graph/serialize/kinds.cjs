@@ -23,8 +23,8 @@ const { hasIdentity } = require("../reflect/values.cjs");
  * @property {(value: any, data: any, reader: import("./reader.cjs").Reader) => void} [clear] empties a twin before
  *   any object refers to it
  * @property {(value: any, data: any, reader: import("./reader.cjs").Reader) => void} [fill]
- * @property {(value: any, written?: unknown) => Array<string | symbol>} [keys] returns the fields to save; by default
- *   all. It may get what `write` has returned.
+ * @property {(value: any, written?: unknown, listed?: Map<unknown, any>) => Array<string | symbol>} [keys] returns the
+ *   fields to save; by default all. It may get what `write` has returned, and a cache that lasts for one save.
  * @property {(value: any) => Array<[string, any]>} [contents] returns what `write` saves, for a comparison
  * @property {(value: any) => Array<Iterable<unknown>>} [elements] returns what a collection holds, without a copy
  * @property {Kind} [plain] the kind that the object had before it got data as its prototype

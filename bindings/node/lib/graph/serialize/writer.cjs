@@ -128,6 +128,8 @@ class Writer {
   #references = new Map();
   /** Takes the rows instead of the graph during `encode`. @type {RowTable | undefined} */
   #table;
+  /** The cache of `Kind.keys` during `encode`. @type {Map<unknown, any> | undefined} */
+  #listed;
   /** The rows that `#table` gets last, because `later` completes them. @type {Array<[number, Row]>} */
   #unfinished = [];
   /** How many of `functions` have been inspected. */
@@ -250,6 +252,7 @@ class Writer {
    */
   encode(roots, others) {
     const table = (this.#table = new RowTable(this.origin, this.classes.program.names.size));
+    this.#listed = new Map();
     for (const [value, anchor] of this.#references) this.#remember(value, anchor);
     const graph = this.write(roots);
     if (this.obstacle) return { graph };
@@ -522,7 +525,7 @@ class Writer {
     /** @type {Extras | undefined} */
     let extras;
     let count = 0;
-    const keys = kind.keys?.(value, data) ?? ownKeys(value);
+    const keys = kind.keys?.(value, data, this.#listed) ?? ownKeys(value);
     for (let at = 0, end = this.admits(keys.length) ? keys.length : 0; at < end; at++) {
       const key = keys[at];
       if (isLeftOut(key)) continue;

@@ -6,6 +6,7 @@
 
 const { runInThisContext } = require("node:vm");
 const { missingInSource, missingMembers } = require("../members.cjs");
+const { Model } = require("../node/hidden-classes.cjs");
 
 /** How many elements a collection is assumed to gain or lose, at most, in patches that only one side knows. */
 const UNSEEN_MAX = 1024;
@@ -162,8 +163,24 @@ class Trees {
    *
    * @param {Ref} ref
    * @param {any} Base its class in the library
+   * @param {Map<unknown, { model?: Model, keys: string[] }>} [listed] the last listing for each class, while no object changes
    */
-  untypedKeys(ref, Base) {
+  untypedKeys(ref, Base, listed) {
+    const target = this.targetOf(ref, Base);
+    const last = listed?.get(target.constructor);
+    if (last?.model?.matches(target)) return last.keys;
+    const keys = this.#listUntypedKeys(target, Base);
+    listed?.set(target.constructor, { model: last && Model.of(target), keys });
+    return keys;
+  }
+
+  /** Returns the object behind the proxy of a 0.18 array, which is faster to read, or else `ref`. @param {Ref} ref @param {any} Base */
+  targetOf(ref, Base) {
+    return (this.line !== "0.17" && Base === this.schema.ArraySchema && ref[this.schema.$changes]?.refTarget) || ref;
+  }
+
+  /** @param {Ref} ref @param {any} Base */
+  #listUntypedKeys(ref, Base) {
     const names = Object.getOwnPropertyNames(ref);
     let known = this.#lastKeys?.Class === ref.constructor ? this.#lastKeys : this.#ownKeys.get(ref.constructor);
     if (!known) {
