@@ -3,6 +3,10 @@
 // release does without a move. `compat colyseus edits` does the same with real rooms, compilers and processes.
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { Identities } from "../lib/graph/analyze/identity.cjs";
+import { Program } from "../lib/graph/analyze/program.cjs";
+import { listAt } from "../lib/graph/reflect/values.cjs";
+import { textOf } from "../lib/graph/reflect/source.cjs";
 import { create, move } from "./graph-sides.mjs";
 
 let copies = 0;
@@ -567,3 +571,16 @@ const harmless = {
   ],
 };
 for (const [title, source] of Object.entries(harmless)) moves(`${title} of a module`, ...source);
+
+test("a room's method is found although another version of the package wraps it in another file", () => {
+  class Game {}
+  // Two functions from different files stand for the wrappers.
+  const candidatesOf = (name) => {
+    const [before, after] = [listAt, textOf].map(
+      (wrapper) => new Identities(new Program(Object.entries({ Game, [name]: wrapper }))),
+    );
+    return after.candidates(name, new Map([[name, before.describe(listAt)]]));
+  };
+  assert.deepEqual(candidatesOf("method tick"), [textOf]);
+  assert.deepEqual(candidatesOf("helper"), []);
+});
