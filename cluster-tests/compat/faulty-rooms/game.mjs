@@ -4,7 +4,7 @@ import { constants } from "node:os";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { defineRoom, Room } from "@colyseus/core";
 import { WebSocketTransport } from "@colyseus/ws-transport";
-import { defineServer, movable } from "quorate/colyseus";
+import { defineServer, movable, save } from "quorate/colyseus";
 
 /** Long enough for the timer to be saved, and for the save to reach a store. */
 const ROUND_MS = 4000;
@@ -45,6 +45,12 @@ class Game extends Room {
     this.onMessage("leak", () => this.clock.setInterval(() => this.history.push(numbers(200_000)), 200));
     this.onMessage("garbage", () => this.clock.setInterval(() => numbers(1_000_000), 500));
     this.onMessage("busy", () => this.setSimulationInterval(() => block(20), 25));
+    this.onMessage("save", (client) => this.confirmSave(client));
+  }
+
+  async confirmSave(client) {
+    const failure = await save(this, { strict: true }).catch(String);
+    client.send("saved", { failure });
   }
 
   onLeave() {

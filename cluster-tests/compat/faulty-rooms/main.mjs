@@ -16,8 +16,6 @@ const MATCHES = 50;
 const JOINS_AT_ONCE = 7;
 const STEP_LIMIT_MS = 120_000;
 const SEARCH_LIMIT_MS = 600_000;
-/** Long enough for a change to be saved, and to reach a store. */
-const SAVE_MS = 4000;
 const WITH_ERROR = 4002;
 const MAY_RECONNECT = 4010;
 const CLUSTER = ["--cluster", "faulty-rooms"];
@@ -61,6 +59,15 @@ async function expectPlay(matches) {
   assert.equal(ended.length, 0, `${ended.length} innocent matches have ended`);
 }
 
+/** Waits until a player's join and messages are saved, and have reached the store if there is one. */
+async function expectSave(room) {
+  let answer;
+  room.onMessage("saved", (message) => (answer = message));
+  room.send("save");
+  await expect("the room is saved", () => answer, STEP_LIMIT_MS);
+  assert.ifError(answer.failure);
+}
+
 async function checkReplay(site, roomId) {
   assert.ok((await site.command(["status", ...CLUSTER])).text.includes(`set aside ${roomId}: a room 'game'`));
   const replay = ["rehearse", `--room=${roomId}`, GAME];
@@ -77,7 +84,7 @@ async function checkReplay(site, roomId) {
 async function joinAndVanish(client, roomId) {
   const room = await client.joinById(roomId);
   room.reconnection.maxRetries = 0;
-  await sleep(SAVE_MS);
+  await expectSave(room);
   room.connection.close(MAY_RECONNECT);
 }
 
@@ -91,7 +98,7 @@ async function playBug(
   if (delaysMs) Object.assign(room.reconnection, { maxDelay: 200, maxRetries: Infinity });
   if (source === "restore") site.machines[0].child.kill("SIGKILL");
   else room.send(source, bug);
-  if (source === "leave") await joinAndVanish(client, room.roomId);
+  if (source === "leave") await expectSave(room).then(() => joinAndVanish(client, room.roomId));
   // Like a client that repeats its unanswered inputs.
   if (source === "message") room.onReconnect(() => setImmediate(() => room.send(source, bug)));
   // The room with the largest allocations is the likeliest to meet the limit.
@@ -115,7 +122,7 @@ async function playBug(
 /** One room's code runs most of the time. Kills come as soon as all matches answer, or a little later. */
 async function playKills({ kills }, site, matches) {
   matches[0].room.send("busy");
-  await sleep(SAVE_MS);
+  await expectSave(matches[0].room);
   for (let done = 0; done < kills; done++) {
     site.machines[done % site.machines.length].child.kill("SIGKILL");
     await expect("the process is replaced", () => site.ends > done && site.isListening, STEP_LIMIT_MS);
