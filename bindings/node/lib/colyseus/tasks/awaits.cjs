@@ -9,7 +9,7 @@
 "use strict";
 
 const { promiseHooks } = require("node:v8");
-const { traceOf } = require("../../internals/node/stack.cjs");
+const { tracingHook } = require("../../internals/node/stack.cjs");
 const { scopes } = require("./async-context.cjs");
 const { shortcuts } = require("./shortcuts.cjs");
 
@@ -75,21 +75,23 @@ let latest;
  */
 let resolvedAtOnce;
 
-/** @param {object} promise @param {object | undefined} parent the awaited promise, or that of the awaiting function */
-function init(promise, parent) {
+/**
+ * Records the wait that a new promise stands for, if any. Returns its trace if that is still to be captured.
+ *
+ * @param {object} promise
+ * @param {object | undefined} parent the awaited promise, or that of the awaiting function
+ */
+function beginWait(promise, parent) {
   const scope = parent && scopes.getStore();
-  if (!parent || !scope?.activity.tracksPromises) return;
+  if (!parent || !scope?.activity.tracksPromises) return undefined;
   const { activity, seat } = scope;
-  let trace;
-  if (resolvedAtOnce && parent === latest) {
-    trace = resolvedAtOnce.trace;
-  } else {
-    const call = Mark.callOf(parent);
-    if (call?.activity !== activity || call.seat !== seat) trace = traceOf(init);
-  }
+  const same = parent === latest ? resolvedAtOnce : undefined;
+  const call = Mark.callOf(parent);
+  const trace = same || (call?.activity === activity && call.seat === seat) ? undefined : {};
   latest = promise;
   resolvedAtOnce = undefined;
-  Mark.setWait(promise, activity.beginWork("a callback", seat, trace));
+  Mark.setWait(promise, activity.beginWork("a callback", seat, same?.trace ?? trace));
+  return trace;
 }
 
 /** @param {object} promise */
@@ -116,7 +118,7 @@ function watchPromises() {
   if (!promiseHooks || isWatching) return;
   isWatching = true;
   try {
-    promiseHooks.createHook({ init, settled, before, after });
+    promiseHooks.createHook({ init: tracingHook(beginWait), settled, before, after });
   } catch {
     // Bun has no promise hooks. It cannot inspect closures either, so its rooms move only with `onCacheRoom` and
     // `onRestoreRoom`.

@@ -42,6 +42,25 @@ const READS_LATE = framesIn(traceBelow(traceBelow)).length > 0;
 const traceOf = (callee, frames = FRAMES) =>
   READS_LATE ? traceBelow(callee, frames) : withFrames(() => traceBelow(callee, frames));
 
+/**
+ * Returns a hook that passes its two arguments to `prepare`, and captures the stack of its callers into the trace that
+ * this may return. That is faster than `traceOf` within a hook, because V8 also decodes each frame that it leaves out.
+ *
+ * @param {(first: any, second: any) => Trace | undefined} prepare
+ */
+function tracingHook(prepare) {
+  /** @param {unknown} first @param {unknown} second */
+  return function hook(first, second) {
+    const trace = prepare(first, second);
+    if (!trace) return;
+    if (!READS_LATE) return void (trace.stack = traceOf(hook).stack);
+    const { stackTraceLimit } = Error;
+    Error.stackTraceLimit = FRAMES;
+    Error.captureStackTrace(trace, hook);
+    Error.stackTraceLimit = stackTraceLimit;
+  };
+}
+
 /** Returns the stack frames of the callers of `callee`, which must be running. @param {Function} callee */
 const framesBelow = (callee) => framesIn(traceOf(callee));
 
@@ -54,4 +73,4 @@ function currentFrames(limit) {
   return /** @type {NodeJS.CallSite[]} */ (Array.isArray(frames) ? frames : []);
 }
 
-module.exports = { FRAMES, currentFrames, framesBelow, framesIn, traceOf };
+module.exports = { FRAMES, currentFrames, framesBelow, framesIn, traceOf, tracingHook };
