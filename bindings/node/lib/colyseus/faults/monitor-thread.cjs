@@ -9,7 +9,7 @@ const addon = require("../../native.cjs");
 const { SLOT } = require("../tasks/running.cjs");
 const { markLog } = require("./call-log.cjs");
 const { Reporter, warn } = require("./reporter.cjs");
-const { sleep, within } = require("../wait.cjs");
+const { within } = require("../wait.cjs");
 
 const CHECK_MS = 100;
 /** The interval while the memory grows during a call, because a heap can fill within a few checks. */
@@ -177,11 +177,13 @@ function readMemory(last) {
   }
 }
 
-async function run() {
+/** Checks for as long as the thread lives. Most checks find no call, and need neither a promise nor a new timer. */
+function run() {
   let last = { at: performance.now(), memory: readMemory(Infinity) };
   let logged = { serial: 0, since: 0 };
   let marked = { isLow: false, at: last.at };
-  for (;;) {
+  const timer = setTimeout(look, CHECK_MS);
+  function look() {
     const at = performance.now();
     const memory = readMemory(last.memory);
     Atomics.store(slots, SLOT.seconds, at / 1000);
@@ -193,10 +195,14 @@ async function run() {
       markLog(descriptor, "isMemoryLow", Number(isLow));
       marked = { isLow, at };
     }
+    const hadCalls = calls.length > 0;
     follow(Math.min(at - last.at, INTERRUPT_MS), last.memory);
-    await check(memory);
     last = { at, memory };
-    await sleep(calls.some((call) => memory - call.memory > GROWING_BYTES) ? CLOSE_CHECK_MS : CHECK_MS);
+    if (!hadCalls && calls.length === 0) return void timer.refresh();
+    check(memory).then(() => {
+      if (calls.some((call) => memory - call.memory > GROWING_BYTES)) setTimeout(look, CLOSE_CHECK_MS);
+      else timer.refresh();
+    });
   }
 }
 

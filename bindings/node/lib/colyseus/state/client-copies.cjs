@@ -122,11 +122,13 @@ class Copies {
     this.#receipts.set(socket, receipt);
     const { ping } = socket;
     if (!ping) return;
+    // A ping is cheaper without data, which it needs only if there is something to confirm.
     socket.ping = (/** @type {unknown[]} */ ...words) =>
-      words.every((word) => typeof word === "function")
+      receipt.patch < this.#patch && words.every((word) => typeof word === "function")
         ? ping.call(socket, `patch ${this.#patch}`, ...words)
         : ping.apply(socket, words);
     socket.on("pong", (/** @type {unknown} */ data) => {
+      if (receipt.patch === this.#patch) return;
       const patch = Number(/^patch (\d+)$/.exec(String(data))?.[1]);
       if (patch <= this.#patch) receipt.patch = patch;
     });
