@@ -13,27 +13,48 @@ const { outside } = require("./async-context.cjs");
 
 /** After how many patches a quiet room that could not sleep tries again. */
 const RETRY_PATCHES = 20;
-/** How often a room in deep sleep is looked at. */
-const DEEP_LOOK_MS = 1_000;
+/** A room that has slept through this many patches sleeps again without waiting for an empty one. */
+const LONG_SLEEP_PATCHES = 10;
+/** How often a room in deep sleep is looked at, unless one of its timers is nearly due. */
+const DEEP_LOOK_MS = 900;
 
-/** The sleeping rooms and their shared timer, by period. @type {Map<number, { sleepers: Set<Sleeper>, timer: NodeJS.Timeout }>} */
-const groups = new Map();
 /** @type {WeakMap<object, boolean>} */
 const rewinders = new WeakMap();
 
-/** @param {number} periodMs */
-function groupOf(periodMs) {
-  let group = groups.get(periodMs);
-  if (group) return group;
+/** The sleeping rooms that one timer looks at. */
+class Group {
+  /** @type {Map<number, Group>} */
+  static #byPeriod = new Map();
   /** @type {Set<Sleeper>} */
-  const sleepers = new Set();
-  const look = () => {
+  #sleepers = new Set();
+  #timer;
+
+  /** @param {number} periodMs */
+  constructor(periodMs) {
+    this.periodMs = periodMs;
+    this.#timer = outside(() => setInterval(() => this.#look(), periodMs).unref());
+    Group.#byPeriod.set(periodMs, this);
+  }
+
+  /** @param {Sleeper} sleeper @param {number} periodMs */
+  static join(sleeper, periodMs) {
+    const group = Group.#byPeriod.get(periodMs) ?? new Group(periodMs);
+    group.#sleepers.add(sleeper);
+    return group;
+  }
+
+  /** @param {Sleeper} sleeper */
+  leave(sleeper) {
+    this.#sleepers.delete(sleeper);
+    if (this.#sleepers.size > 0) return;
+    clearInterval(this.#timer);
+    Group.#byPeriod.delete(this.periodMs);
+  }
+
+  #look() {
     const now = Date.now();
-    for (const sleeper of sleepers) if (now >= sleeper.lookAt || now < sleeper.lookAt - DEEP_LOOK_MS) sleeper.look(now);
-  };
-  group = { sleepers, timer: outside(() => setInterval(look, periodMs).unref()) };
-  groups.set(periodMs, group);
-  return group;
+    for (const sleeper of this.#sleepers) sleeper.look(now);
+  }
 }
 
 /** Returns whether a game may use lag compensation, which records each patch. @param {import("../../graph/analyze/program.cjs").Program} program */
@@ -47,8 +68,6 @@ function mayRewind(program) {
 }
 
 class Sleeper {
-  /** The system time of the next look at a room in deep sleep. That time may be set back. */
-  lookAt = 0;
   /** When the room last fell asleep, by `performance.now()`. Infinity while it is awake. */
   since = Infinity;
   #activity;
@@ -59,11 +78,15 @@ class Sleeper {
   #probe;
   /** @type {NodeJS.Timeout | undefined} */
   #timer;
+  /** @type {Group | undefined} */
+  #group;
   #periodMs = 0;
   #isDeep = false;
   /** How often the room was entered since its last patch. The next patch counts too. */
   #calls = 0;
   #quietPatches = 0;
+  /** Whether the next patch is the first after a long sleep. */
+  #hasSleptLong = false;
 
   /** @param {import("./activity.cjs").Activity} activity */
   constructor(activity) {
@@ -98,24 +121,33 @@ class Sleeper {
     const emptyAhead = this.#emptyPatches() - ticks;
     if (!(ticks >= 0 && emptyAhead > 0)) return this.#wakeAt(now);
     this.#skip(ticks);
-    if (this.#isDeep)
-      this.lookAt = this.#clock.currentTime + Math.min(emptyAhead * this.#periodMs, DEEP_LOOK_MS - this.#periodMs);
+    if (this.#isDeep) this.#chooseGroup(emptyAhead);
+  }
+
+  /** @param {number} emptyAhead how many of the next patches have nothing to do */
+  #chooseGroup(emptyAhead) {
+    const mayRest = this.#isDeep && (emptyAhead - 2) * this.#periodMs > DEEP_LOOK_MS;
+    const lookMs = mayRest ? Math.max(DEEP_LOOK_MS, this.#periodMs) : this.#periodMs;
+    if (this.#group?.periodMs === lookMs) return;
+    this.#group?.leave(this);
+    this.#group = Group.join(this, lookMs);
   }
 
   /** @param {NodeJS.Timeout} timer @param {boolean} hasSent */
   #afterPatch(timer, hasSent) {
     this.#quietPatches = hasSent || this.#calls > 1 ? 0 : this.#quietPatches + 1;
+    const isDue = this.#hasSleptLong || this.#quietPatches % RETRY_PATCHES === 1;
     this.#calls = 0;
-    if (this.#quietPatches % RETRY_PATCHES !== 1 || !this.#maySleep()) return;
+    this.#hasSleptLong = false;
+    if (!isDue || hasEnded(timer) !== false || !this.#maySleep()) return;
     this.#timer = timer;
     this.#periodMs = Math.trunc(Number(periodOf(timer)));
     this.#probe = PatchProbe.of(this.#activity.internals, this.#activity.room);
-    if (!this.#probe || this.#emptyPatches() < 2) return void (this.#probe = undefined);
-    this.#isDeep &&= this.#probe.reportChanges(() => this.wake());
-    this.lookAt = 0;
+    const emptyAhead = this.#probe ? this.#emptyPatches() : 0;
+    if (emptyAhead < 2 || !this.#probe?.reportChanges(() => this.wake())) return void (this.#probe = undefined);
     this.since = performance.now();
     reschedule(timer, NEVER_MS, NEVER_MS);
-    groupOf(this.#periodMs).sleepers.add(this);
+    this.#chooseGroup(emptyAhead);
   }
 
   #maySleep() {
@@ -128,7 +160,7 @@ class Sleeper {
 
   /** Returns how many patches after the clock's last tick have nothing to do. */
   #emptyPatches() {
-    if (hasEnded(this.#timer) !== false || this.#probe?.hasWork) return 0;
+    if (this.#probe?.hasWork) return 0;
     let ms = Infinity;
     for (const { active, paused, elapsedTime, time } of this.#clock.delayed)
       if (active && !paused && time - elapsedTime < ms) ms = time - elapsedTime;
@@ -152,16 +184,14 @@ class Sleeper {
     const missed = Math.ceil((now - this.#clock.currentTime) / periodMs) - 1;
     if (missed > 0) this.#skip(this.#emptyPatches() < missed ? missed - 1 : missed);
     this.#probe = undefined;
+    this.#hasSleptLong = performance.now() - this.since >= LONG_SLEEP_PATCHES * periodMs;
     this.since = Infinity;
     this.#quietPatches = 0;
     // The system time may have been set back.
     const leftMs = Math.min(this.#clock.currentTime + periodMs - now, periodMs);
     if (!hasEnded(this.#timer)) reschedule(this.#timer, leftMs > 0 ? leftMs : 0, periodMs);
-    const { sleepers, timer } = groupOf(periodMs);
-    sleepers.delete(this);
-    if (sleepers.size > 0) return;
-    clearInterval(timer);
-    groups.delete(periodMs);
+    this.#group?.leave(this);
+    this.#group = undefined;
   }
 }
 

@@ -63,6 +63,9 @@ class PatchProbe {
   constructor(room, lateFrames) {
     this.room = room;
     this.serializer = room._serializer;
+    this.hasViews = Boolean(this.serializer.hasFilters);
+    /** The encoder, for as long as it must be asked for changes. */
+    this.encoder = this.serializer.encoder;
     this.lateFrames = lateFrames;
     /** The clients of a room share this list. @type {unknown[]} */
     this.queue =
@@ -74,6 +77,8 @@ class PatchProbe {
   /** Calls `notify` at each change of the room's typed state. Returns false if it cannot. @param {() => void} notify */
   reportChanges(notify) {
     const root = this.serializer.encoder?.root;
+    // A stream can get a backlog without a change.
+    if (!root?.streamTrees?.size) this.encoder = undefined;
     if (!root || Object.hasOwn(root, "enqueueChangeTree")) return true;
     const { enqueueChangeTree } = root;
     if (!enqueueChangeTree) return false;
@@ -85,11 +90,11 @@ class PatchProbe {
   }
 
   get hasWork() {
-    const { room, serializer } = this;
+    const { room, serializer, encoder } = this;
     if (room._serializer !== serializer || room.onBeforePatch) return true;
     if (this.queue.length > 0 || this.lateFrames.length > 0) return true;
-    if (serializer.encoder && serializer.encoder.hasChanges !== false) return true;
-    if (serializer.hasFilters) for (const { view } of room.clients) if (view?.changes.size > 0) return true;
+    if (encoder && encoder.hasChanges !== false) return true;
+    if (this.hasViews) for (const { view } of room.clients) if (view?.changes.size > 0) return true;
     return false;
   }
 }
