@@ -108,7 +108,13 @@ class Match {
     this.ownership = new Ownership(this);
     activity.isFrozen = () => this.frozen !== undefined || (this.stage === "restoring" && activity.isPaused);
     activity.classes = fleet.types.classesOf(room.roomName);
-    activity.sleeper?.start(plan.sleepsDeeply && !this.hasHooks);
+    this.sleepsDeeply = plan.sleepsDeeply && !this.hasHooks;
+    if (plan.sleepsDeeply && this.hasHooks)
+      warnOnce(
+        "QUORATE_DEEP_SLEEP_IGNORED",
+        `'deepSleep' has no effect on the room '${room.roomName}', because it has onCacheRoom or onRestoreRoom. Remove the option or the hooks`,
+      );
+    activity.sleeper?.start(this.sleepsDeeply);
     /** @type {Contents} */
     this.contents = new Contents(this, activity.classes);
     /** @type {SizeGuard} */
