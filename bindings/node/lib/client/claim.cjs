@@ -155,6 +155,12 @@ class Claim {
     return /** @type {Claim} */ (claim).#number;
   }
 
+  /** Makes a claim's next calls wait for a promise. @param {object} claim @param {Promise<void>} promise */
+  static delay(claim, promise) {
+    const own = /** @type {Claim} */ (claim);
+    own.#last = own.#last.then(() => promise);
+  }
+
   #error() {
     return new QuorateError(
       "LOST",
@@ -243,5 +249,6 @@ function survey(shared, names, tailLength) {
 }
 
 const numberOfClaim = Claim.numberOf;
+const delayClaim = Claim.delay;
 
-module.exports = { ask, claim, data, follow, numberOfClaim, survey };
+module.exports = { ask, claim, data, delayClaim, follow, numberOfClaim, survey };

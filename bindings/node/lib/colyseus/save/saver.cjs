@@ -31,6 +31,13 @@ const BUSY_ROUNDS_MAX = 16;
 /** How long a room with `deepSleep` goes without a search for changes, at most. */
 const DEEP_SLEEP_MS = 30_000;
 
+/**
+ * Changes when even an unchanged room must be saved again. The cluster counts a takeover as successful only once the
+ * new owner saves, and after a failover it may have lost the last save.
+ *
+ * @typedef {{ epoch?: number, failovers: number, heartbeat?: string }} Version
+ */
+
 class Saver {
   /** The savers of all running rooms, which share one timer. @type {Set<Saver>} */
   static #all = new Set();
@@ -58,6 +65,8 @@ class Saver {
   /** @type {import("./schedule.cjs").Schedule | undefined} */
   #schedule;
   #savedId = 0;
+  /** The start of the latest sleep in which the ids were counted. */
+  #countedInSleep = NaN;
   /**
    * The comma-separated session ids in the stored save, or null if only a note is stored.
    *
@@ -66,7 +75,7 @@ class Saver {
   #players;
   /** @type {number | undefined} */
   #blockedAt;
-  /** The save that the cluster is known to have. @type {{ version: string, changes: Changes } | undefined} */
+  /** The save that the cluster is known to have. @type {{ version: Version, changes: Changes } | undefined} */
   #stored;
   /** How many consecutive rounds of the schedule have saved the room. */
   #busyRounds = 0;
@@ -111,34 +120,38 @@ class Saver {
     return this.#stored?.changes.dependsOnTime ?? true;
   }
 
-  /**
-   * Changes when even an unchanged room must be saved again. The cluster counts a takeover as successful only once the
-   * new owner saves, and after a failover it may have lost the last save.
-   */
+  /** @returns {Version} */
   get #version() {
     const { claim, fleet } = this.match;
-    return `${claim?.epoch} ${fleet.failovers} ${this.#schedule?.heartbeat}`;
+    return { epoch: claim?.epoch, failovers: fleet.failovers, heartbeat: this.#schedule?.heartbeat };
   }
 
-  /** Returns whether `deepSleep` lets the room count as unchanged without a scan. @param {number} now */
-  isInDeepSleep(now) {
-    const { plan, activity, delivery, seats, room, hasHooks } = this.match;
-    if (!plan.sleepsDeeply || hasHooks || !activity.sleeper || delivery.hasChanged) return false;
+  /** Whether the stored save is enough for a room that has not changed since. */
+  get #isStoredValid() {
+    if (!this.#stored || this.match.claim?.lost.aborted) return false;
+    const { epoch, failovers, heartbeat } = this.#stored.version;
+    const now = this.#version;
+    return epoch === now.epoch && failovers === now.failovers && heartbeat === now.heartbeat;
+  }
+
+  /** Like `verify`, if `deepSleep` lets the room count as unchanged without a scan. @param {number} now */
+  verifyByDeepSleep(now) {
+    const { sleepsDeeply, activity, delivery, seats, room } = this.match;
+    if (!sleepsDeeply || !activity.sleeper || delivery.hasChanged || this.#saving) return false;
     const readAt = Math.max(this.#scannedAt, this.savedAt);
+    if (activity.sleeper.since >= readAt || now - readAt >= this.#deepSleepMs || !this.#isStoredValid) return false;
     // The seat of an absent player counts down without waking the room.
-    const areAllPresent = seats.standIns.absent.size === 0 && seats.all.size === room.clients.length;
-    return activity.sleeper.since < readAt && now - readAt < this.#deepSleepMs && areAllPresent;
+    if (seats.standIns.absent.size > 0 || seats.all.size !== room.clients.length) return false;
+    this.verifiedAt = now;
+    this.#busyRounds = 0;
+    return true;
   }
 
   /** Returns whether the cluster is known to have the room as it is now. */
   verify() {
     const now = performance.now();
-    let isCurrent = this.#stored?.version === this.#version && !this.match.claim?.lost.aborted;
-    if (isCurrent && !this.isInDeepSleep(now)) {
-      isCurrent = !this.#stored?.changes.exist();
-      if (isCurrent) this.#scannedAt = now;
-    }
-    if (isCurrent) this.verifiedAt = now;
+    const isCurrent = this.#isStoredValid && !this.#stored?.changes.exist();
+    if (isCurrent) this.verifiedAt = this.#scannedAt = now;
     this.#busyRounds = isCurrent ? 0 : this.#busyRounds + 1;
     return isCurrent;
   }
@@ -264,12 +277,22 @@ class Saver {
     const { match } = this;
     match.checkLoss();
     const mustRetry = this.error && !(this.#schedule && this.#schedule.everyMs <= RETRY_MS);
-    const hasManyIds = match.hasSchema && match.internals.trees.nextId(match.room.state) - this.#savedId > GAP / 2;
     // Reliable clients keep their inputs until a save, and have room only for so many.
     const hasInputs = match.delivery.hasChanged && performance.now() - this.savedAt > INPUTS_MS;
-    if (this.#saving || !(hasManyIds || mustRetry || hasInputs)) return false;
+    if (this.#saving || !(mustRetry || hasInputs || this.#hasManyIds())) return false;
     this.save();
     return true;
+  }
+
+  /** Returns whether the state has used up half of the ids that a restore would skip. */
+  #hasManyIds() {
+    const { match } = this;
+    // A new object in the state wakes the room.
+    const since = match.activity.sleeper?.since ?? Infinity;
+    if (since === this.#countedInSleep) return false;
+    const hasMany = match.hasSchema && match.internals.trees.nextId(match.room.state) - this.#savedId > GAP / 2;
+    if (!hasMany && since < Infinity) this.#countedInSleep = since;
+    return hasMany;
   }
 }
 

@@ -11,6 +11,7 @@
 const { randomBytes } = require("node:crypto");
 const { setImmediate: nextTurn } = require("node:timers/promises");
 const { outside } = require("../tasks/async-context.cjs");
+const { Batch } = require("./batch.cjs");
 const { stepsAhead } = require("./read-ahead.cjs");
 
 const PREFIX = "colyseus:heartbeat:";
@@ -47,6 +48,7 @@ class Schedule {
   #timer;
   #isInRound = false;
   #sliceEnd = 0;
+  #batch;
   /** @type {Promise<import("../../../index.js").Claim | null> | undefined} */
   #claim;
   #isWriting = false;
@@ -60,6 +62,7 @@ class Schedule {
   constructor(fleet, everyMs) {
     this.fleet = fleet;
     this.everyMs = everyMs;
+    this.#batch = new Batch(fleet);
   }
 
   /** @param {Saver} saver */
@@ -81,34 +84,45 @@ class Schedule {
 
   async #runRound() {
     this.#isInRound = true;
-    const begin = performance.now();
-    this.#sliceEnd = begin + SLICE_MS;
-    for (const saver of this.#savers) {
-      if (saver.isInDeepSleep(begin)) continue;
-      for (const step of stepsAhead(saver.match)) {
-        step();
-        if (performance.now() >= this.#sliceEnd) await this.#nextSlice();
-      }
-    }
     const at = performance.now();
+    this.#sliceEnd = at + SLICE_MS;
     // quorate 0.5 ignores heartbeats. Without them, the passing of time is a change.
     const hasHeartbeat = !this.#hasFailed && !this.fleet.processes.someIgnoreHeartbeats;
     let isHeartbeatDue = this.#hasFailed;
     /** @type {Saver[]} */
     const changed = [];
-    await this.#inSlices(this.#savers, (saver) => {
+    const noteUnchanged = (/** @type {Saver} */ saver) => {
       const lagMaxMs = saver.dependsOnTime ? 0 : CLOCK_LAG_MAX_MS;
-      if (!saver.verify() || (!hasHeartbeat && at - saver.savedAt >= lagMaxMs)) changed.push(saver);
+      if (!hasHeartbeat && at - saver.savedAt >= lagMaxMs) changed.push(saver);
       else isHeartbeatDue ||= at - this.#writtenAt >= lagMaxMs;
-    });
-    // The saves come after all the scans, so that those of one slice fill a log entry.
+    };
+    const toScan = this.#skipDeepSleepers(at, noteUnchanged);
+    for (const saver of toScan) {
+      for (const step of stepsAhead(saver.match)) {
+        step();
+        if (performance.now() >= this.#sliceEnd) await this.#nextSlice();
+      }
+    }
+    await this.#inSlices(toScan, (saver) => (saver.verify() ? noteUnchanged(saver) : changed.push(saver)));
+    // The saves come after all the scans, so that they share a log entry with each other and with the heartbeat.
     await this.#inSlices(changed, (saver) => {
-      this.fleet.driver.handle.batchWithSaves();
+      this.#batch.add(saver.match);
       saver.save();
     });
+    this.#batch.send();
     this.#isInRound = false;
     if (isHeartbeatDue && !this.#isWriting && this.#savers.size > 0) this.#writeHeartbeat(at);
     if ((isHeartbeatDue || !hasHeartbeat) && at >= this.#tableDueAt) this.#readTable();
+  }
+
+  /** Returns the savers whose rooms must be scanned. @param {number} at @param {(saver: Saver) => void} skip gets the others */
+  #skipDeepSleepers(at, skip) {
+    const toScan = [];
+    for (const saver of this.fleet.outage.isCutOff ? [] : this.#savers) {
+      if (saver.verifyByDeepSleep(at)) skip(saver);
+      else toScan.push(saver);
+    }
+    return toScan;
   }
 
   /**
@@ -129,6 +143,7 @@ class Schedule {
 
   async #nextSlice() {
     const begin = performance.now();
+    this.#batch.sendIfDue(begin);
     await nextTurn();
     const now = performance.now();
     this.#sliceEnd = now + Math.min(Math.max(SLICE_MS, now - begin), SLICE_MAX_MS);

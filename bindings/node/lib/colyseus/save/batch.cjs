@@ -1,0 +1,46 @@
+// Holds back the saves that a round captures in several turns of the event loop, so that they share a log entry. An entry
+// costs the cluster more than capturing a small room does.
+//
+// Invariant: the calls of each claim keep their order.
+"use strict";
+
+const { delayClaim } = require("../../client/claim.cjs");
+const { signal } = require("../wait.cjs");
+
+/** After this time, a batch is sent at the end of the slice. */
+const HOLD_MS = 20;
+
+class Batch {
+  #fleet;
+  /** @type {ReturnType<typeof signal> | undefined} */
+  #sent;
+  #dueAt = Infinity;
+
+  /** @param {import("../fleet.cjs").Fleet} fleet */
+  constructor(fleet) {
+    this.#fleet = fleet;
+  }
+
+  /** Makes a room's next save a part of the batch. @param {import("../room/match.cjs").Match} match */
+  add({ claim, delivery }) {
+    // With `holdOutput`, players wait for the save.
+    if (!claim || delivery.output) return this.#fleet.driver.handle.batchWithSaves();
+    if (!this.#sent) this.#dueAt = performance.now() + HOLD_MS;
+    delayClaim(claim, (this.#sent ??= signal()).promise);
+  }
+
+  /** @param {number} now */
+  sendIfDue(now) {
+    if (now >= this.#dueAt) this.send();
+  }
+
+  send() {
+    if (!this.#sent) return;
+    this.#sent.resolve();
+    this.#sent = undefined;
+    this.#dueAt = Infinity;
+    this.#fleet.driver.handle.batchWithSaves();
+  }
+}
+
+module.exports = { Batch };
