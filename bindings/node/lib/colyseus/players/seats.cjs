@@ -164,7 +164,9 @@ class Seats {
    * local variables cannot be saved.
    */
   get obstacle() {
-    const name = [...this.all.values()].find((seat) => seat.reconnection && seat.hook && seat.hasRemoved)?.hook?.name;
+    let name;
+    for (const { reconnection, hook, hasRemoved } of this.all.values())
+      if (reconnection && hasRemoved) name ??= hook?.name;
     return (
       name &&
       `${name}() has taken objects out of the state, and awaits a reconnection. Keep them in a field, and put them back in onReconnect`
@@ -390,6 +392,30 @@ class Seats {
     });
     const reservations = internals.reservations(room).filter(([sessionId]) => !this.all.has(sessionId));
     return { players, views: views.map((view) => internals.trees.saveView(room.state, view)), reservations };
+  }
+
+  /**
+   * Notes all that `save(false)` reads. Returns false unless all players are connected, and no other is expected.
+   *
+   * @param {import("../../graph/serialize/baseline.cjs").Baseline} baseline
+   */
+  scanIfSettled(baseline) {
+    const { room, standIns } = this;
+    if (standIns.absent.size > 0 || this.match.activity.isPaused || this.internals.hasReservations(room, this.all))
+      return false;
+    baseline.noteEach(room.clients);
+    for (const { client, used, next, identity, shape, reconnection } of this.all.values()) {
+      if (reconnection || client.ref.closing) return false;
+      baseline.note(client);
+      baseline.note(client.sessionId);
+      baseline.note(client.reconnectionToken);
+      baseline.note(used);
+      baseline.note(next?.token);
+      baseline.note(standIns.copies.reflected.has(client.sessionId));
+      baseline.note(identity);
+      baseline.note(shape);
+    }
+    return true;
   }
 
   /**

@@ -8,7 +8,7 @@ const { readsClocks } = require("../tasks/clocks.cjs");
 const { Baseline } = require("../../graph/serialize/baseline.cjs");
 const { ClonedData, bytesLeftAfter } = require("../../graph/serialize/cloned-data.cjs");
 const { cloneToPieces } = require("../../graph/serialize/cloner.cjs");
-const { captureCommon, captureState, namedTimers, workOf } = require("./snapshot.cjs");
+const { captureState, namedTimers, scanCommon, workOf } = require("./snapshot.cjs");
 
 /** How far the room's clock may drift from that of the process, as it does when the system time is set. */
 const DRIFT_MAX_MS = 100;
@@ -88,7 +88,6 @@ class Changes {
   /** @param {Baseline} baseline @param {import("./format.cjs").Saved} [saved] */
   #scan(baseline, saved) {
     const match = this.#match;
-    baseline.noteData(captureCommon(match, match.hasHooks));
     const written = this.#written;
     if (written) written.classes.closures.atOnce(() => match.contents.scan(baseline, written));
     else
@@ -96,6 +95,7 @@ class Changes {
         isFirst: Boolean(saved),
         isOrdinary: this.#isOrdinary,
       });
+    if (!baseline.hasChanged) scanCommon(baseline, match);
   }
 }
 

@@ -197,6 +197,7 @@ class Contents {
    */
   #entries() {
     const { program, outside } = this.classes;
+    if (outside.registries.size === 0) return [];
     const keys = [this.self.roomId, ...this.seats.all.keys()];
     return [...outside.registries].flatMap(([registry, first]) => {
       const name = String(program.names.get(registry));
@@ -377,7 +378,15 @@ class Contents {
    * @param {import("../../graph/serialize/baseline.cjs").Written} written
    */
   scan(baseline, written) {
-    for (const [name, value] of this.#roots()) {
+    const { state } = this.self;
+    this.attached = this.match.internals.trees.all(state);
+    baseline.note(state);
+    for (const task of this.#tasks()) {
+      baseline.note(task.key);
+      baseline.note(task);
+    }
+    for (const { client } of this.seats.all.values()) baseline.note(client);
+    for (const { name, value } of this.#entries()) {
       baseline.note(name);
       baseline.note(value);
     }

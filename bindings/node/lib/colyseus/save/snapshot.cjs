@@ -87,25 +87,54 @@ function captureState(match) {
   };
 }
 
+/** @param {Match} match @param {boolean} isOnlyState */
+function captureSeats(match, isOnlyState) {
+  const seats = match.seats.save(isOnlyState);
+  seats.reservations = fittingReservations(match, seats.reservations);
+  return seats;
+}
+
 /** Returns the fields that every save has, except for the clocks and those that never change. @param {Match} match @param {boolean} isOnlyState */
 function captureCommon(match, isOnlyState) {
   const { room, internals } = match;
   const listing = Object.entries(internals.listing(room)).filter(([name]) => !OF_OWNER.includes(name));
   if (match.hasSchema && room.state.constructor !== match.shape.classes[0]?.[0])
     throw new Obstacle("this.state is of another class than after onCreate. Set it there, and keep its class");
-  const seats = match.seats.save(isOnlyState);
-  seats.reservations = fittingReservations(match, seats.reservations);
   return {
     settings: isOnlyState ? undefined : Object.fromEntries(SETTINGS.map((name) => [name, room[name]])),
     failures: 0,
     nextId: match.hasSchema ? internals.trees.nextId(room.state) : 0,
-    seats,
+    seats: captureSeats(match, isOnlyState),
     isLocked: !match.isLockedToStay && internals.isLockedByGame(room),
     isOpen: !room.locked,
     maxClients: room.maxClients,
     autoDispose: room.autoDispose,
     listing: Object.fromEntries(listing),
   };
+}
+
+/**
+ * Notes all that `captureCommon` reads, without building its result.
+ *
+ * @param {import("../../graph/serialize/baseline.cjs").Baseline} baseline
+ * @param {Match} match
+ */
+function scanCommon(baseline, match) {
+  const { room, internals } = match;
+  const listing = internals.listing(room);
+  for (const name of Object.keys(listing)) {
+    if (OF_OWNER.includes(name)) continue;
+    baseline.note(name);
+    baseline.noteData(listing[name]);
+  }
+  for (const name of SETTINGS) baseline.note(room[name]);
+  baseline.note(room.state?.constructor);
+  baseline.note(match.hasSchema && internals.trees.nextId(room.state));
+  baseline.note(!match.isLockedToStay && internals.isLockedByGame(room));
+  baseline.note(room.locked);
+  baseline.note(room.maxClients);
+  baseline.note(room.autoDispose);
+  if (match.hasHooks || !match.seats.scanIfSettled(baseline)) baseline.noteData(captureSeats(match, match.hasHooks));
 }
 
 /** @param {Match} match @param {boolean} isOnlyState */
@@ -288,5 +317,6 @@ module.exports = {
   captureState,
   namedTimers,
   restore,
+  scanCommon,
   workOf,
 };

@@ -82,12 +82,13 @@ class ForeignTimers {
    */
   obstacle(contents, ofServices, partsOf) {
     this.#sweep();
+    if (this.#timers.size + ofServices.length === 0) return undefined;
     /** @type {ForeignTimer[]} */
     const timers = [
       ...this.#timers,
       ...ofServices.map(({ handle, callback, args }) => ({ timeout: handle, values: [callback, ...args], since: 0 })),
     ];
-    const parts = timers.length > 0 ? partsOf() : new Set();
+    const parts = partsOf();
     for (const timer of timers) {
       const [frame] = timer.caller?.frames ?? [];
       const starter = timer.caller?.library?.name ?? frame?.getTypeName() ?? "a service";

@@ -136,7 +136,8 @@ class Baseline {
  */
 function scanObjects(baseline, written) {
   const { classes, host, values, constants } = written;
-  const privateFields = new PrivateFields(values);
+  /** @type {PrivateFields | undefined} */
+  let privateFields;
   /** Takes the place of the writer in `Kind.write`. @type {any} */
   const writer = {
     host,
@@ -172,6 +173,7 @@ function scanObjects(baseline, written) {
       at = end - 1;
     }
     if (info.privateFields.length + info.tables.length === 0) continue;
+    privateFields ??= new PrivateFields(values);
     for (const [name, field] of classes.hiddenFields(value, info, privateFields.read(at, info.privateFields))) {
       baseline.note(name);
       if (!isLeftOut(name)) baseline.note(field);

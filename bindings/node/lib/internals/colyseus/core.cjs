@@ -26,8 +26,29 @@ const LATE_ROOM_FIELDS = [
   ...TESTING_FIELDS,
 ];
 const HOOKS = ["onCreate", "onJoin", "onDrop", "onReconnect", "onLeave", "onDispose"];
-const CLIENT_FIELDS =
-  /^(id|sessionId|reconnectionToken|state|ref|raw|_(enqueuedMessages|afterNextPatchQueue|numMessagesLastSecond|messageCountResetsAt|lastMessageTime|joinedAt|pendingFrames|pendingFrameClients|input|inputDecoder|inputBuffer|inputAccessor|reckonBaseline|lastInputReceivedAt|receivedInputCount))$/;
+const CLIENT_FIELDS = new Set([
+  "id",
+  "sessionId",
+  "reconnectionToken",
+  "state",
+  "ref",
+  "raw",
+  "_enqueuedMessages",
+  "_afterNextPatchQueue",
+  "_numMessagesLastSecond",
+  "_messageCountResetsAt",
+  "_lastMessageTime",
+  "_joinedAt",
+  "_pendingFrames",
+  "_pendingFrameClients",
+  "_input",
+  "_inputDecoder",
+  "_inputBuffer",
+  "_inputAccessor",
+  "_reckonBaseline",
+  "_lastInputReceivedAt",
+  "_receivedInputCount",
+]);
 /** The built-in room methods with side effects, which must be intercepted while a room moves. */
 const REMOTE_METHODS = /** @type {const} */ ([
   "_reserveSeat",
@@ -300,6 +321,11 @@ class Internals {
     return open.map(([sessionId, [options, auth]]) => [sessionId, options, auth]);
   }
 
+  /** @param {Room} room @param {Map<string, unknown>} seated the session ids that do not count */
+  hasReservations(room, seated) {
+    return Object.keys(room["_reservedSeats"]).some((sessionId) => !seated.has(sessionId));
+  }
+
   /** Returns the reservation of a new player. @param {Room} room @param {string} sessionId @returns {[string, unknown, unknown] | undefined} */
   reservationOf(room, sessionId) {
     if (!this.isReserved(room, sessionId)) return undefined;
@@ -474,7 +500,7 @@ class Internals {
 
   /** Returns `auth`, `userData`, `view` and the fields that the game has given a client. @param {Client} client */
   fieldsOfClient(client) {
-    return Object.keys(client).filter((key) => !CLIENT_FIELDS.test(key));
+    return Object.keys(client).filter((key) => !CLIENT_FIELDS.has(key));
   }
 
   /** Returns the objects that Colyseus has made for a room, by name. @param {Room} room @returns {Array<[string, unknown]>} */
