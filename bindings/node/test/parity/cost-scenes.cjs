@@ -89,9 +89,11 @@ scene("sleeping rooms in any phase keep the time of plain ones", Table, async (i
     groups.push([await create("plain"), await create("movable"), await create("deep")]);
   // The calls come at odd times and the patches at even ones, because their order would otherwise be open.
   await world.pass(1);
-  for (let step = 0; step < 60; step++) {
-    for (const room of groups[step % groups.length]) room.set((step * 137) % 900);
-    await world.pass((step * 86) % 400);
+  for (let step = 0; step < 80; step++) {
+    // The last timers are long enough for deep sleep.
+    const scale = step < 60 ? 1 : 5;
+    for (const room of groups[step % groups.length]) room.set(scale * ((step * 137) % 900));
+    await world.pass(scale * ((step * 86) % 400));
   }
   for (const [plain, ...others] of groups)
     for (const { readings } of others) assert.deepEqual(readings, plain.readings);
@@ -131,6 +133,74 @@ scene(
   },
   { deepSleep: true },
 );
+
+/** Each changes a part of a save that is outside the object graph, or a root of that graph. */
+const UNSEEN_CHANGES = {
+  metadata: ({ room }) => (room._listing.metadata = { tags: [] }),
+  "nested metadata": ({ room }) => room.metadata.tags.push("a"),
+  "the listing": ({ room }) => (room._listing.private = true),
+  autoDispose: ({ room }) => (room.autoDispose = false),
+  maxClients: ({ room }) => (room.maxClients = 9),
+  "a setting": ({ room }) => (room.maxMessagesPerSecond = 99),
+  "the lock": ({ room }) => room.lock(),
+  "the order of the clients": ({ room }) => room.clients.reverse(),
+  "a token": ({ room }) => (room.clients[0].reconnectionToken = "other"),
+  "a used token": ({ match }) => ([...match.seats.all.values()][0].used = "other"),
+  "the next token": ({ match }) => ([...match.seats.all.values()][0].next = { token: "other" }),
+  "a field of a client": ({ room }) => (room.clients[0].team = 1),
+  "a new timer": ({ room }) => room.clock.setTimeout(Math.random, 100_000),
+  "a cleared timer": ({ room }) => room.limit.clear(),
+  "a reservation": ({ room }) => (room._reservedSeats.guest = [{}, undefined, false, false]),
+  "its end": ({ room }) => delete room._reservedSeats.guest,
+};
+
+scene("a scan finds each change to what Colyseus keeps for a room", Table, async (it) => {
+  for (const [name, change] of Object.entries(UNSEEN_CHANGES)) {
+    await world.pass(2_020);
+    assert.ok(it.match.saver.verify(), name);
+    change(it);
+    assert.ok(!it.match.saver.verify(), name);
+  }
+});
+
+scene(
+  "held output covers a change that has not woken a room in deep sleep",
+  Table,
+  async (it) => {
+    await fallAsleep(it);
+    it.room.notes.count++;
+    it.room.clients[0].send("news", 1);
+    await world.until("the message", () => hearsNews(it.stays));
+    await it.crash();
+    assert.equal(it.room.notes.count, 1);
+  },
+  { deepSleep: true, holdOutput: true },
+);
+
+scene("deepSleep with hooks causes a warning", Table, async () => {
+  class Hooked extends Table {
+    onCacheRoom() {}
+  }
+  const reports = [];
+  world.on("report", (_, text) => reports.push(text));
+  world.server.define("hooked", world.quorate.movable(Hooked, { deepSleep: true }));
+  await world.finish(matchMaker.handleCreateRoom("hooked", {}));
+  assert.match(String(reports), /'deepSleep' has no effect on the room 'hooked'/);
+});
+
+scene("a save that waits for its batch is not overtaken", Table, async ({ match }) => {
+  const { claim, fleet } = match;
+  const batch = new (world.part("save/batch").Batch)(fleet);
+  const done = [];
+  batch.add(match);
+  claim.save("first").then(() => done.push("save"));
+  claim.finish().then(() => done.push("finish"));
+  await world.pass(10);
+  assert.deepEqual(done, []);
+  batch.sendIfDue(performance.now() + 1_000);
+  await world.until("both calls", () => done.length === 2);
+  assert.deepEqual(done, ["save", "finish"]);
+});
 
 /** Returns a function that tells how often a method has been called. */
 function countCalls(holder, name) {
