@@ -1,4 +1,5 @@
 // A game process for play-cost.mjs, with plain Colyseus or with the README's lines.
+import { readFileSync } from "node:fs";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { Room, Server, matchMaker } from "@colyseus/core";
 import { ArraySchema, Encoder, MapSchema, Schema, type } from "@colyseus/schema";
@@ -11,7 +12,8 @@ const TICK_MS = 50;
 const TURN_LIMIT_MS = 600_000;
 const BULLET_MS = 2_000;
 const WARM_UP_TICKS = 300;
-Encoder.BUFFER_SIZE = 64 * ENTITIES;
+const CROWD = 5_000;
+Encoder.BUFFER_SIZE = 64 * (place.game === "Crowd" ? CROWD : ENTITIES);
 
 function typed(fields) {
   class Typed extends Schema {}
@@ -90,6 +92,15 @@ class Shooter extends Arena {
   }
 }
 
+/** A large arena without a game loop, whose saves are timed. */
+class Crowd extends Arena {
+  onCreate() {
+    super.onCreate();
+    this.setSimulationInterval(undefined);
+    while (this.made < CROWD) this.addEntity();
+  }
+}
+
 /** Each method with a parameter `count` repeats one step. */
 class Calls extends Room {
   autoDispose = false;
@@ -155,13 +166,20 @@ class Table extends Room {
   }
 }
 
-const moving = place.cluster && (await import("quorate/colyseus"));
+const moving = place.cluster && (await import(`${process.env.QUORATE_TEST_ADDON}/colyseus`));
 const { presence, driver } = await services(place);
 const server = new Server({ greet: false, transport: new WebSocketTransport(), presence, driver });
-const Game = { Arena, Calls, Shooter, Table }[place.game];
+const Game = { Arena, Calls, Crowd, Shooter, Table }[place.game];
 server.define(place.game, moving ? moving.movable(Game, { saveEveryMs: 1_000, ...place.options }) : Game);
 moving?.attach(server, process.env.FLY_MACHINE_ID ? { flyReplay: true } : {});
 await server.listen(place.port, place.ip);
+
+/** Returns the CPU time of this thread in microseconds. */
+function threadTime() {
+  // This call makes the kernel bring the figure up to date.
+  process.cpuUsage();
+  return parseInt(readFileSync("/proc/thread-self/schedstat", "utf8")) / 1000;
+}
 
 const roomIds = [];
 const tickDelays = [];
@@ -194,12 +212,14 @@ const methods = {
     }
   },
   tickDelays: () => tickDelays,
-  /** Returns the CPU time in microseconds of one step of `Calls`. */
+  /** Returns the CPU time in microseconds of one step of `Calls`, or of one save. */
   async time(method, count) {
-    const begin = process.cpuUsage();
-    await matchMaker.getLocalRoomById(roomIds[0])[method](count);
-    const { user, system } = process.cpuUsage(begin);
-    return (user + system) / count;
+    const room = matchMaker.getLocalRoomById(roomIds[0]);
+    room.step?.(TICK_MS);
+    room.broadcastPatch();
+    const begin = threadTime();
+    await (method === "save" ? moving.save(room) : room[method](count));
+    return (threadTime() - begin) / count;
   },
   status: () => presence.handle.status(),
 };

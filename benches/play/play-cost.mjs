@@ -1,13 +1,14 @@
-// What playing costs with quorate, as a multiple of plain Colyseus: `node play-cost.mjs ROUNDS [FLEET/GAME[:ROOMS]|calls]...`.
-// It must run in a network namespace of its own, in which it makes three machines.
+// What playing costs with quorate, as a multiple of plain Colyseus: `node play-cost.mjs ROUNDS [FLEET/GAME[:ROOMS]|calls|save]...`.
+// It must run in a network namespace of its own, in which it makes its machines.
 //
 // With Redis alone, a player connects to its room's process. On the other sides, the players take turns among the
 // processes, as behind a balancer.
+// `QUORATE_TEST_BEFORE` adds a side with the package in that folder, on the same addon.
 // Invariant: a side fails if a player is dropped or an answer is missing, and never by a time.
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { loadavg, tmpdir } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import WebSocket from "ws";
@@ -36,31 +37,43 @@ const FLEETS = {
     { name: "with a store", size: 1, hasQuorate: true, hasStore: true },
   ],
   three: [REDIS, { name: "one machine", size: 3, hasQuorate: true }],
-  apart: [
+  apart: [REDIS, APART],
+  proxied: [
     REDIS,
     { ...REDIS, name: "Redis behind HAProxy", hasProxy: true },
-    APART,
     { ...APART, name: "fly-replay", isOnFly: true },
   ],
 };
 const DEFAULT_WORDS = [
   "calls",
+  "save",
   "one/arena",
   "one/shooter",
   "one/waiting",
   "three/tables",
   "three/visits",
   "apart/arena",
+  "proxied/arena",
 ];
-/** How often each method of the game `Calls` repeats its step in one sample. */
-const CALLS = { callMethod: 100_000, awaitValue: 300, awaitMethod: 300, awaitPromise: 300, startTimer: 300 };
-const CALL_SAMPLES = 100;
+/** The timed steps, and how often each is repeated in one sample. */
+const TIMED = {
+  calls: {
+    type: "Calls",
+    samples: 30,
+    steps: { callMethod: 200_000, awaitValue: 500, awaitMethod: 500, awaitPromise: 500, startTimer: 500 },
+  },
+  save: { type: "Crowd", samples: 20, steps: { save: 1 }, needsQuorate: true },
+};
+const BEFORE = "quorate-before";
+/** Each of the sides that run at the same time needs a machine. */
+const MACHINES = 4;
 const GAME_PORT = 2567;
 const FIRST_PROXY_PORT = 8000;
 const JOINS_AT_ONCE = 12;
-const WARM_UP_MS = 3_000;
-const MEASURE_MS = 8_000;
-/** Waiting rooms warm up and are measured for this long, so that the scans of `deepSleep` count in full. */
+const WARM_UP_MS = 2_000;
+const MEASURE_MS = 6_000;
+const WAITING_WARM_UP_MS = 15_000;
+/** Waiting rooms are measured for this long, so that the scans of `deepSleep` count in full. */
 const WAITING_MS = 25_000;
 /** A side whose answers take longer has not kept pace, so its figures are too low. */
 const ANSWER_MAX_MS = 20;
@@ -206,13 +219,15 @@ async function seat(game, processes, side) {
   return players;
 }
 
+const machinesOf = ({ isApart, size, number }) => (isApart ? machines.slice(0, size) : [machines[number]]);
+
 async function startProcesses(type, side, redis) {
   const own = mkdtempSync(`${folder}/side-`);
   const secret = randomBytes(32).toString("hex");
   const common = {
     ...process.env,
-    QUORATE_TEST_ADDON: "quorate",
-    ...(side.isApart && { QUORATE_URL: `quorate://${secret}@${machines.map(({ ip }) => ip)}` }),
+    QUORATE_TEST_ADDON: side.package ?? "quorate",
+    ...(side.isApart && { QUORATE_URL: `quorate://${secret}@${machinesOf(side).map(({ ip }) => ip)}` }),
     ...(side.hasStore && { QUORATE_SECRET: secret, ...(await Bucket.start(BRIDGE_IP, 0)).env }),
   };
   const startOn = ({ enter, ip, name }) => {
@@ -230,15 +245,25 @@ async function startProcesses(type, side, redis) {
     const env = { ...common, QUORATE_RENDEZVOUS: `${own}/${name}`, FLY_MACHINE_ID: side.isOnFly && ip };
     return start({ ...place, ...shared }, { env });
   };
-  return Promise.all(range(side.size).map((at) => startOn(machines[side.isApart ? at : 0])));
+  return Promise.all(range(side.size).map((at) => startOn(machinesOf(side)[side.isApart ? at : 0])));
 }
 
 const killAll = (processes) => Promise.all(processes.map((one) => (one.kill(), one.ended)));
 
-async function measure(game, side) {
+/** Returns a function whose calls resolve once it has been called `count` times. */
+function barrier(count) {
+  let open;
+  const opened = new Promise((resolve) => (open = resolve));
+  return () => (--count === 0 ? open() : opened);
+}
+
+/** `ready` waits for the other sides that run at the same time. */
+async function measure(game, side, ready) {
   const redis = side.hasRedis && (await startRedis(["--bind", BRIDGE_IP, "--protected-mode", "no"]));
   const processes = await startProcesses(game.type, side, redis);
-  const proxies = side.hasProxy ? await Promise.all(machines.map((machine) => startProxy(machine, processes))) : [];
+  const proxies = side.hasProxy
+    ? await Promise.all(machinesOf(side).map((machine) => startProxy(machine, processes)))
+    : [];
   const askAll = (method) => Promise.all(processes.map((one) => one.ask(method)));
   try {
     const status = async () => side.hasQuorate && processes[0].ask("status");
@@ -246,13 +271,14 @@ async function measure(game, side) {
     const players = await seat(game, processes, side);
     await askAll("warmUp");
     await players.warmUp(side.size);
-    await players.play(game.waits ? WAITING_MS : WARM_UP_MS);
+    await ready();
+    await players.play(game.waits ? WAITING_WARM_UP_MS : WARM_UP_MS);
     await askAll("watchTicks");
     const pids = processes.map(({ pid }) => pid);
     const count = async () => ({
       entries: (await status())?.raft.applied ?? 0,
       cpuMs: sum([...pids, ...proxies.map(({ match }) => match[1]), ...(redis ? [redis.pid] : [])].map(cpuMsOf)),
-      packets: sum(machines.map(udpPacketsOf)) / players.inputs.length,
+      packets: sum(side.hasQuorate ? machinesOf(side).map(udpPacketsOf) : []) / players.inputs.length,
       at: performance.now(),
     });
     const first = await count();
@@ -276,16 +302,28 @@ async function measure(game, side) {
   }
 }
 
-async function compareCalls() {
-  const processes = (await Promise.all(FLEETS.one.map((side) => startProcesses("Calls", side)))).flat();
+function sidesOf(fleet, game) {
+  const last = fleet.at(-1);
+  const sides = [...fleet];
+  if (process.env.QUORATE_TEST_BEFORE && !last.isOnFly)
+    sides.splice(-1, 0, { ...last, name: `${last.name}, before`, package: BEFORE });
+  if (game.waits) sides.push({ ...last, name: `${last.name}, deepSleep`, options: { deepSleep: true } });
+  return sides.map((side, number) => ({ ...side, number }));
+}
+
+/** The sides take turns for each sample. */
+async function compareSteps(game, rounds) {
+  const sides = sidesOf(FLEETS.one, game).filter((side) => side.hasQuorate || !game.needsQuorate);
+  const starts = sides.map((side) => startProcesses(game.type, { ...side, options: { saveEveryMs: 0 } }));
+  const processes = (await Promise.all(starts)).flat();
   try {
     for (const one of processes) await one.ask("open", 1);
-    console.log(`| step, µs | ${FLEETS.one.map(({ name }) => name).join(" | ")} |`);
-    for (const [method, count] of Object.entries(CALLS)) {
+    console.log(`| step, µs | ${sides.map(({ name }) => name).join(" | ")} |`);
+    for (const [method, count] of Object.entries(game.steps)) {
       const samples = processes.map(() => []);
-      while (samples[0].length < CALL_SAMPLES)
+      while (samples[0].length < rounds * game.samples)
         for (const [at, one] of processes.entries()) samples[at].push(await one.ask("time", method, count));
-      console.log(`| ${method} | ${samples.map((all) => median(all).toPrecision(2)).join(" | ")} |`);
+      console.log(`| ${method} | ${samples.map((all) => +median(all).toPrecision(3)).join(" | ")} |`);
     }
   } finally {
     await killAll(processes);
@@ -293,15 +331,22 @@ async function compareCalls() {
 }
 
 async function compare(game, fleet, rounds) {
-  const last = fleet.at(-1);
-  const sides = game.waits
-    ? [...fleet, { ...last, name: `${last.name}, deepSleep`, options: { deepSleep: true } }]
-    : fleet;
+  const sides = sidesOf(fleet, game);
   const results = Object.fromEntries(sides.map(({ name }) => [name, []]));
-  for (const round of range(rounds))
-    for (const side of round % 2 ? sides.toReversed() : sides) results[side.name].push(await measure(game, side));
+  // Sides that mostly wait run at the same time, unless they need the same ports.
+  const areTogether = game.waits && !fleet.at(-1).isApart;
+  for (const round of range(rounds)) {
+    const ordered = round % 2 ? sides.toReversed() : sides;
+    for (const group of areTogether ? [ordered] : ordered.map((side) => [side])) {
+      const ready = barrier(group.length);
+      // A side that fails must not keep the others waiting, or leave them running beside the next game.
+      const runs = group.map(async (side) => results[side.name].push(await measure(game, side, ready).finally(ready)));
+      await Promise.allSettled(runs);
+      await Promise.all(runs);
+    }
+  }
   console.log(
-    `| ${game.name}, ${game.rooms} rooms | CPU time, as a multiple | ms a second | MiB a process | entries a second | packets a player-second | answer, ms | tick delay p99, ms |`,
+    `| ${game.name}, ${game.rooms} rooms | CPU time, as a multiple (each round) | ms a second | MiB a process | entries a second | packets a player-second | answer, ms | tick delay p99, ms |`,
   );
   for (const [name, all] of Object.entries(results)) {
     const ratios = all.map(({ cpuMs }, round) => (cpuMs / results[sides[0].name][round].cpuMs).toFixed(2));
@@ -311,7 +356,7 @@ async function compare(game, fleet, rounds) {
     const maxMs = game.hasVisitors ? JOIN_MAX_MS : ANSWER_MAX_MS;
     const remark = all.some(({ answerMs }) => answerMs > maxMs) ? " (has not kept pace)" : "";
     console.log(
-      `| ${name}${remark} | ${ratios.join(", ")} | ${medians.map((one) => +one.toPrecision(3)).join(" | ")} |`,
+      `| ${name}${remark} | ${median(ratios)} (${ratios.join(", ")}) | ${medians.map((one) => +one.toPrecision(3)).join(" | ")} |`,
     );
   }
   return `load ${loadavg()[0].toFixed(1)}`;
@@ -321,7 +366,7 @@ const [rounds, ...words] = process.argv.slice(2);
 assert.ok(process.env.QUORATE_TEST_NETWORK, "this needs a private network: use compat colyseus");
 const folder = mkdtempSync(`${tmpdir()}/quorate-play-`);
 const network = new Network(folder);
-const machines = range(APART.size).map(() => network.add());
+const machines = range(MACHINES).map(() => network.add());
 process.once("exit", () => {
   for (const { holder } of machines) holder?.kill("SIGKILL");
   rmSync(folder, { recursive: true, force: true, maxRetries: 3 });
@@ -331,9 +376,14 @@ for (const machine of machines) {
   // A node without a URL finds its own address by this route.
   await machine.run(`ip link set lo mtu 1500; ip route replace default via ${BRIDGE_IP}`);
 }
+if (process.env.QUORATE_TEST_BEFORE) {
+  const copy = new URL(`node_modules/${BEFORE}`, import.meta.url);
+  rmSync(copy, { recursive: true, force: true });
+  cpSync(process.env.QUORATE_TEST_BEFORE, copy, { recursive: true, filter: (path) => !path.endsWith("/node_modules") });
+}
 for (const word of words.length > 0 ? words : DEFAULT_WORDS) {
-  if (word === "calls") {
-    await step(word, compareCalls, 300_000);
+  if (word in TIMED) {
+    await step(word, () => compareSteps(TIMED[word], Number(rounds)), rounds * 300_000);
     continue;
   }
   const [fleet, name, rooms] = word.split(/[/:]/);
