@@ -24,7 +24,7 @@ const [first, last = first] = positionals[1].split("..").map(Number);
 process.env.PARITY_LINE = positionals[0];
 
 const { World } = require("./world.cjs");
-const { crossCheckSaves } = require("../saves/cross-check.cjs");
+const { crossCheckSaves, crossCheckScans } = require("../saves/cross-check.cjs");
 const { generate, membersOf, smallerThan, sourceOf } = require("./generate.cjs");
 const { Play, optionsOf } = require("./play.cjs");
 
@@ -88,7 +88,10 @@ async function playBatch() {
   // quorate lists the loaded scripts again for each new one, so load them together.
   for (const { game } of scenarios) classOf(game);
   const world = new World(resolve(values.package));
-  if (values.package === join(__dirname, "../..")) crossCheckSaves(world);
+  if (values.package === join(__dirname, "../..")) {
+    crossCheckSaves(world);
+    crossCheckScans(world);
+  }
   await world.start();
   let failed = 0;
   for (const [at, scenario] of scenarios.entries()) {

@@ -1,7 +1,9 @@
-// Compares the bytes that the package writes itself with those of the general writer and V8's serializer.
+// Compares the bytes that the package writes itself with those of the general writer and V8's serializer,
+// and each scan with the save that it has spared.
 "use strict";
 
 const assert = require("node:assert/strict");
+const { inspect } = require("node:util");
 const { deserialize } = require("node:v8");
 
 /**
@@ -34,6 +36,33 @@ function assertSameSave(direct, general) {
   );
 }
 
+/** Checks that a room which counts as unchanged would save the same seats, settings and listing. */
+function crossCheckScans(world) {
+  const { captureCommon } = world.part("save/snapshot");
+  const { prototype } = world.part("save/saver").Saver;
+  const { write, verify } = prototype;
+  const saved = new WeakMap();
+  const commonOf = ({ match }) => inspect(captureCommon(match, match.hasHooks), { depth: 5 });
+  prototype.write = function () {
+    const writing = write.call(this);
+    try {
+      saved.set(this, commonOf(this));
+    } catch {
+      // The save has failed too.
+      saved.delete(this);
+    }
+    return writing;
+  };
+  prototype.verify = function () {
+    const isCurrent = verify.call(this);
+    if (isCurrent && commonOf(this) !== saved.get(this)) {
+      console.log(`a scan has missed the change from ${saved.get(this)} to ${commonOf(this)}`);
+      process.exit(1);
+    }
+    return isCurrent;
+  };
+}
+
 /** Has each save in a `World` written in both ways. A difference ends the process, because a failed save is retried. */
 function crossCheckSaves(world) {
   const { prototype } = world.part("save/contents").Contents;
@@ -51,4 +80,4 @@ function crossCheckSaves(world) {
   };
 }
 
-module.exports = { assertSameSave, crossCheckSaves };
+module.exports = { assertSameSave, crossCheckSaves, crossCheckScans };
