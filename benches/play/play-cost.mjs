@@ -70,10 +70,9 @@ const MACHINES = 4;
 const GAME_PORT = 2567;
 const FIRST_PROXY_PORT = 8000;
 const JOINS_AT_ONCE = 12;
-const WARM_UP_MS = 2_000;
+const WARM_UP_MS = 3_000;
 const MEASURE_MS = 6_000;
-const WAITING_WARM_UP_MS = 15_000;
-/** Waiting rooms are measured for this long, so that the scans of `deepSleep` count in full. */
+/** Waiting rooms warm up and are measured for this long, so that the scans of `deepSleep` count in full. */
 const WAITING_MS = 25_000;
 /** A side whose answers take longer has not kept pace, so its figures are too low. */
 const ANSWER_MAX_MS = 20;
@@ -257,8 +256,8 @@ function barrier(count) {
   return () => (--count === 0 ? open() : opened);
 }
 
-/** `ready` waits for the other sides that run at the same time. */
-async function measure(game, side, ready) {
+/** Starts a side, and returns its figures for each of `rounds`. `ready` waits for the other sides that run at the same time. */
+async function measure(game, side, rounds, ready) {
   const redis = side.hasRedis && (await startRedis(["--bind", BRIDGE_IP, "--protected-mode", "no"]));
   const processes = await startProcesses(game.type, side, redis);
   const proxies = side.hasProxy
@@ -272,7 +271,7 @@ async function measure(game, side, ready) {
     await askAll("warmUp");
     await players.warmUp(side.size);
     await ready();
-    await players.play(game.waits ? WAITING_WARM_UP_MS : WARM_UP_MS);
+    await players.play(game.waits ? WAITING_MS : WARM_UP_MS);
     await askAll("watchTicks");
     const pids = processes.map(({ pid }) => pid);
     const count = async () => ({
@@ -281,20 +280,24 @@ async function measure(game, side, ready) {
       packets: sum(side.hasQuorate ? machinesOf(side).map(udpPacketsOf) : []) / players.inputs.length,
       at: performance.now(),
     });
-    const first = await count();
-    players.answerMs = [];
-    await players.play(game.waits ? WAITING_MS : MEASURE_MS);
-    const last = await count();
-    await until(() => players.unanswered === 0 || players.dropped > 0);
-    assert.equal(players.dropped, 0, "players were dropped");
-    const tickMs = percentile99((await askAll("tickDelays")).flat());
-    const rates = Object.keys(last).map((key) => [key, (1000 * (last[key] - first[key])) / (last.at - first.at)]);
-    return {
-      ...Object.fromEntries(rates),
-      mib: median(pids.map(mibOf)),
-      answerMs: median(players.answerMs) ?? 0,
-      tickMs,
-    };
+    const results = [];
+    while (results.length < rounds) {
+      const first = await count();
+      players.answerMs = [];
+      await players.play(game.waits ? WAITING_MS : MEASURE_MS);
+      const last = await count();
+      await until(() => players.unanswered === 0 || players.dropped > 0);
+      assert.equal(players.dropped, 0, "players were dropped");
+      const tickMs = percentile99((await askAll("tickDelays")).flat());
+      const rates = Object.keys(last).map((key) => [key, (1000 * (last[key] - first[key])) / (last.at - first.at)]);
+      results.push({
+        ...Object.fromEntries(rates),
+        mib: median(pids.map(mibOf)),
+        answerMs: median(players.answerMs) ?? 0,
+        tickMs,
+      });
+    }
+    return results;
   } finally {
     await killAll(processes);
     await Promise.all(proxies.map((proxy) => proxy.stop()));
@@ -333,17 +336,17 @@ async function compareSteps(game, rounds) {
 async function compare(game, fleet, rounds) {
   const sides = sidesOf(fleet, game);
   const results = Object.fromEntries(sides.map(({ name }) => [name, []]));
-  // Sides that mostly wait run at the same time, unless they need the same ports.
-  const areTogether = game.waits && !fleet.at(-1).isApart;
-  for (const round of range(rounds)) {
-    const ordered = round % 2 ? sides.toReversed() : sides;
-    for (const group of areTogether ? [ordered] : ordered.map((side) => [side])) {
-      const ready = barrier(group.length);
-      // A side that fails must not keep the others waiting, or leave them running beside the next game.
-      const runs = group.map(async (side) => results[side.name].push(await measure(game, side, ready).finally(ready)));
-      await Promise.allSettled(runs);
-      await Promise.all(runs);
-    }
+  // Sides that mostly wait run at the same time, unless they need the same ports. They then start only once.
+  const groups =
+    game.waits && !fleet.at(-1).isApart
+      ? [sides]
+      : range(rounds).flatMap((round) => (round % 2 ? sides.toReversed() : sides).map((side) => [side]));
+  for (const group of groups) {
+    const ready = barrier(group.length);
+    // A side that fails must not keep the others waiting, or leave them running beside the next game.
+    const runs = group.map((side) => measure(game, side, group === sides ? rounds : 1, ready).finally(ready));
+    await Promise.allSettled(runs);
+    for (const [at, { name }] of group.entries()) results[name].push(...(await runs[at]));
   }
   console.log(
     `| ${game.name}, ${game.rooms} rooms | CPU time, as a multiple (each round) | ms a second | MiB a process | entries a second | packets a player-second | answer, ms | tick delay p99, ms |`,
