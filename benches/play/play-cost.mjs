@@ -69,6 +69,7 @@ const BEFORE = "quorate-before";
 const MACHINES = 4;
 const GAME_PORT = 2567;
 const FIRST_PROXY_PORT = 8000;
+const START_MAX_MS = 180_000;
 const JOINS_AT_ONCE = 12;
 const WARM_UP_MS = 3_000;
 const MEASURE_MS = 6_000;
@@ -242,7 +243,7 @@ async function startProcesses(type, side, redis) {
       ? { cluster: { cluster: "play" } }
       : { redis: redis && `${BRIDGE_IP}:${redis.port}` };
     const env = { ...common, QUORATE_RENDEZVOUS: `${own}/${name}`, FLY_MACHINE_ID: side.isOnFly && ip };
-    return start({ ...place, ...shared }, { env });
+    return start({ ...place, ...shared }, { env, deadline: START_MAX_MS });
   };
   return Promise.all(range(side.size).map((at) => startOn(machinesOf(side)[side.isApart ? at : 0])));
 }
