@@ -121,7 +121,9 @@ class Players {
 
   async #connect(roomId, owner, entrance) {
     const url = `${owner.address.replace("ws", "http")}/matchmake/joinById/${roomId}`;
-    const reply = await fetch(url, { method: "POST", headers: { "content-type": "application/json" }, body: "{}" });
+    // Each player has a connection of its own.
+    const headers = { "content-type": "application/json", connection: "close" };
+    const reply = await fetch(url, { method: "POST", headers, body: "{}" });
     const seat = await reply.json();
     if (reply.status === 503) return sleep(500).then(() => this.#connect(roomId, owner, entrance));
     assert.ok(seat.sessionId, JSON.stringify(seat));
@@ -299,6 +301,9 @@ async function measure(game, side, rounds, ready) {
       });
     }
     return results;
+  } catch (error) {
+    console.log(side.name, error, ...processes.map((one) => one.output()));
+    throw error;
   } finally {
     await killAll(processes);
     await Promise.all(proxies.map((proxy) => proxy.stop()));
