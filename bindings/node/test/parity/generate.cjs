@@ -103,6 +103,13 @@ const CALLBACKS = {
   clock: (code) => `this.clock.setInterval(${code}, 400)`,
   interval: (code) => `this.interval = setInterval(${code}, ${TIMERS_MS[1]})`,
 };
+/** The ways in which `onCreate` asks whether its room exists already. */
+const LOOKUPS = [
+  "await matchMaker.driver.has(this.roomId)",
+  "await matchMaker.getRoomById(this.roomId)",
+  "(await matchMaker.query({ name: 'game' })).some(({ roomId }) => roomId === this.roomId)",
+  "(await matchMaker.driver.findOne({ name: 'game' }))?.roomId === this.roomId",
+];
 const LOOPS = ["loop", "steps"];
 /** The callbacks that get no client. */
 const TIMED = ["loop", "steps", "news", "clock", "interval"];
@@ -177,7 +184,9 @@ function drawScript({ below, chance, pick }) {
 
 function generate(seed) {
   const random = randomOf(seed);
-  return { game: drawGame(random), script: drawScript(random) };
+  const [game, script] = [drawGame(random), drawScript(random)];
+  game.lookups = LOOKUPS.filter(() => random.chance(0.15));
+  return { game, script };
 }
 
 function functionOf(name, statements) {
@@ -200,16 +209,18 @@ function functionOf(name, statements) {
 }
 
 /** Returns the part of a game's class that differs between games. It reports what it sees through `console.debug`. */
-function membersOf({ bodies, settings }) {
+function membersOf({ bodies, settings, lookups = [] }) {
   const all = Object.entries(bodies).map(([name, statements]) => [name, functionOf(name, statements)]);
   const callbacks = all.flatMap(([name, code]) => CALLBACKS[name]?.(code) ?? []);
   const hooks = all.flatMap(([name, code]) => (name in CALLBACKS ? [] : code));
-  return [...settings, `onCreate() { ${callbacks.join(";\n  ")} }`, ...hooks].map((one) => `  ${one};`).join("\n");
+  const checks = lookups.map((lookup) => `if (${lookup}) throw new Error('taken')`);
+  const onCreate = `${checks.length > 0 ? "async " : ""}onCreate() { ${[...checks, ...callbacks].join(";\n  ")} }`;
+  return [...settings, onCreate, ...hooks].map((one) => `  ${one};`).join("\n");
 }
 
 /** Returns a module that exports a function, which makes a game's class. Plugins change that class. */
 const sourceOf = (game) => `"use strict";
-const { ArraySchema, Card, MapSchema, Room, Seat, ServerError, State, StateView } =
+const { ArraySchema, Card, MapSchema, Room, Seat, ServerError, State, StateView, matchMaker } =
   require(${JSON.stringify(require.resolve("./pieces.cjs"))});
 
 module.exports = () => class Game extends Room {
@@ -242,6 +253,7 @@ function* smallerThan(scenario) {
     script,
     game.bodies,
     game.settings,
+    game.lookups,
     ...Object.values(game.bodies),
     ...script.flatMap(({ before, during }) => (before ? [before, during] : [])),
   ];

@@ -8,6 +8,7 @@ const { isInJoinById } = require("../../internals/colyseus/matchmaker.cjs");
 const { prolongNextTimeout, scopes } = require("../tasks/async-context.cjs");
 const { Gaps } = require("./waiting-searches.cjs");
 const { awaitOnlyRoom } = require("./only-room.cjs");
+const { hideOwnListings, isHidden } = require("./own-listing.cjs");
 const { Reservations } = require("./reservations.cjs");
 const { until } = require("../wait.cjs");
 
@@ -46,6 +47,7 @@ class Listings {
     /** Finds a listing without waiting. @type {(conditions: any, sort?: object) => Promise<any>} */
     this.find = driver.findOne.bind(driver);
     const reservations = new Reservations(fleet, presence);
+    hideOwnListings(driver);
     this.#guardWrites();
     this.#guardCalls(presence, reservations);
     /** @type {(conditions: any, sort?: object) => Promise<any>} */
@@ -53,6 +55,7 @@ class Listings {
       const { roomId, name, locked, ...filters } = conditions;
       const isJoinById = roomId && isInJoinById(findOne);
       let row = await this.find(conditions, sort);
+      if (row && isHidden(row.roomId)) return (await driver.query(conditions, sort))[0];
       // A room that is being restored must not wait for itself.
       const mayWait = !row && !fleet.arrivals.has(scopes.getStore()?.activity.room?.roomId ?? "");
       if (mayWait && (await awaitOnlyRoom(fleet, conditions))) row = await this.find(conditions, sort);
