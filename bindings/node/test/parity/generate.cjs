@@ -58,6 +58,8 @@ const ORDINARY = [
   "await this.setMetadata({ mark: this.next() })",
 ];
 const NAP = `await new Promise((resolve) => setTimeout(resolve, ${NAP_MS}))`;
+/** Keeps the promise of a short query in a field. */
+const LOAD = `this.loading ??= (async () => { ${NAP}; })()`;
 const DRASTIC = [
   "if (this.bugs-- > 0) throw new Error('a bug')",
   "if (this.bugs-- > 0) throw new ServerError(4500, 'refused')",
@@ -186,6 +188,7 @@ function generate(seed) {
   const random = randomOf(seed);
   const [game, script] = [drawGame(random), drawScript(random)];
   game.lookups = LOOKUPS.filter(() => random.chance(0.15));
+  if (random.chance(0.2)) game.bodies.onJoin?.push(LOAD);
   return { game, script };
 }
 

@@ -61,6 +61,14 @@ for (const isSilent of [true, false])
     assert.deepEqual(it.room.left, isSilent ? [1006] : []);
   });
 
+scene("a promise in a field is reported only if it stays pending", Hall, async (it) => {
+  it.room.loading = new Promise(() => {});
+  await it.enter();
+  assert.equal(it.match.obstacle, undefined);
+  await world.pass(3_000);
+  assert.match(it.match.obstacle, /this.loading is a promise/);
+});
+
 class Counting extends Hall {
   onAuth() {
     return this.clients.length < 2;

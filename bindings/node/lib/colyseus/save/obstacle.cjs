@@ -4,9 +4,13 @@
 const { QuorateError } = require("../../error.cjs");
 
 class Obstacle extends QuorateError {
-  /** @param {string} text names the cause and a remedy */
-  constructor(text) {
+  /**
+   * @param {string} text names the cause and a remedy
+   * @param {boolean} [isPending] whether the cause is work that may end in a moment
+   */
+  constructor(text, isPending = false) {
     super("ERR", text);
+    this.isPending = isPending;
   }
 }
 

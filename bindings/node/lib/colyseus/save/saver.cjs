@@ -9,7 +9,7 @@ const { randomInt } = require("node:crypto");
 const { QuorateError } = require("../../error.cjs");
 const { outside } = require("../tasks/async-context.cjs");
 const { Changes } = require("./changes.cjs");
-const { GAP, Obstacle, captureInPlay } = require("./snapshot.cjs");
+const { GAP, Obstacle, SHORT_MS, captureInPlay } = require("./snapshot.cjs");
 const { sleep, timeSlice } = require("../wait.cjs");
 const { messageOf, warn } = require("../../warnings.cjs");
 
@@ -199,8 +199,10 @@ class Saver {
       )
         throw error;
       this.error = error;
-      match.report(messageOf(error));
       this.#blockedAt ??= performance.now();
+      // A move waits for a short query, so that is no reason to say that the room cannot move.
+      const mayPass = error instanceof Obstacle && error.isPending && performance.now() - this.#blockedAt < SHORT_MS;
+      if (!mayPass) match.report(messageOf(error));
       // The cluster has refused the save, so it still has the note.
       if (this.#players === null && wasUnrestorable) this.isUnrestorable = true;
       if (this.#players === null || (this.#players === players && performance.now() - this.#blockedAt < STALE_MS))

@@ -66,7 +66,7 @@ function captureContents(match, inspections) {
   const { bytes, graph, writer } = match.contents.save();
   const writtenAt = performance.now();
   const obstacle = writer.obstacle ?? match.contents.obstacleBeside(writer.values) ?? match.seats.obstacle;
-  if (obstacle) throw new Obstacle(obstacle);
+  if (obstacle) throw new Obstacle(obstacle, writer.isObstaclePending);
   match.activity.clocks.noteClasses(graph.classes);
   noteDuration(match, { writer, inspections, besideMs: performance.now() - writtenAt });
   return { saved: { contents: bytes, underWay: work?.title }, writer };

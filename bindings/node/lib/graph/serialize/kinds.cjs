@@ -238,6 +238,7 @@ const KINDS = [
     keys: noKeys,
     write(promise, writer) {
       const hidden = hiddenOf(promise, ["[[PromiseState]]", "[[PromiseResult]]"]);
+      if (hidden["[[PromiseState]]"] === "pending" && !writer.obstacle) writer.isObstaclePending = true;
       if (hidden["[[PromiseState]]"] !== "fulfilled") return writer.refuse("is a promise that is not fulfilled");
       return writer.put(hidden["[[PromiseResult]]"], "then()");
     },

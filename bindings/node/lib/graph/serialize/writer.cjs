@@ -115,6 +115,8 @@ class Writer {
   constants = [];
   /** The first thing that cannot move, with its path and a remedy. @type {string | undefined} */
   obstacle;
+  /** Whether `obstacle` is a promise that may still be fulfilled. */
+  isObstaclePending = false;
   /** Whether the check of `checkAbove` has refused the graph. */
   isTooLarge = false;
   /** @type {Array<[string, any]>} */
