@@ -520,6 +520,14 @@ const outside = {
 };
 for (const [title, source] of Object.entries(outside)) stays(`in a module, ${title}`, lost, ...source);
 
+test("one warning names all variables of modules that a move would lose", async () => {
+  const source = game(
+    `let day = 0, wind = 0, tide = 0`,
+    `play() { day += 1; wind += 2; tide += 3; } ask() { return [day, wind, tide]; }`,
+  );
+  await assert.rejects(deploy(source, ["wind"]), /name 'day', 'tide' in 'leaveOut'/);
+});
+
 test("leaveOut accepts the loss of a module's data", async () => {
   assert.deepEqual(await deploy(game(...outside["a variable"]), ["turn"]), [1, 2]);
 });

@@ -423,13 +423,13 @@ class Outside {
       ({ first, purpose }) =>
         purpose === "match" && (types.isWeakMap(first) || types.isWeakSet(first)) && objects.some(isKey(first)),
     );
-    const change = [...this.#changes, ...weak.map(({ name }) => ({ variable: name, path: name }))].find(
+    const changes = [...this.#changes, ...weak.map(({ name }) => ({ variable: name, path: name }))].filter(
       ({ variable, path }) => !leaveOut.has(variable) && !leaveOut.has(path.replace(/\[….*/, "")),
     );
-    return (
-      change &&
-      `${change.path} has changed, and belongs to a module, so the next process would not have it. Keep that data in a field of the room, or name '${change.variable}' in 'leaveOut' to accept the loss`
-    );
+    if (changes.length === 0) return undefined;
+    const names = [...new Set(changes.map(({ variable }) => `'${variable}'`))];
+    const others = names.length > 1 ? ` The same goes for ${names.slice(1).join(", ")}.` : "";
+    return `${changes[0].path} has changed, and belongs to a module, so the next process would not have it.${others} Keep that data in a field of the room, or name ${names.join(", ")} in 'leaveOut' to accept the loss`;
   }
 
   /**
