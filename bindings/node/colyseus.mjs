@@ -12,4 +12,5 @@ export const { attach, defineServer, movable, save, after, every, testMove, wasS
   core,
   schema,
   versionOf(createRequire(import.meta.url).resolve("@colyseus/core")),
+  versionOf(createRequire(import.meta.url).resolve("@colyseus/schema")),
 );

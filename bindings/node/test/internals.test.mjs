@@ -70,6 +70,14 @@ test("a field that Colyseus sets only in play is missed at the start", COLYSEUS,
   assert.throws(() => internals.check(), { code: "CONFIG", message: /lacks _listing$/ });
 });
 
+test("a schema library that is too old for its Colyseus is named, with the version to install", () => {
+  for (const [core, schema, message] of [
+    ["0.17.1", "3.0.9", /3\.0\.9 is installed\. Install @colyseus\/schema@4 /],
+    ["0.18.1", "4.0.9", /4\.0\.9 is installed\. Install @colyseus\/schema@5 /],
+  ])
+    assert.throws(() => new Internals({}, {}, core, schema).check(), { code: "CONFIG", message });
+});
+
 test("the search for a field includes base classes, and needs their source", () => {
   class Base {
     inherited = 1;

@@ -111,9 +111,10 @@ const every = timerByName("every", "setInterval");
  * @param {any} core the module `@colyseus/core`
  * @param {any} schema the module `@colyseus/schema`
  * @param {string} coreVersion
+ * @param {string} [schemaVersion]
  */
-function make(core, schema, coreVersion) {
-  const internals = new Internals(core, schema, coreVersion);
+function make(core, schema, coreVersion, schemaVersion) {
+  const internals = new Internals(core, schema, coreVersion, schemaVersion);
   /** @param {object} room @param {{ strict?: boolean }} [options] */
   const save = async (room, options) =>
     stepsAside(core) ? undefined : saveExplicitly(matchOf("save", room), Boolean(options?.strict));

@@ -7,7 +7,9 @@ const { checkFeatures, missingOfColyseus } = require("./check.cjs");
 const { QuorateError } = require("../../error.cjs");
 const { Trees } = require("./schema.cjs");
 
-const LINES = ["0.17", "0.18"];
+/** The major version of `@colyseus/schema` that each supported line needs. @type {Record<string, number>} */
+const SCHEMAS = { 0.17: 4, 0.18: 5 };
+const LINES = Object.keys(SCHEMAS);
 /** The fields that `@colyseus/testing` adds to a room. */
 const TESTING_FIELDS = ["_waitingForMessage", "_waitingForPatch", "_waitingForTimestep"];
 // The methods through which the matchmaker asks a room about held seats. Other releases call them by these names.
@@ -97,11 +99,13 @@ class Internals {
    * @param {any} core the module `@colyseus/core`
    * @param {any} schema the module `@colyseus/schema`
    * @param {string} version the version of `core`
+   * @param {string} [schemaVersion]
    */
-  constructor(core, schema, version) {
+  constructor(core, schema, version, schemaVersion = "") {
     this.core = core;
     this.schema = schema;
     this.version = version;
+    this.schemaVersion = schemaVersion;
     this.line = version.split(".").slice(0, 2).join(".");
     this.trees = new Trees(schema, this.line);
     this.isChecked = false;
@@ -115,6 +119,12 @@ class Internals {
     const refuse = (/** @type {string} */ why) =>
       new QuorateError("CONFIG", `quorate/colyseus cannot work with @colyseus/core ${this.version}: ${why}`);
     if (!LINES.includes(this.line)) throw refuse(`it knows ${LINES.join(" and ")}`);
+    const major = SCHEMAS[this.line];
+    // pnpm and Yarn only warn of such a pair, and plain Colyseus may run with it.
+    if (parseInt(this.schemaVersion) < major)
+      throw refuse(
+        `that needs @colyseus/schema ${major}, but ${this.schemaVersion} is installed. Install @colyseus/schema@${major} in the server, and in each package that defines its state`,
+      );
     const missing = missingOfColyseus(this.core, this.trees.needs());
     if (missing.length > 0) throw refuse(`it lacks ${missing.join(", ")}`);
     checkFeatures(this.core, this.trees.missingFields());
