@@ -69,6 +69,18 @@ scene("a promise in a field is reported only if it stays pending", Hall, async (
   assert.match(it.match.obstacle, /this.loading is a promise/);
 });
 
+class Booked extends Hall {
+  onCreate(options, { restored }) {
+    if (restored) throw new Error("booked already");
+  }
+}
+
+scene("an error of onCreate in a move names its place and a remedy", Booked, async (it) => {
+  const departure = new (world.part("move/departure").Departure)(it.match, true);
+  await assert.rejects(world.finish(departure.inPlace()), /booked already.*onCreate.*'restored'/);
+  assert.equal((await it.enter()).status, "in");
+});
+
 class Counting extends Hall {
   onAuth() {
     return this.clients.length < 2;

@@ -8,7 +8,7 @@ const { isInJoinById } = require("../../internals/colyseus/matchmaker.cjs");
 const { prolongNextTimeout, scopes } = require("../tasks/async-context.cjs");
 const { Gaps } = require("./waiting-searches.cjs");
 const { awaitOnlyRoom } = require("./only-room.cjs");
-const { hideOwnListings, isHidden } = require("./own-listing.cjs");
+const { hideOwnListings, isHidden, withoutListing } = require("./own-listing.cjs");
 const { Reservations } = require("./reservations.cjs");
 const { until } = require("../wait.cjs");
 
@@ -24,6 +24,7 @@ const POLL_MAX_MS = 500;
 class Listings {
   /** Whether this Colyseus lists a room by `insert`, which it calls right after `onCreate`. Earlier versions do not. */
   areInserted = false;
+  withoutListing = withoutListing;
   /** @type {Gaps} */
   #gaps;
   /** The rooms that have begun to move lately. @type {Map<string, NodeJS.Timeout>} */

@@ -6,10 +6,12 @@
 "use strict";
 
 const { catchUp } = require("./built-in-rooms.cjs");
+const { QuorateError } = require("../../error.cjs");
 const { withClocks } = require("../tasks/clocks.cjs");
 const { PREFIX, unpack } = require("../save/format.cjs");
 const { SPLIT, restore, workOf } = require("../save/snapshot.cjs");
 const { signal, until, within } = require("../wait.cjs");
+const { messageOf } = require("../../warnings.cjs");
 
 /** How long a restored room stays paused for players that are not back yet. */
 const RETURN_MS = 1_000;
@@ -68,6 +70,24 @@ class Arrival {
     if (!(await until(isLoaded, LOADING_MS)))
       throw new Error(`onCreate has started ${workOf(this.match)?.title}, which does not end. ${SPLIT}`);
     activity.abandonSleeps();
+  }
+
+  /**
+   * Runs the game's `onCreate`. Its error gets a context, because another process may report it.
+   *
+   * @param {Match["activity"]} activity
+   * @param {() => unknown} onCreate
+   */
+  async runOnCreate(activity, onCreate) {
+    try {
+      await this.fleet.listings.withoutListing(activity, this.roomId, onCreate);
+    } catch (cause) {
+      if (cause instanceof QuorateError || Object(cause).cause instanceof QuorateError) throw cause;
+      throw new Error(
+        `${messageOf(cause)} (thrown by onCreate in a restore). If that code is only for a new match, skip it when 'restored' is true`,
+        { cause },
+      );
+    }
   }
 
   /**

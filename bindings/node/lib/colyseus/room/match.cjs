@@ -9,7 +9,6 @@ const { QuorateError } = require("../../error.cjs");
 const { throwWithStatus } = require("../../internals/colyseus/matchmaker.cjs");
 const { outside } = require("../tasks/async-context.cjs");
 const { watchPromises } = require("../tasks/awaits.cjs");
-const { withoutListing } = require("../matchmaker/own-listing.cjs");
 const { Calls } = require("../matchmaker/remote-calls.cjs");
 const { Contents } = require("../save/contents.cjs");
 const { Delivery } = require("../delivery/delivery.cjs");
@@ -154,7 +153,7 @@ class Match {
       for (const task of this.activity.tasks) task.isFixed = task.type === "handler";
       fleet.monitor.noteRoom(this.activity);
       const run = () => this.activity.run("onCreate", () => onCreate(options, { restored: Boolean(arrival) }));
-      await (arrival ? withoutListing(this.activity, arrival.roomId, run) : run());
+      await (arrival ? arrival.runOnCreate(this.activity, run) : run());
       isIntercepted = true;
       intercept();
       if (plan.State && room.state?.constructor !== plan.State) {
