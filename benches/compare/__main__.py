@@ -46,6 +46,7 @@ parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(NAMES + O
 parser.add_argument("--scale", type=float, default=1, help="the share of the full size, such as 0.01")
 parser.add_argument("--rounds", type=int, default=3, help="how often the sides take turns")
 parser.add_argument("--etcd", default="etcd", metavar="PROGRAM", help="for durable")
+parser.add_argument("--baseline", metavar="PROGRAM", help="for instructions: an earlier release to compare with")
 parser.add_argument("--server", action="append", metavar="PROGRAM", help="a Redis or Valkey for rdb; can be repeated")
 parser.add_argument("--nodes", type=sizes, metavar="3,10,30", help="the sizes for joins, fleet and outages")
 parser.add_argument("--plot", metavar="FILE", help="for joins: write an SVG picture")

@@ -1,44 +1,87 @@
-"""Instructions that a server runs for one request of one client, counted by valgrind.
+"""Instructions that all servers together run for one request, counted by valgrind.
 
-A count hardly depends on the load of the machine, so it shows changes that are too small for a clock.
+A count hardly depends on the load of the machine, so it shows changes that are too small for a clock. It leaves out the kernel.
+With `--baseline`, the run fails if a request has become more expensive than in that program.
 """
 
 import re
 import subprocess
 from argparse import Namespace
 
-from clients import Client
-from figures import table
-from servers import QUORATE, REDIS, Servers, free_ports, until
+from clients import Client, encode
+from figures import same, table
+from servers import QUORATE, Cluster, quorate
 
-SIZE = 1000
-WARM_UP = 200
-VALUE = "v" * 100
-REQUESTS = [("SET", "key", VALUE), ("GET", "key"), ("PUBLISH", "news", VALUE)]
-
-
-def measure(program: list[str], port: int, size: int) -> dict[str, float]:
-    found = {}
-    with Servers() as servers:
-        output = servers.folder / "counts"
-        valgrind = ["valgrind", "--tool=callgrind", f"--callgrind-out-file={output}"]
-        server = servers.start("env", f"--chdir={servers.folder}", *valgrind, *program)
-        client = until("the port", lambda: Client(port))
-        until("the first write", lambda: client(*REQUESTS[0]))
-        for dump, request in enumerate(REQUESTS, start=1):
-            for count, action in [(WARM_UP, "--zero"), (size, "--dump")]:
-                for _ in range(count):
-                    client(*request)
-                subprocess.run(["callgrind_control", action, str(server.pid)], check=True, capture_output=True)
-            total = re.search(r"^totals: (\d+)", output.with_suffix(f".{dump}").read_text(), re.MULTILINE)[1]
-            found[f"instructions for a {request[0]}"] = int(total) / size
-    return found
+SIZE = 600
+WARM_UP = 100
+PIPELINE = 50
+# The highest count that passes, as a multiple of the baseline's. Timers and batching make runs differ by a few percent.
+RATIO_MAX = 1.1
+VALUE = b"v" * 100
+LISTENERS = 3
+# Each request, with its reply.
+REQUESTS = {("SET", "key", VALUE): b"OK", ("GET", "key"): VALUE, ("PUBLISH", "news", VALUE): LISTENERS}
+# Under valgrind, a node stalls for long enough to lose an election or its session.
+CONFIG = """
+[cluster]
+heartbeat_interval = "1s"
+election_timeout_min = "4s"
+election_timeout_max = "6s"
+session_timeout = "30s"
+voter_replace_after = "60s"
+lost_majority_after = "60s"
+"""
 
 
-def run(size: int, _options: Namespace) -> None:
-    [port] = free_ports(1)
-    programs = {
-        "redis-server": [REDIS, "--bind", "127.0.0.1", "--port", str(port), "--save", ""],
-        "one node": [QUORATE, "serve", "--resp", f"127.0.0.1:{port}", "--http", "127.0.0.1:0"],
-    }
-    table({name: measure(program, port, size) for name, program in programs.items()})
+def take_count(nodes: Cluster) -> int:
+    """Returns the instructions of all nodes since the last call."""
+    total = 0
+    for node in nodes:
+        subprocess.run(["vgdb", f"--pid={node.pid}", "dump"], check=True, capture_output=True)
+        [dump] = nodes.folder.glob(f"callgrind.out.{node.pid}.*")
+        total += int(re.search(r"^totals: (\d+)", dump.read_text(), re.MULTILINE)[1])
+        dump.unlink()
+    return total
+
+
+def send(client: Client, listeners: list[Client], request: tuple, depth: int, batches: int) -> None:
+    for _ in range(batches):
+        client.socket.sendall(encode(*request) * depth)
+        for _ in range(depth):
+            same("a reply", client.read(), REQUESTS[request])
+            for listener in listeners if request[0] == "PUBLISH" else []:
+                same("a message", listener.read()[-1], VALUE)
+
+
+def measure(program: str, node_count: int, size: int) -> dict[str, float]:
+    def counted(nodes: Cluster) -> list[str]:
+        return ["valgrind", "--tool=callgrind", f"--callgrind-out-file={nodes.folder}/callgrind.out.%p", program]
+
+    figures = {}
+    with quorate(node_count, config=CONFIG, command=counted) as nodes:
+        leader = nodes.leader()
+        listeners = [Client(nodes[number % node_count].port) for number in range(LISTENERS)]
+        for listener in listeners:
+            listener("SUBSCRIBE", "news")
+        cases = [("one node", leader, 1)]
+        if node_count > 1:
+            follower = next(node for node in nodes if node is not leader)
+            cases = [("leader", leader, 1), ("follower", follower, 1), ("leader, pipelined", leader, PIPELINE)]
+        for place, node, depth in cases:
+            client = Client(node.port)
+            batches = size if depth == 1 else max(1, size // 5)
+            for request in REQUESTS:
+                send(client, listeners, request, depth, WARM_UP // depth)
+                take_count(nodes)
+                send(client, listeners, request, depth, batches)
+                figures[f"{request[0]}, {place}"] = take_count(nodes) / (batches * depth)
+        same("the leader", nodes.leader().id, leader.id)
+    return figures
+
+
+def run(size: int, options: Namespace) -> None:
+    programs = {"baseline": options.baseline, "this build": QUORATE}
+    counts = {name: measure(path, 1, size) | measure(path, 3, size) for name, path in programs.items() if path}
+    table(counts)
+    grown = [row for row, old in counts.get("baseline", {}).items() if counts["this build"][row] > old * RATIO_MAX]
+    same(f"requests that take over {RATIO_MAX} times the instructions of the baseline", grown, [])

@@ -101,9 +101,11 @@ def printed(process, pattern, seconds=90):
 
 
 class Cluster(Servers):
+    command = (QUORATE,)
+
     def node(self, *flags):
         seeds = [word for one in self if one.poll() is None for word in ("--seed", one.address)]
-        return self.serve(QUORATE, "serve", "--secret-file", self.folder / "secret", *seeds, *flags)
+        return self.serve(*self.command, "serve", "--secret-file", self.folder / "secret", *seeds, *flags)
 
     def serve(self, *words):
         return self.ready(self.start(*words, *PORTS))
@@ -163,8 +165,11 @@ class Fleet(Cluster):
 
 
 @contextmanager
-def quorate(count=1, *flags, is_durable=False, config=""):
+def quorate(count=1, *flags, is_durable=False, config="", command=None):
+    """`command` takes the cluster, and returns the words to run in place of the program."""
     with Cluster() as nodes:
+        if command:
+            nodes.command = command(nodes)
         (nodes.folder / "secret").touch(0o600)
         (nodes.folder / "secret").write_bytes(subprocess.check_output([QUORATE, "keygen"]))
         if config:
