@@ -20,7 +20,7 @@ pub(super) struct CommandBatch {
     pub(super) slots: Vec<ReplySlot>,
     /// The command name for the next slot; empty if the command was rejected.
     pub(super) command: &'static str,
-    bytes: usize,
+    pub(super) bytes: usize,
     /// Number of requests that are in `BULK_READS`.
     bulk_reads: usize,
 }
@@ -102,6 +102,15 @@ pub(super) struct ReceiverCounts {
 impl ReceiverCounts {
     pub(super) fn new(runs: Vec<Result<Counts, pubsub::Error>>) -> Self {
         Self { runs: runs.into_iter(), ready: Vec::new().into_iter() }
+    }
+
+    /// Waits until the counts of the next run have arrived or timed out.
+    ///
+    /// Cancel safety: safe.
+    pub(super) async fn ready(&mut self) {
+        if let [Ok(run), ..] = self.runs.as_mut_slice() {
+            run.settle().await;
+        }
     }
 
     /// Waits for the receiver count of the next message.

@@ -21,6 +21,7 @@ use super::batch::{BulkReadLimit, CommandBatch, ReceiverCounts, ReplySlot, Reply
 use super::commands::{Handler, PortCommand};
 use super::connection::{Connection, ReplyMode};
 use super::pop_delivery::PendingPop;
+use super::publishing::Uncounted;
 use super::recheck::RawRequest;
 use super::slow_log::CommandExcerpt;
 use super::transaction::QueuedCommand;
@@ -48,8 +49,8 @@ const OFFLOAD_WORDS_MIN: usize = 8 * 1024;
 /// Target number of subscriber deliveries per chunk of published messages.
 const DELIVERIES_PER_CHUNK: usize = 16 * 1024;
 
-/// Maximum number of socket reads while subscriptions await their confirmation. Bounded, because no
-/// message is written to the client meanwhile.
+/// Maximum number of socket reads while subscriptions await their confirmation, or messages their
+/// counts. Bounded, because the connection attends to nothing else meanwhile.
 const READS_AHEAD_MAX: usize = 64;
 
 #[derive(Debug, thiserror::Error)]
@@ -92,6 +93,7 @@ pub(super) struct Driver {
     pub(super) wire: Wire,
     pub(super) connection: Connection,
     pub(super) batch: CommandBatch,
+    pub(super) uncounted: Uncounted,
     bulk_limit: BulkReadLimit,
     pub(super) last_command: &'static str,
     /// Set once the node has synced with its cluster, so that `await_sync` waits only once.
@@ -117,6 +119,7 @@ impl Driver {
             users,
             connection,
             batch: CommandBatch::default(),
+            uncounted: Uncounted::default(),
             bulk_limit: BulkReadLimit::default(),
             last_command: "NULL",
             is_in_sync: false,
@@ -174,6 +177,10 @@ impl Driver {
                     if !Box::pin(self.read_while_subscribing()).await? {
                         return self.push_pending();
                     }
+                }
+                Ok(None) if reads_ahead < READS_AHEAD_MAX && self.is_publishing() => {
+                    reads_ahead += 1;
+                    self.read_while_publishing().await?;
                 }
                 Ok(None) => return self.flush().await,
                 Err(error) => return self.refuse(error).await,
@@ -454,7 +461,7 @@ impl Driver {
         Ok(())
     }
 
-    async fn publish_all(&mut self, drafts: Vec<Draft>) -> ReceiverCounts {
+    pub(super) async fn publish_all(&mut self, drafts: Vec<Draft>) -> ReceiverCounts {
         let mut runs = Vec::new();
         for chunk in drafts.chunks((DELIVERIES_PER_CHUNK / self.fan_out).max(1)) {
             runs.extend(self.connection.shared.backend.publish_all(chunk));
@@ -463,8 +470,11 @@ impl Driver {
         ReceiverCounts::new(runs)
     }
 
-    /// Confirms pending subscriptions, then executes the pending batch and writes its replies.
+    /// Writes the replies that are due, then executes the pending batch and writes its replies.
     pub(super) async fn flush(&mut self) -> Result<(), CloseReason> {
+        if !self.uncounted.is_empty() {
+            Box::pin(self.answer_published()).await;
+        }
         if !self.connection.pubsub.unconfirmed.is_empty() {
             Box::pin(self.connection.confirm_subscriptions()).await;
             self.push_pending()?;
@@ -533,7 +543,7 @@ impl Driver {
     }
 
     /// Writes the reply to a `PUBLISH`, and remembers how many subscribers it has reached.
-    fn write_receiver_count(
+    pub(super) fn write_receiver_count(
         &mut self,
         count: Result<u64, impl std::fmt::Display>,
         is_silent: bool,

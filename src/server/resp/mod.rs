@@ -30,6 +30,7 @@ mod output;
 mod pause;
 mod pending_writes;
 mod pop_delivery;
+mod publishing;
 mod read_write;
 mod recheck;
 mod registry;

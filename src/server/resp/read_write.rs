@@ -114,7 +114,7 @@ impl Driver {
     /// Reads once, after the connections whose input arrived earlier have run theirs.
     ///
     /// Cancel safety: safe.
-    async fn read_in_turn(&mut self) -> Result<(), CloseReason> {
+    pub(super) async fn read_in_turn(&mut self) -> Result<(), CloseReason> {
         if !self.connection.shared.is_parallel {
             self.wire.turn.wait().await;
         }

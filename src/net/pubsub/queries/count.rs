@@ -35,7 +35,7 @@ pub(crate) struct Counts {
 
 #[derive(Debug)]
 enum Stage {
-    Ready(Aggregate<Tally>),
+    Ready(Option<Aggregate<Tally>>),
     Pending(PendingCounts),
     /// The local counts of a light node, and the wait for all others.
     Relayed(Vec<u64>, Option<PendingCall>),
@@ -70,7 +70,7 @@ impl Counts {
     ) -> Self {
         let len = initial.sum.sums.len();
         if initial.sum.pending.is_empty() {
-            return Self { len, stage: Stage::Ready(initial) };
+            return Self { len, stage: Stage::Ready(Some(initial)) };
         }
         let peers = initial.sum.pending.iter().map(|(peer, _)| *peer).collect();
         let tally = state.counts.begin(id, initial, peers);
@@ -121,28 +121,44 @@ impl Counts {
         (Reach { count, is_whole: is_complete }, sum.receiver)
     }
 
-    async fn wait(self) -> Option<Aggregate<Tally>> {
-        let mut pending = match self.stage {
-            Stage::Ready(result) => return Some(result),
-            Stage::Pending(pending) => pending,
-            Stage::Relayed(local, call) => return Some(add_relayed(local, call).await),
+    async fn wait(mut self) -> Option<Aggregate<Tally>> {
+        self.settle().await;
+        let Stage::Ready(result) = self.stage else { return None };
+        result
+    }
+
+    /// Waits until the counts have arrived or timed out, and keeps them.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub(crate) async fn settle(&mut self) {
+        let result = match &mut self.stage {
+            Stage::Ready(_) => return,
+            Stage::Pending(pending) => pending.wait().await,
+            Stage::Relayed(local, call) => Some(add_relayed(local, call.as_mut()).await),
         };
-        if let Ok(Ok(result)) = timeout_at(pending.deadline, &mut pending.tally).await {
+        self.stage = Stage::Ready(result);
+    }
+}
+
+impl PendingCounts {
+    async fn wait(&mut self) -> Option<Aggregate<Tally>> {
+        if let Ok(Ok(result)) = timeout_at(self.deadline, &mut self.tally).await {
             return Some(result);
         }
-        let mut state = pending.hub.state();
-        let Some((sum, silent)) = state.counts.give_up(pending.id) else {
+        let mut state = self.hub.state();
+        let Some((sum, silent)) = state.counts.give_up(self.id) else {
             // The count completed between the timeout and taking the lock.
-            return pending.tally.try_recv().ok();
+            return self.tally.try_recv().ok();
         };
         state.mark_silent(&silent);
         Some(Aggregate { sum, is_complete: false })
     }
 }
 
-async fn add_relayed(sums: Vec<u64>, call: Option<PendingCall>) -> Aggregate<Tally> {
-    let mut sum = Tally { sums, pending: Vec::new(), receiver: None };
-    if let Some(mut call) = call
+async fn add_relayed(local: &[u64], call: Option<&mut PendingCall>) -> Aggregate<Tally> {
+    let mut sum = Tally { sums: local.to_vec(), pending: Vec::new(), receiver: None };
+    if let Some(call) = call
         && let Some((Outcome::Counted { counts, is_complete, receiver }, _)) = call.wait().await
     {
         sum.sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum = sum.saturating_add(count));

@@ -14,6 +14,7 @@ mod fairness;
 mod handshakes;
 mod limits;
 mod order;
+mod publishing;
 mod saving;
 mod scripts;
 mod slow_subscribers;

@@ -1,0 +1,67 @@
+//! Checks a connection whose messages wait for the counts of another node.
+
+use super::*;
+use crate::net::pubsub::tests::{address, nodes};
+use crate::net::transport::MemoryNetwork;
+
+/// Two nodes with a listener each. Nothing that the second one sends arrives.
+struct Unanswered {
+    network: MemoryNetwork,
+    ports: Vec<Fixture>,
+    listeners: Vec<Client>,
+    publisher: Client,
+}
+
+impl Unanswered {
+    /// Publishes two messages, of which the second is sent after the first has arrived.
+    async fn publish_two() -> Self {
+        let network = MemoryNetwork::new(1);
+        let mut ports = Vec::new();
+        let mut listeners = Vec::new();
+        for node in nodes(&network, 2).await {
+            let port =
+                Fixture::serve(FakeNode::with_pubsub(Patterns::default(), node), |_| {}).await;
+            let mut listener = port.connect().await;
+            listener.check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
+            ports.push(port);
+            listeners.push(listener);
+        }
+        let mut publisher = ports[0].connect().await;
+        network.cut(address(2), address(1));
+        for payload in ["a", "b"] {
+            publisher.request(&format!("PUBLISH c {payload}")).await;
+            assert_eq!(listeners[0].next_text().await, format!("['message' 'c' '{payload}']"));
+        }
+        Self { network, ports, listeners, publisher }
+    }
+
+    /// A count of 2 shows that the port had not given up waiting for it.
+    async fn heal_and_expect(&mut self, further_replies: &[&str]) {
+        self.network.heal();
+        for reply in [":2", ":2"].iter().chain(further_replies) {
+            assert_eq!(self.publisher.next_text().await, *reply);
+        }
+        assert_eq!(self.listeners[1].next_text().await, "['message' 'c' 'a']");
+    }
+}
+
+#[tokio::test]
+async fn a_message_does_not_wait_for_the_count_of_the_previous_one() {
+    let mut test = Unanswered::publish_two().await;
+    test.publisher.request("CLIENT REPLY SKIP\nPUBLISH c x\nSET k v\nPUBLISH d x\nPING").await;
+    test.heal_and_expect(&["+OK", ":0", "+PONG"]).await;
+}
+
+#[tokio::test]
+async fn a_client_that_has_stopped_sending_gets_its_counts() {
+    let mut test = Unanswered::publish_two().await;
+    test.publisher.stream.shutdown().await.unwrap();
+    test.heal_and_expect(&["closed"]).await;
+}
+
+#[tokio::test]
+async fn a_killed_client_gets_its_counts_before_the_connection_closes() {
+    let mut test = Unanswered::publish_two().await;
+    test.ports[0].connect().await.check("CLIENT KILL TYPE normal", &[":1"]).await;
+    test.heal_and_expect(&["closed"]).await;
+}
