@@ -69,6 +69,7 @@ impl<'a> Encoder<'a> {
     }
 
     /// Writes a string of bytes.
+    #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
         self.out.reserve(bytes.len().saturating_add(HEADER_MAX));
         self.length(b'$', bytes.len());
@@ -194,6 +195,7 @@ impl<'a> Encoder<'a> {
     }
 
     /// Writes a header line. Small numbers take a fast path with fixed-size copies.
+    #[inline]
     fn header(&mut self, prefix: u8, number: i64) {
         let Ok(small) = u8::try_from(number) else { return self.long_header(prefix, number) };
         let (a, b, c) = (b'0' | (small / 100), b'0' | (small / 10 % 10), b'0' | (small % 10));

@@ -167,7 +167,7 @@ fn encode_frames(frames: &mut Vec<Bytes>) -> Vec<Bytes> {
         let length = u32::try_from(frame.len()).expect("the limit of a class is below 1 GiB");
         pending.extend_from_slice(&length.to_be_bytes());
         if frame.len() <= COPY_MAX {
-            pending.put_slice(&frame);
+            pending.extend_from_slice(&frame);
         } else {
             chunks.push(pending.split().freeze());
             chunks.push(frame);
@@ -289,7 +289,8 @@ impl FrameReceiver {
         if self.buffer.len() - PREFIX_LEN < size {
             return Ok(None);
         }
-        self.buffer.advance(PREFIX_LEN);
-        Ok(Some(self.buffer.split_to(size).freeze()))
+        let mut frame = self.buffer.split_to(PREFIX_LEN + size).freeze();
+        frame.advance(PREFIX_LEN);
+        Ok(Some(frame))
     }
 }

@@ -18,7 +18,7 @@ use crate::data::resp::{Decoder, Limits, ProtocolError};
 
 /// Default read size.
 const READ_MIN: usize = 4 * 1024;
-/// Read size after a read that filled the buffer.
+/// Read size after a read of at least the default size, so that a pipeline stays one batch.
 const READ_MAX: usize = 64 * 1024;
 /// Maximum bytes per socket write.
 const WRITE_MAX: usize = 64 * 1024;
@@ -178,7 +178,7 @@ impl Wire {
         match result {
             Ok(0) => Err(CloseReason::Disconnected),
             Ok(count) => {
-                self.read_next = if count == space { READ_MAX } else { READ_MIN };
+                self.read_next = if count >= READ_MIN.min(space) { READ_MAX } else { READ_MIN };
                 self.last_read = Instant::now();
                 self.schedule_shrink(self.input.len());
                 Ok(count)

@@ -310,6 +310,9 @@ impl Outbox {
         if !frames.is_empty() {
             return frames;
         }
+        if !queue.entries.is_empty() {
+            frames.reserve(queue.entries.len().min(IDLE_SLOTS_MAX) + 1);
+        }
         let mut size = 0;
         let mut expected = None;
         while let Some(entry) = queue.entries.front() {

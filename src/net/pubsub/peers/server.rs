@@ -274,7 +274,8 @@ impl Reader<'_> {
         &mut self,
         frames: impl Iterator<Item = Bytes>,
     ) -> Result<FrameBatch, ServeError> {
-        let mut batch = FrameBatch::default();
+        let run = Vec::with_capacity(frames.size_hint().0);
+        let mut batch = FrameBatch { run, ..FrameBatch::default() };
         let mut state = self.hub.state();
         state.arrivals.check(self.remote.id, self.stream)?;
         let result = self.process_frames(&mut state, frames, &mut batch);
@@ -338,6 +339,7 @@ impl Reader<'_> {
         reached.clear();
         reached.resize(run.len(), 0);
         state.receive_run(run, reached);
+        counts.reserve(run.len());
         for (publication, reached) in run.drain(..).zip(reached) {
             let Publication { channel, count_id, .. } = publication;
             if count_id != 0 {
