@@ -37,9 +37,19 @@ pub fn encode<T: Serialize>(value: &T) -> Bytes {
 /// See [`encode`].
 pub fn encode_into<T: Serialize>(value: &T, buffer: &mut BytesMut) {
     buffer.put_u8(VERSION);
-    let mut writer = buffer.writer();
-    bincode::serde::encode_into_std_write(value, &mut writer, config())
+    bincode::serde::encode_into_writer(value, Appender(buffer), config())
         .expect("plain data is encodable and a memory buffer takes it");
+}
+
+/// Unlike `BufMut::writer`, this lets the compiler store a small field without calling `memcpy`.
+struct Appender<'a>(&'a mut BytesMut);
+
+impl bincode::enc::write::Writer for Appender<'_> {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> Result<(), bincode::error::EncodeError> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
 }
 
 /// Returns the length of the output of [`encode`] for `value`, without allocating it.
