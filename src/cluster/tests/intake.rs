@@ -143,7 +143,7 @@ async fn relay_entry(node: &TestNode, term: u64, index: u64) {
     let prev_log_id = index.checked_sub(1).map(|index| id(3, index));
     let entry = AppendEntriesRequest { prev_log_id, ..request(term, &[(3, index)]) };
     intake.append(entry).await.unwrap();
-    until("the entry", || replica.state.position().0 == Some(id(3, index))).await;
+    until("the entry", || replica.state.last_applied() == Some(id(3, index))).await;
     intake.close().await;
 }
 

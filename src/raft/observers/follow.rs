@@ -253,7 +253,7 @@ async fn follow(
     let wanted = |index| ResumePoint { last: foreign_id(shared.replica.node, index), chunks: 0 };
     let request = FollowRequest {
         node: shared.replica.node,
-        applied: shared.replica.state.position().0,
+        applied: shared.replica.state.last_applied(),
         resume: partial.as_ref().and_then(PartialSnapshot::resume_point).or(shared
             .replica
             .state

@@ -87,7 +87,7 @@ impl Observers {
     pub(crate) fn freshness(&self) -> (Duration, u8) {
         if self.replica.is_leader() {
             // A sole voter is its own quorum. A leader that has lost its vote is not.
-            let alone = self.replica.voters() == [self.replica.node].into();
+            let alone = self.replica.is_sole_voter();
             let age = if alone { Some(Duration::ZERO) } else { self.replica.quorum_age() };
             return (age.unwrap_or(Duration::MAX), 0);
         }

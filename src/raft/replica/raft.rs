@@ -66,6 +66,12 @@ impl fmt::Display for Proposal {
     }
 }
 
+/// Returns the voters of each configuration in turn, so a node may appear twice. Unlike openraft's
+/// `voter_ids`, it builds no set, which matters for the checks of every write and heartbeat.
+pub(crate) fn each_voter(membership: &StoredMembership) -> impl Iterator<Item = NodeId> {
+    membership.get_joint_config().iter().flatten().copied()
+}
+
 /// Returns a log id with term 0, for an entry that no leader of this cluster wrote.
 pub(crate) fn foreign_id(node: NodeId, index: u64) -> LogId {
     use openraft::vote::RaftLeaderId;

@@ -23,7 +23,7 @@ use super::feed_wire::Question;
 use super::lease::{Lease, LeaseStamp};
 use super::links::Links;
 use super::log::LogStore;
-use super::raft::{LogId, Membership, StoredMembership};
+use super::raft::{LogId, Membership, StoredMembership, each_voter};
 use super::restart::VoteGate;
 use super::settings::{AdoptedSettings, LocalSettings, Ticker};
 use super::snapshots::Snapshots;
@@ -235,7 +235,7 @@ impl Replica {
     /// Returns `true` once an entry of the current term is applied, and thus every earlier commit.
     pub(crate) fn has_applied_term(&self) -> bool {
         let vote = self.raft().server_metrics().borrow_watched().vote;
-        let (applied, _) = self.state.position();
+        let applied = self.state.last_applied();
         applied.is_some_and(|last| *last.committed_leader_id() == vote.leader_id)
     }
 
@@ -245,7 +245,7 @@ impl Replica {
     }
 
     pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
-        self.membership().voter_ids().collect()
+        each_voter(&self.membership()).collect()
     }
 
     /// Returns the other nodes that keep their vote after the current change of voters, if any.
@@ -256,7 +256,13 @@ impl Replica {
     }
 
     pub(crate) fn is_voter(&self, node: NodeId) -> bool {
-        self.membership().voter_ids().any(|id| id == node)
+        each_voter(&self.membership()).any(|id| id == node)
+    }
+
+    pub(crate) fn is_sole_voter(&self) -> bool {
+        let membership = self.membership();
+        let mut voters = each_voter(&membership);
+        voters.next() == Some(self.node) && voters.all(|id| id == self.node)
     }
 
     pub(crate) fn votes(&self) -> bool {
@@ -265,7 +271,7 @@ impl Replica {
 
     /// Returns `true` if this node has applied state of a formation, as a voter or an observer.
     pub(crate) fn is_member(&self) -> bool {
-        self.links.formation().is_some() && self.state.position().0.is_some()
+        self.links.formation().is_some() && self.state.last_applied().is_some()
     }
 
     /// Returns `true` if this node has any log entries or applied state.

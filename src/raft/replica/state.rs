@@ -20,7 +20,7 @@ use super::known_users::KnownUsers;
 use super::long_entry::{Clearance, LONG_EFFORT};
 use super::mirror::Mirror;
 use super::permit::Permit;
-use super::raft::{LogId, SnapshotMeta, StoredMembership};
+use super::raft::{LogId, SnapshotMeta, StoredMembership, each_voter};
 use super::record;
 use super::recorder::Recorder;
 use super::role::RoleState;
@@ -469,6 +469,10 @@ impl State {
         (position.applied, position.membership.clone())
     }
 
+    pub(crate) fn last_applied(&self) -> Option<LogId> {
+        self.position.lock().applied
+    }
+
     pub(crate) fn snapshot(&self) -> (SnapshotMeta, Snapshot) {
         // Entries are applied by one task, which also takes snapshots: position and keyspace agree.
         (self.snapshot_meta(), self.keyspace.read().snapshot())
@@ -559,7 +563,7 @@ impl State {
 
     /// Returns `true` if `node` is a voter in the applied membership.
     pub(crate) fn votes(&self, node: NodeId) -> bool {
-        self.position.lock().membership.voter_ids().any(|voter| voter == node)
+        each_voter(&self.position.lock().membership).any(|voter| voter == node)
     }
 
     /// Returns the number of voters, if `node` is one, the configuration is not joint, and the last

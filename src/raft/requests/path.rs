@@ -15,6 +15,7 @@ use crate::base::codec;
 use crate::base::ids::NodeId;
 use crate::net::transport::{Class, Peer, Purpose};
 use crate::raft::replica::feed_wire::{LIGHT_GROUP, Question};
+use crate::raft::replica::raft::each_voter;
 use crate::raft::replica::wire::{Answer, Call};
 
 /// Where batches go: to the leader, or from a light node to its gateway.
@@ -73,7 +74,7 @@ impl LeaderPath for Direct {
         }
         let metrics = replica.raft().metrics();
         let metrics = metrics.borrow_watched();
-        let is_alone = metrics.membership_config.voter_ids().all(|id| id == replica.node);
+        let is_alone = each_voter(&metrics.membership_config).all(|id| id == replica.node);
         is_alone || metrics.last_quorum_acked.is_some_and(|at| at.into_inner().elapsed() <= timeout)
     }
 

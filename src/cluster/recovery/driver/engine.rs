@@ -197,7 +197,7 @@ impl Recovery {
         // The new engine will not remember the lease promises of the old one.
         replica.gate.close();
         replica.state.witness.report(|| Seen::Formation(replica.links.formation()));
-        replica.log.prepare_restart(replica.state.position().0).await.map_err(|e| fatal(&e))
+        replica.log.prepare_restart(replica.state.last_applied()).await.map_err(|e| fatal(&e))
     }
 
     /// Frees a light node's log and copy, and leaves gossip.
@@ -310,7 +310,7 @@ impl Recovery {
                 history
             }
         };
-        let last = state.position().0;
+        let last = state.last_applied();
         let last = last.ok_or_else(|| Error::Fatal("there is no state to go on from".into()))?;
         let voters: BTreeMap<NodeId, Placement> =
             BTreeMap::from([(self.replica.node, self.replica.placement.clone())]);
@@ -332,7 +332,7 @@ impl Recovery {
     /// Describes the applied state, which stays in memory when the log is dropped.
     fn applied_record(&self) -> Option<Record> {
         let record = self.log_record()?;
-        let applied = Position::at(self.replica.state.position().0?);
+        let applied = Position::at(self.replica.state.last_applied()?);
         let position = Position { leader: applied.leader, index: applied.index, ..record.position };
         Some(Record { kind: Kind::Memory, position, ..record })
     }
@@ -382,7 +382,7 @@ impl Recovery {
         let state = log.get_log_state().await.map_err(|e| fatal(&e))?;
         let end = state.last_log_id.map_or(0, |id| id.index().saturating_add(1));
         loop {
-            let applied = self.replica.state.position().0;
+            let applied = self.replica.state.last_applied();
             let from = applied.map_or(0, |id| id.index().saturating_add(1));
             let to = from.saturating_add(READ_BATCH_LEN).min(end);
             if from >= to {
