@@ -1,12 +1,14 @@
 """Instructions that all servers together run for one request, counted by valgrind.
 
-A count hardly depends on the load of the machine, so it shows changes that are too small for a clock. It leaves out the kernel.
+A count shows changes that are too small for a clock. It leaves out the kernel, and what idle nodes run in the same time.
 With `--baseline`, the run fails if a request has become more expensive than in that program.
 """
 
 import re
 import subprocess
+import time
 from argparse import Namespace
+from collections.abc import Callable
 
 from clients import Client, encode
 from figures import same, table
@@ -15,13 +17,14 @@ from servers import QUORATE, Cluster, quorate
 SIZE = 600
 WARM_UP = 100
 PIPELINE = 50
+IDLE_SECONDS = 4
 # The highest count that passes, as a multiple of the baseline's. Timers and batching make runs differ by a few percent.
 RATIO_MAX = 1.1
 VALUE = b"v" * 100
 LISTENERS = 3
 # Each request, with its reply.
 REQUESTS = {("SET", "key", VALUE): b"OK", ("GET", "key"): VALUE, ("PUBLISH", "news", VALUE): LISTENERS}
-# Under valgrind, a node stalls for long enough to lose an election or its session.
+# Under valgrind, a node stalls for long enough to lose an election or its session, and holds a lease only by chance.
 CONFIG = """
 [cluster]
 heartbeat_interval = "1s"
@@ -30,6 +33,9 @@ election_timeout_max = "6s"
 session_timeout = "30s"
 voter_replace_after = "60s"
 lost_majority_after = "60s"
+
+[consensus]
+leader_lease = false
 """
 
 
@@ -42,6 +48,14 @@ def take_count(nodes: Cluster) -> int:
         total += int(re.search(r"^totals: (\d+)", dump.read_text(), re.MULTILINE)[1])
         dump.unlink()
     return total
+
+
+def count(nodes: Cluster, work: Callable[..., None], *arguments: object) -> tuple[int, float]:
+    """Returns the instructions and the seconds that pass during a call."""
+    take_count(nodes)
+    start = time.monotonic()
+    work(*arguments)
+    return take_count(nodes), time.monotonic() - start
 
 
 def send(client: Client, listeners: list[Client], request: tuple, depth: int, batches: int) -> None:
@@ -57,7 +71,6 @@ def measure(program: str, node_count: int, size: int) -> dict[str, float]:
     def counted(nodes: Cluster) -> list[str]:
         return ["valgrind", "--tool=callgrind", f"--callgrind-out-file={nodes.folder}/callgrind.out.%p", program]
 
-    figures = {}
     with quorate(node_count, config=CONFIG, command=counted) as nodes:
         leader = nodes.leader()
         listeners = [Client(nodes[number % node_count].port) for number in range(LISTENERS)]
@@ -67,16 +80,17 @@ def measure(program: str, node_count: int, size: int) -> dict[str, float]:
         if node_count > 1:
             follower = next(node for node in nodes if node is not leader)
             cases = [("leader", leader, 1), ("follower", follower, 1), ("leader, pipelined", leader, PIPELINE)]
+        costs = {}
         for place, node, depth in cases:
             client = Client(node.port)
             batches = size if depth == 1 else max(1, size // 5)
             for request in REQUESTS:
                 send(client, listeners, request, depth, WARM_UP // depth)
-                take_count(nodes)
-                send(client, listeners, request, depth, batches)
-                figures[f"{request[0]}, {place}"] = take_count(nodes) / (batches * depth)
+                cost = count(nodes, send, client, listeners, request, depth, batches)
+                costs[f"{request[0]}, {place}"] = (*cost, batches * depth)
+        idle, idle_seconds = count(nodes, time.sleep, IDLE_SECONDS)
         same("the leader", nodes.leader().id, leader.id)
-    return figures
+    return {row: (total - idle * seconds / idle_seconds) / sent for row, (total, seconds, sent) in costs.items()}
 
 
 def run(size: int, options: Namespace) -> None:
