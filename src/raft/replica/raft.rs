@@ -36,7 +36,7 @@ impl openraft::RaftTypeConfig for Types {
         = openraft::impls::InlineBatch<T>
     where
         T: Send + 'static;
-    type AsyncRuntime = openraft_rt_tokio::TokioRuntime;
+    type AsyncRuntime = super::runtime::EngineRuntime;
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
