@@ -216,6 +216,9 @@ impl Driver {
 
     async fn dispatch(&mut self, words: Vec<Bytes>) -> Result<(), CloseReason> {
         self.confirm_by_request()?;
+        if self.uncounted.holds_up(&words) {
+            Box::pin(self.finish_publishing()).await?;
+        }
         self.refresh_user();
         if self.must_await_users(&words) {
             Box::pin(self.await_users(&words)).await?;
@@ -375,6 +378,9 @@ impl Driver {
         source: ReplySource,
         is_silent: bool,
     ) -> Result<(), CloseReason> {
+        if !self.uncounted.is_empty() {
+            Box::pin(self.finish_publishing()).await?;
+        }
         self.batch.push(source, is_silent);
         self.flush_if_full().await
     }
@@ -473,7 +479,7 @@ impl Driver {
     /// Writes the replies that are due, then executes the pending batch and writes its replies.
     pub(super) async fn flush(&mut self) -> Result<(), CloseReason> {
         if !self.uncounted.is_empty() {
-            Box::pin(self.answer_published()).await;
+            Box::pin(self.finish_publishing()).await?;
         }
         if !self.connection.pubsub.unconfirmed.is_empty() {
             Box::pin(self.connection.confirm_subscriptions()).await;

@@ -2,9 +2,11 @@
 //!
 //! The reply to `PUBLISH` takes a round trip. If the connection did not read meanwhile, its next
 //! messages would be late by that time. Invariant: only further messages go ahead. Every other
-//! command runs after a flush, which first writes the replies that are due here.
+//! command is admitted after the replies that are due here have been written.
 
 use std::collections::VecDeque;
+
+use bytes::Bytes;
 
 use super::batch::{CommandBatch, ReceiverCounts, ReplySlot};
 use super::driver::{CloseReason, Driver};
@@ -26,6 +28,12 @@ impl Uncounted {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+
+    /// Returns `true` if a request must wait for these counts.
+    pub(super) fn holds_up(&self, words: &[Bytes]) -> bool {
+        let is_named = |name| words.first().is_some_and(|it| it.eq_ignore_ascii_case(name));
+        !(self.is_empty() || is_named(&b"publish"[..]) || is_named(&b"spublish"[..]))
+    }
 }
 
 impl Driver {
@@ -42,12 +50,7 @@ impl Driver {
 
     /// Publishes the batch, and waits until the oldest batch is answered or more input is read.
     pub(super) async fn read_while_publishing(&mut self) -> Result<(), CloseReason> {
-        if !self.batch.is_empty() {
-            let CommandBatch { drafts, slots, bytes, .. } = std::mem::take(&mut self.batch);
-            self.connection.handle.closing.set_writing(true);
-            let counts = self.publish_all(drafts).await;
-            self.uncounted.0.push_back(Published { slots, counts, bytes });
-        }
+        self.publish_batch().await;
         let bytes = self.uncounted.0.iter().map(|it| it.bytes).fold(0, usize::saturating_add);
         let Some(oldest) = self.uncounted.0.front_mut() else { return Ok(()) };
         let result = tokio::select! {
@@ -55,26 +58,43 @@ impl Driver {
             () = self.connection.handle.killed() => Err(CloseReason::Killed),
             () = oldest.counts.ready() => {
                 self.answer_oldest().await;
-                return self.write().await;
+                if self.check_open().is_ok() { self.write().await } else { Ok(()) }
             }
             ready = self.wire.ready(bytes < UNCOUNTED_BYTES_MAX, false) => match ready {
-                Ok(_) => self.read_in_turn().await,
+                Ok(_) => self.read_in_turn().await.and_then(|()| self.push_pending()),
                 Err(reason) => Err(reason),
             },
         };
         if result.is_err() {
             // A client that has closed only its sending side still reads its replies.
-            self.answer_published().await;
-            self.write().await?;
+            Box::pin(self.finish_publishing()).await?;
         }
         result
     }
 
-    /// Waits for all counts, and adds their replies to the output.
-    pub(super) async fn answer_published(&mut self) {
+    /// Waits for all counts, and writes their replies. Fails if the client was killed meanwhile.
+    pub(super) async fn finish_publishing(&mut self) -> Result<(), CloseReason> {
+        self.publish_batch().await;
         while !self.uncounted.is_empty() {
             self.answer_oldest().await;
         }
+        // If the port closes, `closing.rs` sends the replies.
+        self.check_open()?;
+        self.push_pending()?;
+        self.write().await?;
+        if self.connection.handle.is_killed() { Err(CloseReason::Killed) } else { Ok(()) }
+    }
+
+    async fn publish_batch(&mut self) {
+        if self.batch.is_empty() || self.check_open().is_err() {
+            return;
+        }
+        let CommandBatch { drafts, slots, bytes, command, .. } = std::mem::take(&mut self.batch);
+        debug_assert_eq!(drafts.len(), slots.len(), "the batch holds only messages");
+        self.batch.command = command;
+        self.connection.handle.closing.set_writing(true);
+        let counts = self.publish_all(drafts).await;
+        self.uncounted.0.push_back(Published { slots, counts, bytes });
     }
 
     async fn answer_oldest(&mut self) {

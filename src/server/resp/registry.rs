@@ -186,7 +186,7 @@ impl ClientHandle {
         }
     }
 
-    fn is_killed(&self) -> bool {
+    pub(super) fn is_killed(&self) -> bool {
         self.is_killed.load(Ordering::Acquire)
     }
 

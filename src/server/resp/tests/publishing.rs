@@ -48,8 +48,11 @@ impl Unanswered {
 #[tokio::test]
 async fn a_message_does_not_wait_for_the_count_of_the_previous_one() {
     let mut test = Unanswered::publish_two().await;
-    test.publisher.request("CLIENT REPLY SKIP\nPUBLISH c x\nSET k v\nPUBLISH d x\nPING").await;
-    test.heal_and_expect(&["+OK", ":0", "+PONG"]).await;
+    test.publisher
+        .request("PUBLISH c x\nPUBLISH\nCLIENT REPLY SKIP\nPUBLISH c x\nSET k v\nPUBLISH d x\nPING")
+        .await;
+    let refusal = "-ERR wrong number of arguments for 'publish' command";
+    test.heal_and_expect(&[":2", refusal, "+OK", ":0", "+PONG"]).await;
 }
 
 #[tokio::test]
@@ -60,8 +63,18 @@ async fn a_client_that_has_stopped_sending_gets_its_counts() {
 }
 
 #[tokio::test]
-async fn a_killed_client_gets_its_counts_before_the_connection_closes() {
+async fn a_killed_client_gets_its_counts_and_its_next_write_does_not_run() {
     let mut test = Unanswered::publish_two().await;
+    test.publisher.request("SET k v").await;
     test.ports[0].connect().await.check("CLIENT KILL TYPE normal", &[":1"]).await;
     test.heal_and_expect(&["closed"]).await;
+}
+
+#[tokio::test]
+async fn counts_do_not_wait_for_a_later_write() {
+    let mut test = Unanswered::publish_two().await;
+    let node = Arc::clone(&test.ports[0].node);
+    let _brake = node.brake.write().await;
+    test.publisher.request("SET k v").await;
+    test.heal_and_expect(&[]).await;
 }
