@@ -8,6 +8,7 @@ mod faults;
 mod owner;
 mod pool;
 mod threads;
+mod woken;
 
 use std::any::Any;
 use std::marker::PhantomData;
@@ -19,6 +20,7 @@ use tokio::task::{JoinError, JoinHandle};
 
 pub(crate) use self::owner::{Owner, Task};
 pub(crate) use self::threads::Threads;
+pub(crate) use self::woken::when_woken;
 
 type AnyOutput = Box<dyn Any + Send>;
 

@@ -21,6 +21,7 @@ use super::arrivals::Gap;
 use super::outbox::Outbox;
 use super::wire::{self, Control, Frame, Hello, Repeat};
 use crate::base::ids::{FormationId, GroupId, NodeId};
+use crate::base::task::when_woken;
 use crate::net::pubsub::hub::{Hub, State};
 use crate::net::pubsub::interest::Event;
 use crate::net::pubsub::interest::actions::{self, ProtocolError};
@@ -316,7 +317,7 @@ async fn run(hub: Arc<Hub>, peer: NodeId, outbox: Arc<Outbox>) {
         let result = tokio::select! {
             biased;
             result = run_stream(&hub, peer, &outbox) => result,
-            () = outbox.discarded() => return,
+            () = when_woken(outbox.discarded()) => return,
         };
         match result {
             Ok(()) => return,
@@ -364,8 +365,8 @@ async fn run_stream(hub: &Arc<Hub>, peer: NodeId, outbox: &Arc<Outbox>) -> Resul
     let Some(opening) = hub.state().on_connected(&target, outbox, links) else { return Ok(()) };
     let result = tokio::select! {
         biased;
-        result = write(&mut sender, opening, outbox) => result,
-        reason = read(&mut receiver, hub, peer, outbox) => Err(reason),
+        result = when_woken(write(&mut sender, opening, outbox)) => result,
+        reason = when_woken(read(&mut receiver, hub, peer, outbox)) => Err(reason),
     };
     result.map_err(|reason| StreamError { was_up: true, reason })
 }

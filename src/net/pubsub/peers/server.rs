@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use super::arrivals::{SequenceError, StreamId};
 use super::wire::{self, Control, Frame, Hello, Publication, Question, Repeat};
 use crate::base::ids::NodeId;
+use crate::base::task::when_woken;
 use crate::net::pubsub::hub::{Hub, State};
 use crate::net::pubsub::interest::actions::{ProtocolError, ReturnPath};
 use crate::net::pubsub::interest::{Event, Name};
@@ -79,10 +80,10 @@ pub(crate) async fn serve(hub: Arc<Hub>, inbound: Inbound) {
     let return_path = Arc::new(ReturnPath::new(return_path_capacity(&hub.config)));
     let result = tokio::select! {
         biased;
-        result = serve_stream(&hub, &remote, &mut receiver, &return_path) => result,
+        result = when_woken(serve_stream(&hub, &remote, &mut receiver, &return_path)) => result,
         error = write(&mut sender, &return_path) => Err(error),
-        error = watch_grafts(&hub, remote.id, &return_path) => Err(error),
-        () = hub.stopped() => return,
+        error = when_woken(watch_grafts(&hub, remote.id, &return_path)) => Err(error),
+        () = when_woken(hub.stopped()) => return,
     };
     // Replies that come later are dropped.
     return_path.outbox.discard();
