@@ -16,7 +16,7 @@ use crate::base::ids::{NodeId, Placement, SessionId};
 use crate::base::time::timeouts;
 use crate::data::command::Action;
 use crate::disk::locks::Evidence;
-use crate::raft::replica::engine::{Phase, RoleChanges};
+use crate::raft::replica::engine::Phase;
 use crate::raft::replica::raft::StoredMembership;
 use crate::raft::replica::wire::{Answer, Call};
 
@@ -87,7 +87,7 @@ pub(crate) async fn resign(shared: &Voters) {
 }
 
 async fn wait_while_needed(shared: &Voters, started: Instant) {
-    let mut metrics = RoleChanges::new(&shared.replica.raft());
+    let mut metrics = shared.replica.raft().server_metrics();
     let mut next_warning = Instant::now() + SLOW_AFTER;
     while !shared.replica.state.is_light() && !has_failed(shared) {
         let Some(reason) = shared.reason_to_stay() else { return };
@@ -120,10 +120,10 @@ async fn wait_while_needed(shared: &Voters, started: Instant) {
         } else {
             timeouts::POLL_INTERVAL
         };
-        if timeout(pause, metrics.changed()).await == Ok(false) {
+        if let Ok(Err(_)) = timeout(pause, metrics.changed()).await {
             // The engine stopped and may be replaced, so subscribe again.
             sleep(timeouts::FAST_POLL_INTERVAL).await;
-            metrics = RoleChanges::new(&shared.replica.raft());
+            metrics = shared.replica.raft().server_metrics();
         }
     }
 }

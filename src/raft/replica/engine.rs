@@ -122,6 +122,7 @@ impl Engines {
         let network = Network { links: Arc::clone(links), state: Arc::clone(state), lease };
         let started = async {
             let raft = Raft::new(node, settings, network, log.clone(), machine).await?;
+            ignore_leader_contacts(&raft.server_metrics());
             // Until the engine's task has run, its metrics show no vote and no members.
             raft.with_raft_state(|_| ()).await.map(|()| raft).map_err(RaftError::Fatal)
         };
@@ -215,36 +216,23 @@ impl Replica {
     }
 }
 
-/// Watches an engine's vote, role, leader and membership.
-///
-/// The engine's own channel also reports each message from the leader.
-pub(crate) struct RoleChanges {
-    metrics: WatchReceiverOf<Types, RaftServerMetrics<Types>>,
-    seen: RaftServerMetrics<Types>,
-}
+/// Watches an engine's vote, role, leader and membership. It closes when the engine stops.
+pub(crate) type RoleChanges = WatchReceiverOf<Types, RaftServerMetrics<Types>>;
 
-impl RoleChanges {
-    pub(crate) fn new(raft: &Raft) -> Self {
-        let metrics = raft.server_metrics();
-        let seen = metrics.borrow_watched().clone();
-        Self { metrics, seen }
-    }
-
-    /// Waits for a change. Returns `false` if the engine has stopped.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
-    pub(crate) async fn changed(&mut self) -> bool {
-        while self.metrics.changed().await.is_ok() {
-            let now = self.metrics.borrow_watched();
-            self.seen.last_leader_contact = now.last_leader_contact;
-            if *now != self.seen {
-                self.seen = now.clone();
-                return true;
+/// Keeps [`RoleChanges`] from also reporting each message from the leader, which would wake several
+/// tasks for every entry and heartbeat.
+fn ignore_leader_contacts(changes: &RoleChanges) {
+    let mut seen: Option<RaftServerMetrics<Types>> = None;
+    changes.filter_changes(Box::new(move |now| {
+        if let Some(seen) = &mut seen {
+            seen.last_leader_contact = now.last_leader_contact;
+            if seen == now {
+                return false;
             }
         }
-        false
-    }
+        seen = Some(now.clone());
+        true
+    }));
 }
 
 pub(crate) fn disk_error(log: &LogStore, snapshots: &Snapshots) -> Option<Error> {

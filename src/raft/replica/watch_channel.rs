@@ -23,8 +23,11 @@ pub(crate) struct Receiver<T> {
     seen: u64,
 }
 
+type Filter<T> = Box<dyn FnMut(&T) -> bool + Send>;
+
 struct Shared<T> {
     value: RwLock<T>,
+    filter: Mutex<Option<Filter<T>>>,
     signal: Signal,
 }
 
@@ -112,7 +115,11 @@ impl Watch for WatchChannel {
     type Ref<'a, T: Send + 'a> = RwLockReadGuard<'a, T>;
 
     fn channel<T: Send + Sync>(value: T) -> (Sender<T>, Receiver<T>) {
-        let shared = Arc::new(Shared { value: RwLock::new(value), signal: Signal::default() });
+        let shared = Arc::new(Shared {
+            value: RwLock::new(value),
+            filter: Mutex::new(None),
+            signal: Signal::default(),
+        });
         (Sender::new(&shared), Receiver::new(&shared, 0))
     }
 }
@@ -151,7 +158,7 @@ impl<T: Send + Sync> WatchSender<WatchChannel, T> for Sender<T> {
     fn send_if_modified<F: FnOnce(&mut T) -> bool>(&self, modify: F) -> bool {
         let mut value = self.0.value.write();
         let is_modified = modify(&mut value);
-        if is_modified {
+        if is_modified && self.0.filter.lock().as_mut().is_none_or(|filter| filter(&value)) {
             self.0.signal.version.fetch_add(1, Ordering::Release);
             drop(value);
             self.0.signal.wake_all();
@@ -171,6 +178,12 @@ impl<T: Send + Sync> WatchSender<WatchChannel, T> for Sender<T> {
 impl<T> Receiver<T> {
     fn new(shared: &Arc<Shared<T>>, seen: u64) -> Self {
         Self { shared: Arc::clone(shared), id: shared.signal.add_receiver(), seen }
+    }
+
+    /// From now on, only the values that pass `filter` count as a change, for all receivers. The
+    /// others can still be borrowed.
+    pub(super) fn filter_changes(&self, filter: Filter<T>) {
+        *self.shared.filter.lock() = Some(filter);
     }
 }
 
@@ -247,6 +260,17 @@ mod tests {
                 results::<TokioWatch>(rng_seed),
                 "{rng_seed}"
             );
+        }
+    }
+
+    #[test]
+    fn a_filtered_value_is_stored_but_is_no_change() {
+        let (sender, mut receiver) = WatchChannel::channel(0);
+        sender.subscribe().filter_changes(Box::new(|number| *number > 1));
+        for (number, is_change) in [(1, false), (2, true)] {
+            sender.send(number).unwrap();
+            assert_eq!(receiver.changed().now_or_never().is_some(), is_change);
+            assert_eq!(*receiver.borrow_watched(), number);
         }
     }
 

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::task::JoinHandle;
@@ -94,7 +95,7 @@ impl Writer {
         let mut route = self.shared.replica.uplink.changed.subscribe();
         let shared = Arc::clone(&self.shared);
         let mut incoming = Vec::new();
-        let mut metrics = Some(RoleChanges::new(&shared.replica.raft()));
+        let mut metrics = Some(shared.replica.raft().server_metrics());
         loop {
             let space = shared.replica.config.queue_max.saturating_sub(self.backlog.len());
             let is_idle = self.is_idle();
@@ -128,7 +129,7 @@ impl Writer {
                 () = until(self.linger_until) => {}
                 _ = tick(&mut ticks, idle_ticks, is_idle) => {
                     if metrics.is_none() {
-                        metrics = Some(RoleChanges::new(&shared.replica.raft()));
+                        metrics = Some(shared.replica.raft().server_metrics());
                     }
                     if let pace @ 2.. = shared.replica.pace() {
                         ticks.reset_after(POLL_INTERVAL * pace);
@@ -361,7 +362,7 @@ async fn tick(ticks: &mut Interval, idle_ticks: &mut Interval, is_idle: bool) ->
 /// Waits for a change of leader or role. Returns `false` if the engine has stopped.
 async fn metrics_changed(metrics: &mut Option<RoleChanges>) -> bool {
     match metrics {
-        Some(metrics) => metrics.changed().await,
+        Some(metrics) => metrics.changed().await.is_ok(),
         None => std::future::pending().await,
     }
 }
