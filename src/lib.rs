@@ -94,6 +94,8 @@ pub use self::server::http::Routes;
 /// Runs the manual's examples as doctests.
 #[cfg(doctest)]
 mod manual {
+    #[doc = include_str!("../README.md")]
+    struct Readme;
     #[doc = include_str!("../docs/rust/README.md")]
     struct Rust;
     #[doc = include_str!("../docs/rust/rooms.md")]
