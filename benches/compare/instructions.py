@@ -24,7 +24,7 @@ VALUE = b"v" * 100
 LISTENERS = 3
 # Each request, with its reply.
 REQUESTS = {("SET", "key", VALUE): b"OK", ("GET", "key"): VALUE, ("PUBLISH", "news", VALUE): LISTENERS}
-# Under valgrind, a node stalls for long enough to lose an election or its session, and holds a lease only by chance.
+# Under valgrind, a node stalls for long enough to lose an election or its session.
 CONFIG = """
 [cluster]
 heartbeat_interval = "1s"
@@ -33,10 +33,9 @@ election_timeout_max = "6s"
 session_timeout = "30s"
 voter_replace_after = "60s"
 lost_majority_after = "60s"
-
-[consensus]
-leader_lease = false
 """
+# It also holds a lease from other voters only by chance.
+NO_LEASE = "[consensus]\nleader_lease = false"
 
 
 def take_count(nodes: Cluster) -> int:
@@ -71,7 +70,7 @@ def measure(program: str, node_count: int, size: int) -> dict[str, float]:
     def counted(nodes: Cluster) -> list[str]:
         return ["valgrind", "--tool=callgrind", f"--callgrind-out-file={nodes.folder}/callgrind.out.%p", program]
 
-    with quorate(node_count, config=CONFIG, command=counted) as nodes:
+    with quorate(node_count, config=CONFIG + (NO_LEASE if node_count > 1 else ""), command=counted) as nodes:
         leader = nodes.leader()
         listeners = [Client(nodes[number % node_count].port) for number in range(LISTENERS)]
         for listener in listeners:
