@@ -33,13 +33,14 @@ pub struct Rooms<R> {
 }
 
 impl Node {
-    /// Makes this process a host for the rooms of `kind`, until the node leaves.
+    /// Makes this process a host for the rooms of `kind`, until the node leaves. While the cluster
+    /// is halted, this call waits.
     ///
     /// [`Node::leave`] then hands its rooms over first. If the other hosts cannot read a room's
     /// save, it waits until one can or the room has finished.
     ///
     /// # Errors
-    /// Fails if this node hosts `kind` already, if the cluster does not reply, or as
+    /// Fails if this node hosts `kind` already, if it stops, or as
     /// [`Rooms::client`] does.
     pub async fn rooms<R: Room>(&self, kind: &str) -> Result<Rooms<R>> {
         self.rooms_with(kind, ()).await

@@ -17,6 +17,7 @@ use super::paths::{self, Paths};
 use super::placement::Release;
 use super::runner::{Mail, Runner};
 use super::save::Save;
+use super::saver::RETRY_DELAY;
 use super::site::{Resources, Site};
 use super::stage::RoomClock;
 use super::trunk::Pump;
@@ -78,8 +79,13 @@ impl Host {
         let site = Arc::new(Site::new(Arc::clone(&kind), resources, started));
         let host = Arc::new(Self { site, table: Mutex::default() });
         let release = host.release();
-        node.db().bound().hset(&kind.releases, node.id(), Json(release)).await?;
-        node.db().bound().hset(&kind.hosts, node.id(), 0_usize).await?;
+        while let Err(error) = host.register(release).await {
+            if error.kind() != ErrorKind::Unavailable || leave.has_begun() {
+                return Err(error);
+            }
+            tracing::warn!(kind = kind.name, %error, "a new host of rooms waits for the cluster");
+            sleep(RETRY_DELAY).await;
+        }
         Paths::of(&node).add_host(&host);
         recovery::start(&kind)?;
         node.spawn_until_end("number of rooms", Arc::clone(&host).advertise(release));
@@ -90,6 +96,12 @@ impl Host {
         node.spawn("trunks", Arc::clone(&host).accept_trunks(trunk_listener));
         node.spawn_until_end("departure of rooms", host.give_up_rooms(leave));
         Ok(())
+    }
+
+    async fn register(&self, release: Release) -> Result<()> {
+        let Kind { node, hosts, releases, .. } = self.kind();
+        node.db().bound().hset(releases, node.id(), Json(release)).await?;
+        node.db().bound().hset(hosts, node.id(), 0_usize).await.map(drop)
     }
 
     /// Releases the rooms each time that the game steps aside, and hands them over at the leave.

@@ -105,3 +105,15 @@ async fn health_fails_in_a_lasting_halt_and_in_a_leave() {
     fleet.stop(0).await;
     assert_eq!(node.health().text(), "not ready: shutting down");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_host_waits_for_the_end_of_a_halt() {
+    let mut fleet = Fleet::start(3).await.unwrap();
+    let node = fleet.node(0);
+    fleet.isolate(0);
+    let heal = async {
+        sleep(secs(25)).await;
+        fleet.heal();
+    };
+    tokio::join!(in_time(open(&node)), heal);
+}
