@@ -3,7 +3,7 @@
 //! A node has one request under way, whose answer serves all callers who came before it began.
 //! `store/demand.rs` answers it. Invariant: no wait succeeds across a recovery that may lose writes.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -18,6 +18,9 @@ use crate::raft::replica::wire::Durability;
 
 /// Long enough for the request that is under way, and for the caller's own.
 const WAIT_MAX: Duration = STORE_TIMEOUT.saturating_mul(2).saturating_add(timeouts::CALL_TIMEOUT);
+/// An upload that neither ends nor fails in this time counts as an outage.
+const UPLOAD_MAX: Duration = Duration::from_secs(120);
+const UPLOAD_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// With a store, a recovery that may lose writes skips at least this many epochs.
 const LOSSY_EPOCHS_MIN: u64 = 10;
 
@@ -44,6 +47,8 @@ pub(super) struct DurableRequests {
     /// When an answer last depended on the store.
     uploaded_at: Mutex<Option<Instant>>,
     warned_at: Mutex<Option<Instant>>,
+    /// Whether an upload has exceeded [`UPLOAD_MAX`], and none has been confirmed since.
+    is_stalled: AtomicBool,
 }
 
 /// Returns `true` if `later` has every write that `earlier` has acknowledged.
@@ -102,6 +107,44 @@ impl Consensus {
         timeout(WAIT_MAX, wait.boxed()).await.unwrap_or(Err(DurableError::Unconfirmed))
     }
 
+    /// Like [`Self::await_durable`], but keeps waiting for a store that is only slow.
+    pub(crate) async fn await_slow_upload(&self, since: FormationId) -> Result<(), DurableError> {
+        let store = &self.shared.store;
+        let is_stalled = &self.durable_requests.is_stalled;
+        // Each new request would also ask for later writes, which a slow store never has.
+        let target = if store.needs_upload() { self.committed_index().await } else { None };
+        let deadline = Instant::now() + UPLOAD_MAX;
+        let outcome = self.await_durable(since).await;
+        let (Err(DurableError::NotStored(_)), Some(index)) = (&outcome, target) else {
+            return outcome;
+        };
+        while !store.is_failing() && !is_stalled.load(Ordering::Relaxed) {
+            if self.serving_formation() != since {
+                return Err(DurableError::Unconfirmed);
+            }
+            match store.has_stored((since, index)).await {
+                Some(true) => return Ok(()),
+                Some(false) => sleep(UPLOAD_CHECK_INTERVAL).await,
+                None => break,
+            }
+            if Instant::now() > deadline && !is_stalled.swap(true, Ordering::Relaxed) {
+                tracing::error!("an upload has taken {UPLOAD_MAX:?}; rooms play on without it");
+            }
+        }
+        outcome
+    }
+
+    pub(crate) fn is_store_failing(&self) -> bool {
+        self.shared.store.is_failing()
+    }
+
+    /// Returns an index that covers all acknowledged writes, or `None` without a leader.
+    async fn committed_index(&self) -> Option<u64> {
+        self.confirm_read().await.ok()?;
+        let mirrored = self.shared.replica.with_mirror(|it| it.index);
+        Some(mirrored.unwrap_or_else(|| self.applied_index()))
+    }
+
     /// Returns the answer to a request that began after this call, and its formation.
     async fn share_request(&self) -> (FormationId, Durability) {
         let requests = &self.durable_requests;
@@ -130,6 +173,7 @@ impl Consensus {
         let requests = &self.durable_requests;
         let uses_store = matches!(answer, Durability::Stored | Durability::NotStored(_));
         *requests.uploaded_at.lock() = uses_store.then(Instant::now);
+        requests.is_stalled.fetch_and(*answer != Durability::Stored, Ordering::Relaxed);
         let mut warned_at = requests.warned_at.lock();
         if let Durability::NotStored(why) = answer
             && warned_at.is_none_or(|at| at.elapsed() >= timeouts::WARNING_INTERVAL)
@@ -147,11 +191,8 @@ impl Consensus {
         if store.failure().is_some() && store.is_copy_old() {
             return store.overdue();
         }
-        if self.confirm_read().await.is_err() {
-            return Durability::NoLeader;
-        }
-        let mirrored = self.shared.replica.with_mirror(|it| it.index);
-        let target = (formation, mirrored.unwrap_or_else(|| self.applied_index()));
+        let Some(index) = self.committed_index().await else { return Durability::NoLeader };
+        let target = (formation, index);
         let stored = async {
             while self.serving_formation() == formation {
                 match async { store.remote(&address)?.read_head().await }.await {

@@ -15,6 +15,8 @@ use crate::api::{Effect, Error, ErrorKind, Result};
 
 /// When no room has gone for this long, the rest are stuck. All other players wait meanwhile.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a new player waits for the upload of the join, without which a crash undoes it.
+const JOIN_UPLOAD_WAIT: Duration = Duration::from_secs(2);
 
 /// Returns the error of a seat or a join, at which a client connects again.
 pub(super) fn error() -> Error {
@@ -24,6 +26,14 @@ pub(super) fn error() -> Error {
 /// Reports a player's arrival, and runs its `join` unless the game steps aside.
 pub(super) async fn visit(kind: &Kind, join: impl Future<Output = Result<Line>>) -> Result<Line> {
     kind.node.note_visitor();
+    let join = async {
+        let line = join.await?;
+        if line.queues.saved_inputs() == 0 && kind.node.consensus().needs_upload() {
+            // The node logs a store that is slow or fails.
+            let _is_stored = timeout(JOIN_UPLOAD_WAIT, kind.node.durable()).await == Ok(Ok(()));
+        }
+        Ok(line)
+    };
     tokio::select! {
         biased;
         () = kind.node.steps_aside() => Err(error().with_effect(Effect::Unknown)),

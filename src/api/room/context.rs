@@ -184,8 +184,8 @@ impl<R: Room> Context<R> {
     /// Saves the room after this event. The event's outputs and all later events wait for the
     /// save, so a crash cannot undo what a player has seen of it.
     ///
-    /// On a single machine with a store, they also wait for an upload. While the store is down, the
-    /// room plays on after 5 s, and the node logs a warning.
+    /// On a single machine with a store, they also wait for an upload, even a slow one. If the
+    /// store fails, the room plays on, and the node logs a warning.
     pub const fn save(&mut self) {
         self.stage.needs_durable_save = true;
         self.stage.is_held = true;
@@ -194,6 +194,7 @@ impl<R: Room> Context<R> {
     /// Ends the room after this event. Its players receive the outputs sent so far, and then its
     /// save is deleted.
     pub fn finish(&mut self) {
+        self.save();
         self.stage.finish(&Ending::Done);
     }
 }

@@ -42,13 +42,16 @@ struct Written {
 }
 
 /// Returns `save` once the room may go on.
-async fn write_save(claim: &Claim, save: Bytes, is_durable: bool) -> Result<Bytes> {
-    let state = save.clone();
-    let result = if is_durable { claim.save_durable(state).await } else { claim.save(state).await };
-    match result {
+async fn write_save(kind: &Kind, claim: &Claim, save: Bytes, is_durable: bool) -> Result<Bytes> {
+    let consensus = kind.node.consensus();
+    // Read first, because a recovery right after the save could undo it.
+    let since = is_durable.then(|| consensus.serving_formation());
+    claim.save(save.clone()).await?;
+    let Some(since) = since else { return Ok(save) };
+    match consensus.await_slow_upload(since).boxed().await {
         // An outage of the store must not stop the match. The node has logged it.
-        Ok(()) | Err(ClaimError::NotDurable(DurableError::NotStored(_))) => Ok(save),
-        Err(error) => Err(error.into()),
+        Ok(()) | Err(DurableError::NotStored(_)) => Ok(save),
+        Err(error) => Err(ClaimError::NotDurable(error).into()),
     }
 }
 
@@ -186,7 +189,7 @@ impl Saver {
                 let _is_hurried = timeout_at(beat, hurried).await.is_ok();
             }
             let saved = match snapshot {
-                Some(Ok(save)) => Some(write_save(&claim, save, is_durable).await),
+                Some(Ok(save)) => Some(write_save(&kind, &claim, save, is_durable).await),
                 unsaved => unsaved,
             };
             let listed = match entry {

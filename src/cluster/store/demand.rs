@@ -25,6 +25,9 @@ const ANSWER_TIMEOUT: Duration = STORE_TIMEOUT.saturating_add(timeouts::RESPONSE
 /// The least time between the starts of two uploads, which bounds the bucket's bill.
 const UPLOAD_SPACING: Duration = Duration::from_millis(50);
 
+/// The only reason for a store to be behind that is not a failed request.
+pub(super) const NO_SNAPSHOT_YET: &str = "its first snapshot is not stored yet";
+
 /// A formation, and an index of its log.
 type Target = (FormationId, u64);
 
@@ -197,6 +200,21 @@ impl FleetStore {
             self.demand_changed.send_replace(());
         }
         Some(demand.add(target))
+    }
+
+    /// Returns `true` if a request to the store has failed, as opposed to being slow.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.failure().is_some_and(|why| why != NO_SNAPSHOT_YET)
+    }
+
+    /// Returns whether the store has `target`, or `None` if it cannot be read.
+    pub(crate) async fn has_stored(&self, target: Target) -> Option<bool> {
+        if self.replica.is_leader() {
+            return Some(self.want(target).is_none());
+        }
+        let remote = self.remote(&self.address()?).ok()?;
+        let head = remote.read_head().await.ok()?;
+        Some(self.restores(&head, target))
     }
 
     /// Returns the answer for a caller who waits no longer for the store.

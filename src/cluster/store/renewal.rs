@@ -168,7 +168,7 @@ impl Renewal<'_> {
             }
         }
         store.permit().set_attaching(!is_attached);
-        store.set_failure(Some("its first snapshot is not stored yet".to_owned()));
+        store.set_failure(Some(super::demand::NO_SNAPSHOT_YET.to_owned()));
         if let Err(error) = self.create(&remote, &found).await {
             report(store, &error);
             sleep(timeouts::UPKEEP_INTERVAL).await;
