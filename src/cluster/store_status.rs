@@ -78,6 +78,11 @@ impl Consensus {
         self.shared.store.stance.subscribe()
     }
 
+    /// Restarts the time for which a hand-over waits for the program.
+    pub(crate) fn prolong_preparation(&self) {
+        self.shared.store.is_prepared.send_modify(|_| {});
+    }
+
     pub(crate) fn end_preparation(&self) {
         self.shared.store.is_prepared.send_replace(Some(true));
     }

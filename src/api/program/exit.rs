@@ -6,25 +6,47 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{RwLock, oneshot};
+use tokio::time::{Instant, sleep};
 
 use crate::base::task::Threads;
 use crate::node::{LeaveStep, Node};
 
 /// How long the rooms of a program that has ended may take to move.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long its exit waits in all. After that it is like a kill.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long its exit waits for a store whose requests fail.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// A runtime whose end has begun no leave in this time was not that of a node's program.
+const NOTICE_TIME: Duration = Duration::from_secs(5);
 
-/// Leaves within a few seconds, because the process is restarted only once it has ended.
+/// Each leave of a program that has ended holds this for reading.
+static EXITS: RwLock<()> = RwLock::const_new(());
+
+/// Leaves without delay, because the process is restarted only once it has ended. Saves and uploads
+/// get the time that they need.
 pub(super) async fn leave_now(node: &Node) {
-    if timeout(EXIT_TIMEOUT, node.leave_within(MOVE_TIMEOUT)).await.is_err() {
-        node.fail("the program has ended before its node could hand over");
+    let _exit = EXITS.read().await;
+    tokio::select! {
+        biased;
+        () = node.leave_within(MOVE_TIMEOUT) => {}
+        () = await_outage(node) => {
+            node.fail("the program has ended while its store fails, which may lack the last writes");
+        }
     }
 }
 
-/// Calls `action` now, or after the time for a leave if the caller's runtime is shutting down.
+async fn await_outage(node: &Node) {
+    let mut worked_at = Instant::now();
+    while worked_at.elapsed() < OUTAGE_TIMEOUT {
+        sleep(CHECK_INTERVAL).await;
+        if !node.consensus().is_store_failing() {
+            worked_at = Instant::now();
+        }
+    }
+}
+
+/// Calls `action` now, or after the node's leave if the caller's runtime is shutting down.
 pub(in crate::api) fn defer_in_exit(action: impl FnOnce() + Send + 'static) {
     // Such a runtime cancels each new task at once, and does so before it drops its old ones.
     let is_exiting = Handle::try_current().is_ok_and(|it| {
@@ -33,7 +55,10 @@ pub(in crate::api) fn defer_in_exit(action: impl FnOnce() + Send + 'static) {
     });
     if is_exiting && let Ok(threads) = Threads::get() {
         let later = async move {
-            sleep(EXIT_TIMEOUT).await;
+            sleep(NOTICE_TIME).await;
+            while EXITS.try_write().is_err() {
+                sleep(CHECK_INTERVAL).await;
+            }
             action();
         };
         threads.node.spawn(later.boxed());

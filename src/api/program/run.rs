@@ -190,7 +190,15 @@ async fn supervise(
     };
     if signals.interruptible(serve).await.transpose()? == Some(false) {
         node.note_crash();
-        exit::leave_now(node).await;
+        let interruption = async {
+            signals.next().await;
+            second_signal(&mut signals).await;
+        };
+        tokio::select! {
+            biased;
+            () = exit::leave_now(node) => {}
+            () = interruption => node.fail("a signal has interrupted the hand-over"),
+        }
         return Ok(());
     }
     if node.has_ended().now_or_never().is_some() {

@@ -13,8 +13,6 @@ use super::kind::Kind;
 use super::queues::Line;
 use crate::api::{Effect, Error, ErrorKind, Result};
 
-/// When no room has gone for this long, the rest are stuck. All other players wait meanwhile.
-const PROGRESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a new player waits for the upload of the join, without which a crash undoes it.
 const JOIN_UPLOAD_WAIT: Duration = Duration::from_secs(2);
 
@@ -51,10 +49,21 @@ pub(super) async fn release_rooms(host: &Host) {
         releases.push(departure::hand_over(kind, id, mailbox, order));
     }
     let mut unsaved = releases.len();
-    while let Ok(Some(outcome)) = timeout(PROGRESS_TIMEOUT, releases.next()).await {
-        unsaved -= usize::from(outcome.is_ok());
+    let release_all = async {
+        while let Some(outcome) = releases.next().await {
+            unsaved -= usize::from(outcome.is_ok());
+        }
+    };
+    tokio::select! {
+        biased;
+        () = release_all => {}
+        () = departure::leaderless(&kind.node) => {}
     }
     if unsaved > 0 {
-        tracing::warn!(kind = kind.name, unsaved, "rooms are left to their last saves");
+        tracing::error!(
+            kind = kind.name,
+            unsaved,
+            "the cluster takes no writes, so rooms are left to their last saves"
+        );
     }
 }

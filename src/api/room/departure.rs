@@ -11,8 +11,10 @@ use futures_util::future::join_all;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::activity::Activity;
 use super::exit::{Move, Reset};
 use super::kind::Kind;
+use super::paths::Paths;
 use super::placement::Offer;
 use super::runner::Mail;
 use crate::api::{Error, ErrorKind, Result};
@@ -52,7 +54,7 @@ pub(super) async fn run(kind: &Kind, rooms: OrdMap<String, mpsc::Sender<Mail>>) 
     }
 }
 
-async fn leaderless(node: &Node) {
+pub(super) async fn leaderless(node: &Node) {
     let mut last_led = Instant::now();
     while last_led.elapsed() < LEADER_TIMEOUT {
         sleep(RETRY_MIN).await;
@@ -110,15 +112,38 @@ pub(super) async fn hand_over(
     mailbox: &mpsc::Sender<Mail>,
     order: Move,
 ) -> Result<()> {
+    let has_successor = order.successor.is_some();
     let (sender, failure) = oneshot::channel();
     let outcome = async {
         // A room that has ended drops the sender.
         drop(mailbox.send(Mail::HandOver(Box::new(order), sender)).await);
         failure.await.map_or(Ok(()), Err)
     };
-    // No time limit can cancel an event that blocks its thread.
-    timeout(kind.rules.patience(), outcome).await.unwrap_or_else(|_| {
-        tracing::error!(room = kind.path(id), "a room does not answer, and is left to its save");
-        Ok(())
-    })
+    tokio::select! {
+        biased;
+        outcome = outcome => outcome,
+        () = await_stuck(kind, id, has_successor) => {
+            tracing::error!(
+                room = kind.path(id),
+                "a room is stuck in the game's code, and is left to its last save"
+            );
+            Ok(())
+        }
+    }
+}
+
+/// Returns when the room is no longer worth waiting for, which is never while it saves.
+async fn await_stuck(kind: &Kind, id: &str, has_successor: bool) {
+    let mut since = Instant::now();
+    while since.elapsed() < kind.rules.patience() {
+        sleep(RETRY_MIN).await;
+        let activity = Paths::of(&kind.node).activity(kind, id);
+        // In both cases, the other rooms cannot go on before this process has let go.
+        if kind.node.is_aside() && activity.is_stuck() || !has_successor && activity.is_blocked() {
+            return;
+        }
+        if matches!(activity, Activity::Saving) {
+            since = Instant::now();
+        }
+    }
 }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
+use super::activity::Activity;
 use super::failure::TRIES_MAX;
 use super::listing::{self, Entry};
 use super::occupant::Occupant;
@@ -87,6 +88,7 @@ impl Runner {
                 Err(error) => stored = Err(error.into()),
             }
         }
+        self.inbox.set_activity(Activity::Saving);
         let released = match stored {
             Ok(save) => release(&self.claim, Some(save)).await,
             Err(error) => Err(error),
@@ -103,6 +105,7 @@ impl Runner {
             tracing::error!(room = self.path, %error, "a room goes back to its last save");
             return release(&self.claim, None).await;
         }
+        self.inbox.set_activity(Activity::Other);
         for seat in &mut self.game.stage().seats {
             seat.confirm_save();
             seat.redirect(successor.as_ref().map(Successor::node));

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::activity::Activity;
 use super::port::SeatPort;
 use super::wire::{Ending, FromSeat, SEATS_MAX, Ticket};
 use super::work::Outcome;
@@ -60,9 +61,18 @@ struct State {
     /// How many seats have asked for a channel since the room last read.
     arrivals: usize,
     is_closed: bool,
+    activity: Activity,
 }
 
 impl Inbox {
+    pub(super) fn activity(&self) -> Activity {
+        self.0.lock().activity
+    }
+
+    pub(super) fn set_activity(&self, activity: Activity) {
+        self.0.lock().activity = activity;
+    }
+
     /// Returns a number that no channel or task of this room has had.
     pub(super) fn next_number(&self) -> u64 {
         let mut state = self.0.lock();

@@ -15,6 +15,7 @@
 // ends its process, and `fields` its changes from one release to the next.
 
 mod absence;
+mod activity;
 mod admission;
 mod aside;
 mod balance;

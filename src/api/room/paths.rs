@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
+use super::activity::Activity;
 use super::channel::Dialect;
 use super::host::Host;
 use super::kind::Kind;
@@ -47,6 +48,12 @@ impl Paths {
 
     pub(super) fn add_host(&self, host: &Arc<Host>) {
         self.hosts.lock().insert(host.kind().name.clone(), Arc::downgrade(host));
+    }
+
+    /// Returns what the room `id` is doing, if it runs in this process.
+    pub(super) fn activity(&self, kind: &Kind, id: &str) -> Activity {
+        let host = self.hosts.lock().get(&kind.name).and_then(Weak::upgrade);
+        host.and_then(|it| it.inbox(id)).map_or(Activity::Other, |inbox| inbox.activity())
     }
 
     pub(super) async fn find(&self, kind: &Kind, host: NodeId) -> Result<Path, tunnel::Error> {

@@ -35,6 +35,7 @@ const RETRY_MAX: Duration = Duration::from_millis(250);
 const INSPECT_INTERVAL: Duration = Duration::from_secs(3);
 /// A join is given up when this many hosts have died after they got it, because it may be fatal.
 const DEATHS_MAX: usize = 2;
+const BLOCKS_ROOM: &str = "an event of this seat blocks the room's thread";
 
 struct Relay {
     kind: Arc<Kind>,
@@ -99,6 +100,11 @@ impl Relay {
         // A node that leaves ends its seats with an error, so that their players join elsewhere.
         let outcome = outcome.filter(|_| !self.leave.has_begun());
         let mut outcome = outcome.unwrap_or_else(|| Err(node::Error::Stopped.into()));
+        // Its client must not send that input to the next host too.
+        if Paths::of(&kind.node).activity(&kind, &self.ticket.room).is_blocked_by(self.ticket.seat)
+        {
+            outcome = self.outcome(Ending::Failed(BLOCKS_ROOM.to_owned()));
+        }
         let inputs = queues.state.lock().inputs.len();
         if let Err(error) = &mut outcome
             && inputs > 0

@@ -14,8 +14,9 @@ use futures_util::future::poll_immediate;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Sleep, sleep, timeout};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 
+use super::activity::Activity;
 use super::catch_up::Gathering;
 use super::exit::{Exit, Finished, Move, Reset};
 use super::failure::failed;
@@ -65,6 +66,7 @@ pub(super) struct Runner {
     pub(super) path: String,
     pub(super) game: Box<dyn Game>,
     pub(super) saver: Saver,
+    pub(super) inbox: Arc<Inbox>,
     /// Is set while a restored room waits for its seats.
     pub(super) gathering: Option<Gathering>,
     /// Whether the game has yet to get through `Moved` or `Restored` on this host.
@@ -115,7 +117,8 @@ impl Runner {
             return Err(error);
         }
         let notice = if is_restored { Notice::Restored } else { Notice::Moved };
-        let mut game = load(&site, id, clock, (claim.epoch(), 0), inbox, &stored, notice)?;
+        let mut game =
+            load(&site, id, clock, (claim.epoch(), 0), Arc::clone(&inbox), &stored, notice)?;
         let has_work = is_restored && !game.stage().is_finished;
         let mut runner = Self {
             saver: Saver::new(kind, Arc::clone(&claim), stored, clock.now()),
@@ -130,6 +133,7 @@ impl Runner {
             claim,
             path,
             game,
+            inbox,
         };
         if is_created {
             let lost = runner.claim.lost();
@@ -177,6 +181,7 @@ impl Runner {
                 Exit::HandOver(order, failure) => {
                     self.skip_pause();
                     let error = self.hand_over(order).boxed().await.err()?;
+                    self.inbox.set_activity(Activity::Other);
                     // The attempt has used up any request for a save.
                     self.saver.save_at = Some(Duration::ZERO);
                     let _nobody_waits = failure.send(error);
@@ -346,14 +351,21 @@ impl Runner {
     pub(super) async fn handle_event(&mut self, step: Step, now: Duration) -> Result<bool, String> {
         let rules = &self.site.kind.rules;
         self.saver.note_event(&self.site, now);
+        let stage = self.game.stage();
+        let began_at = stage.clock.instant(now).unwrap_or_else(Instant::now);
+        self.inbox.set_activity(Activity::Computing(began_at, stage.sender.map(|it| it.seat)));
         let outcome = {
             let mut event = AssertUnwindSafe(self.game.handle(step)).catch_unwind();
             // Most events never wait, and need no timer.
             match poll_immediate(&mut event).await {
                 Some(outcome) => Ok(outcome),
-                None => Box::pin(timeout(rules.event_timeout, event)).await,
+                None => {
+                    self.inbox.set_activity(Activity::Awaiting(began_at));
+                    Box::pin(timeout(rules.event_timeout, event)).await
+                }
             }
         };
+        self.inbox.set_activity(Activity::Other);
         let reason = match outcome {
             Ok(Ok(outcome)) => {
                 if let Err(error) = outcome {
@@ -435,7 +447,9 @@ impl Runner {
 
     pub(super) async fn await_write(&mut self) {
         self.saver.hurry();
+        self.inbox.set_activity(Activity::Saving);
         poll_fn(|context| self.saver.poll_write(context, self.game.stage())).await;
+        self.inbox.set_activity(Activity::Other);
     }
 }
 

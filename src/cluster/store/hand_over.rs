@@ -14,7 +14,7 @@ use super::turn::{Demand, Holder, Usage};
 use crate::base::ids::NodeId;
 use crate::base::time::{beat, timeouts};
 
-/// How long the program may take to prepare.
+/// How long the program may prepare without a sign of life.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the successor may take from the end of service to its take.
 const TAKE_TIMEOUT: Duration = timeouts::TRANSFER_TIMEOUT;
@@ -131,12 +131,14 @@ async fn hand_over(store: &FleetStore, reader: &mut Reader, successor: NodeId) {
     let mut is_prepared = store.is_prepared.subscribe();
     store.is_prepared.send_modify(|it| *it = it.and(Some(false)));
     store.set_stance(Stance::HandingOver);
-    let prepared = async { is_prepared.wait_for(|it| *it != Some(false)).await.is_ok() };
     // A server that does not listen has no players to send away, and may hang.
     let listens = store.activity.lock().listens(Instant::now());
     let limit = if listens { PREPARE_TIMEOUT } else { timeouts::RESPONSE_TIMEOUT };
-    if timeout(limit, prepared).await.is_err() {
-        tracing::warn!("the program has not prepared for the hand-over within {limit:?}");
+    while *is_prepared.borrow_and_update() == Some(false) {
+        if timeout(limit, is_prepared.changed()).await.is_err() {
+            tracing::warn!("the program has not prepared for the hand-over within {limit:?}");
+            break;
+        }
     }
     store.permit().set_paused(true);
     reader.read(store).await;

@@ -16,6 +16,7 @@ use super::{ServerState, Stance};
 use crate::node::{LeaveDelay, Node};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+const PROLONG_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub(in crate::node) struct Service {
@@ -85,7 +86,11 @@ impl Node {
             let stance = *stances.borrow_and_update();
             let follow = async {
                 if stance != Stance::Serving {
-                    self.step_aside().await;
+                    tokio::select! {
+                        biased;
+                        () = self.step_aside() => {}
+                        () = self.prolong_hand_over(stance) => self.end_seats(),
+                    }
                     self.hand_over_ready();
                 } else if self.is_aside() && !self.is_leaving() {
                     for flag in [&service.seats, &service.rooms, &service.is_aside] {
@@ -99,6 +104,17 @@ impl Node {
                 changed = stances.changed() => if changed.is_err() { return },
                 () = follow => {}
             }
+        }
+    }
+
+    /// Keeps the lease here while the rooms are saved. Returns if it is too late for that.
+    async fn prolong_hand_over(&self, stance: Stance) {
+        if stance != Stance::HandingOver {
+            return;
+        }
+        loop {
+            self.0.consensus.prolong_preparation();
+            sleep(PROLONG_INTERVAL).await;
         }
     }
 
