@@ -75,7 +75,8 @@ pub trait Room: Serialize + DeserializeOwned + Send + 'static {
     /// Decides whether `player` may join, or reconnect. [`Context::options`] has what the player
     /// has sent along. This runs before an older seat of the player is replaced.
     ///
-    /// Like an event, it holds up the room until it returns. See [`Room::authenticate`].
+    /// Like an event, it holds up the room until it returns. If that takes at most a second, the
+    /// ticks that it has delayed follow before the next join. See [`Room::authenticate`].
     ///
     /// # Errors
     /// The join fails with the code `REFUSED`, followed by the returned reason.

@@ -319,6 +319,9 @@ impl Runner {
             let began_at = std::mem::replace(now, clock.now());
             let time = now.saturating_sub(began_at);
             self.batch = (self.batch.0 + 1, self.batch.1 + time);
+            if is_auth {
+                self.game.stage().schedule.owe_ticks(began_at..*now);
+            }
             if is_auth && time > SLOW_AUTH {
                 self.warn_of_slow_auth(time);
             }

@@ -4,6 +4,7 @@
 //! send again after a crash. Seats take turns, and a tick waits for inputs for one period at most,
 //! so neither a busy player nor a fast timer starves the others.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +19,8 @@ use super::wire::{Ending, cost};
 const FIRST_PLAYER_WITHIN: Duration = Duration::from_secs(15);
 /// How often a room that waits for a seat checks whether that seat's process still runs.
 const RETURN_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The ticks that a longer `on_auth` has held up are skipped, because the game would jump too far.
+const OWED_MAX: Duration = Duration::from_secs(1);
 
 /// An event whose input is still JSON.
 pub(super) enum Step {
@@ -41,11 +44,20 @@ pub(super) struct Schedule {
     turn: usize,
     /// Since when the timer that is due has waited for inputs.
     deferred_since: Option<Duration>,
+    /// The ticks that were due in this time are not skipped, and go before the next join.
+    owed: Range<Duration>,
 }
 
 impl Schedule {
     pub(super) fn new(now: Duration) -> Self {
         Self { read_at: now, ..Self::default() }
+    }
+
+    /// Notes the time for which `on_auth` has held the room.
+    pub(super) fn owe_ticks(&mut self, time: Range<Duration>) {
+        if time.end <= time.start + OWED_MAX {
+            self.owed = time;
+        }
     }
 }
 
@@ -182,7 +194,7 @@ impl Stage {
         for index in (1..=count).map(|step| (self.schedule.turn + step) % count) {
             let seat = &self.seats[index];
             let chosen = if !seat.has_joined {
-                self.next_candidate()
+                self.next_candidate().filter(|_| due >= self.schedule.owed.end)
             } else if seat.has_request(now) && is_early(seat) {
                 let catches_up = seat.has_resent_input();
                 Some(catches_up.then(|| self.oldest_resent(now)).flatten().unwrap_or(index))
@@ -258,7 +270,7 @@ impl Stage {
         let timer = self.timers.get_mut(&name)?;
         if let Some(period) = timer.period {
             let next = timer.due.saturating_add(period);
-            let is_kept = next > now || is_replaying;
+            let is_kept = next > now || is_replaying || self.schedule.owed.contains(&next);
             timer.due = if is_kept { next } else { now.saturating_add(period) };
         } else {
             self.timers.remove(&name);
