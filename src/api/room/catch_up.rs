@@ -46,6 +46,21 @@ impl Runner {
             return Ok(());
         };
         stage.annex.history.note_restore(suspicion > Suspicion::None, stage.clock.now());
+        if !stage.begin_reunion(suspicion) {
+            return self.catch_up(suspicion).await;
+        }
+        // The game must have had `Restored` before it sees a join.
+        let turn = self.begin_trial(suspicion, Vec::new()).await;
+        let now = self.game.stage().clock.now();
+        if let Some(step) = self.game.stage().next_step(now) {
+            self.handle_event(step, now).await?;
+        }
+        self.end_trial(turn).await;
+        Ok(())
+    }
+
+    pub(super) async fn catch_up(&mut self, suspicion: Suspicion) -> Result<(), String> {
+        let stage = self.game.stage();
         let senders = stage.seats.iter().filter(|seat| seat.first_arrival().is_some());
         let seats = senders.map(|seat| seat.seat).collect();
         let turn = self.begin_trial(suspicion, seats).await;

@@ -102,6 +102,16 @@ impl QueueState {
         }
     }
 
+    /// Sends a message that release 0.6 lacks, and can do without.
+    pub(super) fn send_if_understood(&self, message: FromSeat) {
+        if let Some(channel) = &self.channel
+            && channel.is_welcomed
+            && channel.dialect == Dialect::Current
+        {
+            channel.port.send(message);
+        }
+    }
+
     /// Tells the owner once that no more inputs follow, if that is so.
     pub(super) fn send_farewell(&mut self) {
         if self.is_closed
@@ -119,6 +129,10 @@ impl QueueState {
             ToSeat::End(ending) => return Err(Break::Ended(ending)),
             ToSeat::Welcome(handled) => self.resume(handled, 0)?,
             ToSeat::Admitted { handled, earlier } => self.resume(handled, earlier)?,
+            ToSeat::Greeting { time, knows_player } => {
+                self.clock = Some((time, Instant::now()));
+                self.is_known = knows_player;
+            }
             _ if !self.is_connected() => return Err(Break::Moved(None)),
             ToSeat::Output(id, output) => self.push_output(id, output)?,
             ToSeat::Saved(count) => {
@@ -159,6 +173,9 @@ impl QueueState {
         }
         if knows_ages {
             channel.port.send(FromSeat::CaughtUp);
+        }
+        if let Some(time) = self.client_heard_at {
+            self.send_if_understood(FromSeat::ClientCaughtUp(time));
         }
         self.earlier.get_or_insert(earlier);
         self.obstacle = None;

@@ -14,11 +14,15 @@ const HISTORY_MAX_BYTES = 1024 * 1024;
 const BREAKS_MAX = 3;
 /** Before their last try, clients wait for different times, so that one fatal input does not end them all. */
 const LAST_TRY_WITHIN_MS = 5000;
+/** For how long a room counts the inputs of a player who has left. */
+const ROOM_MEMORY_US = 600e6;
 
 /**
  * @typedef {{ code: string | null, error: string | null, retry: boolean }} End
  * @typedef {Error & { code: string }} RoomError
- * @typedef {{ joined?: { roomId: string, saved: number }, output?: unknown, saved?: number, end?: End }} Message
+ * @typedef {{ roomId: string, saved: number, known?: boolean }} Joined
+ * @typedef {{ at?: number, arrivals?: number[] }} Times In microseconds of the room's clock.
+ * @typedef {Times & { joined?: Joined, output?: unknown, saved?: number, end?: End }} Message
  */
 
 /**
@@ -49,7 +53,7 @@ const errorOf = ({ code, error }) => Object.assign(new Error(error ?? ""), { cod
 export function connect(url, { onOutput, onJoin, onDrop, onError = console.error, onLeave, timeoutMs = 300_000 }) {
   const target = new URL(url, globalThis.location?.href);
   target.protocol = target.protocol.replace("http", "ws");
-  /** @type {{ text: string, size: number, isSent: boolean, breaks: number }[]} */
+  /** @type {{ text: string, size: number, isSent: boolean, breaks: number, at: number }[]} */
   const unsaved = [];
   let unsavedBytes = 0;
   /** The inputs just before the unsaved ones. @type {typeof unsaved} */
@@ -71,6 +75,14 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
   let isLeaving = false;
   let hasEnded = false;
   let droppedAt = Date.now();
+  /** The room's time in its last message, and this client's time then. */
+  let clock = { at: 0, readAt: 0 };
+  /** The room's time at its last output. */
+  let heardAt = 0;
+  /** Whether this socket's server tells and takes times. */
+  let isTimed = false;
+  /** The sent inputs whose time is still an estimate. @type {typeof unsaved} */
+  const undated = [];
 
   const inputBreaks = () => unsaved.reduce((most, input) => Math.max(most, input.breaks), 0);
 
@@ -133,7 +145,10 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
 
   /** @param {Message} message */
   function receive(message) {
-    if (message.joined) resume(message.joined);
+    for (const at of message.arrivals ?? []) Object.assign(undated.shift() ?? {}, { at });
+    if (message.at && !message.joined) clock = { at: message.at, readAt: performance.now() };
+    if ("output" in message) heardAt = clock.at;
+    if (message.joined) resume(message.joined, message.at);
     else if (message.saved !== undefined) confirm(message.saved);
     else if (message.end) conclude(message.end);
     else if ("output" in message) onOutput(/** @type {Output} */ (message.output));
@@ -160,11 +175,12 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
    * Follows a room that has gone back to an earlier save. Returns how many inputs cannot be sent again.
    * @param {number} count
    * @param {number} sent
+   * @param {boolean} isRemembered
    */
-  function rewind(count, sent) {
+  function rewind(count, sent, isRemembered) {
     const undone = saved - count;
     // A room that has forgotten this player also counts 0, although it has handled the inputs.
-    if (count === 0 || undone > history.length) {
+    if ((count === 0 && !isRemembered) || undone > history.length) {
       confirm(saved + sent);
       countFrom(count);
       return undone + sent;
@@ -178,10 +194,14 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
     return 0;
   }
 
-  /** @param {{ roomId: string, saved: number }} joined */
-  function resume(joined) {
+  /** @param {Joined} joined */
+  function resume(joined, at = 0) {
+    const isRemembered = joined.known === true && at - clock.at < ROOM_MEMORY_US;
+    clock = { at, readAt: performance.now() };
+    isTimed = at > 0;
+    undated.length = 0;
     const sent = unsaved.filter((input) => input.isSent).length;
-    const lost = joined.saved < saved ? rewind(joined.saved, sent) : 0;
+    const lost = joined.saved < saved ? rewind(joined.saved, sent, isRemembered) : 0;
     if (sent === 0 && joined.saved > saved) countFrom(joined.saved);
     if (joined.saved > saved + sent)
       return stop({ code: "LOST", error: `the room cannot tell whether the last ${sent} inputs have arrived` });
@@ -191,20 +211,22 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
     joinBreaks = 0;
     if (inputBreaks() === BREAKS_MAX - 1) lastTry = setTimeout(catchUp, LAST_TRY_WITHIN_MS * Math.random());
     else catchUp();
+    if (isTimed) socket.send(JSON.stringify({ caughtUp: heardAt }));
     onJoin?.(joined.roomId);
     if (lost > 0) onError(errorOf({ code: "UNDONE", error: `the room may have lost the last ${lost} inputs` }));
   }
 
   function catchUp() {
     isSending = true;
-    unsaved.forEach(transmit);
+    for (const input of unsaved) transmit(input, isTimed);
     if (isLeaving) socket.send('"leave"');
   }
 
   /** @param {(typeof unsaved)[number]} input */
-  function transmit(input) {
+  function transmit(input, tellsTime = false) {
     input.isSent = true;
-    socket.send(input.text);
+    if (isTimed && !tellsTime) undated.push(input);
+    socket.send(tellsTime ? `{"resent":[${input.at},${input.text}]}` : `{"input":${input.text}}`);
   }
 
   open();
@@ -212,12 +234,13 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
     /** Sends `input` now, or after the reconnection. */
     send(input) {
       if (isLeaving || hasEnded) throw new Error("the seat has ended");
-      const text = JSON.stringify({ input: input ?? null });
+      const text = JSON.stringify(input) ?? "null";
       const size = new TextEncoder().encode(text).length;
       if (size > INPUT_MAX_BYTES) throw new RangeError(`an input can have at most ${INPUT_MAX_BYTES} bytes`);
       if (unsavedBytes + size > UNSAVED_MAX_BYTES)
         throw new RangeError(`at most ${UNSAVED_MAX_BYTES} bytes of inputs can wait for the room; send fewer`);
-      const queued = { text, size, isSent: false, breaks: 0 };
+      const at = clock.at + Math.round(1000 * (performance.now() - clock.readAt));
+      const queued = { text, size, isSent: false, breaks: 0, at };
       unsavedBytes += size;
       unsaved.push(queued);
       if (isSending) transmit(queued);

@@ -106,9 +106,10 @@ impl Runner {
             return release(&self.claim, None).await;
         }
         self.inbox.set_activity(Activity::Other);
-        for seat in &mut self.game.stage().seats {
+        let stage = self.game.stage();
+        for seat in &mut stage.seats {
             seat.confirm_save();
-            seat.redirect(successor.as_ref().map(Successor::node));
+            seat.redirect(successor.as_ref().map(Successor::node), stage.clock);
         }
         if let Some(successor) = successor {
             let _is_left_to_recovery = successor.start(&self.path, Notice::Moved).await.is_err();

@@ -43,6 +43,7 @@ mod port;
 mod queues;
 mod recovery;
 mod relay;
+mod reunion;
 mod roster;
 mod rules;
 mod runner;

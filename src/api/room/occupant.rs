@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 use super::absence;
 use super::inbox::Arrival;
 use super::port::SeatPort;
-use super::roster::Roster;
-use super::save::{Progress, SavedSeat};
+use super::save::{Annex, Progress, SavedSeat};
+use super::stage::RoomClock;
 use super::trunk::Trunk;
 use super::wire::{
     BACKLOG_MAX, BURST_MAX, Ending, Frame, FromSeat, MESSAGE_MAX, OutputId, ToSeat, cost,
@@ -65,6 +65,8 @@ pub(super) struct Occupant {
     pub(super) earlier_inputs: u64,
     /// Whether the first inputs are yet to come, which a returning client has sent before.
     pub(super) has_backlog: bool,
+    /// Whether the client returns with its inputs and their times, if this seat dies.
+    pub(super) resends: bool,
     /// Whether the seat has said that it will not connect again.
     is_gone: bool,
     /// The node that holds the other end.
@@ -133,7 +135,7 @@ impl Occupant {
     pub(super) fn restore(
         saved: SavedSeat,
         all: &OrdMap<OutputId, Bytes>,
-        roster: &Roster,
+        annex: &Annex,
         now: Duration,
     ) -> Self {
         let outputs: VecDeque<_> =
@@ -143,7 +145,8 @@ impl Occupant {
         let counted = if saved.progress.ending.is_some() { saved.progress.handled } else { 0 };
         Self {
             has_joined: true,
-            earlier_inputs: roster.inputs(&saved.player).saturating_sub(counted),
+            resends: annex.resending.contains(&saved.seat),
+            earlier_inputs: annex.roster.inputs(&saved.player).saturating_sub(counted),
             node: saved.node,
             awaited_until: Some(now + RETURN_TIMEOUT),
             saved: Some(saved.progress.clone()),
@@ -301,8 +304,8 @@ impl Occupant {
     }
 
     /// Points the seat to the room's next owner. A seat that misses this looks the owner up.
-    pub(super) fn redirect(&mut self, successor: Option<NodeId>) {
-        flush(std::slice::from_mut(self));
+    pub(super) fn redirect(&mut self, successor: Option<NodeId>, clock: RoomClock) {
+        flush(std::slice::from_mut(self), clock);
         let Some(Connection { port, .. }) = self.connection.take() else { return };
         port.send(successor.map_or(ToSeat::Saved(self.progress.handled), ToSeat::Moved));
     }
@@ -396,7 +399,16 @@ impl Occupant {
             FromSeat::Received(id) | FromSeat::LastOutput(id, _) => self.confirm_outputs(id),
             FromSeat::Leave => connection.farewell = Some(Farewell::Leave),
             FromSeat::Drop => connection.farewell = Some(Farewell::Drop),
+            FromSeat::FirstSent(_) | FromSeat::ClientCaughtUp(_) => {}
             FromSeat::Gone => self.is_gone = true,
+        }
+    }
+
+    /// Notes that the newest input was first sent at `time`.
+    pub(super) fn backdate_input(&mut self, time: Duration) {
+        if let Some(input) = self.connection.as_mut().and_then(|it| it.inputs.back_mut()) {
+            input.arrival = input.arrival.min(time);
+            input.is_resent = true;
         }
     }
 
@@ -406,13 +418,16 @@ impl Occupant {
     }
 
     /// Sends what must come before the outputs.
-    fn send_welcome(&mut self) {
+    fn send_welcome(&mut self, clock: RoomClock) {
         let Some(connection) = self.connection.as_mut().filter(|_| self.saved.is_some()) else {
             return;
         };
         let Connection { port, is_legacy, told, told_allowance, .. } = connection;
         if told.is_none() {
             *told = Some(Progress::default());
+            if !matches!(port, SeatPort::Remote(trunk, _) if !trunk.is_shared) {
+                port.send(ToSeat::Greeting { time: clock.now(), knows_player: self.has_backlog });
+            }
             let handled = self.progress.handled;
             let admitted = ToSeat::Admitted { handled, earlier: self.earlier_inputs };
             port.send(if *is_legacy { ToSeat::Welcome(handled) } else { admitted });
@@ -475,11 +490,11 @@ impl Occupant {
 }
 
 /// Sends the seats what is due. An output crosses each trunk once, however many seats get it.
-pub(super) fn flush(seats: &mut [Occupant]) {
+pub(super) fn flush(seats: &mut [Occupant], clock: RoomClock) {
     let mut has_more = false;
     for seat in &mut *seats {
         if seat.has_news {
-            seat.send_welcome();
+            seat.send_welcome(clock);
         }
         seat.send_local_outputs();
         has_more |= seat.has_news || seat.unsent().is_some();

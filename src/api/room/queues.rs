@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
@@ -10,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::channel::{Break, Channel};
-use super::wire::{BACKLOG_MAX, OutputId, check_message, cost};
+use super::wire::{BACKLOG_MAX, FromSeat, OutputId, check_message, cost};
 use crate::api::program::exit::defer_in_exit;
 use crate::api::{Error, ErrorKind, Result};
 
@@ -68,6 +69,12 @@ pub(super) struct QueueState {
     pub(super) last_break: Option<(Break, bool)>,
     /// Whether an owner has said that the player has joined again.
     pub(super) is_replaced: bool,
+    /// The room's time, and when the seat was told it.
+    pub(super) clock: Option<(Duration, Instant)>,
+    /// Whether the room remembers an earlier seat of the player.
+    pub(super) is_known: bool,
+    /// When the client got its last output from an earlier seat, once it has said so.
+    pub(super) client_heard_at: Option<Duration>,
     /// Counts the room's messages.
     pub(super) heard: u64,
     /// Why no host runs the room, if that is known.
@@ -112,6 +119,19 @@ impl Queues {
     pub(super) fn saved_inputs(&self) -> u64 {
         let state = self.state.lock();
         state.earlier.unwrap_or(0).saturating_add(state.saved)
+    }
+
+    /// Returns the room's time in microseconds, unless its host is too old to tell it.
+    pub(super) fn room_time(&self) -> Option<u64> {
+        let (time, told_at) = self.state.lock().clock?;
+        time.saturating_add(told_at.elapsed()).as_micros().try_into().ok()
+    }
+
+    pub(super) fn note_client_caught_up(&self, heard_at: Duration) {
+        let mut state = self.state.lock();
+        if state.client_heard_at.replace(heard_at).is_none() {
+            state.send_if_understood(FromSeat::ClientCaughtUp(heard_at));
+        }
     }
 
     pub(super) fn poll_joined(&self, context: &Context<'_>) -> Poll<Result<()>> {

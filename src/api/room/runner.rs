@@ -281,6 +281,10 @@ impl Runner {
         // The inbox has only just been read, so this saves a look at the clock.
         let mut now = self.game.stage().schedule.read_at;
         if !is_paused {
+            if let Some(suspicion) = self.game.stage().end_reunion(now) {
+                Box::pin(self.catch_up(suspicion)).await?;
+                now = self.game.stage().clock.now();
+            }
             match self.gathering {
                 Some(_) => Box::pin(self.catch_up_when_gathered()).await?,
                 None => self.handle_events(&mut now).await?,

@@ -73,6 +73,9 @@ pub(super) struct Annex {
     /// The names of the background work that is under way.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) work: Vec<String>,
+    /// The seats whose clients send their inputs again with their times.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) resending: Vec<u64>,
 }
 
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -75,6 +75,10 @@ impl Stage {
         if self.is_held || self.is_finished {
             return None;
         }
+        if let Some(reunion) = &self.reunion {
+            let is_idle = self.notices.is_empty() && self.next_to_reunite(now).is_none();
+            return Some(if is_idle { reunion.checked_at + RETURN_CHECK_INTERVAL } else { now });
+        }
         if !self.notices.is_empty()
             || self.work.has_outcome()
             || self.seats.iter().any(|seat| seat.has_request(now))
@@ -114,6 +118,12 @@ impl Stage {
         while !self.is_held && !self.is_finished {
             if let Some(notice) = self.notices.pop_front() {
                 return Some(self.step_of(notice));
+            }
+            if self.reunion.is_some() {
+                match self.serve_seat(self.next_to_reunite(now)?, now) {
+                    None => continue,
+                    step => return step,
+                }
             }
             if let Some(name) = self.work.next_done() {
                 return Some(Step::Done(name));

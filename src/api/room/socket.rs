@@ -4,6 +4,7 @@
 //! grows. It sends the rest again through its next socket, so each takes effect once.
 
 use std::future::poll_fn;
+use std::mem::take;
 use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
@@ -17,8 +18,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::queues::Line;
 use super::rules::from_json;
+use super::save::is_default;
 use super::seat::Seat;
-use super::wire::check_message;
+use super::wire::{FromSeat, check_message};
 use crate::api::{Error, ErrorKind, Result};
 
 /// The source of a JavaScript module for browsers and Node.js, which talks to [`serve`].
@@ -34,15 +36,40 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 enum FromClient {
     Input(Box<RawValue>),
     Leave,
+    /// An input, and when it was first sent. Times are microseconds of the room's clock.
+    Resent(u64, Box<RawValue>),
+    /// Follows the inputs that are sent again, with the time of the last output before this socket.
+    CaughtUp(u64),
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
 enum ToClient<'a> {
-    Joined { room_id: &'a str, saved: u64 },
+    Joined {
+        room_id: &'a str,
+        saved: u64,
+        #[serde(skip_serializing_if = "is_default")]
+        known: bool,
+    },
     Output(Box<RawValue>),
     Saved(u64),
-    End { code: Option<&'a str>, error: Option<String>, retry: bool },
+    End {
+        code: Option<&'a str>,
+        error: Option<String>,
+        retry: bool,
+    },
+}
+
+/// A message with the times that a client needs to send its inputs again in their place.
+#[derive(Serialize)]
+struct Timed<'a> {
+    #[serde(flatten)]
+    message: ToClient<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    at: Option<u64>,
+    /// When each input since the last message has arrived.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    arrivals: Vec<u64>,
 }
 
 type Incoming<'a> = Pin<&'a mut (dyn Stream<Item = Option<String>> + Send)>;
@@ -111,7 +138,12 @@ async fn pass(
 ) -> Option<Result<()>> {
     let queues = &line.queues;
     let mut told = queues.saved_inputs();
-    send(outgoing, &ToClient::Joined { room_id: &line.room, saved: told }).await?;
+    let known = queues.state.lock().is_known;
+    let timed = |message, arrivals| Timed { message, at: queues.room_time(), arrivals };
+    let joined = ToClient::Joined { room_id: &line.room, saved: told, known };
+    send(outgoing, &timed(joined, Vec::new())).await?;
+    // This is bounded like the unsaved inputs, because each save causes a message.
+    let mut arrivals = Vec::new();
     let mut reads_first = false;
     let mut heartbeat = pin!(sleep(HEARTBEAT_INTERVAL));
     loop {
@@ -141,15 +173,17 @@ async fn pass(
             Next::Saved(saved) => {
                 told = saved;
                 heartbeat.as_mut().reset(Instant::now() + HEARTBEAT_INTERVAL);
-                send(outgoing, &ToClient::Saved(saved)).await?;
+                send(outgoing, &timed(ToClient::Saved(saved), take(&mut arrivals))).await?;
             }
             Next::Output(None) => return Some(Ok(())),
             Next::Output(Some(output)) => match output.and_then(|json| from_json(&json)) {
-                Ok(json) => send(outgoing, &ToClient::Output(json)).await?,
+                Ok(json) => {
+                    send(outgoing, &timed(ToClient::Output(json), take(&mut arrivals))).await?
+                }
                 Err(error) => return Some(Err(error)),
             },
             Next::Message(text) => {
-                if let Err(error) = receive(line, &text?) {
+                if let Err(error) = receive(line, &text?, &mut arrivals) {
                     return Some(Err(error));
                 }
             }
@@ -157,20 +191,36 @@ async fn pass(
     }
 }
 
-fn receive(line: &Line, text: &str) -> Result<()> {
+fn receive(line: &Line, text: &str, arrivals: &mut Vec<u64>) -> Result<()> {
+    let queues = &line.queues;
+    // A seat that is ending refuses an input. The client then sends it again to the next one.
+    let push = |json: &RawValue| {
+        let input = check_message(Bytes::copy_from_slice(json.get().as_bytes()));
+        input.map(|input| queues.push_input(input).is_ok())
+    };
     match from_json(text.as_bytes())? {
-        FromClient::Leave => line.queues.leave(),
+        FromClient::Leave => queues.leave(),
         FromClient::Input(json) => {
-            let input = check_message(Bytes::copy_from_slice(json.get().as_bytes()))?;
-            // A seat that is ending refuses it. The client then sends it again to the next one.
-            let _is_queued = line.queues.push_input(input).is_ok();
+            let time = queues.room_time();
+            if push(&json)? {
+                arrivals.extend(time);
+            }
         }
+        FromClient::Resent(time, json) => {
+            if push(&json)? {
+                queues
+                    .state
+                    .lock()
+                    .send_if_understood(FromSeat::FirstSent(Duration::from_micros(time)));
+            }
+        }
+        FromClient::CaughtUp(time) => queues.note_client_caught_up(Duration::from_micros(time)),
     }
     Ok(())
 }
 
 /// Returns `None` if the socket is broken or stuck.
-async fn send(outgoing: &mut Outgoing<'_>, message: &ToClient<'_>) -> Option<()> {
+async fn send(outgoing: &mut Outgoing<'_>, message: &(impl Serialize + Sync)) -> Option<()> {
     let text = serde_json::to_string(message).ok()?;
     timeout(SEND_TIMEOUT, outgoing.send(text)).await.ok()?.ok()
 }

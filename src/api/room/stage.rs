@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::inbox::{Inbox, Post};
 use super::occupant::{self, Occupant};
+use super::reunion::Reunion;
 use super::rules::Rules;
 use super::save::{Annex, Notice, Save, Timer};
 use super::schedule::Schedule;
@@ -20,7 +21,7 @@ use super::timeline::Phase;
 use super::wire::{BACKLOG_MAX, BURST_MAX, Ending, FromSeat, OutputId, check_message, cost};
 use super::work::Work;
 use crate::api::{Error, ErrorKind, Result};
-use crate::base::ordered::OrdMap;
+use crate::base::ordered::{OrdMap, OrdSet};
 use crate::node::Node;
 
 /// The cluster's Unix time, read once and continued by the monotonic clock.
@@ -76,6 +77,9 @@ pub(super) struct Stage {
     pub(super) annex: Annex,
     pub(super) schedule: Schedule,
     pub(super) phase: Phase,
+    pub(super) reunion: Option<Box<Reunion>>,
+    /// The deadlines that the game has set before it was known when the room had stopped.
+    pub(super) early_timers: OrdSet<String>,
     pub(super) work: Work,
     pub(super) inbox: Arc<Inbox>,
     /// An empty buffer, which takes turns with that of the inbox.
@@ -110,8 +114,7 @@ impl Stage {
     ) -> Self {
         let now = clock.now();
         let work = Work::interrupted(std::mem::take(&mut save.annex.work));
-        let roster = &save.annex.roster;
-        let restore = |seat| Occupant::restore(seat, &save.outputs, roster, now);
+        let restore = |seat| Occupant::restore(seat, &save.outputs, &save.annex, now);
         Self {
             node: site.kind.node.clone(),
             site,
@@ -124,6 +127,8 @@ impl Stage {
             annex: save.annex,
             schedule: Schedule::new(now),
             phase: Phase::Running,
+            reunion: None,
+            early_timers: OrdSet::new(),
             work,
             inbox,
             posts: Vec::new(),
@@ -153,6 +158,8 @@ impl Stage {
         self.has_seat_change = false;
         self.unsaved_input_cost = 0;
         self.stamp();
+        self.annex.resending =
+            self.seats.iter().filter(|it| it.resends).map(|it| it.seat).collect();
         let mut outputs = OrdMap::new();
         let joined = self.seats.iter_mut().filter(|seat| seat.has_joined);
         Save {
@@ -225,7 +232,7 @@ impl Stage {
     /// Sends the outputs to the seats, unless they wait for a save.
     pub(super) fn flush(&mut self) {
         if !self.is_held {
-            occupant::flush(&mut self.seats);
+            occupant::flush(&mut self.seats, self.clock);
         }
     }
 
@@ -311,6 +318,14 @@ impl Stage {
             (Post::Closed, Some(index)) => self.seats[index].disconnect(now),
             (Post::Authenticated(verdict), Some(index)) => {
                 self.conclude_authentication(index, verdict)
+            }
+            (Post::Message(FromSeat::FirstSent(time)), Some(index)) => {
+                if self.awaits_client(index) {
+                    self.seats[index].backdate_input(time);
+                }
+            }
+            (Post::Message(FromSeat::ClientCaughtUp(time)), Some(index)) => {
+                self.note_resent(index, time)
             }
             (Post::Message(message), Some(index)) => {
                 self.seats[index].receive(message, arrival, now)

@@ -23,6 +23,8 @@ const SAVE_TIME: Duration = Duration::from_millis(100);
 const SUSPECT_TICKS_MAX: Duration = Duration::from_secs(2);
 /// A replay that takes this long leaves its remaining timers out.
 const REPLAY_TIME_MAX: Duration = Duration::from_secs(10);
+/// How far beyond its next save a client's word can move a room's stop. It covers a store's lag.
+const CLIENT_CREDIT: Duration = Duration::from_secs(5);
 /// The least and the most time between the saves of a room that only waits for a timer.
 const RESTAMP_MIN: Duration = Duration::from_secs(2);
 const RESTAMP_MAX: Duration = Duration::from_secs(60);
@@ -69,7 +71,9 @@ impl Stage {
 
     /// Returns the time from which a timer counts that is set now.
     pub(super) fn time(&self) -> Duration {
-        let Phase::Replaying(replay) = &self.phase else { return self.clock.now() };
+        let Phase::Replaying(replay) = &self.phase else {
+            return self.standstill().unwrap_or_else(|| self.clock.now());
+        };
         match replay.reached {
             Some(time) if time <= replay.stopped_at => time,
             _ if replay.stands_still => replay.stopped_at,
@@ -77,30 +81,44 @@ impl Stage {
         }
     }
 
+    /// Returns the time at which the timers stand before a replay.
+    fn standstill(&self) -> Option<Duration> {
+        let stands_still =
+            matches!(self.phase, Phase::Stopped(_)) && !self.rules().timers_run_while_down;
+        self.annex.stamp.filter(|_| stands_still).map(|stamp| stamp.at)
+    }
+
     pub(super) fn set_timer(&mut self, name: &str, delay: Duration, repeats: bool) {
         let period = repeats.then_some(delay.max(PERIOD_MIN));
         let mut delay = delay;
-        if let Phase::Replaying(replay) = &self.phase {
+        if !matches!(self.phase, Phase::Running) {
             // A game that starts its tick anew in `Restored` must not lose the replayed ticks.
             let is_same = repeats && self.timers.get(name).is_some_and(|it| it.period == period);
-            if is_same && replay.reached.is_none() {
+            if is_same && !self.has_advanced() {
                 return;
             }
             // Otherwise a timer that sets itself would keep the replay from advancing.
             delay = delay.max(PERIOD_MIN);
         }
+        if !repeats && self.standstill().is_some() {
+            self.early_timers.insert(name.to_owned());
+        }
         let due = self.time().saturating_add(delay);
         self.timers.insert(name.to_owned(), Timer { due, period });
     }
 
-    /// Records how far the room has got, for a save.
-    pub(super) fn stamp(&mut self) {
-        let has_advanced = match &self.phase {
+    /// Returns `false` while the room is still at the time of the save that it was restored from.
+    fn has_advanced(&self) -> bool {
+        match &self.phase {
             Phase::Running => true,
             Phase::Stopped(_) => false,
             Phase::Replaying(replay) => replay.reached.is_some(),
-        };
-        if has_advanced {
+        }
+    }
+
+    /// Records how far the room has got, for a save.
+    pub(super) fn stamp(&mut self) {
+        if self.has_advanced() {
             self.annex.stamp = Some(Stamp { at: self.time(), output: self.last_output });
         }
     }
@@ -147,9 +165,28 @@ impl Stage {
         }
     }
 
+    /// Notes that a client claims to have got an output at `time`.
+    pub(super) fn note_client_output(&mut self, time: Duration) {
+        let credit = self.rules().save_interval.saturating_add(CLIENT_CREDIT);
+        if let (Phase::Stopped(ran_until), Some(stamp)) = (&mut self.phase, self.annex.stamp) {
+            *ran_until = time.min(stamp.at.saturating_add(credit)).max(*ran_until);
+        }
+    }
+
+    /// Keeps the outputs of a room that stands still from proving that its time has run.
+    pub(super) const fn discount_outputs(&mut self) {
+        if let Some(stamp) = &mut self.annex.stamp {
+            stamp.output = (self.last_output.0, u64::MAX);
+        }
+    }
+
     /// Returns until when the room has run, if the event fails that began at `time`.
     pub(super) fn stop_time(&self, time: Duration) -> Duration {
-        if let Phase::Replaying(replay) = &self.phase { replay.stopped_at } else { time }
+        match &self.phase {
+            Phase::Running => time,
+            Phase::Stopped(ran_until) => *ran_until,
+            Phase::Replaying(replay) => replay.stopped_at,
+        }
     }
 
     pub(super) fn begin_replay(&mut self, is_suspected: bool) {
@@ -168,6 +205,11 @@ impl Stage {
             if is_suspected {
                 let span = interval.saturating_mul(2).min(SUSPECT_TICKS_MAX);
                 stopped_at = stopped_at.max(tick.saturating_add(span));
+            }
+        }
+        for name in &std::mem::take(&mut self.early_timers) {
+            if let Some(timer) = self.timers.get_mut(name) {
+                timer.due = timer.due.saturating_add(stopped_at.min(now).saturating_sub(saved_at));
             }
         }
         self.phase = Phase::Replaying(Box::new(Replay {

@@ -117,8 +117,12 @@ pub(super) enum FromSeat {
     CaughtUp,
     /// Like `Leave`, but the player may reconnect.
     Drop,
-    /// The last output arrived this long ago. Release 0.6 lacks this.
+    /// The last output arrived this long ago. Release 0.6 lacks this and the following.
     LastOutput(OutputId, Duration),
+    /// The client says that it first sent the preceding input at this time of the room's clock.
+    FirstSent(Duration),
+    /// The client has sent its inputs again, and says that it got its last output at this time.
+    ClientCaughtUp(Duration),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -140,6 +144,12 @@ pub(super) enum ToSeat {
     Allowance(usize),
     /// The player has joined again. The seat is to send its last inputs, and then `Drop`.
     Replaced,
+    /// Precedes `Admitted`, with the room's time, and whether it remembers an earlier seat of the
+    /// player. Release 0.6 lacks this.
+    Greeting {
+        time: Duration,
+        knows_player: bool,
+    },
 }
 
 /// Why a seat has ended.

@@ -1,0 +1,93 @@
+//! The wait of a restored room for the clients whose seats have died with their process.
+//!
+//! Such a client has the inputs since the save, and their times, but must join before it can send
+//! them. Invariant: during the wait, the room handles joins, and neither inputs nor timers.
+
+use std::time::Duration;
+
+use super::occupant::Occupant;
+use super::stage::Stage;
+use super::trial::Suspicion;
+
+/// How long the players who are back wait for one who is not, and for one who is just joining.
+const ABSENT_WAIT: Duration = Duration::from_secs(3);
+const JOINING_WAIT: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(super) struct Reunion {
+    suspicion: Suspicion,
+    /// The players who have yet to send their inputs again.
+    missing: Vec<String>,
+    /// Since when somebody has been waiting.
+    attended_at: Option<Duration>,
+    /// When the room last checked whether the wait is over.
+    pub(super) checked_at: Duration,
+}
+
+impl Stage {
+    /// Begins the wait. Returns `false` if there is nobody to wait for.
+    pub(super) fn begin_reunion(&mut self, suspicion: Suspicion) -> bool {
+        let lost =
+            self.seats.iter().filter(|it| it.resends && it.is_player() && !it.is_connected());
+        let missing: Vec<_> = lost.map(|seat| seat.player.clone()).collect();
+        if missing.is_empty() || self.rules().reconnection_timeout.is_zero() {
+            return false;
+        }
+        self.discount_outputs();
+        self.reunion = Some(Box::new(Reunion {
+            suspicion,
+            missing,
+            attended_at: None,
+            checked_at: Duration::ZERO,
+        }));
+        true
+    }
+
+    /// Ends the wait if it is over, and returns the suspicion with which it began.
+    pub(super) fn end_reunion(&mut self, now: Duration) -> Option<Suspicion> {
+        let reunion = self.reunion.as_mut()?;
+        reunion.checked_at = now;
+        reunion.missing.retain(|player| self.seats.iter().any(|seat| seat.player == *player));
+        let mut present = self.seats.iter().filter(|seat| seat.is_connected()).peekable();
+        if present.peek().is_some() {
+            reunion.attended_at.get_or_insert(now);
+        }
+        let is_joining = present.any(|seat| reunion.missing.contains(&seat.player));
+        let wait = if is_joining { JOINING_WAIT } else { ABSENT_WAIT };
+        let is_over =
+            reunion.missing.is_empty() || reunion.attended_at.is_some_and(|at| at + wait <= now);
+        let reunion = self.reunion.take_if(|_| is_over)?;
+        if !reunion.missing.is_empty() {
+            tracing::warn!(
+                room = self.site.kind.path(&self.id),
+                players = reunion.missing.len(),
+                "a restored room goes on without some players; their last inputs will come late"
+            );
+        }
+        Some(reunion.suspicion)
+    }
+
+    /// Returns `true` if the room waits for this seat's client. Only then are its times believed.
+    pub(super) fn awaits_client(&self, index: usize) -> bool {
+        self.reunion.as_ref().is_some_and(|it| it.missing.contains(&self.seats[index].player))
+    }
+
+    /// Notes that a seat's client has sent its inputs again, and got its last output at `heard_at`.
+    pub(super) fn note_resent(&mut self, index: usize, heard_at: Duration) {
+        if self.awaits_client(index) {
+            self.note_client_output(heard_at);
+        }
+        let seat = &mut self.seats[index];
+        self.has_seat_change |= !std::mem::replace(&mut seat.resends, true);
+        if let Some(reunion) = &mut self.reunion {
+            reunion.missing.retain(|player| *player != seat.player);
+        }
+    }
+
+    /// Returns a seat that can take a step of a join: a new one, or the one that it replaces.
+    pub(super) fn next_to_reunite(&self, now: Duration) -> Option<usize> {
+        let ends =
+            |it: &Occupant| it.is_replaced() && it.first_arrival().is_none() && it.has_request(now);
+        self.seats.iter().position(ends).or_else(|| self.next_candidate())
+    }
+}
