@@ -2,6 +2,8 @@
 // Invariant: an input is kept until the room has saved it, and is sent again through the next socket.
 
 const RETRY_MS = 300;
+/** How often a player tries to return to a room that fails, until a rollback or a fix is deployed. */
+const FAILED_RETRY_MS = 5000;
 /** The server sends something every 5 s, once the join has succeeded. */
 const SILENCE_MAX_MS = 12_000;
 const JOIN_MAX_MS = 40_000;
@@ -18,7 +20,7 @@ const LAST_TRY_WITHIN_MS = 5000;
 const ROOM_MEMORY_US = 600e6;
 
 /**
- * @typedef {{ code: string | null, error: string | null, retry: boolean }} End
+ * @typedef {{ code: string | null, error: string | null, retry: boolean, later?: boolean }} End
  * @typedef {Error & { code: string }} RoomError
  * @typedef {{ roomId: string, saved: number, known?: boolean }} Joined
  * @typedef {{ at?: number, arrivals?: number[] }} Times In microseconds of the room's clock.
@@ -31,7 +33,7 @@ const ROOM_MEMORY_US = 600e6;
  * @property {(output: Output) => void} onOutput
  * @property {(roomId: string) => void} [onJoin] Is called again after each reconnection.
  * @property {() => void} [onDrop] The socket has closed, and the client is reconnecting.
- * @property {(error: RoomError) => void} [onError] The room has skipped or lost inputs. The default logs it.
+ * @property {(error: RoomError) => void} [onError] The room has skipped or lost inputs, or fails. The default logs it.
  * @property {(error?: RoomError) => void} [onLeave] The last call.
  * @property {number} [timeoutMs] How long to try to connect. The default is five minutes.
  */
@@ -125,19 +127,23 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
   }
 
   /** @param {string} reason */
-  function reconnect(reason) {
+  function reconnect(reason, delayMs = RETRY_MS / 2) {
     const wasJoined = isJoined;
     if (wasJoined) droppedAt = Date.now();
     if (Math.max(joinBreaks, inputBreaks()) >= BREAKS_MAX)
       return stop({ code: "BROKEN", error: `${BREAKS_MAX} connections have broken during the same join or input` });
     if (Date.now() - droppedAt > timeoutMs) return stop({ code: "TIMEOUT", error: reason });
     close();
-    setTimeout(open, RETRY_MS / 2 + Math.random() * (joinBreaks > 0 ? LAST_TRY_WITHIN_MS : RETRY_MS));
+    setTimeout(open, delayMs + Math.random() * (joinBreaks > 0 ? LAST_TRY_WITHIN_MS : RETRY_MS));
     if (wasJoined) onDrop?.();
   }
 
   /** @param {End} end */
   function conclude(end) {
+    if (end.later && target.searchParams.has("room") && Date.now() - droppedAt < timeoutMs) {
+      reconnect(end.error ?? "", FAILED_RETRY_MS);
+      return onError(errorOf(end));
+    }
     if (!end.retry) return stop(end);
     reconnect(end.error ?? "");
     if (end.code === "UNREADABLE") onError(errorOf(end));

@@ -35,7 +35,8 @@ const RETRY_MAX: Duration = Duration::from_millis(250);
 const INSPECT_INTERVAL: Duration = Duration::from_secs(3);
 /// A join is given up when this many hosts have died after they got it, because it may be fatal.
 const DEATHS_MAX: usize = 2;
-const BLOCKS_ROOM: &str = "an event of this seat blocks the room's thread";
+pub(super) const FATAL_JOIN: &str = "two hosts have ended during this join";
+pub(super) const BLOCKS_ROOM: &str = "an event of this seat blocks the room's thread";
 
 struct Relay {
     kind: Arc<Kind>,
@@ -149,7 +150,7 @@ impl Relay {
             let owner = if hint.is_some() { hint.take() } else { Box::pin(self.look_up()).await? };
             let deaths = asked.iter().filter(|host| !absence::is_member(&self.kind.node, **host));
             if !self.ticket.is_returning && deaths.count() >= DEATHS_MAX {
-                return Err(Ending::Failed("two hosts have ended during this join".to_owned()));
+                return Err(Ending::Failed(FATAL_JOIN.to_owned()));
             }
             if let Some(owner) = owner
                 && Box::pin(self.open_channel(owner)).await?

@@ -17,6 +17,7 @@ use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::queues::Line;
+use super::relay::{BLOCKS_ROOM, FATAL_JOIN};
 use super::rules::from_json;
 use super::save::is_default;
 use super::seat::Seat;
@@ -57,6 +58,9 @@ enum ToClient<'a> {
         code: Option<&'a str>,
         error: Option<String>,
         retry: bool,
+        /// Whether another release of the game may accept this join.
+        #[serde(skip_serializing_if = "is_default")]
+        later: bool,
     },
 }
 
@@ -107,6 +111,7 @@ fn run<'a>(
     mut outgoing: Outgoing<'a>,
 ) -> BoxFuture<'a, Result<()>> {
     Box::pin(async move {
+        let later = joined.as_ref().is_err_and(awaits_release);
         let outcome = match joined {
             Ok(line) => match pass(&line, incoming, &mut outgoing).await {
                 Some(outcome) => outcome,
@@ -122,12 +127,18 @@ fn run<'a>(
                 || error.code() == Some("UNREADABLE")
         });
         let code = error.and_then(Error::code);
-        let end = ToClient::End { code, error: error.map(Error::to_string), retry };
+        let end = ToClient::End { code, error: error.map(Error::to_string), retry, later };
         if send(&mut outgoing, &end).await.is_some() {
             let _is_closed = timeout(SEND_TIMEOUT, outgoing.close()).await.is_ok();
         }
         outcome
     })
+}
+
+/// Returns `true` if a join has failed for a bug of the game, and trying again harms no process.
+fn awaits_release(error: &Error) -> bool {
+    let text = error.to_string();
+    error.code() == Some("FAILED") && !text.ends_with(FATAL_JOIN) && !text.ends_with(BLOCKS_ROOM)
 }
 
 /// Returns how the seat has ended, or `None` if the socket has.
