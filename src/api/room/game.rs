@@ -52,7 +52,8 @@ pub trait Room: Serialize + DeserializeOwned + Send + 'static {
     ///
     /// # Panics
     /// A panic takes the room back to its last save. If a player's input or join has caused it, that
-    /// seat ends with the code `FAILED`. Otherwise the room is offered to the hosts again.
+    /// seat ends with the code `FAILED`. `Dropped`, and `Done` for interrupted work, are left out.
+    /// Otherwise the room is offered to the hosts again.
     fn handle(
         &mut self,
         room: &mut Context<Self>,

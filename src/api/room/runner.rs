@@ -73,6 +73,8 @@ pub(super) struct Runner {
     pub(super) is_arriving: bool,
     /// Names the suspect events that have had a trial on this host.
     pub(super) watched: OrdSet<String>,
+    /// Names the events that are left out, because the game has panicked at them on this host.
+    left_out: OrdSet<String>,
     /// The number and the time of the events since the task last waited.
     batch: (usize, Duration),
     busy_until: Duration,
@@ -125,6 +127,7 @@ impl Runner {
             gathering: has_work.then(|| Gathering::new(suspicion, clock.now())),
             is_arriving: true,
             watched: OrdSet::new(),
+            left_out: OrdSet::new(),
             batch: (0, Duration::ZERO),
             busy_until: Duration::ZERO,
             skipped_ms: site.cut_off_ms(),
@@ -354,11 +357,16 @@ impl Runner {
     }
 
     /// Returns `true` if the event has sent something. Fails if the game panics or takes too long,
-    /// and no seat is to blame.
+    /// and the room cannot go on without the event.
     pub(super) async fn handle_event(&mut self, step: Step, now: Duration) -> Result<bool, String> {
         let rules = &self.site.kind.rules;
         self.saver.note_event(&self.site, now);
         let stage = self.game.stage();
+        let mishap = stage.name_mishap(&step);
+        if let Some(event) = mishap.as_ref().filter(|it| self.left_out.contains(*it)) {
+            tracing::warn!(room = self.path, event, "an event that has panicked is left out");
+            return Ok(stage.end_event());
+        }
         let began_at = stage.clock.instant(now).unwrap_or_else(Instant::now);
         self.inbox.set_activity(Activity::Computing(began_at, stage.sender.map(|it| it.seat)));
         let outcome = {
@@ -387,20 +395,29 @@ impl Runner {
             }
         };
         self.site.note_failure();
-        let Some(sender) = self.game.stage().sender else { return Err(reason) };
-        tracing::error!(
-            room = self.path,
-            reason,
-            "a seat ends, and its room goes back to its save"
-        );
+        let sender = self.game.stage().sender;
+        if let Some(event) = mishap.filter(|_| self.left_out.len() < BARRED_MAX) {
+            tracing::error!(room = self.path, event, reason, "a room goes back to its save");
+            self.left_out.insert(event);
+        } else if sender.is_some() {
+            tracing::error!(
+                room = self.path,
+                reason,
+                "a seat ends, and its room goes back to its save"
+            );
+        } else {
+            return Err(reason);
+        }
         Box::pin(self.await_write()).await;
         let old = self.game.stage();
         let clock = old.clock;
         let stopped_at = old.stop_time(now);
         let inbox = Arc::clone(&old.inbox);
         let mut barred = std::mem::take(&mut old.barred);
-        barred.truncate(BARRED_MAX - 1);
-        barred.push_front((sender, shorten(reason)));
+        if let Some(sender) = sender {
+            barred.truncate(BARRED_MAX - 1);
+            barred.push_front((sender, shorten(reason)));
+        }
         // Dropping the old game closes the channels. The seats return, and send their inputs again.
         let stored = &self.saver.stored;
         let game =

@@ -144,6 +144,18 @@ impl Stage {
         None
     }
 
+    /// Names `step` if it only reports a lost connection or interrupted work. Games rarely meet
+    /// those before production, and a match can go on without them.
+    pub(super) fn name_mishap(&self, step: &Step) -> Option<String> {
+        match (step, &self.work.outcome) {
+            (Step::Dropped(player), _) => Some(format!("Dropped({player})")),
+            (Step::Done(name), Some(Err(error))) if error.code() == Some("INTERRUPTED") => {
+                Some(format!("Done({name})"))
+            }
+            _ => None,
+        }
+    }
+
     fn step_of(&mut self, notice: Notice) -> Step {
         if let Notice::Left(player) = &notice
             && self.annex.roster.tell_drop(player)
