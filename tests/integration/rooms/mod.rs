@@ -10,6 +10,7 @@ mod order;
 mod ownership;
 mod players;
 mod releases;
+mod reunion;
 mod seats;
 mod seeded;
 mod sockets;

@@ -11,7 +11,7 @@ use super::counter::*;
 use super::{Fleet, in_time, ms, sleep};
 
 /// One end of a socket in memory.
-struct Socket {
+pub(super) struct Socket {
     sender: mpsc::Sender<String>,
     receiver: mpsc::Receiver<String>,
 }
@@ -19,22 +19,31 @@ struct Socket {
 impl Socket {
     /// Has `machine` serve a seat in the room `id`, and returns the client's end.
     fn connect(fleet: &mut Fleet, machine: usize, id: &'static str) -> Self {
+        Self::connect_as(fleet, machine, id, "bob")
+    }
+
+    pub(super) fn connect_as(
+        fleet: &mut Fleet,
+        machine: usize,
+        id: &'static str,
+        player: &'static str,
+    ) -> Self {
         let (sender, incoming) = mpsc::channel(1024);
         let (outgoing, receiver) = mpsc::channel(1024);
         let server = Self { sender: outgoing, receiver: incoming };
         let rooms = client(fleet, machine);
         fleet.spawn(machine, |_| async move {
-            quorate::room::serve(rooms.join(id, "bob").await, server).await
+            quorate::room::serve(rooms.join(id, player).await, server).await
         });
         Self { sender, receiver }
     }
 
-    fn send(&self, message: &Value) {
+    pub(super) fn send(&self, message: &Value) {
         let _is_open = self.sender.try_send(message.to_string()).is_ok();
     }
 
-    /// Skips to the next message of this type.
-    async fn hear(&mut self, name: &str) -> Value {
+    /// Skips to the next message with this field, and returns the field.
+    pub(super) async fn hear(&mut self, name: &str) -> Value {
         loop {
             let text = in_time(self.receiver.recv()).await.unwrap();
             if let Some(body) = serde_json::from_str::<Value>(&text).unwrap().get(name) {

@@ -1,0 +1,144 @@
+//! A match that goes on after its players have lost their seats, or while others join.
+
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use serde_json::{Value, json};
+
+use super::counter::{KIND, run};
+use super::sockets::Socket;
+use super::*;
+
+const PLAYERS: [&str; 2] = ["ann", "bob"];
+
+/// Notes each input with its tick, and answers `read` with the notes.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Minutes {
+    tick: u64,
+    notes: Vec<(String, u64)>,
+}
+
+impl Room for Minutes {
+    type Input = String;
+    type Output = Vec<(String, u64)>;
+    const RECONNECTION_TIMEOUT: Duration = secs(60);
+    const SAVE_INTERVAL: Duration = secs(3);
+
+    async fn on_auth(&mut self, room: &mut Context<Self>, _: &str) -> Result<(), String> {
+        sleep(ms(room.options().unwrap_or(0))).await;
+        Ok(())
+    }
+
+    async fn handle(&mut self, room: &mut Context<Self>, event: Event<String>) -> Result<()> {
+        assert!(event != Event::Dropped("cursed".into()), "planted");
+        assert!(event != Event::Joined("doomed".into()), "planted");
+        if matches!(event, Event::Created | Event::Restored) {
+            room.every("tick", ms(50));
+        } else if matches!(event, Event::Timer(_)) {
+            self.tick += 1;
+        } else if matches!(event, Event::Done(_)) {
+            room.result::<()>().expect("planted");
+        } else if let Event::Input(_, input) = event {
+            match input.as_str() {
+                "read" => {}
+                "work" => room.spawn::<()>("work", std::future::pending())?,
+                _ => self.notes.push((input, self.tick)),
+            }
+            room.reply(&self.notes)?;
+        }
+        Ok(())
+    }
+}
+
+/// Runs the room on machine 0, with machine 1 as a spare host.
+async fn start() -> (Fleet, Rooms<Minutes>) {
+    let fleet = Fleet::start(3).await.unwrap();
+    run::<Minutes>(&fleet, 0).await.create("0", Minutes::default()).await.unwrap();
+    run::<Minutes>(&fleet, 1).await;
+    let rooms = Rooms::client(&fleet.node(2), KIND).unwrap();
+    (fleet, rooms)
+}
+
+async fn enter(fleet: &mut Fleet, machine: usize, player: usize, unsaved: &[Value]) -> Socket {
+    let mut socket = Socket::connect_as(fleet, machine, "0", PLAYERS[player]);
+    assert_eq!(socket.hear("joined").await["saved"], 0);
+    unsaved.iter().for_each(|message| socket.send(message));
+    socket.send(&json!({"caughtUp": 0}));
+    socket
+}
+
+async fn read(socket: &mut Socket, earlier_outputs: usize) -> Vec<(String, u64)> {
+    socket.send(&json!({"input": "read"}));
+    for _ in 0..earlier_outputs {
+        socket.hear("output").await;
+    }
+    serde_json::from_value(socket.hear("output").await).unwrap()
+}
+
+async fn note(seat: &mut Seat<Minutes>, input: &str) -> Vec<(String, u64)> {
+    seat.send(input.to_owned()).await.unwrap();
+    in_time(seat.next()).await.unwrap().unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_inputs_of_returning_clients_keep_their_order_and_their_ticks() {
+    for rng_seed in 0..2 {
+        let mut rng = StdRng::seed_from_u64(rng_seed);
+        let (mut fleet, _) = start().await;
+        let mut sockets = [enter(&mut fleet, 0, 0, &[]).await, enter(&mut fleet, 0, 1, &[]).await];
+        let mut unsaved = [Vec::new(), Vec::new()];
+        for input in (0..16).map(|number| number.to_string()) {
+            sleep(ms(rng.random_range(20..150))).await;
+            let player = rng.random_range(0..2_usize);
+            sockets[player].send(&json!({"input": input}));
+            let times = sockets[player].hear("arrivals").await;
+            unsaved[player].push(json!({"resent": [times[0], input]}));
+        }
+        let before = read(&mut sockets[0], 0).await;
+        fleet.kill(0).await;
+        let _bob = enter(&mut fleet, 2, 1, &unsaved[1]).await;
+        sleep(ms(rng.random_range(0..1500))).await;
+        let mut ann = enter(&mut fleet, 1, 0, &unsaved[0]).await;
+        let after = read(&mut ann, unsaved[0].len()).await;
+        let is_same = before.iter().zip(&after).all(|(a, b)| a.0 == b.0 && a.1.abs_diff(b.1) <= 1);
+        assert!(is_same && after.len() == before.len(), "{before:?}\n{after:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn neither_an_absent_client_nor_absurd_times_stop_a_restored_room() {
+    let (mut fleet, _) = start().await;
+    let _sockets = [enter(&mut fleet, 0, 0, &[]).await, enter(&mut fleet, 0, 1, &[]).await];
+    sleep(ms(500)).await;
+    fleet.kill(0).await;
+    let unsaved = [
+        json!({"resent": [u64::MAX, "a"]}),
+        json!({"resent": [0, "b"]}),
+        json!({"caughtUp": u64::MAX}),
+    ];
+    let mut ann = enter(&mut fleet, 1, 0, &unsaved).await;
+    assert!(read(&mut ann, 2).await.iter().map(|it| &it.0).eq(["a", "b"]));
+    let end = Socket::connect_as(&mut fleet, 1, "0", "doomed").hear("end").await;
+    assert!(end["code"] == "FAILED" && end["later"] == true, "{end}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_row_of_slow_joins_costs_no_tick() {
+    let (_fleet, rooms) = start().await;
+    let mut seat = rooms.join("0", "ann").await.unwrap();
+    note(&mut seat, "first").await;
+    let joins = join_all(["b", "c", "d", "e"].map(|player| rooms.join_with("0", player, 420)));
+    let _seats = tokio::join!(joins, sleep(secs(3)));
+    let notes = note(&mut seat, "last").await;
+    assert!((notes[1].1 - notes[0].1).abs_diff(60) <= 1, "{notes:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_at_a_drop_or_at_interrupted_work_ends_no_seat() {
+    let (mut fleet, rooms) = start().await;
+    let mut seat = rooms.join("0", "ann").await.unwrap();
+    drop(rooms.join("0", "cursed").await.unwrap());
+    sleep(secs(2)).await;
+    note(&mut seat, "work").await;
+    in_time(fleet.stop(0)).await;
+    assert_eq!(note(&mut seat, "on").await.len(), 1);
+}
