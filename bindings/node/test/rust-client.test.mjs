@@ -7,23 +7,34 @@ const source = readFileSync(new URL("../../../src/api/room/client.js", import.me
 const { connect } = await import(`data:text/javascript;base64,${source}`);
 
 /** Connects a client to a room that only lists its inputs, which are the numbers from 0 on. */
-function start(t) {
+function start(t, { isTimed = false } = {}) {
   t.mock.timers.enable({ apis: ["setTimeout"] });
   const inputs = [];
   const errors = [];
   let socket;
   let sent = 0;
+  const times = [];
+  const receive = (message) => {
+    if ("input" in message) inputs.push(message.input);
+    if (!message.resent) return;
+    times.push(message.resent[0]);
+    inputs.push(message.resent[1]);
+  };
   globalThis.WebSocket = function WebSocket() {
-    return (socket = { send: (text) => inputs.push(JSON.parse(text).input), close() {} });
+    return (socket = { send: (text) => receive(JSON.parse(text)), close() {} });
   };
   const tell = (message) => socket.onmessage({ data: JSON.stringify(message) });
-  const welcome = () => tell({ joined: { roomId: "7", saved: inputs.length } });
+  const welcome = () =>
+    tell({ joined: { roomId: "7", saved: inputs.length, known: isTimed }, at: isTimed ? 1 : undefined });
   const onError = (error) => errors.push(error.code);
   const client = connect("http://game/play", { onOutput() {}, onError, onLeave: assert.fail });
   welcome();
   return {
     inputs,
     errors,
+    times,
+    tell,
+    welcome,
     play: (count) => Array.from({ length: count }, () => client.send(sent++)),
     save: () => tell({ saved: inputs.length }),
     crashTo(count) {
@@ -64,3 +75,22 @@ for (const [name, played, kept] of [
     assert.deepEqual(inputs.slice(kept), [played, played + 1]);
     assert.deepEqual(errors, ["UNDONE"]);
   });
+
+test("inputs are sent again with their times, even if all of them were undone", (t) => {
+  const { inputs, errors, times, tell, play, crashTo } = start(t, { isTimed: true });
+  play(2);
+  tell({ saved: 2, at: 900, arrivals: [300, 700] });
+  play(1);
+  crashTo(0);
+  assert.deepEqual([inputs, times.slice(0, 2), errors], [[0, 1, 2], [300, 700], []]);
+  assert.ok(times[2] >= 900);
+});
+
+test("a player whose room fails waits for another release", (t) => {
+  const { inputs, errors, tell, play, welcome } = start(t);
+  tell({ end: { code: "FAILED", error: "a bug", retry: false, later: true } });
+  play(1);
+  t.mock.timers.tick(6000);
+  welcome();
+  assert.deepEqual([inputs, errors], [[0], ["FAILED"]]);
+});
