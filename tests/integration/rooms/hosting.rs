@@ -117,3 +117,57 @@ async fn a_new_host_waits_for_the_end_of_a_halt() {
     };
     tokio::join!(in_time(open(&node)), heal);
 }
+
+/// Adds its inputs up, and starts endless work at each. A sum of 1 is slowly saved as 2.
+#[derive(Serialize, Deserialize)]
+struct Heavy(#[serde(serialize_with = "write_slowly")] u32);
+
+#[expect(clippy::disallowed_methods, reason = "it stands for the work on a large state")]
+fn write_slowly<S: serde::Serializer>(sum: &u32, serializer: S) -> Result<S::Ok, S::Error> {
+    if *sum == 1 {
+        std::thread::sleep(secs(6));
+        return serializer.serialize_u32(2);
+    }
+    serializer.serialize_u32(*sum)
+}
+
+impl Room for Heavy {
+    type Input = u32;
+    type Output = u32;
+    const SAVE_INTERVAL: Duration = secs(3600);
+
+    async fn handle(&mut self, room: &mut Context<Self>, event: Event<u32>) -> Result<()> {
+        let Event::Input(_, number) = event else { return Ok(()) };
+        self.0 += number;
+        room.spawn::<()>("work", std::future::pending())?;
+        room.reply(&self.0)
+    }
+}
+
+#[test]
+fn the_end_of_a_program_waits_for_a_slow_save_but_not_for_work_or_a_blocked_room() {
+    let folder = tempfile::tempdir().unwrap();
+    let start = || Node::builder().folder(folder.path()).start();
+    let barrier = Arc::new(Barrier::new(2));
+    let (_seat, mut culprit) = one_worker().block_on(async {
+        let node = start().await.unwrap();
+        let blockers = node.rooms_with::<Blocker>("blocker", Arc::clone(&barrier)).await.unwrap();
+        blockers.create("0", Blocker {}).await.unwrap();
+        let mut culprit = blockers.join("0", "bob").await.unwrap();
+        culprit.send(true).await.unwrap();
+        let rooms = node.rooms::<Heavy>(KIND).await.unwrap();
+        rooms.create("0", Heavy(0)).await.unwrap();
+        let mut seat = rooms.join("0", "ann").await.unwrap();
+        seat.send(1).await.unwrap();
+        assert_eq!(in_time(seat.next()).await, Some(Ok(1)));
+        (seat, culprit)
+    });
+    one_worker().block_on(async {
+        assert_eq!(failure(&mut culprit).await.code(), Some("FAILED"));
+        barrier.wait();
+        let rooms = start().await.unwrap().rooms::<Heavy>(KIND).await.unwrap();
+        let mut seat = rooms.join("0", "cy").await.unwrap();
+        seat.send(0).await.unwrap();
+        assert_eq!(in_time(seat.next()).await, Some(Ok(2)));
+    });
+}

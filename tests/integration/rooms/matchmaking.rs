@@ -133,3 +133,20 @@ async fn a_player_meets_one_for_whom_an_older_release_creates_a_room() {
     };
     assert_eq!(tokio::join!(join("ann"), create).0.unwrap().room_id(), "old");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_creator_who_stalls_holds_up_no_other_player() {
+    let fleet = Fleet::start(1).await.unwrap();
+    let rooms = fleet.node(0).rooms::<Lobby<4>>("lobby").await.unwrap();
+    let creates = tokio::sync::Notify::new();
+    let mut stalled = Box::pin(rooms.join_or_create("ann", (), (), || {
+        creates.notify_one();
+        Lobby
+    }));
+    tokio::select! {
+        biased;
+        () = creates.notified() => {}
+        _ = &mut stalled => panic!("no room was created"),
+    }
+    rooms.join_or_create("bob", (), (), || Lobby).await.unwrap();
+}

@@ -10,7 +10,7 @@ use super::*;
 
 const PLAYERS: [&str; 2] = ["ann", "bob"];
 
-/// Notes each input with its tick, and answers `read` with the notes.
+/// Notes each input and leave with its tick, and answers `read` with the notes.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Minutes {
     tick: u64,
@@ -22,6 +22,13 @@ impl Room for Minutes {
     type Output = Vec<(String, u64)>;
     const RECONNECTION_TIMEOUT: Duration = secs(60);
     const SAVE_INTERVAL: Duration = secs(3);
+
+    async fn authenticate(join: &mut quorate::room::Join) -> Result<(), String> {
+        if join.options() == Ok(true) {
+            sleep(secs(8)).await;
+        }
+        Ok(())
+    }
 
     async fn on_auth(&mut self, room: &mut Context<Self>, _: &str) -> Result<(), String> {
         sleep(ms(room.options().unwrap_or(0))).await;
@@ -37,6 +44,8 @@ impl Room for Minutes {
             self.tick += 1;
         } else if matches!(event, Event::Done(_)) {
             room.result::<()>().expect("planted");
+        } else if let Event::Left(player) = event {
+            self.notes.push((player, self.tick));
         } else if let Event::Input(_, input) = event {
             match input.as_str() {
                 "read" => {}
@@ -141,4 +150,22 @@ async fn a_panic_at_a_drop_or_at_interrupted_work_ends_no_seat() {
     note(&mut seat, "work").await;
     in_time(fleet.stop(0)).await;
     assert_eq!(note(&mut seat, "on").await.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_player_who_is_being_checked_keeps_only_their_own_place() {
+    let fleet = Fleet::start(1).await.unwrap();
+    let rooms = run::<Minutes>(&fleet, 0).await;
+    rooms.create("0", Minutes::default()).await.unwrap();
+    let mut seat = rooms.join("0", "ann").await.unwrap();
+    for player in ["bob", "cy"] {
+        drop(rooms.join("0", player).await.unwrap());
+    }
+    sleep(secs(58)).await;
+    let look = async {
+        sleep(secs(4)).await;
+        note(&mut seat, "read").await
+    };
+    let (bob, left) = tokio::join!(rooms.join_with("0", "bob", true), look);
+    assert!(bob.is_ok() && left.iter().map(|it| &it.0).eq(["cy"]), "{left:?}");
 }
