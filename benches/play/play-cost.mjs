@@ -26,7 +26,7 @@ const GAMES = {
   shooter: { type: "Shooter", rooms: 6, players: 8, everyMs: 50, answered: 0.05, warmUpInputs: 3_000 },
   tables: { type: "Table", rooms: 150, players: 2, everyMs: 20_000, answered: 1, warmUpInputs: 200, waits: true },
   waiting: { type: "Table", rooms: 300, players: 2, everyMs: 120_000, answered: 1, warmUpInputs: 200, waits: true },
-  visits: { type: "Table", rooms: 12, players: 2, everyMs: 800, hasVisitors: true, warmUpInputs: 200 },
+  visits: { type: "Table", rooms: 12, players: 2, everyMs: 800, hasVisitors: true, warmUpInputs: 100 },
 };
 const REDIS = { name: "Redis", size: 3, hasRedis: true, isApart: true };
 const APART = { name: "three machines", size: 3, hasQuorate: true, isApart: true };
