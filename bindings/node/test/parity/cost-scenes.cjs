@@ -138,6 +138,7 @@ scene(
 const UNSEEN_CHANGES = {
   metadata: ({ room }) => (room._listing.metadata = { tags: [] }),
   "nested metadata": ({ room }) => room.metadata.tags.push("a"),
+  "a named field of an array": ({ room }) => (room.metadata.tags.best = "a"),
   "the listing": ({ room }) => (room._listing.private = true),
   autoDispose: ({ room }) => (room.autoDispose = false),
   maxClients: ({ room }) => (room.maxClients = 9),

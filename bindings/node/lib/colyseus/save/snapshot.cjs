@@ -114,7 +114,7 @@ function captureCommon(match, isOnlyState) {
 }
 
 /**
- * Notes all that `captureCommon` reads, without building its result.
+ * Notes all that `captureCommon` reads, without building its result. The depths are those within that result.
  *
  * @param {import("../../graph/serialize/baseline.cjs").Baseline} baseline
  * @param {Match} match
@@ -125,7 +125,7 @@ function scanCommon(baseline, match) {
   for (const name of Object.keys(listing)) {
     if (OF_OWNER.includes(name)) continue;
     baseline.note(name);
-    baseline.noteData(listing[name]);
+    baseline.noteData(listing[name], 2);
   }
   for (const name of SETTINGS) baseline.note(room[name]);
   baseline.note(room.state?.constructor);
@@ -134,7 +134,7 @@ function scanCommon(baseline, match) {
   baseline.note(room.locked);
   baseline.note(room.maxClients);
   baseline.note(room.autoDispose);
-  if (match.hasHooks || !match.seats.scanIfSettled(baseline)) baseline.noteData(captureSeats(match, match.hasHooks));
+  if (match.hasHooks || !match.seats.scanIfSettled(baseline)) baseline.noteData(captureSeats(match, match.hasHooks), 1);
 }
 
 /** @param {Match} match @param {boolean} isOnlyState */

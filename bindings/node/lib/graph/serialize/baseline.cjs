@@ -9,7 +9,7 @@
 const { types } = require("node:util");
 const { serialize } = require("node:v8");
 const { inspectAll } = require("./functions.cjs");
-const { ownKeys } = require("./kinds.cjs");
+const { isDense, ownKeys } = require("./kinds.cjs");
 const { PrivateFields } = require("./private-fields.cjs");
 const { Run, nextModelAfter } = require("./runs.cjs");
 const { hasIdentity, isRecord } = require("../reflect/values.cjs");
@@ -89,14 +89,10 @@ class Baseline {
   noteData(data, depth = 0) {
     if (typeof data !== "object" || data === null) {
       this.note(data);
-    } else if (depth < DEPTH_MAX && Array.isArray(data)) {
+    } else if (depth < DEPTH_MAX && Array.isArray(data) && isDense(data)) {
       this.note(LIST);
       this.note(data.length);
-      for (let at = 0; at < data.length && !this.hasChanged; at++) {
-        // One index from a client can give an array billions of holes.
-        if (data[at] === undefined && !(at in data)) return this.#noteBytes(serialize(data));
-        this.noteData(data[at], depth + 1);
-      }
+      for (let at = 0; at < data.length && !this.hasChanged; at++) this.noteData(data[at], depth + 1);
     } else if (depth < DEPTH_MAX && isRecord(data)) {
       const keys = Object.keys(data);
       this.note(RECORD);

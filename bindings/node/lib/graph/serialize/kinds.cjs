@@ -252,4 +252,4 @@ const KINDS = [
 /** @type {Kind} */
 const OBJECT = { name: "object", test: () => true, make: (_, Class) => Object.create(Class?.prototype ?? null) };
 
-module.exports = { KINDS, OBJECT, blank, isPooled, noKeys, numbered, ownKeys, sizeOfMap };
+module.exports = { KINDS, OBJECT, blank, isDense, isPooled, noKeys, numbered, ownKeys, sizeOfMap };
