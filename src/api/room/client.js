@@ -2,8 +2,9 @@
 // Invariant: an input is kept until the room has saved it, and is sent again through the next socket.
 
 const RETRY_MS = 300;
-/** How often a player tries to return to a room that fails, until a rollback or a fix is deployed. */
+/** The least and the most time between tries to return to a room that fails. Each may set that room back. */
 const FAILED_RETRY_MS = 5000;
+const FAILED_RETRY_MAX_MS = 20_000;
 /** The server sends something every 5 s, once the join has succeeded. */
 const SILENCE_MAX_MS = 12_000;
 const JOIN_MAX_MS = 40_000;
@@ -66,6 +67,7 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
   /** @type {WebSocket} */
   let socket;
   let isJoined = false;
+  let hasEverJoined = false;
   /** Whether inputs are sent now. */
   let isSending = false;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
@@ -140,8 +142,9 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
 
   /** @param {End} end */
   function conclude(end) {
-    if (end.later && target.searchParams.has("room") && Date.now() - droppedAt < timeoutMs) {
-      reconnect(end.error ?? "", FAILED_RETRY_MS);
+    const waited = Date.now() - droppedAt;
+    if (end.later && hasEverJoined && !isLeaving && waited < timeoutMs) {
+      reconnect(end.error ?? "", Math.min(FAILED_RETRY_MS + waited, FAILED_RETRY_MAX_MS));
       return onError(errorOf(end));
     }
     if (!end.retry) return stop(end);
@@ -213,7 +216,7 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
       return stop({ code: "LOST", error: `the room cannot tell whether the last ${sent} inputs have arrived` });
     confirm(joined.saved);
     target.searchParams.set("room", joined.roomId);
-    isJoined = true;
+    isJoined = hasEverJoined = true;
     joinBreaks = 0;
     if (inputBreaks() === BREAKS_MAX - 1) lastTry = setTimeout(catchUp, LAST_TRY_WITHIN_MS * Math.random());
     else catchUp();
