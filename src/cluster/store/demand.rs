@@ -41,6 +41,8 @@ pub(super) struct Demand {
     /// The first such entry, and its deadline. From then on nobody waits until it is stored, so an
     /// outage delays a game only once.
     oldest: Option<(Target, Instant)>,
+    /// Why old objects cannot be deleted, which hinders no upload.
+    pub(super) prune_failure: Option<String>,
 }
 
 impl Demand {
@@ -204,7 +206,8 @@ impl FleetStore {
 
     /// Returns `true` if a request to the store has failed, as opposed to being slow.
     pub(crate) fn is_failing(&self) -> bool {
-        self.failure().is_some_and(|why| why != NO_SNAPSHOT_YET)
+        let harmless = self.demand.lock().prune_failure.clone();
+        self.failure().is_some_and(|why| why != NO_SNAPSHOT_YET && Some(why) != harmless)
     }
 
     /// Returns whether the store has `target`, or `None` if it cannot be read.
