@@ -71,7 +71,11 @@ impl Finished {
 impl Runner {
     /// Releases the room with its present state. The room is paused meanwhile.
     pub(super) async fn hand_over(&mut self, Move { mut successor, reset }: Move) -> Result<()> {
+        let is_behind = self.game.stage().reunion.is_some();
         let mut stored = self.saver.snapshot(&mut *self.game).map(|mut save| {
+            if is_behind {
+                save.notices.insert(0, Notice::Restored);
+            }
             save.has_successor = successor.is_some();
             save.annex.history.restored_at.take_if(|_| successor.is_none());
             save.encode()

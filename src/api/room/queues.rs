@@ -127,6 +127,16 @@ impl Queues {
         time.saturating_add(told_at.elapsed()).as_micros().try_into().ok()
     }
 
+    /// Notes when the client first sent the newest input, for this owner and any later one.
+    pub(super) fn backdate_input(&self, time: Duration) {
+        let mut state = self.state.lock();
+        let (Some((told, told_at)), None) = (state.clock, state.client_heard_at) else { return };
+        if let Some((_, queued_at)) = state.inputs.back_mut() {
+            *queued_at = told_at.checked_sub(told.saturating_sub(time)).unwrap_or(told_at);
+        }
+        state.send_if_understood(FromSeat::FirstSent(time));
+    }
+
     pub(super) fn note_client_caught_up(&self, heard_at: Duration) {
         let mut state = self.state.lock();
         if state.client_heard_at.replace(heard_at).is_none() {

@@ -21,7 +21,7 @@ use super::relay::{BLOCKS_ROOM, FATAL_JOIN};
 use super::rules::from_json;
 use super::save::is_default;
 use super::seat::Seat;
-use super::wire::{FromSeat, check_message};
+use super::wire::check_message;
 use crate::api::{Error, ErrorKind, Result};
 
 /// The source of a JavaScript module for browsers and Node.js, which talks to [`serve`].
@@ -219,10 +219,7 @@ fn receive(line: &Line, text: &str, arrivals: &mut Vec<u64>) -> Result<()> {
         }
         FromClient::Resent(time, json) => {
             if push(&json)? {
-                queues
-                    .state
-                    .lock()
-                    .send_if_understood(FromSeat::FirstSent(Duration::from_micros(time)));
+                queues.backdate_input(Duration::from_micros(time));
             }
         }
         FromClient::CaughtUp(time) => queues.note_client_caught_up(Duration::from_micros(time)),

@@ -106,7 +106,11 @@ async fn the_inputs_of_returning_clients_keep_their_order_and_their_ticks() {
         fleet.kill(0).await;
         let _bob = enter(&mut fleet, 2, 1, &unsaved[1]).await;
         sleep(ms(rng.random_range(0..1500))).await;
-        let mut ann = enter(&mut fleet, 1, 0, &unsaved[0]).await;
+        if rng_seed == 1 {
+            run::<Minutes>(&fleet, 2).await;
+            in_time(fleet.stop(1)).await;
+        }
+        let mut ann = enter(&mut fleet, 2, 0, &unsaved[0]).await;
         let after = read(&mut ann, unsaved[0].len()).await;
         let is_same = before.iter().zip(&after).all(|(a, b)| a.0 == b.0 && a.1.abs_diff(b.1) <= 1);
         assert!(is_same && after.len() == before.len(), "{before:?}\n{after:?}");
