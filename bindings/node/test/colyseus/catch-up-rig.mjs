@@ -138,7 +138,7 @@ class Client {
 
   constructor(page, view) {
     const ref = Object.assign(new EventEmitter(), { readyState: 1, _socket: {} });
-    ref.ping = (data) => this.isBroken || ref.emit("pong", Buffer.from(data));
+    ref.ping = (data = "") => this.isBroken || ref.emit("pong", Buffer.from(data));
     Object.assign(this, { page, view, ref });
   }
 
