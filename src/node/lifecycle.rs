@@ -106,7 +106,7 @@ impl Node {
     }
 
     /// Returns `true` from the start of the hand-over, and after a failure.
-    pub(super) fn is_leaving(&self) -> bool {
+    pub(crate) fn is_leaving(&self) -> bool {
         self.life().is_ending()
     }
 

@@ -103,6 +103,15 @@ impl Node {
         }
     }
 
+    /// Returns the vacant names under `prefix` with their saves, or none if this node has no copy.
+    pub(crate) fn vacant_saves(&self, prefix: &[u8]) -> Vec<(Bytes, Bytes)> {
+        let Some(_copy) = self.consensus().hold_copy() else { return Vec::new() };
+        self.consensus().with_claims(|claims, _| {
+            let names = claims.vacant(0).filter(|(_, name)| name.starts_with(prefix));
+            names.filter_map(|(_, name)| Some((name.clone(), claims.saved(name)?))).collect()
+        })
+    }
+
     /// Returns how long this node holds back a vacant name.
     ///
     /// The leader learns of a vacancy first, and its claim has the shortest way. Without a delay,

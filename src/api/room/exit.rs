@@ -71,12 +71,19 @@ impl Finished {
 impl Runner {
     /// Releases the room with its present state. The room is paused meanwhile.
     pub(super) async fn hand_over(&mut self, Move { mut successor, reset }: Move) -> Result<()> {
-        let is_behind = self.game.stage().reunion.is_some();
+        let node = &self.site.kind.node;
+        let stage = self.game.stage();
+        let is_behind = stage.reunion.is_some();
+        let has_players =
+            stage.seats.iter().any(Occupant::is_player) || stage.annex.roster.kept_places() > 0;
+        let handed_over_at =
+            (has_players && node.is_aside() && !node.is_leaving()).then(|| stage.clock.now());
         let mut stored = self.saver.snapshot(&mut *self.game).map(|mut save| {
-            if is_behind {
+            if is_behind && !save.notices.contains(&Notice::Restored) {
                 save.notices.insert(0, Notice::Restored);
             }
             save.has_successor = successor.is_some();
+            save.annex.handed_over_at = handed_over_at;
             save.annex.history.restored_at.take_if(|_| successor.is_none());
             save.encode()
         });

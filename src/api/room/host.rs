@@ -22,7 +22,7 @@ use super::site::{Resources, Site};
 use super::stage::RoomClock;
 use super::trunk::Pump;
 use super::wire::{Answer, Request, Wire};
-use super::{aside, balance, departure, fields, recovery};
+use super::{aside, balance, departure, fields, recovery, takeover};
 use crate::api::{Error, ErrorKind, Json, Result};
 use crate::base::ordered::OrdMap;
 use crate::net::tunnel::Listener;
@@ -70,6 +70,7 @@ impl Drop for Place<'_> {
 impl Host {
     /// Hosts rooms of `kind` until the node leaves.
     pub(super) async fn start(kind: Arc<Kind>, resources: Resources) -> Result<()> {
+        takeover::yield_to_predecessor(&kind).await;
         let node = kind.node.clone();
         let leave = node.delay_leave(LeaveStep::Rooms);
         let listener = node.listen(kind.releases.as_bytes())?;

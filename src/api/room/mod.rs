@@ -55,6 +55,7 @@ mod site;
 mod socket;
 mod stage;
 mod state;
+mod takeover;
 mod timeline;
 mod trial;
 mod trunk;

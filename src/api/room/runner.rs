@@ -502,6 +502,7 @@ fn load(
     save.annex.release = rules.release;
     save.annex.version = rules.version;
     save.annex.history.trial = None;
+    save.annex.handed_over_at = None;
     let is_restored = arrival == Notice::Restored;
     if !save.is_new() && save.notices.first() != Some(&arrival) {
         save.notices.insert(0, arrival);

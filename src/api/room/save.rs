@@ -76,6 +76,9 @@ pub(super) struct Annex {
     /// The seats whose clients send their inputs again with their times.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) resending: Vec<u64>,
+    /// When a process that stays has handed the room over through the store, if it had players.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) handed_over_at: Option<Duration>,
 }
 
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -50,6 +50,10 @@ impl Node {
         self.start_service();
     }
 
+    pub(crate) fn is_server_starting(&self) -> bool {
+        self.0.service.is_starting.load(Ordering::Relaxed)
+    }
+
     fn start_service(&self) {
         self.report_server(self.server_state());
         self.0.service.start.call_once(|| {
@@ -62,7 +66,7 @@ impl Node {
 
     fn server_state(&self) -> ServerState {
         let service = &self.0.service;
-        if service.is_starting.load(Ordering::Relaxed) || self.stalled_ms().is_some() {
+        if self.is_server_starting() || self.stalled_ms().is_some() {
             ServerState::Waiting
         } else if service.has_rooms.load(Ordering::Relaxed) && service.seats.is_closed() {
             ServerState::Listening
