@@ -7,7 +7,8 @@ import { Identities } from "../lib/graph/analyze/identity.cjs";
 import { Program } from "../lib/graph/analyze/program.cjs";
 import { listAt } from "../lib/graph/reflect/values.cjs";
 import { textOf } from "../lib/graph/reflect/source.cjs";
-import { create, move } from "./graph-sides.mjs";
+import { create, move, save } from "./graph-sides.mjs";
+import { randomOf } from "./parity/generate.cjs";
 
 let copies = 0;
 
@@ -526,6 +527,27 @@ test("one warning names all variables of modules that a move would lose", async 
     `play() { day += 1; wind += 2; tide += 3; } ask() { return [day, wind, tide]; }`,
   );
   await assert.rejects(deploy(source, ["wind"]), /name 'day', 'tide' in 'leaveOut'/);
+});
+
+test("a warning still names the variables that have their first value again", async () => {
+  const names = ["day", "wind", "tide", "fog"];
+  const source = game(
+    `let ${names.map((name) => `${name} = 0`)}`,
+    `${names.map((name) => `${name}() { ${name} ^= 1; }`).join(" ")} ask() { return [${names}]; }`,
+  );
+  for (let seed = 1; seed <= 5; seed++) {
+    const { pick } = randomOf(seed);
+    const side = create(await load(source, 0));
+    const touched = new Set();
+    for (let step = 0; step < 30; step++) {
+      const name = pick(names);
+      side.self[name]();
+      touched.add(name);
+      const isComplete = ({ message }) => names.every((one) => message.includes(`'${one}'`) === touched.has(one));
+      if (side.self.ask().some(Boolean)) assert.throws(() => save(side), isComplete, `seed ${seed}, step ${step}`);
+      else save(side);
+    }
+  }
 });
 
 test("leaveOut accepts the loss of a module's data", async () => {

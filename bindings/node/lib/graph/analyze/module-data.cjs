@@ -110,6 +110,13 @@ class Outside {
   #owners = new WeakMap();
   /** @type {Array<{ variable: string, path: string }>} */
   #changes = [];
+  /**
+   * The path of each variable that has ever blocked a move. A map may be empty again for a while, but the remedy must
+   * still name it.
+   *
+   * @type {Map<string, string>}
+   */
+  #blockers = new Map();
   #nextLookAt = 0;
 
   /** @param {import("../serialize/classes.cjs").Classes} classes */
@@ -423,11 +430,13 @@ class Outside {
       ({ first, purpose }) =>
         purpose === "match" && (types.isWeakMap(first) || types.isWeakSet(first)) && objects.some(isKey(first)),
     );
-    const changes = [...this.#changes, ...weak.map(({ name }) => ({ variable: name, path: name }))].filter(
-      ({ variable, path }) => !leaveOut.has(variable) && !leaveOut.has(path.replace(/\[….*/, "")),
-    );
+    const blocks = (/** @type {{ variable: string, path: string }} */ { variable, path }) =>
+      !leaveOut.has(variable) && !leaveOut.has(path.replace(/\[….*/, ""));
+    const changes = [...this.#changes, ...weak.map(({ name }) => ({ variable: name, path: name }))].filter(blocks);
     if (changes.length === 0) return undefined;
-    const names = [...new Set(changes.map(({ variable }) => `'${variable}'`))];
+    for (const { variable, path } of changes) this.#blockers.set(variable, path);
+    const all = Array.from(this.#blockers, ([variable, path]) => ({ variable, path })).filter(blocks);
+    const names = [...new Set([changes[0], ...all].map(({ variable }) => `'${variable}'`))];
     const others = names.length > 1 ? ` The same goes for ${names.slice(1).join(", ")}.` : "";
     return `${changes[0].path} has changed, and belongs to a module, so the next process would not have it.${others} Keep that data in a field of the room, or name ${names.join(", ")} in 'leaveOut' to accept the loss`;
   }
