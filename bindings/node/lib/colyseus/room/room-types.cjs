@@ -14,6 +14,7 @@ const { watchReceivers } = require("../tasks/callback-this.cjs");
 const { roomKinds } = require("../save/serializers.cjs");
 const { familyFor, kindFor } = require("../save/format.cjs");
 const { Shape } = require("../state/shape.cjs");
+const { wallClockSteps } = require("../../graph/analyze/time-steps.cjs");
 const { warnOnce } = require("../../warnings.cjs");
 
 /** The static property under which a movable class stores its `Plan`. */
@@ -187,6 +188,11 @@ class RoomTypes {
           `the room '${name}' takes numbers from '${counter}', a variable of a module. Each process counts for itself, so they can repeat after a move. Count in a field of the room, or name the variable in 'leaveOut'`,
         );
     }
+    for (const step of hasHooks ? [] : wallClockSteps(program.gameHomes))
+      warnOnce(
+        "QUORATE_WALL_CLOCK_STEP",
+        `the room '${name}' takes the time step \`${step}\` from Date, so it would play the whole pause of a move or a crash at once. Limit the step with Math.min, or use the one that setSimulationInterval passes`,
+      );
     this.internals.filterEvents(name, (event, room) => this.fleet.passes(event, room));
     this.#indexes.set(name, { Class: type.Class, classes });
     return classes;
