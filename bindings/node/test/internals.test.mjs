@@ -5,6 +5,7 @@ import { Session } from "node:inspector";
 import { createRequire } from "node:module";
 import { test } from "node:test";
 import { Server, Socket } from "socket.io";
+import { make } from "../lib/colyseus/index.cjs";
 import { checkTransport } from "../lib/internals/colyseus/check.cjs";
 import { Internals } from "../lib/internals/colyseus/core.cjs";
 import { intercept } from "../lib/internals/intercept.cjs";
@@ -70,12 +71,20 @@ test("a field that Colyseus sets only in play is missed at the start", COLYSEUS,
   assert.throws(() => internals.check(), { code: "CONFIG", message: /lacks _listing$/ });
 });
 
-test("a schema library that is too old for its Colyseus is named, with the version to install", () => {
-  for (const [core, schema, message] of [
+test("with a schema library that is too old, rooms stay plain, and a warning names the remedy", COLYSEUS, (t) => {
+  const { mock } = t.mock.method(process, "emitWarning", () => {});
+  const core = createRequire(EXAMPLE)("@colyseus/core");
+  class Game extends core.Room {}
+  for (const [coreVersion, schemaVersion, message] of [
     ["0.17.1", "3.0.9", /3\.0\.9 is installed\. Install @colyseus\/schema@4 /],
     ["0.18.1", "4.0.9", /4\.0\.9 is installed\. Install @colyseus\/schema@5 /],
-  ])
-    assert.throws(() => new Internals({}, {}, core, schema).check(), { code: "CONFIG", message });
+  ]) {
+    const { movable } = make(core, {}, coreVersion, schemaVersion);
+    assert.equal(movable(Game), Game);
+    assert.match(mock.calls.at(-1).arguments[0], message);
+    for (const option of ["holdOutput", "singleton"])
+      assert.throws(() => movable(Game, { [option]: true }), { code: "CONFIG", message });
+  }
 });
 
 test("the search for a field includes base classes, and needs their source", () => {

@@ -21,6 +21,7 @@ const rehearsal = require("./rehearse/test-move.cjs");
 const { PLAN } = require("./room/room-types.cjs");
 const { Shape } = require("./state/shape.cjs");
 const { saveExplicitly } = require("./save/explicit.cjs");
+const { warn } = require("../warnings.cjs");
 
 const SAVE_EVERY_MIN_MS = 20;
 const MOVE_EVERY_MIN_MS = 500;
@@ -219,6 +220,13 @@ function make(core, schema, coreVersion, schemaVersion) {
     checkList("leaveOut", leaveOut, "string", "names of fields");
     checkList("classes", classes, "function", "classes");
     if (migrate !== undefined && typeof migrate !== "function") throw wrong("'migrate' is a function");
+    if (internals.schemaMismatch) {
+      const text = `rooms of the class ${Game.name} cannot move, and end with their process: ${internals.schemaMismatch}`;
+      // A plain room would break the promise of these options.
+      if (holdOutput || singleton) throw wrong(text);
+      warn("QUORATE_SCHEMA_TOO_OLD", text);
+      return Game;
+    }
     // Called only to validate: it throws if the schema has a field type that cannot move.
     Shape.of(internals.trees, state);
     const left = new Set([...leaveOut, ...leftOutOfBuiltIn(core, Game)]);

@@ -112,6 +112,16 @@ class Internals {
   }
 
   /**
+   * Why the schema library is too old for rooms to move, if it is. pnpm and Yarn only warn of such a pair, and plain
+   * Colyseus may run with it.
+   */
+  get schemaMismatch() {
+    const major = SCHEMAS[this.line];
+    if (!(parseInt(this.schemaVersion) < major)) return undefined;
+    return `Colyseus ${this.line} needs @colyseus/schema ${major}, but ${this.schemaVersion} is installed. Install @colyseus/schema@${major} in the server, and in each package that defines its state`;
+  }
+
+  /**
    * Throws if the installed Colyseus has an unsupported version, or lacks an internal member that this package uses.
    */
   check() {
@@ -119,17 +129,13 @@ class Internals {
     const refuse = (/** @type {string} */ why) =>
       new QuorateError("CONFIG", `quorate/colyseus cannot work with @colyseus/core ${this.version}: ${why}`);
     if (!LINES.includes(this.line)) throw refuse(`it knows ${LINES.join(" and ")}`);
-    const major = SCHEMAS[this.line];
-    // pnpm and Yarn only warn of such a pair, and plain Colyseus may run with it.
-    if (parseInt(this.schemaVersion) < major)
-      throw refuse(
-        `that needs @colyseus/schema ${major}, but ${this.schemaVersion} is installed. Install @colyseus/schema@${major} in the server, and in each package that defines its state`,
-      );
-    const missing = missingOfColyseus(this.core, this.trees.needs());
+    const missing = missingOfColyseus(this.core, this.schemaMismatch ? [] : this.trees.needs());
     if (missing.length > 0) throw refuse(`it lacks ${missing.join(", ")}`);
-    checkFeatures(this.core, this.trees.missingFields());
-    this.trees.keepMapIndexes();
-    this.trees.allowAllMapKeys();
+    if (!this.schemaMismatch) {
+      checkFeatures(this.core, this.trees.missingFields());
+      this.trees.keepMapIndexes();
+      this.trees.allowAllMapKeys();
+    }
     this.isChecked = true;
   }
 
