@@ -27,6 +27,8 @@ const UPLOAD_SPACING: Duration = Duration::from_millis(50);
 
 /// The only reason for a store to be behind that is not a failed request.
 pub(super) const NO_SNAPSHOT_YET: &str = "its first snapshot is not stored yet";
+/// Begins the only failure that hinders no upload. Followers learn no more than its text.
+pub(super) const NOT_PRUNED: &str = "old objects cannot be removed";
 
 /// A formation, and an index of its log.
 type Target = (FormationId, u64);
@@ -41,8 +43,6 @@ pub(super) struct Demand {
     /// The first such entry, and its deadline. From then on nobody waits until it is stored, so an
     /// outage delays a game only once.
     oldest: Option<(Target, Instant)>,
-    /// Why old objects cannot be deleted, which hinders no upload.
-    pub(super) prune_failure: Option<String>,
 }
 
 impl Demand {
@@ -206,8 +206,7 @@ impl FleetStore {
 
     /// Returns `true` if a request to the store has failed, as opposed to being slow.
     pub(crate) fn is_failing(&self) -> bool {
-        let harmless = self.demand.lock().prune_failure.clone();
-        self.failure().is_some_and(|why| why != NO_SNAPSHOT_YET && Some(why) != harmless)
+        self.failure().is_some_and(|why| why != NO_SNAPSHOT_YET && !why.starts_with(NOT_PRUNED))
     }
 
     /// Returns whether the store has `target`, or `None` if it cannot be read.

@@ -77,8 +77,6 @@ pub(super) async fn run(term: &Term) {
                 Ok(ControlFlow::Continue(())) => {
                     store.permit().set_attaching(false);
                     *term.renewing_since.lock() = None;
-                    let prune_failure = term.prune_failure.lock().clone();
-                    store.demand.lock().prune_failure = prune_failure;
                     store.set_failure(term.failure());
                 }
                 Err(error) => {

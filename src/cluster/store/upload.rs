@@ -309,7 +309,7 @@ pub(super) async fn prune(term: &Term) {
         let Some((head, remote)) = next else { return };
         let failure = remote.delete_garbage(&head).await.err();
         *term.prune_failure.lock() =
-            failure.as_ref().map(|error| format!("old objects cannot be removed: {error}"));
+            failure.as_ref().map(|error| format!("{}: {error}", demand::NOT_PRUNED));
         match failure {
             None => pruned = Some(head.chain.snapshot),
             Some(_) => beat::next(timeouts::SILENCE_TIMEOUT).await,
