@@ -1,5 +1,5 @@
 // Deploys that change the game or this package, and rooms that cannot move: `node deploys.mjs [part of a name]`.
-// The package `quorate-released` is release 0.3.0, and `quorate-0.4.0` and `quorate-0.5.0` those after it.
+// The package `quorate-released` is release 0.3.0, and `quorate-VERSION` each one after it.
 // Invariant: each case has a fleet of its own.
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
@@ -13,6 +13,7 @@ const PATIENCE_MS = 90_000;
 const RELEASED = { package: "quorate-released" };
 const RELEASE_0_4 = { package: "quorate-0.4.0" };
 const RELEASE_0_5 = { package: "quorate-0.5.0" };
+const RELEASE_0_6 = { package: "quorate-0.6.0" };
 const rooms = [];
 
 async function play(name, count, place, check) {
@@ -452,6 +453,7 @@ await play(
 /** Plays a turn of the quest, an hour after the last. Checks that the room is in this process, and has all its earlier turns. */
 async function playQuest(player, side, turns) {
   const upTo = (count, make) => Array.from({ length: Math.max(0, count) }, (_, at) => make(at + 1));
+  const flock = Array.from({ length: 100 }, (_, at) => [turns * at, (turns * at) / 4]);
   assert.deepEqual(await turn(player), {
     pid: side.pid,
     gold: 10 * turns,
@@ -459,7 +461,10 @@ async function playQuest(player, side, turns) {
     wounds: upTo(turns, (number) => 5 * number).reverse(),
     hasSword: true,
     healed: upTo(turns - 2, (number) => [number, 10]),
+    flock,
   });
+  const seen = () => Object.values(player.state.toJSON().sheep).map(({ steps }) => steps);
+  await until(() => String(seen()) === String(flock.map(([steps]) => steps)));
 }
 
 for (const [release, signal, how] of [
@@ -467,6 +472,8 @@ for (const [release, signal, how] of [
   [RELEASE_0_4, "SIGKILL", "crashes"],
   [RELEASE_0_5, "SIGTERM", "deploys"],
   [RELEASE_0_5, "SIGKILL", "crashes"],
+  [RELEASE_0_6, "SIGTERM", "deploys"],
+  [RELEASE_0_6, "SIGKILL", "crashes"],
 ])
   await play(`a room goes from ${release.package} and back to it by ${how}`, 1, release, async (fleet, first) => {
     const player = await enter(fleet, first, "quest");
