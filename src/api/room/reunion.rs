@@ -12,16 +12,22 @@ use super::trial::Suspicion;
 /// How long the players who are back wait for one who is not, and for one who is just joining.
 const ABSENT_WAIT: Duration = Duration::from_secs(3);
 const JOINING_WAIT: Duration = Duration::from_secs(10);
+/// How long the room waits while nobody is back. That is how long a client tries by default.
+const UNATTENDED_WAIT: Duration = Duration::from_secs(5 * 60);
+/// How often the room checks whether the wait is over, with and without a connected seat.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct Reunion {
     suspicion: Suspicion,
     /// The players who have yet to send their inputs again.
     missing: Vec<String>,
-    /// Since when somebody has been waiting.
+    began_at: Duration,
+    /// Since when somebody has been waiting. A join that fails does not count.
     attended_at: Option<Duration>,
     /// When the room last checked whether the wait is over.
-    pub(super) checked_at: Duration,
+    checked_at: Duration,
 }
 
 impl Stage {
@@ -37,6 +43,7 @@ impl Stage {
         self.reunion = Some(Box::new(Reunion {
             suspicion,
             missing,
+            began_at: self.clock.now(),
             attended_at: None,
             checked_at: Duration::ZERO,
         }));
@@ -48,9 +55,12 @@ impl Stage {
         let reunion = self.reunion.as_mut()?;
         reunion.checked_at = now;
         reunion.missing.retain(|player| self.seats.iter().any(|seat| seat.player == *player));
-        let mut present = self.seats.iter().filter(|seat| seat.is_connected()).peekable();
-        if present.peek().is_some() {
-            reunion.attended_at.get_or_insert(now);
+        let mut present = self.seats.iter().filter(|seat| seat.is_connected());
+        if reunion.attended_at.is_none() && present.clone().any(|seat| seat.has_joined) {
+            reunion.attended_at = Some(now);
+            // Until now, perhaps nobody could connect.
+            let keep = self.site.kind.rules.reconnection_timeout;
+            self.annex.roster.extend_places(now.saturating_add(keep));
         }
         let is_joining = present.any(|seat| reunion.missing.contains(&seat.player));
         let wait = if is_joining { JOINING_WAIT } else { ABSENT_WAIT };
@@ -65,6 +75,22 @@ impl Stage {
             );
         }
         Some(reunion.suspicion)
+    }
+
+    /// Returns when to call [`Self::end_reunion`] again, if the room is waiting.
+    pub(super) fn next_reunion_check(&self) -> Option<Duration> {
+        let checked_at = self.reunion.as_ref()?.checked_at;
+        let is_idle = !self.seats.iter().any(Occupant::is_connected);
+        Some(checked_at + if is_idle { IDLE_CHECK_INTERVAL } else { CHECK_INTERVAL })
+    }
+
+    /// Returns `true` if a dead seat stays, because its client may have had no way to the room yet.
+    pub(super) fn keeps_dead_seat(&self, index: usize, now: Duration) -> bool {
+        let is_unattended =
+            |it: &Reunion| it.attended_at.is_none() && now < it.began_at + UNATTENDED_WAIT;
+        self.reunion.as_deref().is_some_and(is_unattended)
+            && self.seats[index].has_joined
+            && self.awaits_client(index)
     }
 
     /// Returns `true` if the room waits for this seat's client. Only then are its times believed.

@@ -75,9 +75,9 @@ impl Stage {
         if self.is_held || self.is_finished {
             return None;
         }
-        if let Some(reunion) = &self.reunion {
+        if let Some(check) = self.next_reunion_check() {
             let is_idle = self.notices.is_empty() && self.next_to_reunite(now).is_none();
-            return Some(if is_idle { reunion.checked_at + RETURN_CHECK_INTERVAL } else { now });
+            return Some(if is_idle { check } else { now });
         }
         if !self.notices.is_empty()
             || self.work.has_outcome()

@@ -299,9 +299,10 @@ impl Stage {
         self.posts = posts;
         self.flush();
         for index in (0..self.seats.len()).rev() {
+            let is_kept = self.keeps_dead_seat(index, now);
             let seat = &mut self.seats[index];
             seat.check_return(&self.node, now);
-            if seat.poll_gone(context, &self.node, seat_timeout).is_ready() {
+            if !is_kept && seat.poll_gone(context, &self.node, seat_timeout).is_ready() {
                 self.drop_seat(index, Ending::Forgotten);
                 self.seats.remove(index);
             }

@@ -135,6 +135,22 @@ async fn neither_an_absent_client_nor_absurd_times_stop_a_restored_room() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restored_room_stands_still_for_as_long_as_clients_try() {
+    for (outage, has_left) in [(secs(100), false), (secs(400), true)] {
+        let (mut fleet, _) = start().await;
+        let _sockets = [enter(&mut fleet, 0, 0, &[]).await, enter(&mut fleet, 0, 1, &[]).await];
+        sleep(ms(500)).await;
+        fleet.kill(0).await;
+        sleep(outage).await;
+        let _bob = enter(&mut fleet, 1, 1, &[]).await;
+        let mut ann = enter(&mut fleet, 1, 0, &[json!({"input": "back"})]).await;
+        let notes = read(&mut ann, 1).await;
+        let (_, tick) = notes.last().unwrap();
+        assert_eq!((notes.len() > 1, *tick > 100), (has_left, has_left), "{notes:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_row_of_slow_joins_costs_no_tick() {
     let (_fleet, rooms) = start().await;
     let mut seat = rooms.join("0", "ann").await.unwrap();
