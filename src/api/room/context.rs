@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use super::game::Room;
 use super::rules::from_json;
 use super::stage::{Audience, Stage};
-use super::wire::{Ending, check_message};
+use super::wire::check_message;
 use super::work::Outcome;
 use crate::api::{Arg, Error, ErrorKind, Json, Result};
 use crate::node::Node;
@@ -191,10 +191,10 @@ impl<R: Room> Context<R> {
         self.stage.is_held = true;
     }
 
-    /// Ends the room after this event. Its players receive the outputs sent so far, and then its
-    /// save is deleted.
+    /// Ends the room after this event. Its players receive the event's outputs, and then its save
+    /// is deleted.
     pub fn finish(&mut self) {
         self.save();
-        self.stage.finish(&Ending::Done);
+        self.stage.is_last_event = true;
     }
 }

@@ -284,7 +284,7 @@ impl Stage {
                 return None;
             }
             Alarm::Disposal => {
-                self.finish(&Ending::Done);
+                self.finish();
                 return Some(Step::Disposing);
             }
         };

@@ -94,6 +94,8 @@ pub(super) struct Stage {
     pub(super) is_held: bool,
     /// Whether the game has asked for that save, so that it must survive the loss of this machine.
     pub(super) needs_durable_save: bool,
+    /// Whether the game has asked to finish the room after the present event.
+    pub(super) is_last_event: bool,
     pub(super) is_finished: bool,
     /// Whether a seat has joined or ended, or the lock has changed, since the last save began.
     pub(super) has_seat_change: bool,
@@ -138,6 +140,7 @@ impl Stage {
             last_output,
             is_held: false,
             needs_durable_save: false,
+            is_last_event: false,
             is_finished: save.is_finished,
             has_seat_change: false,
             unsaved_input_cost: 0,
@@ -220,6 +223,9 @@ impl Stage {
         self.sender = None;
         self.options = None;
         self.work.outcome = None;
+        if std::mem::take(&mut self.is_last_event) {
+            self.finish();
+        }
         if self.is_finished {
             self.work.detach();
         }
@@ -272,12 +278,12 @@ impl Stage {
         }
     }
 
-    pub(super) fn finish(&mut self, ending: &Ending) {
+    pub(super) fn finish(&mut self) {
         self.is_finished = true;
         self.is_held = true;
         self.seats.retain(|seat| seat.has_joined);
         for seat in self.seats.iter_mut().filter(|seat| seat.is_seated()) {
-            seat.progress.ending = Some(ending.clone());
+            seat.progress.ending = Some(Ending::Done);
         }
     }
 

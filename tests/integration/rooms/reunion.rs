@@ -49,6 +49,7 @@ impl Room for Minutes {
         } else if let Event::Input(_, input) = event {
             match input.as_str() {
                 "read" => {}
+                "finish" => room.finish(),
                 "work" => room.spawn::<()>("work", std::future::pending())?,
                 _ => self.notes.push((input, self.tick)),
             }
@@ -148,6 +149,15 @@ async fn a_restored_room_stands_still_for_as_long_as_clients_try() {
         let (_, tick) = notes.last().unwrap();
         assert_eq!((notes.len() > 1, *tick > 100), (has_left, has_left), "{notes:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_output_after_finish_reaches_the_player() {
+    let (_fleet, rooms) = start().await;
+    let mut seat = rooms.join("0", "ann").await.unwrap();
+    note(&mut seat, "last card").await;
+    assert_eq!(note(&mut seat, "finish").await.len(), 1);
+    assert!(in_time(seat.next()).await.is_none());
 }
 
 #[tokio::test(start_paused = true)]
