@@ -135,11 +135,11 @@ impl Stage {
             room: self.id.clone(),
             player: seat.player.clone(),
             options: seat.options.clone().unwrap_or(Bytes::from_static(b"null")),
+            is_postponed: false,
         };
         let check = AssertUnwindSafe((self.rules().authenticate)(join)).catch_unwind();
-        let mut check = check.map(|verdict| match verdict {
-            Ok(verdict) => verdict.map_err(|reason| Ending::Refused(shorten(reason))),
-            Err(panic) => Err(Ending::Failed(shorten(describe_panic(&*panic)))),
+        let mut check = check.map(|verdict| {
+            verdict.unwrap_or_else(|panic| Err(Ending::Failed(shorten(describe_panic(&*panic)))))
         });
         if let Some(verdict) = (&mut check).now_or_never() {
             return self.conclude_authentication(index, verdict);

@@ -67,7 +67,8 @@ pub trait Room: Serialize + DeserializeOwned + Send + 'static {
     /// or is restored first, the call runs again.
     ///
     /// # Errors
-    /// The join fails with the code `REFUSED`, followed by the returned reason.
+    /// The join fails with the code `REFUSED`, followed by the returned reason. That is final, even
+    /// for a player who returns after a deploy. If a service is down, return [`Join::try_later`].
     fn authenticate(join: &mut Join) -> impl Future<Output = Result<(), String>> + Send {
         let _unused = join;
         ready(Ok(()))

@@ -1,17 +1,23 @@
 //! A join as [`Room::authenticate`](super::Room::authenticate) sees it, outside the room.
 
 use std::any::Any;
+use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::sleep;
 
 use super::rules::from_json;
 use super::site::Site;
-use super::wire::check_message;
+use super::wire::{Ending, check_message, shorten};
 use crate::api::{Arg, Json, Result};
 use crate::node::Node;
+
+/// Slows the clients down that try again while a service of the game is down.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A player's request for a seat, before the room has seen it.
 #[derive(Debug)]
@@ -20,6 +26,7 @@ pub struct Join {
     pub(super) room: String,
     pub(super) player: String,
     pub(super) options: Bytes,
+    pub(super) is_postponed: bool,
 }
 
 impl Join {
@@ -64,5 +71,27 @@ impl Join {
     pub fn set_options(&mut self, options: &impl Serialize) -> Result<()> {
         self.options = check_message(Json(options).to_bytes()?)?;
         Ok(())
+    }
+
+    /// Returns the error for a check that cannot be made now, as when a database is down.
+    ///
+    /// Such an error is logged. After a second, the join fails with the code `TIMEOUT`, at which the
+    /// client for browsers tries again. It takes any other error as a final refusal.
+    #[must_use]
+    pub fn try_later(&mut self, cause: impl Display) -> String {
+        self.is_postponed = true;
+        cause.to_string()
+    }
+
+    /// Turns the game's verdict into the options for the room, or the end of the join.
+    pub(super) async fn conclude(self, verdict: Result<(), String>) -> Result<Bytes, Ending> {
+        let Err(reason) = verdict.map_err(shorten) else { return Ok(self.options) };
+        if !self.is_postponed {
+            return Err(Ending::Refused(reason));
+        }
+        let room = self.site.kind.path(&self.room);
+        tracing::warn!(room, reason, "a player cannot be authenticated now");
+        sleep(RETRY_DELAY).await;
+        Err(Ending::Unchecked)
     }
 }

@@ -109,8 +109,8 @@ pub(super) struct Rules {
     pub(super) rewrite: fn(&[u8]) -> Result<Bytes>,
     pub(super) migrate: fn(&[u8], u32) -> Result<Bytes>,
     pub(super) load: Load,
-    /// Returns the options that the room is to see, or why the player is refused.
-    pub(super) authenticate: fn(Join) -> BoxFuture<'static, Result<Bytes, String>>,
+    /// Returns the options that the room is to see, or how the join ends.
+    pub(super) authenticate: fn(Join) -> BoxFuture<'static, Result<Bytes, Ending>>,
     pub(super) save_interval: Duration,
     pub(super) seat_timeout: Duration,
     pub(super) event_timeout: Duration,
@@ -136,8 +136,8 @@ impl Rules {
             },
             authenticate: |mut join| {
                 Box::pin(async move {
-                    R::authenticate(&mut join).await?;
-                    Ok(join.options)
+                    let verdict = R::authenticate(&mut join).await;
+                    join.conclude(verdict).await
                 })
             },
             save_interval: R::SAVE_INTERVAL,

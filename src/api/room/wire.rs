@@ -171,7 +171,7 @@ pub(super) enum Ending {
     /// Release 0.5.0 lacks this and the following. They refuse a join, so no save has them.
     Refused(String),
     Locked,
-    /// `Room::authenticate` has taken too long. Release 0.6 lacks this.
+    /// `Room::authenticate` has taken too long, or cannot decide now. Release 0.6 lacks this.
     Unchecked,
 }
 

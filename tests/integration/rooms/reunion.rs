@@ -27,6 +27,9 @@ impl Room for Minutes {
         if join.options() == Ok(true) {
             sleep(secs(8)).await;
         }
+        if join.player() == "unknown" {
+            return Err(join.try_later("the database is down"));
+        }
         Ok(())
     }
 
@@ -158,6 +161,15 @@ async fn an_output_after_finish_reaches_the_player() {
     note(&mut seat, "last card").await;
     assert_eq!(note(&mut seat, "finish").await.len(), 1);
     assert!(in_time(seat.next()).await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_tries_again_if_it_cannot_be_checked_now() {
+    let (mut fleet, _) = start().await;
+    for machine in [0, 2] {
+        let end = Socket::connect_as(&mut fleet, machine, "0", "unknown").hear("end").await;
+        assert!(end["code"] == "TIMEOUT" && end["retry"] == true, "{end}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
