@@ -86,11 +86,14 @@ test("inputs are sent again with their times, even if all of them were undone", 
   assert.ok(times[2] >= 900);
 });
 
-test("a player whose room fails waits for another release", (t) => {
+test("a player whose room fails late in a match waits for another release, without its last inputs", (t) => {
   const { inputs, errors, tell, play, welcome } = start(t);
+  play(1);
+  t.mock.method(Date, "now", () => Number.MAX_SAFE_INTEGER);
   tell({ end: { code: "FAILED", error: "a bug", retry: false, later: true } });
+  inputs.length = 0;
   play(1);
   t.mock.timers.tick(6000);
   welcome();
-  assert.deepEqual([inputs, errors], [[0], ["FAILED"]]);
+  assert.deepEqual([inputs, errors], [[1], ["FAILED"]]);
 });

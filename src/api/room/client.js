@@ -142,8 +142,10 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
 
   /** @param {End} end */
   function conclude(end) {
-    const waited = Date.now() - droppedAt;
+    const waited = isJoined ? 0 : Date.now() - droppedAt;
     if (end.later && hasEverJoined && !isLeaving && waited < timeoutMs) {
+      // The room makes its last try without these inputs, which may be why it fails.
+      if (isJoined) unsaved.length = unsavedBytes = 0;
       reconnect(end.error ?? "", Math.min(FAILED_RETRY_MS + waited, FAILED_RETRY_MAX_MS));
       return onError(errorOf(end));
     }

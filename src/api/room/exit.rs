@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::activity::Activity;
-use super::failure::TRIES_MAX;
+use super::failure::{OF_WHOLE_ROOM, TRIES_MAX};
 use super::listing::{self, Entry};
 use super::occupant::Occupant;
 use super::placement::{Offer, Successor};
@@ -148,6 +148,7 @@ impl Runner {
             ends_seats =
                 !hosts.values().any(|host| host.release.is_some_and(|it| is_untried(it.id)));
         }
+        let reason = format!("{reason}{OF_WHOLE_ROOM}");
         if ends_seats {
             save.fail_seats(|_| true, &reason, now, rules.reconnection_timeout);
         }

@@ -18,6 +18,8 @@ const FAILURES_MAX: usize = 12;
 pub(super) const PROBATION: Duration = Duration::from_secs(10);
 /// Two restores within this time may have the same cause.
 const RELAPSE_WITHIN: Duration = Duration::from_secs(60 * 60);
+/// Ends the reason of a seat that has not caused the failure. Its client then waits for a fix.
+pub(super) const OF_WHOLE_ROOM: &str = "; the whole room has failed";
 
 /// What has lately gone wrong with a room.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

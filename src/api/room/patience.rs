@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep};
 
+use super::failure::OF_WHOLE_ROOM;
 use super::kind::Kind;
 use super::paths::Paths;
 use super::queues::Queues;
@@ -56,7 +57,7 @@ pub(super) async fn await_end(kind: &Kind, room: &str, queues: &Arc<Queues>) -> 
     Paths::of(node).watchlist.0.lock().get_or_insert_with(start_task).push(watch);
     let seconds = waited.await.unwrap_or_default().as_secs();
     if let Some(why) = &queues.state.lock().obstacle {
-        return Error::new(ErrorKind::Refused, format!("FAILED in '{room}': {why}"));
+        return Error::new(ErrorKind::Refused, format!("FAILED in '{room}': {why}{OF_WHOLE_ROOM}"));
     }
     let has_leader = node.consensus().has_leader();
     let why = if has_leader { "" } else { "; this process cannot reach the cluster" };

@@ -12,13 +12,14 @@ use tokio::time::{Instant, sleep};
 
 use super::absence;
 use super::channel::{Break, Dialect};
+use super::failure::OF_WHOLE_ROOM;
 use super::inbox::{Arrival, Post};
 use super::kind::Kind;
 use super::paths::{Path, Paths};
 use super::patience;
 use super::port::RoomPort;
 use super::queues::{Line, Queues};
-use super::save::{Save, SavedSeat};
+use super::save::Save;
 use super::wire::{BACKLOG_MAX, Ending, Request, Ticket};
 use crate::api::{Effect, Error, ErrorKind, Result};
 use crate::base::ids::NodeId;
@@ -257,9 +258,11 @@ impl Relay {
         };
         let Some(reason) = save.annex.history.last_reason() else { return Ok(()) };
         let own = save.seats.iter().find(|seat| seat.seat == self.ticket.seat);
-        let has_failed = |seat: &SavedSeat| matches!(seat.progress.ending, Some(Ending::Failed(_)));
-        if own.map_or(save.annex.history.is_stopped(), has_failed) {
-            return Err(Ending::Failed(reason.to_owned()));
+        if let Some(failure @ Ending::Failed(_)) = own.and_then(|it| it.progress.ending.clone()) {
+            return Err(failure);
+        }
+        if own.is_none() && save.annex.history.is_stopped() {
+            return Err(Ending::Failed(format!("{reason}{OF_WHOLE_ROOM}")));
         }
         self.queues.state.lock().obstacle = Some(reason.to_owned());
         Ok(())

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::failure::OF_WHOLE_ROOM;
 use super::queues::Line;
 use super::relay::{BLOCKS_ROOM, FATAL_JOIN};
 use super::rules::from_json;
@@ -58,7 +59,7 @@ enum ToClient<'a> {
         code: Option<&'a str>,
         error: Option<String>,
         retry: bool,
-        /// Whether another release of the game may accept this join.
+        /// Whether another release of the game may accept this player.
         #[serde(skip_serializing_if = "is_default")]
         later: bool,
     },
@@ -111,7 +112,7 @@ fn run<'a>(
     mut outgoing: Outgoing<'a>,
 ) -> BoxFuture<'a, Result<()>> {
     Box::pin(async move {
-        let later = joined.as_ref().is_err_and(awaits_release);
+        let is_failed_join = joined.as_ref().is_err_and(awaits_release);
         let outcome = match joined {
             Ok(line) => match pass(&line, incoming, &mut outgoing).await {
                 Some(outcome) => outcome,
@@ -127,6 +128,8 @@ fn run<'a>(
                 || error.code() == Some("UNREADABLE")
         });
         let code = error.and_then(Error::code);
+        let later =
+            is_failed_join || error.is_some_and(|it| it.to_string().ends_with(OF_WHOLE_ROOM));
         let end = ToClient::End { code, error: error.map(Error::to_string), retry, later };
         if send(&mut outgoing, &end).await.is_some() {
             let _is_closed = timeout(SEND_TIMEOUT, outgoing.close()).await.is_ok();

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use super::failure::OF_WHOLE_ROOM;
 use super::kind::Kind;
 use super::save::Save;
 use crate::node::Claim;
@@ -104,7 +105,7 @@ pub(super) async fn judge(kind: &Kind, save: &mut Save, path: &str, now: Duratio
         tracing::error!(room = path, reason, "a room is stopped; its save remains");
         history.record(trial.release, now, true, reason);
         if trial.release == rules.release {
-            save.fail_seats(|_| true, reason, now, keep);
+            save.fail_seats(|_| true, &format!("{reason}{OF_WHOLE_ROOM}"), now, keep);
         }
     } else {
         let reason = "two processes in a row have died, the second during this seat's last inputs";

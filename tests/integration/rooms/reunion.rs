@@ -41,6 +41,7 @@ impl Room for Minutes {
     async fn handle(&mut self, room: &mut Context<Self>, event: Event<String>) -> Result<()> {
         assert!(event != Event::Dropped("cursed".into()), "planted");
         assert!(event != Event::Joined("doomed".into()), "planted");
+        assert!(event != Event::Timer("fuse".into()), "planted");
         if matches!(event, Event::Created | Event::Restored) {
             room.every("tick", ms(50));
         } else if matches!(event, Event::Timer(_)) {
@@ -53,6 +54,8 @@ impl Room for Minutes {
             match input.as_str() {
                 "read" => {}
                 "finish" => room.finish(),
+                "fuse" => room.after("fuse", secs(5)),
+                "panic" => panic!("planted"),
                 "work" => room.spawn::<()>("work", std::future::pending())?,
                 _ => self.notes.push((input, self.tick)),
             }
@@ -169,6 +172,15 @@ async fn a_client_tries_again_if_it_cannot_be_checked_now() {
     for machine in [0, 2] {
         let end = Socket::connect_as(&mut fleet, machine, "0", "unknown").hear("end").await;
         assert!(end["code"] == "TIMEOUT" && end["retry"] == true, "{end}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_waits_for_a_fix_unless_its_own_input_has_failed() {
+    for (input, later) in [("fuse", json!(true)), ("panic", Value::Null)] {
+        let (mut fleet, _) = start().await;
+        let end = enter(&mut fleet, 2, 0, &[json!({"input": input})]).await.hear("end").await;
+        assert!(end["code"] == "FAILED" && end["later"] == later, "{end}");
     }
 }
 
