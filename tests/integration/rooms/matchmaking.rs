@@ -23,12 +23,18 @@ impl<const MAX: usize, const LOCK: usize> Room for Lobby<MAX, LOCK> {
     }
 
     async fn handle(&mut self, room: &mut Context<Self>, event: Event<()>) -> Result<()> {
+        if matches!(event, Event::Created) && room.resources::<SlowCreation>().is_ok() {
+            sleep(secs(5)).await;
+        }
         if matches!(event, Event::Joined(_)) && room.players().len() == LOCK {
             room.lock();
         }
         Ok(())
     }
 }
+
+/// A resource with which a [`Lobby`] takes long to be created.
+struct SlowCreation;
 
 /// Starts three machines that are a round trip of 10 ms apart. The first two are hosts.
 async fn distant_hosts<R: Room>() -> (Fleet, Vec<Rooms<R>>) {
@@ -149,4 +155,11 @@ async fn a_creator_who_stalls_holds_up_no_other_player() {
         _ = &mut stalled => panic!("no room was created"),
     }
     rooms.join_or_create("bob", (), (), || Lobby).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn players_wait_together_for_a_room_that_is_slow_to_create() {
+    let fleet = Fleet::start(1).await.unwrap();
+    let rooms = fleet.node(0).rooms_with::<Lobby<4>>("lobby", SlowCreation).await.unwrap();
+    assert_eq!(rush(&[rooms], 4, ms(0), |_| true).await, [4]);
 }

@@ -13,6 +13,8 @@ use crate::base::ordered::{OrdMap, OrdSet};
 
 /// How long a player is held back for a gap that the join of another may leave.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// How long players wait for a room that is being created for them. A second room would split them.
+const CREATION_PATIENCE: Duration = Duration::from_secs(8);
 /// How many rooms are created at a time.
 const CREATIONS_MAX: usize = 128;
 
@@ -36,6 +38,11 @@ struct Filling {
 impl Filling {
     const fn new(taken: usize, now: Instant) -> Self {
         Self { taken, joining: 0, ordered_at: now, creator: None, needs_turn: false, refusal: None }
+    }
+
+    /// Returns `false` once the room or its creator seems to hang, and must not hold up the others.
+    fn is_busy(&self, now: Instant) -> bool {
+        now < self.ordered_at + if self.creator.is_some() { CREATION_PATIENCE } else { PATIENCE }
     }
 }
 
@@ -202,8 +209,7 @@ impl Queue {
 
     /// Returns the player who may begin an empty room, and how many have no place in sight.
     fn next_founder(&self, now: Instant) -> Option<(Ticket, usize)> {
-        // A room or a creator that hangs must not hold up the others.
-        let busy = || self.rooms.values().filter(|room| now < room.ordered_at + PATIENCE);
+        let busy = || self.rooms.values().filter(|room| room.is_busy(now));
         let provided_for = busy().filter(|room| room.creator.is_some()).count() * (self.size() - 1);
         let ticket = *self.waiting.keys().nth(provided_for)?;
         let players = self.waiting.len() - provided_for;
