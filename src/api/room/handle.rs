@@ -116,6 +116,9 @@ impl<R: Room> Rooms<R> {
     /// Joins the oldest room that was created with an equal `filter`, and is neither full nor
     /// locked. If there is none, this creates one from `create`. Pass `()` for no options or filter.
     ///
+    /// With [`Room::RECONNECTION_TIMEOUT`], a player who got a place from such a call in the last
+    /// minutes, and has neither sent an input nor left, returns to that place.
+    ///
     /// # Errors
     /// See [`Rooms::create`] and [`Rooms::join_with`].
     ///

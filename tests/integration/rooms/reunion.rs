@@ -54,6 +54,7 @@ impl Room for Minutes {
             match input.as_str() {
                 "read" => {}
                 "finish" => room.finish(),
+                "lock" => room.lock(),
                 "fuse" => room.after("fuse", secs(5)),
                 "panic" => panic!("planted"),
                 "work" => room.spawn::<()>("work", std::future::pending())?,
@@ -181,6 +182,28 @@ async fn a_client_waits_for_a_fix_unless_its_own_input_has_failed() {
         let (mut fleet, _) = start().await;
         let end = enter(&mut fleet, 2, 0, &[json!({"input": input})]).await.hear("end").await;
         assert!(end["code"] == "FAILED" && end["later"] == later, "{end}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_player_who_searches_again_returns_only_to_an_unused_place() {
+    for event in ["drop", "kill", "input", "leave"] {
+        let (mut fleet, rooms) = start().await;
+        let entrance = Rooms::client(&fleet.node(0), KIND).unwrap();
+        let mut ann = entrance.join_or_create("ann", (), (), Minutes::default).await.unwrap();
+        let mut bob = rooms.join_or_create("bob", (), (), Minutes::default).await.unwrap();
+        note(&mut bob, "lock").await;
+        sleep(secs(1)).await;
+        match event {
+            "kill" => fleet.kill(0).await,
+            "input" => ann.send("move".to_owned()).await.unwrap(),
+            "leave" => ann.leave().await.unwrap(),
+            _ => {}
+        }
+        drop(ann);
+        sleep(secs(1)).await;
+        let ann = rooms.join_or_create("ann", (), (), Minutes::default).await.unwrap();
+        assert_eq!(ann.room_id() == bob.room_id(), matches!(event, "drop" | "kill"), "{event}");
     }
 }
 

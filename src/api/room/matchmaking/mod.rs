@@ -8,6 +8,7 @@
 mod matchmaker;
 mod protocol;
 mod queue;
+mod unused_place;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,6 +68,13 @@ pub(super) async fn join_or_create(
     filter: &str,
     create: &mut Create<'_>,
 ) -> Result<Line> {
+    if let Some(id) = unused_place::find(kind, filter, player).await? {
+        match relay::join(kind, &id, player, options.clone()).await {
+            Err(error) if matches!(error.code(), Some("NOROOM" | "FULL" | "LOCKED" | "FAILED")) => {
+            }
+            outcome => return outcome,
+        }
+    }
     let began = Instant::now();
     let deadline = began + JOIN_TIMEOUT;
     let mut tried = OrdSet::new();
@@ -98,6 +106,7 @@ pub(super) async fn join_or_create(
                 continue;
             }
         };
+        unused_place::note(kind, filter, player, &id).await?;
         let error = match relay::join(kind, &id, player, options.clone()).await {
             Ok(line) => {
                 matchmaker.send(Report::Joined).await;
