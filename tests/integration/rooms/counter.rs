@@ -129,10 +129,7 @@ impl<const FAULT: u8> Counter<FAULT> {
                 room.after("doom", secs(12));
             }
             Order::AbortAtTick(ticks) => self.fuse = Some(ticks),
-            Order::Finish => {
-                room.reply(&self.count)?;
-                room.finish();
-            }
+            Order::Finish => room.finish(),
         }
         room.reply(&self.count)
     }
