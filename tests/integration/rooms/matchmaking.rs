@@ -24,7 +24,7 @@ impl<const MAX: usize, const LOCK: usize> Room for Lobby<MAX, LOCK> {
 
     async fn handle(&mut self, room: &mut Context<Self>, event: Event<()>) -> Result<()> {
         if matches!(event, Event::Created) && room.resources::<SlowCreation>().is_ok() {
-            sleep(secs(5)).await;
+            sleep(secs(4)).await;
         }
         if matches!(event, Event::Joined(_)) && room.players().len() == LOCK {
             room.lock();
