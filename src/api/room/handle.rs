@@ -117,7 +117,7 @@ impl<R: Room> Rooms<R> {
     /// locked. If there is none, this creates one from `create`. Pass `()` for no options or filter.
     ///
     /// With [`Room::RECONNECTION_TIMEOUT`], a player who got a place from such a call in the last
-    /// minutes, and has neither sent an input nor left, returns to that place.
+    /// minutes, and has lost the seat before its first input, returns to that place.
     ///
     /// # Errors
     /// See [`Rooms::create`] and [`Rooms::join_with`].

@@ -187,7 +187,7 @@ async fn a_client_waits_for_a_fix_unless_its_own_input_has_failed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_player_who_searches_again_returns_only_to_an_unused_place() {
-    for event in ["drop", "kill", "input", "leave"] {
+    for event in ["drop", "kill", "input", "leave", "stay"] {
         let (mut fleet, rooms) = start().await;
         let entrance = Rooms::client(&fleet.node(0), KIND).unwrap();
         let mut ann = entrance.join_or_create("ann", (), (), Minutes::default).await.unwrap();
@@ -200,7 +200,7 @@ async fn a_player_who_searches_again_returns_only_to_an_unused_place() {
             "leave" => ann.leave().await.unwrap(),
             _ => {}
         }
-        drop(ann);
+        let _open_seat = (event == "stay").then_some(ann);
         sleep(secs(1)).await;
         let ann = rooms.join_or_create("ann", (), (), Minutes::default).await.unwrap();
         assert_eq!(ann.room_id() == bob.room_id(), matches!(event, "drop" | "kill"), "{event}");

@@ -69,10 +69,18 @@ pub(super) async fn join_or_create(
     create: &mut Create<'_>,
 ) -> Result<Line> {
     if let Some(id) = unused_place::find(kind, filter, player).await? {
-        match relay::join(kind, &id, player, options.clone()).await {
-            Err(error) if matches!(error.code(), Some("NOROOM" | "FULL" | "LOCKED" | "FAILED")) => {
+        let error = match relay::join(kind, &id, player, options.clone()).await {
+            Ok(line) => return Ok(line),
+            Err(error) => error,
+        };
+        match error.code() {
+            Some("NOROOM" | "FULL" | "LOCKED" | "FAILED") => {}
+            // The room does not answer, and others may.
+            None if error.kind() == ErrorKind::Unavailable && !kind.node.is_aside() => {
+                unused_place::forget(kind, filter, player).await?;
+                return Err(error);
             }
-            outcome => return outcome,
+            _ => return Err(error),
         }
     }
     let began = Instant::now();
