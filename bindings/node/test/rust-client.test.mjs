@@ -7,7 +7,7 @@ const source = readFileSync(new URL("../../../src/api/room/client.js", import.me
 const { connect } = await import(`data:text/javascript;base64,${source}`);
 
 /** Connects a client to a room that only lists its inputs, which are the numbers from 0 on. */
-function start(t, { isTimed = false } = {}) {
+function start(t, { isTimed = false, onLeave = assert.fail } = {}) {
   t.mock.timers.enable({ apis: ["setTimeout"] });
   const inputs = [];
   const errors = [];
@@ -27,7 +27,7 @@ function start(t, { isTimed = false } = {}) {
   const welcome = () =>
     tell({ joined: { roomId: "7", saved: inputs.length, known: isTimed }, at: isTimed ? 1 : undefined });
   const onError = (error) => errors.push(error.code);
-  const client = connect("http://game/play", { onOutput() {}, onError, onLeave: assert.fail });
+  const client = connect("http://game/play", { onOutput() {}, onError, onLeave });
   welcome();
   return {
     inputs,
@@ -96,4 +96,16 @@ test("a player whose room fails late in a match waits for another release, witho
   t.mock.timers.tick(6000);
   welcome();
   assert.deepEqual([inputs, errors], [[1], ["FAILED"]]);
+});
+
+test("a player gives up a room that fails after each return", (t) => {
+  let failures = 0;
+  const ends = [];
+  const { tell, welcome } = start(t, { onLeave: ({ code }) => ends.push([code, failures]) });
+  while (++failures <= 5) {
+    if (failures > 1) welcome();
+    tell({ end: { code: "FAILED", error: "a bug", retry: false, later: true } });
+    t.mock.timers.tick(6000);
+  }
+  assert.deepEqual(ends, [["FAILED", 5]]);
 });

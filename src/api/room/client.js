@@ -5,6 +5,8 @@ const RETRY_MS = 300;
 /** The least and the most time between tries to return to a room that fails. Each may set that room back. */
 const FAILED_RETRY_MS = 5000;
 const FAILED_RETRY_MAX_MS = 20_000;
+/** A room that keeps failing after each return of this client is given up. */
+const ROOM_FAILURES_MAX = 5;
 /** The server sends something every 5 s, once the join has succeeded. */
 const SILENCE_MAX_MS = 12_000;
 const JOIN_MAX_MS = 40_000;
@@ -76,6 +78,7 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
   let silence;
   /** How many sockets in a row have broken during the join. */
   let joinBreaks = 0;
+  let roomFailures = 0;
   let isLeaving = false;
   let hasEnded = false;
   let droppedAt = Date.now();
@@ -143,7 +146,8 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
   /** @param {End} end */
   function conclude(end) {
     const waited = isJoined ? 0 : Date.now() - droppedAt;
-    if (end.later && hasEverJoined && !isLeaving && waited < timeoutMs) {
+    if (end.later && isJoined) roomFailures += 1;
+    if (end.later && hasEverJoined && !isLeaving && waited < timeoutMs && roomFailures < ROOM_FAILURES_MAX) {
       // The room makes its last try without these inputs, which may be why it fails.
       if (isJoined) unsaved.length = unsavedBytes = 0;
       reconnect(end.error ?? "", Math.min(FAILED_RETRY_MS + waited, FAILED_RETRY_MAX_MS));
