@@ -184,10 +184,10 @@ function threadTime() {
 const roomIds = [];
 const tickDelays = [];
 const methods = {
-  /** Spreads the creations over a second, so that the rooms' timers do not fire together. */
+  /** Spreads the creations over a second. At even gaps, the rooms' timers would share a few wakeups, unlike in real games. */
   async open(count) {
     for (const begin = performance.now(); roomIds.length < count; ) {
-      await sleep(Math.max(0, begin + (roomIds.length * 1000) / count - performance.now()));
+      await sleep(Math.max(0, begin + ((roomIds.length + Math.random()) * 1000) / count - performance.now()));
       roomIds.push((await matchMaker.handleCreateRoom(place.game, {})).roomId);
     }
     return roomIds;
