@@ -83,6 +83,16 @@ pub(super) async fn join_or_create(
             _ => return Err(error),
         }
     }
+    find_new_place(kind, player, options, filter, create).await
+}
+
+async fn find_new_place(
+    kind: &Arc<Kind>,
+    player: &str,
+    options: Bytes,
+    filter: &str,
+    create: &mut Create<'_>,
+) -> Result<Line> {
     let began = Instant::now();
     let deadline = began + JOIN_TIMEOUT;
     let mut tried = OrdSet::new();
