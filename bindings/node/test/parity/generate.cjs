@@ -93,6 +93,11 @@ const KEEPS = [
   `await this.allowReconnection(client, ${SEAT_SECONDS})`,
   `try { return console.debug(this, 'back', await this.allowReconnection(client, ${SEAT_SECONDS})); } catch {}`,
 ];
+/** The body of an `onDrop` that would not reach its wait in a second run. Nothing may follow that wait. */
+const KEEPS_ONCE = [
+  `try { await this.allowReconnection(client, ${SEAT_SECONDS}); } catch {}`,
+  `this.allowReconnection(client, ${SEAT_SECONDS}).catch(() => { /* onLeave follows */ })`,
+].map((keep) => ["if (this.dropped === client.sessionId) return", "this.dropped = client.sessionId", keep]);
 /** How `onCreate` registers the code that is not a hook. */
 const CALLBACKS = {
   first: (code) => `this.onMessage('first', ${code})`,
@@ -162,6 +167,7 @@ function drawGame({ below, chance, pick }) {
     if (keep.includes("await")) told.unshift(...Array.from({ length: below(3) }, () => pick(REPEATABLE)), keep);
     else told.splice(below(told.length + 1), 0, keep);
   }
+  if (bodies.onDrop && chance(0.2)) bodies.onDrop = pick(KEEPS_ONCE);
   const drawn = SETTINGS.filter(() => chance(0.25));
   // With `onUncaughtException`, Colyseus runs the hooks of plugins in every room of a class but the first.
   const settings = drawn.filter((one) => !(one.startsWith("plugins") && /onUncaughtException/.test(drawn)));
@@ -203,9 +209,12 @@ function functionOf(name, statements) {
     LOOPS.includes(name) && "if (++this.steps % 8 !== 0) return",
     isTimed && "const [client] = this.clients",
     ...statements,
-    statements.length > 0 && `console.debug(this, 'end of ${name}')`,
-    name === "onAuth" ? "return data" : "return this.count",
   ];
+  if (!KEEPS_ONCE.some((body) => body.at(-1) === statements.at(-1)))
+    lines.push(
+      statements.length > 0 && `console.debug(this, 'end of ${name}')`,
+      name === "onAuth" ? "return data" : "return this.count",
+    );
   const body = lines.flatMap((one) => (one ? `    ${one};\n` : [])).join("");
   const head = name in CALLBACKS ? `(${parameters}) =>` : `${name}(${parameters})`;
   return `${body.includes("await ") ? "async " : ""}${head} {\n${body}  }`;

@@ -6,7 +6,7 @@
 
 const { scopes } = require("../tasks/async-context.cjs");
 const { GRACE_MS, countDown, keepsOut } = require("./reconnect-timeout.cjs");
-const { textOf } = require("../../graph/reflect/source.cjs");
+const { continuationOf } = require("./continuation.cjs");
 const { identityOf } = require("./held-seats.cjs");
 const { MAY_RECONNECT, OPEN, isBroken } = require("../../internals/colyseus/player-socket.cjs");
 const { StandIn, StandIns } = require("./absent-players.cjs");
@@ -43,7 +43,7 @@ const LEFT_MIN_S = 1;
  * @property {Hook & { ids: string[] }} [running] the latest `onDrop` or `onLeave` call, with the ids of the state's
  *   objects before that call
  * @property {boolean} [hasLeft] whether `onLeave` has run
- * @property {boolean} [hasRemoved] whether the hook took objects out of the state before it began to wait
+ * @property {boolean} [holdsRemoved] whether the waiting hook may need objects that it took out of the state
  * @property {boolean} [isReplayed]
  * @property {string} [shape] the description of the client's schema, if that is older than the room's
  */
@@ -160,13 +160,13 @@ class Seats {
   }
 
   /**
-   * A message if a hook has removed state objects and now awaits a reconnection. That blocks a move, because the hook's
-   * local variables cannot be saved.
+   * A message if a hook has removed state objects, awaits a reconnection, and then uses its local variables. That blocks a
+   * move, because those cannot be saved.
    */
   get obstacle() {
     let name;
-    for (const { reconnection, hook, hasRemoved } of this.all.values())
-      if (reconnection && hasRemoved) name ??= hook?.name;
+    for (const { reconnection, hook, holdsRemoved } of this.all.values())
+      if (reconnection && holdsRemoved) name ??= hook?.name;
     return (
       name &&
       `${name}() has taken objects out of the state, and awaits a reconnection. Keep them in a field, and put them back in onReconnect`
@@ -194,8 +194,8 @@ class Seats {
   }
 
   /**
-   * Records a call of `allowReconnection`. Wraps `then` and `catch` of its result to detect whether a hook awaits it,
-   * because `replay` must run such a hook again after a move.
+   * Records a call of `allowReconnection`. Wraps `then` and `catch` of its result to detect whether a hook has code
+   * that waits for it, because `replay` must run such a hook again after a move.
    *
    * @param {Client} client
    * @param {number | string | undefined} seconds
@@ -212,9 +212,10 @@ class Seats {
     this.all.delete(client.sessionId);
     this.all.set(client.sessionId, seat);
     const objects = this.internals.trees.all(this.room.state);
+    const hasRemoved = seat.running?.ids.some((id) => !(id in objects));
     Object.assign(seat, {
       reconnection,
-      hasRemoved: seat.running?.ids.some((id) => !(id in objects)),
+      holdsRemoved: false,
       leftMs: Number.isFinite(seconds) ? this.#limit(client, Number(seconds) * 1000, reconnection) : () => Infinity,
     });
     const end = () => {
@@ -225,9 +226,11 @@ class Seats {
     this.#saveSoon();
     for (const method of ["then", "catch"]) {
       reconnection[method] = (/** @type {any[]} */ ...handlers) => {
-        const isIdle = handlers.every((handler) => !handler || /^\(?\w*\)?\s*=>\s*\{\s*\}$/.test(textOf(handler)));
-        if (!isIdle && seat.running && scopes.getStore()?.seat === client.sessionId) {
-          seat.hook = { name: seat.running.name, code: seat.running.code };
+        const running = scopes.getStore()?.seat === client.sessionId ? seat.running : undefined;
+        const rest = running && continuationOf(handlers, this.match.plan.Game.prototype[running.name]);
+        if (running && rest?.goesOn) {
+          seat.hook = { name: running.name, code: running.code };
+          seat.holdsRemoved ||= hasRemoved && rest.usesLocals;
           this.#saveSoon();
         }
         return reconnection.promise[method](...handlers);
