@@ -29,6 +29,9 @@ const PROCESS_TOPICS = "p:";
 /** In a fleet of more processes than the first number, a new room goes to the least busy of a random sample. */
 const [EXACT_CHOICE_MAX, SAMPLE_SIZE] = [100, 32];
 
+/** How many containers of a game with one process run at a time, when one deploy overtakes another. */
+const OVERLAPPING_MAX = 3;
+
 /** The keys by which Colyseus 0.15 and early 0.16 count rooms and joins, and queue the joins that wait for a new room. */
 const OLD_COUNTS = /^(roomcount$|c:|ch:|l:)/;
 
@@ -226,13 +229,17 @@ class ClusterPresence extends Leaderboard {
     if (key !== ROOM_COUNTS) return record(await this.handle.command(["HGETALL", key]));
     // Colyseus reads the counts for each new room.
     try {
-      if (this.roomCounts.isLarge && isChoosingProcess()) {
+      const { isLarge, createsOwnRooms } = this.roomCounts;
+      const isChoosing = (isLarge || createsOwnRooms) && isChoosingProcess();
+      if (isLarge && isChoosing) {
         const [count, sample] = await Promise.all([this.hlen(key), this.handle.command(["HRANDFIELD", key, SAMPLE_SIZE, "WITHVALUES"])]);
         if (count > EXACT_CHOICE_MAX) return record(sample.flat());
       }
       const list = await this.phases.patiently(() => this.handle.command(["HGETALL", key]));
       this.roomCounts.isLarge = list.length / 2 > EXACT_CHOICE_MAX;
-      return record(list);
+      // Without any counts, Colyseus chooses its own process.
+      const mayBeInDeploy = isChoosing && list.length / 2 > 1 && list.length / 2 <= OVERLAPPING_MAX;
+      return record(mayBeInDeploy && (await createsOwnRooms?.()) ? [] : list);
     } catch (error) {
       return throwWithStatus(error);
     }

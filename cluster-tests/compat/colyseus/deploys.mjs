@@ -92,6 +92,19 @@ await play(
   },
 );
 
+await play("the only process of a deploy creates its rooms itself", 1, {}, async (fleet, old) => {
+  const create = async (side) => (await side.ask("match", "createRoom", "cards", {})).processId;
+  await create(old);
+  const next = await add(fleet, { isNext: true });
+  const again = await fleet.add({}, { env: { ...process.env, QUORATE_DEPLOYMENT: "second" } });
+  await fleet.whole();
+  for (const side of [old, next, again])
+    for (let count = 0; count < 3; count++) assert.equal(await create(side), side.processId);
+  await end(next);
+  const twin = await add(fleet, {});
+  await until(async () => (await create(old)) === twin.processId);
+});
+
 await play(
   "rooms that cannot move play on undisturbed, and end with their hooks",
   1,

@@ -181,6 +181,7 @@ class Fleet {
     this.survey = new Survey((names, tailLength) => survey(presence.handle.shared, names, tailLength));
     /** @type {Processes} */
     this.processes = new Processes(this);
+    if (this.takesRooms) presence.roomCounts.createsOwnRooms = () => this.processes.isOnlyOfDeploy();
     /** @type {Peers} */
     this.peers = new Peers(this);
     /** @type {Monitor} */

@@ -11,6 +11,8 @@ const HOLD_MAX_MS = 1_000;
 class RoomCounts {
   /** Whether the fleet, when last checked, was too large to read every process' counts for each new room. */
   isLarge = false;
+  /** Resolves to whether this process creates each new room itself. `attach` sets it. @type {(() => Promise<boolean>) | undefined} */
+  createsOwnRooms;
   /** The number of rooms in the last write. @type {string | undefined} */
   #rooms;
   /** @type {(() => void) | undefined} */

@@ -13,6 +13,8 @@ const PROCESSES = "colyseus:processes";
 /** The key of the hash from node id to the name of the game's release. The status page shows it. */
 const RELEASES = "colyseus:releases";
 const RELEASE_DIGITS = 7;
+/** The variables that tell one deploy from the next, on the platforms whose old and new containers can meet. */
+const DEPLOYMENT_VARIABLES = ["QUORATE_DEPLOYMENT", "RAILWAY_DEPLOYMENT_ID", "FLY_IMAGE_REF", "RENDER_GIT_COMMIT"];
 /** The minimum time for which the table is cached. */
 const FRESH_MIN_MS = 100;
 /** The cache time per row, so that a larger table is read less often. */
@@ -149,6 +151,19 @@ class Processes {
     return others;
   }
 
+  /**
+   * Returns whether no other process of this deploy hosts rooms. Such a game may count on a new room being local, as it is
+   * without quorate. The process of the next deploy may also be broken, and that of the last one is about to end.
+   */
+  async isOnlyOfDeploy() {
+    const read = this.table().catch(() => undefined);
+    const table = await within(read, RETRY_MS);
+    if (!table || this.fleet.isLeaving) return false;
+    const own = table.get(this.fleet.matchMaker.processId);
+    const isOfDeploy = (/** @type {Row} */ row) => row.release === own?.release && row.deployment === own?.deployment;
+    return !own || ![...table.values()].some((row) => row !== own && takesRooms(row) && isOfDeploy(row));
+  }
+
   /** Adds this process to the table. */
   enter() {
     this.#isServing = true;
@@ -166,6 +181,7 @@ class Processes {
         node: await fleet.id,
         kinds: fleet.takesRooms ? fleet.types.marks() : [],
         release: fleet.takesRooms ? fleet.types.release() : undefined,
+        deployment: DEPLOYMENT_VARIABLES.map((name) => process.env[name]).find(Boolean),
         rooms: fleet.matches.size,
         isLeaving: fleet.isLeaving,
         isStandalone: !fleet.takesRooms,

@@ -14,6 +14,7 @@ const { createHash } = require("node:crypto");
  * @property {string} node
  * @property {string[]} kinds the digests of the room types that the process can restore
  * @property {string} [release] a digest of the code of its room types; missing up to quorate 0.5
+ * @property {string} [deployment] the platform's name for the process' deploy; missing up to quorate 0.6
  * @property {number} rooms
  * @property {boolean} isLeaving
  * @property {boolean} [isStandalone]
