@@ -178,9 +178,16 @@ class Listings {
   async replace(row) {
     // Cancel any pending retry of a removal, which would delete the new listing.
     this.driver.handle.books.forget(`room ${row.roomId}`);
-    if (!(await this.fleet.matches.get(row.roomId)?.isOwner())) return false;
-    await this.fleet.node.bound.hset(ROOMS, row.roomId, JSON.stringify(row));
-    return true;
+    const match = this.fleet.matches.get(row.roomId);
+    try {
+      if (!(await match?.isOwner())) return false;
+      await this.fleet.node.bound.hset(ROOMS, row.roomId, JSON.stringify(row));
+      return true;
+    } finally {
+      // The room may have ended meanwhile, so that its removal has come before this write. Every join would then fail.
+      if (match && match.stage !== "moved" && (match.isDisposed || this.fleet.internals.isDisposing(match.room)))
+        await this.remove(row.roomId);
+    }
   }
 
   /**
