@@ -150,6 +150,7 @@ class Delivery {
   #confirm(client, handle) {
     const { ref, sessionId } = client;
     const connection = this.#connections.get(ref);
+    if (this.wasSetBack(sessionId)) this.#warnOfStaleMessages();
     this.#setBack.delete(sessionId);
     if (!connection || connection.isConfirmed) return handle();
     const pass = () => {
@@ -164,6 +165,16 @@ class Delivery {
     connection.passConfirmation = pass;
     ref.on("pong", pass).prependListener("close", pass);
     ref.ping?.();
+  }
+
+  /** Warns if a game that sends messages has no way to repeat them after a crash. */
+  #warnOfStaleMessages() {
+    const { room } = this.match;
+    if (room.onReconnect || !habitsOf(this.match).sendsMessages) return;
+    warnOnce(
+      "QUORATE_MESSAGES_NOT_UNDONE",
+      `a crash has set a room '${room.roomName}' back. What its players have learned from messages, such as a hand or a prompt, may now be wrong. Send that again in onReconnect, or use reliable() in the client with the option 'holdOutput'`,
+    );
   }
 
   /** @param {Connection} connection */
