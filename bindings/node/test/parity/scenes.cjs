@@ -168,6 +168,116 @@ scene("a reconnection needs no save for its token to survive a crash", Keeping, 
   assert.deepEqual([tokens.size, it.drops.status, it.room.clients.length], [2, "in", 2]);
 });
 
+class Forgetting extends Duel {
+  known = new Set();
+
+  onJoin({ sessionId }) {
+    this.known.add(sessionId);
+  }
+
+  async onDrop(client) {
+    if (!this.known.delete(client.sessionId)) return;
+    try {
+      await this.allowReconnection(client, 30);
+    } catch {
+      // onLeave follows.
+    }
+  }
+}
+
+for (const returns of [true, false])
+  scene(
+    `a hook that ends with its wait is not run again, and ${returns ? "keeps" : "frees"} the seat`,
+    Forgetting,
+    async (it) => {
+      await it.cut(100);
+      await it.crash();
+      if (returns) await it.mend();
+      await world.pass(60_000);
+      assert.deepEqual(
+        [it.stays.status, it.room.clients.length, it.room.left.length],
+        returns ? ["in", 2, 0] : ["in", 1, 1],
+      );
+    },
+  );
+
+scene("a room that ends while its listing is written anew leaves no listing", Duel, async (it) => {
+  const { match, room } = it;
+  let confirm;
+  match.isOwner = () => new Promise((resolve) => (confirm = resolve));
+  const replaced = match.fleet.listings.replace(room._listing);
+  delete match.isOwner;
+  await world.finish(room.disconnect());
+  await world.until("the end of the room", () => !it.room);
+  confirm(true);
+  await world.finish(replaced);
+  assert.deepEqual(await world.finish(matchMaker.query({ roomId: it.roomId })), []);
+});
+
+class Shooting extends Duel {
+  state = new State().assign({ trump: new Card() });
+  away = { count: 0 };
+}
+class Eliminating extends Shooting {
+  async onDrop(client) {
+    const { away } = this;
+    const id = client.sessionId;
+    this.state.trump = undefined;
+    away.id = id;
+    try {
+      const back = await this.allowReconnection(client, 30);
+      this.back = [id, back.sessionId];
+    } finally {
+      away.id = undefined;
+    }
+  }
+}
+class Borrowing extends Shooting {
+  async onDrop(client) {
+    const { trump } = this.state;
+    this.state.trump = undefined;
+    await this.allowReconnection(client, 30);
+    this.state.trump = trump;
+  }
+}
+
+scene("a hook may remove objects before its wait if it does not read them afterwards", Eliminating, async (it) => {
+  const { sessionId } = it.drops.room;
+  await it.cut(100);
+  assert.equal(it.match.seats.obstacle, undefined);
+  await it.crash();
+  assert.equal(it.room.away.id, sessionId);
+  await it.mend(10_000);
+  assert.deepEqual([it.room.back, it.room.away.id], [[sessionId, sessionId], undefined]);
+});
+
+scene("a hook that puts a removed object back blocks a move while it waits", Borrowing, async (it) => {
+  await it.cut(100);
+  assert.match(it.match.seats.obstacle, /taken objects out of the state/);
+  await it.mend(10_000);
+  assert.deepEqual([it.match.seats.obstacle, Boolean(it.room.state.trump)], [undefined, true]);
+});
+
+class Dealing extends Duel {
+  onJoin(client) {
+    client.send("hand", 1);
+  }
+}
+class Repeating extends Dealing {
+  onReconnect(client) {
+    this.onJoin(client);
+  }
+}
+
+for (const Game of [Repeating, Dealing])
+  scene(`a crash of ${Game.name} causes a warning only if nothing can repeat its messages`, Game, async (it) => {
+    const reports = [];
+    world.on("report", (_, text) => reports.push(text));
+    await it.crash();
+    await world.pass(10_000);
+    assert.equal(reports.filter((text) => /learned from messages/.test(text)).length, Game === Dealing ? 1 : 0);
+  });
+
 class Welcoming extends Hall {
   onJoin(client) {
     client.send("welcome", 1, { afterNextPatch: true });
