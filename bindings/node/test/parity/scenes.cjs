@@ -269,14 +269,21 @@ class Repeating extends Dealing {
   }
 }
 
-for (const Game of [Repeating, Dealing])
-  scene(`a crash of ${Game.name} causes a warning only if nothing can repeat its messages`, Game, async (it) => {
+/** The last case must be the one that warns, because a warning comes only once. */
+for (const [what, Game, options, count] of [
+  ["onReconnect", Repeating, {}, 0],
+  ["holdOutput", Dealing, { holdOutput: true }, 0],
+  ["neither", Dealing, {}, 1],
+]) {
+  const check = async (it) => {
     const reports = [];
     world.on("report", (_, text) => reports.push(text));
     await it.crash();
     await world.pass(10_000);
-    assert.equal(reports.filter((text) => /learned from messages/.test(text)).length, Game === Dealing ? 1 : 0);
-  });
+    assert.equal(reports.filter((text) => /learned from messages/.test(text)).length, count);
+  };
+  scene(`a crash of a room with ${what} causes ${count} warnings about its messages`, Game, check, options);
+}
 
 class Welcoming extends Hall {
   onJoin(client) {

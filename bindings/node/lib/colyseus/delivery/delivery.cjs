@@ -170,10 +170,10 @@ class Delivery {
   /** Warns if a game that sends messages has no way to repeat them after a crash. */
   #warnOfStaleMessages() {
     const { room } = this.match;
-    if (room.onReconnect || !habitsOf(this.match).sendsMessages) return;
+    if (this.output || room.onReconnect || !habitsOf(this.match).sendsMessages) return;
     warnOnce(
       "QUORATE_MESSAGES_NOT_UNDONE",
-      `a crash has set a room '${room.roomName}' back. What its players have learned from messages, such as a hand or a prompt, may now be wrong. Send that again in onReconnect, or use reliable() in the client with the option 'holdOutput'`,
+      `a crash has set a room '${room.roomName}' back. What its players have learned from messages, such as a hand or a prompt, may now be wrong, and the match may hang. Prevent that with the option 'holdOutput' of movable, or send it again in onReconnect`,
     );
   }
 
