@@ -193,6 +193,15 @@ const methods = {
       sleep(ms).then(() => (ref.resume(), close(code)));
     };
   },
+  /** Adds a signal handler that awaits the shutdown and exits, and a callback that asks for the shutdown from within it. */
+  handleSignal() {
+    server.onBeforeShutdown(() => sleep(10).then(() => server.gracefullyShutdown(false)));
+    process.once("SIGTERM", async () => {
+      await server.gracefullyShutdown(false);
+      await sleep(100);
+      process.exit(7);
+    });
+  },
   /** Blocks the event loop until a file exists. */
   hangUntil(path) {
     while (!existsSync(path)) block(20);

@@ -92,6 +92,16 @@ await play(
   },
 );
 
+await play("a game's own signal handler waits for the moves, and then exits", 1, {}, async (fleet, old) => {
+  const player = await enter(fleet, old, "cards");
+  const codes = [];
+  player.onDrop((code) => codes.push(code));
+  const [next] = await Promise.all([add(fleet, {}), mature(), old.ask("handleSignal")]);
+  old.signal("SIGTERM");
+  assert.equal((await old.ended).code, 7);
+  assert.deepEqual([(await turn(player)).pid, codes], [next.pid, [4010]]);
+});
+
 await play("the only process of a deploy creates its rooms itself", 1, {}, async (fleet, old) => {
   const create = async (side) => (await side.ask("match", "createRoom", "cards", {})).processId;
   await create(old);

@@ -3,6 +3,7 @@
 // Invariant: a process that is shutting down accepts no rooms, and exits only when its own rooms have moved or ended.
 "use strict";
 
+const { AsyncLocalStorage } = require("node:async_hooks");
 const { randomUUID } = require("node:crypto");
 const { beforeListen } = require("../internals/node/http.cjs");
 const { Aside } = require("../hosting/store-hand-over.cjs");
@@ -64,6 +65,11 @@ const RELEASE_TRIES = 5;
 const RELEASE_PAUSE_MS = 100;
 /** Forwarded players are rerouted at least this long before the drain deadline. */
 const REROUTE_MS = 3_000;
+/** How long an exit waits for a game that has awaited the same shutdown, and may have its own work to finish. */
+const OWN_EXIT_MS = 3_000;
+
+/** Marks the callbacks that a shutdown awaits. */
+const inShutdown = new AsyncLocalStorage();
 
 /** @typedef {import("./room/match.cjs").Match} Match */
 /** @typedef {import("../../index.js").Claim} Claim */
@@ -119,6 +125,10 @@ class Fleet {
   /** @type {Set<Promise<unknown>>} */
   #underWay = new Set();
   #rateLimit = new RateLimit();
+  /** The latest shutdown, without the exit. @type {Promise<void> | undefined} */
+  #shutdown;
+  /** Whether a later call has joined that shutdown, and means to end the process itself. */
+  #isExitClaimed = false;
   /** @type {Map<number, Schedule>} */
   #schedules = new Map();
   /** Whether this process plays copies of rooms for `quorate rehearse`. */
@@ -303,7 +313,29 @@ class Fleet {
     this.server.gracefullyShutdown = (exit = true, /** @type {unknown} */ error) =>
       exit && endsOnlyItsRoom(error)
         ? Promise.resolve()
-        : outside(() => this.#leave(() => shutDown(false, error), exit, error));
+        : outside(() => this.#shutDownOnce(() => inShutdown.run(true, shutDown, false, error), exit, error));
+  }
+
+  /**
+   * Begins a shutdown, or waits for the running one. A game's own signal handler is often the second caller, and exits as
+   * soon as its call resolves.
+   *
+   * @param {() => Promise<void>} shutDown Colyseus' own graceful shutdown
+   * @param {boolean} exit
+   * @param {unknown} error
+   */
+  async #shutDownOnce(shutDown, exit, error) {
+    this.hasCrashed ||= error !== undefined;
+    if (this.isLeaving) {
+      if (!this.#shutdown || inShutdown.getStore()) return;
+      this.#isExitClaimed ||= !exit;
+      return within(this.#shutdown, this.#deadlineMax - performance.now() + OWN_EXIT_MS);
+    }
+    this.#isExitClaimed = false;
+    await (this.#shutdown = this.#leave(shutDown, exit));
+    if (!exit) return;
+    if (this.#isExitClaimed) await sleep(OWN_EXIT_MS);
+    process.exit(error ? 1 : 0);
   }
 
   /**
@@ -311,11 +343,8 @@ class Fleet {
    *
    * @param {() => Promise<void>} shutDown Colyseus' own graceful shutdown
    * @param {boolean} exit
-   * @param {unknown} error
    */
-  async #leave(shutDown, exit, error) {
-    this.hasCrashed ||= error !== undefined;
-    if (this.isLeaving) return;
+  async #leave(shutDown, exit) {
     this.isLeaving = true;
     if (this.hasCrashed) this.driver.handle.shared.abandonBoot?.();
     const { drainMs, crashMs, drainMaxMs } = this.settings;
@@ -357,7 +386,6 @@ class Fleet {
     // On exit, leave the cluster even if other parts of the program still use the node.
     await (exit ? this.driver.handle.shared.leave() : this.node.leave());
     this.hasEnded = true;
-    if (exit) process.exit(error ? 1 : 0);
   }
 
   /** Restarts the drain deadline if the server's own `onBeforeShutdown` has used up the time. */
