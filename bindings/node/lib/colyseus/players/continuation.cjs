@@ -9,7 +9,8 @@ const { Syntax, enclosing, isFunction } = require("../../graph/reflect/syntax.cj
 
 /** A function without statements. It may have comments. */
 const EMPTY_FUNCTION = /^(\w+\s*=>|\(\w*\)\s*=>|function\s*\(\w*\))\s*\{(\s|\/\/.*\n|\/\*([^*]|\*(?!\/))*\*\/)*\}$/;
-const UNKNOWN = { goesOn: true, usesLocals: true };
+const UNKNOWN = { goesOn: true, endsWithWait: false, usesLocals: true };
+const NOTHING = { goesOn: false, endsWithWait: false, usesLocals: false };
 
 /** @typedef {import("../../graph/reflect/syntax.cjs").Node} Node */
 
@@ -64,10 +65,8 @@ function analyze(text) {
     wait.argument.callee?.property?.name === "allowReconnection" &&
     enclosing(wait, (node) => isFunction(node) || /^(For|While|DoWhile)/.test(node.type)) === hook;
   if (waits.length === 0 || !waits.every(isSimple)) return UNKNOWN;
-  return {
-    goesOn: !waits.every(({ parent }) => parent.type === "ExpressionStatement" && isLast(parent)),
-    usesLocals: usesLocals(syntax, hook, waits),
-  };
+  const endsWithWait = waits.every(({ parent }) => parent.type === "ExpressionStatement" && isLast(parent));
+  return { goesOn: !endsWithWait, endsWithWait, usesLocals: usesLocals(syntax, hook, waits) };
 }
 
 /** @param {Function} hook */
@@ -89,8 +88,37 @@ function continuationOfHook(hook) {
  */
 function continuationOf(handlers, hook) {
   const texts = handlers.filter((handler) => typeof handler === "function").map(textOf);
-  if (texts.every((text) => EMPTY_FUNCTION.test(text))) return { goesOn: false, usesLocals: false };
+  if (texts.every((text) => EMPTY_FUNCTION.test(text))) return NOTHING;
   return hook && texts.every(isNative) ? continuationOfHook(hook) : UNKNOWN;
 }
 
-module.exports = { continuationOf };
+/** Does what is left of a hook that ends with its wait. @param {unknown} reconnection */
+async function waitFor(reconnection) {
+  try {
+    await reconnection;
+  } catch {
+    // The seat has expired.
+  }
+}
+
+/**
+ * Returns whether the state has lost an object without getting an equal one. Some games rebuild their state at each change,
+ * and a second run of their hook finds the copy.
+ *
+ * @param {Set<object>} before
+ * @param {Set<object>} after
+ */
+function hasLost(before, after) {
+  const describe = (/** @type {object} */ object) => `${object.constructor.name} ${JSON.stringify(object)}`;
+  const removed = [...before].filter((object) => !after.has(object));
+  if (removed.length === 0) return false;
+  try {
+    const added = new Set([...after].filter((object) => !before.has(object)).map(describe));
+    return removed.some((object) => !added.has(describe(object)));
+  } catch {
+    // An object has no JSON, as with a cycle.
+    return true;
+  }
+}
+
+module.exports = { continuationOf, hasLost, waitFor };

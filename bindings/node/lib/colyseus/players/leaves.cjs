@@ -174,8 +174,8 @@ class Leaves {
       this.#running.add(client);
       return follow(
         () =>
-          seats.during(name, client, code, () =>
-            activity.runHook(name, () => hook.call(room, client, code), client.sessionId),
+          seats.during(name, client, code, (standIn) =>
+            activity.runHook(name, standIn ?? (() => hook.call(room, client, code)), client.sessionId),
           ),
         () => this.#end(name, client, code),
       );

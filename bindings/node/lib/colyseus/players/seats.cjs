@@ -6,7 +6,7 @@
 
 const { scopes } = require("../tasks/async-context.cjs");
 const { GRACE_MS, countDown, keepsOut } = require("./reconnect-timeout.cjs");
-const { continuationOf } = require("./continuation.cjs");
+const { continuationOf, hasLost, waitFor } = require("./continuation.cjs");
 const { identityOf } = require("./held-seats.cjs");
 const { MAY_RECONNECT, OPEN, isBroken } = require("../../internals/colyseus/player-socket.cjs");
 const { StandIn, StandIns } = require("./absent-players.cjs");
@@ -40,8 +40,9 @@ const LEFT_MIN_S = 1;
  * @property {number} [seconds] for a seat from a save: for how long it is kept
  * @property {number} [since] for a player that was connected at the save: when it was restored
  * @property {Hook} [hook] the hook whose code waits for the reconnection
- * @property {Hook & { ids: string[] }} [running] the latest `onDrop` or `onLeave` call, with the ids of the state's
- *   objects before that call
+ * @property {boolean} [endsWithWait] whether a hook awaits the reconnection, but has no code after that
+ * @property {Hook & { objects: Set<object> }} [running] the latest `onDrop` or `onLeave` call, with the state's objects
+ *   before that call
  * @property {boolean} [hasLeft] whether `onLeave` has run
  * @property {boolean} [holdsRemoved] whether the waiting hook may need objects that it took out of the state
  * @property {boolean} [isReplayed]
@@ -61,6 +62,7 @@ const LEFT_MIN_S = 1;
  * @property {Uint8Array[]} [queue] the messages that wait for the player
  * @property {any[]} [closing]
  * @property {string} [next]
+ * @property {boolean} [endsWithWait]
  * @property {string} [identity]
  * @property {number} [code]
  * @property {boolean} [isReflected] whether the client has its schema classes from a handshake
@@ -180,17 +182,22 @@ class Seats {
    * @param {Hook["name"]} name
    * @param {Client} client
    * @param {number} code
-   * @param {() => unknown} run
+   * @param {(standIn?: () => unknown) => unknown} run calls the hook, or `standIn` in its place
    */
   during(name, client, code, run) {
     const seat = this.#of(client);
     const isRestored = seat?.seconds !== undefined && !seat.running;
-    const running = { name, code, ids: Object.keys(this.internals.trees.all(this.room.state)) };
+    const running = { name, code, objects: this.#stateObjects() };
     Object.assign(seat ?? {}, { running, code, hasLeft: name === "onLeave" });
-    if (isRestored) this.reconnectionOf(client.sessionId);
-    // The hook has run to its end in an earlier process.
-    if (isRestored && !seat.hook) return undefined;
-    return run();
+    const reconnection = isRestored && this.reconnectionOf(client.sessionId);
+    if (!isRestored || seat.hook) return run();
+    // The hook has run in an earlier process. Colyseus calls `onLeave` at another moment if the hook is still waiting.
+    return seat.endsWithWait ? run(() => waitFor(reconnection)) : undefined;
+  }
+
+  /** @returns {Set<object>} */
+  #stateObjects() {
+    return new Set(Object.values(this.internals.trees.all(this.room.state)).map(({ ref }) => ref));
   }
 
   /**
@@ -211,15 +218,15 @@ class Seats {
     // Colyseus ends kept seats in the order in which it got them, so save them in that order.
     this.all.delete(client.sessionId);
     this.all.set(client.sessionId, seat);
-    const objects = this.internals.trees.all(this.room.state);
-    const hasRemoved = seat.running?.ids.some((id) => !(id in objects));
+    const hasRemoved = seat.running && hasLost(seat.running.objects, this.#stateObjects());
     Object.assign(seat, {
       reconnection,
       holdsRemoved: false,
       leftMs: Number.isFinite(seconds) ? this.#limit(client, Number(seconds) * 1000, reconnection) : () => Infinity,
     });
     const end = () => {
-      if (seat.reconnection === reconnection) Object.assign(seat, { reconnection: undefined, hook: undefined });
+      if (seat.reconnection === reconnection)
+        Object.assign(seat, { reconnection: undefined, hook: undefined, endsWithWait: false });
       this.match.activity.restartWork(client.sessionId);
     };
     reconnection.promise.then(end, end);
@@ -228,6 +235,7 @@ class Seats {
       reconnection[method] = (/** @type {any[]} */ ...handlers) => {
         const running = scopes.getStore()?.seat === client.sessionId ? seat.running : undefined;
         const rest = running && continuationOf(handlers, this.match.plan.Game.prototype[running.name]);
+        seat.endsWithWait ||= rest?.endsWithWait;
         if (running && rest?.goesOn) {
           seat.hook = { name: running.name, code: running.code };
           seat.holdsRemoved ||= hasRemoved && rest.usesLocals;
@@ -372,7 +380,8 @@ class Seats {
       (a, b) => (places.get(a.client) ?? places.size) - (places.get(b.client) ?? places.size),
     );
     const views = withData ? [...new Set(seats.map((seat) => seat.client.view).filter(Boolean))] : [];
-    const players = seats.map(({ client, used, next, identity, code, leftMs, hook, hasLeft, shape, reconnection }) => {
+    const players = seats.map((seat) => {
+      const { client, used, next, identity, code, leftMs, hook, endsWithWait, hasLeft, shape, reconnection } = seat;
       const { sessionId, reconnectionToken, auth, userData } = client;
       const seconds = reconnection ? Math.max(LEFT_MIN_S, Number(leftMs?.()) / 1000) : undefined;
       const fields = { sessionId, id: sessionId, reconnectionToken, ...(withData && { auth, userData }) };
@@ -389,7 +398,7 @@ class Seats {
         view: views.indexOf(client.view),
         shape,
         ...(reconnection
-          ? { hook, hasLeft, code }
+          ? { hook, hasLeft, code, ...(endsWithWait && { endsWithWait }) }
           : { queue, closing: client.ref.closing, heldMs: this.standIns.savedMsOf(client) }),
       };
     });
@@ -439,10 +448,12 @@ class Seats {
       const client = Object.assign(new StandIn(internals, fields.sessionId, room), fields);
       const next = player.next ? { token: player.next, isSaved: true } : undefined;
       const seat = { client, used, next, identity, seconds, hook, hasLeft, code, shape, since: performance.now() };
-      this.all.set(client.sessionId, seat);
+      this.all.set(client.sessionId, Object.assign(seat, { endsWithWait: player.endsWithWait }));
       if (player.isReflected) this.standIns.copies.reflected.add(client.sessionId);
       internals.seat(room, client);
-      if (seconds !== undefined && !hook) await this.#dropAgain(seat);
+      if (seconds === undefined || hook) continue;
+      const dropped = this.#dropAgain(seat);
+      if (!player.endsWithWait) await dropped;
     }
   }
 
