@@ -8,7 +8,7 @@ const { isInJoinById } = require("../../internals/colyseus/matchmaker.cjs");
 const { prolongNextTimeout, scopes } = require("../tasks/async-context.cjs");
 const { Gaps } = require("./waiting-searches.cjs");
 const { awaitOnlyRoom } = require("./only-room.cjs");
-const { hideOwnListings, isHidden, withoutListing } = require("./own-listing.cjs");
+const { hideOwnListings, isHidden, isInRestore, withoutListing } = require("./own-listing.cjs");
 const { Reservations } = require("./reservations.cjs");
 const { until } = require("../wait.cjs");
 
@@ -49,6 +49,7 @@ class Listings {
     this.find = driver.findOne.bind(driver);
     const reservations = new Reservations(fleet, presence);
     hideOwnListings(driver);
+    this.#guardQueries();
     this.#guardWrites();
     this.#guardCalls(presence, reservations);
     /** @type {(conditions: any, sort?: object) => Promise<any>} */
@@ -89,6 +90,17 @@ class Listings {
   #noteMove(roomId) {
     clearTimeout(this.#moving.get(roomId));
     this.#moving.set(roomId, setTimeout(() => this.#moving.delete(roomId), PAUSE_MAX_MS).unref());
+  }
+
+  /** Repeats an empty query for a type of room once its rooms are restored. Games look up their room codes in this way. */
+  #guardQueries() {
+    const { driver, fleet } = this;
+    const query = driver.query.bind(driver);
+    driver.query = async (/** @type {any} */ conditions, /** @type {object | undefined} */ sort) => {
+      const rows = await query(conditions, sort);
+      const isByType = conditions?.roomId === undefined && rows.length === 0 && fleet.types.isMovable(conditions?.name);
+      return isByType && !isInRestore() && (await this.#gaps.awaitMissed(conditions)) ? query(conditions, sort) : rows;
+    };
   }
 
   #guardWrites() {

@@ -9,6 +9,9 @@ const { scopes } = require("../tasks/async-context.cjs");
 /** The id of the room that each activity restores. Its `onCreate` may assign another. @type {Map<unknown, string>} */
 const restoring = new Map();
 
+/** Returns whether the running code belongs to an `onCreate` that restores its room. */
+const isInRestore = () => restoring.has(scopes.getStore()?.activity);
+
 /** Returns whether the running code must not see a room. @param {unknown} roomId */
 const isHidden = (roomId) => restoring.get(scopes.getStore()?.activity) === String(roomId);
 
@@ -40,10 +43,10 @@ function hideOwnListings(driver) {
     const search = driver[name].bind(driver);
     driver[name] = (/** @type {unknown[]} */ ...words) => {
       const found = search(...words);
-      if (!restoring.has(scopes.getStore()?.activity)) return found;
+      if (!isInRestore()) return found;
       return Promise.resolve(found).then((result) => filter(result, words[0]));
     };
   }
 }
 
-module.exports = { hideOwnListings, isHidden, withoutListing };
+module.exports = { hideOwnListings, isHidden, isInRestore, withoutListing };
