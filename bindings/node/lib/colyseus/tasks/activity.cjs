@@ -159,7 +159,12 @@ class Activity {
     const tick = clock.tick.bind(clock);
     clock.tick = () => (this.isPaused ? this.#skipTime() : tick());
     const patch = room.broadcastPatch.bind(room);
-    room.broadcastPatch = () => !this.isStopped && !this.isFrozen() && this.guard(patch);
+    room.broadcastPatch = () => {
+      if (this.isStopped || this.isFrozen()) return false;
+      // A paused game loop does not tick the clock, whose time the patch carries.
+      if (this.isPaused && this.internals.sendsTime(room)) this.#skipTime();
+      return this.guard(patch);
+    };
     if (maySleep) this.sleeper = new Sleeper(this);
     this.inbox.watch(room);
   }
