@@ -232,6 +232,14 @@ class Eliminating extends Shooting {
     }
   }
 }
+class Rebuilding extends Shooting {
+  async onDrop(client) {
+    const { away } = this;
+    this.state.trump = this.state.trump.clone();
+    await this.allowReconnection(client, 30);
+    away.count++;
+  }
+}
 class Borrowing extends Shooting {
   async onDrop(client) {
     const { trump } = this.state;
@@ -249,6 +257,25 @@ scene("a hook may remove objects before its wait if it does not read them afterw
   assert.equal(it.room.away.id, sessionId);
   await it.mend(10_000);
   assert.deepEqual([it.room.back, it.room.away.id], [[sessionId, sessionId], undefined]);
+});
+
+scene("a hook may replace objects by equal ones before its wait", Rebuilding, async (it) => {
+  await it.cut(100);
+  await it.crash();
+  await it.mend(10_000);
+  assert.equal(it.room.away.count, 1);
+});
+
+scene("a query for a type of room waits for its restore", Hall, async (it) => {
+  const { match } = it;
+  await world.finish(match.stop());
+  match.fleet.listings.expect(it.roomId);
+  const found = matchMaker.query({ name: "game", code: "a" });
+  await world.pass(100);
+  await world.finish(match.claim.release());
+  await world.until("the restore", () => it.room);
+  await world.pass(1_000);
+  assert.equal((await world.finish(found))[0]?.roomId, it.roomId);
 });
 
 scene("a hook that puts a removed object back blocks a move while it waits", Borrowing, async (it) => {
@@ -377,6 +404,20 @@ scene(
   },
   { saveEveryMs: 0 },
 );
+
+class Looping extends Predicted {
+  onCreate() {
+    this.setSimulationInterval(() => {}, 50);
+  }
+}
+
+scene("the patches of a paused game loop carry the time of now", Looping, async (it) => {
+  await it.cut();
+  await it.crash();
+  await world.pass(1_000);
+  it.room.broadcastPatch();
+  assert.equal(it.room.clock.elapsedTime, it.room.inputs ? 1_000 : 0);
+});
 
 class Guarded extends Duel {
   static async onAuth(_token, { isStranger }) {
