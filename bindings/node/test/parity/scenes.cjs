@@ -285,6 +285,24 @@ scene("a hook that puts a removed object back blocks a move while it waits", Bor
   assert.deepEqual([it.match.seats.obstacle, Boolean(it.room.state.trump)], [undefined, true]);
 });
 
+scene(
+  "a room that cannot be saved repeats a slow attempt only rarely, and is saved once it can be",
+  Duel,
+  async (it) => {
+    const { saver, size } = it.match;
+    let attempts = 0;
+    it.room.extra = new WeakSet();
+    await world.pass(12_000);
+    assert.ok(saver.isUnrestorable);
+    Object.defineProperty(size, "spentMs", { get: () => (attempts++, 200) });
+    await world.pass(12_000);
+    assert.equal(attempts, 2);
+    delete it.room.extra;
+    await world.pass(7_000);
+    assert.equal(saver.isUnrestorable, false);
+  },
+);
+
 class Dealing extends Duel {
   onJoin(client) {
     client.send("hand", 1);

@@ -21,6 +21,8 @@ const CALLS_MS = 2;
  * the players change.
  */
 const STALE_MS = 10_000;
+/** Once the cluster has only a note, a failed save is repeated after this many times its duration at the earliest. */
+const REST_FACTOR = 30;
 /** How long the inputs of reliable clients stay unsaved, whatever `saveEveryMs` says. */
 const INPUTS_MS = 5_000;
 /**
@@ -58,6 +60,8 @@ class Saver {
   savedAt = 0;
   /** The latest time at which the room is known to have matched the save that the cluster has. */
   verifiedAt = 0;
+  /** Until when only a join, a leave, a move or a call of `save` tries to save the room. */
+  restsUntil = 0;
   /** @type {Promise<boolean> | undefined} */
   #saving;
   /** @type {Promise<boolean> | undefined} */
@@ -183,6 +187,7 @@ class Saver {
       const { bytes, nextId, stored } = this.#capture();
       [this.#savedId, this.#blockedAt] = [nextId, undefined];
       this.hasCaptured = true;
+      this.restsUntil = 0;
       this.isUnrestorable = false;
       const noteCommit = match.delivery.noteCapture();
       await match.claim?.save(bytes);
@@ -200,6 +205,9 @@ class Saver {
         throw error;
       this.error = error;
       this.#blockedAt ??= performance.now();
+      // `size-guard.cjs` spaces out the attempts of a room that is too large.
+      if (error instanceof Obstacle && this.#players === null && !match.size.isInDoubt)
+        this.restsUntil = performance.now() + REST_FACTOR * match.size.spentMs;
       // A move waits for a short query, so that is no reason to say that the room cannot move.
       const mayPass = error instanceof Obstacle && error.isPending && performance.now() - this.#blockedAt < SHORT_MS;
       if (!mayPass) match.report(messageOf(error));
@@ -281,7 +289,8 @@ class Saver {
     const mustRetry = this.error && !(this.#schedule && this.#schedule.everyMs <= RETRY_MS);
     // Reliable clients keep their inputs until a save, and have room only for so many.
     const hasInputs = match.delivery.hasChanged && performance.now() - this.savedAt > INPUTS_MS;
-    if (this.#saving || !(mustRetry || hasInputs || this.#hasManyIds())) return false;
+    if (this.#saving || performance.now() < this.restsUntil) return false;
+    if (!(mustRetry || hasInputs || this.#hasManyIds())) return false;
     this.save();
     return true;
   }

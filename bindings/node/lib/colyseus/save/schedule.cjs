@@ -120,7 +120,7 @@ class Schedule {
     const toScan = [];
     for (const saver of this.fleet.outage.isCutOff ? [] : this.#savers) {
       if (saver.verifyByDeepSleep(at)) skip(saver);
-      else toScan.push(saver);
+      else if (at >= saver.restsUntil) toScan.push(saver);
     }
     return toScan;
   }
