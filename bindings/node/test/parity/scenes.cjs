@@ -217,12 +217,20 @@ scene("a room that ends while its listing is written anew leaves no listing", Du
 class Shooting extends Duel {
   state = new State().assign({ trump: new Card() });
   away = { count: 0 };
+
+  clear() {
+    this.state.trump = undefined;
+  }
+
+  rebuild() {
+    this.state.trump = this.state.trump.clone();
+  }
 }
 class Eliminating extends Shooting {
   async onDrop(client) {
     const { away } = this;
     const id = client.sessionId;
-    this.state.trump = undefined;
+    this.clear();
     away.id = id;
     try {
       const back = await this.allowReconnection(client, 30);
@@ -235,7 +243,7 @@ class Eliminating extends Shooting {
 class Rebuilding extends Shooting {
   async onDrop(client) {
     const { away } = this;
-    this.state.trump = this.state.trump.clone();
+    this.rebuild();
     await this.allowReconnection(client, 30);
     away.count++;
   }
@@ -248,6 +256,51 @@ class Borrowing extends Shooting {
     this.state.trump = trump;
   }
 }
+
+class Checking extends Shooting {
+  async onDrop(client) {
+    if (!this.state.trump) return;
+    this.clear();
+    await this.allowReconnection(client, 30);
+    this.away.count++;
+  }
+}
+
+scene("a hook whose path depends on what it has removed blocks a move", Checking, async (it) => {
+  await it.cut(100);
+  assert.match(it.match.seats.obstacle, /taken objects out of the state/);
+});
+
+class Catching extends Shooting {
+  async onDrop(client) {
+    await this.allowReconnection(client, 5).catch(() => {
+      // The seat has expired.
+    });
+    this.away.count++;
+  }
+}
+class Delegating extends Shooting {
+  async onDrop(client) {
+    if (this.away) void this.hold(client);
+    else await this.allowReconnection(client, 5);
+  }
+
+  async hold(client) {
+    try {
+      await this.allowReconnection(client, 5);
+    } catch {
+      this.away.count++;
+    }
+  }
+}
+
+for (const Game of [Catching, Delegating])
+  scene(`the code after the wait of ${Game.name} runs after a crash`, Game, async (it) => {
+    await it.cut(100);
+    await it.crash();
+    await world.pass(60_000);
+    assert.equal(it.room.away.count, 1);
+  });
 
 scene("a hook may remove objects before its wait if it does not read them afterwards", Eliminating, async (it) => {
   const { sessionId } = it.drops.room;

@@ -6,7 +6,7 @@
 
 const { scopes } = require("../tasks/async-context.cjs");
 const { GRACE_MS, countDown, keepsOut } = require("./reconnect-timeout.cjs");
-const { continuationOf, hasLost, waitFor } = require("./continuation.cjs");
+const { continuationOf, continuationOfHook, needsRemoved, waitFor } = require("./continuation.cjs");
 const { identityOf } = require("./held-seats.cjs");
 const { MAY_RECONNECT, OPEN, isBroken } = require("../../internals/colyseus/player-socket.cjs");
 const { StandIn, StandIns } = require("./absent-players.cjs");
@@ -162,8 +162,8 @@ class Seats {
   }
 
   /**
-   * A message if a hook has removed state objects, awaits a reconnection, and then uses its local variables. That blocks a
-   * move, because those cannot be saved.
+   * A message if a hook has removed state objects that it may need, and now awaits a reconnection. That blocks a move,
+   * because the hook's local variables cannot be saved.
    */
   get obstacle() {
     let name;
@@ -218,7 +218,7 @@ class Seats {
     // Colyseus ends kept seats in the order in which it got them, so save them in that order.
     this.all.delete(client.sessionId);
     this.all.set(client.sessionId, seat);
-    const hasRemoved = seat.running && hasLost(seat.running.objects, this.#stateObjects());
+    const objects = this.#stateObjects();
     Object.assign(seat, {
       reconnection,
       holdsRemoved: false,
@@ -234,11 +234,11 @@ class Seats {
     for (const method of ["then", "catch"]) {
       reconnection[method] = (/** @type {any[]} */ ...handlers) => {
         const running = scopes.getStore()?.seat === client.sessionId ? seat.running : undefined;
-        const rest = running && continuationOf(handlers, this.match.plan.Game.prototype[running.name]);
+        const rest = running && continuationOf(handlers, this.match.plan.Game.prototype, running.name);
         seat.endsWithWait ||= rest?.endsWithWait;
         if (running && rest?.goesOn) {
           seat.hook = { name: running.name, code: running.code };
-          seat.holdsRemoved ||= hasRemoved && rest.usesLocals;
+          seat.holdsRemoved ||= needsRemoved(rest, running.objects, objects);
           this.#saveSoon();
         }
         return reconnection.promise[method](...handlers);
@@ -443,6 +443,10 @@ class Seats {
       // The game has no `onDrop`, so it does not know of this drop. quorate 0.6 saves a held seat in this way.
       if (player.seconds !== undefined && !player.hasLeft && !room.onDrop)
         Object.assign(player, { heldMs: player.seconds * 1000, seconds: undefined, hook: undefined });
+      // This release of the game may have added code after the wait.
+      const name = player.hasLeft ? "onLeave" : "onDrop";
+      if (player.endsWithWait && room[name] && continuationOfHook(this.match.plan.Game.prototype, name).goesOn)
+        Object.assign(player, { endsWithWait: false, hook: { name, code: player.code } });
       const used = player.used === player.next ? undefined : player.used;
       const { fields, identity, seconds, hook, hasLeft, code = hook?.code, shape = olderShape } = player;
       const client = Object.assign(new StandIn(internals, fields.sessionId, room), fields);
