@@ -58,8 +58,7 @@ class Listings {
       const isJoinById = roomId && isInJoinById(findOne);
       let row = await this.find(conditions, sort);
       if (row && isHidden(row.roomId)) return (await driver.query(conditions, sort))[0];
-      // A room that is being restored must not wait for itself.
-      const mayWait = !row && !fleet.arrivals.has(scopes.getStore()?.activity.room?.roomId ?? "");
+      const mayWait = !row && !this.#isCalledInRestore();
       if (mayWait && (await awaitOnlyRoom(fleet, conditions))) row = await this.find(conditions, sort);
       if (!row && mayWait && (await this.#gaps.awaitMissed(conditions))) row = await this.find(conditions, sort);
       if (row?.locked && isJoinById) row = (await fleet.lockedRooms.open(row)) ?? row;
@@ -92,6 +91,11 @@ class Listings {
     this.#moving.set(roomId, setTimeout(() => this.#moving.delete(roomId), PAUSE_MAX_MS).unref());
   }
 
+  /** Returns whether a room that is being restored is searching. It must not wait for itself. */
+  #isCalledInRestore() {
+    return isInRestore() || this.fleet.arrivals.has(scopes.getStore()?.activity.room?.roomId ?? "");
+  }
+
   /** Repeats an empty query for a type of room once its rooms are restored. Games look up their room codes in this way. */
   #guardQueries() {
     const { driver, fleet } = this;
@@ -99,7 +103,9 @@ class Listings {
     driver.query = async (/** @type {any} */ conditions, /** @type {object | undefined} */ sort) => {
       const rows = await query(conditions, sort);
       const isByType = conditions?.roomId === undefined && rows.length === 0 && fleet.types.isMovable(conditions?.name);
-      return isByType && !isInRestore() && (await this.#gaps.awaitMissed(conditions)) ? query(conditions, sort) : rows;
+      return isByType && !this.#isCalledInRestore() && (await this.#gaps.awaitMissed(conditions))
+        ? query(conditions, sort)
+        : rows;
     };
   }
 
