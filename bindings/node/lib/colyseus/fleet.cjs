@@ -329,7 +329,9 @@ class Fleet {
     if (this.isLeaving) {
       if (!this.#shutdown || inShutdown.getStore()) return;
       this.#isExitClaimed ||= !exit;
-      return within(this.#shutdown, this.#deadlineMax - performance.now() + OWN_EXIT_MS);
+      // The first caller gets any error.
+      const ended = this.#shutdown.catch(() => {});
+      return within(ended, this.#deadlineMax - performance.now() + OWN_EXIT_MS);
     }
     this.#isExitClaimed = false;
     await (this.#shutdown = this.#leave(shutDown, exit));
