@@ -23,6 +23,8 @@ const { warnOnce } = require("../../warnings.cjs");
 const SAVED_BYTES_MAX = 256 * 1024;
 /** The matchmaker gives up on a reservation after 2 s. */
 const RESERVATION_MAX_MS = 1_000;
+/** How long a warning waits for a returning client to say that it is reliable, which the save may not have known. */
+const HELLO_MS = 5_000;
 
 /** @typedef {import("../../internals/colyseus/core.cjs").Client} Client */
 /**
@@ -150,7 +152,7 @@ class Delivery {
   #confirm(client, handle) {
     const { ref, sessionId } = client;
     const connection = this.#connections.get(ref);
-    if (this.wasSetBack(sessionId)) this.#warnOfStaleMessages();
+    if (this.#setBack.has(sessionId)) outside(() => setTimeout(() => this.#warnOfStaleMessages(), HELLO_MS).unref());
     this.#setBack.delete(sessionId);
     if (!connection || connection.isConfirmed) return handle();
     const pass = () => {
@@ -167,10 +169,10 @@ class Delivery {
     ref.ping?.();
   }
 
-  /** Warns if a game that sends messages has no way to repeat them after a crash. */
+  /** Warns after a crash if a game sends messages, but uses none of the ways to repeat or to hold them. */
   #warnOfStaleMessages() {
     const { room } = this.match;
-    if (this.output || room.onReconnect || !habitsOf(this.match).sendsMessages) return;
+    if (this.#isExpected || room.onReconnect || !habitsOf(this.match).sendsMessages) return;
     warnOnce(
       "QUORATE_MESSAGES_NOT_UNDONE",
       `a crash has set a room '${room.roomName}' back. What its players have learned from messages, such as a hand or a prompt, may now be wrong, and the match may hang. Prevent that with the option 'holdOutput' of movable, or send it again in onReconnect`,
