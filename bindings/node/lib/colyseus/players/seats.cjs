@@ -218,7 +218,9 @@ class Seats {
     // Colyseus ends kept seats in the order in which it got them, so save them in that order.
     this.all.delete(client.sessionId);
     this.all.set(client.sessionId, seat);
-    const objects = this.#stateObjects();
+    // A restore can keep the seat before any hook runs.
+    const after = this.#stateObjects();
+    const before = seat.running?.objects ?? after;
     Object.assign(seat, {
       reconnection,
       holdsRemoved: false,
@@ -238,7 +240,7 @@ class Seats {
         seat.endsWithWait ||= rest?.endsWithWait;
         if (running && rest?.goesOn) {
           seat.hook = { name: running.name, code: running.code };
-          seat.holdsRemoved ||= needsRemoved(rest, running.objects, objects);
+          seat.holdsRemoved ||= needsRemoved(rest, before, after);
           this.#saveSoon();
         }
         return reconnection.promise[method](...handlers);
