@@ -77,9 +77,6 @@ const isModule = (value, variable) =>
     Object.hasOwn(value, "__esModule") ||
     /^import_|_exports\d*$/.test(variable));
 
-/** Types of room that reach the same function share its syntax tree. @type {WeakMap<Function, Syntax>} */
-const syntaxes = new WeakMap();
-
 class Home {
   /**
    * The weak collections that the code refers to. Compilers use these to implement private fields.
@@ -111,8 +108,7 @@ class Home {
 
   /** Throws if the text cannot be parsed. */
   get syntax() {
-    if (!this.#syntax) syntaxes.set(this.code, (this.#syntax = syntaxes.get(this.code) ?? new Syntax(this.text)));
-    return this.#syntax;
+    return (this.#syntax ??= new Syntax(this.text));
   }
 
   /**
