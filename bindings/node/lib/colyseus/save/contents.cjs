@@ -468,7 +468,11 @@ class Contents {
       for (const { work, isLast } of this.#whenAttached.splice(0)) if (isFinal || !isLast) work();
       for (const [name, value] of roots) {
         const [, key, registry] = ENTRY.exec(name) ?? [];
-        if (registry) register(reader.require(registry), key, value);
+        if (!registry) continue;
+        const container = /** @type {object} */ (reader.require(registry));
+        register(container, key, value);
+        // Until this room opens, the save of another would take the entry for data that no room carries.
+        this.classes.outside.noteRegistry(container);
       }
       return roots;
     };
