@@ -132,7 +132,7 @@ class SizeGuard {
     return (this.#refusal = hasHooks
       ? new QuorateError("ERR", `${cause}. Keep less there`)
       : new Obstacle(
-          `${cause}. If it never changes, and onCreate makes it without chance, name its field in 'leaveOut'; else keep less there, or save less with onCacheRoom and onRestoreRoom`,
+          `${cause}. If it never changes, and onCreate makes it without random values, name its field in 'leaveOut'; else keep less there, or save less with onCacheRoom and onRestoreRoom`,
         ));
   }
 }

@@ -47,7 +47,7 @@ function blameField({ writer }) {
     sums.set(name, { name, bytes: bytes + (sum?.bytes ?? 0), objects: objects + (sum?.objects ?? 0) });
   }
   const { name, objects, bytes } = largestOf([...sums.values()], (sum) => sum.bytes + sum.objects * BYTES_PER_OBJECT);
-  return `Its largest field is ${name}, with ${objects} objects and at least ${showBytes(bytes)}. If it never changes, and onCreate makes it without chance, name it in 'leaveOut'; else save less with onCacheRoom and onRestoreRoom`;
+  return `Its largest field is ${name}, with ${objects} objects and at least ${showBytes(bytes)}. If it never changes, and onCreate makes it without random values, name it in 'leaveOut'; else save less with onCacheRoom and onRestoreRoom`;
 }
 
 /** Describes the largest share of a save's time, with a remedy. @param {Costs} costs @param {number} ms the whole time */
