@@ -8,7 +8,7 @@
 
 const { scopes } = require("./async-context.cjs");
 const { calleeOf } = require("../../graph/reflect/expressions.cjs");
-const { isNative, textOf, wrapped } = require("../../graph/reflect/source.cjs");
+const { isNative, textOf, wordsIn, wrapped } = require("../../graph/reflect/source.cjs");
 const { Syntax, enclosing, isFunction } = require("../../graph/reflect/syntax.cjs");
 
 const STARTS_TIMER = /^set(Timeout|Interval)$/;
@@ -56,7 +56,10 @@ function startsTimersAtOnce(text) {
  * @param {Function} method
  */
 function mayGiveAwayThis(method) {
-  const { nodes } = new Syntax(textOf(method));
+  const text = textOf(method);
+  // Most methods need no parsing.
+  if (!text.includes("=>") || ![...wordsIn(text)].some((word) => STARTS_TASK.test(word))) return false;
+  const { nodes } = new Syntax(text);
   const isInArrow = (/** @type {import("../../graph/reflect/syntax.cjs").Node} */ node) =>
     enclosing(node, isFunction)?.type === "ArrowFunctionExpression";
   return (

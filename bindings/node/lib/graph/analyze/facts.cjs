@@ -63,6 +63,9 @@ const FACTS_BYTES_MAX = 64 * 1024 * 1024;
 /** @typedef {import("../reflect/expressions.cjs").Store & { home: Home, place: string }} Write */
 /** @typedef {{ place: string, isChecked: boolean, fallback?: string }} Read `fallback` is the text of the default that follows it. */
 
+/** Caches the place of each function's node. @type {WeakMap<Node, string>} */
+const knownPlaces = new WeakMap();
+
 /**
  * Returns the name of the function that contains a node, which this analysis calls its place. A message handler is
  * named `on TYPE`. An anonymous closure gets the enclosing function's name followed by `>`.
@@ -74,6 +77,12 @@ const FACTS_BYTES_MAX = 64 * 1024 * 1024;
 function placeOf(home, node) {
   const inside = enclosing(node, isFunction);
   if (!inside) return "constructor";
+  if (!knownPlaces.has(inside)) knownPlaces.set(inside, placeOfFunction(home, inside));
+  return /** @type {string} */ (knownPlaces.get(inside));
+}
+
+/** @param {Home} home @param {Node} inside @returns {string} */
+function placeOfFunction(home, inside) {
   const { parent } = outer(inside);
   if (!parent) return home.code.name;
   const isHandler = parent.type === "Property" && parent.parent && targetOf(home.syntax, parent.parent) === "messages";
@@ -142,6 +151,8 @@ class Facts {
   #mentions = new Map();
   /** @type {Map<string, string[]>} */
   #tagsByUse = new Map();
+  /** The entries of `reads` that are not known to be checked, by `place field`. @type {Map<string, Read[]>} */
+  #uncheckedReads = new Map();
   #inference;
 
   /** @param {import("./program.cjs").Program} program @param {import("./identity.cjs").Identities} identities */
@@ -164,6 +175,7 @@ class Facts {
     };
     this.saved = saved;
     for (const home of program.gameHomes) this.#read(home);
+    this.#uncheckedReads.clear();
     this.#readConstants(program);
     const joining = this.reachedFrom(["onJoin", "onAuth"]);
     /** The writes that may run when a player joins, other than by constructors. */
@@ -256,19 +268,18 @@ class Facts {
           ? node.value.type === "AssignmentPattern"
           : isChecked(syntax, node) || CLEARS_TIMER.test(calleeOf(outer(node).parent));
       listAt(this.#mentions, place).push(read.field);
-      listAt(this.reads, read.field).push({
-        place,
-        isChecked: checked,
-        fallback: hasDefault(node) ? syntax.textOf(outer(node).parent.right) : undefined,
-      });
+      const fallback = hasDefault(node) ? syntax.textOf(outer(node).parent.right) : undefined;
+      const noted = { place, isChecked: checked, fallback };
+      listAt(this.reads, read.field).push(noted);
       if (checked) provided.add(`${place} ${read.field}`);
+      else listAt(this.#uncheckedReads, `${place} ${read.field}`).push(noted);
       if (read.field === "has") provided.add(`${place} ${read.holder}[]`);
       if (read.holder) saved.members.push(`${read.holder}.${read.field}`);
       unchecked.push([place, read.holder, read.field]);
     }
     for (const [place, holder, field] of unchecked) {
-      if (provided.has(`${place} ${field}`))
-        for (const one of listAt(this.reads, field)) one.isChecked ||= one.place === place;
+      const key = `${place} ${field}`;
+      if (provided.has(key)) for (const one of this.#uncheckedReads.get(key)?.splice(0) ?? []) one.isChecked = true;
       else if (holder) this.needs.push([holder, field]);
     }
   }

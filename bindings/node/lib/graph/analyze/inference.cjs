@@ -37,17 +37,20 @@ function resultOf({ syntax }, callback) {
 }
 
 class Inference {
+  /** The game's own functions. @type {Map<unknown, Home>} */
+  #homes;
+
   /** @param {import("./program.cjs").Program} program */
   constructor(program) {
-    this.program = program;
+    this.#homes = new Map(program.gameHomes.map((home) => [home.code, home]));
   }
 
   /** Follows variables and calls of the game's functions to the expression that makes a value. @param {Home} home @param {Node} expression @returns {Expression} */
   #origin(home, expression, depth = 0) {
     const node = valueOf(home.syntax, expression);
     const callee =
-      node.type === "CallExpression" && depth < CALLS_MAX && this.program.homes.get(home.resolve(node.callee)?.value);
-    const result = callee && this.program.gameHomes.includes(callee) && resultOf(callee, callee.syntax.root);
+      node.type === "CallExpression" && depth < CALLS_MAX && this.#homes.get(home.resolve(node.callee)?.value);
+    const result = callee && resultOf(callee, callee.syntax.root);
     return callee && result ? this.#origin(callee, result, depth + 1) : { home, node };
   }
 

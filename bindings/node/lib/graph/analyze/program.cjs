@@ -13,7 +13,14 @@ const { types } = require("node:util");
 const { loadedModules } = require("../../internals/node/process.cjs");
 const { isChecked } = require("../reflect/expressions.cjs");
 const { Home, isModule } = require("../reflect/home.cjs");
-const { firstScopesOf, partsOfBound, scopeWith, scopesOf, scriptOf } = require("../../internals/node/inspector.cjs");
+const {
+  firstScopesOf,
+  inspectEach,
+  partsOfBound,
+  scopeWith,
+  scopesOf,
+  scriptOf,
+} = require("../../internals/node/inspector.cjs");
 const { packageOfFile } = require("../reflect/packages.cjs");
 const { bareWordsIn, digestOf, isNative, methodsOf, textOf, wordsIn } = require("../reflect/source.cjs");
 const { dataOf, entriesOf, hasIdentity, listAt } = require("../reflect/values.cjs");
@@ -116,6 +123,8 @@ class Program {
   idFields = new Map();
   /** @type {Array<() => void>} */
   #queue = [];
+  /** The functions that were queued since the inspector was last asked. @type {Function[]} */
+  #queuedCode = [];
   /** @type {Map<string, number>} */
   #repeats = new Map();
   /**
@@ -266,9 +275,17 @@ class Program {
     for (const [key, field] of Array.isArray(value) || types.isModuleNamespaceObject(value) ? [] : dataOf(value)) {
       if (Number.isInteger(field) && ID_FIELD.test(key)) this.idFields.set(`${name}.${key}`, [value, key]);
     }
-    this.#queue.push(() =>
-      typeof value === "function" ? this.#searchFunction(value, name) : this.#searchObject(value, name, depth),
-    );
+    if (typeof value === "function") this.#queueCode(value, () => this.#searchFunction(value, name));
+    else this.#queue.push(() => this.#searchObject(value, name, depth));
+  }
+
+  /** Queues the search of a function, which is inspected together with those that are queued until then. @param {Function} code @param {() => void} search */
+  #queueCode(code, search) {
+    if (!isNative(textOf(code))) this.#queuedCode.push(code);
+    this.#queue.push(() => {
+      if (this.#queuedCode[0] === code && this.homes.size < FUNCTIONS_MAX) inspectEach(this.#queuedCode.splice(0));
+      search();
+    });
   }
 
   /** @param {any} object @param {string} name @param {number} depth */
@@ -302,7 +319,7 @@ class Program {
     for (const [key, method] of methodsOf(code.prototype)) {
       const own = this.#name(method, `${name}#${key}`, "");
       this.#route(method, { parent: code, key: `#${key}` });
-      if (own && !text.includes(textOf(method))) this.#queue.push(() => this.#searchText(method, own, code));
+      if (own && !text.includes(textOf(method))) this.#queueCode(method, () => this.#searchText(method, own, code));
     }
     for (const [key, value] of dataOf(code))
       if (key[0] !== "~") this.#add(value, `${name}.${key}`, "", 0, { parent: code, key: `.${key}` });

@@ -159,6 +159,31 @@ function useOf(home, start, depth = 0) {
   };
 }
 
+/** The uses of each property name. They are analyzed on demand, because module data has few of a game's names. */
+class FieldUses {
+  /** @type {Map<string, Array<[Home, Node]>>} */
+  #mentions = new Map();
+  /** @type {Map<string, Use[]>} */
+  #uses = new Map();
+
+  /** @param {string} name @param {Home} home @param {Node} node */
+  add(name, home, node) {
+    listAt(this.#mentions, name).push([home, node]);
+  }
+
+  /** @param {string} name */
+  has(name) {
+    return this.#mentions.has(name);
+  }
+
+  /** @param {string} name */
+  get(name) {
+    const uses = this.#uses.get(name) ?? this.#mentions.get(name)?.map(([home, node]) => useOf(home, node));
+    if (uses) this.#uses.set(name, uses);
+    return uses;
+  }
+}
+
 /** @param {Node} node */
 const isInTest = (node) => enclosing(node, (one) => one.role === "test" || isFunction(one))?.role === "test";
 
@@ -178,7 +203,8 @@ function isLogged(node) {
  * @param {Home[]} homes
  */
 function isStateful(home, callee, homes) {
-  const { syntax } = homes.find(({ code }) => code === home.resolve(callee)?.value) ?? {};
+  const Class = home.resolve(callee)?.value;
+  const { syntax } = homes.find(({ code }) => code === Class) ?? {};
   const changes = (/** @type {Node} */ node) => {
     const store = syntax && storeOf(syntax, node);
     return (
@@ -267,14 +293,14 @@ function sparesArguments(home) {
  * function of the game. What it reads then cannot reach its caller.
  *
  * @param {Home} home
- * @param {Home[]} homes
+ * @param {Set<Function>} gameCode
  */
-function onlyRecords(home, homes) {
+function onlyRecords(home, gameCode) {
   const { root, nodes } = home.syntax;
   const letsOut = (/** @type {Node} */ node) =>
     (node.type === "ReturnStatement" && node.argument) ||
     ["ThisExpression", "ThrowStatement", "YieldExpression"].includes(node.type) ||
-    (node.callee && homes.some(({ code }) => code === home.resolve(node.callee)?.value));
+    (node.callee && gameCode.has(home.resolve(node.callee)?.value));
   return isFunction(root) && !root.expression && !nodes.some(letsOut) && sparesArguments(home);
 }
 
@@ -282,11 +308,11 @@ function onlyRecords(home, homes) {
  * Stops counting the reads of the functions that only record, unless other code reads what they write.
  *
  * @param {Use[][]} variables the uses of each variable
- * @param {Home[]} homes
+ * @param {Set<Function>} gameCode
  */
-function ignoreRecorders(variables, homes) {
+function ignoreRecorders(variables, gameCode) {
   const users = new Set(variables.flat().map(({ home }) => home));
-  const recorders = new Set([...users].filter((home) => onlyRecords(home, homes)));
+  const recorders = new Set([...users].filter((home) => onlyRecords(home, gameCode)));
   for (let count = Infinity; recorders.size < count; ) {
     count = recorders.size;
     for (const uses of variables.filter((all) => all.some(({ isRead, home }) => isRead && !recorders.has(home))))
@@ -301,7 +327,7 @@ function ignoreRecorders(variables, homes) {
  *
  * @param {Home} home that of the class
  * @param {string[]} members the names of its fields and methods
- * @param {Map<string, Use[]>} fields the uses of each property name
+ * @param {FieldUses} fields
  * @param {Home[]} homes
  */
 function isWriteOnly(home, members, fields, homes) {
@@ -351,16 +377,15 @@ const isConditional = (node) =>
 function usesIn(homes) {
   /** `path` leads from a variable of `home` to the value. @type {Map<unknown, { name: string, first: any, home: Home, path: string[], uses: Use[] }>} */
   const variables = new Map();
-  /** @type {Map<string, Use[]>} */
-  const fields = new Map();
+  const fields = new FieldUses();
+  const gameCode = new Set(homes.map(({ code }) => code));
   for (const home of homes) {
     for (const node of home.syntax.nodes.slice(1)) {
       const key = node.type === "MemberExpression" ? keyOf(node) : undefined;
-      if (key !== undefined) listAt(fields, key).push(useOf(home, node));
+      if (key !== undefined) fields.add(key, home, node);
       if (key === undefined && !(home.syntax.bindings.has(node) && !home.syntax.bindings.get(node))) continue;
       const holder = key === undefined ? undefined : home.resolve(node.object);
-      const isStatic =
-        typeof holder?.value === "function" && homes.some(({ code }) => code === holder.value) && key !== "prototype";
+      const isStatic = holder !== undefined && gameCode.has(holder.value) && key !== "prototype";
       const found =
         key === undefined || holder?.isModule
           ? home.resolve(node)
@@ -383,7 +408,7 @@ function usesIn(homes) {
   }
   ignoreRecorders(
     Array.from(variables.values(), ({ uses }) => uses),
-    homes,
+    gameCode,
   );
   return { variables: [...variables.values()], fields };
 }

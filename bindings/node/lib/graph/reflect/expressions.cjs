@@ -26,6 +26,13 @@ const TAKES = new Set(["get", "at", "pop", "shift", "find", "findLast"]);
 const SELECTS = new Set(["values", "filter", "slice", "sort", "toSorted"]);
 const VISITS = new Set(["forEach", "map", "filter", "find", "findLast", "findIndex", "some", "every", "flatMap"]);
 const EQUALITY = new Set(["===", "!==", "==", "!="]);
+const STORING_TYPES = new Set([
+  "PropertyDefinition",
+  "VariableDeclarator",
+  "AssignmentExpression",
+  "UpdateExpression",
+  "CallExpression",
+]);
 const ALIASES_MAX = 4;
 
 /** Returns the name of a member or property, unless it is computed. @param {Node | undefined} node @returns {string | undefined} */
@@ -54,6 +61,8 @@ const passesOn = (node, child) =>
  * @returns {Node}
  */
 function inner(node) {
+  const { type } = node;
+  if (type === "Identifier" || type === "MemberExpression") return node;
   const child = node.expression ?? node.expressions?.at(-1) ?? node.arguments?.[0];
   return child?.type && passesOn(node, child) ? inner(child) : node;
 }
@@ -132,6 +141,7 @@ function nameOf(syntax, expression, depth = 0) {
  * @returns {Store | undefined}
  */
 function storeOf(syntax, node) {
+  if (!STORING_TYPES.has(node.type)) return undefined;
   const base = { node, object: undefined, isOwn: false, isUpdate: false };
   if (node.type === "PropertyDefinition" && !node.static)
     return { ...base, name: keyOf(node) ?? "", value: node.value ?? undefined, isOwn: true };

@@ -77,6 +77,22 @@ const isModule = (value, variable) =>
     Object.hasOwn(value, "__esModule") ||
     /^import_|_exports\d*$/.test(variable));
 
+/**
+ * What all types of room share of a function: its syntax tree, and the digests of its nodes. A digest depends on
+ * `Home.isUnminified`, which each type finds out for itself.
+ *
+ * @typedef {{ syntax: Syntax, forms: Map<Node, string>, minifiedForms: Map<Node, string> }} Parsed
+ */
+/** @type {WeakMap<Function, Parsed>} */
+const parsed = new WeakMap();
+
+/** Throws if the function cannot be parsed. @param {Function} code */
+function parseOnce(code) {
+  if (!parsed.has(code))
+    parsed.set(code, { syntax: new Syntax(textOf(code)), forms: new Map(), minifiedForms: new Map() });
+  return /** @type {Parsed} */ (parsed.get(code));
+}
+
 class Home {
   /**
    * The weak collections that the code refers to. Compilers use these to implement private fields.
@@ -88,8 +104,7 @@ class Home {
   isUnminified = false;
   /** @type {Syntax | undefined} */
   #syntax;
-  /** @type {Map<Node, string>} */
-  #forms = new Map();
+  /** @type {number | undefined} */
   #shortMax;
 
   /** @param {Function} code @param {string} name its name in the index @param {Function} Class the class of `this` in it */
@@ -103,12 +118,11 @@ class Home {
     this.script = scriptOf(location?.scriptId ?? "");
     this.package = packageOf(code);
     this.library = this.package?.isOfGame ? undefined : this.package;
-    this.#shortMax = scopes.some(({ object }) => Object.keys(object).length > MANY_VARIABLES) ? 3 : 2;
   }
 
   /** Throws if the text cannot be parsed. */
   get syntax() {
-    return (this.#syntax ??= new Syntax(this.text));
+    return (this.#syntax ??= parseOnce(this.code).syntax);
   }
 
   /**
@@ -127,7 +141,9 @@ class Home {
    * @param {string} name
    */
   isStable(name) {
-    return this.isUnminified || name.length > this.#shortMax;
+    if (this.isUnminified) return true;
+    this.#shortMax ??= this.scopes.some(({ object }) => Object.keys(object).length > MANY_VARIABLES) ? 3 : 2;
+    return name.length > this.#shortMax;
   }
 
   /**
@@ -136,12 +152,13 @@ class Home {
    * @param {Node} node
    */
   formOf(node = this.syntax.root) {
-    if (!this.#forms.has(node))
-      this.#forms.set(
+    const forms = parseOnce(this.code)[this.isUnminified ? "forms" : "minifiedForms"];
+    if (!forms.has(node))
+      forms.set(
         node,
         this.syntax.formOf(node, (name) => this.isStable(name)),
       );
-    return String(this.#forms.get(node));
+    return String(forms.get(node));
   }
 
   /**

@@ -23,7 +23,6 @@ const OPTIONS = {
   allowSuperOutsideMethod: true,
   checkPrivateFields: false,
 };
-const DETAILS = ["operator", "kind", "computed", "async", "generator", "static", "optional", "prefix"];
 
 /**
  * A node of ESTree with its position in the tree. `role` is the field of `parent` that holds it, and its descendants are
@@ -34,7 +33,8 @@ const DETAILS = ["operator", "kind", "computed", "async", "generator", "static",
 /** @typedef {{ name: string, identifiers: any[], defs: any[], references: any[], scope: any }} Binding A declared variable. */
 
 /** @param {Node} node */
-const isFunction = ({ type }) => type.endsWith("FunctionExpression") || type === "FunctionDeclaration";
+const isFunction = ({ type }) =>
+  type === "ArrowFunctionExpression" || type === "FunctionExpression" || type === "FunctionDeclaration";
 
 /** @param {Node} node */
 const isClass = ({ type }) => type === "ClassExpression" || type === "ClassDeclaration";
@@ -51,6 +51,10 @@ function enclosing(node, test) {
 /** Returns the function or class field whose `this` a node sees, or nothing if that lies outside the text. @param {Node} node */
 const thisScopeOf = (node) =>
   enclosing(node, ({ type }) => /^(Function(Expression|Declaration)|PropertyDefinition|StaticBlock)$/.test(type));
+
+/** Returns what tells nodes of one type apart, other than names and children. @param {Node} node */
+const detailsOf = (node) =>
+  `${node.operator ?? ""},${node.kind ?? ""},${node.computed ?? ""},${node.async ?? ""},${node.generator ?? ""},${node.static ?? ""},${node.optional ?? ""},${node.prefix ?? ""}`;
 
 /** @param {string} text */
 function parseText(text) {
@@ -73,6 +77,8 @@ class Syntax {
   /** The identifiers that are assigned to, other than by their declaration. @type {Set<Node>} */
   assigned = new Set();
   #offset;
+  /** The result of `freeIn` for the whole text. @type {readonly Node[] | undefined} */
+  #free;
 
   /** Throws if the text cannot be parsed. @param {string} text */
   constructor(text) {
@@ -98,17 +104,25 @@ class Syntax {
 
   /** @param {Node} node */
   #list(node) {
-    const fields = Object.entries(node);
-    node.index = this.nodes.push(node) - 1;
-    for (const [role, field] of fields) {
-      for (const child of Array.isArray(field) ? field : [field]) {
-        if (typeof child?.type !== "string") continue;
-        this.#list(child);
-        child.parent = node;
-        child.role = role;
-      }
+    const index = this.nodes.push(node) - 1;
+    // Only the analysis of scopes needs this array, and a large game has hundreds of thousands of nodes.
+    node.range = undefined;
+    for (const role in node) {
+      const field = node[role];
+      if (typeof field !== "object") continue;
+      if (Array.isArray(field)) for (const child of field) this.#listChild(child, node, role);
+      else this.#listChild(field, node, role);
     }
+    node.index = index;
     node.last = this.nodes.length - 1;
+  }
+
+  /** @param {any} child any value of the field `role` @param {Node} parent @param {string} role */
+  #listChild(child, parent, role) {
+    if (typeof child?.type !== "string") return;
+    this.#list(child);
+    child.parent = parent;
+    child.role = role;
   }
 
   /** Returns a node and its descendants. @param {Node} node */
@@ -136,8 +150,9 @@ class Syntax {
     return this.nodes.filter((node) => node !== this.root && (isFunction(node) || isClass(node)));
   }
 
-  /** Returns the identifiers in a node whose variables are declared outside of it. @param {Node} node */
-  freeIn(node = this.root) {
+  /** Returns the identifiers in a node whose variables are declared outside of it. @param {Node} [node] @returns {readonly Node[]} */
+  freeIn(node) {
+    if (!node) return (this.#free ??= this.freeIn(this.root));
     return this.within(node).filter((one) => this.bindings.has(one) && !this.#isDeclaredIn(node, one));
   }
 
@@ -174,14 +189,9 @@ class Syntax {
       // esbuild repeats the names of functions and classes in calls of `__name`.
       return isIgnored(one) || one.parent?.callee?.name === "__name" ? "" : `${typeof one.value} ${one.value}`;
     };
-    const words = this.within(node).map((one) =>
-      [
-        one === node ? "" : one.role,
-        one.type,
-        one.last - one.index,
-        wordOf(one),
-        ...DETAILS.map((key) => one[key]),
-      ].join(),
+    const words = this.within(node).map(
+      (one) =>
+        `${one === node ? "" : one.role},${one.type},${one.last - one.index},${wordOf(one) ?? ""},${detailsOf(one)}`,
     );
     return digestOf(words.join("\n")).slice(0, 10);
   }

@@ -54,8 +54,9 @@ function savedKindOf(value) {
 
 /** Returns the list under a key of a map, which is made if it is missing. @template K, V @param {Map<K, V[]>} map @param {K} key */
 function listAt(map, key) {
-  if (!map.has(key)) map.set(key, []);
-  return /** @type {V[]} */ (map.get(key));
+  let list = map.get(key);
+  if (!list) map.set(key, (list = []));
+  return list;
 }
 
 /** Returns whether `list` has just the first `count` of `names`. @param {string[]} list @param {string[]} names @param {number} count */

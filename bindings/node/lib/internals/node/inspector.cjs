@@ -9,6 +9,7 @@ const { runInThisContext } = require("node:vm");
 const GROUP = "quorate";
 const BOX = 'globalThis[Symbol.for("quorate.inspected")]';
 const JOB = `${BOX}.value`;
+const BATCH_MAX = 100;
 
 /** @typedef {{ description: string, object: Record<string, any> }} Scope */
 /** @typedef {{ url: string, hash: string, length: number }} Script `hash` is that of its text. */
@@ -141,6 +142,15 @@ function firstScopesOf(code) {
   return /** @type {ReturnType<typeof scopesOf>} */ (inspected.get(code));
 }
 
+/** Fills the cache of `firstScopesOf` in batches, which is faster. @param {Function[]} functions */
+function inspectEach(functions) {
+  const missing = functions.filter((code) => !inspected.has(code));
+  while (missing.length > 0) {
+    const batch = missing.splice(0, BATCH_MAX);
+    scopesOfEach(batch).forEach((found, at) => inspected.set(batch[at], found));
+  }
+}
+
 /** Returns the innermost scope that has a variable. @param {Scope[]} scopes @param {string} name */
 const scopeWith = (scopes, name) => scopes.find(({ object }) => Object.hasOwn(object, name));
 
@@ -266,6 +276,7 @@ module.exports = {
   getPrivates,
   scopeWith,
   hiddenOf,
+  inspectEach,
   listScripts,
   loadedScripts,
   partsOfBound,
