@@ -142,6 +142,20 @@ const SCENES = {
     await until(() => machine.match.room.count === 4);
   },
 
+  async "a connection that breaks during a replay repeats no message"() {
+    const room = await enter("unheld");
+    machine.isCut = true;
+    for (let count = 0; count < 3; count++) await add(room, 300, "query", 200);
+    const { match } = machine;
+    await world.finish(machine.kill()());
+    await until(() => machine.match !== match && machine.match.room.count === 1);
+    room.reconnection.minDelay = room.reconnection.maxDelay = 2_000;
+    links.at(-1).break();
+    await world.pass(5_000);
+    await add(room);
+    assert.deepEqual(room.heard, upTo(4));
+  },
+
   async "an answer that is sent between two crashes waits for its prompt"() {
     const room = await enter("unheld");
     machine.isCut = true;

@@ -236,6 +236,7 @@ class Delivery {
     if (client.state === LEAVING || client.state === RECONNECTED) return;
     const ledger = this.#ledgerOf(client.sessionId);
     if (ticket.number !== ledger.handledOf(ticket.page) + 1) return;
+    if (ticket.time !== undefined) ledger.noteQueued(this.queueOf(client.sessionId)?.filter(isMessage).length ?? 0);
     ledger.count(ticket.page, ticket.number);
     this.hasChanged = true;
     if (ticket.time !== undefined && ledger.mayRepeat(this.match.room.maxMessagesPerSecond))

@@ -38,6 +38,12 @@ class Ledger {
   connection;
   /** The last handled input of each page. @type {Map<number, number>} */
   #handled = new Map();
+  /**
+   * Says of messages that have no numbers yet which input came before them: `handled`, for those up to the number `last`.
+   *
+   * @type {Array<{ last: number, handled: number }>}
+   */
+  #overtaken = [];
   #unseenBytes = 0;
   #waitingBytes = 0;
   /** How many repeated inputs are exempt from the rate limit, as of `#allowedAt`. */
@@ -84,6 +90,7 @@ class Ledger {
     if (page === this.page) return;
     this.confirm(this.sent);
     Object.assign(this, { page, sent: 0 });
+    this.#overtaken = [];
   }
 
   /** Keeps a message for the player's return. Returns false if another had to go for it. @param {Uint8Array} bytes */
@@ -95,9 +102,22 @@ class Ledger {
     return this.waiting.length === count;
   }
 
+  /**
+   * Call this before a repeated input is counted. The client would deliver a message again that seems to follow its answer.
+   *
+   * @param {number} queued how many messages wait for the player's connection
+   */
+  noteQueued(queued) {
+    const last = this.sent + this.waiting.length + queued;
+    if (last > (this.#overtaken.at(-1)?.last ?? this.sent)) this.#overtaken.push({ last, handled: this.handledOf() });
+  }
+
   /** Numbers a message, and returns its frame. @param {Uint8Array} bytes @param {number} time */
   number(bytes, time) {
-    return this.#keep(encode(MESSAGE, [time, ++this.sent, this.handledOf()], bytes));
+    const [earlier] = this.#overtaken;
+    this.sent++;
+    if (earlier?.last === this.sent) this.#overtaken.shift();
+    return this.#keep(encode(MESSAGE, [time, this.sent, earlier?.handled ?? this.handledOf()], bytes));
   }
 
   /** @param {Uint8Array} frame */
