@@ -125,6 +125,12 @@ function context({ cluster, isolateTests, alone }) {
   };
 }
 
+/** Returns whether this process seems to serve real players, and not a developer or a test. */
+function isDeployed() {
+  const { NODE_ENV, QUORATE_URL, QUORATE_SECRET, pm_id: idInPm2 } = process.env;
+  return Boolean(NODE_ENV === "production" || QUORATE_URL || QUORATE_SECRET || idInPm2) && !runsTests();
+}
+
 /** @type {Set<string>} */
 const folders = new Set();
 
@@ -146,4 +152,4 @@ function removeAtExit(folder) {
 // Set the id at load time. A test may spawn its servers before it creates a presence, and they must inherit the id.
 testRun();
 
-module.exports = { context, removeAtExit, runsTests, testRun };
+module.exports = { context, isDeployed, removeAtExit, runsTests, testRun };

@@ -5,7 +5,7 @@
 "use strict";
 
 const { isOutage } = require("../../client/bookkeeping.cjs");
-const { runsTests } = require("../../process/context.cjs");
+const { isDeployed, runsTests } = require("../../process/context.cjs");
 const { readSign } = require("../../client/life-sign.cjs");
 const { BUSY, RETURN_MS } = require("./arrival.cjs");
 const { Departure } = require("./departure.cjs");
@@ -197,9 +197,7 @@ async function stay(match, onBeforeShutdown) {
  * @param {import("../fleet.cjs").Fleet} fleet
  */
 async function isLastInDevelopment(fleet) {
-  const { NODE_ENV, QUORATE_URL, QUORATE_SECRET, pm_id: idInPm2 } = process.env;
-  const isDeployed = (NODE_ENV === "production" || QUORATE_URL || QUORATE_SECRET || idInPm2) && !runsTests();
-  if (isDeployed || fleet.hasCrashed || fleet.outage.isHalted) return false;
+  if (isDeployed() || fleet.hasCrashed || fleet.outage.isHalted) return false;
   const isLast = fleet.processes.others().then(
     async ({ size }) => size === 0 && !(await fleet.processes.hasHidden()),
     () => false,
