@@ -239,6 +239,7 @@ function make(core, schema, coreVersion, schemaVersion) {
       version: String(version),
       holdsSeats: holdSeats,
       holdsOutput: holdOutput,
+      choosesOutput: options.holdOutput !== undefined,
       sleepsDeeply: deepSleep,
       asksToHold: Boolean(options.holdSeats ?? options.reconnectSeconds),
       isSingleton: singleton,

@@ -371,6 +371,7 @@ class Repeating extends Dealing {
 for (const [what, Game, options, count] of [
   ["onReconnect", Repeating, {}, 0],
   ["holdOutput", Dealing, { holdOutput: true }, 0],
+  ["holdOutput turned off", Dealing, { holdOutput: false }, 0],
   ["neither", Dealing, {}, 1],
 ]) {
   const check = async (it) => {
@@ -382,6 +383,26 @@ for (const [what, Game, options, count] of [
   };
   scene(`a crash of a room with ${what} causes ${count} warnings about its messages`, Game, check, options);
 }
+
+scene("a deployed turn-based game is warned before any crash, unless it has chosen", Duel, async (it) => {
+  const warned = [];
+  world.on("report", (_, text) => warned.push(/'(\w+)' seems turn-based/.exec(text)?.[1] ?? text));
+  const define = (name, options) => {
+    world.server.define(name, world.quorate.movable(Dealing, options));
+    it.match.fleet.types.prepare(name);
+    matchMaker.removeRoomType(name);
+  };
+  define("local");
+  const { env } = process;
+  process.env = { NODE_ENV: "production" };
+  try {
+    for (const holdOutput of [true, false, undefined]) define(String(holdOutput), { holdOutput });
+  } finally {
+    process.env = env;
+  }
+  await world.pass();
+  assert.deepEqual(warned, ["undefined"]);
+});
 
 class Welcoming extends Hall {
   onJoin(client) {

@@ -1,4 +1,4 @@
-// Ties a room's inputs and outputs to its saves, for reliable clients and for `holdOutput`. The rest of the package calls
+// Ties a room's inputs and outputs to its saves, for reliable clients and for `holdOutput`. A running room calls
 // only this file. docs/internals/reliable-delivery.md has the design.
 //
 // Invariant: until a type of room has that option or meets such a client, its sockets and the times of its saves are
@@ -171,8 +171,8 @@ class Delivery {
 
   /** Warns after a crash if a game sends messages, but uses none of the ways to repeat or to hold them. */
   #warnOfStaleMessages() {
-    const { room } = this.match;
-    if (this.#isExpected || room.onReconnect || !habitsOf(this.match).sendsMessages) return;
+    const { room, plan } = this.match;
+    if (plan.choosesOutput || this.#isExpected || room.onReconnect || !habitsOf(this.match).sendsMessages) return;
     warnOnce(
       "QUORATE_MESSAGES_NOT_UNDONE",
       `a crash has set a room '${room.roomName}' back. What its players have learned from messages, such as a hand or a prompt, may now be wrong, and the match may hang. Prevent that with the option 'holdOutput' of movable, or send it again in onReconnect`,

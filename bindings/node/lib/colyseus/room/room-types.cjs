@@ -9,6 +9,8 @@ const { Classes } = require("../../graph/serialize/classes.cjs");
 const { editionsOf } = require("../../graph/serialize/package-owners.cjs");
 const { Program } = require("../../graph/analyze/program.cjs");
 const { digestOf, methodsOf } = require("../../graph/reflect/source.cjs");
+const { isDeployed } = require("../../process/context.cjs");
+const { reliesOnMessages } = require("../delivery/turn-based.cjs");
 const { refuseMisfit } = require("../save/migration.cjs");
 const { watchReceivers } = require("../tasks/callback-this.cjs");
 const { roomKinds } = require("../save/serializers.cjs");
@@ -33,6 +35,7 @@ const PLAN = Symbol("quorate.plan");
  * @property {string} version
  * @property {boolean} holdsSeats
  * @property {boolean} holdsOutput
+ * @property {boolean} choosesOutput whether the game has set `holdOutput` itself, even to false
  * @property {boolean} sleepsDeeply
  * @property {boolean} asksToHold whether the game has set `holdSeats` or `reconnectSeconds` itself
  * @property {boolean} isSingleton
@@ -192,6 +195,11 @@ class RoomTypes {
       warnOnce(
         "QUORATE_WALL_CLOCK_STEP",
         `the room '${name}' takes the time step \`${step}\` from Date, so it would play the whole pause of a move or a crash at once. Limit the step with Math.min, or use the one that setSimulationInterval passes`,
+      );
+    if (!hasHooks && !type.plan.choosesOutput && isDeployed() && reliesOnMessages(classes))
+      warnOnce(
+        "QUORATE_TURNS_NOT_HELD",
+        `the room '${name}' seems turn-based, and sends messages. A crash would undo its last moves, but not a hand or a prompt that a message has shown, so its match could hang. Give movable the option { holdOutput: true }, and wrap the client's room in reliable() of quorate/client. If it is a real-time game, or its state has all that players need, set { holdOutput: false }`,
       );
     this.internals.filterEvents(name, (event, room) => this.fleet.passes(event, room));
     this.#indexes.set(name, { Class: type.Class, classes });
