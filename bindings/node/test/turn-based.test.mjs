@@ -16,26 +16,31 @@ const STEPS = [
   "prompt(client)",
   "new Dealer().deal(client)",
 ];
-const LOOPS = [
-  "",
-  "",
-  "/* this.setTimestep() */",
-  "this.setSimulationInterval(() => {})",
-  "this.setTimestep(() => {})",
-];
+const TIMERS = ["// this.setTimestep", "this.setSimulationInterval", "this.setTimestep", "this.clock.setInterval"];
+const PERIODS = ["", "50", "1000", "1000 / RULES.rate", "RULES.seconds * 1000", "second"];
 
 const sourceOf = ({ pick, chance }) => `
+  const RULES = { rate: 30, seconds: 20 };
   const prompt = (client) => client.send("turn");
   class Dealer { deal(client) { prompt(client); } }
   class Base { ${chance(0.6) ? `onReconnect(client) { ${pick(STEPS)}; }` : ""} }
-  export class Game extends Base { move(client) { ${pick(LOOPS)}; ${pick(STEPS)}; } }`;
+  export class Game extends Base {
+    move(client) {
+      const second = 1000;
+      ${pick(TIMERS)}(() => {}, ${pick(PERIODS)});
+      ${pick(STEPS)};
+    }
+  }`;
 
 /** Returns what a hook has done. */
 function effectsOf(hook) {
   const effects = new Set();
   const send = () => effects.add("message");
-  const loop = () => effects.add("loop");
-  hook?.call({ broadcast: send, setSimulationInterval: loop, setTimestep: loop }, { send, sendBytes: send });
+  const loop = (_, ms = 16) => ms < 500 && effects.add("loop");
+  hook?.call(
+    { broadcast: send, setSimulationInterval: loop, setTimestep: loop, clock: { setInterval: loop } },
+    { send, sendBytes: send },
+  );
   return effects;
 }
 
