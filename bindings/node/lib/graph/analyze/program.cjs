@@ -281,11 +281,10 @@ class Program {
 
   /** Queues the search of a function, which is inspected together with those that are queued until then. @param {Function} code @param {() => void} search */
   #queueCode(code, search) {
+    if (this.#queuedCode.length === 0)
+      this.#queue.push(() => this.homes.size < FUNCTIONS_MAX && inspectEach(this.#queuedCode.splice(0)));
     if (!isNative(textOf(code))) this.#queuedCode.push(code);
-    this.#queue.push(() => {
-      if (this.#queuedCode[0] === code && this.homes.size < FUNCTIONS_MAX) inspectEach(this.#queuedCode.splice(0));
-      search();
-    });
+    this.#queue.push(search);
   }
 
   /** @param {any} object @param {string} name @param {number} depth */
