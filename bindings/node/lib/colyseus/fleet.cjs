@@ -12,6 +12,7 @@ const { isOutage } = require("../client/bookkeeping.cjs");
 const { checkDeploy } = require("../hosting/deploy-check.cjs");
 const { QuorateError } = require("../error.cjs");
 const { checkTransport } = require("../internals/colyseus/check.cjs");
+const { copyStateFrames } = require("../internals/colyseus/state-frames.cjs");
 const { Health } = require("../hosting/health.cjs");
 const { LOCAL } = require("../local/claims.cjs");
 const { Node } = require("../node.cjs");
@@ -185,6 +186,7 @@ class Fleet {
     this.serverState = servers.add();
     internals.onWaitForBoot(server, (isListen) => (isListen ? this.serverState.noteListening() : servers.noteCall()));
     setOwners(settings.packages);
+    copyStateFrames(internals);
     watchProcess();
     watchErrors();
     watchPresence(presence);

@@ -404,6 +404,26 @@ scene("a deployed turn-based game is warned before any crash, unless it has chos
   assert.deepEqual(warned, ["undefined"]);
 });
 
+scene("a state and its patches stay intact while they wait in a socket", Hall, async (it) => {
+  const { room, stays } = it;
+  const block = (player) => player.link.server.cork();
+  block(stays);
+  room.state.title = "first";
+  await world.pass(100);
+  block(it.drops);
+  room.sendFullState(room.clients[1]);
+  room.state.round = 7;
+  await world.pass(100);
+  await it.enter();
+  for (const player of [stays, it.drops]) {
+    const seen = [];
+    player.room.onStateChange(({ title, round }) => seen.push(`${title} ${round}`));
+    player.link.server.uncork();
+    await world.pass();
+    assert.deepEqual(seen, ["first undefined", "first 7"]);
+  }
+});
+
 class Welcoming extends Hall {
   onJoin(client) {
     client.send("welcome", 1, { afterNextPatch: true });

@@ -8,6 +8,7 @@
 //                    the global WebSocket, before Node.js 22      let Colyseus reconnect a client
 // schema.cjs         ids, change trees and views                  restore a state under its old ids
 // patches.cjs        the encoding of patches                      send a returning client the difference
+// state-frames.cjs   the results of the encoder                   keep a frame intact while it waits in a socket
 // patch-timer.cjs    a room's patch timer, encoder and queues     stop the empty patches of a waiting room
 // player-socket.cjs  a player's WebSocket                         wait for the cluster; note a deliberate close
 // matchmaker.cjs     invokeMethod, getAvailableRooms              retry joins, and give their errors a status
