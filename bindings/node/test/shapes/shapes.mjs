@@ -724,13 +724,22 @@ await play(
     // On a busy machine, its creation outlasts the time for which Colyseus keeps an empty room.
     autoDispose = false;
     few = [{}];
-    many = Array.from({ length: 100_000 }, (_, at) => ({ at }));
+    many = Array.from({ length: 70_000 }, (_, at) => ({ at }));
   },
   {},
   async (game) => {
-    for (let count = 0; count < 4 || (count < 100 && warnings.length === 0); count++) await save(game.room);
+    const { many } = game.room;
+    // The size at which a save takes longer than a frame depends on the machine.
+    while (warnings.length === 0) {
+      many.push(...Array.from({ length: 10_000 }, (_, at) => ({ at })));
+      await save(game.room);
+    }
+    await save(game.room);
     assert.equal(warnings.length, 1);
-    assert.match(warnings[0], /blocks the event loop.*largest field is this\.many, with 100001 objects/);
+    assert.match(
+      warnings[0],
+      RegExp(`blocks the event loop.*largest field is this\\.many, with ${many.length + 1} objects`),
+    );
   },
 );
 
