@@ -3,13 +3,16 @@ import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
-import { connect } from "node:net";
+import { connect, createServer as createTcpServer } from "node:net";
+import { PassThrough } from "node:stream";
 import { buffer } from "node:stream/consumers";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Node } from "quorate";
 import { forwardUpgrade, receiveUpgrade } from "../lib/forwarding/requests.cjs";
 import { read } from "../lib/forwarding/frames.cjs";
+import { watchOwner } from "../lib/forwarding/socket-passing.cjs";
+import { readSign } from "../lib/client/life-sign.cjs";
 import { until } from "./cluster.mjs";
 
 /** Returns the player's socket, the forwarder's socket and the owner's stream. The player has sent "head early". */
@@ -75,3 +78,16 @@ for (const copier of process.platform === "win32" ? ["JavaScript"] : ["the addon
     });
   }
 }
+
+test("a passed socket stays open for a young player whose owner has just been seen running", async () => {
+  const owner = createTcpServer((socket) => socket.end("owner running\n"));
+  await once(owner.listen(0, "127.0.0.1"), "listening");
+  const sign = { host: "127.0.0.1", port: owner.address().port, node: "owner", limitMs: 60_000 };
+  await until("the owner's answer", async () => (await readSign(sign)) === "running");
+  owner.close();
+  const [stream, socket] = [new PassThrough(), new PassThrough()];
+  watchOwner(stream, socket, sign, performance.now() + 3_600_000);
+  await once(stream.destroy(), "close");
+  await until("the owner's death", async () => (await readSign(sign)) === "gone");
+  assert.equal(socket.destroyed, false);
+});

@@ -93,9 +93,10 @@ function watchOwner(stream, socket, sign, openUntil) {
   stream.on("end", () => stream.destroy()).resume();
   stream.once("close", async () => {
     if (stream.readableEnded) return void socket.destroy();
+    // The sign's cached answer may be from just before the owner's death, so even "running" must not end this wait.
+    await sleep(Math.max(0, openUntil - performance.now()), undefined, { ref: false });
     let state = await readSign(sign);
     while (isStalled(state)) state = await sleep(POLL_MS, undefined, { ref: false }).then(() => readSign(sign));
-    if (state !== "running") await sleep(Math.max(0, openUntil - performance.now()), undefined, { ref: false });
     // Closing a copy has no effect on the connection, unless it is the last. Ending it has.
     if (state === "running") socket.destroy();
     else /** @type {Socket} */ (socket).destroySoon();
