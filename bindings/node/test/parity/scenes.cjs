@@ -3,7 +3,7 @@
 
 const { playScenes, scene, world } = require("./scene.cjs");
 const assert = require("node:assert/strict");
-const { Card, Room, State, matchMaker } = require("./pieces.cjs");
+const { Card, Deferred, Room, State, matchMaker } = require("./pieces.cjs");
 
 class Duel extends Room {
   state = new State();
@@ -423,6 +423,37 @@ scene("a state and its patches stay intact while they wait in a socket", Hall, a
     assert.deepEqual(seen, ["first undefined", "first 7"]);
   }
 });
+
+class Ending extends Hall {
+  onDispose() {
+    this.hasEnded = true;
+  }
+}
+
+for (const [what, holderOf, name, options] of [
+  ["its claim", ({ node }) => node, "claim"],
+  ["its first save", () => world.part("save/saver").Saver.prototype, "write"],
+  ["its turn as a singleton", ({ node }) => node, "claim", { singleton: true }],
+])
+  scene(`a new room that has waited long for ${what} still waits for its first player`, Hall, async (it) => {
+    const holder = holderOf(it.match.fleet);
+    const original = holder[name];
+    const { promise: released, resolve: release } = new Deferred();
+    holder[name] = function (...words) {
+      holder[name] = original;
+      return Promise.all([original.apply(this, words), released]).then(([result]) => result);
+    };
+    world.server.define("late", world.quorate.movable(Ending, options));
+    const created = matchMaker.createRoom("late", {});
+    await world.pass(20_000);
+    release();
+    const room = matchMaker.getLocalRoomById((await world.finish(created)).roomId);
+    await world.pass(14_000);
+    assert.equal(room.hasEnded, undefined);
+    await world.pass(2_000);
+    assert.equal(room.hasEnded, true);
+    matchMaker.removeRoomType("late");
+  });
 
 class Welcoming extends Hall {
   onJoin(client) {

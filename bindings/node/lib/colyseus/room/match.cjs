@@ -165,7 +165,7 @@ class Match {
       this.shape = Shape.of(internals.trees, this.hasSchema ? room.state.constructor : undefined);
       this.kind = kindFor(internals.line, room.roomName, plan.version, this.shape);
       if (arrival) await arrival.host(this);
-      else if (!(await this.#begin(room.roomId === givenId))) return;
+      else if (!(await internals.keepWhileCreating(room, () => this.#begin(room.roomId === givenId)))) return;
       this.stage = "playing";
       internals.saveReservations(
         room,
@@ -178,7 +178,8 @@ class Match {
       fleet.processes.noteLoad();
     };
     try {
-      await (plan.isSingleton && !arrival ? fleet.singletons.create(this, build) : build());
+      if (!plan.isSingleton || arrival) await build();
+      else await internals.keepWhileCreating(room, () => fleet.singletons.create(this, build));
     } finally {
       // Colyseus calls `onDispose` even for a room whose `onCreate` has failed or was skipped.
       if (!isIntercepted) intercept();
@@ -224,7 +225,8 @@ class Match {
    * @param {Promise<boolean>} inserted the write of the new room's listing
    */
   async withFirstSave(inserted) {
-    const [saved] = await Promise.allSettled([this.#firstSave, inserted]);
+    const written = Promise.allSettled([this.#firstSave, inserted]);
+    const [saved] = await this.internals.keepWhileCreating(this.room, () => written);
     if (saved.status === "fulfilled") return inserted;
     this.internals.discard(this.room);
     return throwWithStatus(saved.reason);

@@ -5,6 +5,7 @@
 
 const { checkFeatures, missingOfColyseus } = require("./check.cjs");
 const { QuorateError } = require("../../error.cjs");
+const { suspendDuring } = require("../node/timers.cjs");
 const { Trees } = require("./schema.cjs");
 
 /** The major version of `@colyseus/schema` that each supported line needs. @type {Record<string, number>} */
@@ -422,6 +423,18 @@ class Internals {
   endWaitForFirstPlayer(room) {
     clearTimeout(room["_autoDisposeTimeout"]);
     Object.assign(room, { _autoDisposeTimeout: undefined });
+  }
+
+  /**
+   * Suspends that timer while a step of the room's creation waits for the cluster. Colyseus would dispose of the room,
+   * but then still list it, and its players would get no patch.
+   *
+   * @template T
+   * @param {Room} room
+   * @param {() => Promise<T>} step
+   */
+  keepWhileCreating(room, step) {
+    return suspendDuring(room["_autoDisposeTimeout"], step);
   }
 
   /** Does what Colyseus does when a connection ends. @param {Room} room @param {Client} client @param {number} code @returns {Promise<void>} */

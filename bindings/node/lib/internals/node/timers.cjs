@@ -33,6 +33,24 @@ function reschedule(interval, ms, periodMs) {
 /** Returns whether a timer has fired or was cleared; undefined for a fake one. @param {any} timeout @returns {boolean | undefined} */
 const hasEnded = (timeout) => timeout._destroyed;
 
+/**
+ * Keeps a timeout from firing while `work` runs, and then starts it afresh, unless it was cleared.
+ *
+ * @template T
+ * @param {any} timeout
+ * @param {() => Promise<T>} work
+ */
+async function suspendDuring(timeout, work) {
+  if (!timeout || hasEnded(timeout) !== false || !CAN_RESCHEDULE) return work();
+  const ms = timeout._idleTimeout;
+  rearm(timeout, NEVER_MS);
+  try {
+    return await work();
+  } finally {
+    if (!hasEnded(timeout)) rearm(timeout, ms);
+  }
+}
+
 /** Returns the period of an interval, or null for a timeout. @param {any} timeout @returns {number | null} */
 const periodOf = (timeout) => timeout._repeat;
 
@@ -67,4 +85,14 @@ function patchClocks({ now, timeOrigin, uptime, osUptime, hrtime }) {
   syncBuiltinESMExports();
 }
 
-module.exports = { CAN_RESCHEDULE, NEVER_MS, hasEnded, patchClocks, patchTimers, periodOf, rearm, reschedule };
+module.exports = {
+  CAN_RESCHEDULE,
+  NEVER_MS,
+  hasEnded,
+  patchClocks,
+  patchTimers,
+  periodOf,
+  rearm,
+  reschedule,
+  suspendDuring,
+};
