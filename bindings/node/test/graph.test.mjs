@@ -228,6 +228,30 @@ test("an object that lacks the private fields of its class does not hide those o
   await new Promise(setImmediate);
 });
 
+test("a refusal names all private members of a class at once", () => {
+  class Hero {
+    #health;
+    constructor(health) {
+      this.#health = health;
+    }
+    #heal() {
+      this.#health++;
+    }
+    rest() {
+      this.#heal();
+    }
+  }
+  const side = create(
+    class {
+      spawn() {
+        this.hero = new Hero(3);
+      }
+    },
+  );
+  side.self.spawn();
+  assert.throws(() => save(side), /is a Hero with the private members #health, #heal\./);
+});
+
 test("a long chain needs no deep stack", () => {
   const side = create(class {});
   for (let at = 0; at < 30_000; at++) side.self.head = { at, next: side.self.head };

@@ -570,8 +570,8 @@ class Writer {
         (Class.length > 0 && !this.origin.labels.has(value)))
     ) {
       this.refuse(
-        `is a ${Class.name} with the private field ${privates[0]}`,
-        "Use ordinary fields, or give the arguments of its constructor defaults",
+        `is a ${Class.name} with the private member${privates.length > 1 ? "s" : ""} ${privates.join(", ")}`,
+        "Use ordinary fields and methods, or give the arguments of its constructor defaults",
       );
     }
     return this.classes
