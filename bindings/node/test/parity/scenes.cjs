@@ -69,6 +69,20 @@ scene("a promise in a field is reported only if it stays pending", Hall, async (
   assert.match(it.match.obstacle, /this.loading is a promise/);
 });
 
+class Polling extends Hall {
+  begin() {
+    (async () => {
+      await new Promise(() => {});
+    })();
+  }
+}
+
+scene("a function without a name that keeps waiting is reported by its place", Polling, async (it) => {
+  it.room.begin();
+  await world.pass(30_000);
+  assert.match(it.match.obstacle, /^the function at scenes\.cjs:\d+ is still running/);
+});
+
 class Booked extends Hall {
   onCreate(options, { restored }) {
     if (restored) throw new Error("booked already");

@@ -37,6 +37,12 @@ const SPLIT = "Split that code into methods, and call them with after() or every
 /** @typedef {import("./format.cjs").Saved} Saved */
 /** @typedef {import("../../graph/serialize/baseline.cjs").Written} Written */
 
+/** @param {string | { title: string }} what a task, or the name or the description of a function */
+function titleOf(what) {
+  if (typeof what !== "string") return what.title;
+  return what.includes(" ") ? what : `${what}()`;
+}
+
 /**
  * Returns the oldest async call of a room that a move would cut off. `ownMs` is its age without the waits for `save(room)`.
  *
@@ -46,7 +52,7 @@ function workOf({ activity, seats, hasHooks }) {
   const work = hasHooks ? undefined : activity.work().find(({ seat }) => !seats.all.get(seat ?? "")?.reconnection);
   return (
     work && {
-      title: typeof work.what === "string" ? `${work.what}()` : work.what.title,
+      title: titleOf(work.what),
       ms: performance.now() - work.since,
       ownMs: activity.callClock.now - work.ownSince,
     }

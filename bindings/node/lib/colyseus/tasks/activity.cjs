@@ -9,7 +9,7 @@
 
 const { types } = require("node:util");
 const { hasPlainPatches } = require("../../internals/colyseus/patch-timer.cjs");
-const { callerIn, scopes } = require("./async-context.cjs");
+const { callerIn, functionOf, scopes } = require("./async-context.cjs");
 const { markAsCall } = require("./awaits.cjs");
 const { CallClock } = require("./call-clock.cjs");
 const { runWithReceiver, thisOf } = require("./callback-this.cjs");
@@ -406,7 +406,7 @@ class Activity {
       if (!work.trace) continue;
       const caller = callerIn(work.trace);
       work.trace = undefined;
-      if (caller && this.owns(caller)) work.what = caller.frames[0].getFunctionName() ?? work.what;
+      if (caller && this.owns(caller)) work.what = functionOf(caller);
       else this.#work.delete(work);
     }
     return [...this.#work];

@@ -5,6 +5,7 @@
 "use strict";
 
 const { AsyncLocalStorage } = require("node:async_hooks");
+const { basename } = require("node:path");
 const { isIpcTimeout } = require("../../internals/colyseus/ipc.cjs");
 const { patchTimers } = require("../../internals/node/timers.cjs");
 const { FRAMES, framesBelow, framesIn, traceOf } = require("../../internals/node/stack.cjs");
@@ -78,6 +79,10 @@ function callerIn(trace) {
 
 /** @param {Function} callee */
 const callerOf = (callee, frames = FRAMES) => callerIn(traceOf(callee, frames));
+
+/** Returns the name of a caller's function, or else its place. @param {{ frames: NodeJS.CallSite[] }} caller */
+const functionOf = ({ frames: [frame] }) =>
+  frame.getFunctionName() ?? `the function at ${basename(String(frame.getFileName()))}:${frame.getLineNumber()}`;
 
 /** Returns the file of the code that has called into this package. */
 const callingFile = () =>
@@ -197,6 +202,7 @@ module.exports = {
   callerIn,
   callerOf,
   callingFile,
+  functionOf,
   leaveScope,
   outside,
   prolongNextTimeout,
