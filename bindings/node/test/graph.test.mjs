@@ -235,7 +235,7 @@ test("a refusal names all private members of a class at once", () => {
       this.#health = health;
     }
     #heal() {
-      this.#health++;
+      return ++this.#health;
     }
     rest() {
       this.#heal();

@@ -3,7 +3,7 @@
 
 const { playScenes, scene, world } = require("./scene.cjs");
 const assert = require("node:assert/strict");
-const { Card, Deferred, Room, State, matchMaker } = require("./pieces.cjs");
+const { Card, Deferred, Room, State, line, matchMaker } = require("./pieces.cjs");
 
 class Duel extends Room {
   state = new State();
@@ -439,13 +439,20 @@ scene("a state and its patches stay intact while they wait in a socket", Hall, a
 });
 
 class Ending extends Hall {
+  async onCreate() {
+    await this.presence.smembers("codes");
+  }
+
   onDispose() {
     this.hasEnded = true;
   }
 }
 
 for (const [what, holderOf, name, options] of [
+  ["the presence in its onCreate", ({ presence }) => presence, "smembers"],
   ["its claim", ({ node }) => node, "claim"],
+  ["its listing", ({ driver }) => driver, line === "0.17" ? "persist" : "insert"],
+  ["its subscription", ({ presence }) => presence, "subscribe"],
   ["its first save", () => world.part("save/saver").Saver.prototype, "write"],
   ["its turn as a singleton", ({ node }) => node, "claim", { singleton: true }],
 ])
@@ -462,12 +469,44 @@ for (const [what, holderOf, name, options] of [
     await world.pass(20_000);
     release();
     const room = matchMaker.getLocalRoomById((await world.finish(created)).roomId);
+    assert.equal(holder[name], original);
     await world.pass(14_000);
     assert.equal(room.hasEnded, undefined);
     await world.pass(2_000);
     assert.equal(room.hasEnded, true);
     matchMaker.removeRoomType("late");
   });
+
+scene("an empty room ends even if its type was defined twice", Hall, async () => {
+  const Movable = world.quorate.movable(Ending);
+  for (let round = 0; round < 2; round++) {
+    world.server.define("twice", Movable);
+    const room = matchMaker.getLocalRoomById((await world.finish(matchMaker.createRoom("twice", {}))).roomId);
+    await world.pass(16_000);
+    assert.equal(room.hasEnded, true);
+    matchMaker.removeRoomType("twice");
+  }
+});
+
+scene("a room whose onCreate hangs is stopped in the end", Hall, async () => {
+  let hasEnded = false;
+  class Hanging extends Hall {
+    onCreate() {
+      return new Promise(() => {});
+    }
+
+    onDispose() {
+      hasEnded = true;
+    }
+  }
+  world.server.define("hanging", world.quorate.movable(Hanging, { leaveOut: ["hasEnded"] }));
+  // Without other rooms, the ten minutes pass quickly.
+  await world.finish(Promise.all(matchMaker.disconnectAll()));
+  matchMaker.createRoom("hanging", {});
+  await world.pass(601_000);
+  assert.equal(hasEnded, true);
+  matchMaker.removeRoomType("hanging");
+});
 
 class Welcoming extends Hall {
   onJoin(client) {

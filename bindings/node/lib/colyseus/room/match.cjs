@@ -145,6 +145,7 @@ class Match {
     this.delivery.isSetBack = Boolean(arrival?.isSetBack);
     // A client keeps the address from its reservation, and would retry it after this process has ended.
     if (!fleet.settings.keepsPublicAddress) delete internals.listing(room).publicAddress;
+    internals.postponeWaitForFirstPlayer(room);
     const givenId = room.roomId;
     let isIntercepted = false;
     const build = async () => {
@@ -154,6 +155,8 @@ class Match {
       fleet.monitor.noteRoom(this.activity);
       const run = () => this.activity.run("onCreate", () => onCreate(options, { restored: Boolean(arrival) }));
       await (arrival ? arrival.runOnCreate(this.activity, run) : run());
+      // Turning `autoDispose` on starts a new timer.
+      internals.postponeWaitForFirstPlayer(room);
       isIntercepted = true;
       intercept();
       if (plan.State && room.state?.constructor !== plan.State) {
@@ -165,7 +168,7 @@ class Match {
       this.shape = Shape.of(internals.trees, this.hasSchema ? room.state.constructor : undefined);
       this.kind = kindFor(internals.line, room.roomName, plan.version, this.shape);
       if (arrival) await arrival.host(this);
-      else if (!(await internals.keepWhileCreating(room, () => this.#begin(room.roomId === givenId)))) return;
+      else if (!(await this.#begin(room.roomId === givenId))) return;
       this.stage = "playing";
       internals.saveReservations(
         room,
@@ -178,8 +181,7 @@ class Match {
       fleet.processes.noteLoad();
     };
     try {
-      if (!plan.isSingleton || arrival) await build();
-      else await internals.keepWhileCreating(room, () => fleet.singletons.create(this, build));
+      await (plan.isSingleton && !arrival ? fleet.singletons.create(this, build) : build());
     } finally {
       // Colyseus calls `onDispose` even for a room whose `onCreate` has failed or was skipped.
       if (!isIntercepted) intercept();
@@ -225,8 +227,7 @@ class Match {
    * @param {Promise<boolean>} inserted the write of the new room's listing
    */
   async withFirstSave(inserted) {
-    const written = Promise.allSettled([this.#firstSave, inserted]);
-    const [saved] = await this.internals.keepWhileCreating(this.room, () => written);
+    const [saved] = await Promise.allSettled([this.#firstSave, inserted]);
     if (saved.status === "fulfilled") return inserted;
     this.internals.discard(this.room);
     return throwWithStatus(saved.reason);

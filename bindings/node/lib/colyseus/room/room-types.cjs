@@ -167,6 +167,12 @@ class RoomTypes {
     }
   }
 
+  /** Returns whether an event of a type's handler reaches the game. @type {(event: string, room: any) => boolean} */
+  #onEvent = (event, room) => {
+    if (event === "create") this.internals.beginWaitForFirstPlayer(room);
+    return this.fleet.passes(event, room);
+  };
+
   /**
    * Returns the analysis of the code that a room type can reach. The first call builds it, and wraps the emitters and
    * methods that it finds.
@@ -175,6 +181,8 @@ class RoomTypes {
    */
   classesOf(name) {
     const type = /** @type {ReturnType<RoomTypes["all"]>[number]} */ (this.all().find((one) => one.name === name));
+    // A type that is defined again has a new handler, even with the same class.
+    this.internals.filterEvents(name, this.#onEvent);
     const known = this.#indexes.get(name);
     if (known && known.Class === type.Class) return known.classes;
     const program = this.#search(type);
@@ -201,7 +209,6 @@ class RoomTypes {
         "QUORATE_TURNS_NOT_HELD",
         `the room '${name}' seems turn-based, and sends messages. A crash would undo its last moves, but not a hand or a prompt that a message has shown, so its match could hang. Give movable the option { holdOutput: true }, and wrap the client's room in reliable() of quorate/client. If it is a real-time game, or its state has all that players need, set { holdOutput: false }`,
       );
-    this.internals.filterEvents(name, (event, room) => this.fleet.passes(event, room));
     this.#indexes.set(name, { Class: type.Class, classes });
     return classes;
   }

@@ -5,12 +5,16 @@
 
 const { checkFeatures, missingOfColyseus } = require("./check.cjs");
 const { QuorateError } = require("../../error.cjs");
-const { suspendDuring } = require("../node/timers.cjs");
+const { postpone, restart } = require("../node/timers.cjs");
 const { Trees } = require("./schema.cjs");
 
 /** The major version of `@colyseus/schema` that each supported line needs. @type {Record<string, number>} */
 const SCHEMAS = { 0.17: 4, 0.18: 5 };
 const LINES = Object.keys(SCHEMAS);
+/** How long an empty room is kept while it is created. The limit stops the timers of a room whose `onCreate` hangs. */
+const CREATION_MAX_MS = 10 * 60_000;
+/** The filter of each room handler's events. @type {WeakMap<object, Function>} */
+const filters = new WeakMap();
 /** The fields that `@colyseus/testing` adds to a room. */
 const TESTING_FIELDS = ["_waitingForMessage", "_waitingForPatch", "_waitingForTimestep"];
 // The methods through which the matchmaker asks a room about held seats. Other releases call them by these names.
@@ -213,6 +217,8 @@ class Internals {
    */
   filterEvents(name, filter) {
     const handler = this.core.matchMaker.getAllHandlers()[name];
+    if (filters.get(handler) === filter) return;
+    filters.set(handler, filter);
     handler.emit = (/** @type {any[]} */ ...words) =>
       filter(words[0], words[1]) && Object.getPrototypeOf(handler).emit.apply(handler, words);
   }
@@ -426,15 +432,18 @@ class Internals {
   }
 
   /**
-   * Suspends that timer while a step of the room's creation waits for the cluster. Colyseus would dispose of the room,
-   * but then still list it, and its players would get no patch.
+   * Postpones that timer until `beginWaitForFirstPlayer`, because a creation may wait long for the cluster. Colyseus would
+   * dispose of the room, but then still list it, and its players would get no patch.
    *
-   * @template T
    * @param {Room} room
-   * @param {() => Promise<T>} step
    */
-  keepWhileCreating(room, step) {
-    return suspendDuring(room["_autoDisposeTimeout"], step);
+  postponeWaitForFirstPlayer(room) {
+    postpone(room["_autoDisposeTimeout"], CREATION_MAX_MS);
+  }
+
+  /** @param {Room} room */
+  beginWaitForFirstPlayer(room) {
+    restart(room["_autoDisposeTimeout"]);
   }
 
   /** Does what Colyseus does when a connection ends. @param {Room} room @param {Client} client @param {number} code @returns {Promise<void>} */

@@ -33,22 +33,21 @@ function reschedule(interval, ms, periodMs) {
 /** Returns whether a timer has fired or was cleared; undefined for a fake one. @param {any} timeout @returns {boolean | undefined} */
 const hasEnded = (timeout) => timeout._destroyed;
 
-/**
- * Keeps a timeout from firing while `work` runs, and then starts it afresh, unless it was cleared.
- *
- * @template T
- * @param {any} timeout
- * @param {() => Promise<T>} work
- */
-async function suspendDuring(timeout, work) {
-  if (!timeout || hasEnded(timeout) !== false || !CAN_RESCHEDULE) return work();
-  const ms = timeout._idleTimeout;
-  rearm(timeout, NEVER_MS);
-  try {
-    return await work();
-  } finally {
-    if (!hasEnded(timeout)) rearm(timeout, ms);
-  }
+/** The delays of the postponed timeouts. @type {WeakMap<object, number>} */
+const ownDelays = new WeakMap();
+
+/** Makes a pending timeout fire only in `ms`, unless `restart` is called for it. @param {any} timeout @param {number} ms */
+function postpone(timeout, ms) {
+  if (!timeout || hasEnded(timeout) !== false || !CAN_RESCHEDULE || ownDelays.has(timeout)) return;
+  ownDelays.set(timeout, timeout._idleTimeout);
+  rearm(timeout, ms);
+}
+
+/** Starts a postponed timeout afresh with its own delay, unless it has ended. @param {any} timeout */
+function restart(timeout) {
+  const ms = ownDelays.get(timeout);
+  ownDelays.delete(timeout);
+  if (ms !== undefined && !hasEnded(timeout)) rearm(timeout, ms);
 }
 
 /** Returns the period of an interval, or null for a timeout. @param {any} timeout @returns {number | null} */
@@ -92,7 +91,8 @@ module.exports = {
   patchClocks,
   patchTimers,
   periodOf,
+  postpone,
   rearm,
   reschedule,
-  suspendDuring,
+  restart,
 };
