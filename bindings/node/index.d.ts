@@ -256,10 +256,13 @@ export declare class Node implements Commands {
   /** What `/status` of a node says: ids, members, voters, leader, peer streams. */
   status(): Promise<Status>;
   /**
-   * Gives the lead and the vote to processes that stay, and keeps serving. Resolves when this node has no vote, when no other
-   * process stays, or after 10 s without a leader. It is called automatically when Colyseus shuts down, and on a SIGTERM or SIGINT that the program handles.
+   * Gives the lead to a process that stays, and keeps serving. The vote moves too, unless the cluster would then survive fewer
+   * failures. Resolves when that is done, when no other process stays, or after 10 s without a leader. It is called automatically
+   * when Colyseus shuts down, and on a SIGTERM or SIGINT that the program handles.
    */
   drain(): Promise<void>;
+  /** Ends a drain, so that this process is a full member again. It has no effect once the node has begun to leave. */
+  cancelDrain(): void;
   /** Ends what is under way, hands over and leaves. Waits while another process receives the state from this one, else up to three seconds. */
   leave(): Promise<void>;
   on<E extends keyof NodeEvents>(event: E, listener: (details: NodeEvents[E]) => void): this;

@@ -473,6 +473,11 @@ impl Consensus {
         self.shared.voters.tracker.set_draining(nodes);
     }
 
+    /// Returns the draining nodes whose votes stay where they are, while this node leads.
+    pub(crate) fn kept_drainers(&self) -> watch::Receiver<BTreeSet<NodeId>> {
+        self.shared.voters.tracker.kept_drainers.subscribe()
+    }
+
     /// Sets the nodes that a leaving node waits for, and those that it need not wait for.
     pub(crate) fn set_turnover(&self, turnover: Turnover) {
         self.shared.voters.tracker.lock().gossip = turnover;

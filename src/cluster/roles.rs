@@ -109,9 +109,9 @@ impl Consensus {
         }
     }
 
-    /// Marks this node as draining, so that it is the last choice as a replica or gateway.
-    pub(crate) fn begin_drain(&self) {
-        self.shared.replica.copy.is_draining.store(true, Ordering::SeqCst);
+    /// Sets whether this node drains, which makes it the last choice as a replica or gateway.
+    pub(crate) fn set_own_drain(&self, is_draining: bool) {
+        self.shared.replica.copy.is_draining.store(is_draining, Ordering::SeqCst);
         self.shared.replica.copy.changed.notify_one();
     }
 

@@ -200,6 +200,7 @@ impl Node {
             started: wall.now(),
             history: History::new(wall),
             life: watch::Sender::new(Life::FIRST),
+            drains: watch::Sender::default(),
             abrupt_stop: tokio::sync::OnceCell::new(),
             leave_hook: OnceLock::new(),
             leave_steps: Default::default(),

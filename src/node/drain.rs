@@ -1,4 +1,4 @@
-//! Draining: a node gives up its vote ahead of leaving, and keeps serving.
+//! Draining: a node offers its leadership and its vote ahead of leaving, and keeps serving.
 //!
 //! The node gossips that it drains, so every later leader knows. `cluster/voters` moves the
 //! votes. Invariant: a node that drains can still vote when no other node stays.
@@ -19,6 +19,8 @@ const DRAIN_FACT: &str = "drains";
 /// Gossip fact that says whether a node may vote. Leaders on 0.3.0 ignore [`DRAIN_FACT`], so a
 /// draining node also sets this to false while another node can take its vote.
 const VOTE_FACT: &str = "vote";
+/// Gossip fact in which a leader lists the draining nodes that keep their votes.
+const KEPT_FACT: &str = "kept-votes";
 /// How long a drain waits for a leader, without which no vote can move.
 const LEADER_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(2);
 
@@ -31,26 +33,26 @@ impl Node {
     /// Transfers this node's leadership and vote to nodes that stay, and keeps serving.
     ///
     /// Call this when the process begins to shut down, and [`Node::leave`] when its work is done.
-    /// If the process is killed in between, the cluster loses no voter. If all nodes are draining,
-    /// they vote as usual. A drain cannot be undone.
+    /// The nodes that stay get a majority of the votes, so the process may be killed in between.
+    /// This node keeps its vote if the cluster would otherwise survive fewer failures, as when it is
+    /// one of three. If all nodes are draining, they vote as usual.
     ///
-    /// Returns when this node has no vote, when no other node stays, or after 10 s without a leader.
-    /// A successor may first have to receive the state, however long that takes.
+    /// Returns when the votes have moved, when no other node stays, when the drain is
+    /// [cancelled](Node::cancel_drain), or after 10 s without a leader. A successor may first have
+    /// to receive the state, however long that takes.
     ///
     /// # Cancel safety
     /// This method is cancel safe: a drain that has started continues.
     pub fn drain(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            self.transition(&LifeEvent::DrainRequested);
-            self.0.consensus.begin_drain();
-            if self.0.config.node.vote {
-                self.0.membership.put(DRAIN_FACT, "true").await;
-            }
+            self.set_drain(true);
             let consensus = &self.0.consensus;
             let mut last_led = Instant::now();
             while self.life().is_running()
+                && *self.0.drains.borrow()
                 && consensus.votes()
                 && self.expects_successor()
+                && !self.keeps_vote()
                 && last_led.elapsed() < LEADER_TIMEOUT
             {
                 sleep(timeouts::STEP_INTERVAL).await;
@@ -59,6 +61,33 @@ impl Node {
                 }
             }
         })
+    }
+
+    /// Ends a [drain](Node::drain), so that this node is a full member again.
+    ///
+    /// This has no effect on a node that does not drain, or that has begun to leave.
+    pub fn cancel_drain(&self) {
+        if !self.is_leaving() {
+            self.set_drain(false);
+        }
+    }
+
+    fn set_drain(&self, is_draining: bool) {
+        let event = if is_draining { LifeEvent::DrainRequested } else { LifeEvent::DrainCancelled };
+        // The channel's lock keeps the three in step if two threads call this at once.
+        self.0.drains.send_if_modified(|drains| {
+            self.transition(&event);
+            self.0.consensus.set_own_drain(is_draining);
+            std::mem::replace(drains, is_draining) != is_draining
+        });
+    }
+
+    /// Returns `true` if the leader has decided that this draining node keeps its vote.
+    fn keeps_vote(&self) -> bool {
+        let view = self.0.membership.view();
+        let leader = self.0.consensus.leader().and_then(|leader| view.get(&leader));
+        let kept = leader.and_then(|leader| leader.facts.others.get(KEPT_FACT));
+        kept.is_some_and(|kept| kept.split(',').any(|id| id == self.0.id.to_string()))
     }
 
     /// Like [`Self::has_staying_peer`], but also counts the nodes that gossip does not show yet.
@@ -83,27 +112,59 @@ impl Node {
     }
 }
 
-/// Reports draining members to consensus until the node leaves.
+/// Gossips this node's drain and its decisions as a leader, and reports draining members to
+/// consensus, until the node leaves.
 pub(super) async fn run(node: Node) {
     let mut views = node.0.membership.changes();
     let mut sessions = node.0.consensus.replicas();
-    let mut offers_vote = true;
+    let mut requests = node.0.drains.subscribe();
+    let mut decisions = node.0.consensus.kept_drainers();
+    let mut gossiped = Gossiped::default();
     loop {
         let view = views.borrow_and_update().clone();
         let draining = view.values().filter(|it| is_draining(&it.facts)).map(|it| it.id);
-        let draining: Vec<_> = draining.collect();
-        node.0.consensus.set_draining(&draining);
-        let drains = draining.contains(&node.0.id);
-        // Offer the vote exactly when no other node stays.
-        if drains && offers_vote == node.has_staying_peer() {
-            offers_vote = !offers_vote;
-            node.0.membership.put(VOTE_FACT, &offers_vote.to_string()).await;
-        }
+        node.0.consensus.set_draining(&draining.collect::<Vec<_>>());
+        let drains = *requests.borrow_and_update() && node.0.config.node.vote;
+        let kept: Vec<_> = decisions.borrow_and_update().iter().map(NodeId::to_string).collect();
+        let withholds_vote = drains && node.has_staying_peer();
+        gossiped.update(&node, Gossiped { drains, withholds_vote, kept: kept.join(",") }).await;
+        // The node owns the senders of the requests and of the decisions.
         tokio::select! {
             biased;
             () = node.ends() => return,
             changed = views.changed() => if changed.is_err() { return },
             changed = sessions.changed(), if drains => if changed.is_err() { return },
+            _ = requests.changed() => {}
+            _ = decisions.changed() => {}
         }
+    }
+}
+
+/// What this node gossips about drains.
+#[derive(Default)]
+struct Gossiped {
+    drains: bool,
+    withholds_vote: bool,
+    kept: String,
+}
+
+impl Gossiped {
+    /// Gossips what differs in `next`. [`VOTE_FACT`] is false only while [`DRAIN_FACT`] is set,
+    /// because a leader would otherwise take the vote away.
+    async fn update(&mut self, node: &Node, next: Self) {
+        let membership = &node.0.membership;
+        if next.drains && !self.drains {
+            membership.put(DRAIN_FACT, "true").await;
+        }
+        if next.withholds_vote != self.withholds_vote {
+            membership.put(VOTE_FACT, &(!next.withholds_vote).to_string()).await;
+        }
+        if self.drains && !next.drains {
+            membership.remove(DRAIN_FACT).await;
+        }
+        if next.kept != self.kept {
+            membership.put(KEPT_FACT, &next.kept).await;
+        }
+        *self = next;
     }
 }

@@ -1,7 +1,7 @@
 //! The state machine of a node's life, from its start to its leave or failure. Pure.
 //!
-//! `lifecycle.rs` makes the transitions, and ARCHITECTURE.md has the diagram. Invariant: a node
-//! never returns to an earlier state.
+//! `lifecycle.rs` makes the transitions, and ARCHITECTURE.md has the diagram. Invariant: only
+//! the cancellation of a drain returns a node to an earlier state.
 
 /// Where a node is in its life.
 ///
@@ -15,7 +15,7 @@ pub(super) enum Life {
     Syncing(Intent),
     /// Serves.
     Ready,
-    /// Serves, while its vote moves to a node that stays.
+    /// Serves, but is the last choice as a leader or a voter.
     Draining,
     /// Serves until the cluster no longer needs its vote and its copy, which may take minutes.
     HandingOver,
@@ -45,6 +45,7 @@ pub(super) enum LifeEvent {
     /// The session is open, and the messages of all other nodes arrive.
     CaughtUp,
     DrainRequested,
+    DrainCancelled,
     LeaveRequested,
     /// The cluster no longer needs this node's vote and copy, or no node can take them.
     Relieved,
@@ -69,6 +70,7 @@ impl Life {
                 Some(Self::Ready.with_intent(intent))
             }
             (_, Intent::Stay, LifeEvent::DrainRequested) => Some(self.with_intent(Intent::Drain)),
+            (_, Intent::Drain, LifeEvent::DrainCancelled) => Some(self.with_intent(Intent::Stay)),
             (_, Intent::Stay | Intent::Drain, LifeEvent::LeaveRequested) => {
                 Some(self.with_intent(Intent::Leave))
             }
@@ -156,6 +158,7 @@ mod tests {
             LifeEvent::EnteredCluster,
             LifeEvent::CaughtUp,
             LifeEvent::DrainRequested,
+            LifeEvent::DrainCancelled,
             LifeEvent::LeaveRequested,
             LifeEvent::Relieved,
             LifeEvent::Stopped,

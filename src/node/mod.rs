@@ -183,6 +183,8 @@ struct Inner {
     started: Timestamp,
     history: History,
     life: watch::Sender<Life>,
+    /// Whether the program has asked for a drain. That outlasts [`Life::Draining`] in a leave.
+    drains: watch::Sender<bool>,
     /// Completes when a failed node has stopped its modules.
     abrupt_stop: tokio::sync::OnceCell<()>,
     /// An optional hook that preserves the state when this node leaves.

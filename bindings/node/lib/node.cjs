@@ -204,10 +204,16 @@ class Node extends Commands {
     return this.handle.shared.native.hasCopy;
   }
 
-  /** Gives the lead and the vote to processes that stay, and keeps serving. @returns {Promise<void>} */
+  /** Offers the lead and the vote to processes that stay, and keeps serving. @returns {Promise<void>} */
   async drain() {
     const { shared } = this.handle;
+    shared.isDrainExplicit = true;
     await shared.ask((call) => shared.native.drain(call));
+  }
+
+  /** Ends a drain, so that this process is a full member again. @returns {void} */
+  cancelDrain() {
+    this.handle.shared.cancelDrain();
   }
 
   /** Ends what is under way, hands over, and leaves; a node that others in this process use goes on. */

@@ -195,7 +195,10 @@ class ClusterPresence extends Leaderboard {
   hset(key, field, value) {
     // An `await` here would keep the value in memory until the answer comes.
     if (key !== ROOM_COUNTS) return this.handle.command(["HSET", key, field, value]).then((count) => count > 0);
-    if (isOwnProcess(this, field)) this.phases.isStarting = false;
+    if (isOwnProcess(this, field)) {
+      this.phases.isStarting = false;
+      this.handle.shared.offerRooms();
+    }
     const writeLater = () => writeCount(this.handle, field, value, PATIENT | BACKGROUND).catch(warnOfWrite);
     if (isOwnProcess(this, field) && this.roomCounts.hold(value, writeLater)) return Promise.resolve(false);
     return writeCount(this.handle, field, value, PATIENT);

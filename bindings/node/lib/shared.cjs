@@ -111,7 +111,9 @@ class Shared {
     this.left = undefined;
     /** The drain that a shutdown has begun: the number of its call, and what to call at its end. */
     this.drain = undefined;
-    /** The id that Colyseus has for this process, once it has begun to shut down. */
+    /** Whether the program itself has asked for a drain. */
+    this.isDrainExplicit = false;
+    /** The id that Colyseus has for this process, while it shuts down or is excluded from new rooms. */
     this.endingProcessId = undefined;
     /** Whether Colyseus has waited for this node and seen it ready. `undefined` until it begins to wait. */
     this.hasBooted = undefined;
@@ -180,12 +182,27 @@ class Shared {
     native.leave(this.next(), false);
   }
 
-  /** Begins to give the lead and the vote away. Nothing waits for the answer, so this does not keep the event loop alive. */
+  /** Begins to offer the lead and the vote. Nothing waits for the answer, so this does not keep the event loop alive. */
   beginDrain(processId) {
     this.endingProcessId = processId ?? this.endingProcessId;
     if (this.left || this.drain) return;
     this.drain = { number: this.next(), end: shutdown.beginHandOver() };
     this.native.drain(this.drain.number);
+  }
+
+  /** Makes the node a full member again, unless it has begun to leave. */
+  cancelDrain() {
+    if (this.left) return;
+    this.drain?.end();
+    this.drain = this.endingProcessId = undefined;
+    this.isDrainExplicit = false;
+    this.native.cancelDrain(this.next());
+  }
+
+  /** Notes that Colyseus offers this process for new rooms. That undoes its exclusion, but not a shutdown. */
+  offerRooms() {
+    const isEnding = this.isDrainExplicit || shutdown.hasSignal || shutdown.hasCrashed;
+    if (this.endingProcessId !== undefined && !isEnding) this.cancelDrain();
   }
 
   /** Tracks Colyseus' wait for the node at its start. @param {Promise<void>} ready */

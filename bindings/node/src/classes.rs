@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -68,6 +69,8 @@ pub struct NativeNode {
     pub(crate) shutdown: Arc<Notify>,
     /// Set when the node has left. An exit during a leave waits for that one.
     pub(crate) left: Arc<OnceCell<()>>,
+    /// Whether the latest request was to drain.
+    drains: Arc<AtomicBool>,
     /// The last report about the game's server, which may come before the node has started.
     pub(crate) server: watch::Sender<Option<quorate::node::ServerState>>,
     requests: Arc<PendingRequests>,
@@ -89,6 +92,7 @@ impl NativeNode {
             stage: self.stage.clone(),
             shutdown: Arc::clone(&self.shutdown),
             left: Arc::clone(&self.left),
+            drains: Arc::clone(&self.drains),
             server: watch::Sender::default(),
             requests: Arc::default(),
             responders: Mutex::default(),
@@ -142,6 +146,7 @@ impl NativeNode {
             stage,
             shutdown,
             left: Arc::default(),
+            drains: Arc::default(),
             server: watch::Sender::default(),
             requests,
             responders,
@@ -232,15 +237,35 @@ impl NativeNode {
         })
     }
 
-    /// Gives up leadership and the vote, but keeps serving.
+    /// Offers leadership and the vote to the nodes that stay, but keeps serving.
     ///
     /// # Errors
     /// Fails if the runtime cannot be started.
     #[napi]
     pub fn drain(&self, call: u32) -> Result<()> {
         self.cancel_start();
-        self.with_node(call, async |node| {
-            node.drain().await;
+        self.set_drain(call, true)
+    }
+
+    /// Makes a draining node a full member again.
+    ///
+    /// # Errors
+    /// Fails if the runtime cannot be started.
+    #[napi]
+    pub fn cancel_drain(&self, call: u32) -> Result<()> {
+        self.set_drain(call, false)
+    }
+
+    /// Calls that wait for a starting node resume in any order, so each applies the latest request.
+    fn set_drain(&self, call: u32, is_draining: bool) -> Result<()> {
+        let drains = Arc::clone(&self.drains);
+        drains.store(is_draining, Ordering::SeqCst);
+        self.with_node(call, async move |node| {
+            if drains.load(Ordering::SeqCst) {
+                node.drain().await;
+            } else {
+                node.cancel_drain();
+            }
             Value::Null
         })
     }

@@ -17,7 +17,7 @@ const CAUSES = {
 };
 
 for (const [cause, begin] of Object.entries(CAUSES)) {
-  test(`after ${cause} a process serves without a vote`, async (t) => {
+  test(`after ${cause} one of two processes serves without a vote`, async (t) => {
     const [old, next] = await cluster(t, 2);
     await next.call("presence.hdel", "roomcount", "another");
     await begin(old);
@@ -29,6 +29,40 @@ for (const [cause, begin] of Object.entries(CAUSES)) {
     // An early signal counts as a duplicate of the first.
     await until("a signal ends it", () => !old.child.kill("SIGTERM"));
     assert.equal(await old.ended, "SIGTERM");
+  });
+}
+
+/** @param {Member} member @param {number} count */
+const untilVoters = (member, count) =>
+  until(`${count} processes vote`, async () => (await member.call("node.status")).voters.length === count, 30_000);
+
+test("one of three processes drains, and keeps its vote but not the lead", { skip: IS_LIGHT }, async (t) => {
+  const members = await cluster(t, 3);
+  await untilVoters(members[0], 3);
+  const all = await Promise.all(members.map((member) => member.call("node.status")));
+  const leader = members[all.findIndex(({ node, raft }) => raft.leader === node.id)];
+  await leader.call("node.drain");
+  const { node, raft, voters } = await leader.call("node.status");
+  assert.notEqual(raft.leader, node.id);
+  assert.equal(voters.length, 3);
+});
+
+/** @type {Record<string, (member: Member) => Promise<unknown>>} */
+const RETURNS = {
+  "a call": (member) => member.call("node.cancelDrain"),
+  "the shutdown of Colyseus": (member) => member.call("presence.hset", "roomcount", "own", "0,0"),
+};
+
+for (const [cause, undo] of Object.entries(RETURNS)) {
+  test(`a process that undoes ${cause} gets its vote back`, { skip: IS_LIGHT }, async (t) => {
+    const [returning, other] = await cluster(t, 2);
+    for (let round = 0; round < 2; round++) {
+      await untilVoters(other, 2);
+      await CAUSES[cause](returning);
+      await untilVoters(other, 1);
+      await undo(returning);
+    }
+    await untilVoters(other, 2);
   });
 }
 

@@ -73,7 +73,7 @@ pub(super) fn fresh() -> impl Iterator<Item = Job> {
         let seed = FRESH_SEED_MIN + rng.next() % 1_000_000_000;
         let world = |seconds, is_fleet, is_light| Job::Seed { seed, seconds, is_fleet, is_light };
         let plan = |name| Job::Plan { name, is_light: false };
-        match rng.below(125) {
+        match rng.below(129) {
             0..12 => world(30, false, false),
             12..34 => world(30, false, true),
             34..40 => world(60, true, false),
@@ -83,6 +83,7 @@ pub(super) fn fresh() -> impl Iterator<Item = Job> {
             81..84 => plan(format!("deploys-{seed}")),
             84..99 => plan(format!("store-{seed}")),
             99 => plan(format!("overload-{seed}")),
+            100..104 => plan(format!("drains-{seed}")),
             _ => plan(platform::plan_name(seed)),
         }
     })

@@ -70,6 +70,9 @@ pub struct SimArgs {
     /// With --restarts: deploys in a row, with kills without notice and faults of DNS
     #[arg(long, requires = "restarts", conflicts_with_all = ["scenarios", "orders", "overloads", "store"])]
     deploys: bool,
+    /// With --restarts: long drains, during which machines fail and draining processes are killed
+    #[arg(long, requires = "restarts", conflicts_with_all = ["scenarios", "orders", "overloads", "deploys", "store"])]
+    drains: bool,
     /// With --restarts: fleets with a store, which has faults too
     #[arg(long, requires = "restarts", conflicts_with_all = ["orders", "overloads"])]
     store: bool,
@@ -146,6 +149,8 @@ impl SimArgs {
             restarts::overload_plans(seeds)
         } else if self.deploys {
             restarts::deploy_plans(seeds)
+        } else if self.drains {
+            restarts::drain_plans(seeds)
         } else if self.orders {
             restarts::order_plans(self.seeds.clone().unwrap_or(0..u64::MAX))
         } else {

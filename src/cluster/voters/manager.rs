@@ -11,7 +11,7 @@ use openraft::{ChangeMembers, Precondition, RaftMetrics};
 use tokio::time::{Instant, timeout};
 
 use super::observation::Observation;
-use super::plan::{Decision, Step, plan};
+use super::plan::{Decision, Step, dispensable_voters, plan};
 use super::shared::Voters;
 use crate::base::ids::NodeId;
 use crate::base::time::{beat, timeouts};
@@ -76,6 +76,9 @@ async fn run_step(shared: &Voters) -> Duration {
         );
     }
     log_decision(shared, &decision);
+    let is_settled = decision.step == Step::Idle;
+    let kept = is_settled.then(|| dispensable_voters(&observation.view));
+    shared.tracker.set_kept_drainers(kept.unwrap_or_default());
     match &decision.step {
         Step::Idle => return timeouts::POLL_INTERVAL,
         Step::Wait => return FAST_POLL_INTERVAL,

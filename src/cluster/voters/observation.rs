@@ -121,7 +121,7 @@ fn build_view(
     timers.lagging_since.retain(|id, _| nodes.contains_key(id));
     timers.sessionless_since.retain(|id, _| nodes.contains_key(id));
     apply_peer_traits(shared, &mut nodes, membership, sessions);
-    let mut view = View {
+    let view = View {
         leader: replica.node,
         configs: membership.get_joint_config().clone(),
         learners,
@@ -131,7 +131,6 @@ fn build_view(
         has_store: replica.state.permit.is_attached(),
         replace_after: replica.voting().replace_after,
     };
-    view.count_drains_as_leaves();
     Some(with_limits(shared, view))
 }
 

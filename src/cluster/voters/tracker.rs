@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::plan::Step;
@@ -94,6 +94,8 @@ pub(crate) struct VoterTracker {
     /// Nodes that other nodes have reported permanently dead.
     reported_dead: Mutex<BTreeSet<NodeId>>,
     pub(crate) wake: Notify,
+    /// The draining nodes that keep their votes by this leader's decision. Empty on other nodes.
+    pub(crate) kept_drainers: watch::Sender<BTreeSet<NodeId>>,
     /// Set by tests that change the voter set manually.
     is_paused: AtomicBool,
 }
@@ -138,6 +140,10 @@ impl VoterTracker {
         let draining = &mut self.inner.lock().draining;
         let since = |node| draining.get(node).copied().unwrap_or_else(Instant::now);
         *draining = nodes.iter().map(|node| (*node, since(node))).collect();
+    }
+
+    pub(super) fn set_kept_drainers(&self, nodes: BTreeSet<NodeId>) {
+        self.kept_drainers.send_if_modified(|kept| std::mem::replace(kept, nodes) != *kept);
     }
 
     #[cfg(test)]
@@ -207,6 +213,7 @@ impl VoterTracker {
     }
 
     pub(crate) fn step_down(&self) {
+        self.set_kept_drainers(BTreeSet::new());
         let mut inner = self.inner.lock();
         inner.timers = None;
         inner.decision = None;

@@ -357,6 +357,19 @@ impl Membership {
         }
     }
 
+    /// Removes a fact that [`Self::put`] has set.
+    pub(crate) async fn remove(&self, key: &str) {
+        let mut local = self.local.lock().await;
+        let Some(index) = local.pairs.iter().position(|(other, _)| other == key) else { return };
+        local.pairs.remove(index);
+        if let Some(engine) = self.engine() {
+            engine.0.chitchat().lock().await.self_node_state().delete(key);
+            self.signals.changed.notify_one();
+        } else {
+            self.publish_alone(&local);
+        }
+    }
+
     /// Gossips this node's lifecycle state.
     pub async fn set_state(&self, state: State) {
         self.put(facts::STATE, &state.to_string()).await;

@@ -122,6 +122,11 @@ function localNode(missing) {
       this.answer(call, () => null);
     }
 
+    /** @param {number} call */
+    cancelDrain(call) {
+      this.answer(call, () => null);
+    }
+
     leave(call) {
       this.answer(call, () => this.keys.end() ?? null);
     }

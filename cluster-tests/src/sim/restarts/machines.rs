@@ -60,6 +60,8 @@ pub(super) struct Fleet {
     pub(super) unrecorded_leaves: BTreeSet<usize>,
     /// The nodes that have ended while their disks were full.
     pub(super) ended_on_full_disks: BTreeSet<NodeId>,
+    /// The running processes that drain.
+    pub(super) draining: BTreeSet<usize>,
     /// Why the fleet may wait for an operator.
     pub(super) may_wait: Option<Excuse>,
     /// The process at which an operator ran `recover`.
@@ -110,6 +112,7 @@ impl Fleet {
             left_cleanly: BTreeSet::new(),
             unrecorded_leaves: BTreeSet::new(),
             ended_on_full_disks: BTreeSet::new(),
+            draining: BTreeSet::new(),
             may_wait: None,
             recovered: None,
             role_log: RoleLog::default(),
@@ -210,6 +213,7 @@ impl Fleet {
         let voters = host.status().map(|it| it.voters).unwrap_or_default();
         host.kill_beside(&folder, &self.network, survival)?;
         self.locks[process / SLOTS].kill(id);
+        self.draining.remove(&process);
         self.checker.lock().destroy(Holder::Process(process));
         self.lose_unrecorded_leaves(process / SLOTS, id, &voters);
         self.update_refusals();

@@ -1,7 +1,7 @@
 //! Restarts the machines of a fleet, and checks from the clients' side that the newest state wins.
 //!
 //! `named`, `orders` and `random` make a `plan`, and `steps` performs it on the `machines`.
-//! `light`, `pods`, `deploys` and `disks` add their own plans and steps. The `clients` report to the
+//! `light`, `pods`, `deploys`, `drains` and `disks` add their own plans and steps. The `clients` report to the
 //! `checker`, which accepts only the `excuses`. The simulator's invariants are checked after each
 //! step, and have no excuses. Invariant: nothing here knows how nodes decide to bootstrap, wait or
 //! yield.
@@ -10,6 +10,7 @@ mod checker;
 mod clients;
 mod deploys;
 mod disks;
+mod drains;
 mod excuses;
 mod light;
 mod machines;
@@ -69,6 +70,11 @@ pub(super) fn deploy_plans(range: Range<u64>) -> Vec<String> {
     range.map(|number| format!("deploys-{number}")).collect()
 }
 
+/// Returns the names of the random drains in `range`.
+pub(super) fn drain_plans(range: Range<u64>) -> Vec<String> {
+    range.map(|number| format!("drains-{number}")).collect()
+}
+
 /// Returns the names of the random plans with a store in `range`, or of the named ones.
 pub(super) fn store_plans(range: Option<Range<u64>>) -> Vec<String> {
     match range {
@@ -88,6 +94,9 @@ fn find(name: &str) -> Option<(Plan, Option<u64>)> {
     }
     if let Some(number) = number("deploys-") {
         return Some((deploys::generate(number), Some(number)));
+    }
+    if let Some(number) = number("drains-") {
+        return Some((drains::generate(number), Some(number)));
     }
     if let Some(number) = number("overload-") {
         return Some((overload::generate(number), Some(number)));

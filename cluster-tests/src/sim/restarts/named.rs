@@ -4,7 +4,7 @@ use super::plan::Step::{
     AwaitVotes, Cut, Heal, Kill, Load, RebootEmpty, Remove, Settle, Start, Stop, Wait, Write,
 };
 use super::plan::{Overload, Plan};
-use super::{deploys, disks, overload};
+use super::{deploys, disks, drains, overload};
 
 /// Returns the plans with their names.
 pub(super) fn all() -> Vec<(&'static str, Plan)> {
@@ -62,6 +62,7 @@ pub(super) fn all() -> Vec<(&'static str, Plan)> {
     plans.extend(lost_folders());
     plans.extend(disks::named());
     plans.extend(deploys::named());
+    plans.extend(drains::named());
     plans
 }
 

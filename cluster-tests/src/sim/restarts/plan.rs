@@ -5,6 +5,7 @@
 use std::fmt;
 
 use super::deploys::DeployStep;
+use super::drains::DrainStep;
 use super::light::{Light, RoleStep};
 use super::machines::SLOTS;
 use super::pods::PodStep;
@@ -53,6 +54,8 @@ pub(super) enum Step {
     Pod(PodStep),
     /// Acts on containers, as a hosting platform does.
     Deploy(DeployStep),
+    /// Drains processes, or checks what the fleet survives meanwhile.
+    Drain(DrainStep),
     /// Acts on the store, or checks a promise of it.
     Store(StoreStep),
     /// Makes every write to the folders of the machines fail.

@@ -123,6 +123,7 @@ impl Fleet {
             Step::Role(step) => self.perform_role_step(*step)?,
             Step::Pod(step) => self.perform_pod_step(step)?,
             Step::Deploy(step) => self.perform_deploy_step(step)?,
+            Step::Drain(step) => self.perform_drain_step(step)?,
             Step::FillDisks(machines) => self.fill_disks(machines),
             Step::Store(step) => self.perform_store_step(step)?,
             Step::FreeDisks => self.free_disks(),

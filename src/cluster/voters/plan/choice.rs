@@ -180,7 +180,7 @@ fn excluding(nodes: &Nodes, id: NodeId) -> Nodes {
 }
 
 /// Counts the nodes in `others` that share the zone of `id`, and those that share its host.
-fn colocation(view: &View, id: NodeId, others: &Nodes) -> (usize, usize) {
+pub(super) fn colocation(view: &View, id: NodeId, others: &Nodes) -> (usize, usize) {
     let Some(node) = view.nodes.get(&id) else {
         return (0, 0);
     };

@@ -4,12 +4,14 @@
 //! repeated planning reaches a fixed point.
 
 mod choice;
+mod drains;
 #[cfg(test)]
 mod tests;
 mod view;
 
 use std::time::Duration;
 
+pub(super) use self::drains::dispensable_voters;
 use self::view::{Liveness, Nodes};
 pub(super) use self::view::{NodeView, View};
 use crate::base::ids::NodeId;
@@ -31,7 +33,8 @@ pub(super) enum Step {
     AddLearners(Nodes),
     SetVoters(Nodes),
     RemoveLearners(Nodes),
-    /// Transfer leadership, because the leader is leaving, has no vote or is far from the fleet.
+    /// Transfer leadership, because the leader is leaving or draining, has no vote or is far from
+    /// the fleet.
     HandOver(NodeId),
 }
 
@@ -77,7 +80,24 @@ pub(super) fn plan(view: &View) -> Decision {
             format!("{moved} is reached at another address"),
         );
     }
-    if view.is_leaving(view.leader) { hand_over(view, current) } else { rebalance(view, current) }
+    let marked = drains::mark_unneeded(view);
+    if marked.is_leaving(view.leader) {
+        return hand_over(&marked, current);
+    }
+    if drains::is_draining(view, view.leader)
+        && let Some(successor) = pick_successor(view, staying_voters(view, current))
+    {
+        return decide(Step::HandOver(successor), format!("the leader drains, {successor} stays"));
+    }
+    rebalance(&marked, current, &drains::future_voters(view, current))
+}
+
+/// Returns the voters that are neither leaving nor draining.
+fn staying_voters(view: &View, current: &Nodes) -> impl Iterator<Item = NodeId> {
+    let stays = |id: &NodeId| {
+        view.nodes.get(id).is_some_and(|node| node.leaving.or(node.draining).is_none())
+    };
+    current.iter().copied().filter(stays)
 }
 
 /// Plans for a leader that has lost its vote. openraft would let it keep leading as a learner.
@@ -90,13 +110,15 @@ fn step_down(view: &View, current: &Nodes) -> Decision {
     }
 }
 
-/// Picks the next leader among the responsive `voters`, preferring one that is caught up.
+/// Picks the next leader among the responsive `voters`, preferring one that does not drain and
+/// is caught up.
 fn pick_successor(view: &View, voters: impl Iterator<Item = NodeId>) -> Option<NodeId> {
     let eligible =
         voters.filter(|id| *id != view.leader && view.liveness(*id) == Liveness::Responsive);
     eligible.min_by_key(|id| {
         let successor = view.nodes.get(id);
         (
+            successor.is_some_and(|successor| successor.draining.is_some()),
             successor.is_none_or(|successor| !successor.is_caught_up),
             view.distance(*id),
             successor.map(|successor| successor.silence),
@@ -134,8 +156,8 @@ fn hand_over(view: &View, current: &Nodes) -> Decision {
     step_towards(view, current, goal, &reason)
 }
 
-/// Plans for a leader that is staying.
-fn rebalance(view: &View, current: &Nodes) -> Decision {
+/// Plans for a leader that keeps its vote. `future_voters` are to replace draining voters.
+fn rebalance(view: &View, current: &Nodes, future_voters: &Nodes) -> Decision {
     let candidates = view.candidates();
     let goal = choice::goal(view, current, &candidates);
     let added: Nodes = goal.difference(current).copied().collect();
@@ -162,11 +184,11 @@ fn rebalance(view: &View, current: &Nodes) -> Decision {
         let reason = self::reason(view, current, &ready_goal);
         return step_towards(view, current, ready_goal, &reason);
     }
-    let better = choice::best_swap(view, current, &candidates);
-    let wanted = better.as_ref().unwrap_or(current);
-    let idle: Nodes =
-        view.learners.iter().copied().filter(|id| view.is_unneeded(*id, wanted)).collect();
-    if let Some(goal) = better {
+    if !future_voters.iter().all(|id| view.is_caught_up(*id)) {
+        let reason = format!("{} to take over from a voter that drains", join_ids(future_voters));
+        return step_towards(view, current, current | future_voters, &reason);
+    }
+    if let Some(goal) = choice::best_swap(view, current, &candidates) {
         return step_towards(
             view,
             current,
@@ -174,15 +196,18 @@ fn rebalance(view: &View, current: &Nodes) -> Decision {
             "votes stand on more zones or hosts, or nearer to the fleet, that way",
         );
     }
-    let central = current.iter().copied().filter(|id| view.distance(*id).0 == 0);
+    let central = staying_voters(view, current).filter(|id| view.distance(*id).0 == 0);
     if view.distance(view.leader).0 > 0
-        && let Some(successor) = pick_successor(view, central.filter(|id| !view.is_leaving(*id)))
+        && let Some(successor) = pick_successor(view, central)
     {
         return decide(
             Step::HandOver(successor),
             format!("{successor} is nearer to the fleet than the leader"),
         );
     }
+    let wanted = current | future_voters;
+    let idle: Nodes =
+        view.learners.iter().copied().filter(|id| view.is_unneeded(*id, &wanted)).collect();
     if !idle.is_empty() {
         let reason = format!("{} needed as a learner no longer", join_ids(&idle));
         return decide(Step::RemoveLearners(idle), reason);

@@ -9,9 +9,6 @@ use crate::base::ids::{NodeId, SessionId};
 use crate::base::ordered::OrdMap;
 use crate::base::time::timeouts;
 
-/// Delay before a draining node loses its vote. Lets processes that are stopped together learn of
-/// each other's drains, so that leadership does not bounce between them.
-const DRAIN_DELAY: Duration = Duration::from_millis(250);
 pub(crate) type Nodes = BTreeSet<NodeId>;
 
 #[derive(Clone, Debug, Default)]
@@ -25,6 +22,7 @@ pub(crate) struct NodeView {
     pub(crate) is_proven_dead: bool,
     /// Time since the node announced its leave.
     pub(crate) leaving: Option<Duration>,
+    /// Time since the node began to drain; see `drains.rs`.
     pub(crate) draining: Option<Duration>,
     /// Whether the node is new to a single-voter fleet and nothing would prove its crash.
     pub(crate) is_unproven: bool,
@@ -76,20 +74,6 @@ pub(crate) enum Liveness {
 }
 
 impl View {
-    /// Marks draining nodes as leaving, if another node stays and can take their votes.
-    pub(crate) fn count_drains_as_leaves(&mut self) {
-        // A voter that is already leaving cannot wait for a replacement to catch up.
-        let is_urgent = self.configs.iter().flatten().any(|id| self.is_leaving(*id));
-        let has_successor = self.nodes.iter().any(|(id, node)| {
-            let stays = node.session.is_some() && node.leaving.or(node.draining).is_none();
-            let is_healthy = self.liveness(*id) == Liveness::Responsive && !node.is_slow;
-            stays && is_healthy && (!is_urgent || self.is_caught_up(*id))
-        });
-        for node in self.nodes.values_mut().filter(|_| has_successor) {
-            node.leaving = node.leaving.or_else(|| node.draining?.checked_sub(DRAIN_DELAY));
-        }
-    }
-
     pub(crate) fn liveness(&self, id: NodeId) -> Liveness {
         if id == self.leader {
             return Liveness::Responsive;

@@ -173,6 +173,20 @@ fn the_successor_of_a_leaving_leader_replaces_a_voter_that_has_gone() {
 }
 
 #[test]
+fn a_draining_voter_stays_until_a_spare_has_caught_up_that_is_as_well_placed() {
+    let mut view = healthy(&[1, 2, 3], &[1, 2, 3, 4]);
+    view.nodes.get_mut(&id(3)).unwrap().draining = Some(Duration::from_secs(3_600));
+    set_locations(&mut view, &[(1, "", "a"), (2, "", "b"), (3, "", "c"), (4, "", "b")]);
+    assert_eq!(plan(&view).step, Step::RemoveLearners(ids(&[4])));
+    set_locations(&mut view, &[(4, "", "c")]);
+    assert_eq!(plan(&view).step, Step::SetVoters(ids(&[1, 2, 4])));
+    view.nodes.get_mut(&id(4)).unwrap().is_caught_up = false;
+    assert_eq!(plan(&view).step, Step::Wait);
+    view.learners.clear();
+    assert_eq!(plan(&view).step, Step::AddLearners(ids(&[4])));
+}
+
+#[test]
 fn a_leader_without_a_vote_hands_over() {
     let mut view = healthy(&[1, 2, 3], &[1, 2, 3]);
     view.configs.push(ids(&[2, 3]));

@@ -16,6 +16,8 @@ enum Event {
     Crash(usize),
     Recover(usize),
     Leave(usize),
+    /// Begins or cancels a drain.
+    Drain(usize),
     ChangeLeader(usize),
     /// Advances time by this many seconds.
     Advance(u8),
@@ -40,6 +42,7 @@ struct Process {
     /// Seconds since the process died or stalled.
     dead_for: Option<u64>,
     leaving_for: Option<u64>,
+    is_draining: bool,
     has_session: bool,
     is_caught_up: bool,
 }
@@ -73,6 +76,7 @@ impl World {
             host,
             dead_for: None,
             leaving_for: None,
+            is_draining: false,
             has_session: true,
             is_caught_up: false,
         };
@@ -119,6 +123,7 @@ impl World {
                 zone: name(process.zone),
                 silence: Duration::from_secs(silence),
                 leaving: process.leaving_for.map(Duration::from_secs),
+                draining: process.is_draining.then_some(Duration::from_secs(1)),
                 session: process.has_session.then_some(SessionId(id.as_u64())),
                 is_settled: true,
                 is_caught_up: process.is_caught_up,
@@ -156,6 +161,12 @@ impl World {
                     assert!(is_responsive(new) && view.nodes[new].leaving.is_none());
                 }
                 let is_leaving = current.iter().any(|id| view.nodes[id].leaving.is_some());
+                let drains = |id: &&NodeId| view.nodes[*id].draining.is_some();
+                let staying = current.iter().filter(|id| !drains(id) && is_responsive(id));
+                // The nodes that stay need a majority, even if that takes fewer voters.
+                let needs_majority =
+                    current.iter().any(|id| drains(&id)) && staying.count() * 2 <= current.len();
+                let is_leaving = is_leaving || needs_majority;
                 if !is_leaving && current.len() <= view.target {
                     assert!(
                         view.fault_tolerance(goal) >= view.fault_tolerance(current),
@@ -239,6 +250,7 @@ impl World {
             Event::Leave(index) => {
                 self.pick(index).leaving_for.get_or_insert(0);
             }
+            Event::Drain(index) => self.pick(index).is_draining ^= true,
             Event::ChangeLeader(index) => {
                 // In a joint configuration, an outgoing voter can win the election.
                 let all: Nodes = self.configs.iter().flatten().copied().collect();
@@ -314,6 +326,14 @@ impl World {
         }
         let leavers = voters.iter().filter(|id| self.processes[*id].leaving_for.is_some());
         assert_eq!(leavers.filter(|id| self.is_alive(id)).count(), 0, "{voters:?}");
+        if self.processes.keys().filter(stays).any(|id| self.processes[id].is_draining) {
+            let lasts = |id: &&NodeId| stays(id) && !self.processes[*id].is_draining;
+            if self.processes.keys().any(|id| lasts(&id)) {
+                assert!(lasts(&&self.leader), "{} leads while it drains", self.leader);
+                assert!(voters.iter().filter(lasts).count() * 2 > voters.len(), "{voters:?}");
+            }
+            return;
+        }
         let staying = voters.iter().filter(stays).count();
         let expected = choice::voter_count(live, self.target);
         assert!(staying >= expected.min(live), "{staying} of {voters:?}, expected {expected}");
@@ -352,6 +372,7 @@ fn turns() -> impl Strategy<Value = Vec<Event>> {
         2 => (0..12usize).prop_map(Event::Crash),
         1 => (0..12usize).prop_map(Event::Recover),
         1 => (0..12usize).prop_map(Event::Leave),
+        2 => (0..12usize).prop_map(Event::Drain),
         1 => (0..12usize).prop_map(Event::ChangeLeader),
         3 => (1..15u8).prop_map(Event::Advance),
         12 => (muted, outcome).prop_map(|(muted, outcome)| Event::Plan { muted, outcome }),
@@ -371,6 +392,8 @@ proptest! {
         for event in turns {
             world.turn(event);
         }
+        world.settle();
+        world.processes.values_mut().for_each(|process| process.is_draining = false);
         world.settle();
     }
 }

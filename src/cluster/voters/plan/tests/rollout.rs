@@ -8,7 +8,6 @@ fn step(mut view: View, draining: &[u64], unproven: &[u64]) -> Step {
         node.draining = ids(draining).contains(id).then_some(Duration::from_secs(1));
         node.is_unproven = ids(unproven).contains(id);
     }
-    view.count_drains_as_leaves();
     plan(&view).step
 }
 
