@@ -587,4 +587,13 @@ impl Consensus {
             && self.shared.replica.voters().iter().all(|voter| *voter == self.shared.replica.node);
         self.release_host(is_alone || self.shared.voters.is_leave_confirmed());
     }
+
+    /// Closes the journal and the data folder of a node that has stopped, so that another node of
+    /// this process can use the folder while handles of this one remain.
+    pub(crate) fn close_files(&self) {
+        let replica = &self.shared.replica;
+        replica.state.record(|recorder| recorder.close_files());
+        replica.log.close();
+        replica.snapshots.close();
+    }
 }

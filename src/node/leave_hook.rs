@@ -52,9 +52,11 @@ impl Node {
         }
     }
 
+    /// Runs the last hook, and then closes the files that it may have needed.
     pub(super) async fn after_stop(&self) {
         if let Some(hook) = self.0.leave_hook.get() {
             hook.after_stop(self).await;
         }
+        self.0.consensus.close_files();
     }
 }

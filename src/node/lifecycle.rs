@@ -116,6 +116,9 @@ impl Node {
     /// that it is a voter, it waits again. The last node of a rendezvous also saves the state.
     /// Dropping the future early can lose the state, as a kill would. A node that has
     /// [failed](Node::stopped) has nothing to hand over or save.
+    ///
+    /// Afterwards the node's ports and its data folder are free for another node. Its memory is
+    /// freed with its last handle.
     pub fn leave(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             let is_last = self.resign().await;
@@ -176,13 +179,21 @@ pub(super) async fn run(node: Node, mut backup: Option<Backup>) {
     if let Err(error) = result {
         return node.fail(&error.to_string());
     }
-    tokio::join!(
-        peer_links::maintain_links(node.clone()),
-        fleet::run(&node, mode, backup),
-        report_ended_sessions(&node),
-        sync_addresses(&node),
-        peer_links::report_deaths(&node)
-    );
+    let work = async {
+        tokio::join!(
+            peer_links::maintain_links(node.clone()),
+            fleet::run(&node, mode, backup),
+            report_ended_sessions(&node),
+            sync_addresses(&node),
+            peer_links::report_deaths(&node)
+        )
+    };
+    // Some of these wait for a channel that the node itself keeps open, and would keep it alive.
+    tokio::select! {
+        biased;
+        _ = work => {}
+        () = node.has_ended() => {}
+    }
 }
 
 /// Emits the events for other nodes' bound state that a replica gets from its log.

@@ -254,6 +254,15 @@ impl Node {
         self.wait_for_life(|life| !life.is_running()).await;
     }
 
+    /// Waits until [`Node::leave`] has completed.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(hidden)]
+    pub async fn has_left(&self) {
+        self.wait_for_life(|life| matches!(life, Life::Left { .. })).await;
+    }
+
     /// Waits until the node has left or failed.
     pub(crate) async fn has_ended(&self) {
         self.wait_for_life(|life| matches!(life, Life::Left { .. } | Life::Failed { .. })).await;

@@ -49,6 +49,20 @@ function within(ms, promise) {
   });
 }
 
+/** The callback of each native node, which lives as long as that node's object. @type {WeakMap<object, () => void>} */
+const wakers = new WeakMap();
+
+/**
+ * Returns a function that calls `callback` without keeping it alive. The addon holds its callback until its own object is
+ * collected, so a callback that led back to that object would keep both for ever.
+ *
+ * @param {() => void} callback
+ */
+function weakly(callback) {
+  const reference = new WeakRef(callback);
+  return () => reference.deref()?.();
+}
+
 /** Options as text that is the same for the same options. */
 function text(options) {
   if (typeof options !== "object" || options === null || Array.isArray(options)) {
@@ -94,8 +108,10 @@ class Shared {
     // A trial of a release must never join the real cluster, whatever its code and its variables say.
     const settings = process.env.QUORATE_TRIAL ? JSON.stringify({ alone: true }) : options;
     let native;
+    const wake = () => (native === this.native ? this.pump() : this.onReplaced?.(native));
     try {
-      native = new NativeNode(settings, () => (native === this.native ? this.pump() : this.onReplaced(native)), JSON.stringify(found));
+      native = new NativeNode(settings, weakly(wake), JSON.stringify(found));
+      wakers.set(native, wake);
     } catch (error) {
       throw refusal(error);
     }
@@ -175,7 +191,8 @@ class Shared {
     let hasLeft;
     // The next node may need the same ports and folders.
     this.replacing = within(START_MAX_MS, new Promise((resolve) => (hasLeft = resolve)));
-    this.onReplaced = (old) => old.take().some((kind, at) => at % 3 === 0 && kind <= FAILURE) && hasLeft();
+    // This function also keeps the old node's object, and so its callback.
+    this.onReplaced = (old) => old === native && old.take().some((kind, at) => at % 3 === 0 && kind <= FAILURE) && hasLeft();
     this.restart();
     clearInterval(hold);
     native.cancelStart?.();

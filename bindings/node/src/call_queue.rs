@@ -6,6 +6,7 @@
 //! unless they take longer than [`MESSAGE_WAIT`] or are marked as background writes.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,7 +47,7 @@ pub(crate) const SAVE_TURN_WAIT: Duration = Duration::from_millis(10);
 /// How long a call waits for its node to be ready.
 const READY_WAIT: Duration = Duration::from_secs(30);
 
-/// A node's startup progress.
+/// A node's progress from its start to its end.
 #[derive(Clone, Debug)]
 pub(crate) enum Stage {
     /// The node has not been created yet.
@@ -54,7 +55,16 @@ pub(crate) enum Stage {
     /// The node is running but not yet in sync.
     Joining(Node),
     Ready(Node),
+    /// The node could not start, or has left.
     Failed(Failure),
+}
+
+/// Waits until the node has left or failed to start, and returns the error for later calls.
+pub(crate) async fn ended(stage: &mut watch::Receiver<Stage>) -> Failure {
+    match stage.wait_for(|stage| matches!(stage, Stage::Failed(_))).await.as_deref() {
+        Ok(Stage::Failed(failure)) => failure.clone(),
+        Ok(_) | Err(_) => Failure::new("STOPPED", "this node has stopped"),
+    }
 }
 
 /// A call from JavaScript, with the id of its promise.
@@ -91,13 +101,14 @@ struct CallQueue {
     running: Running,
 }
 
-/// Runs a call queue until its senders are gone and all calls have finished. `writing` is set from
+/// Runs a call queue until its senders are gone and all calls have finished. It lets go of a
+/// node that has left, and refuses later calls. `writing` is set from
 /// a write until the end of that event-loop turn, and says how long to wait for that end.
 pub(crate) async fn run(
     sink: MessageSink,
     mut stage: watch::Receiver<Stage>,
     mut inbox: mpsc::Receiver<Job>,
-    mut writing: watch::Receiver<Option<Duration>>,
+    writing: watch::Receiver<Option<Duration>>,
 ) {
     let mut pending = VecDeque::new();
     let port = Arc::clone(&sink.port);
@@ -133,33 +144,13 @@ pub(crate) async fn run(
         holds_messages: false,
         running,
     };
-    let mut is_open = true;
-    loop {
-        queue.running.look();
-        let deadline = queue.start_ready();
-        if !is_open && queue.pending.is_empty() && queue.in_flight.is_empty() {
-            break;
-        }
-        let has_space = is_open && queue.pending.len() < IN_FLIGHT_MAX;
-        tokio::select! {
-            Some(completion) = queue.in_flight.next(), if !queue.in_flight.is_empty() => queue.complete(completion),
-            job = inbox.recv(), if has_space => match job {
-                Some(job) => {
-                    queue.pending.push_back(job);
-                    queue.port.liveness.admit().await;
-                    end_of_turn(&mut writing).await;
-                    // Drain the inbox, so that the calls can be batched.
-                    while queue.pending.len() < IN_FLIGHT_MAX && let Ok(job) = inbox.try_recv() {
-                        queue.pending.push_back(job);
-                    }
-                }
-                None => is_open = false,
-            },
-            () = until(deadline) => {}
-            () = sleep(Running::LOOK), if !queue.pending.is_empty() => {}
-        }
-    }
+    queue.serve(&mut stage, &mut inbox, writing).await;
     listening.abort();
+    let port = Arc::clone(&queue.port);
+    drop(queue);
+    if !inbox.is_closed() || !inbox.is_empty() {
+        refuse(&ended(&mut stage).await, VecDeque::new(), &mut inbox, &port).await;
+    }
 }
 
 /// Waits briefly for an event-loop turn that has made a write to end. Only once per turn, so that a
@@ -238,6 +229,43 @@ async fn refuse(
 }
 
 impl CallQueue {
+    /// Runs calls until no caller is left or the node has left, and then finishes those it has taken.
+    async fn serve(
+        &mut self,
+        stage: &mut watch::Receiver<Stage>,
+        inbox: &mut mpsc::Receiver<Job>,
+        mut writing: watch::Receiver<Option<Duration>>,
+    ) {
+        let mut is_open = true;
+        let mut end = pin!(ended(stage));
+        loop {
+            self.running.look();
+            let deadline = self.start_ready();
+            if !is_open && self.pending.is_empty() && self.in_flight.is_empty() {
+                break;
+            }
+            let has_space = is_open && self.pending.len() < IN_FLIGHT_MAX;
+            tokio::select! {
+                Some(completion) = self.in_flight.next(), if !self.in_flight.is_empty() => self.complete(completion),
+                job = inbox.recv(), if has_space => match job {
+                    Some(job) => {
+                        self.pending.push_back(job);
+                        self.port.liveness.admit().await;
+                        end_of_turn(&mut writing).await;
+                        // Drain the inbox, so that the calls can be batched.
+                        while self.pending.len() < IN_FLIGHT_MAX && let Ok(job) = inbox.try_recv() {
+                            self.pending.push_back(job);
+                        }
+                    }
+                    None => is_open = false,
+                },
+                _ = &mut end, if is_open => is_open = false,
+                () = until(deadline) => {}
+                () = sleep(Running::LOOK), if !self.pending.is_empty() => {}
+            }
+        }
+    }
+
     /// Starts all calls that may start. If a message is waiting for writes, returns its deadline.
     fn start_ready(&mut self) -> Option<Instant> {
         while let Some(next) = self.pending.front() {

@@ -447,7 +447,15 @@ pub(crate) async fn start(
             tokio::spawn(project::compare(node.clone(), own, Arc::clone(&port)));
         }
     }
+    let running = if let Stage::Ready(node) = &reached { Some(node.clone()) } else { None };
     stage.send_replace(reached);
+    if let Some(node) = running {
+        node.has_left().await;
+        // JavaScript's objects live until they are collected, and must not keep the node's memory.
+        stage
+            .send_replace(Stage::Failed(Failure::new("STOPPED", "this node has left its cluster")));
+    }
+    port.liveness.close();
     // Keep the channel open for later readers.
     stage.closed().await;
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use napi::Result;
 use napi_derive::napi;
-use quorate::{Change, ErrorKind, Follower};
+use quorate::{Change, ErrorKind, Follower, Node};
 use tokio::sync::mpsc;
 
 use crate::classes::{NativeNode, Word, bytes};
@@ -67,7 +67,7 @@ impl NativeNode {
             };
             match opened {
                 Ok(follower) => {
-                    tokio::spawn(answer_calls(follower, calls, port, as_buffers));
+                    tokio::spawn(answer_calls(node, follower, calls, port, as_buffers));
                     Value::Null
                 }
                 Err(error) => error_value(&error),
@@ -78,12 +78,23 @@ impl NativeNode {
 }
 
 async fn answer_calls(
+    node: Node,
     mut follower: Follower<Bytes, Bytes>,
     mut calls: mpsc::Receiver<u32>,
     port: Arc<Port>,
     as_buffers: bool,
 ) {
-    while let Some(call) = calls.recv().await {
+    loop {
+        let call = tokio::select! {
+            biased;
+            call = calls.recv() => call,
+            () = node.has_left() => {
+                // A call that has just come is still answered.
+                calls.close();
+                calls.recv().await
+            }
+        };
+        let Some(call) = call else { return };
         let batch = tokio::select! {
             batch = next_batch(&mut follower, as_buffers) => batch,
             _closed = calls.recv() => Value::Null,

@@ -3,10 +3,11 @@
 //! Invariant: if a port cannot be opened, the node leaves and its start fails.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use napi::Result;
 use napi_derive::napi;
+use parking_lot::Mutex;
 use quorate::Node;
 use quorate::adapters::{Ports, PrivateRedis, http, resp};
 use serde_json::{Value as Json, json};
@@ -66,13 +67,28 @@ pub(crate) async fn open(ports: &Ports, node: Node) -> std::result::Result<Node,
 pub(crate) struct State {
     /// The limits of the private Redis port.
     limits: resp::Config,
-    handler: Arc<OnceLock<http::Handler>>,
+    handler: Arc<Mutex<Option<Arc<http::Handler>>>>,
 }
 
 impl State {
     pub(crate) fn new(ports: &Ports) -> Self {
         Self { limits: ports.resp.clone().unwrap_or_default(), handler: Arc::default() }
     }
+}
+
+/// Returns the node's handler. The handler refers to the node, so `cache` keeps it only until the
+/// node has left.
+fn handler_of(node: &Node, cache: &Arc<Mutex<Option<Arc<http::Handler>>>>) -> Arc<http::Handler> {
+    let create = || {
+        let leaving = node.clone();
+        let cache = Arc::clone(cache);
+        tokio::spawn(async move {
+            leaving.has_left().await;
+            cache.lock().take();
+        });
+        Arc::new(http::Handler::new(node))
+    };
+    Arc::clone(cache.lock().get_or_insert_with(create))
 }
 
 #[napi]
@@ -106,7 +122,7 @@ impl NativeNode {
         }
         let handler = Arc::clone(&self.ports.handler);
         self.with_node(call, async move |node| {
-            let answer = handler.get_or_init(|| http::Handler::new(&node)).get(&path).await;
+            let answer = handler_of(&node, &handler).get(&path).await;
             let head = json!({ "status": answer.status, "headers": answer.headers });
             Value::Array(vec![Value::text(head.to_string()), Value::Bytes(answer.body)])
         })

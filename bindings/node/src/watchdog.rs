@@ -78,13 +78,19 @@ pub(crate) struct Liveness {
     is_stalled: watch::Sender<bool>,
     /// Each call in flight holds a clone.
     calls: Arc<()>,
-    /// The `stat` file of the JavaScript thread, on Linux.
-    stat: Option<File>,
+    /// The `stat` file of the JavaScript thread, on Linux, until the node has ended.
+    stat: Mutex<Option<File>>,
 }
 
 impl Liveness {
     pub(crate) fn of_this_thread(hang_timeout: Duration) -> Self {
-        Self { hang_timeout, stat: File::open("/proc/thread-self/stat").ok(), ..Self::default() }
+        let stat = Mutex::new(File::open("/proc/thread-self/stat").ok());
+        Self { hang_timeout, stat, ..Self::default() }
+    }
+
+    /// Closes the file, which would otherwise stay open until JavaScript collects the node's object.
+    pub(crate) fn close(&self) {
+        self.stat.lock().take();
     }
 
     pub(crate) const fn hang_timeout(&self) -> Duration {
@@ -137,7 +143,8 @@ impl Liveness {
     }
 
     fn usage(&self) -> Option<Usage> {
-        let mut file = self.stat.as_ref()?;
+        let stat = self.stat.lock();
+        let mut file = stat.as_ref()?;
         let mut buffer = [0; 512];
         let count = file.rewind().and_then(|()| file.read(&mut buffer)).ok()?;
         let text = String::from_utf8_lossy(buffer.get(..count)?);

@@ -4,6 +4,7 @@ mod builder;
 mod calls;
 mod commands;
 mod messages;
+mod release;
 mod tick;
 
 use std::time::Duration;

@@ -31,8 +31,8 @@ struct WriteBatch<E> {
 }
 
 enum Queue<E> {
-    /// Batches go to the writer thread of a blocking disk.
-    Thread(mpsc::Sender<WriteBatch<E>>),
+    /// Batches go to the writer thread of a blocking disk. `None` once the log is closed.
+    Thread(Arc<Mutex<Option<mpsc::Sender<WriteBatch<E>>>>>),
     /// Batches are written directly to a non-blocking disk.
     Inline(Arc<Mutex<Wal<E>>>),
 }
@@ -46,7 +46,7 @@ pub struct LogWriter<E> {
 impl<E> Clone for LogWriter<E> {
     fn clone(&self) -> Self {
         let queue = match &self.queue {
-            Queue::Thread(outbox) => Queue::Thread(outbox.clone()),
+            Queue::Thread(outbox) => Queue::Thread(Arc::clone(outbox)),
             Queue::Inline(wal) => Queue::Inline(Arc::clone(wal)),
         };
         Self { queue, failure: Arc::clone(&self.failure) }
@@ -84,7 +84,8 @@ impl<E: Send + Sync + 'static> LogWriter<E> {
         let thread = std::thread::Builder::new().name("log".to_owned());
         let thread = thread.spawn(move || run(wal, inbox, &thread_failure));
         thread.map_err(Error::io(path, "start a thread for it"))?;
-        Ok((Self { queue: Queue::Thread(outbox), failure }, recovered))
+        let queue = Queue::Thread(Arc::new(Mutex::new(Some(outbox))));
+        Ok((Self { queue, failure }, recovered))
     }
 
     /// Queues `writes` as one atomic batch. `done` is called once it is durable or has failed.
@@ -105,6 +106,7 @@ impl<E: Send + Sync + 'static> LogWriter<E> {
     ) {
         match &self.queue {
             Queue::Thread(outbox) => {
+                let Some(outbox) = outbox.lock().clone() else { return done(Err(Error::Ended)) };
                 if let Err(mpsc::error::SendError(batch)) =
                     outbox.send(WriteBatch { writes, done, reset }).await
                 {
@@ -127,6 +129,7 @@ impl<E: Send + Sync + 'static> LogWriter<E> {
     pub fn write(&self, writes: Vec<Write<E>>) -> Result<(), Error> {
         match &self.queue {
             Queue::Thread(outbox) => {
+                let outbox = outbox.lock().clone().ok_or(Error::Ended)?;
                 let (done, durable) = std::sync::mpsc::sync_channel(1);
                 let done: Done = Box::new(move |result| _ = done.send(result));
                 let sent = outbox.blocking_send(WriteBatch { writes, done, reset: None });
@@ -138,6 +141,13 @@ impl<E: Send + Sync + 'static> LogWriter<E> {
                 record_failure(&self.failure, &result);
                 result
             }
+        }
+    }
+
+    /// Lets the thread write what is queued, free the disk and end. Later writes fail.
+    pub(crate) fn close(&self) {
+        if let Queue::Thread(outbox) = &self.queue {
+            outbox.lock().take();
         }
     }
 

@@ -275,7 +275,7 @@ async fn connect(
         return Err(unreachable("it is the address of this node itself".to_owned()));
     }
     let connecting =
-        shared.endpoint.connect_with(shared.certificates.client(), address, &shared.name);
+        shared.port.endpoint.connect_with(shared.certificates.client(), address, &shared.name);
     let mut connecting = connecting.map_err(|e| unreachable(e.to_string()))?;
     let limit = shared.config.handshake_timeout.saturating_mul(shared.load().slowdown().min(2));
     // A handshake error is reported again below.

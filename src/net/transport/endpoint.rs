@@ -19,6 +19,7 @@ use quinn::{
 use ring::{hkdf, hmac};
 use tokio::time::Instant;
 
+use super::closable::ClosableSocket;
 use super::connection_ids::DistinctIds;
 use super::runtime::QuicRuntime;
 use super::tls::{Tls, derive};
@@ -80,13 +81,28 @@ impl QuicConfigs {
     }
 }
 
+/// An endpoint, and the means to free its port.
+#[derive(Debug)]
+pub(super) struct Port {
+    pub(super) endpoint: Endpoint,
+    /// `None` in a simulation.
+    socket: Option<Arc<ClosableSocket>>,
+}
+
+impl Port {
+    /// Closes the socket. Peers hear nothing of it, so close the endpoint first.
+    pub(super) fn free(&self) {
+        self.socket.iter().for_each(|socket| socket.close());
+    }
+}
+
 /// Builds the endpoint. The advertised address defaults to the socket's address.
 pub(super) fn build(
     config: &Config,
     tls: Tls,
     parts: Parts,
     advertise: Option<SocketAddr>,
-) -> Result<(Endpoint, SocketAddr, QuicConfigs), Error> {
+) -> Result<(Port, SocketAddr, QuicConfigs), Error> {
     let local = match &parts.socket {
         Socket::Real(socket) => socket.local_addr(),
         Socket::Simulated(socket) => socket.local_addr(),
@@ -117,23 +133,22 @@ pub(super) fn build(
     let client = client_config(tls.client, Arc::clone(&transport))?;
     let server = server_config(config, tls.server, keys.tokens, transport)?;
     let configs = QuicConfigs { server: server.clone(), client };
-    let socket = match parts.socket {
+    let unusable = |error| Error::fatal_io(format!("cannot use the socket {local}"), error);
+    let (socket, closable): (Arc<dyn AsyncUdpSocket>, _) = match parts.socket {
         Socket::Real(socket) => {
             size_buffers(&socket, config.socket_buffer);
-            register_socket(socket)
+            let socket = ClosableSocket::new(register_socket(socket).map_err(unusable)?);
+            (Arc::<ClosableSocket>::clone(&socket), Some(socket))
         }
-        Socket::Simulated(socket) => Ok(socket),
+        Socket::Simulated(socket) => (socket, None),
     };
-    let endpoint = socket.and_then(|socket| {
-        let runtime = Arc::new(QuicRuntime);
-        Endpoint::new_with_abstract_socket(endpoint_config, Some(server), socket, runtime)
-    });
+    let runtime = Arc::new(QuicRuntime);
     let endpoint =
-        endpoint.map_err(|e| Error::fatal_io(format!("cannot use the socket {local}"), e))?;
-    Ok((endpoint, advertised, configs))
+        Endpoint::new_with_abstract_socket(endpoint_config, Some(server), socket, runtime);
+    Ok((Port { endpoint: endpoint.map_err(unusable)?, socket: closable }, advertised, configs))
 }
 
-fn register_socket(socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+pub(super) fn register_socket(socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
     #[cfg(target_os = "linux")]
     return Ok(Arc::new(super::socket::ReadPolledSocket::new(socket)?));
     #[cfg(not(target_os = "linux"))]

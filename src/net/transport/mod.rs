@@ -16,6 +16,7 @@ mod accept;
 mod acks;
 mod calls;
 mod capabilities;
+mod closable;
 mod close;
 mod config;
 mod connection_ids;
@@ -164,7 +165,7 @@ struct Handle(Arc<Shared>);
 impl Drop for Handle {
     fn drop(&mut self) {
         self.0.second_port.close("stopped");
-        self.0.endpoint.close(close::GOODBYE, b"stopped");
+        self.0.port.endpoint.close(close::GOODBYE, b"stopped");
     }
 }
 
@@ -175,7 +176,7 @@ struct Shared {
     identity: Identity,
     capabilities: watch::Sender<Capabilities>,
     in_mesh: watch::Sender<bool>,
-    endpoint: quinn::Endpoint,
+    port: endpoint::Port,
     advertised: SocketAddr,
     local: SocketAddr,
     /// The name that certificates of this cluster are valid for.
@@ -209,9 +210,9 @@ impl Transport {
         let tls = tls::configure(&credentials, &identity, &parts.rng_seed)?;
         let name = tls.name.clone();
         let expiry = tls.expiry;
-        let (endpoint, advertised, configs) =
-            endpoint::build(&config, tls, parts, identity.advertise)?;
-        let local = endpoint
+        let (port, advertised, configs) = endpoint::build(&config, tls, parts, identity.advertise)?;
+        let local = port
+            .endpoint
             .local_addr()
             .map_err(|e| Error::fatal_io("the cluster socket has no address", e))?;
         let (inbox_tx, inbox) = mpsc::channel(INCOMING_MAX);
@@ -224,7 +225,7 @@ impl Transport {
             capabilities: watch::Sender::new(Capabilities::fixed(identity.settings.clone())),
             in_mesh: watch::Sender::new(true),
             identity,
-            endpoint,
+            port,
             advertised,
             local,
             name,
@@ -237,7 +238,7 @@ impl Transport {
         });
         shared.owner.task("cluster port").spawn(accept::run(
             Arc::clone(&shared),
-            shared.endpoint.clone(),
+            shared.port.endpoint.clone(),
             inbox_tx,
         ));
         let interval = liveness::check_interval(&shared.config);
@@ -469,10 +470,12 @@ impl Transport {
         self.0.0.links.up_links().iter().map(report).collect()
     }
 
-    /// Closes all links and notifies the peers, so that they need not wait for a timeout.
+    /// Closes all links and notifies the peers, so that they need not wait for a timeout. Then
+    /// frees the ports.
     pub async fn close(&self, reason: &str) {
-        let Shared { endpoint, links, inbound, second_port, .. } = &*self.0.0;
-        second_port.close(reason);
+        let Shared { port, links, inbound, second_port, .. } = &*self.0.0;
+        let endpoint = &port.endpoint;
+        let second_port = second_port.close(reason);
         // Do not wait for unanswered dials or for old connections that are still draining: they
         // take three probe timeouts of a second each.
         let lingering =
@@ -485,6 +488,7 @@ impl Transport {
         };
         // Give up on peers that do not respond.
         let _timed_out = tokio::time::timeout(CLOSE_TIMEOUT, closed).await;
+        second_port.iter().chain([port]).for_each(endpoint::Port::free);
     }
 }
 

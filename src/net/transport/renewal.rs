@@ -75,7 +75,7 @@ impl Shared {
         let Tls { server, client, expiry, .. } = renewed?;
         current.configs = current.configs.with_tls(server, client)?;
         current.expiry = expiry;
-        self.endpoint.set_server_config(Some(current.configs.server.clone()));
+        self.port.endpoint.set_server_config(Some(current.configs.server.clone()));
         drop(current);
         tracing::info!("reloaded the certificate files; new links use them");
         Ok(())

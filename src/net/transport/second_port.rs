@@ -14,7 +14,7 @@ use super::{Credentials, Error, Inbound, Parts, Transport, accept, close, endpoi
 #[derive(Debug)]
 pub(super) struct SecondPort {
     inbox: mpsc::WeakSender<Inbound>,
-    listener: Mutex<Option<(quinn::Endpoint, SocketAddr)>>,
+    listener: Mutex<Option<(endpoint::Port, SocketAddr)>>,
 }
 
 impl SecondPort {
@@ -26,10 +26,11 @@ impl SecondPort {
         self.listener.lock().as_ref().map(|(_, address)| *address)
     }
 
-    pub(super) fn close(&self, reason: &str) {
-        if let Some((endpoint, _)) = self.listener.lock().take() {
-            endpoint.close(close::GOODBYE, close::truncate(reason));
-        }
+    /// Closes the connections, and returns the port, which still has to notify their peers.
+    pub(super) fn close(&self, reason: &str) -> Option<endpoint::Port> {
+        let (port, _) = self.listener.lock().take()?;
+        port.endpoint.close(close::GOODBYE, close::truncate(reason));
+        Some(port)
     }
 }
 
@@ -45,9 +46,10 @@ impl Transport {
         let inbox =
             shared.second_port.inbox.upgrade().ok_or_else(|| Error::closed("this node stops"))?;
         let tls = tls::configure(credentials, &shared.identity, &parts.rng_seed)?;
-        let (endpoint, ..) = endpoint::build(&shared.config, tls, parts, Some(address))?;
+        let (port, ..) = endpoint::build(&shared.config, tls, parts, Some(address))?;
+        let endpoint = port.endpoint.clone();
         shared.second_port.close("another port");
-        *shared.second_port.listener.lock() = Some((endpoint.clone(), address));
+        *shared.second_port.listener.lock() = Some((port, address));
         shared.owner.task("second port").spawn(accept::run(Arc::clone(shared), endpoint, inbox));
         Ok(())
     }

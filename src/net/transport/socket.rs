@@ -9,7 +9,6 @@ use std::io::{self, IoSliceMut};
 use std::net::{SocketAddr, UdpSocket};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -22,13 +21,12 @@ use tokio::io::unix::AsyncFd;
 /// Retry delay for a sender that has no spare file descriptor to wait for writability.
 const SEND_RETRY_DELAY: Duration = Duration::from_millis(1);
 
-/// A socket that is registered only for readability.
+/// A socket that is registered only for readability. Each wait for writability is expensive, so
+/// `closable.rs` begins one only after a send would block.
 #[derive(Debug)]
 pub(super) struct ReadPolledSocket {
     socket: AsyncFd<UdpSocket>,
     state: UdpSocketState,
-    /// Set when a send would block, and cleared after waiting for writability.
-    is_full: AtomicBool,
 }
 
 #[expect(
@@ -43,7 +41,7 @@ impl ReadPolledSocket {
     pub(super) fn new(socket: UdpSocket) -> io::Result<Self> {
         let state = UdpSocketState::new((&socket).into())?;
         let socket = register(socket, Interest::READABLE)?;
-        Ok(Self { socket, state, is_full: AtomicBool::new(false) })
+        Ok(Self { socket, state })
     }
 
     /// Waits for writability on a temporary duplicate of the descriptor.
@@ -56,7 +54,6 @@ impl ReadPolledSocket {
         if !has_space {
             tokio::time::sleep(SEND_RETRY_DELAY).await;
         }
-        self.is_full.store(false, Ordering::Relaxed);
     }
 }
 
@@ -66,11 +63,7 @@ impl AsyncUdpSocket for ReadPolledSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        let sent = self.state.send(self.socket.get_ref().into(), transmit);
-        if sent.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
-            self.is_full.store(true, Ordering::Relaxed);
-        }
-        sent
+        self.state.send(self.socket.get_ref().into(), transmit)
     }
 
     fn poll_recv(
@@ -126,13 +119,9 @@ impl fmt::Debug for WritePoller {
 impl UdpPoller for WritePoller {
     fn poll_writable(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Self { socket, writable } = self.get_mut();
-        if socket.is_full.load(Ordering::Relaxed) {
-            ready!(
-                writable
-                    .get_or_insert_with(|| Box::pin(Arc::clone(socket).writable()))
-                    .poll_unpin(cx)
-            );
-        }
+        ready!(
+            writable.get_or_insert_with(|| Box::pin(Arc::clone(socket).writable())).poll_unpin(cx)
+        );
         *writable = None;
         Poll::Ready(Ok(()))
     }
@@ -171,20 +160,5 @@ mod tests {
             }
             assert_eq!(bytes, burst);
         }
-    }
-
-    #[tokio::test]
-    async fn all_senders_wait_while_the_socket_is_full_and_go_on_when_it_has_space() {
-        let socket = socket();
-        let mut senders = [(); 2].map(|()| Arc::clone(&socket).create_io_poller());
-        socket.is_full.store(true, Ordering::Relaxed);
-        for sender in &mut senders {
-            assert!(poll_fn(|cx| sender.as_mut().poll_writable(cx)).now_or_never().is_none());
-        }
-        for sender in &mut senders {
-            let writable = poll_fn(|cx| sender.as_mut().poll_writable(cx));
-            timeout(TIMEOUT, writable).await.unwrap().unwrap();
-        }
-        assert!(!socket.is_full.load(Ordering::Relaxed));
     }
 }

@@ -24,6 +24,9 @@ pub(crate) trait Recorder: fmt::Debug + Send + Sync {
     /// Records which nodes this one has allowed to start a formation.
     fn record_promises(&self, promises: &[Record]);
 
+    /// Closes the open files, and leaves them as they are. Nothing is recorded afterwards.
+    fn close_files(&self);
+
     /// Returns `true` if an applied entry is neither in a journal nor in a data folder.
     fn is_behind(&self) -> bool;
 

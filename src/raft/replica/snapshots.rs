@@ -36,7 +36,9 @@ pub(crate) struct ReceivedSnapshot {
 
 #[derive(Debug)]
 struct OnDisk {
-    disk: Arc<dyn Disk>,
+    /// `None` once the snapshots are closed.
+    disk: Mutex<Option<Arc<dyn Disk>>>,
+    is_blocking: bool,
     failure: OnceLock<Error>,
     inner: Mutex<SnapshotFiles>,
 }
@@ -92,7 +94,9 @@ impl Snapshots {
         });
         let inner =
             Mutex::new(SnapshotFiles { next_number, min_number: 0, newest: newest.transpose()? });
-        let on_disk = Some(Arc::new(OnDisk { disk, failure: OnceLock::new(), inner }));
+        let is_blocking = disk.is_blocking();
+        let disk = Mutex::new(Some(disk));
+        let on_disk = Some(Arc::new(OnDisk { disk, is_blocking, failure: OnceLock::new(), inner }));
         Ok((Self { on_disk, log }, formation))
     }
 
@@ -129,6 +133,15 @@ impl Snapshots {
         }
     }
 
+    /// Lets go of the disk, once the engine has stopped. A snapshot that is still being written
+    /// keeps it locked until then.
+    pub(crate) fn close(&self) {
+        self.forget();
+        if let Some(on_disk) = &self.on_disk {
+            on_disk.disk.lock().take();
+        }
+    }
+
     /// Creates a snapshot file. Returns `None` without a disk.
     pub(crate) fn begin(&self, meta: &SnapshotMeta) -> Result<Option<PendingFile>, Error> {
         self.begin_in(meta, self.formation())
@@ -143,7 +156,7 @@ impl Snapshots {
             return Ok(None);
         };
         let head: Header = (meta.clone(), formation);
-        let disk = Arc::clone(&store.disk);
+        let disk = store.disk.lock().clone().ok_or(Error::Ended)?;
         let number = store.take_number();
         let writer = SnapshotWriter::create(disk, number, codec::encode(&head))?;
         let starts_formation = formation != self.formation();
@@ -189,7 +202,7 @@ impl PendingFile {
         mut self,
         work: impl FnOnce(&mut Self) -> Result<(), Error> + Send + 'static,
     ) -> Result<(), Error> {
-        let is_blocking = self.store.disk.is_blocking();
+        let is_blocking = self.store.is_blocking;
         let job = move || {
             work(&mut self)?;
             self.finish()

@@ -170,7 +170,7 @@ async fn concurrent_opens_share_one_connection() {
     for _ in 0..60 {
         within_timeout(incoming.accept()).await.unwrap();
     }
-    assert_eq!(two.0.0.endpoint.open_connections(), 1);
+    assert_eq!(two.0.0.port.endpoint.open_connections(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -20,6 +20,7 @@ async fn dial_raw(one: &Transport) -> quinn::Connection {
     let shared = &one.0.0;
     within_timeout(
         shared
+            .port
             .endpoint
             .connect_with(shared.certificates.client(), address(2), &shared.name)
             .unwrap(),
@@ -45,7 +46,7 @@ async fn random_packets_open_no_connection() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
-    assert_eq!(two.0.0.endpoint.open_connections(), 0);
+    assert_eq!(two.0.0.port.endpoint.open_connections(), 0);
     within_timeout(ping(&one, &PEER_TWO)).await.unwrap();
 }
 
@@ -185,6 +186,6 @@ async fn unvalidated_address_allocates_no_connection() {
     let dial = tokio::spawn(async move { ping(&one, &PEER_TWO).await });
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(network.trace().sent > 2, "both have sent");
-    assert_eq!(two.0.0.endpoint.open_connections(), 0);
+    assert_eq!(two.0.0.port.endpoint.open_connections(), 0);
     assert!(matches!(within_timeout(dial).await.unwrap(), Err(Error::Unreachable { .. })));
 }

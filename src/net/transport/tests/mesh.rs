@@ -54,7 +54,7 @@ async fn unused_links_close_without_failing_a_call() {
         }
     }
     sleep(TIMEOUT * 2).await;
-    assert_eq!([&one, &two].map(|node| node.0.0.endpoint.open_connections()), [0, 0]);
+    assert_eq!([&one, &two].map(|node| node.0.0.port.endpoint.open_connections()), [0, 0]);
 }
 
 #[tokio::test(start_paused = true)]

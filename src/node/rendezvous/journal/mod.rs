@@ -160,6 +160,10 @@ impl Recorder for Journal {
         self.flush(&mut inner);
     }
 
+    fn close_files(&self) {
+        *self.inner.lock() = Inner { is_closed: true, ..Inner::default() };
+    }
+
     fn is_behind(&self) -> bool {
         !self.is_durable && !self.inner.lock().is_complete()
     }

@@ -228,6 +228,11 @@ impl LogStore {
         }
     }
 
+    /// Closes the log's files, once the engine has stopped.
+    pub(crate) fn close(&self) {
+        self.0.disk.iter().for_each(LogWriter::close);
+    }
+
     pub(crate) fn is_durable(&self) -> bool {
         self.0.disk.is_some()
     }
