@@ -5,7 +5,7 @@ import { test } from "node:test";
 let time = 0;
 performance.now = () => time;
 process.hrtime.bigint = () => BigInt(time * 1e6);
-const { scopes } = await import("../lib/colyseus/tasks/async-context.cjs");
+const { scopes } = await import("../lib/colyseus/tasks/scopes.cjs");
 const { Clocks, withClocks } = await import("../lib/colyseus/tasks/clocks.cjs");
 
 const program = { homes: new Map([[test, { text: "performance.now()" }]]) };

@@ -7,7 +7,7 @@
 const { COLYSEUS_ADVICE } = require("../process/bundle.cjs");
 const { QuorateError } = require("../error.cjs");
 const { checkInspector } = require("../internals/node/check.cjs");
-const { leaveScope, outside } = require("./tasks/async-context.cjs");
+const { leaveScope, outside } = require("./tasks/scopes.cjs");
 const { leftOutOfBuiltIn } = require("./move/built-in-rooms.cjs");
 const { defineServer } = require("./define-server.cjs");
 const { stepsAside } = require("./room/dev-mode.cjs");

@@ -7,7 +7,7 @@
 
 const { randomInt } = require("node:crypto");
 const { NoSocket, OVERHEAD, WITH_ERROR } = require("../../internals/colyseus/player-socket.cjs");
-const { outside } = require("../tasks/async-context.cjs");
+const { outside } = require("../tasks/scopes.cjs");
 const { habitsOf } = require("../players/held-seats.cjs");
 const { leaveFarewell } = require("../players/last-messages.cjs");
 const { Connection, isFinal } = require("./connection.cjs");

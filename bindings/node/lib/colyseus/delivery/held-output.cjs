@@ -7,7 +7,7 @@
 const { setImmediate: nextTurn } = require("node:timers/promises");
 const { isOutage } = require("../../client/bookkeeping.cjs");
 const { MAY_RECONNECT, OPEN, OVERHEAD, showAsClosing } = require("../../internals/colyseus/player-socket.cjs");
-const { outside } = require("../tasks/async-context.cjs");
+const { outside } = require("../tasks/scopes.cjs");
 const { PING, isMessage } = require("./frames.cjs");
 const { sleep, until, within } = require("../wait.cjs");
 const { messageOf, warnOnce } = require("../../warnings.cjs");

@@ -5,7 +5,7 @@
 // Invariant: whatever a client claims, inputs wait only once after a restore, for `GRACE_MS` and `REPLAY_MAX_MS` at most.
 "use strict";
 
-const { outside, scopes } = require("../tasks/async-context.cjs");
+const { outside, scopes } = require("../tasks/scopes.cjs");
 const { GRACE_MS } = require("../players/reconnect-timeout.cjs");
 const { ANSWERED, REPLAYED } = require("./frames.cjs");
 const { sleep, until } = require("../wait.cjs");
@@ -121,7 +121,7 @@ class Replay {
       this.#stamp = Math.max(this.#stamp, time);
     }
     if (connection?.page !== page || !(connection.isRepeating || this.#reporting.has(connection))) return handle();
-    /** @type {import("../tasks/async-context.cjs").Scope} */
+    /** @type {import("../tasks/scopes.cjs").Scope} */
     const scope = { activity: this.match.activity };
     scope.onSend = () => {
       scope.onSend = undefined;

@@ -5,7 +5,8 @@
 "use strict";
 
 const { isInJoinById } = require("../../internals/colyseus/matchmaker.cjs");
-const { prolongNextTimeout, scopes } = require("../tasks/async-context.cjs");
+const { prolongNextTimeout } = require("../tasks/async-context.cjs");
+const { scopes } = require("../tasks/scopes.cjs");
 const { Gaps } = require("./waiting-searches.cjs");
 const { awaitOnlyRoom } = require("./only-room.cjs");
 const { hideOwnListings, isHidden, isInRestore, withoutListing } = require("./own-listing.cjs");

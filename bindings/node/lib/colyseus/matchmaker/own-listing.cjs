@@ -4,7 +4,7 @@
 // Invariant: as in plain Colyseus, no `onCreate` finds its own room. All other code does.
 "use strict";
 
-const { scopes } = require("../tasks/async-context.cjs");
+const { scopes } = require("../tasks/scopes.cjs");
 
 /** The id of the room that each activity restores. Its `onCreate` may assign another. @type {Map<unknown, string>} */
 const restoring = new Map();

@@ -5,7 +5,7 @@
 "use strict";
 
 const { isRemoteRoomCall } = require("../../internals/colyseus/matchmaker.cjs");
-const { outside } = require("../tasks/async-context.cjs");
+const { outside } = require("../tasks/scopes.cjs");
 const { REMOTE_METHODS } = require("../../internals/colyseus/core.cjs");
 const { PAUSE_MAX_MS } = require("./listings.cjs");
 

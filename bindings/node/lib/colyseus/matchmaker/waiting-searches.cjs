@@ -8,7 +8,7 @@
 const { QuorateError } = require("../../error.cjs");
 const { throwWithStatus } = require("../../internals/colyseus/matchmaker.cjs");
 const { isFiltered } = require("../../matchmaking/unresponsive.cjs");
-const { outside } = require("../tasks/async-context.cjs");
+const { outside } = require("../tasks/scopes.cjs");
 const { PREFIX, hasSeats, unpack } = require("../save/format.cjs");
 const { sleep, timeSlice, until, within } = require("../wait.cjs");
 

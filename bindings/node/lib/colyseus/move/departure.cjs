@@ -11,7 +11,7 @@ const { Arrival, BUSY } = require("./arrival.cjs");
 const { isMatching } = require("./built-in-rooms.cjs");
 const { CLOSED, MAY_RECONNECT } = require("../../internals/colyseus/player-socket.cjs");
 const { PREFIX, pack, unpack } = require("../save/format.cjs");
-const { YOUNG_MS } = require("../players/seats.cjs");
+const { YOUNG_MS } = require("../players/reconnect-timeout.cjs");
 const { Obstacle, SHORT_MS, SPLIT, capture, workOf } = require("../save/snapshot.cjs");
 const { signal, until } = require("../wait.cjs");
 

@@ -5,13 +5,14 @@
 "use strict";
 
 const { ask } = require("../../client/claim.cjs");
-const { mayHostRooms } = require("./rpc.cjs");
 const { within } = require("../wait.cjs");
 
 /** The key of the hash with one row per process. The cluster deletes a row when its process dies. */
 const PROCESSES = "colyseus:processes";
 /** The key of the hash from node id to the name of the game's release. The status page shows it. */
 const RELEASES = "colyseus:releases";
+/** The service at which a process accepts rooms that move to it. */
+const MOVES_SERVICE = "colyseus-moves";
 const RELEASE_DIGITS = 7;
 /** The variables that tell one deploy from the next, on the platforms whose old and new containers can meet. */
 const DEPLOYMENT_VARIABLES = ["QUORATE_DEPLOYMENT", "RAILWAY_DEPLOYMENT_ID", "FLY_IMAGE_REF", "RENDER_GIT_COMMIT"];
@@ -56,6 +57,21 @@ function cached(read, freshMs) {
     result.then(freshMs, () => FRESH_MIN_MS).then((ms) => (staleAt = now + ms));
     return result;
   };
+}
+
+/**
+ * Returns false if a node answers that it does not listen for arrivals. It answers even while its program hangs.
+ *
+ * @param {import("../fleet.cjs").Fleet} fleet
+ * @param {string} node
+ */
+async function mayHostRooms(fleet, node) {
+  try {
+    (await fleet.node.connect(node, MOVES_SERVICE)).on("error", () => {}).destroy();
+    return true;
+  } catch (/** @type {any} */ error) {
+    return error.code !== "REFUSED";
+  }
 }
 
 class Processes {
@@ -223,4 +239,4 @@ class Processes {
   }
 }
 
-module.exports = { PROCESSES, Processes };
+module.exports = { MOVES_SERVICE, PROCESSES, Processes };

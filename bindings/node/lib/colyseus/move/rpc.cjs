@@ -10,10 +10,10 @@
 const { deserialize, serialize } = require("node:v8");
 const { Arrival, BUSY } = require("./arrival.cjs");
 const { frame, readFrame } = require("../../forwarding/frames.cjs");
+const { MOVES_SERVICE } = require("./process-table.cjs");
 const { timeSlice, within } = require("../wait.cjs");
 const { messageOf } = require("../../warnings.cjs");
 
-const SERVICE = "colyseus-moves";
 const FRAME_MAX = 64 * 1024 * 1024;
 /** The steps in protocol order, with their timeouts. The room is paused from `restore` on. */
 const STEPS_MS = { create: 10_000, restore: 5_000, claim: 5_000, finish: 3_000 };
@@ -45,7 +45,7 @@ class RemoteArrival {
   /** @param {keyof STEPS_MS} step @param {unknown[]} words */
   async ask(step, ...words) {
     const exchange = async () => {
-      this.#stream ??= (await this.fleet.node.connect(this.node, SERVICE)).on("error", () => {});
+      this.#stream ??= (await this.fleet.node.connect(this.node, MOVES_SERVICE)).on("error", () => {});
       this.#stream.write(frame(serialize(words)));
       return readFrame(this.#stream, FRAME_MAX);
     };
@@ -87,7 +87,7 @@ async function answer(fleet, stream) {
 
 /** @param {import("../fleet.cjs").Fleet} fleet */
 const acceptArrivals = (fleet) =>
-  fleet.node.listen(SERVICE, (stream) =>
+  fleet.node.listen(MOVES_SERVICE, (stream) =>
     fleet.track(
       answer(
         fleet,
@@ -96,19 +96,4 @@ const acceptArrivals = (fleet) =>
     ),
   );
 
-/**
- * Returns false if a node answers that it does not listen for arrivals. It answers even while its program hangs.
- *
- * @param {import("../fleet.cjs").Fleet} fleet
- * @param {string} node
- */
-async function mayHostRooms(fleet, node) {
-  try {
-    (await fleet.node.connect(node, SERVICE)).on("error", () => {}).destroy();
-    return true;
-  } catch (/** @type {any} */ error) {
-    return error.code !== "REFUSED";
-  }
-}
-
-module.exports = { Refusal, RemoteArrival, Timeout, acceptArrivals, mayHostRooms };
+module.exports = { Refusal, RemoteArrival, Timeout, acceptArrivals };

@@ -1,12 +1,11 @@
-// What a Colyseus server does in a hand-over through the store (see `store-hand-over.cjs`): it releases its movable rooms for
-// the successor, and sends matchmaking requests back to the platform's proxy.
+// Releases a Colyseus server's movable rooms for its successor, in a hand-over through the store (see
+// `store-hand-over.cjs`).
 //
 // Invariant: once the node hears that this server is ready, no room runs here that the successor could restore.
 "use strict";
 
-const { interceptRequests } = require("../../internals/node/http.cjs");
 const { Departure } = require("./departure.cjs");
-const { YOUNG_MS } = require("../players/seats.cjs");
+const { YOUNG_MS } = require("../players/reconnect-timeout.cjs");
 const { sleep, until } = require("../wait.cjs");
 const { messageOf, warn } = require("../../warnings.cjs");
 
@@ -18,13 +17,6 @@ const MATURE_MS = YOUNG_MS + 1_000;
 /** How long a room that cannot move right now is tried. The players of the other rooms wait meanwhile. */
 const PATIENCE_MS = 2_000;
 const RETRY_MS = 100;
-
-/** The query parameter that counts the redirects of a matchmaking request. */
-const REDIRECTS = "quorate-redirects";
-/** `fetch` follows at most 20. */
-const REDIRECTS_MAX = 18;
-/** How long a request is held before each redirect. */
-const HOLD_MS = 1_000;
 
 /** @typedef {import("../fleet.cjs").Fleet} Fleet */
 
@@ -64,36 +56,4 @@ async function releaseRooms(fleet, cancelled) {
   await Promise.all(matches().map((match) => release(match, cancelled)));
 }
 
-/**
- * Redirects matchmaking requests to their own address while this process is aside. The Colyseus client repeats no failed
- * request, but it follows a redirect, and by then the proxy may have switched to the successor.
- *
- * @param {Fleet} fleet
- * @param {import("node:http").Server} http
- */
-function redirectJoins({ aside, matchMaker, serverState }, http) {
-  interceptRequests(http, (request, response, pass) => {
-    const { method, url = "" } = request;
-    if (method !== "POST" || !url.includes("/matchmake/")) return pass();
-    serverState.noteVisitor();
-    if (!aside.isAside) return pass();
-    const redirect = () => {
-      const { DEFAULT_CORS_HEADERS, getCorsHeaders } = matchMaker.controller;
-      const cors = { ...DEFAULT_CORS_HEADERS, ...getCorsHeaders(new Headers(/** @type {any} */ (request.headers))) };
-      // A proxy that keeps the connection would send the next request here again.
-      const headers = { ...cors, connection: "close" };
-      const query = new URLSearchParams(url.split("?")[1]);
-      const count = Number(query.get(REDIRECTS));
-      query.set(REDIRECTS, String(count + 1));
-      request.resume();
-      if (count < REDIRECTS_MAX) return response.writeHead(307, { ...headers, location: `?${query}` }).end();
-      const refusal = JSON.stringify({ code: 503, error: "another instance has taken over" });
-      return response.writeHead(503, { ...headers, "content-type": "application/json" }).end(refusal);
-    };
-    until(() => !aside.isAside, HOLD_MS, RETRY_MS)
-      .then((isServing) => void (isServing ? pass() : redirect()))
-      .catch(() => response.destroy());
-  });
-}
-
-module.exports = { redirectJoins, releaseRooms };
+module.exports = { releaseRooms };

@@ -7,7 +7,7 @@
 // Invariant: a player that does not come back in time is dropped as if its connection had broken.
 "use strict";
 
-const { outside } = require("../tasks/async-context.cjs");
+const { outside } = require("../tasks/scopes.cjs");
 const { Copies } = require("../state/client-copies.cjs");
 const { GRACE_MS, countDown, keepsOut } = require("./reconnect-timeout.cjs");
 const { endsForGood, leaveFarewell } = require("./last-messages.cjs");

@@ -4,7 +4,7 @@
 "use strict";
 
 const { tokenizer } = require("acorn");
-const { outside } = require("../tasks/async-context.cjs");
+const { outside } = require("../tasks/scopes.cjs");
 const { GRACE_MS } = require("./reconnect-timeout.cjs");
 const { digestOf, methodsOf, textOf } = require("../../graph/reflect/source.cjs");
 const { MAKE_WAY, OFFER_WAY } = require("../../internals/colyseus/core.cjs");

@@ -6,7 +6,7 @@
 // Invariant: the game hears of each leave once, in the process that owns the room. A move does not count as leaving.
 "use strict";
 
-const { outside, scopes } = require("../tasks/async-context.cjs");
+const { outside, scopes } = require("../tasks/scopes.cjs");
 const { CLOSED, CONSENTED, NO_STATUS, WITH_ERROR, isBroken } = require("../../internals/colyseus/player-socket.cjs");
 
 /** A client may answer any close frame with one of these codes. */

@@ -3,11 +3,16 @@
 // Invariant: it does not run out while quorate keeps the player out, nor before the player's next attempt after that.
 "use strict";
 
-const { outside } = require("../tasks/async-context.cjs");
+const { outside } = require("../tasks/scopes.cjs");
 
 const TICK_MAX_MS = 500;
 /** How long a player needs to reconnect. The Colyseus SDK retries at least every 5 s. */
 const GRACE_MS = 8_000;
+/**
+ * How long after its join a client must not be disconnected. The Colyseus SDK does not reconnect in the first 5 s; the
+ * rest is a margin.
+ */
+const YOUNG_MS = 5_300;
 
 /**
  * Returns a function that tells whether a client that has just lost its connection cannot come back now: this process
@@ -46,4 +51,4 @@ function countDown(ms, isKeptOut, expire) {
   return { timer, leftMs: () => ticks * tickMs - Math.min(tickMs, performance.now() - tickedAt) };
 }
 
-module.exports = { GRACE_MS, countDown, keepsOut };
+module.exports = { GRACE_MS, YOUNG_MS, countDown, keepsOut };

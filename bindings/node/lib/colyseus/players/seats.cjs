@@ -4,7 +4,7 @@
 // Invariant: a player gets only a token that the cluster has saved, so the next owner accepts it.
 "use strict";
 
-const { scopes } = require("../tasks/async-context.cjs");
+const { scopes } = require("../tasks/scopes.cjs");
 const { GRACE_MS, countDown, keepsOut } = require("./reconnect-timeout.cjs");
 const { continuationOf, continuationOfHook, needsRemoved, waitFor } = require("./continuation.cjs");
 const { identityOf } = require("./held-seats.cjs");
@@ -12,11 +12,6 @@ const { MAY_RECONNECT, OPEN, isBroken } = require("../../internals/colyseus/play
 const { StandIn, StandIns } = require("./absent-players.cjs");
 const { until } = require("../wait.cjs");
 
-/**
- * How long after its join a client must not be disconnected. The Colyseus SDK does not reconnect in the first 5 s; the
- * rest is a margin.
- */
-const YOUNG_MS = 5_300;
 /** How long `replay` waits for a rerun `onDrop` or `onLeave` to call `allowReconnection`. */
 const REPLAY_MAX_MS = 2_000;
 /** If a kept seat expires within this time, a move waits for that first. */
@@ -546,4 +541,4 @@ class Seats {
   }
 }
 
-module.exports = { Seats, YOUNG_MS };
+module.exports = { Seats };

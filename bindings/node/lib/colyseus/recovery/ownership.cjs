@@ -9,7 +9,7 @@
 
 const { randomBytes } = require("node:crypto");
 const { isOutage } = require("../../client/bookkeeping.cjs");
-const { outside } = require("../tasks/async-context.cjs");
+const { outside } = require("../tasks/scopes.cjs");
 const { PREFIX, unpack } = require("../save/format.cjs");
 const { sleep } = require("../wait.cjs");
 

@@ -5,7 +5,7 @@
 // Invariant: a wrapper puts no wait between two steps that Colyseus takes together.
 "use strict";
 
-const { scopes } = require("../tasks/async-context.cjs");
+const { scopes } = require("../tasks/scopes.cjs");
 const { drain } = require("../move/drain.cjs");
 const { OlderClient } = require("../state/older-client.cjs");
 const { OPEN, delayConfirmation } = require("../../internals/colyseus/player-socket.cjs");

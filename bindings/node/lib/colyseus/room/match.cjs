@@ -7,7 +7,7 @@
 
 const { QuorateError } = require("../../error.cjs");
 const { throwWithStatus } = require("../../internals/colyseus/matchmaker.cjs");
-const { outside } = require("../tasks/async-context.cjs");
+const { outside } = require("../tasks/scopes.cjs");
 const { watchPromises } = require("../tasks/awaits.cjs");
 const { Calls } = require("../matchmaker/remote-calls.cjs");
 const { Contents } = require("../save/contents.cjs");

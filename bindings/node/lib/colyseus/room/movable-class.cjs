@@ -4,7 +4,7 @@
 
 const { types } = require("node:util");
 const { Activity } = require("../tasks/activity.cjs");
-const { scopes } = require("../tasks/async-context.cjs");
+const { scopes } = require("../tasks/scopes.cjs");
 const { compileEntries, shortcuts } = require("../tasks/shortcuts.cjs");
 const { plainRoom, stepsAside } = require("./dev-mode.cjs");
 const { intercept } = require("./hooks.cjs");

@@ -4,7 +4,7 @@
 "use strict";
 
 const { isWaiting, keep } = require("../../client/stream.cjs");
-const { outside } = require("../tasks/async-context.cjs");
+const { outside } = require("../tasks/scopes.cjs");
 const { StandIns } = require("../players/absent-players.cjs");
 const { sleep, until } = require("../wait.cjs");
 

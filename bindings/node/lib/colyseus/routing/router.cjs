@@ -17,7 +17,7 @@ const { Delivery } = require("../delivery/delivery.cjs");
 const { parseReturn } = require("../delivery/frames.cjs");
 const { PREFIX } = require("../save/format.cjs");
 const { Copies } = require("../state/client-copies.cjs");
-const { YOUNG_MS } = require("../players/seats.cjs");
+const { YOUNG_MS } = require("../players/reconnect-timeout.cjs");
 const { StandIns } = require("../players/absent-players.cjs");
 const { backOff, sleep, until, within } = require("../wait.cjs");
 

@@ -1,7 +1,7 @@
 // Knows how much the cluster stores, so that a room need not build a save to learn that it is too large.
 "use strict";
 
-const { outside } = require("../tasks/async-context.cjs");
+const { outside } = require("../tasks/scopes.cjs");
 
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB"];
 const REFRESH_MS = 1_000;

@@ -4,7 +4,7 @@
 "use strict";
 
 const { QuorateError } = require("../../error.cjs");
-const { outside } = require("../tasks/async-context.cjs");
+const { outside } = require("../tasks/scopes.cjs");
 const { warn } = require("../../warnings.cjs");
 
 const WARNING_INTERVAL_MS = 60_000;

@@ -7,7 +7,7 @@
 
 const { randomInt } = require("node:crypto");
 const { QuorateError } = require("../../error.cjs");
-const { outside } = require("../tasks/async-context.cjs");
+const { outside } = require("../tasks/scopes.cjs");
 const { Changes } = require("./changes.cjs");
 const { GAP, Obstacle, SHORT_MS, captureInPlay } = require("./snapshot.cjs");
 const { sleep, timeSlice } = require("../wait.cjs");

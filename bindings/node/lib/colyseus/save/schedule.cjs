@@ -10,7 +10,7 @@
 
 const { randomBytes } = require("node:crypto");
 const { setImmediate: nextTurn } = require("node:timers/promises");
-const { outside } = require("../tasks/async-context.cjs");
+const { outside } = require("../tasks/scopes.cjs");
 const { Batch } = require("./batch.cjs");
 const { stepsAhead } = require("./read-ahead.cjs");
 

@@ -9,7 +9,8 @@
 
 const { types } = require("node:util");
 const { hasPlainPatches } = require("../../internals/colyseus/patch-timer.cjs");
-const { callerIn, functionOf, scopes } = require("./async-context.cjs");
+const { callerIn, functionOf } = require("./async-context.cjs");
+const { scopes } = require("./scopes.cjs");
 const { markAsCall } = require("./awaits.cjs");
 const { CallClock } = require("./call-clock.cjs");
 const { runWithReceiver, thisOf } = require("./callback-this.cjs");
@@ -297,7 +298,7 @@ class Activity {
       const receiver = { self, text: textOf(what.callback) };
       return runWithReceiver({ activity: this, receiver }, () => this.#track(what, code, seat));
     }
-    /** @type {import("./async-context.cjs").Scope} */
+    /** @type {import("./scopes.cjs").Scope} */
     const scope = seat ? { activity: this, seat } : now?.activity === this ? now : this.scope;
     return scope === now ? this.#track(what, code, scope.seat) : scopes.run(scope, () => this.#track(what, code, seat));
   }

@@ -1,17 +1,16 @@
-// Uses `AsyncLocalStorage` to track which movable room the running code belongs to. Wraps Node.js timers, presence
-// subscriptions and event emitters, to report them to that room's `Activity`.
+// Wraps Node.js timers, presence subscriptions and event emitters, to report them to the `Activity` of the movable room
+// in whose async context they are used.
 //
 // Invariant: for code that belongs to no movable room, each wrapped function behaves as before.
 "use strict";
 
-const { AsyncLocalStorage } = require("node:async_hooks");
 const { basename } = require("node:path");
 const { isIpcTimeout } = require("../../internals/colyseus/ipc.cjs");
 const { patchTimers } = require("../../internals/node/timers.cjs");
 const { FRAMES, framesBelow, framesIn, traceOf } = require("../../internals/node/stack.cjs");
 const { IS_BUNDLED, LIB_FOLDER } = require("../../location.cjs");
 const { libraryOfFile } = require("../../graph/reflect/packages.cjs");
-const { shortcuts } = require("./shortcuts.cjs");
+const { scopes } = require("./scopes.cjs");
 const { clearNumbered } = require("./timer-ids.cjs");
 
 const OWN_FOLDER = IS_BUNDLED ? "" : LIB_FOLDER;
@@ -23,45 +22,12 @@ const FRAMEWORK = /^(@colyseus\/(?!command)|ws$)/;
 /** Matches the presence topics that Colyseus uses internally, whose subscriptions are not saved with a room. */
 const OWN_TOPICS = /^(ipc:|concurrent:|p:)/;
 
-/**
- * The async context of a room's code.
- *
- * @typedef {object} Scope
- * @property {import("./activity.cjs").Activity} activity
- * @property {string} [seat] the session id of the player whose disconnect the code handles
- * @property {() => void} [onSend] is called when the code sends a message to a player
- * @property {{ self: object, text: string }} [receiver] the running function's `this` and source text
- */
 /** @typedef {{ library?: import("../../graph/reflect/packages.cjs").Library, frames: NodeJS.CallSite[] }} Caller */
 /** @typedef {import("../../internals/node/stack.cjs").Trace} Trace */
 
-/** @type {AsyncLocalStorage<Scope | undefined>} */
-const scopes = new AsyncLocalStorage();
 const watched = new WeakSet();
 /** @type {(() => boolean) | undefined} */
 let prolongs;
-
-/**
- * Runs `work` outside any room's async context, so that its timers and promises are not attributed to a room.
- *
- * @template T
- * @param {() => T} work
- */
-function outside(work) {
-  const { owner } = shortcuts;
-  shortcuts.setOwner(undefined);
-  try {
-    return scopes.run(undefined, work);
-  } finally {
-    shortcuts.setOwner(owner);
-  }
-}
-
-/** Takes the rest of the running code out of its room's async context. */
-function leaveScope() {
-  shortcuts.setOwner(undefined);
-  if (scopes.getStore()) scopes.enterWith(undefined);
-}
 
 /**
  * Returns the caller at the top of a stack trace, or undefined if that is Node.js or this package.
@@ -94,7 +60,7 @@ const callingFile = () =>
  * Wraps a timer function, so that calls in a room's async context go to `take` first.
  *
  * @param {Function} original
- * @param {(activity: Scope["activity"], callee: Function, words: any[]) => unknown} take gets the wrapper as
+ * @param {(activity: import("./activity.cjs").Activity, callee: Function, words: any[]) => unknown} take gets the wrapper as
  *   `callee`, and returns undefined to fall back to the original
  */
 function divert(original, take) {
@@ -203,10 +169,7 @@ module.exports = {
   callerOf,
   callingFile,
   functionOf,
-  leaveScope,
-  outside,
   prolongNextTimeout,
-  scopes,
   watchEmitter,
   watchPresence,
   watchProcess,

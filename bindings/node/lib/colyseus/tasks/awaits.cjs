@@ -10,7 +10,7 @@
 
 const { promiseHooks } = require("node:v8");
 const { tracingHook } = require("../../internals/node/stack.cjs");
-const { scopes } = require("./async-context.cjs");
+const { scopes } = require("./scopes.cjs");
 const { shortcuts } = require("./shortcuts.cjs");
 
 /** @typedef {import("./activity.cjs").Work} Work */

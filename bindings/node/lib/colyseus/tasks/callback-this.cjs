@@ -6,7 +6,7 @@
 // otherwise in the async context, which is slower.
 "use strict";
 
-const { scopes } = require("./async-context.cjs");
+const { scopes } = require("./scopes.cjs");
 const { calleeOf } = require("../../graph/reflect/expressions.cjs");
 const { isNative, textOf, wordsIn, wrapped } = require("../../graph/reflect/source.cjs");
 const { Syntax, enclosing, isFunction } = require("../../graph/reflect/syntax.cjs");
@@ -20,7 +20,7 @@ const current = { self: undefined, text: "" };
 /**
  * Runs `code` in an async context whose receiver takes the place of any other.
  *
- * @param {import("./async-context.cjs").Scope} scope
+ * @param {import("./scopes.cjs").Scope} scope
  * @param {() => any} code
  */
 function runWithReceiver(scope, code) {

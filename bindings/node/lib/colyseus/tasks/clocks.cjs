@@ -8,7 +8,8 @@
 
 const os = require("node:os");
 const { patchClocks } = require("../../internals/node/timers.cjs");
-const { callerOf, scopes } = require("./async-context.cjs");
+const { callerOf } = require("./async-context.cjs");
+const { scopes } = require("./scopes.cjs");
 const { FRAMEWORK } = require("../../graph/analyze/fields.cjs");
 
 const READS_CLOCK = /\bperformance\b|\bhrtime\b|\buptime\b/;

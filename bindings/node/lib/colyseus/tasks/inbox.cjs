@@ -5,7 +5,7 @@
 "use strict";
 
 const { OVERHEAD, closeWithoutReply } = require("../../internals/colyseus/player-socket.cjs");
-const { outside } = require("./async-context.cjs");
+const { outside } = require("./scopes.cjs");
 const { sleep } = require("../wait.cjs");
 const { warnOnce } = require("../../warnings.cjs");
 

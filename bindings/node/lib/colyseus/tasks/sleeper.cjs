@@ -9,7 +9,7 @@
 
 const { PatchProbe, followPatchTimer } = require("../../internals/colyseus/patch-timer.cjs");
 const { CAN_RESCHEDULE, NEVER_MS, hasEnded, periodOf, reschedule } = require("../../internals/node/timers.cjs");
-const { outside } = require("./async-context.cjs");
+const { outside } = require("./scopes.cjs");
 
 /** After how many patches a quiet room that could not sleep tries again. */
 const RETRY_PATCHES = 20;

@@ -3,7 +3,7 @@
 "use strict";
 
 const { NEVER_MS, hasEnded, periodOf, rearm } = require("../../internals/node/timers.cjs");
-const { outside } = require("./async-context.cjs");
+const { outside } = require("./scopes.cjs");
 const { excerpt, isNative, textOf } = require("../../graph/reflect/source.cjs");
 const { running } = require("./running.cjs");
 const { numberTimer } = require("./timer-ids.cjs");

@@ -7,7 +7,7 @@
 
 const { interceptEvents } = require("../../internals/node/process.cjs");
 const { shutdown } = require("../../process/shutdown.cjs");
-const { outside, scopes } = require("./async-context.cjs");
+const { outside, scopes } = require("./scopes.cjs");
 const { boundOf } = require("../../graph/serialize/functions.cjs");
 const { textOf } = require("../../graph/reflect/source.cjs");
 
