@@ -1,4 +1,6 @@
 // The per-process state behind `attach`: owns the components that all rooms share, and sequences startup and shutdown.
+// It has what forwarding needs. The parts for movable rooms are in `machinery.cjs`, which it loads when the game first
+// has such a room.
 //
 // Invariant: a process that is shutting down accepts no rooms, and exits only when its own rooms have moved or ended.
 "use strict";
@@ -6,6 +8,7 @@
 const { AsyncLocalStorage } = require("node:async_hooks");
 const { randomUUID } = require("node:crypto");
 const { beforeListen } = require("../internals/node/http.cjs");
+const { callingFile } = require("../internals/node/stack.cjs");
 const { Aside } = require("../hosting/store-hand-over.cjs");
 const { survey } = require("../client/claim.cjs");
 const { isOutage } = require("../client/bookkeeping.cjs");
@@ -17,39 +20,19 @@ const { Health } = require("../hosting/health.cjs");
 const { LOCAL } = require("../local/claims.cjs");
 const { Node } = require("../node.cjs");
 const { ServerReport } = require("../hosting/server-report.cjs");
-const { watchPresence, watchProcess } = require("./tasks/async-context.cjs");
 const { outside } = require("./tasks/scopes.cjs");
-const { redirectJoins, releaseRooms } = require("./move/through-store.cjs");
-const { acceptArrivals } = require("./move/rpc.cjs");
-const { listScripts } = require("../internals/node/inspector.cjs");
-const { setOwners } = require("../graph/reflect/packages.cjs");
 const { guardJoins } = require("./matchmaker/joins.cjs");
+const { redirectJoins } = require("./routing/redirect-joins.cjs");
 const { stopListening } = require("./routing/stop-listening.cjs");
 const { Listings } = require("./matchmaker/listings.cjs");
-const { LockedRooms } = require("./matchmaker/locked-rooms.cjs");
-const { OptionsLimit } = require("./matchmaker/options-limit.cjs");
-const { matches } = require("./room/movable-class.cjs");
-const { injectFaults } = require("./faults/injected.cjs");
-const { Monitor } = require("./faults/monitor.cjs");
-const { offerTraces } = require("./faults/traces.cjs");
 const { Outage } = require("./recovery/outage.cjs");
 const { RateLimit } = require("./move/rate-limit.cjs");
 const { Peers } = require("./recovery/stalled-peers.cjs");
 const { Processes } = require("./move/process-table.cjs");
-const { Durability } = require("./delivery/durability.cjs");
-const { keepCrashing } = require("./rehearse/imitate-crashes.cjs");
-const { keepMoving } = require("./rehearse/test-move.cjs");
-const { offerSamples } = require("./rehearse/samples.cjs");
-const { RoomTypes } = require("./room/room-types.cjs");
 const { Router } = require("./routing/router.cjs");
-const { ClusterLimits } = require("./save/cluster-limits.cjs");
 const { PREFIX } = require("./save/format.cjs");
-const { Schedule } = require("./save/schedule.cjs");
-const { Singletons } = require("./matchmaker/singletons.cjs");
 const { Survey } = require("./save/lookup.cjs");
-const { endsOnlyItsRoom, watchErrors } = require("./tasks/uncaught-errors.cjs");
-const { VacantRooms } = require("./recovery/vacant-rooms.cjs");
-const { backOff, sleep, within } = require("./wait.cjs");
+const { backOff, sleep, until, within } = require("./wait.cjs");
 const { warn } = require("../warnings.cjs");
 
 /** The key of the hash from room id to the reason why that room cannot move. The status page shows it. */
@@ -97,6 +80,21 @@ const inShutdown = new AsyncLocalStorage();
 const refuse = (why) => new QuorateError("CONFIG", `attach() needs a server ${why}`);
 
 class Fleet {
+  /** The instance for the most recently attached server. @type {Fleet | undefined} */
+  static latest;
+  /** The file that has called `attach`. */
+  attachedIn = callingFile();
+  /**
+   * The parts for movable rooms, once any process of the game has defined such a room.
+   *
+   * @type {import("./machinery.cjs").Machinery | undefined}
+   */
+  machinery;
+  /** Whether this process has defined a movable room itself. */
+  hostsMovable = false;
+  #stopWatchingForSaves = () => {};
+  /** The last step of the start, from when the server listens until it has shut down. @type {Promise<unknown> | undefined} */
+  #started;
   /**
    * Set from when the server listens until this process knows which rooms have no owner.
    *
@@ -131,8 +129,6 @@ class Fleet {
   #shutdown;
   /** Whether a later call has joined that shutdown, and means to end the process itself. */
   #isExitClaimed = false;
-  /** @type {Map<number, Schedule>} */
-  #schedules = new Map();
   /** Whether this process plays copies of rooms for `quorate rehearse`. */
   isRehearsing = false;
   isLeaving = false;
@@ -161,16 +157,7 @@ class Fleet {
       throw refuse("that does not listen yet: call it before listen()");
     this.internals = internals;
     this.matchMaker = internals.core.matchMaker;
-    /** @type {LockedRooms} */
-    this.lockedRooms = new LockedRooms(this);
-    /** @type {OptionsLimit} */
-    this.optionsLimit = new OptionsLimit(this);
-    this.joins = guardJoins(
-      this.matchMaker.controller,
-      () => this.outage.isHalted && !this.isLeaving,
-      this.lockedRooms,
-      this.optionsLimit,
-    );
+    this.joins = guardJoins(this.matchMaker.controller, this);
     this.server = server;
     this.settings = settings;
     this.exported = exported;
@@ -181,38 +168,23 @@ class Fleet {
     this.hasCluster = "connect" in presence.handle.shared.native;
     /** @type {import("../../index.js").Node} */
     this.node = /** @type {any} */ (new Node(presence));
-    this.limits = new ClusterLimits(presence.handle);
     this.aside = Aside.of(presence.handle.shared);
     const servers = ServerReport.of(presence.handle.shared);
     this.serverState = servers.add();
     internals.onWaitForBoot(server, (isListen) => (isListen ? this.serverState.noteListening() : servers.noteCall()));
-    setOwners(settings.packages);
     copyStateFrames(internals);
-    watchProcess();
-    watchErrors();
-    watchPresence(presence);
     this.survey = new Survey((names, tailLength) => survey(presence.handle.shared, names, tailLength));
     /** @type {Processes} */
     this.processes = new Processes(this);
     if (this.takesRooms) presence.roomCounts.createsOwnRooms = () => this.processes.isOnlyOfDeploy();
     /** @type {Peers} */
     this.peers = new Peers(this);
-    /** @type {Monitor} */
-    this.monitor = new Monitor(this);
     /** @type {Outage} */
     this.outage = new Outage(this);
-    /** @type {Durability} */
-    this.durability = new Durability(this);
-    /** @type {RoomTypes} */
-    this.types = new RoomTypes(this);
     /** @type {Router} */
     this.router = new Router(this);
     /** @type {Listings} */
     this.listings = new Listings(this, driver, presence);
-    /** @type {VacantRooms} */
-    this.vacantRooms = new VacantRooms(this);
-    /** @type {Singletons} */
-    this.singletons = new Singletons(this);
     this.#guardShutdown();
     for (const event of /** @type {const} */ (["leaderChanged", "resumed", "missed"]))
       this.node.on(event, () => this.failovers++);
@@ -222,6 +194,98 @@ class Fleet {
         (transport) => this.#useTransport(transport),
         () => {},
       );
+    Fleet.latest = this;
+  }
+
+  // Only code that deals with a movable room may use these, because they install the machinery.
+  get types() {
+    return this.#install().types;
+  }
+
+  get limits() {
+    return this.#install().limits;
+  }
+
+  get monitor() {
+    return this.#install().monitor;
+  }
+
+  get durability() {
+    return this.#install().durability;
+  }
+
+  get vacantRooms() {
+    return this.#install().vacantRooms;
+  }
+
+  get singletons() {
+    return this.#install().singletons;
+  }
+
+  get lockedRooms() {
+    return this.#install().lockedRooms;
+  }
+
+  get optionsLimit() {
+    return this.#install().optionsLimit;
+  }
+
+  /** @param {string | undefined} name that of a room type */
+  isMovable(name) {
+    return Boolean(this.machinery?.types.isMovable(name));
+  }
+
+  /** Whether new joins should wait for the cluster. */
+  get isInOutage() {
+    return this.outage.isHalted && !this.isLeaving;
+  }
+
+  /** Prepares this process for movable rooms of its own. */
+  hostMovableRooms() {
+    if (this.hostsMovable) return;
+    this.hostsMovable = true;
+    this.#install();
+    this.#startMachineryLate();
+  }
+
+  /** Prepares this process for the movable rooms of others. Its searches and calls must wait while those move. */
+  noteMovableRooms() {
+    if (this.machinery || this.isLeaving) return;
+    this.#install();
+    this.#startMachineryLate();
+  }
+
+  #install() {
+    return (this.machinery ??= new (require("./machinery.cjs").Machinery)(this));
+  }
+
+  /** Starts the machinery in a server that listens already, and tells the other processes. */
+  #startMachineryLate() {
+    if (!this.#started) return;
+    outside(() =>
+      this.#runInStart(async () => {
+        if (this.isLeaving) return;
+        await this.#install().start();
+        await this.processes.announce();
+        await this.#install().watch();
+        this.#stopWatchingForSaves();
+        await this.#finishStart();
+      }),
+    );
+  }
+
+  /** Runs `step` after the earlier steps of the start. @param {() => Promise<void>} step */
+  #runInStart(step) {
+    /** @type {Promise<unknown>} */
+    const done = (this.#started?.then(step) ?? step())
+      .catch((error) => this.#warnOfNoTakeover(error))
+      .finally(() => this.starting === done && (this.starting = undefined));
+    this.starting = this.#started = done;
+  }
+
+  /** @param {Error} error */
+  #warnOfNoTakeover(error) {
+    if (!this.isLeaving) warn("QUORATE_NO_TAKEOVER", `this process takes no rooms over: ${error.message}`);
   }
 
   /** @param {unknown} transport */
@@ -236,20 +300,11 @@ class Fleet {
     redirectJoins(this, http);
     const state = () => (this.isLeaving ? "leaving" : this.starting ? "joining" : "ready");
     new Health(this.presence.handle, state).serveOn(http);
-    // The slowest step of the analysis comes before the port opens. The rest reads module variables, which a game may
-    // still set right after `listen`.
-    beforeListen(http, () => {
-      if (this.takesRooms && this.types.all().length > 0) listScripts();
-    });
+    beforeListen(http, () => this.machinery?.beforeListen());
     http.on("listening", () => {
       checkDeploy(this.presence.handle);
-      this.limits.refresh();
-      this.starting = this.#serve()
-        .catch(
-          (error) =>
-            this.isLeaving || warn("QUORATE_NO_TAKEOVER", `this process takes no rooms over: ${error.message}`),
-        )
-        .finally(() => (this.starting = undefined));
+      this.#started = undefined;
+      this.#runInStart(() => this.#serve());
     });
   }
 
@@ -262,38 +317,48 @@ class Fleet {
     if (this.hasCluster)
       this.id = this.presence.handle.status({ withMembers: false }).then((/** @type {any} */ status) => status.node.id);
     this.id.catch(() => {});
-    const prepare = (/** @type {AbortSignal} */ cancelled) => outside(() => releaseRooms(this, cancelled));
+    const prepare = (/** @type {AbortSignal} */ cancelled) => outside(() => this.#stepAside(cancelled));
     this.#stops.push(outside(() => this.aside.join({ prepare, resume: () => this.#resume() })));
-    // The platform may stop the old process as soon as this one listens. That process must see a successor, or it would
-    // release rooms that this release may be unable to restore.
-    if (this.hasCluster) this.#stops.push(await acceptArrivals(this));
-    await this.#begin(() => this.peers.open());
-    if (this.takesRooms) this.#stops.push(await this.monitor.start(), injectFaults(this));
-    for (const { name } of this.takesRooms ? this.types.all() : []) {
-      this.types.prepare(name);
-      // Yield between room types. Analyzing them all at once could block the event loop long enough to be reported as a
-      // stall.
-      await sleep(0);
-    }
-    if (this.hasCluster) this.#stops.push(...(await this.router.listen()), await offerSamples(this));
-    await Promise.all([this.listings, this.lockedRooms].map((one) => this.#begin(() => one.listen())));
-    await Promise.all([this.#begin(() => this.peers.listen()), this.#begin(() => offerTraces(this))]);
+    // Machinery that is installed from now on is started in a step of its own.
+    const { machinery } = this;
+    await Promise.all([this.begin(() => this.peers.open()), machinery?.start()]);
+    if (this.hasCluster) this.#stops.push(...(await this.router.listen()));
+    await Promise.all([this.begin(() => this.listings.listen()), this.begin(() => this.peers.listen())]);
     await this.processes.enter();
-    await this.#begin(() => this.vacantRooms.watch());
+    await (machinery?.watch() ?? this.begin(() => this.#watchForSaves()));
+    await this.#finishStart();
+  }
+
+  async #finishStart() {
     this.peers.greet();
-    if (this.settings.moveEveryMs > 0) keepMoving(this, this.settings.moveEveryMs);
-    if (this.settings.crashEveryMs > 0) keepCrashing(this, this.settings.crashEveryMs);
     // The node is now reading which rooms are vacant already. A later read takes at least as long.
     await this.survey.of(PREFIX).catch(() => {});
+  }
+
+  /** Notices a saved room that has no owner. An earlier release of the game may have left it. */
+  async #watchForSaves() {
+    const check = async (/** @type {string} */ name) => {
+      // A game's own claim may have such a name too.
+      const found = this.machinery ? undefined : await this.survey.of(name).catch(() => undefined);
+      if (found?.summary) this.noteMovableRooms();
+    };
+    const stop = await this.node.vacant(PREFIX, check, { delay: false });
+    this.#stopWatchingForSaves();
+    return (this.#stopWatchingForSaves = stop);
+  }
+
+  /** Prepares for a hand-over through the store. @param {AbortSignal} cancelled */
+  async #stepAside(cancelled) {
+    if (this.machinery) await this.machinery.releaseRooms(cancelled);
+    else await until(() => cancelled.aborted || this.joins.size === 0, JOINS_MS);
   }
 
   /** Takes rooms again after this process was aside. The cluster may now have a successor's data. */
   #resume() {
     if (this.isLeaving) return;
     this.processes.enter();
-    this.#begin(() => this.vacantRooms.watch()).catch(
-      (error) => this.isLeaving || warn("QUORATE_NO_TAKEOVER", `this process takes no rooms over: ${error.message}`),
-    );
+    const watch = () => this.machinery?.vacantRooms.watch() ?? this.#watchForSaves();
+    this.begin(watch).catch((error) => this.#warnOfNoTakeover(error));
   }
 
   /**
@@ -301,7 +366,7 @@ class Fleet {
    *
    * @param {() => Promise<() => void>} start returns the function that stops the service
    */
-  async #begin(start) {
+  async begin(start) {
     for (; ; await sleep(RETRY_MS)) {
       try {
         return void this.#stops.push(await start());
@@ -314,7 +379,7 @@ class Fleet {
   #guardShutdown() {
     const shutDown = this.server.gracefullyShutdown.bind(this.server);
     this.server.gracefullyShutdown = (exit = true, /** @type {unknown} */ error) =>
-      exit && endsOnlyItsRoom(error)
+      exit && this.machinery?.endsOnlyItsRoom(error)
         ? Promise.resolve()
         : outside(() => this.#shutDownOnce(() => inShutdown.run(true, shutDown, false, error), exit, error));
   }
@@ -360,8 +425,8 @@ class Fleet {
     // Stop listening, so that the load balancer sends new connections to other processes. Open connections are not
     // affected. But keep listening if players connect to this process' own address.
     const { http } = this.router;
-    const isAddressed =
-      this.matchMaker.publicAddress && (this.settings.keepsPublicAddress || !this.types.areAllMovable);
+    const hasPlainRooms = this.internals.definitions().some(([name]) => !this.isMovable(name));
+    const isAddressed = this.matchMaker.publicAddress && (this.settings.keepsPublicAddress || hasPlainRooms);
     if (
       !isAddressed &&
       (
@@ -390,6 +455,7 @@ class Fleet {
     await Promise.allSettled(this.#stops.splice(0).map((stop) => exit || stop()));
     // On exit, leave the cluster even if other parts of the program still use the node.
     await (exit ? this.driver.handle.shared.leave() : this.node.leave());
+    this.#started = undefined;
     this.hasEnded = true;
   }
 
@@ -450,8 +516,7 @@ class Fleet {
 
   /** Returns the schedule that all rooms with this `saveEveryMs` share. @param {number} everyMs */
   scheduleFor(everyMs) {
-    if (!this.#schedules.has(everyMs)) this.#schedules.set(everyMs, new Schedule(this, everyMs));
-    return /** @type {Schedule} */ (this.#schedules.get(everyMs));
+    return this.#install().scheduleFor(everyMs);
   }
 
   /** @param {Match} match */
@@ -472,19 +537,6 @@ class Fleet {
     const roomId = options?.[this.mark];
     if (roomId !== undefined) delete options[this.mark];
     return this.arrivals.get(roomId);
-  }
-
-  /**
-   * Returns whether a room handler's event should reach the game. Hides `leave` events caused by a move, and all events
-   * of a duplicate singleton room, which it stops on `create`.
-   *
-   * @param {string} event
-   * @param {any} room
-   */
-  passes(event, room) {
-    if (!this.singletons.isSurplus(room?.roomId)) return event !== "leave" || matches.get(room)?.stage !== "moved";
-    if (event === "create") this.singletons.dismiss(room);
-    return false;
   }
 
   /**

@@ -16,7 +16,8 @@ require("../internals/node/sockets.cjs").listenOnlyOnLoopback();
 const { optionsInUse } = require("../shared.cjs");
 const { Arrival } = require("./move/arrival.cjs");
 const { rehearse } = require("./rehearse/play-copies.cjs");
-const { PLAN, RoomTypes } = require("./room/room-types.cjs");
+const { Fleet } = require("./fleet.cjs");
+const { PLAN } = require("./room/room-types.cjs");
 const { unpack } = require("./save/format.cjs");
 const { VARIABLE } = require("./rehearse/trial.cjs");
 const { until } = require("./wait.cjs");
@@ -58,7 +59,7 @@ async function defineExported({ name, className, options, packages }) {
   const [Game] = [named.filter((one) => one[PLAN]), named, all].find((found) => found.length === 1) ?? [];
   if (!Game) return false;
   const { core, moving } = await librariesFor(Game);
-  let server = RoomTypes.latest?.fleet.server;
+  let server = Fleet.latest?.server;
   if (!server) {
     const { ClusterDriver, ClusterPresence } = require("../../index.cjs");
     const presence = new ClusterPresence();
@@ -75,7 +76,7 @@ async function defineExported({ name, className, options, packages }) {
  * @param {import("./rehearse/trial.cjs").Move} request
  */
 async function fleetFor(request) {
-  const isDefined = () => RoomTypes.latest?.all().some(({ name }) => name === request.name);
+  const isDefined = () => Fleet.latest?.machinery?.types.all().some(({ name }) => name === request.name);
   await loaded;
   if (!isDefined() && !(await defineExported(request)) && !(await until(isDefined, ATTACH_MAX_MS)))
     throw new Error(`${target} neither defines the movable room '${request.name}' nor exports its class`);
@@ -84,7 +85,7 @@ async function fleetFor(request) {
 
 /** Returns the `Fleet` of the server that the game has attached. */
 async function startedFleet() {
-  const { fleet } = /** @type {InstanceType<typeof RoomTypes>} */ (RoomTypes.latest);
+  const fleet = /** @type {InstanceType<typeof Fleet>} */ (Fleet.latest);
   // The module may export its server without calling `listen`, which is what sets up the matchmaker.
   if (!fleet.matchMaker.processId) await fleet.server.listen(0);
   return fleet;
@@ -105,9 +106,9 @@ async function locate() {
 async function play({ samples, playMs }) {
   await loaded;
   // The game may start its server a moment after its module has loaded. One that never does is started here.
-  await until(() => RoomTypes.latest, ATTACH_MAX_MS);
-  await until(() => RoomTypes.latest?.fleet.router.http?.listening, LISTEN_MAX_MS);
-  if (!RoomTypes.latest) {
+  await until(() => Fleet.latest, ATTACH_MAX_MS);
+  await until(() => Fleet.latest?.router.http?.listening, LISTEN_MAX_MS);
+  if (!Fleet.latest) {
     const refusal = `${target} does not call attach()`;
     return { outcomes: samples.map(({ roomId, name }) => ({ roomId, name, refusal })) };
   }

@@ -32,22 +32,24 @@ class Unsavable extends Counter {
   }
 }
 
+const movableRooms = () => ({
+  counter: defineRoom(movable(Counter)),
+  party: defineRoom(movable(Counter)).filterBy(["code"]),
+  unscheduled: defineRoom(movable(Counter, { saveEveryMs: 0 })),
+  unsavable: defineRoom(movable(Unsavable)),
+  exiting: defineRoom(movable(Exiting)),
+});
+
 const server = defineServer({
   greet: false,
-  rooms: {
-    counter: defineRoom(movable(Counter)),
-    party: defineRoom(movable(Counter)).filterBy(["code"]),
-    unscheduled: defineRoom(movable(Counter, { saveEveryMs: 0 })),
-    unsavable: defineRoom(movable(Unsavable)),
-    exiting: defineRoom(movable(Exiting)),
-    plain: defineRoom(Counter),
-  },
+  rooms: { ...(process.env.ONLY_PLAIN ? {} : movableRooms()), plain: defineRoom(Counter) },
   express: (app) => void app.get("/own", (_, response) => response.send("own")),
   ...JSON.parse(process.argv[2]),
 });
 const { presence } = server.options;
 /** The first argument of a test's functions. `seen` is theirs to fill. */
 const context = {
+  defineCounter: () => void server.define("counter", movable(Counter)),
   defineServer,
   matchMaker,
   require,

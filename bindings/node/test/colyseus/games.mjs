@@ -26,11 +26,11 @@ export async function startGame(t, options, env = {}, more = {}) {
   return game;
 }
 
-/** Creates a room, and returns the client's side of it. Its `add` resolves to the next answer of the room. */
-export async function play(t, game, name) {
+/** Creates or joins a room, and returns the client's side of it. Its `add` resolves to the next answer of the room. */
+export async function play(t, game, name, method = "create") {
   t.mock.method(console, "info", () => {});
   const { Client } = createRequire(EXAMPLE)("@colyseus/sdk");
-  const room = await new Client(game.url).create(name);
+  const room = await new Client(game.url)[method](name);
   t.after(() => (room.reconnection.maxRetries = 0));
   room.reconnection.maxDelay = 500;
   const answers = [];

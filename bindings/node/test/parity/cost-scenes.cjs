@@ -231,7 +231,7 @@ class Looper extends Table {
   }
 }
 
-const { scopes } = world.part("tasks/async-context");
+const { scopes } = world.part("tasks/scopes");
 
 for (const method of ["repeat", "repeatLater"])
   scene(

@@ -401,7 +401,7 @@ const SCENES = {
   async "handlers that wait for a slow store fail neither another save nor a move"() {
     const room = await enter("unused", stock);
     const { match, fleet } = machine;
-    const { outside } = world.part("tasks/async-context");
+    const { outside } = world.part("tasks/scopes");
     fleet.node.durable = () => outside(() => new Promise((resolve) => setTimeout(resolve, 5_500)));
     for (let count = 0; count < 20; count++) await add(room, 300, "save");
     const moving = new (world.part("move/departure").Departure)(match, true).inPlace();

@@ -389,7 +389,7 @@ async function main() {
   world.server.define("hooked", world.quorate.movable(Hooked));
   world.server.define("crowded", world.quorate.movable(Crowded));
   await world.start();
-  const { limits } = world.part("room/room-types").RoomTypes.latest.fleet;
+  const { limits } = world.part("fleet").Fleet.latest;
   limits.refresh = () => {};
   let failed = 0;
   for (const { title, run } of checks) {

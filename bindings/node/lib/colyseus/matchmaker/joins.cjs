@@ -24,10 +24,9 @@ const HOLD_MAX_MS = 45_000;
 const HELD_MAX = 4_096;
 const LOOK_MS = 100;
 
-/** @typedef {import("./locked-rooms.cjs").LockedRooms} LockedRooms */
-/** @typedef {import("./options-limit.cjs").OptionsLimit} OptionsLimit */
+/** @typedef {Partial<Pick<import("../fleet.cjs").Fleet, "isInOutage" | "machinery">>} Owner */
 
-/** @type {WeakMap<object, { pending: Set<Promise<unknown>>, isInOutage: () => boolean, lockedRooms?: LockedRooms, optionsLimit?: OptionsLimit }>} */
+/** @type {WeakMap<object, { pending: Set<Promise<unknown>>, owner: Owner }>} */
 const guarded = new WeakMap();
 
 /**
@@ -35,33 +34,31 @@ const guarded = new WeakMap();
  * an outage. Returns the live set of requests in flight.
  *
  * @param {object} controller
- * @param {() => boolean} [isInOutage]
- * @param {LockedRooms} [lockedRooms]
- * @param {OptionsLimit} [optionsLimit]
+ * @param {Owner} [owner] replaces that of an earlier call
  */
-function guardJoins(controller, isInOutage = () => false, lockedRooms = undefined, optionsLimit = undefined) {
+function guardJoins(controller, owner = {}) {
   const known = guarded.get(controller);
-  if (known) return Object.assign(known, { isInOutage, lockedRooms, optionsLimit }).pending;
-  const guard = { pending: new Set(), isInOutage, lockedRooms, optionsLimit };
+  if (known) return Object.assign(known, { owner }).pending;
+  const guard = { pending: new Set(), owner };
   const { pending } = guard;
   guarded.set(controller, guard);
   /** @param {unknown[]} words @param {(...words: unknown[]) => Promise<unknown>} invoke */
   const run = async (words, invoke) => {
     const end = performance.now() + HOLD_MAX_MS;
     const mayHold = pending.size < HELD_MAX;
-    const hold = () => until(() => !guard.isInOutage(), end - performance.now(), LOOK_MS);
-    if (mayHold && guard.isInOutage()) await hold();
-    const checking = guard.optionsLimit?.checkRequest(words);
+    const hold = () => until(() => !guard.owner.isInOutage, end - performance.now(), LOOK_MS);
+    if (mayHold && guard.owner.isInOutage) await hold();
+    const { lockedRooms, optionsLimit } = guard.owner.machinery ?? {};
+    const checking = optionsLimit?.checkRequest(words);
     if (checking) await checking;
-    const opening = SEARCHES.includes(String(words[0])) && guard.lockedRooms?.beforeSearch(words[1], words[2]);
+    const opening = SEARCHES.includes(String(words[0])) && lockedRooms?.beforeSearch(words[1], words[2]);
     if (opening) await opening;
     for (let tries = 1; ; tries++) {
       try {
         return await invoke(...words);
       } catch (/** @type {any} */ error) {
-        if (tries === 1 && NO_ROOM.test(error?.message) && (await guard.lockedRooms?.afterMiss(words[1], words[2])))
-          continue;
-        const isHeld = mayHold && guard.isInOutage() && OUTAGE.test(error?.message);
+        if (tries === 1 && NO_ROOM.test(error?.message) && (await lockedRooms?.afterMiss(words[1], words[2]))) continue;
+        const isHeld = mayHold && guard.owner.isInOutage && OUTAGE.test(error?.message);
         if (tries >= TRIES_MAX || !(isHeld ? await hold() : REFUSAL.test(error?.message))) throw error;
         await sleep(RETRY_MS);
       }

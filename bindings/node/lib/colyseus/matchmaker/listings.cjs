@@ -5,7 +5,6 @@
 "use strict";
 
 const { isInJoinById } = require("../../internals/colyseus/matchmaker.cjs");
-const { prolongNextTimeout } = require("../tasks/async-context.cjs");
 const { scopes } = require("../tasks/scopes.cjs");
 const { Gaps } = require("./waiting-searches.cjs");
 const { awaitOnlyRoom } = require("./only-room.cjs");
@@ -49,9 +48,6 @@ class Listings {
     /** Finds a listing without waiting. @type {(conditions: any, sort?: object) => Promise<any>} */
     this.find = driver.findOne.bind(driver);
     const reservations = new Reservations(fleet, presence);
-    hideOwnListings(driver);
-    this.#guardQueries();
-    this.#guardWrites();
     this.#guardCalls(presence, reservations);
     /** @type {(conditions: any, sort?: object) => Promise<any>} */
     const findOne = async (conditions = {}, sort) => {
@@ -62,14 +58,21 @@ class Listings {
       const mayWait = !row && !this.#isCalledInRestore();
       if (mayWait && (await awaitOnlyRoom(fleet, conditions))) row = await this.find(conditions, sort);
       if (!row && mayWait && (await this.#gaps.awaitMissed(conditions))) row = await this.find(conditions, sort);
-      if (row?.locked && isJoinById) row = (await fleet.lockedRooms.open(row)) ?? row;
+      if (row?.locked && isJoinById) row = (await fleet.machinery?.lockedRooms.open(row)) ?? row;
       // Colyseus always asks for `private: false`. A further filter, such as a room code, may stand for one room.
       if (!row && mayWait && locked === false && Object.keys(filters).length > 1)
-        row = await fleet.lockedRooms.openOnly(name, filters);
+        row = await fleet.machinery?.lockedRooms.openOnly(name, filters);
       if (row) reservations.noteFound(row);
       return row;
     };
     driver.findOne = findOne;
+  }
+
+  /** Wraps the calls of the driver that concern only movable rooms. */
+  guardMovableRooms() {
+    hideOwnListings(this.driver);
+    this.#guardQueries();
+    this.#guardWrites();
   }
 
   /** Finds a listing without waiting. Its `clients` may be outdated. @param {string} roomId */
@@ -182,7 +185,7 @@ class Listings {
       const back = this.#gaps.awaitRoom(roomOf(topic));
       const end = roomOf(topic) && performance.now() + PAUSE_MAX_MS;
       if (end)
-        prolongNextTimeout(
+        this.fleet.machinery?.prolongNextTimeout(
           () => (this.#moving.has(roomOf(topic)) || this.#gaps.isStalled(roomOf(topic))) && performance.now() < end,
         );
       const send = () => {

@@ -16,8 +16,9 @@ const LOOK_MS = 100;
 let waiting = 0;
 
 /** Returns the listing of a movable room, if no other fits. @param {Fleet} fleet @param {Record<string, any>} conditions */
-async function findOnly({ types, driver }, conditions) {
-  if (!types.isMovable(conditions.name)) return undefined;
+async function findOnly(fleet, conditions) {
+  const { driver } = fleet;
+  if (!fleet.isMovable(conditions.name)) return undefined;
   const first = await driver.first(conditions, { roomId: 1 }, false);
   const last = first && (await driver.first(conditions, { roomId: -1 }, false));
   return first && first.roomId === last?.roomId ? first : undefined;

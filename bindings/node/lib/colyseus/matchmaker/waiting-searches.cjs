@@ -146,7 +146,7 @@ class Gaps {
     if (starting) await within(starting, WAIT_MAX_MS);
     const isUnknown =
       roomId === undefined
-        ? isFiltered(conditions) && !this.fleet.types.isMovable(name)
+        ? isFiltered(conditions) && !this.fleet.isMovable(name)
         : !this.#gaps.has(roomId) && !this.#stalls.has(roomId);
     const mayReturn = () => this.fleet.peers.hasMissing(UNLISTED_WAIT_MS);
     const waits = isUnknown && mayReturn();

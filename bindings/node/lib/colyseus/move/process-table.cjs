@@ -5,6 +5,7 @@
 "use strict";
 
 const { ask } = require("../../client/claim.cjs");
+const { digestOf } = require("../../graph/reflect/source.cjs");
 const { within } = require("../wait.cjs");
 
 /** The key of the hash with one row per process. The cluster deletes a row when its process dies. */
@@ -14,6 +15,8 @@ const RELEASES = "colyseus:releases";
 /** The service at which a process accepts rooms that move to it. */
 const MOVES_SERVICE = "colyseus-moves";
 const RELEASE_DIGITS = 7;
+/** What `RoomTypes.release` returns for a game without movable rooms. */
+const PLAIN_RELEASE = digestOf("[[],[]]");
 /** The variables that tell one deploy from the next, on the platforms whose old and new containers can meet. */
 const DEPLOYMENT_VARIABLES = ["QUORATE_DEPLOYMENT", "RAILWAY_DEPLOYMENT_ID", "FLY_IMAGE_REF", "RENDER_GIT_COMMIT"];
 /** The minimum time for which the table is cached. */
@@ -129,9 +132,16 @@ class Processes {
   async #readTable() {
     const rows = Object.entries(await this.fleet.node.hgetall(PROCESSES));
     /** @type {Map<string, Row>} */
-    const table = new Map(rows.map(([id, row]) => [id, JSON.parse(row)]));
+    const table = new Map(rows.map(([id, row]) => [id, this.#parse(row)]));
     this.someIgnoreHeartbeats = [...table.values()].some((row) => !row.readsHeartbeats);
     return table;
+  }
+
+  /** @param {string} text @returns {Row} */
+  #parse(text) {
+    const row = JSON.parse(text);
+    if (row.kinds?.length > 0) this.fleet.noteMovableRooms();
+    return row;
   }
 
   async #findHidden() {
@@ -150,7 +160,7 @@ class Processes {
   /** @param {string} processId @returns {Promise<Row | undefined>} */
   async row(processId) {
     const text = await this.fleet.node.hget(PROCESSES, processId);
-    return text === null ? undefined : JSON.parse(text);
+    return text === null ? undefined : this.#parse(text);
   }
 
   /**
@@ -192,11 +202,13 @@ class Processes {
     if (!this.#isServing) return;
     const { fleet } = this;
     try {
+      const node = await fleet.id;
+      const types = fleet.machinery?.types;
       /** @type {Row} */
       const row = {
-        node: await fleet.id,
-        kinds: fleet.takesRooms ? fleet.types.marks() : [],
-        release: fleet.takesRooms ? fleet.types.release() : undefined,
+        node,
+        kinds: (fleet.takesRooms && types?.marks()) || [],
+        release: fleet.takesRooms ? (types?.release() ?? PLAIN_RELEASE) : undefined,
         deployment: DEPLOYMENT_VARIABLES.map((name) => process.env[name]).find(Boolean),
         rooms: fleet.matches.size,
         isLeaving: fleet.isLeaving,
@@ -204,7 +216,7 @@ class Processes {
         sign: fleet.peers.own,
         readsHeartbeats: true,
       };
-      [this.#announcedRooms, this.#announcedTypes] = [row.rooms, fleet.types.all().length];
+      [this.#announcedRooms, this.#announcedTypes] = [row.rooms, types?.all().length ?? 0];
       const name = process.env.QUORATE_RELEASE || (row.kinds.length > 0 && row.release?.slice(0, RELEASE_DIGITS));
       await Promise.all([
         fleet.node.bound.hset(PROCESSES, fleet.matchMaker.processId, JSON.stringify(row)),

@@ -3,7 +3,7 @@
 "use strict";
 
 const { QuorateError } = require("../../error.cjs");
-const { callingFile } = require("../tasks/async-context.cjs");
+const { callingFile } = require("../../internals/node/stack.cjs");
 const { BUSY } = require("../move/arrival.cjs");
 const { Departure } = require("../move/departure.cjs");
 const { RemoteArrival } = require("../move/rpc.cjs");
@@ -46,7 +46,7 @@ async function twinProcessOf(match, testFile) {
     plan.classes.length === 0 &&
     !Object.keys(fleet.types.all().find(({ name }) => name === room.roomName)?.defaults ?? {}).length;
   const tests = [testFile, process.argv[1]].flatMap((file) => (file ? [pathOf(file)] : []));
-  const files = [fleet.types.attachedIn, isWhole && program.homes.get(plan.Game)?.script.url].flatMap((file) =>
+  const files = [fleet.attachedIn, isWhole && program.homes.get(plan.Game)?.script.url].flatMap((file) =>
     file ? [pathOf(file)] : [],
   );
   for (const file of files.filter((one) => !tests.includes(one) && !libraryOfFile(one))) {

@@ -4,7 +4,7 @@
 
 const { EventEmitter } = require("node:events");
 const { types } = require("node:util");
-const { callingFile, watchEmitter } = require("../tasks/async-context.cjs");
+const { watchEmitter } = require("../tasks/async-context.cjs");
 const { Classes } = require("../../graph/serialize/classes.cjs");
 const { editionsOf } = require("../../graph/serialize/package-owners.cjs");
 const { Program } = require("../../graph/analyze/program.cjs");
@@ -50,14 +50,6 @@ const PLAN = Symbol("quorate.plan");
 const usesHooks = ({ prototype }) => Boolean(prototype.onCacheRoom || prototype.onRestoreRoom);
 
 class RoomTypes {
-  /**
-   * The instance for the most recently attached server.
-   *
-   * @type {RoomTypes | undefined}
-   */
-  static latest;
-  /** The file that has called `attach`. */
-  attachedIn = callingFile();
   /** @type {Map<string, { Class: any, classes: Classes }>} */
   #indexes = new Map();
 
@@ -65,7 +57,6 @@ class RoomTypes {
   constructor(fleet) {
     this.fleet = fleet;
     this.internals = fleet.internals;
-    RoomTypes.latest = this;
   }
 
   /** @returns {Array<{ name: string, Class: any, plan: Plan, defaults: object }>} */
@@ -79,10 +70,6 @@ class RoomTypes {
   /** @param {string | undefined} name */
   isMovable(name) {
     return this.all().some((type) => type.name === name);
-  }
-
-  get areAllMovable() {
-    return this.all().length === this.internals.definitions().length;
   }
 
   /** @param {string} name */
@@ -170,7 +157,7 @@ class RoomTypes {
   /** Returns whether an event of a type's handler reaches the game. @type {(event: string, room: any) => boolean} */
   #onEvent = (event, room) => {
     if (event === "create") this.internals.beginWaitForFirstPlayer(room);
-    return this.fleet.passes(event, room);
+    return Boolean(this.fleet.machinery?.passes(event, room));
   };
 
   /**

@@ -13,7 +13,6 @@ const { machineIdOf, takeSocket } = require("../../forwarding/socket-passing.cjs
 const { replayHere } = require("./fly-replay.cjs");
 const { ForwardedPlayers } = require("./forwarded-players.cjs");
 const { deliverFarewell } = require("../players/last-messages.cjs");
-const { Delivery } = require("../delivery/delivery.cjs");
 const { parseReturn } = require("../delivery/frames.cjs");
 const { PREFIX } = require("../save/format.cjs");
 const { Copies } = require("../state/client-copies.cjs");
@@ -385,7 +384,7 @@ class Router {
           .catch(() => socket.destroy());
         return true;
       }
-      if (wish.reliable) Delivery.noteReturn(socket, wish.reliable);
+      if (wish.reliable) this.fleet.machinery?.noteReturn(socket, wish.reliable);
       if (match && token) {
         const expected = match.seats.expect(sessionId, token);
         if (expected === undefined) return false;

@@ -7,13 +7,12 @@
 const { basename } = require("node:path");
 const { isIpcTimeout } = require("../../internals/colyseus/ipc.cjs");
 const { patchTimers } = require("../../internals/node/timers.cjs");
-const { FRAMES, framesBelow, framesIn, traceOf } = require("../../internals/node/stack.cjs");
-const { IS_BUNDLED, LIB_FOLDER } = require("../../location.cjs");
+const { FRAMES, OWN_FOLDER, framesIn, traceOf } = require("../../internals/node/stack.cjs");
+const { IS_BUNDLED } = require("../../location.cjs");
 const { libraryOfFile } = require("../../graph/reflect/packages.cjs");
 const { scopes } = require("./scopes.cjs");
 const { clearNumbered } = require("./timer-ids.cjs");
 
-const OWN_FOLDER = IS_BUNDLED ? "" : LIB_FOLDER;
 const HOOKS_FILE = "node:internal/promise_hooks";
 /**
  * Matches the packages of Colyseus and `ws`. Their timers do not block a move, because the next process starts its own.
@@ -49,12 +48,6 @@ const callerOf = (callee, frames = FRAMES) => callerIn(traceOf(callee, frames));
 /** Returns the name of a caller's function, or else its place. @param {{ frames: NodeJS.CallSite[] }} caller */
 const functionOf = ({ frames: [frame] }) =>
   frame.getFunctionName() ?? `the function at ${basename(String(frame.getFileName()))}:${frame.getLineNumber()}`;
-
-/** Returns the file of the code that has called into this package. */
-const callingFile = () =>
-  framesBelow(callingFile)
-    .map((frame) => frame.getFileName() ?? "node:")
-    .find((file) => !file.startsWith("node:") && !file.startsWith(OWN_FOLDER));
 
 /**
  * Wraps a timer function, so that calls in a room's async context go to `take` first.
@@ -167,7 +160,6 @@ function watchEmitter(emitter) {
 module.exports = {
   callerIn,
   callerOf,
-  callingFile,
   functionOf,
   prolongNextTimeout,
   watchEmitter,

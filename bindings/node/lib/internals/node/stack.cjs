@@ -2,7 +2,11 @@
 // Invariant: `Error.prepareStackTrace` and `Error.stackTraceLimit` are restored before any other code runs.
 "use strict";
 
+const { IS_BUNDLED, LIB_FOLDER } = require("../../location.cjs");
+
 const FRAMES = 8;
+/** The prefix of this package's files. In a bundle, no file is known to be the game's. */
+const OWN_FOLDER = IS_BUNDLED ? "" : LIB_FOLDER;
 
 /** @typedef {{ stack?: unknown }} Trace */
 
@@ -64,6 +68,12 @@ function tracingHook(prepare) {
 /** Returns the stack frames of the callers of `callee`, which must be running. @param {Function} callee */
 const framesBelow = (callee) => framesIn(traceOf(callee));
 
+/** Returns the file of the code that has called into this package. */
+const callingFile = () =>
+  framesBelow(callingFile)
+    .map((frame) => frame.getFileName() ?? "node:")
+    .find((file) => !file.startsWith("node:") && !file.startsWith(OWN_FOLDER));
+
 /** Returns the frames of the call stack, of which the first are in this file. @param {number} limit */
 function currentFrames(limit) {
   const { stackTraceLimit } = Error;
@@ -73,4 +83,4 @@ function currentFrames(limit) {
   return /** @type {NodeJS.CallSite[]} */ (Array.isArray(frames) ? frames : []);
 }
 
-module.exports = { FRAMES, currentFrames, framesBelow, framesIn, traceOf, tracingHook };
+module.exports = { FRAMES, OWN_FOLDER, callingFile, currentFrames, framesBelow, framesIn, traceOf, tracingHook };

@@ -1,0 +1,154 @@
+// The parts of a process that only movable rooms need: the tracking of their timers and errors, the analysis of their
+// code, their restoration, and the monitor of faults. `fleet.cjs` loads this when a game first has such a room.
+//
+// Invariant: nothing else replaces a timer function, or starts a thread or a process.
+"use strict";
+
+const { listScripts } = require("../internals/node/inspector.cjs");
+const { setOwners } = require("../graph/reflect/packages.cjs");
+const { prolongNextTimeout, watchPresence, watchProcess } = require("./tasks/async-context.cjs");
+const { leaveScope } = require("./tasks/scopes.cjs");
+const { endsOnlyItsRoom, watchErrors } = require("./tasks/uncaught-errors.cjs");
+const { releaseRooms } = require("./move/through-store.cjs");
+const { acceptArrivals } = require("./move/rpc.cjs");
+const { LockedRooms } = require("./matchmaker/locked-rooms.cjs");
+const { OptionsLimit } = require("./matchmaker/options-limit.cjs");
+const { Singletons } = require("./matchmaker/singletons.cjs");
+const { injectFaults } = require("./faults/injected.cjs");
+const { Monitor } = require("./faults/monitor.cjs");
+const { offerTraces } = require("./faults/traces.cjs");
+const { Delivery } = require("./delivery/delivery.cjs");
+const { Durability } = require("./delivery/durability.cjs");
+const { keepCrashing } = require("./rehearse/imitate-crashes.cjs");
+const { keepMoving } = require("./rehearse/test-move.cjs");
+const { offerSamples } = require("./rehearse/samples.cjs");
+const { matches } = require("./room/movable-class.cjs");
+const { RoomTypes } = require("./room/room-types.cjs");
+const { ClusterLimits } = require("./save/cluster-limits.cjs");
+const { Schedule } = require("./save/schedule.cjs");
+const { VacantRooms } = require("./recovery/vacant-rooms.cjs");
+const { sleep } = require("./wait.cjs");
+
+/** The copies of Colyseus whose rooms leave their creator's async context. @type {WeakSet<object>} */
+const patched = new WeakSet();
+
+class Machinery {
+  // For the modules of forwarding, which must not load those that have them.
+  endsOnlyItsRoom = endsOnlyItsRoom;
+  prolongNextTimeout = prolongNextTimeout;
+  noteReturn = Delivery.noteReturn;
+
+  /** @type {Map<number, Schedule>} */
+  #schedules = new Map();
+  /** The groups of services that run until the server shuts down. @type {Set<string>} */
+  #running = new Set();
+
+  /** @param {import("./fleet.cjs").Fleet} fleet */
+  constructor(fleet) {
+    const { internals, presence } = fleet;
+    this.fleet = fleet;
+    // If one room's code creates another room, leave the creator's async context, so that the new room's timers are not
+    // attributed to the creator.
+    if (!patched.has(internals)) internals.beforeEachRoom(leaveScope);
+    patched.add(internals);
+    setOwners(fleet.settings.packages);
+    watchProcess();
+    watchErrors();
+    watchPresence(presence);
+    fleet.listings.guardMovableRooms();
+    this.limits = new ClusterLimits(presence.handle);
+    /** @type {LockedRooms} */
+    this.lockedRooms = new LockedRooms(fleet);
+    /** @type {OptionsLimit} */
+    this.optionsLimit = new OptionsLimit(fleet);
+    /** @type {Monitor} */
+    this.monitor = new Monitor(fleet);
+    /** @type {Durability} */
+    this.durability = new Durability(fleet);
+    /** @type {RoomTypes} */
+    this.types = new RoomTypes(fleet);
+    /** @type {VacantRooms} */
+    this.vacantRooms = new VacantRooms(fleet);
+    /** @type {Singletons} */
+    this.singletons = new Singletons(fleet);
+  }
+
+  /**
+   * Does the slowest step of the analysis before the port opens. The rest reads module variables, which a game may still
+   * set right after `listen`.
+   */
+  beforeListen() {
+    if (this.fleet.takesRooms && this.types.all().length > 0) listScripts();
+  }
+
+  /** Starts what must run before this process announces its room types. A further call starts what is missing. */
+  async start() {
+    const { fleet } = this;
+    this.limits.refresh();
+    await this.#once("services", async () => {
+      // The platform may stop the old process as soon as this one listens. That process must see a successor, or it
+      // would release rooms that this release may be unable to restore.
+      if (fleet.hasCluster) await fleet.begin(() => acceptArrivals(fleet));
+      if (fleet.hasCluster) await fleet.begin(() => offerSamples(fleet));
+    });
+    if (fleet.takesRooms && fleet.hostsMovable) await this.#once("hosting", () => this.#prepareToHost());
+    await this.#once("listeners", () =>
+      Promise.all([fleet.begin(() => this.lockedRooms.listen()), fleet.begin(() => offerTraces(fleet))]),
+    );
+  }
+
+  async #prepareToHost() {
+    const { fleet } = this;
+    await fleet.begin(() => this.monitor.start());
+    await fleet.begin(async () => injectFaults(fleet));
+    for (const { name } of this.types.all()) {
+      this.types.prepare(name);
+      // Yield between room types. Analyzing them all at once could block the event loop long enough to be reported as a
+      // stall.
+      await sleep(0);
+    }
+  }
+
+  /** Begins to restore the rooms that have no owner. */
+  async watch() {
+    const { fleet } = this;
+    await fleet.begin(() => this.vacantRooms.watch());
+    await this.#once("rehearsals", async () => {
+      if (fleet.settings.moveEveryMs > 0) keepMoving(fleet, fleet.settings.moveEveryMs);
+      if (fleet.settings.crashEveryMs > 0) keepCrashing(fleet, fleet.settings.crashEveryMs);
+    });
+  }
+
+  /** Calls `start`, unless that was done since the server began to listen. @param {string} group @param {() => Promise<unknown>} start */
+  async #once(group, start) {
+    if (this.#running.has(group)) return;
+    this.#running.add(group);
+    await Promise.all([start(), this.fleet.begin(async () => () => void this.#running.delete(group))]);
+  }
+
+  /** @param {AbortSignal} cancelled */
+  releaseRooms(cancelled) {
+    return releaseRooms(this.fleet, cancelled);
+  }
+
+  /** Returns the schedule that all rooms with this `saveEveryMs` share. @param {number} everyMs */
+  scheduleFor(everyMs) {
+    if (!this.#schedules.has(everyMs)) this.#schedules.set(everyMs, new Schedule(this.fleet, everyMs));
+    return /** @type {Schedule} */ (this.#schedules.get(everyMs));
+  }
+
+  /**
+   * Returns whether a room handler's event should reach the game. Hides `leave` events caused by a move, and all events
+   * of a duplicate singleton room, which it stops on `create`.
+   *
+   * @param {string} event
+   * @param {any} room
+   */
+  passes(event, room) {
+    if (!this.singletons.isSurplus(room?.roomId)) return event !== "leave" || matches.get(room)?.stage !== "moved";
+    if (event === "create") this.singletons.dismiss(room);
+    return false;
+  }
+}
+
+module.exports = { Machinery };
