@@ -5,12 +5,15 @@
 //! Succeeds only if the state was stored or another node took it over.
 
 use std::fmt::Display;
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use super::arguments::Restore;
 use super::target::{self, Environment};
 use super::{Failure, answer, runtime};
 use crate::data::keyspace::Keyspace;
+use crate::data::listings::warning_of_unseen;
+use crate::data::rdb;
 use crate::node::Config;
 use crate::node::rendezvous::{Options, lookup};
 use crate::node::store::RESTORE_TIME_MARK;
@@ -39,6 +42,12 @@ impl Restore {
         let sizes = node.consensus().with_state(Keyspace::sizes);
         let keys: usize = sizes.iter().map(|size| size.keys).sum();
         runtime.block_on(node.leave());
+        if self.file.as_deref().is_some_and(is_from_redis) {
+            let snapshot = node.consensus().with_state(Keyspace::snapshot);
+            if let Some(warning) = warning_of_unseen(snapshot.stored_keys()) {
+                answer(&format!("warning: {warning}\n"))?;
+            }
+        }
         let time = node.consensus().restored_up_to().map(|it| it.to_utc_text());
         let time = time.map(|it| format!(", complete up to {it}")).unwrap_or_default();
         let summary =
@@ -92,6 +101,11 @@ impl Restore {
         }
         Ok(options.url(url))
     }
+}
+
+fn is_from_redis(path: &Path) -> bool {
+    let file = std::fs::File::open(path);
+    file.is_ok_and(|file| BufReader::new(file).fill_buf().is_ok_and(rdb::is_file))
 }
 
 fn read_config(path: &Path) -> Result<Config, Failure> {

@@ -19,6 +19,7 @@ use crate::cluster::Consensus;
 use crate::cluster::recovery::formation;
 use crate::data::command::{self, Action, Entry, Level};
 use crate::data::keyspace::{self, Keyspace, Limits, Restore, Snapshot};
+use crate::data::listings::warning_of_unseen;
 use crate::data::rdb::{self, FileReader, LeftOut};
 use crate::disk::log::{self, BackupFile, Encoder};
 use crate::raft::error::Error;
@@ -208,6 +209,9 @@ impl Backup {
                     tracing::warn!(%name, "left out what a module keeps in {}", place());
                 }
             }
+        }
+        if let Some(warning) = warning_of_unseen(keyspace.snapshot().stored_keys()) {
+            tracing::warn!("{}: {warning}", place());
         }
         Ok(Self { index: 1, keyspace })
     }

@@ -199,6 +199,17 @@ await test("rough trims of a stream are followed, and a backup of the replica ta
   assert.equal(await (await node(["serve", "--restore", join(folder(), "backup")])).client.incr("k"), 1);
 });
 
+await test("a promotion and a restore name the options that a presence needs to see the keys", async () => {
+  const old = await redis();
+  await connect(old.port, { db: 2, keyPrefix: "prod:" }).hset("roomcount", "process", "0,0");
+  const options = /warning: .*\{ db: 2, keyPrefix: "prod:" \}/;
+  const dump = join(folder(), "dump.rdb");
+  execFileSync("redis-cli", ["-p", old.port, "--rdb", dump], { stdio: "ignore" });
+  const env = { ...process.env, QUORATE_RENDEZVOUS: folder() };
+  assert.match(String(execFileSync(process.env.QUORATE_BIN, ["restore", dump, "--cluster", "game"], { env })), options);
+  assert.match(await (await following(old)).follow("--promote"), options);
+});
+
 const says = (bridge, text) => until(async () => text.test(await bridge.follow()));
 
 async function keptItsKeys(old) {

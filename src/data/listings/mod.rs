@@ -6,11 +6,13 @@ pub(crate) mod access;
 mod cache;
 mod filter;
 mod row;
+mod unseen;
 
 pub(crate) use self::cache::Cache;
 pub(crate) use self::filter::Search;
 pub use self::filter::{Conditions, Order, Sort};
 pub use self::row::Row;
+pub(crate) use self::unseen::warning_of_unseen;
 
 /// The hash of listings by room id. Source: `@colyseus/redis-driver` 0.14 to 0.18.
 pub const ROOMS_KEY: &str = "roomcaches";

@@ -100,6 +100,14 @@ impl Bridge {
     /// # Cancel safety
     /// An order that has started runs to completion even if the future is dropped.
     pub async fn order(&self, order: Order) -> Result<Option<String>, Error> {
+        let is_promotion = matches!(order, Order::Promote { .. });
+        let warning = self.execute(order).await?;
+        // The next step of a migration may be the first process with a presence.
+        let unseen = if is_promotion { self.shared.unseen_keys().await } else { None };
+        Ok(warning.into_iter().chain(unseen).reduce(|first, second| format!("{first}; {second}")))
+    }
+
+    async fn execute(&self, order: Order) -> Result<Option<String>, Error> {
         let (reply_tx, outcome) = oneshot::channel();
         self.orders.send((order, reply_tx)).await.map_err(|_| node::Error::Stopped)?;
         outcome.await.map_err(|_| node::Error::Stopped)?
@@ -109,7 +117,7 @@ impl Bridge {
     pub async fn finish(&self) {
         let writes_back = *self.shared.activity.lock() == Activity::WritingBack;
         let end = Order::Promote { force: false, write_back: false };
-        if writes_back && let Ok(Some(warning)) = self.order(end).await {
+        if writes_back && let Ok(Some(warning)) = self.execute(end).await {
             tracing::warn!("bridge: {warning}");
         }
     }

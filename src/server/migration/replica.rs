@@ -68,6 +68,9 @@ async fn replicate(shared: &Shared, steps: &Mutex<StepWriter>) -> Result<Infalli
             let offset = offset.parse().map_err(|_| Error::redis(reply.as_bytes()))?;
             shared.set_activity(&Activity::Loading);
             full_resync(shared, &mut link, steps).await?;
+            if let Some(warning) = shared.unseen_keys().await {
+                tracing::warn!("bridge: {warning}");
+            }
             StreamPlace { history: (*history).to_owned(), offset, database: 0 }
         }
         _ => return Err(Error::redis(reply.as_bytes())),

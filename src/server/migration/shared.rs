@@ -10,7 +10,10 @@ use super::address::Address;
 use super::error::Error;
 use super::link::Link;
 use super::switch::Switch;
+use crate::base::task;
 use crate::data::command::bridge::BridgeMark;
+use crate::data::keyspace::Keyspace;
+use crate::data::listings::warning_of_unseen;
 use crate::node::Node;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +54,12 @@ impl Shared {
 
     pub(super) fn key_count(&self) -> usize {
         self.node.sizes().iter().map(|size| size.keys).sum()
+    }
+
+    /// Returns a warning if the cluster has keys that a presence sees only with options.
+    pub(super) async fn unseen_keys(&self) -> Option<String> {
+        let snapshot = self.node.consensus().with_state(Keyspace::snapshot);
+        task::spawn_blocking(move || warning_of_unseen(snapshot.stored_keys())).await.ok()?
     }
 
     pub(super) fn set_activity(&self, activity: &Activity) {
