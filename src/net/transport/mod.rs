@@ -474,21 +474,21 @@ impl Transport {
     /// frees the ports.
     pub async fn close(&self, reason: &str) {
         let Shared { port, links, inbound, second_port, .. } = &*self.0.0;
-        let endpoint = &port.endpoint;
         let second_port = second_port.close(reason);
+        let ports = || second_port.iter().chain([port]);
+        let open_connections = || ports().map(|it| it.endpoint.open_connections()).sum::<usize>();
         // Do not wait for unanswered dials or for old connections that are still draining: they
         // take three probe timeouts of a second each.
-        let lingering =
-            endpoint.open_connections().saturating_sub(links.up_links().len() + inbound.count());
-        endpoint.close(close::GOODBYE, close::truncate(reason));
+        let lingering = open_connections().saturating_sub(links.up_links().len() + inbound.count());
+        port.endpoint.close(close::GOODBYE, close::truncate(reason));
         let closed = async {
-            while endpoint.open_connections() > lingering {
+            while open_connections() > lingering {
                 tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
             }
         };
         // Give up on peers that do not respond.
         let _timed_out = tokio::time::timeout(CLOSE_TIMEOUT, closed).await;
-        second_port.iter().chain([port]).for_each(endpoint::Port::free);
+        ports().for_each(endpoint::Port::free);
     }
 }
 
