@@ -12,10 +12,13 @@ use super::Node;
 use super::life::LifeEvent;
 use crate::base::ids::NodeId;
 use crate::base::time::timeouts;
-use crate::net::gossip::{Facts, State};
+use crate::net::gossip::{Facts, Member, State};
 
 /// Gossip fact set by a draining node whose configuration allows it to vote.
 const DRAIN_FACT: &str = "drains";
+/// The value of [`DRAIN_FACT`] for a node that reads [`KEPT_FACT`]. A node of 0.7 or earlier has
+/// another value, and its `drain` would never return if it kept its vote.
+const MAY_KEEP_VOTE: &str = "may-keep";
 /// Gossip fact that says whether a node may vote. Leaders on 0.3.0 ignore [`DRAIN_FACT`], so a
 /// draining node also sets this to false while another node can take its vote.
 const VOTE_FACT: &str = "vote";
@@ -38,8 +41,8 @@ impl Node {
     /// one of three. If all nodes are draining, they vote as usual.
     ///
     /// Returns when the votes have moved, when no other node stays, when the drain is
-    /// [cancelled](Node::cancel_drain), or after 10 s without a leader. A successor may first have
-    /// to receive the state, however long that takes.
+    /// [cancelled](Node::cancel_drain), or after 10 s without a leader. A successor that the
+    /// majority needs may first have to receive the state, however long that takes.
     ///
     /// # Cancel safety
     /// This method is cancel safe: a drain that has started continues.
@@ -123,7 +126,10 @@ pub(super) async fn run(node: Node) {
     loop {
         let view = views.borrow_and_update().clone();
         let draining = view.values().filter(|it| is_draining(&it.facts)).map(|it| it.id);
-        node.0.consensus.set_draining(&draining.collect::<Vec<_>>());
+        let is_older =
+            |it: &&Member| it.facts.others.get(DRAIN_FACT).is_some_and(|it| it != MAY_KEEP_VOTE);
+        let older = view.values().filter(is_older).map(|it| it.id).collect();
+        node.0.consensus.set_draining(&draining.collect::<Vec<_>>(), older);
         let drains = *requests.borrow_and_update() && node.0.config.node.vote;
         let kept: Vec<_> = decisions.borrow_and_update().iter().map(NodeId::to_string).collect();
         let withholds_vote = drains && node.has_staying_peer();
@@ -154,7 +160,7 @@ impl Gossiped {
     async fn update(&mut self, node: &Node, next: Self) {
         let membership = &node.0.membership;
         if next.drains && !self.drains {
-            membership.put(DRAIN_FACT, "true").await;
+            membership.put(DRAIN_FACT, MAY_KEEP_VOTE).await;
         }
         if next.withholds_vote != self.withholds_vote {
             membership.put(VOTE_FACT, &(!next.withholds_vote).to_string()).await;

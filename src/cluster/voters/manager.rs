@@ -76,9 +76,8 @@ async fn run_step(shared: &Voters) -> Duration {
         );
     }
     log_decision(shared, &decision);
-    let is_settled = decision.step == Step::Idle;
-    let kept = is_settled.then(|| dispensable_voters(&observation.view));
-    shared.tracker.set_kept_drainers(kept.unwrap_or_default());
+    let is_idle = decision.step == Step::Idle;
+    shared.tracker.set_kept_drainers(dispensable_voters(&observation.view, is_idle));
     match &decision.step {
         Step::Idle => return timeouts::POLL_INTERVAL,
         Step::Wait => return FAST_POLL_INTERVAL,

@@ -79,6 +79,8 @@ pub(crate) struct Inner {
     pub(crate) gossip: Turnover,
     /// When this node first saw each draining node.
     pub(crate) draining: OrdMap<NodeId, Instant>,
+    /// The draining nodes of earlier releases, which wait until they have lost their votes.
+    pub(crate) awaiting_demotion: BTreeSet<NodeId>,
     /// `None` unless this node is the leader.
     pub(crate) timers: Option<LeaderTimers>,
     decision: Option<LastDecision>,
@@ -136,8 +138,10 @@ impl VoterTracker {
         self.wake.notify_one();
     }
 
-    pub(crate) fn set_draining(&self, nodes: &[NodeId]) {
-        let draining = &mut self.inner.lock().draining;
+    pub(crate) fn set_draining(&self, nodes: &[NodeId], awaiting_demotion: BTreeSet<NodeId>) {
+        let mut inner = self.inner.lock();
+        inner.awaiting_demotion = awaiting_demotion;
+        let draining = &mut inner.draining;
         let since = |node| draining.get(node).copied().unwrap_or_else(Instant::now);
         *draining = nodes.iter().map(|node| (*node, since(node))).collect();
     }

@@ -9,9 +9,10 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use super::choice;
-use super::view::{Liveness, Nodes, View};
+use super::view::{Liveness, NodeView, Nodes, View};
 use crate::base::ids::NodeId;
 use crate::base::ordered::{ColdSort, OrdMap};
+use crate::base::time::timeouts;
 
 /// Delay before a drain has an effect. Lets processes that are stopped together learn of each
 /// other's drains, so that leadership does not bounce between them.
@@ -110,11 +111,14 @@ pub(super) fn is_draining(view: &View, id: NodeId) -> bool {
     view.nodes.get(&id).is_some_and(|node| node.draining >= Some(DRAIN_DELAY))
 }
 
-/// Returns the draining voters, if the cluster would go on without all of them.
-pub(crate) fn dispensable_voters(view: &View) -> Nodes {
+/// Returns the draining voters that need not wait for a change, because the cluster would go on
+/// without all of them. Unless the plan `is_idle`, a successor first gets some time to catch up.
+pub(crate) fn dispensable_voters(view: &View, is_idle: bool) -> Nodes {
     let [current] = view.configs.as_slice() else { return Nodes::new() };
-    let drainers: Nodes = current.iter().copied().filter(|id| is_draining(view, *id)).collect();
+    let mut drainers: Nodes = current.iter().copied().filter(|id| is_draining(view, *id)).collect();
     let others = view.count(&(current - &drainers), Liveness::Responsive);
+    let has_waited = |node: &NodeView| is_idle || node.draining > Some(timeouts::CATCH_UP_TIMEOUT);
+    drainers.retain(|id| *id != view.leader && view.nodes.get(id).is_some_and(has_waited));
     if others > current.len() / 2 { drainers } else { Nodes::new() }
 }
 
@@ -130,12 +134,11 @@ fn draining(view: &View) -> Nodes {
     nodes
 }
 
-/// Returns the possible voters that have a session and do not drain.
+/// Returns the possible voters that do not drain. A voter counts until it is dead, so that a short
+/// stall does not leave all votes to one node.
 fn staying(view: &View) -> Nodes {
     let mut nodes = possible_voters(view);
-    nodes.retain(|id| {
-        view.nodes.get(id).is_some_and(|node| node.session.is_some() && node.draining.is_none())
-    });
+    nodes.retain(|id| view.nodes.get(id).is_some_and(|node| node.draining.is_none()));
     nodes
 }
 
@@ -157,6 +160,7 @@ fn arrange(view: &View, staying: &Nodes) -> Option<Arrangement> {
     if spare.is_empty() || view.count(staying, Liveness::Responsive) == 0 {
         return None;
     }
+    spare.retain(|id| view.nodes.get(id).is_some_and(|node| !node.awaits_demotion));
     let choose = |pool: &Nodes| choice::goal(view, &Nodes::new(), pool);
     let mut best = Arrangement { kept: Nodes::new(), voters: choose(staying) };
     let mut pool = staying.clone();

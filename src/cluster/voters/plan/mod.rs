@@ -232,9 +232,13 @@ fn step_towards(view: &View, current: &Nodes, goal: Nodes, reason: &str) -> Deci
     }
     // The crash of a second voter halts the cluster, and the nodes of a deploy may all end together.
     // So such a node, which may run a bad release, must first be listed in DNS or stay up a while.
-    let is_risky =
-        |node: &NodeView| node.is_unproven && (goal.len() == 2 || node.is_other_deployment);
-    let is_alone = current.len() == 1 && !view.is_leaving(view.leader);
+    // A draining node is no such risk, because it is in the minority.
+    let is_risky = |node: &NodeView| {
+        node.is_unproven && (goal.len() == 2 || node.is_other_deployment && node.draining.is_none())
+    };
+    let is_alone = current.len() == 1
+        && !view.is_leaving(view.leader)
+        && !drains::is_draining(view, view.leader);
     if is_alone && added.iter().filter_map(|id| view.nodes.get(id)).any(is_risky) {
         return decide(Step::Idle, format!("{reason}, once it has run for a while"));
     }

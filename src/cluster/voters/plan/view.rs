@@ -24,6 +24,8 @@ pub(crate) struct NodeView {
     pub(crate) leaving: Option<Duration>,
     /// Time since the node began to drain; see `drains.rs`.
     pub(crate) draining: Option<Duration>,
+    /// Whether the node drains and runs release 0.7 or earlier, whose `drain` waits for the vote to go.
+    pub(crate) awaits_demotion: bool,
     /// Whether the node is new to a single-voter fleet and nothing would prove its crash.
     pub(crate) is_unproven: bool,
     /// The node's deployment, if its platform names one and DNS would show the node's end.

@@ -28,7 +28,10 @@ fn a_single_voter_gives_no_majority_to_unproven_nodes_of_a_deploy() {
         it.is_other_deployment = *node != id(1);
     }
     assert_eq!(step(view.clone(), &[], &[2]), Step::Idle);
-    assert_eq!(step(view, &[], &[]), Step::SetVoters(ids(&[1, 2, 3])));
+    assert_eq!(step(view.clone(), &[], &[]), Step::SetVoters(ids(&[1, 2, 3])));
+    let all_vote = Step::SetVoters(ids(&[1, 2, 3]));
+    assert_eq!(step(view.clone(), &[1], &[2, 3]), all_vote, "the single voter may be killed");
+    assert_eq!(step(view, &[2], &[2]), all_vote, "a draining node does not hold the others up");
 }
 
 #[test]
@@ -54,4 +57,20 @@ fn drains_count_only_while_another_node_can_take_over() {
     view.nodes.get_mut(&id(3)).unwrap().is_caught_up = false;
     leave(&mut view, 1);
     assert_eq!(step(view, &[2], &[]), Step::HandOver(id(2)));
+}
+
+#[test]
+fn a_draining_voter_of_an_earlier_release_loses_its_vote() {
+    let mut view = healthy(&[1, 2, 3], &[1, 2, 3]);
+    assert_eq!(step(view.clone(), &[3], &[]), Step::Idle);
+    view.nodes.get_mut(&id(3)).unwrap().awaits_demotion = true;
+    assert_eq!(step(view, &[3], &[]), Step::SetVoters(ids(&[1, 2])));
+}
+
+#[test]
+fn a_stall_during_a_drain_moves_no_vote() {
+    let mut view = healthy(&[1, 2, 3], &[1, 2, 3]);
+    let stalled = view.nodes.get_mut(&id(2)).unwrap();
+    (stalled.silence, stalled.session) = (Duration::from_secs(5), None);
+    assert_eq!(step(view, &[3], &[]), Step::Idle);
 }
