@@ -71,8 +71,8 @@ function checked(given) {
 function reopen(server, http) {
   const old = fleets.get(server);
   if (!old?.closed || server.sockets.adapter.fleet !== old) return;
-  const { origin, use, router, hosting, settings } = old;
-  const fleet = Object.assign(new Fleet(use(), server, settings), { origin, use, router, hosting });
+  const { origin, use, router, hosting, settings, ownsNode } = old;
+  const fleet = Object.assign(new Fleet(use(), server, settings, { ownsNode }), { origin, use, router, hosting });
   fleets.set(server, fleet);
   // The old one may still be closing, and must not close these later.
   old.router = old.hosting = undefined;
@@ -100,7 +100,8 @@ function createAdapter(node, given = {}) {
   const misplaced = Object.keys(RULES).find((name) => node?.[name] !== undefined);
   if (misplaced)
     throw new QuorateError("CONFIG", `${misplaced} is a setting of the adapter: createAdapter(node, { ${misplaced} })`);
-  const use = () => (node?.handle?.shared ? new Handle(node.handle.shared) : open(node));
+  const ownsNode = !node?.handle?.shared;
+  const use = () => (ownsNode ? open(node) : new Handle(node.handle.shared));
   /** @type {Handle | undefined} */
   let first = use();
   const { shared } = first;
@@ -116,19 +117,21 @@ function createAdapter(node, given = {}) {
     // A namespace that appears while its server closes must not start anything.
     if (fleet?.closed && nsp.name !== "/") return new QuorateAdapter(nsp, fleet);
     if (fleet && !fleet.closed && fleet.origin === shared && isDeepStrictEqual(fleet.settings, settings)) {
-      if (first) take().mark();
+      if (first) take().release();
       // Keep the current adapter, because a new one would not know the connected sockets and their rooms.
       if (nsp.adapter instanceof QuorateAdapter && nsp.adapter.fleet === fleet && !nsp.adapter.isClosed)
         return nsp.adapter;
     } else {
       if (fleet?.router && !fleet.closed) throw new QuorateError("CONFIG", SET_AGAIN);
       const handle = take();
+      // Nothing can send through a replaced adapter, so its node need not stay.
+      if (fleet) fleet.ownsNode = false;
       for (const replaced of [...(fleet?.adapters.values() ?? [])]) replaced.close();
       const isFirst = !fleet;
       if (isFirst) reopenAtListen(nsp.server);
-      fleet = Object.assign(new Fleet(handle, nsp.server, settings), { origin: shared, use });
+      fleet = Object.assign(new Fleet(handle, nsp.server, settings, { ownsNode }), { origin: shared, use });
       fleets.set(nsp.server, fleet);
-      if (isFirst) watchTraffic(nsp.server, () => /** @type {Fleet} */ (fleets.get(nsp.server)).serverState);
+      if (isFirst) watchTraffic(nsp.server, () => /** @type {any} */ (fleets.get(nsp.server)).serverState);
     }
     return new QuorateAdapter(nsp, fleet);
   };

@@ -74,6 +74,12 @@ class Handle {
     await (this.shared.leaveUnused() ?? this.shared.settle([this]));
   }
 
+  /** Makes the node forget this handle, which must have no subscriptions. Its calls under way still end. */
+  release() {
+    this.shared.handles.delete(this);
+    this.shared.lanes.delete(this.number);
+  }
+
   /** Does a command; arrays among its words are spread. */
   command(words, manner = PATIENT) {
     return this.shared.askWithinLimit((call) => {

@@ -209,7 +209,7 @@ class QuorateAdapter extends ClusterAdapter {
    */
   tell(type, data) {
     if (!data.opts?.flags?.local)
-      this.fleet.send(this.channelsOf(data.opts?.rooms), { type, nsp: this.nsp.name, data });
+      this.fleet.sender().send(this.channelsOf(data.opts?.rooms), { type, nsp: this.nsp.name, data });
   }
 
   /**
@@ -223,13 +223,10 @@ class QuorateAdapter extends ClusterAdapter {
    */
   ask(type, data, take, timeoutMs = data.opts?.flags?.timeout || this.fleet.settings.requestTimeoutMs) {
     if (data.opts?.flags?.local) return Promise.resolve();
-    if (this.fleet.isOver) return Promise.reject(new QuorateError("STOPPED", "the adapter has stopped"));
-    return this.fleet.requests.ask(
-      this.channelsOf(data.opts?.rooms),
-      { type, nsp: this.nsp.name, data },
-      timeoutMs,
-      take,
-    );
+    const sender = this.fleet.sender();
+    // The last server may outlive its node, for example after a hand-over through the store. It has nobody to ask.
+    if (sender.isOver && sender.closed && sender.isStarted && sender.peers.size === 0) return Promise.resolve();
+    return sender.requests.ask(this.channelsOf(data.opts?.rooms), { type, nsp: this.nsp.name, data }, timeoutMs, take);
   }
 
   /** @param {any} message */
@@ -240,6 +237,7 @@ class QuorateAdapter extends ClusterAdapter {
 
   /** @param {string} uid @param {any} response */
   async doPublishResponse(uid, { type, data }) {
+    if (type === MessageType.SERVER_SIDE_EMIT_RESPONSE) this.fleet.requests.settle(uid, data.requestId);
     try {
       this.fleet.requests.respond(uid, type, data);
     } catch (/** @type {any} */ error) {
@@ -255,6 +253,7 @@ class QuorateAdapter extends ClusterAdapter {
     if (type === "lost") return data.opts && this.drop(data.opts);
     if (type === "rooms")
       return this.fleet.requests.respond(uid, "answer", { requestId: seq, rooms: [...this.rooms.keys()] });
+    if (type === MessageType.SERVER_SIDE_EMIT && message.isRequest) this.fleet.requests.owe(uid, seq);
     const offset = log && offsetOf(log.position);
     if (this.recovery && type === MessageType.BROADCAST && !message.isRequest && !data.opts.flags?.volatile) {
       data.opts.except = data.opts.except.concat(this.recovery.haveSeen(uid, seq));
@@ -362,7 +361,7 @@ class QuorateAdapter extends ClusterAdapter {
    * @param {Options} opts
    */
   async fetchSockets(opts) {
-    const { fleet } = this;
+    const fleet = opts.flags?.local ? this.fleet : this.fleet.sender();
     const end = performance.now() + OUTAGE_MAX_MS;
     for (;;) {
       const began = performance.now();
@@ -423,7 +422,8 @@ class QuorateAdapter extends ClusterAdapter {
   /** Returns the rooms of this namespace on all servers, including the room of each socket. @returns {Promise<Set<string>>} */
   async allRooms() {
     const { fleet } = this;
-    if (!(await fleet.whenStarted())) throw new QuorateError("TRYAGAIN", "the adapter has not joined its cluster");
+    if (!fleet.closed && !(await fleet.whenStarted()))
+      throw new QuorateError("TRYAGAIN", "the adapter has not joined its cluster");
     /** @type {Array<{ rooms: Iterable<string> }>} */
     let answers = [{ rooms: [...this.rooms.keys()] }];
     if (fleet.hasOlder(true) || fleet.hasOlder(false))
@@ -434,9 +434,11 @@ class QuorateAdapter extends ClusterAdapter {
 
   /**
    * Waits for this server's pending writes, and returns the replicated member sets. Returns undefined if they may be
-   * incomplete: a server lacks the `online` setting or has lost its session, or the sets are being rebuilt.
+   * incomplete: a server lacks the `online` setting or has lost its session, or the sets are being rebuilt. A closed server
+   * cannot tell.
    */
   async completeSets() {
+    if (this.fleet.closed) return undefined;
     if (!(await this.fleet.whenStarted())) throw new QuorateError("TRYAGAIN", "the adapter has not joined its cluster");
     if (!this.online || [...this.fleet.peers.values()].some((peer) => !peer.online)) return undefined;
     const { writes, reader, table, uid } = this.fleet;
@@ -471,7 +473,7 @@ class QuorateAdapter extends ClusterAdapter {
 
   /**
    * Releases this namespace's subscriptions. The main namespace closes only with its server, so it also closes the
-   * `Fleet` that all namespaces share.
+   * `Fleet` that all namespaces share. A closed adapter receives nothing, but can still send.
    */
   async close() {
     const { fleet } = this;

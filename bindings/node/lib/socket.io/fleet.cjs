@@ -1,6 +1,9 @@
 // Connects one Socket.IO server to the others: it tracks which servers exist, and routes each message over pub/sub or
 // through the recovery log (`log.cjs`). Rooms and sockets are in `adapter.cjs`.
 //
+// A closed server leaves the table and frees everything as soon as it has nothing left to send. Whatever it sends later
+// goes through a temporary `Fleet`, which only sends and is closed from its start.
+//
 // The server table is a replicated hash with one row per server. Invariant: rows are bound state, which the cluster
 // deletes when the writer's session ends, so a dead process leaves no row behind.
 "use strict";
@@ -11,6 +14,7 @@ const { Aside } = require("../hosting/store-hand-over.cjs");
 const { QuorateError } = require("../error.cjs");
 const { BOUND, Handle } = require("../handle.cjs");
 const { ServerReport } = require("../hosting/server-report.cjs");
+const { keepWhileReachable, noteClosing, prepareExit } = require("./closed-servers.cjs");
 const { StalledServers } = require("./stalled-servers.cjs");
 const { PASSING, backOff } = require("./messaging/backoff.cjs");
 const { CatchUp, REVISION } = require("./messaging/catch-up.cjs");
@@ -36,6 +40,9 @@ const SPREAD_MS = 10;
 const START_MAX_MS = 10_000;
 /** How long a close waits for requests and writes. */
 const CLOSE_MAX_MS = 3_000;
+/** How long the messages of a closed server wait for an unavailable cluster. They keep the process alive meanwhile. */
+const SEND_MAX_MS = 30_000;
+const POLL_MS = 5;
 /** The minimum interval between two prints of the same warning. */
 const WARNING_MS = 10_000;
 
@@ -53,17 +60,32 @@ const WARNING_MS = 10_000;
  * @typedef {{ type: number | string, nsp?: string, isRequest?: boolean, relayed?: [term: number, holder: string, hash: string], data?: any }} Message
  */
 
+/** @param {() => boolean} holds */
+async function waitWhile(holds) {
+  while (holds()) await sleep(POLL_MS);
+}
+
 class Fleet {
-  /** @param {Handle} handle @param {any} server @param {Settings} settings */
-  constructor(handle, server, settings) {
+  /**
+   * @param {Handle} handle
+   * @param {any} server
+   * @param {Settings} settings
+   * @param {{ ownsNode: boolean, sendsFor?: Fleet }} role `ownsNode` is false if the program has passed its own node to
+   *   the adapter. `sendsFor` is the `Fleet` of a closed server, for which this one only sends.
+   */
+  constructor(handle, server, settings, { ownsNode, sendsFor }) {
+    this.server = server;
     this.settings = settings;
+    this.ownsNode = ownsNode;
+    this.isSendOnly = sendsFor !== undefined;
+    this.hasRecovery = Boolean(optionsOf(server).connectionStateRecovery);
     this.key = settings.key;
     this.uid = newUid();
     /** The sequence number of this server's last message. */
     this.seq = 0;
     this.handle = handle;
-    this.serverState = ServerReport.of(handle.shared).add();
-    watchPort(server, this.serverState);
+    this.serverState = sendsFor ? undefined : ServerReport.of(handle.shared).add();
+    if (this.serverState) watchPort(server, this.serverState);
     // A handle runs its calls in order. Writes and reads get separate handles, so that pub/sub messages do not queue
     // behind calls that need a quorum.
     this.writer = new Handle(handle.shared);
@@ -88,12 +110,18 @@ class Fleet {
     /** @type {import("./hosting.cjs").Hosting | undefined} */
     this.hosting = undefined;
     /** @type {Map<string, import("./adapter.cjs").QuorateAdapter>} */
-    this.adapters = new Map();
+    this.adapters = sendsFor?.adapters ?? new Map();
     /** @type {Map<string, number>} */
-    this.warned = new Map();
+    this.warned = sendsFor?.warned ?? new Map();
     this.isStarted = false;
     /** Whether the adapter has stopped, because its node has stopped, it has failed, or the server has closed. */
     this.isOver = false;
+    /** Whether this server has closed, and has begun to remove its row. Nobody waits for its answers any more. */
+    this.isUnlisted = this.isSendOnly;
+    /** When the program has last sent through this `Fleet` after its close, by `performance.now()`. */
+    this.lastSentAt = 0;
+    /** The latest `Fleet` that has sent for this one. @type {Fleet | undefined} */
+    this.lateSender = undefined;
     /** Whether the node has no contact with a majority. */
     this.isHalted = false;
     /** When the node has last regained a majority, by `performance.now()`. */
@@ -125,7 +153,7 @@ class Fleet {
     /** @type {Writes} */
     this.writes = new Writes(this);
     /** @type {Log | undefined} */
-    this.log = optionsOf(server).connectionStateRecovery ? new Log(this, optionsOf(server)) : undefined;
+    this.log = this.hasRecovery && !sendsFor ? new Log(this, optionsOf(server)) : undefined;
     /** @type {Outbox} */
     this.outbox = new Outbox(this);
     /** @type {Repair} */
@@ -145,6 +173,20 @@ class Fleet {
     this.started = this.start()
       .catch((error) => this.fail(error))
       .then(() => this.waiters.forEach((wake) => wake()));
+    if (sendsFor) this.close();
+  }
+
+  /** Returns the `Fleet` that takes this server's next message. It is over only if nothing can be sent. @returns {Fleet} */
+  sender() {
+    if (!this.closed) return this;
+    const { shared } = this.handle;
+    let sender = this.lateSender ?? this;
+    if (sender.isOver && !shared.left && !Aside.of(shared).isPrepared) {
+      sender = new Fleet(new Handle(shared), this.server, this.settings, { ownsNode: this.ownsNode, sendsFor: this });
+      this.lateSender = sender;
+    }
+    sender.lastSentAt = performance.now();
+    return sender;
   }
 
   /**
@@ -170,7 +212,7 @@ class Fleet {
    * reads it.
    */
   get isLogged() {
-    return this.log !== undefined || this.readers > 0 || !this.isStarted;
+    return this.hasRecovery || this.readers > 0 || !this.isStarted;
   }
 
   /**
@@ -230,14 +272,19 @@ class Fleet {
 
   async start() {
     await Promise.all([this.channels.hold(this.inbox(this.uid)), this.channels.hold(this.everyone)]);
-    if (this.hasCluster) this.own.node = (await this.handle.status({ withMembers: false })).node.id;
-    this.own.sign = await this.stalledServers.open();
-    await this.log?.start();
+    if (!this.isSendOnly) await this.join();
+    if (!this.isOver) await this.readTable();
+    this.isStarted = !this.isOver;
+  }
+
+  /** Begins to receive, and makes this server known. Each step is left out if the server has stopped meanwhile. */
+  async join() {
+    if (this.hasCluster && !this.isOver) this.own.node = (await this.handle.status({ withMembers: false })).node.id;
+    if (!this.isOver) this.own.sign = await this.stalledServers.open();
+    if (!this.isOver) await this.log?.start();
     this.own.since = this.log?.history;
-    await Promise.all([this.emitters.start(), this.log && this.shares.refresh()]);
+    if (!this.isOver) await Promise.all([this.emitters.start(), this.log && this.shares.refresh()]);
     await this.patiently(() => this.enter());
-    await this.readTable();
-    this.isStarted = true;
   }
 
   /** Adds this server to the server table, and announces it. Resolves when the announcement has been delivered. */
@@ -450,7 +497,7 @@ class Fleet {
    */
   deliver(uid, seq, message) {
     const { type, data } = message;
-    const adapter = this.adapters.get(message.nsp ?? "");
+    const adapter = this.closed ? undefined : this.adapters.get(message.nsp ?? "");
     try {
       if (type === "table") {
         if (data.own) this.setPeers(new Map(this.peers).set(uid, data.own));
@@ -507,6 +554,7 @@ class Fleet {
     if (this.isOver) return;
     this.isOver = true;
     this.stalledServers.close();
+    if (this.closed) return void (this.isSending && this.warn("messages were not sent", error));
     this.warn("the adapter has stopped, and this process takes no clients", error);
     this.dropClients();
   }
@@ -514,6 +562,7 @@ class Fleet {
   /** @param {string} why */
   lose(why) {
     this.requests.lost();
+    if (this.closed) return;
     this.report("packets are missing, so the clients of this process are disconnected", new QuorateError("LOST", why));
     this.dropClients();
   }
@@ -522,43 +571,95 @@ class Fleet {
     for (const adapter of this.adapters.values()) adapter.drop({ rooms: [], except: [] });
   }
 
+  /** Whether the node can still do anything. After a hand-over through the store, it answers no call. */
+  get canSend() {
+    const { shared } = this.handle;
+    return !this.isOver && !shared.left && !Aside.of(shared).isPrepared;
+  }
+
+  get isSending() {
+    return this.channels.isSending || this.outbox.running !== undefined;
+  }
+
+  get isWriting() {
+    return this.isStarted && this.writes.running !== undefined;
+  }
+
   /**
-   * Waits a bounded time for pending requests and writes, and removes this server from the table. The node leaves its
-   * cluster unless something else uses it.
+   * Removes this server from the table. Waits a bounded time for its messages, requests and writes, including those
+   * that were made after an earlier close. Afterwards, the process may exit.
    */
-  close() {
-    this.closed ??= (async () => {
-      // Wait one event loop turn, so that Socket.IO can close the other namespaces first.
-      await nextTurn();
-      this.channels.flush();
-      // A worker may emit and close at once, so drain the outbox. Do so before leaving the table, or another server
-      // could take over logging the Redis emitters' packets while this one still writes them.
-      if (this.outbox.running && (await this.whenStarted()))
-        await Promise.race([this.outbox.running, sleep(START_MAX_MS, undefined, { ref: false })]);
+  async close() {
+    this.closed ??= this.#close();
+    await Promise.all([this.closed, this.lateSender?.closed]);
+  }
+
+  async #close() {
+    const { shared } = this.handle;
+    noteClosing(this.#handles);
+    // Wait one event loop turn, so that Socket.IO can close the other namespaces first.
+    await nextTurn();
+    const began = performance.now();
+    const stopped = this.#stopWhenIdle(began);
+    // A listener may await the close before it answers another server, so the close must not wait for that answer.
+    const isBusy = () => this.isSending || this.isWriting || !this.requests.owesAnswers;
+    const limitMs = () => CLOSE_MAX_MS + (this.outbox.running ? START_MAX_MS : 0);
+    await waitWhile(() => !this.isOver && isBusy() && performance.now() < began + limitMs());
+    if (this.isOver) await stopped;
+    else if (this.outbox.running || this.isWriting)
+      this.report("the last changes are not written yet", new QuorateError("TIMEOUT", "the cluster takes too long"));
+    this.router?.close();
+    this.hosting?.close();
+    this.serverState?.close();
+    if (this.ownsNode && !this.isSendOnly) await prepareExit(shared, this.isStarted);
+  }
+
+  /** @param {number} began the time of the close */
+  async #stopWhenIdle(began) {
+    const { requests, outbox } = this;
+    if (!this.isSendOnly) {
+      // Drain the outbox before leaving the table, or another server could take over logging the Redis emitters' packets
+      // while this one still writes them.
+      const isDraining = () => outbox.running !== undefined && performance.now() < began + START_MAX_MS;
+      await waitWhile(() => this.canSend && (requests.owesAnswers || isDraining()));
+      this.isUnlisted = true;
       this.stalledServers.close();
-      const removed = this.writes.put(this.table, () => this.writer.command(["HDEL", this.table, this.uid], BOUND));
-      const deadline = performance.now() + CLOSE_MAX_MS;
-      // After a hand-over, the node answers no call. The successor has the state, without what was bound to this process.
-      const isWriting = () => this.writes.running !== undefined && !Aside.of(this.handle.shared).isPrepared;
-      const isBusy = () => this.requests.pending.size > 0 || isWriting() || this.outbox.running !== undefined;
-      while (this.isStarted && !this.isOver && isBusy() && performance.now() < deadline) await sleep(5);
-      removed.then(() => this.isOver || this.announce());
-      await nextTurn();
-      this.channels.flush();
-      const unsubscribed = Promise.all([this.channels.close(), this.emitters.close()]);
-      if (this.isStarted) await unsubscribed;
-      if (this.outbox.running || (isWriting() && this.isStarted))
-        this.report("the last changes were not written", new QuorateError("TIMEOUT", "the cluster took too long"));
-      this.isOver = true;
-      this.router?.close();
-      this.hosting?.close();
-      this.serverState.close();
-      this.handle.shared.events.off("event", this.onEvent);
-      for (const request of [...this.requests.pending.values()])
-        request.end(new QuorateError("STOPPED", "the server is closed"));
-      await Promise.all([this.writer, this.reader, this.emitters.handle, this.handle].map((handle) => handle.leave()));
-    })();
-    return this.closed;
+      const remove = () => this.writer.command(["HDEL", this.table, this.uid], BOUND).then(() => this.announce());
+      this.writes.put(this.table, remove);
+    }
+    const unlistedAt = performance.now();
+    const isBusy = () =>
+      requests.pending.size > 0 ||
+      (this.isSending && performance.now() < Math.max(unlistedAt, this.lastSentAt) + SEND_MAX_MS) ||
+      (this.isWriting && performance.now() < unlistedAt + CLOSE_MAX_MS);
+    // The check and the stop share one turn, so that no message is accepted in between.
+    while (this.canSend && isBusy()) await sleep(POLL_MS);
+    await this.#stop();
+  }
+
+  /** Frees everything that this server has in its node. */
+  async #stop() {
+    const { shared } = this.handle;
+    const isAside = Aside.of(shared).isPrepared;
+    // The calls of a node that does not reach its cluster would keep the process alive, so such a node does not stay.
+    const isUnreachable = !this.isStarted && this.isSending;
+    if (this.outbox.running)
+      this.warn("messages were not sent", new QuorateError("STOPPED", "the cluster is unavailable"));
+    this.isOver = true;
+    this.channels.flush();
+    shared.events.off("event", this.onEvent);
+    clearTimeout(this.refilling);
+    clearTimeout(this.lateRead);
+    this.requests.close();
+    const unsubscribed = Promise.all([this.channels.close(), this.emitters.close()]);
+    if (this.isStarted && !isAside) await unsubscribed;
+    for (const handle of this.#handles) handle.release();
+    if (this.ownsNode && !isAside && !isUnreachable) keepWhileReachable(shared, this);
+    else await shared.leaveUnused();
+  }
+
+  get #handles() {
+    return [this.handle, this.writer, this.reader, this.emitters.handle];
   }
 }
 

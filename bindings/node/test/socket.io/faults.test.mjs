@@ -133,8 +133,7 @@ for (const [mode, options] of MODES) {
       const { io } = context;
       context.isClosing = true;
       for (const socket of io.of("/").sockets.values()) socket.on("disconnect", () => io.emit("left", socket.id));
-      // Before 4.8, Socket.IO does not close its adapters.
-      await Promise.all([io.close(), io.of("/").adapter.close()]);
+      await context.close();
       setImmediate(() => process.disconnect());
     });
     assert.equal(await servers[2].ended, 0);

@@ -81,7 +81,7 @@ test("forwarding on three processes", async (t) => {
     const clients = await Promise.all(KINDS.map((transports) => forwarded(servers, owner, [others[1]], transports)));
     await others[1].run(async (context) => {
       context.isClosing = true;
-      await Promise.all([context.io.close(), context.io.of("/").adapter.close()]);
+      await context.close();
       setImmediate(() => process.disconnect());
     });
     assert.equal(await others[1].ended, 0);
@@ -104,7 +104,7 @@ test(
     await others[0].kill();
     await others[1].run(async (context) => {
       context.isClosing = true;
-      await Promise.all([context.io.close(), context.io.of("/").adapter.close()]);
+      await context.close();
       setImmediate(() => process.disconnect());
     });
     assert.equal(await others[1].ended, 0);

@@ -25,6 +25,8 @@ const context = {
   createAdapter,
   roomMembers,
   roomSize,
+  // Before 4.8, Socket.IO does not close its adapters.
+  close: async () => void (await Promise.all([io.close(), io.of("/").adapter.close()])),
   seen: [],
   errors: [],
 };

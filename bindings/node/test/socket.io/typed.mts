@@ -6,7 +6,10 @@ import { Server } from "socket.io";
 
 async function main() {
   const node = await Node.start({ alone: true });
-  const servers = [new Server<{ hello: () => void }>(0), new Server(0, { adapter: createAdapter(node, { online: true }) })];
+  const servers = [
+    new Server<{ hello: () => void }>(0),
+    new Server(0, { adapter: createAdapter(node, { online: true }) }),
+  ];
   servers[0].adapter(createAdapter(node));
   attach(servers[0]);
   const rooms: Set<string> = await allRooms(servers[0]);

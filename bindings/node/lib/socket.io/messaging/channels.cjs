@@ -49,6 +49,8 @@ class Channels {
      */
     this.everything = undefined;
     this.isClosed = false;
+    /** The number of payloads that the node has not confirmed yet. */
+    this.unconfirmed = 0;
     this.handle.onMessage = /** @type {any} */ (this.receive.bind(this));
     this.hold(this.spare);
   }
@@ -139,15 +141,23 @@ class Channels {
     else if (count === WAITING_MAX) this.flush();
   }
 
+  get isSending() {
+    return this.waiting.length + this.unconfirmed > 0;
+  }
+
   flush() {
     for (const { channel, text, lastSeq, counted } of this.waiting.splice(0)) {
       this.fleet.catchUp.keep(channel, text, lastSeq);
       const sent = this.handle.publish(channel, text, counted !== undefined, true);
-      if (counted) counted(sent);
-      else
-        sent.catch((/** @type {Error} */ error) =>
-          this.fleet.report("a message did not reach the other processes", error),
-        );
+      this.unconfirmed += 1;
+      counted?.(sent);
+      sent.then(
+        () => (this.unconfirmed -= 1),
+        (/** @type {Error} */ error) => {
+          this.unconfirmed -= 1;
+          if (!counted) this.fleet.report("a message did not reach the other processes", error);
+        },
+      );
     }
   }
 

@@ -55,6 +55,13 @@ class Requests {
     this.rolls = new Map();
     /** @type {NodeJS.Timeout | undefined} */
     this.timer = undefined;
+    /**
+     * The requests of other servers that wait for a listener of this one, oldest first, with the time at which their
+     * senders give up.
+     *
+     * @type {Map<string, number>}
+     */
+    this.owed = new Map();
   }
 
   /**
@@ -68,6 +75,7 @@ class Requests {
    */
   ask(channels, message, timeoutMs, take, isBare = false) {
     const { fleet } = this;
+    if (fleet.isOver) return Promise.reject(new QuorateError("STOPPED", "the adapter has stopped"));
     fleet.handle.shared.servers.noteCall();
     const line = fleet.line({ ...message, isRequest: true });
     const id = fleet.seq;
@@ -211,6 +219,34 @@ class Requests {
   lost() {
     this.silentUntil = performance.now() + this.fleet.settings.requestTimeoutMs;
     for (const request of this.pending.values()) request.hasLoss = true;
+  }
+
+  /** Notes a request that a listener must answer. A closing server stays in the table for it. @param {string} uid @param {number} requestId */
+  owe(uid, requestId) {
+    this.#forgetExpired();
+    this.owed.set(`${uid} ${requestId}`, performance.now() + this.fleet.settings.requestTimeoutMs);
+  }
+
+  /** @param {string} uid @param {number} requestId */
+  settle(uid, requestId) {
+    this.owed.delete(`${uid} ${requestId}`);
+  }
+
+  get owesAnswers() {
+    this.#forgetExpired();
+    return this.owed.size > 0;
+  }
+
+  #forgetExpired() {
+    for (const [request, end] of this.owed) {
+      if (end > performance.now()) break;
+      this.owed.delete(request);
+    }
+  }
+
+  close() {
+    clearTimeout(this.timer);
+    for (const request of [...this.pending.values()]) request.end(new QuorateError("STOPPED", "the node has stopped"));
   }
 
   /** Throws if the data cannot be encoded. @param {string} uid @param {Message["type"]} type @param {{ requestId: number } & Record<string, unknown>} data */

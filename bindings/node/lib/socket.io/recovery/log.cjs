@@ -272,7 +272,7 @@ class Log {
     if (message && !fleet.emitters.relay?.read(index, uid, message, index <= this.history)) return;
     entry.audience = message ? audienceOf(message) : own?.audience;
     if (message?.type === "unlogged" || (message?.type === "lost" && message.nsp === undefined)) this.trusted = index;
-    if (message && uid !== fleet.uid && index > this.history) fleet.deliver(uid, seq, message);
+    if (message && uid !== fleet.uid && index > this.history && !fleet.isUnlisted) fleet.deliver(uid, seq, message);
   }
 
   /**

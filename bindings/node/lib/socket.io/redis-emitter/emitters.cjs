@@ -95,8 +95,10 @@ class Emitters {
   }
 
   async start() {
-    await Promise.all(this.patterns.map((pattern) => this.fleet.patiently(() => this.handle.subscribe(pattern, true))));
-    await this.relay?.start();
+    const { fleet } = this;
+    const subscribe = async (/** @type {string} */ pattern) => fleet.isOver || this.handle.subscribe(pattern, true);
+    await Promise.all(this.patterns.map((pattern) => fleet.patiently(() => subscribe(pattern))));
+    if (!fleet.isOver) await this.relay?.start();
   }
 
   /** @param {string} channel @param {Buffer} payload */
@@ -128,6 +130,7 @@ class Emitters {
   }
 
   async close() {
+    if (this.fleet.isSendOnly) return;
     this.relay?.close();
     await Promise.allSettled(this.patterns.map((pattern) => this.handle.unsubscribe(pattern, true)));
   }
