@@ -8,8 +8,9 @@ import { test } from "node:test";
 import { Node } from "quorate";
 import { attach, createAdapter, roomSize } from "quorate/socket.io";
 import { Server } from "socket.io";
+import { MessageType } from "socket.io-adapter";
 import { io as connect } from "socket.io-client";
-import { decode, encode } from "../lib/socket.io/messaging/wire.cjs";
+import { decode, decodeMessage, encode, encodeMessage } from "../lib/socket.io/messaging/wire.cjs";
 import { ownCluster, until } from "./cluster.mjs";
 import { features } from "./socket.io/features.mjs";
 
@@ -28,6 +29,18 @@ test("values travel as JSON does, with their binary data", () => {
   assert.ok(sent.view instanceof Uint8Array && !encode(sent).includes("\n"));
   const hostile = Object.defineProperty({}, "__proto__", { value: [bytes], enumerable: true });
   assert.deepEqual(Object.entries(decode(encode(hostile))), [["__proto__", [bytes]]]);
+});
+
+test("a broadcast keeps dates and odd numbers, and an older server reads its JSON", () => {
+  const kept = [new Date(5), { deep: [NaN, -Infinity] }, Buffer.from([1])];
+  const wrapped = kept.map((value) => ({ toJSON: () => value }));
+  for (const packet of [kept, wrapped]) {
+    const text = encodeMessage({ type: MessageType.BROADCAST, data: { packet } });
+    assert.deepEqual(decodeMessage(text).data.packet, kept);
+    assert.deepEqual(decode(text).data.packet, ["1970-01-01T00:00:00.005Z", { deep: [null, null] }, kept[2]]);
+  }
+  decodeMessage(JSON.stringify({ exact: [["__proto__", [["toString", 0]]]] }));
+  assert.equal(typeof {}.toString, "function");
 });
 
 test("CommonJS gets the same adapter", () => {

@@ -26,7 +26,7 @@ const { Repair } = require("./recovery/repair.cjs");
 const { Requests } = require("./messaging/requests.cjs");
 const { Shares } = require("./recovery/memory-budgets.cjs");
 const { watchPort } = require("./traffic.cjs");
-const { decode, encode } = require("./messaging/wire.cjs");
+const { decodeMessage, encodeMessage } = require("./messaging/wire.cjs");
 const { Writes } = require("./messaging/writes.cjs");
 const { warn } = require("../warnings.cjs");
 
@@ -430,7 +430,7 @@ class Fleet {
 
   /** Numbers and encodes a message. Throws if it cannot be encoded. @param {Message} message */
   line(message) {
-    const text = encode(message);
+    const text = encodeMessage(message);
     this.seq += 1;
     return `${this.seq} ${text}`;
   }
@@ -438,7 +438,7 @@ class Fleet {
   /** @param {string} line @returns {Message | undefined} */
   read(line) {
     try {
-      const message = decode(line.slice(line.indexOf(" ") + 1));
+      const message = decodeMessage(line.slice(line.indexOf(" ") + 1));
       if (!(parseInt(line, 10) > 0) || !message?.type || !message.data)
         throw new Error("it has no number, type or data");
       return message;

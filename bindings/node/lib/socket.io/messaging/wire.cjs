@@ -1,33 +1,83 @@
 // Encodes adapter messages and room names as text.
 //
+// Broadcasts and their acknowledgements keep dates and the numbers that JSON lacks, as they do with the Redis adapter. A
+// message lists these under `exact`, beside their usual JSON, which is all that a server of quorate 0.7 reads.
+//
 // Invariant: an encoded value is a single line, and a string from a client is never decoded as binary data.
 "use strict";
 
 const { createHash, randomBytes } = require("node:crypto");
+const { MessageType } = require("socket.io-adapter");
 
 /** The prefix of Base64-encoded binary data. Random, so that clients cannot forge it. */
 const MARK = `#${randomBytes(12).toString("base64")}`;
 /** A longer name is hashed, so that it fits a channel or a key. */
 const NAME_MAX = 256;
 
-/** Returns the value with text in place of binary data. It copies only the parts that change. @param {any} value @returns {any} */
-function marked(value) {
-  if (typeof value !== "object" || value === null) return value;
-  if (ArrayBuffer.isView(value))
-    return MARK + Buffer.from(value.buffer, value.byteOffset, value.byteLength).toString("base64");
-  if (value instanceof ArrayBuffer) return MARK + Buffer.from(value).toString("base64");
-  const plain = typeof value.toJSON === "function" ? value.toJSON() : value;
-  if (typeof plain !== "object" || plain === null) return value;
-  let copy;
-  for (const key of Array.isArray(plain) ? plain.keys() : Object.keys(plain)) {
-    const item = plain[key];
-    if (typeof item !== "object") continue;
-    const changed = marked(item);
-    if (changed === item) continue;
-    copy ??= Array.isArray(plain) ? [...plain] : { ...plain, toJSON: plain === value ? plain.toJSON : undefined };
-    copy[key] = changed;
+/**
+ * The parts of an object that JSON does not keep, by key. A number is the time of a `Date`, a string names a number that
+ * is not finite, and a list has the parts of an inner object.
+ *
+ * @typedef {Array<[key: string | number, part: number | string | Exact]>} Exact
+ */
+
+/** @param {unknown} value @returns {value is ArrayBuffer | ArrayBufferView} */
+const isBinary = (value) => ArrayBuffer.isView(value) || value instanceof ArrayBuffer;
+
+/** @param {ArrayBuffer | ArrayBufferView} binary */
+function markedText(binary) {
+  const bytes = ArrayBuffer.isView(binary)
+    ? Buffer.from(binary.buffer, binary.byteOffset, binary.byteLength)
+    : Buffer.from(binary);
+  return MARK + bytes.toString("base64");
+}
+
+/** One walk through a value, which prepares it for `JSON.stringify`. */
+class Walk {
+  hasBinary = false;
+
+  /**
+   * Returns the value with text in place of binary data. It copies only the parts that change.
+   *
+   * @param {any} value
+   * @param {string | number} key its key in its parent
+   * @param {Exact} [exact] the parent's list, if one is wanted
+   * @returns {any}
+   */
+  prepare(value, key, exact) {
+    const hasJson = typeof value?.toJSON === "function" && !isBinary(value) && !(value instanceof Date);
+    const plain = hasJson ? value.toJSON(String(key)) : value;
+    if (typeof plain === "number" && !Number.isFinite(plain)) exact?.push([key, String(plain)]);
+    if (typeof plain !== "object" || plain === null) return value;
+    if (isBinary(plain)) {
+      this.hasBinary = true;
+      return markedText(plain);
+    }
+    if (plain instanceof Date) {
+      if (exact && !Number.isNaN(plain.getTime())) exact.push([key, plain.getTime()]);
+      return exact ? plain : value;
+    }
+    /** @type {Exact | undefined} */
+    const inner = exact && [];
+    let copy;
+    for (const name of Array.isArray(plain) ? plain.keys() : Object.keys(plain)) {
+      const item = plain[name];
+      if (typeof item !== "object" && (typeof item !== "number" || Number.isFinite(item))) continue;
+      const changed = this.prepare(item, name, inner);
+      if (Object.is(changed, item)) continue;
+      copy ??= Array.isArray(plain) ? [...plain] : { ...plain };
+      copy[name] = changed;
+    }
+    if (inner?.length) exact?.push([key, inner]);
+    // JSON calls only the first `toJSON`, so the copy must not have another.
+    if (typeof copy?.toJSON === "function") delete copy.toJSON;
+    return copy ?? value;
   }
-  return copy ?? value;
+
+  /** @param {unknown} prepared */
+  textOf(prepared) {
+    return (this.hasBinary ? MARK : "") + JSON.stringify(prepared);
+  }
 }
 
 /**
@@ -37,8 +87,18 @@ function marked(value) {
  * @param {object} value
  */
 function encode(value) {
-  const changed = marked(value);
-  return changed === value ? JSON.stringify(value) : MARK + JSON.stringify(changed);
+  const walk = new Walk();
+  return walk.textOf(walk.prepare(value, ""));
+}
+
+/** Like `encode`, but keeps more of what clients send and receive. @param {Record<string, unknown>} message */
+function encodeMessage(message) {
+  if (message.type !== MessageType.BROADCAST && message.type !== MessageType.BROADCAST_ACK) return encode(message);
+  const walk = new Walk();
+  /** @type {Exact} */
+  const exact = [];
+  const data = walk.prepare(message.data, "data", exact);
+  return walk.textOf({ ...message, data, exact: exact.length > 0 ? exact : undefined });
 }
 
 /** @param {string} text @returns {any} */
@@ -50,10 +110,26 @@ function decode(text) {
   );
 }
 
+/** @param {any} parent @param {Exact} exact */
+function restore(parent, exact) {
+  for (const [key, part] of exact) {
+    if (typeof parent !== "object" || parent === null || !Object.hasOwn(parent, key)) continue;
+    if (Array.isArray(part)) restore(parent[key], part);
+    else parent[key] = typeof part === "number" ? new Date(part) : Number(part);
+  }
+}
+
+/** @param {string} text @returns {any} */
+function decodeMessage(text) {
+  const message = decode(text);
+  if (message?.exact) restore(message, message.exact);
+  return message;
+}
+
 /** The name of a room, or of a whole namespace, in channels and keys. @param {string} nsp @param {unknown} [room] */
 function nameOf(nsp, room) {
   const name = JSON.stringify(room === undefined ? [nsp] : [nsp, String(room)]);
   return name.length <= NAME_MAX ? name : createHash("sha256").update(name).digest("base64");
 }
 
-module.exports = { decode, encode, nameOf };
+module.exports = { decode, decodeMessage, encode, encodeMessage, nameOf };

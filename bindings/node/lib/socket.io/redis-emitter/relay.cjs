@@ -12,7 +12,7 @@
 const { createHash } = require("node:crypto");
 const { newUid } = require("../messaging/channels.cjs");
 const { OVERHEAD, audienceOf } = require("../recovery/log.cjs");
-const { encode } = require("../messaging/wire.cjs");
+const { encodeMessage } = require("../messaging/wire.cjs");
 
 const CHECK_INTERVAL_MS = 250;
 /**
@@ -95,7 +95,7 @@ class Relay {
    */
   heard(message, channel, payload) {
     const hash = createHash("sha256").update(channel).update(payload).digest("base64").slice(0, 16);
-    const packet = { message, hash, bytes: encode(message).length + OVERHEAD, time: performance.now() };
+    const packet = { message, hash, bytes: encodeMessage(message).length + OVERHEAD, time: performance.now() };
     const isRelay = this.#holder === this.fleet.uid;
     this.#timer ??= setInterval(() => this.#check(), CHECK_INTERVAL_MS).unref();
     const early = this.#early.get(hash);
@@ -131,7 +131,7 @@ class Relay {
   /** @param {Message} message @param {string} [hash] */
   #write(message, hash) {
     this.fleet.outbox.push(
-      `${this.#uid}${(this.#seq += 1)} ${encode({ ...message, relayed: hash && [this.#term, this.fleet.uid, hash] })}`,
+      `${this.#uid}${(this.#seq += 1)} ${encodeMessage({ ...message, relayed: hash && [this.#term, this.fleet.uid, hash] })}`,
     );
   }
 
