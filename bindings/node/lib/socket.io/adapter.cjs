@@ -19,7 +19,7 @@ const { exceptInOrder, holdBack } = require("../internals/socket.io/hold-packets
 const { isRecoverable, offsetOf } = require("./recovery/log.cjs");
 const { Online } = require("./online.cjs");
 const { Sessions } = require("./recovery/sessions.cjs");
-const { nameOf } = require("./messaging/wire.cjs");
+const { decode, encode, nameOf, roomText } = require("./messaging/wire.cjs");
 
 /** A message is sent once for each of its rooms. With more rooms than this, it goes to the whole namespace. */
 const ROOMS_MAX = 16;
@@ -37,6 +37,29 @@ const local = Adapter.prototype;
 
 /** @param {Options} opts */
 const plain = ({ rooms, except, flags }) => ({ rooms: [...rooms], except: [...(except ?? [])], flags });
+
+/** Whether a room is the same after it has travelled as JSON. @param {unknown} room */
+const isPlainName = (room) => typeof room === "string" || Number.isFinite(room);
+
+/**
+ * Returns rooms as the other servers get them. The Redis adapter applies a change of sockets to its own in that form too,
+ * so that, for example, a database id joins the same room on all servers. Throws if a room cannot be encoded.
+ *
+ * @param {Iterable<any>} rooms
+ * @param {Options} opts
+ * @returns {string[]}
+ */
+function asSent(rooms, { flags }) {
+  const all = [...rooms];
+  return flags?.local || all.every(isPlainName) ? all : decode(encode(all));
+}
+
+/** @param {Options} opts @returns {Options} */
+const optionsAsSent = (opts) => ({
+  rooms: new Set(asSent(opts.rooms, opts)),
+  except: new Set(asSent(opts.except ?? [], opts)),
+  flags: opts.flags,
+});
 
 class QuorateAdapter extends ClusterAdapter {
   /** @param {import("socket.io").Namespace} nsp @param {import("./fleet.cjs").Fleet} fleet */
@@ -65,8 +88,8 @@ class QuorateAdapter extends ClusterAdapter {
     this.open(fleet);
     this.on("create-room", (room) => this.isClosed || this.fleet.channels.hold(this.channelOf(room)));
     this.on("delete-room", (room) => this.isClosed || this.fleet.channels.release(this.channelOf(room)));
-    this.on("join-room", (room, id) => this.connected.has(id) && this.online?.set(id, String(room), true));
-    this.on("leave-room", (room, id) => this.connected.has(id) && this.online?.set(id, String(room), false));
+    this.on("join-room", (room, id) => this.connected.has(id) && this.online?.set(id, roomText(room), true));
+    this.on("leave-room", (room, id) => this.connected.has(id) && this.online?.set(id, roomText(room), false));
     // Deferred so that this runs after the middlewares that a dynamic namespace inherits, which Socket.IO adds after it
     // creates the adapter.
     Promise.resolve().then(() =>
@@ -86,15 +109,20 @@ class QuorateAdapter extends ClusterAdapter {
     fleet.adapters.set(this.nsp.name, this);
   }
 
-  /** @param {unknown} room undefined for the whole namespace */
+  /**
+   * A room that is an object has no channel of its own, because no other server can name it, and its text may change.
+   *
+   * @param {unknown} room undefined for the whole namespace
+   */
   channelOf(room) {
-    return `${this.fleet.key}:to:${nameOf(this.nsp.name, room)}`;
+    return `${this.fleet.key}:to:${nameOf(this.nsp.name, Object(room) === room ? undefined : room)}`;
   }
 
-  /** @param {Iterable<string>} [rooms] */
+  /** @param {Iterable<any>} [rooms] */
   channelsOf(rooms = []) {
-    const all = [...rooms];
-    if (all.length === 0 || all.length > ROOMS_MAX || all.some((room) => this.joining.has(room))) return [this.channel];
+    const all = Array.from(rooms, (room) => (typeof room?.toJSON === "function" ? room.toJSON() : room));
+    const hasChannel = (/** @type {string} */ room) => isPlainName(room) && !this.joining.has(room);
+    if (all.length === 0 || all.length > ROOMS_MAX || !all.every(hasChannel)) return [this.channel];
     return all.map((room) => this.channelOf(room));
   }
 
@@ -165,7 +193,7 @@ class QuorateAdapter extends ClusterAdapter {
    */
   list(id, isNew) {
     if (this.online)
-      for (const room of [undefined, ...[...(this.sids.get(id) ?? [])].map(String)])
+      for (const room of [undefined, ...[...(this.sids.get(id) ?? [])].map(roomText)])
         this.online.set(id, room, true, isNew);
   }
 
@@ -190,7 +218,11 @@ class QuorateAdapter extends ClusterAdapter {
 
   /** Waits for the writes that a change of a socket's rooms has caused. @param {string} id @param {Iterable<string>} rooms @param {Promise<unknown>} [more] */
   async settled(id, rooms, more) {
-    await Promise.all([more, this.recovery?.changed(id), ...[...rooms].map((room) => this.online?.written(id, room))]);
+    await Promise.all([
+      more,
+      this.recovery?.changed(id),
+      ...[...rooms].map((room) => this.online?.written(id, roomText(room))),
+    ]);
   }
 
   /** @param {string} id */
@@ -325,8 +357,9 @@ class QuorateAdapter extends ClusterAdapter {
     return this.fleet.peers.size + 1;
   }
 
-  /** @param {Options} opts @param {string[]} rooms @returns {any} */
-  addSockets(opts, rooms) {
+  /** @param {Options} given @param {string[]} names @returns {any} */
+  addSockets(given, names) {
+    const [opts, rooms] = [optionsAsSent(given), asSent(names, given)];
     const asked = this.ask(MessageType.SOCKETS_JOIN, { opts: plain(opts), rooms }, () => true, JOIN_TIMEOUT_MS);
     const joined = opts.flags?.local ? [] : [...rooms];
     for (const room of joined) this.joining.set(room, (this.joining.get(room) ?? 0) + 1);
@@ -342,14 +375,16 @@ class QuorateAdapter extends ClusterAdapter {
     local.addSockets.call(this, opts, rooms);
   }
 
-  /** @param {Options} opts @param {string[]} rooms @returns {any} */
-  delSockets(opts, rooms) {
+  /** @param {Options} given @param {string[]} names @returns {any} */
+  delSockets(given, names) {
+    const [opts, rooms] = [optionsAsSent(given), asSent(names, given)];
     this.tell(MessageType.SOCKETS_LEAVE, { opts: plain(opts), rooms });
     local.delSockets.call(this, opts, rooms);
   }
 
-  /** @param {Options} opts @param {boolean} close @returns {any} */
-  disconnectSockets(opts, close) {
+  /** @param {Options} given @param {boolean} close @returns {any} */
+  disconnectSockets(given, close) {
+    const opts = optionsAsSent(given);
     this.tell(MessageType.DISCONNECT_SOCKETS, { opts: plain(opts), close });
     local.disconnectSockets.call(this, opts, close);
   }

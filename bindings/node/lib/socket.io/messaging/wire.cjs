@@ -126,10 +126,19 @@ function decodeMessage(text) {
   return message;
 }
 
+/** Returns a room as text. A client may choose an object that cannot be converted. @param {unknown} room */
+function roomText(room) {
+  try {
+    return String(room);
+  } catch {
+    return "[object Object]";
+  }
+}
+
 /** The name of a room, or of a whole namespace, in channels and keys. @param {string} nsp @param {unknown} [room] */
 function nameOf(nsp, room) {
-  const name = JSON.stringify(room === undefined ? [nsp] : [nsp, String(room)]);
+  const name = JSON.stringify(room === undefined ? [nsp] : [nsp, roomText(room)]);
   return name.length <= NAME_MAX ? name : createHash("sha256").update(name).digest("base64");
 }
 
-module.exports = { decode, decodeMessage, encode, encodeMessage, nameOf };
+module.exports = { decode, decodeMessage, encode, encodeMessage, nameOf, roomText };
