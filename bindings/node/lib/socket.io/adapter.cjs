@@ -7,9 +7,10 @@
 // of every room that has a local member.
 "use strict";
 
-const { setTimeout: sleep } = require("node:timers/promises");
+const { setImmediate: nextTurn, setTimeout: sleep } = require("node:timers/promises");
 const { Adapter, ClusterAdapter, MessageType } = require("socket.io-adapter");
 const { checkSocket } = require("../internals/socket.io/check.cjs");
+const { aroundMiddlewares } = require("../internals/socket.io/server.cjs");
 const { QuorateError } = require("../error.cjs");
 
 if (!MessageType)
@@ -74,12 +75,6 @@ class QuorateAdapter extends ClusterAdapter {
      * @type {Map<string, number>}
      */
     this.joining = new Map();
-    /**
-     * The ids of the sockets for which `admit` has subscribed to the room named after the socket's id.
-     *
-     * @type {Set<string>}
-     */
-    this.admitted = new Set();
     /** @type {Set<string>} */
     this.connected = new Set();
     /** @type {Sessions | undefined} */
@@ -90,18 +85,22 @@ class QuorateAdapter extends ClusterAdapter {
     this.on("delete-room", (room) => this.isClosed || this.fleet.channels.release(this.channelOf(room)));
     this.on("join-room", (room, id) => this.connected.has(id) && this.online?.set(id, roomText(room), true));
     this.on("leave-room", (room, id) => this.connected.has(id) && this.online?.set(id, roomText(room), false));
-    // Deferred so that this runs after the middlewares that a dynamic namespace inherits, which Socket.IO adds after it
-    // creates the adapter.
-    Promise.resolve().then(() =>
-      nsp.use((socket, next) => void (nsp.adapter === this ? this.admit(socket, next) : next())),
-    );
+    aroundMiddlewares(nsp, (socket, run, done) => {
+      if (nsp.adapter !== this) return run(done);
+      const { id } = socket;
+      run((error) => {
+        // Socket.IO cleans up only under the last id that a middleware has given the socket.
+        if (socket.id !== id && !nsp.sockets.has(id)) this.delAll(id);
+        if (error) done(error);
+        else this.admit(socket, done);
+      });
+    });
   }
 
   /** Begins to serve, at first or after a close. @param {import("./fleet.cjs").Fleet} fleet */
   open(fleet) {
     this.fleet = fleet;
     this.isClosed = false;
-    this.admitted.clear();
     this.recovery = fleet.log && new Sessions(this, fleet.log);
     this.online = fleet.settings.online ? new Online(fleet, this.nsp.name) : undefined;
     this.listening = fleet.channels.hold(this.channel);
@@ -136,8 +135,8 @@ class QuorateAdapter extends ClusterAdapter {
   }
 
   /**
-   * A middleware that delays a connection until the subscriptions for its namespace and rooms are active. Otherwise the
-   * socket could miss broadcasts sent right after it connects.
+   * Delays a socket that has passed all middlewares until the subscriptions for its namespace and rooms are active.
+   * Otherwise it could miss broadcasts sent right after it connects.
    *
    * @param {import("socket.io").Socket} socket
    * @param {() => void} next
@@ -145,14 +144,17 @@ class QuorateAdapter extends ClusterAdapter {
   async admit(socket, next) {
     checkSocket(socket);
     const { fleet } = this;
-    if (await fleet.whenStarted()) {
-      this.admitted.add(socket.id);
-      await Promise.all([fleet.channels.hold(this.channelOf(socket.id)), this.listening, this.inEffect(socket.rooms)]);
+    const isStarted = await fleet.whenStarted();
+    if (isStarted) {
+      const channel = this.channelOf(socket.id);
+      await Promise.all([fleet.channels.hold(channel), this.listening, this.inEffect(socket.rooms)]);
+      // By the next turn, the socket has been dropped, or has joined its own room, which then holds the channel.
+      nextTurn().then(() => fleet.channels.release(channel));
     } else {
       fleet.report("a client was turned away", new QuorateError("TRYAGAIN", "the node has not joined its cluster"));
     }
     // Close the transport, which makes the client reconnect. After a middleware error it would not.
-    if (!this.admitted.has(socket.id) || fleet.isOver || this.isClosed) socket.conn.close();
+    if (!isStarted || fleet.isOver || this.isClosed) socket.conn.close();
     // Skip `next` for a closed dynamic namespace. Socket.IO would clean it up a second time, and so remove a new
     // namespace of the same name.
     if (this.isClosed) this.delAll(socket.id);
@@ -229,7 +231,6 @@ class QuorateAdapter extends ClusterAdapter {
   delAll(id) {
     local.delAll.call(this, id);
     if (this.connected.delete(id)) this.online?.set(id, undefined, false);
-    if (this.admitted.delete(id)) this.fleet.channels.release(this.channelOf(id));
     this.recovery?.left(id);
   }
 

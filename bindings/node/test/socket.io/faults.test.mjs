@@ -304,7 +304,7 @@ test("rooms, sockets and namespaces leave nothing behind", async (t) => {
   const servers = await start(t, 2, { node: {}, server, settings: { online: true } });
   const count = () =>
     servers[0].run(async ({ io, node }) => {
-      const { fleet, recovery, admitted, connected, joining } = io.of("/").adapter;
+      const { fleet, recovery, connected, joining } = io.of("/").adapter;
       const tables = [
         fleet.channels.held,
         fleet.adapters,
@@ -312,14 +312,13 @@ test("rooms, sockets and namespaces leave nothing behind", async (t) => {
         fleet.writes.waiting,
         fleet.log.unread,
         recovery.held,
-        admitted,
         connected,
         joining,
       ];
       return String([(await node.channels()).length, await node.command("DBSIZE"), ...tables.map(({ size }) => size)]);
     });
   await drain(servers[0], []);
-  await until("nothing is under way", async () => (await count()).endsWith("0,0,0,0,0,0,0"));
+  await until("nothing is under way", async () => (await count()).endsWith("0,0,0,0,0,0"));
   const before = await count();
   await servers[0].run(
     ({ io }) => void io.use((socket, next) => next(socket.handshake.auth.isRefused && new Error("refused"))),

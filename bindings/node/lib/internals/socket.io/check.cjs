@@ -5,6 +5,7 @@
 //                   its bind                              see each engine
 //                   a request's _query                    tell a new client from a poll
 //                   a namespace's _createSocket           recover a client without an offset
+//                   its run                               admit a socket after all middlewares
 //                   a socket's _onclose                   end a session that has gone on elsewhere
 // hold-packets.cjs  a connection's write, close, flush    delay packets until a join is in effect
 //                   its transport's writable              release them in one response to a poll
@@ -36,7 +37,7 @@ function requireMembers(...needed) {
 /** Throws if a namespace or its server lacks a member, and warns if its sockets will. @param {any} nsp */
 function checkNamespace(nsp) {
   const { server } = nsp;
-  requireMembers([server, ["_opts", "_nsps", "bind"]], [nsp, ["_createSocket"]]);
+  requireMembers([server, ["_opts", "_nsps", "bind"]], [nsp, ["_createSocket", "run"]]);
   if (nsp.name !== "/") return;
   const main = Object.values(require.cache ?? {}).find(
     (loaded) => loaded && MAIN_FILE.test(loaded.filename) && nsp.constructor === loaded.exports.Namespace,

@@ -40,4 +40,25 @@ function recoverWithoutOffset(nsp) {
     create.call(nsp, client, auth?.pid ? { offset: "", ...auth } : auth);
 }
 
-module.exports = { beforeBind, closeAsBroken, forEachEngine, namespacesOf, optionsOf, queryOf, recoverWithoutOffset };
+/**
+ * Lets `take` run the middlewares of a namespace for each socket, whenever they were added. It replaces an earlier `take`.
+ *
+ * @param {any} nsp
+ * @param {(socket: any, run: (done: (error?: Error) => void) => void, done: (error?: Error) => void) => void} take
+ */
+function aroundMiddlewares(nsp, take) {
+  const { run } = Object.getPrototypeOf(nsp);
+  nsp.run = (/** @type {unknown} */ socket, /** @type {(error?: Error) => void} */ done) =>
+    take(socket, (next) => run.call(nsp, socket, next), done);
+}
+
+module.exports = {
+  aroundMiddlewares,
+  beforeBind,
+  closeAsBroken,
+  forEachEngine,
+  namespacesOf,
+  optionsOf,
+  queryOf,
+  recoverWithoutOffset,
+};
