@@ -262,6 +262,17 @@ class QuorateAdapter extends ClusterAdapter {
     return sender.requests.ask(this.channelsOf(data.opts?.rooms), { type, nsp: this.nsp.name, data }, timeoutMs, take);
   }
 
+  /**
+   * Returns the adapter that makes a call in place of this one, if any. A listener may still use a dynamic namespace that
+   * Socket.IO has removed and created again, and this server's messages do not come back to it.
+   *
+   * @param {Options} [opts]
+   */
+  successorFor(opts) {
+    const current = this.isClosed && !opts?.flags?.local ? this.fleet.adapters.get(this.nsp.name) : undefined;
+    return current?.fleet === this.fleet && !current.isClosed ? current : undefined;
+  }
+
   /** @param {any} message */
   async doPublish(message) {
     this.tell(message.type, message.data);
@@ -319,6 +330,8 @@ class QuorateAdapter extends ClusterAdapter {
    * @returns {any}
    */
   broadcast(packet, opts) {
+    const successor = this.successorFor(opts);
+    if (successor) return successor.broadcast(packet, opts);
     const { log } = this.fleet;
     // With recovery, Socket.IO routes `socket.emit` through here too. A packet with an ack id is for one local socket,
     // so other servers do not need it.
@@ -330,8 +343,10 @@ class QuorateAdapter extends ClusterAdapter {
     local.broadcast.call(this, copy, { ...opts, except: new Set(exceptInOrder(opts.except)) });
   }
 
-  /** @param {any} packet @param {Options} opts @param {(count: number) => void} countClients @param {(response: unknown) => void} ack */
+  /** @param {any} packet @param {Options} opts @param {(count: number) => void} countClients @param {(response: unknown) => void} ack @returns {void} */
   broadcastWithAck(packet, opts, countClients, ack) {
+    const successor = this.successorFor(opts);
+    if (successor) return successor.broadcastWithAck(packet, opts, countClients, ack);
     // Socket.IO calls `serverCount` next, and expects that many calls of `countClients`. `finish` makes them all when
     // the request completes, so a server that dies meanwhile causes no timeout.
     const servers = this.fleet.peers.size + 1;
@@ -360,6 +375,8 @@ class QuorateAdapter extends ClusterAdapter {
 
   /** @param {Options} given @param {string[]} names @returns {any} */
   addSockets(given, names) {
+    const successor = this.successorFor(given);
+    if (successor) return successor.addSockets(given, names);
     const [opts, rooms] = [optionsAsSent(given), asSent(names, given)];
     const asked = this.ask(MessageType.SOCKETS_JOIN, { opts: plain(opts), rooms }, () => true, JOIN_TIMEOUT_MS);
     const joined = opts.flags?.local ? [] : [...rooms];
@@ -380,14 +397,14 @@ class QuorateAdapter extends ClusterAdapter {
   delSockets(given, names) {
     const [opts, rooms] = [optionsAsSent(given), asSent(names, given)];
     this.tell(MessageType.SOCKETS_LEAVE, { opts: plain(opts), rooms });
-    local.delSockets.call(this, opts, rooms);
+    local.delSockets.call(this.successorFor(opts) ?? this, opts, rooms);
   }
 
   /** @param {Options} given @param {boolean} close @returns {any} */
   disconnectSockets(given, close) {
     const opts = optionsAsSent(given);
     this.tell(MessageType.DISCONNECT_SOCKETS, { opts: plain(opts), close });
-    local.disconnectSockets.call(this, opts, close);
+    local.disconnectSockets.call(this.successorFor(opts) ?? this, opts, close);
   }
 
   /**
@@ -421,7 +438,7 @@ class QuorateAdapter extends ClusterAdapter {
       { opts: plain(opts) },
       ({ data }) => remote.push(data.sockets) > 0,
     );
-    const [own] = await Promise.all([local.fetchSockets.call(this, opts), asked]);
+    const [own] = await Promise.all([local.fetchSockets.call(this.successorFor(opts) ?? this, opts), asked]);
     return own.concat(remote.flat());
   }
 
@@ -461,7 +478,7 @@ class QuorateAdapter extends ClusterAdapter {
     if (!fleet.closed && !(await fleet.whenStarted()))
       throw new QuorateError("TRYAGAIN", "the adapter has not joined its cluster");
     /** @type {Array<{ rooms: Iterable<string> }>} */
-    let answers = [{ rooms: [...this.rooms.keys()] }];
+    let answers = [{ rooms: [...(this.successorFor() ?? this).rooms.keys()] }];
     if (fleet.hasOlder(true) || fleet.hasOlder(false))
       answers = await this.fetchSockets({ rooms: new Set(), flags: {} });
     else await this.ask("rooms", {}, ({ data }) => answers.push(data) > 0);
