@@ -453,13 +453,12 @@ class QuorateAdapter extends ClusterAdapter {
       { packet: packet.slice(0, -1) },
       ({ data }) => responses.push(data.packet) > 0,
     );
-    const expected = this.fleet.peers.size;
     // The text is that of the Redis adapter.
-    const late = () => `timeout reached: only ${responses.length} responses received out of ${expected}`;
-    const isLate = (/** @type {any} */ error) => error.code === "TIMEOUT" && responses.length < expected;
+    const late = (/** @type {number} */ missing) =>
+      `timeout reached: only ${responses.length} responses received out of ${responses.length + missing}`;
     return void asked.then(
       () => ack(null, responses),
-      (error) => ack(isLate(error) ? new QuorateError("TIMEOUT", late()) : error, responses),
+      (error) => ack(error.missing > 0 ? new QuorateError("TIMEOUT", late(error.missing)) : error, responses),
     );
   }
 

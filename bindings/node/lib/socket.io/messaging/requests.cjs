@@ -66,7 +66,7 @@ class Requests {
 
   /**
    * Sends a request, and passes each answer to `take`. Resolves when every live receiver has answered, and rejects
-   * after `timeoutMs`. Throws if the message cannot be encoded.
+   * after `timeoutMs`, with the number of servers that are known to be `missing`. Throws if the message cannot be encoded.
    *
    * @param {string[]} channels @param {Message} message @param {number} timeoutMs @param {Request["take"]} take
    * @param {boolean} [isBare] whether to bypass the recovery log and skip the roll call, which needs the list of
@@ -80,8 +80,12 @@ class Requests {
     const line = fleet.line({ ...message, isRequest: true });
     const id = fleet.seq;
     return new Promise((resolve, reject) => {
-      const late = () =>
-        new QuorateError("TIMEOUT", `timeout reached: not every process has answered within ${timeoutMs} ms`);
+      const late = () => {
+        const text = `timeout reached: not every process has answered within ${timeoutMs} ms`;
+        const called = request.confirmed < request.copies ? (request.called ?? []) : [];
+        const unheard = called.filter((uid) => !request.heard.has(uid) && fleet.peers.has(uid));
+        return Object.assign(new QuorateError("TIMEOUT", text), { missing: request.open.size + unheard.length });
+      };
       const timer = setTimeout(() => request.end(late()), timeoutMs);
       const end = (/** @type {Error | undefined} */ error) => {
         clearTimeout(timer);
