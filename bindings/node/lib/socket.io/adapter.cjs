@@ -296,7 +296,10 @@ class QuorateAdapter extends ClusterAdapter {
     if (type === "takeover") return this.recovery?.takenOver(data.sid, data.generation);
     if (type === "lost") return data.opts && this.drop(data.opts);
     if (type === "rooms")
-      return this.fleet.requests.respond(uid, "answer", { requestId: seq, rooms: [...this.rooms.keys()] });
+      return void this.doPublishResponse(uid, {
+        type: "answer",
+        data: { requestId: seq, rooms: [...this.rooms.keys()] },
+      });
     if (type === MessageType.SERVER_SIDE_EMIT && message.isRequest) this.fleet.requests.owe(uid, seq);
     const offset = log && offsetOf(log.position);
     if (this.recovery && type === MessageType.BROADCAST && !message.isRequest && !data.opts.flags?.volatile) {
