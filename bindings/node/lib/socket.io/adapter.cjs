@@ -366,10 +366,11 @@ class QuorateAdapter extends ClusterAdapter {
       }
       return left === 0;
     });
-    local.broadcastWithAck.call(this, packet, opts, (count) => (clients += count), ack);
     const finish = () => Array.from({ length: servers }, (_, at) => countClients(at === 0 ? clients : 0));
     // Socket.IO reports the timeout itself.
     asked.then(finish, (error) => error.code === "TIMEOUT" || this.fleet.report("a broadcast will time out", error));
+    // This comes last, because it throws if the server's parser refuses the packet.
+    local.broadcastWithAck.call(this, packet, opts, (count) => (clients += count), ack);
   }
 
   async serverCount() {
