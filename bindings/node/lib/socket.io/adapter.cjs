@@ -308,11 +308,27 @@ class QuorateAdapter extends ClusterAdapter {
         this.each(data.opts, ({ id }) => this.recovery?.sent(id, offset));
     }
     const opts = type === MessageType.BROADCAST && { ...data.opts, except: exceptInOrder(data.opts.except) };
-    this.onMessage(/** @type {any} */ ({ ...message, uid, data: opts ? { ...data, opts } : data }), offset);
+    try {
+      this.onMessage(/** @type {any} */ ({ ...message, uid, data: opts ? { ...data, opts } : data }), offset);
+    } catch (error) {
+      // What a listener throws is uncaught, but a packet from another server must not end this process.
+      if (!opts || this.canEncode(data.packet)) throw error;
+      return this.fleet.report("the parser has refused a broadcast of another process", error);
+    }
     if (type === MessageType.SOCKETS_JOIN && message.isRequest) {
       this.inEffect(data.rooms).then(() => this.fleet.requests.respond(uid, type, { requestId: seq }));
     } else if (type === MessageType.BROADCAST && message.isRequest) {
       this.expireAcks(data.packet.id, data.opts);
+    }
+  }
+
+  /** Returns whether the server's parser takes a packet. @param {any} packet */
+  canEncode(packet) {
+    try {
+      this.nsp.server.encoder.encode(packet);
+      return true;
+    } catch {
+      return false;
     }
   }
 

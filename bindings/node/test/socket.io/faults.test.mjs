@@ -399,6 +399,25 @@ test("a client is sent to try again if its dynamic namespace closes while it con
   await drain(servers[1], [await servers.connect(servers[0], { nsp: first.nsp })]);
 });
 
+test("a broadcast that the parser refuses throws for its sender, and ends no process", async (t) => {
+  const servers = await start(t, 2);
+  const client = await servers.connect(servers[1]);
+  for (const server of servers) {
+    await server.run(({ io }) => {
+      const { encode } = io.encoder;
+      io.encoder.encode = (packet) => (packet.data?.[0] === "refused" ? null.refuse : encode.call(io.encoder, packet));
+    });
+  }
+  await assert.rejects(servers[0].run(({ io }) => io.emit("refused")));
+  await assert.rejects(servers[0].run(({ io }) => io.timeout(50).emit("refused", () => {})));
+  await until("the request has timed out", () =>
+    servers[0].run(({ io }) => io.of("/").adapter.fleet.requests.pending.size === 0),
+  );
+  await drain(servers[0], [client]);
+  assert.deepEqual(await errorsOf(servers[0]), []);
+  assert.equal((await errorsOf(servers[1])).filter((error) => /the parser has refused/.test(error)).length, 2);
+});
+
 test("applications with different keys share a cluster and nothing else", async (t) => {
   const servers = await start(t, 2);
   const other = await servers.connect(await servers.add({ settings: { key: "other" } }));
