@@ -10,7 +10,7 @@
 const { setImmediate: nextTurn, setTimeout: sleep } = require("node:timers/promises");
 const { Adapter, ClusterAdapter, MessageType } = require("socket.io-adapter");
 const { checkSocket } = require("../internals/socket.io/check.cjs");
-const { aroundMiddlewares } = require("../internals/socket.io/server.cjs");
+const { aroundMiddlewares, forgetConnecting } = require("../internals/socket.io/server.cjs");
 const { QuorateError } = require("../error.cjs");
 
 if (!MessageType)
@@ -90,7 +90,10 @@ class QuorateAdapter extends ClusterAdapter {
       const { id } = socket;
       run((error) => {
         // Socket.IO cleans up only under the last id that a middleware has given the socket.
-        if (socket.id !== id && !nsp.sockets.has(id)) this.delAll(id);
+        if (socket.id !== id && !nsp.sockets.has(id)) {
+          forgetConnecting(nsp, id);
+          this.delAll(id);
+        }
         if (error) done(error);
         else this.admit(socket, done);
       });

@@ -6,6 +6,7 @@
 //                   a request's _query                    tell a new client from a poll
 //                   a namespace's _createSocket           recover a client without an offset
 //                   its run                               admit a socket after all middlewares
+//                   its _preConnectSockets, if any        free a socket whose id has changed
 //                   a socket's _onclose                   end a session that has gone on elsewhere
 // hold-packets.cjs  a connection's write, close, flush    delay packets until a join is in effect
 //                   its transport's writable              release them in one response to a poll

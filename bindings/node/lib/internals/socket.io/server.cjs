@@ -52,11 +52,15 @@ function aroundMiddlewares(nsp, take) {
     take(socket, (next) => run.call(nsp, socket, next), done);
 }
 
+/** Makes a namespace forget a connecting socket under the id that a middleware has replaced. @param {any} nsp @param {string} id */
+const forgetConnecting = (nsp, id) => void nsp._preConnectSockets?.delete(id);
+
 module.exports = {
   aroundMiddlewares,
   beforeBind,
   closeAsBroken,
   forEachEngine,
+  forgetConnecting,
   namespacesOf,
   optionsOf,
   queryOf,

@@ -19,7 +19,7 @@ const Kind = { PLAIN: "m", REQUEST: "q", RESPONSE: "r", MIRROR: "l", CATCH_UP: "
 const BATCH_MAX = 64 * 1024;
 /** With this many payloads queued, they are published without waiting for the end of the event loop turn. */
 const WAITING_MAX = 256;
-/** The maximum number of senders whose last sequence number is kept for detecting duplicates. */
+/** The last sequence number of each sender is kept for detecting duplicates. Beyond this many, only those of peers are. */
 const SENDERS_MAX = 4096;
 
 const newUid = () => randomBytes(UID_LENGTH).toString("base64url").slice(0, UID_LENGTH);
@@ -198,11 +198,15 @@ class Channels {
       }
       const message = fleet.read(line);
       if (!message) return;
-      if (this.last.size >= SENDERS_MAX) this.last.clear();
+      if (this.last.size >= SENDERS_MAX && !this.last.has(uid)) this.forgetFormerSenders();
       this.last.set(uid, seq);
       if (kind === Kind.RESPONSE) fleet.requests.answered(uid, message);
       else fleet.deliverDirect(uid, seq, message);
     }
+  }
+
+  forgetFormerSenders() {
+    for (const uid of this.last.keys()) if (!this.fleet.peers.has(uid)) this.last.delete(uid);
   }
 
   /** Unsubscribes from everything, because the node may outlive this server. */

@@ -315,7 +315,7 @@ class Sessions {
   tick() {
     const now = performance.now();
     const { position } = this.log;
-    for (const [id, { end }] of this.away) if (end <= now) this.release(id);
+    for (const [id, { end }] of this.away) if (end <= now || this.fleet.isOver) this.release(id);
     if ((this.adapter.isClosed || this.held.size === 0) && this.away.size === 0) {
       clearInterval(this.timer);
       this.timer = undefined;
