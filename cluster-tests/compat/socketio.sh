@@ -1,31 +1,42 @@
 # Tests the adapter for Socket.IO as it is packed, on the oldest and the newest Socket.IO, beside the Redis adapter.
 # Owns: the packages under target/socketio. Does not own: the checks (bindings/node/test/socket.io).
 # Invariant: what cannot be installed or started fails.
-options="[--light] [--line oldest|newest]... [types|features|faults|recovery|forwarding|workers|kill|balancers|delay]... [-- OPTIONS OF THE LAST TWO]"
+options="[--light] [--unpacked] [--line oldest|newest]... [types|features|faults|recovery|forwarding|workers|closing|resources|kill|compare|balancers|delay]... [-- OPTIONS OF THE LAST THREE]"
 
-words=() lines=()
+words=() lines=() is_unpacked=
 while (($#)); do
   case $1 in
     --line) lines+=("${2:?$options}") && shift ;;
-    types | features | faults | recovery | forwarding | workers | kill | balancers | delay) words+=("$1") ;;
+    types | features | faults | recovery | forwarding | workers | closing | resources | kill | compare | balancers | delay) words+=("$1") ;;
     --light) export QUORATE_TEST_LIGHT=1 ;;
+    --unpacked) is_unpacked=1 ;;
     --) shift && break ;;
     *) usage "$options" ;;
   esac
   shift
 done
-((${#words[@]})) || words=(types features faults recovery forwarding workers kill)
+((${#words[@]})) || words=(types features faults recovery forwarding workers closing resources kill)
 ((${#lines[@]})) || lines=(newest oldest)
 
 command -v redis-server >/dev/null || { echo "redis-server is not installed" >&2; exit 1; }
-unset NAPI_RS_NATIVE_LIBRARY_PATH
-(cd "$root/bindings/node" && npm run --silent pack -- "$addon" >/dev/null) || exit 1
+# Compressing the addon takes longer than a short check, so `--unpacked` copies the package's files instead.
+if [[ $is_unpacked ]]; then
+  use_addon
+else
+  unset NAPI_RS_NATIVE_LIBRARY_PATH
+  (cd "$root/bindings/node" && npm run --silent pack -- "$addon" >/dev/null) || exit 1
+fi
 
 install() { # install <line>: makes its folder the current one
   local place=$target/socketio/$1 tarball name
   install_node "$place" "$root/cluster-tests/compat/socketio/$1.json" "$root"/bindings/node/test/{cluster,member}.mjs \
     "$root"/cluster-tests/compat/{socketio/*,page/browser}.mjs
-  cd "$place" && rm -rf socket.io node_modules/quorate* && cp -r "$root/bindings/node/test/socket.io" . || exit 1
+  cd "$place" && rm -rf socket.io compare node_modules/quorate* &&
+    cp -r "$root/bindings/node/test/socket.io" "$root/cluster-tests/compat/socketio/compare" . || exit 1
+  if [[ $is_unpacked ]]; then
+    mkdir node_modules/quorate && cp -r "$root"/bindings/node/{package.json,index.*,socket.io.*,lib} node_modules/quorate || exit 1
+    return
+  fi
   for tarball in "$root"/bindings/node/npm/*.tgz; do
     name=$(basename "${tarball%-*}")
     mkdir "node_modules/$name" && tar -xzf "$tarball" -C "node_modules/$name" --strip-components 1 || exit 1
@@ -48,6 +59,7 @@ for line in "${lines[@]}"; do
     case $word in
       types) types ;;
       kill) timeout 600 node socket.io/kill.mjs ;;
+      compare) SOCKET_IO_LINE=$line node compare/main.mjs "$root/docs/reference/socket.io-adapter.md" "$@" ;;
       balancers | delay) node "$word.mjs" "$@" ;;
       *) timeout 600 node --test-reporter=spec "socket.io/$word.test.mjs" ;;
     esac

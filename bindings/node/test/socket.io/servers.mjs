@@ -33,7 +33,7 @@ export function through(owner, others) {
   return Object.assign(new Agent(), { createConnection });
 }
 
-async function startRedis(folder) {
+export async function startRedis(folder) {
   const port = await freePort();
   const words = ["--port", String(port), "--bind", "127.0.0.1", "--save", "", "--dir", folder];
   const child = spawn("redis-server", words, { stdio: ["ignore", "pipe", "inherit"] });
