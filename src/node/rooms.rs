@@ -23,13 +23,13 @@ pub(super) struct Rows(Vec<Row>);
 
 impl Serialize for Rows {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        out.collect_seq(self.0.iter().map(Row::bytes))
+        out.collect_seq(self.0.iter().map(Row::to_wire))
     }
 }
 
 impl<'de> Deserialize<'de> for Rows {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
-        let rows = Vec::<Bytes>::deserialize(input)?.into_iter().map(Row::from_json);
+        let rows = Vec::<Bytes>::deserialize(input)?.into_iter().map(Row::from_wire);
         rows.collect::<Result<_, _>>().map(Self).map_err(de::Error::custom)
     }
 }

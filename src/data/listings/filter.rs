@@ -145,7 +145,7 @@ pub(super) fn is_match(actual: Option<&Scalar>, wanted: &Scalar) -> bool {
 
 /// Returns the value that filters and sorts see for a field.
 pub(super) fn value_of<'a>(row: &'a Row, field: &str) -> Option<&'a Scalar> {
-    row.field(field).or_else(|| default_of(field)).or_else(|| row.metadata(field))
+    row.compared_field(field).or_else(|| default_of(field)).or_else(|| row.compared_metadata(field))
 }
 
 /// Returns the default that the JavaScript drivers give a missing field. The defaults of `metadata`
@@ -176,20 +176,26 @@ fn strict_eq(one: &Scalar, other: &Scalar) -> bool {
 fn compare(one: Option<&Scalar>, other: Option<&Scalar>) -> Option<Ordering> {
     let one = one?;
     let other = other?;
+    if let (Scalar::Text(one), Scalar::Text(other)) = (one, other)
+        && one.is_ascii()
+    {
+        return Some(one.cmp(other));
+    }
     match (as_text(one), as_text(other)) {
-        (Some(one), Some(other)) if one.is_ascii() => Some(one.cmp(other)),
-        // JavaScript orders strings by UTF-16 code units, not by code points.
-        (Some(one), Some(other)) => Some(one.encode_utf16().cmp(other.encode_utf16())),
+        (Some(one), Some(other)) => Some(one.cmp(other)),
         _ => as_number(one)?.partial_cmp(&as_number(other)?),
     }
 }
 
-fn as_text(value: &Scalar) -> Option<&str> {
-    match value {
-        Scalar::Text(text) => Some(text),
-        Scalar::Object => Some("[object Object]"),
-        Scalar::Null | Scalar::Bool(_) | Scalar::Number(_) | Scalar::Array => None,
-    }
+/// JavaScript orders strings by UTF-16 code units, not by code points.
+fn as_text(value: &Scalar) -> Option<impl Iterator<Item = u16>> {
+    let (text, units): (&str, &[u16]) = match value {
+        Scalar::Text(text) => (text, &[]),
+        Scalar::Object => ("[object Object]", &[]),
+        Scalar::Units(units) => ("", units),
+        Scalar::Null | Scalar::Bool(_) | Scalar::Number(_) | Scalar::Array => return None,
+    };
+    Some(text.encode_utf16().chain(units.iter().copied()))
 }
 
 fn as_number(value: &Scalar) -> Option<f64> {
@@ -198,13 +204,14 @@ fn as_number(value: &Scalar) -> Option<f64> {
         Scalar::Bool(value) => Some(f64::from(u8::from(*value))),
         Scalar::Number(value) => Some(*value),
         Scalar::Text(text) => text_number(text),
+        Scalar::Units(units) => text_number(&String::from_utf16(units).ok()?),
         Scalar::Object | Scalar::Array => None,
     }
 }
 
 /// Converts like JavaScript's `Number()`: `""` is 0 and `"0x10"` is 16.
 fn text_number(text: &str) -> Option<f64> {
-    let text = text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
+    let text = text.trim_matches(|c: char| c.is_whitespace() && c != '\u{85}' || c == '\u{feff}');
     let radix = [("0x", 16), ("0X", 16), ("0o", 8), ("0O", 8), ("0b", 2), ("0B", 2)];
     for (prefix, radix) in radix {
         if let Some(digits) = text.strip_prefix(prefix) {
@@ -334,6 +341,7 @@ mod tests {
             (text(""), Scalar::Bool(true), Some(Ordering::Less)),
             (text(" 1.5e1\n"), Scalar::Number(15.0), Some(Ordering::Equal)),
             (text("Infinity"), Scalar::Number(1e300), Some(Ordering::Greater)),
+            (text("\u{85}2"), Scalar::Number(1.0), None),
             (text("inf"), Scalar::Number(1.0), None),
             (text("1x"), Scalar::Number(1.0), None),
             (Scalar::Null, Scalar::Number(-1.0), Some(Ordering::Greater)),
@@ -345,6 +353,22 @@ mod tests {
             assert_eq!(compare(Some(&one), Some(&other)), expected, "{one:?} {other:?}");
         }
         assert_eq!(compare(None, Some(&Scalar::Null)), None);
+    }
+
+    #[test]
+    fn arrays_and_lone_surrogates_are_compared_as_javascript_does() {
+        let sorted = |values: [&str; 3]| {
+            let with = |(id, value)| row(id, &format!(r#""metadata":{{"x":{value}}}"#));
+            let mut rows: Vec<_> = ["a", "b", "c"].into_iter().zip(values).map(with).collect();
+            Sort::none().by("x", Order::Ascending).sort(&mut rows);
+            ids(&rows)
+        };
+        assert_eq!(sorted(["[2,1]", "[10,5]", "[]"]), "cba");
+        assert_eq!(sorted(["[10]", "9", "-1"]), "cba");
+        assert_eq!(sorted([r#""\uff5e""#, r#""\ud83e""#, r#""\ud83d""#]), "cba");
+        let replaced = Conditions::none().and("x", "\u{fffd}");
+        assert!(!replaced.matches(&row("a", r#""x":"\ud83d""#)));
+        assert!(replaced.matches(&row("a", r#""x":"\ufffd","y":"\ud83d""#)));
     }
 
     #[test]

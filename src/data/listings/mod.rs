@@ -4,6 +4,7 @@
 
 pub(crate) mod access;
 mod cache;
+mod coercion;
 mod filter;
 mod row;
 mod unseen;

@@ -4,12 +4,18 @@
 
 use std::fmt;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{self, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
+
+use super::coercion::Coerced;
+
+/// Begins the field that [`Row::to_wire`] adds. JavaScript writes no tab into a listing.
+const ADDED_ID: &str = ",\t\"roomId\":";
 
 /// A JSON value reduced for comparison: objects and arrays are opaque.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -20,6 +26,9 @@ pub(super) enum Scalar {
     Text(Box<str>),
     Object,
     Array,
+    /// An array, or text with lone surrogates, as the UTF-16 that JavaScript compares. It equals no
+    /// condition, and is never sent to another node.
+    Units(Box<[u16]>),
 }
 
 /// An object's fields in order. The last of any duplicates wins.
@@ -29,16 +38,24 @@ pub(super) type Fields = Vec<(Box<str>, Scalar)>;
 #[derive(Clone, PartialEq)]
 pub struct Row(Arc<Inner>);
 
-#[derive(PartialEq)]
 struct Inner {
     json: Bytes,
+    /// The `roomId` as it is written, if it is a number.
+    numeric_id: Option<Box<str>>,
     fields: Fields,
     /// The fields of `metadata`, if that is an object.
     metadata: Fields,
+    coerced: OnceLock<Box<Coerced>>,
+}
+
+impl PartialEq for Inner {
+    fn eq(&self, other: &Self) -> bool {
+        self.json == other.json
+    }
 }
 
 impl Row {
-    /// Parses a listing: a JSON object with a string `roomId`.
+    /// Parses a listing: a JSON object whose `roomId` is a string or a number.
     pub(crate) fn from_json(json: Bytes) -> Result<Self, String> {
         let text = std::str::from_utf8(&json).map_err(|error| error.to_string())?;
         let parsed = serde_json::from_str::<RowFields>(text);
@@ -46,12 +63,33 @@ impl Row {
         let parsed = parsed.or_else(|error| {
             replace_lone_surrogates(text).map_or(Err(error), |text| serde_json::from_str(&text))
         });
-        let RowFields { fields, metadata } = parsed.map_err(|error| error.to_string())?;
-        let row = Self(Arc::new(Inner { json, fields, metadata }));
-        match row.field("roomId") {
-            Some(Scalar::Text(_)) => Ok(row),
-            _ => Err("no roomId".to_owned()),
+        let RowFields { fields, metadata, numeric_id } =
+            parsed.map_err(|error| error.to_string())?;
+        if !matches!(find(&fields, "roomId"), Some(Scalar::Text(_) | Scalar::Number(_))) {
+            return Err("no roomId that is a string or a number".to_owned());
         }
+        Ok(Self(Arc::new(Inner { json, numeric_id, fields, metadata, coerced: OnceLock::new() })))
+    }
+
+    /// Returns the text that a gateway sends to a light node. Up to release 0.7.0, one numeric id
+    /// would make that node refuse the whole answer. So such an id is repeated as a string, which
+    /// wins there because it comes last.
+    pub(crate) fn to_wire(&self) -> Bytes {
+        match (&self.0.numeric_id, self.json().rsplit_once('}')) {
+            (Some(id), Some((head, tail))) => format!("{head}{ADDED_ID}\"{id}\"}}{tail}").into(),
+            _ => self.bytes(),
+        }
+    }
+
+    /// Restores the row from the result of [`Row::to_wire`].
+    pub(crate) fn from_wire(sent: Bytes) -> Result<Self, String> {
+        let restore = |at: usize| {
+            let end = memchr::memrchr(b'}', &sent)?;
+            let row = Self::from_json([&sent[..at], &sent[end..]].concat().into()).ok()?;
+            (row.to_wire() == sent).then_some(row)
+        };
+        let restored = memchr::memmem::rfind(&sent, ADDED_ID.as_bytes()).and_then(restore);
+        restored.map_or_else(|| Self::from_json(sent), Ok)
     }
 
     /// Returns the original JSON text.
@@ -67,10 +105,11 @@ impl Row {
         self.0.json.clone()
     }
 
-    /// Returns the room's id.
+    /// Returns the room's id. A number is returned as it is written, which is also its field in the
+    /// hash of listings.
     #[must_use]
     pub fn room_id(&self) -> &str {
-        self.text("roomId").unwrap_or_default()
+        self.0.numeric_id.as_deref().or_else(|| self.text("roomId")).unwrap_or_default()
     }
 
     /// Returns the id of the hosting process, or `""` if missing.
@@ -104,6 +143,25 @@ impl Row {
     pub(super) fn metadata(&self, name: &str) -> Option<&Scalar> {
         find(&self.0.metadata, name)
     }
+
+    /// Like [`Row::field`], in the form that filters and sorts compare.
+    pub(super) fn compared_field(&self, name: &str) -> Option<&Scalar> {
+        let value = self.field(name)?;
+        self.coerced(value).and_then(|all| find(&all.fields, name)).or(Some(value))
+    }
+
+    /// Like [`Row::metadata`], in the form that filters and sorts compare.
+    pub(super) fn compared_metadata(&self, name: &str) -> Option<&Scalar> {
+        let value = self.metadata(name)?;
+        self.coerced(value).and_then(|all| find(&all.metadata, name)).or(Some(value))
+    }
+
+    /// Returns the coerced fields if `value` may be one of them.
+    fn coerced(&self, value: &Scalar) -> Option<&Coerced> {
+        let is_reduced = *value == Scalar::Array
+            || value.text().is_some_and(|text| text.contains(char::REPLACEMENT_CHARACTER));
+        is_reduced.then(|| &**self.0.coerced.get_or_init(|| Box::new(Coerced::of(self.json()))))
+    }
 }
 
 impl fmt::Debug for Row {
@@ -122,7 +180,7 @@ impl Scalar {
     pub(super) fn fingerprint(&self) -> u16 {
         let hasher = BuildHasherDefault::<DefaultHasher>::new();
         match self {
-            Self::Null | Self::Object | Self::Array => 1,
+            Self::Null | Self::Object | Self::Array | Self::Units(_) => 1,
             Self::Bool(value) => 2 + u16::from(*value),
             // Adding zero turns -0 into 0.
             Self::Number(number) => hasher.hash_one((number + 0.0).to_bits()) as u16,
@@ -151,6 +209,7 @@ impl From<&Value> for Scalar {
 struct RowFields {
     fields: Fields,
     metadata: Fields,
+    numeric_id: Option<Box<str>>,
 }
 
 impl<'de> Deserialize<'de> for RowFields {
@@ -169,12 +228,17 @@ impl<'de> Visitor<'de> for RowVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<RowFields, A::Error> {
-        let mut parsed = RowFields { fields: Vec::new(), metadata: Vec::new() };
+        let mut parsed = RowFields { fields: Vec::new(), metadata: Vec::new(), numeric_id: None };
         while let Some(name) = map.next_key::<Box<str>>()? {
             let value = if *name == *"metadata" {
                 let ShallowValue { value, fields } = map.next_value()?;
                 parsed.metadata = fields;
                 value
+            } else if *name == *"roomId" {
+                let json = map.next_value::<&RawValue>()?.get();
+                let JsonScalar(id) = serde_json::from_str(json).map_err(de::Error::custom)?;
+                parsed.numeric_id = matches!(id, Scalar::Number(_)).then(|| json.into());
+                id
             } else {
                 map.next_value::<JsonScalar>()?.0
             };
@@ -347,5 +411,25 @@ mod tests {
         let deep = format!("{}{}", "[".repeat(10_000), "]".repeat(10_000));
         let row = Row::parse(format!(r#"{{"roomId":"r","metadata":{{"deep":{deep}}}}}"#)).unwrap();
         assert_eq!(row.metadata("deep"), Some(&Scalar::Array));
+    }
+
+    #[test]
+    fn a_numeric_id_is_read_as_it_is_written() {
+        for id in ["482913", "-1.5", "1e+21"] {
+            let row = Row::parse(format!(r#"{{"roomId":{id},"name":"quiz"}}"#)).unwrap();
+            assert_eq!((row.room_id(), row.text("roomId")), (id, None));
+        }
+    }
+
+    #[test]
+    fn a_numeric_id_travels_in_a_form_that_earlier_releases_read() {
+        for json in [r#"{"roomId":7,"metadata":{"a":1}}"#, "{\"roomId\":7} ", r#"{"roomId":"7"}"#] {
+            let row = Row::parse(json).unwrap();
+            // They parse the text as it comes, and insist on a string.
+            assert_eq!(Row::from_json(row.to_wire()).unwrap().text("roomId"), Some("7"));
+            assert_eq!(Row::from_wire(row.to_wire()).unwrap().json(), json);
+        }
+        let lookalike = "{\"name\":\"a\",\t\"roomId\":\"7\"}";
+        assert_eq!(Row::from_wire(lookalike.into()).unwrap().json(), lookalike);
     }
 }

@@ -5,14 +5,14 @@
 
 use bytes::Bytes;
 use indexmap::IndexMap;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 
 use super::{Conditions, Error, Order, Row, Sort};
 
 impl Row {
-    /// Parses a listing: a JSON object with a string `roomId`.
+    /// Parses a listing: a JSON object whose `roomId` is a string or a number.
     ///
     /// # Errors
     /// [`Error::NoListing`].
@@ -115,11 +115,22 @@ pub struct Listing {
     /// The address at which clients reach the hosting process.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub public_address: String,
-    /// The id of the room.
+    /// The id of the room. A number in the row is read as its text.
+    #[serde(deserialize_with = "read_room_id")]
     pub room_id: String,
     /// All other fields.
     #[serde(flatten)]
     pub rest: Map<String, Value>,
+}
+
+fn read_room_id<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
+    match Value::deserialize(input)? {
+        Value::String(text) => Ok(text),
+        Value::Number(number) => Ok(number.to_string()),
+        Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => {
+            Err(de::Error::custom("a roomId must be a string or a number"))
+        }
+    }
 }
 
 impl TryFrom<&Listing> for Row {
@@ -135,7 +146,10 @@ impl TryFrom<&Row> for Listing {
     type Error = Error;
 
     fn try_from(row: &Row) -> Result<Self, Error> {
-        serde_json::from_str(row.json()).map_err(|error| Error::NoListing(error.to_string()))
+        let listing = serde_json::from_str(row.json());
+        let listing: Self = listing.map_err(|error| Error::NoListing(error.to_string()))?;
+        // Rust and JavaScript write some numbers differently.
+        Ok(Self { room_id: row.room_id().to_owned(), ..listing })
     }
 }
 
@@ -145,7 +159,7 @@ mod tests {
 
     #[test]
     fn invalid_listings_are_rejected() {
-        for json in ["", "5", "[]", "{}", r#"{"roomId":5}"#, r#"{"roomId":"a""#, "\u{0}"] {
+        for json in ["", "5", "[]", "{}", r#"{"roomId":null}"#, r#"{"roomId":"a""#, "\u{0}"] {
             assert!(matches!(Row::parse(json), Err(Error::NoListing(_))), "{json}");
         }
         assert!(Row::parse(&b"{\"roomId\":\"\xff\"}"[..]).is_err());
@@ -164,7 +178,7 @@ mod tests {
             changed.unwrap().json(),
             r#"{"roomId":"r","clients":-2,"odd":{"z":1.50,"a":2},"x":null,"locked":true,"new":0.5}"#
         );
-        assert!(row.changed(&object(r#"{"roomId":1}"#), &Map::new()).is_err());
+        assert!(row.changed(&object(r#"{"roomId":true}"#), &Map::new()).is_err());
     }
 
     #[test]
@@ -182,5 +196,13 @@ mod tests {
         assert_eq!(row.value()["maxClients"], Value::Null, "no limit is null");
         assert_eq!(row.value()["metadata"]["mode"], "duo");
         assert_eq!(Listing::try_from(&row).unwrap(), listing);
+    }
+
+    #[test]
+    fn a_listing_has_the_text_of_a_numeric_id() {
+        for id in ["482913", "100000000000000000000"] {
+            let row = Row::parse(format!(r#"{{"roomId":{id}}}"#)).unwrap();
+            assert_eq!(Listing::try_from(&row).unwrap().room_id, id);
+        }
     }
 }
