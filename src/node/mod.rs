@@ -166,7 +166,7 @@ struct Inner {
     tunnels: Tunnels,
     local_claims: local_claims::LocalClaims,
     dumps: Arc<dumps::Dumps>,
-    rooms: tokio::sync::Mutex<crate::data::listings::Cache>,
+    rooms: tokio::sync::Mutex<crate::data::listings::Caches>,
     deferred: deferred::Table,
     count_readers: deferred::Readers,
     patterns: Patterns,

@@ -23,7 +23,7 @@ use crate::data::command::{
     Request, SetCommand, SortedSetCommand, StringCommand, Watched,
 };
 use crate::data::keyspace::{Keyspace, Taken, TakenWhat};
-use crate::data::listings::{ROOMS_KEY, Row};
+use crate::data::listings::{Row, Table};
 
 /// The pause between two rounds while there is work.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -280,9 +280,9 @@ impl Query for OwnsAlone {
 impl Node {
     /// Withdraws this node's listings of `process_id`: that of `room_id`, or else all. For a removal
     /// that has failed while it read them.
-    pub(crate) fn withdraw_rooms(&self, room_id: Option<&str>, process_id: &str) {
+    pub(crate) fn withdraw_rooms(&self, table: &Table, room_id: Option<&str>, process_id: &str) {
         let element = room_id.map(|it| Bytes::copy_from_slice(it.as_bytes()));
-        let target = Target { database: 0, key: ROOMS_KEY.into(), element };
+        let target = Target { database: table.database, key: table.key.clone(), element };
         let process_id = process_id.to_owned();
         let filter = Filter::new(process_id.len(), move |what| {
             let TakenWhat::Field { value, .. } = what else { return false };

@@ -19,29 +19,33 @@ use tokio::time::Instant;
 use crate::driver_call::DriverCall;
 use crate::value::{Failure, Value};
 
-/// Per-call options. The bits must match `lib/handle.cjs`.
+/// Per-call options.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct CallFlags(pub(crate) u32);
+pub(crate) struct CallFlags {
+    /// The bits must match `lib/handle.cjs`.
+    pub(crate) bits: u32,
+    pub(crate) database: u8,
+}
 
 impl CallFlags {
     /// Whether replies are buffers instead of strings.
     pub(crate) const fn as_buffers(self) -> bool {
-        self.0 & 1 != 0
+        self.bits & 1 != 0
     }
 
     /// Whether writes are bound to this process.
     pub(crate) const fn is_bound(self) -> bool {
-        self.0 & 2 != 0
+        self.bits & 2 != 0
     }
 
     /// Whether the call goes through the presence, which retries rejected and idempotent commands.
     pub(crate) const fn is_presence(self) -> bool {
-        self.0 & 4 != 0
+        self.bits & 4 != 0
     }
 
     /// Whether later messages and subscriptions may overtake this write of a presence.
     const fn is_background(self) -> bool {
-        self.0 & 8 != 0
+        self.bits & 8 != 0
     }
 }
 
@@ -265,7 +269,7 @@ pub(crate) async fn command(
         Ok(command) => command,
         Err(error) => return Value::Error(Failure::from_text(error.to_string())),
     };
-    let operation = Operation { database: 0, binding: binding(flags), command };
+    let operation = Operation { database: flags.database, binding: binding(flags), command };
     let result = if operation.command.is_blocking() {
         let timeout = operation.command.timeout();
         node.wait(operation, time_out(timeout)).await
@@ -284,8 +288,11 @@ pub(crate) async fn transaction(
     waited: Duration,
 ) -> Value {
     let binding = binding(flags);
-    let operation =
-        |command: &Command| Operation { database: 0, binding, command: command.clone() };
+    let operation = |command: &Command| Operation {
+        database: flags.database,
+        binding,
+        command: command.clone(),
+    };
     let operations: Vec<Operation> = commands.iter().flatten().map(operation).collect();
     let mut replies = Vec::new();
     if !operations.is_empty() {
@@ -318,7 +325,8 @@ pub(crate) async fn batch(
         if let Call::Presence { request, .. } = call {
             presence_calls.push(request);
         } else if let Call::Command { command: Ok(command), flags, .. } = call {
-            let operation = Operation { database: 0, binding: binding(flags), command };
+            let operation =
+                Operation { database: flags.database, binding: binding(flags), command };
             requests.push(Request::One(operation));
             all_flags.push(flags);
         }

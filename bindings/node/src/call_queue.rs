@@ -67,6 +67,13 @@ pub(crate) async fn ended(stage: &mut watch::Receiver<Stage>) -> Failure {
     }
 }
 
+/// Where a presence and its driver keep their keys.
+#[derive(Debug)]
+pub(crate) struct Namespace {
+    pub(crate) database: u8,
+    pub(crate) key_prefix: String,
+}
+
 /// A call from JavaScript, with the id of its promise.
 #[derive(Debug)]
 pub(crate) struct Job {
@@ -106,6 +113,7 @@ struct CallQueue {
 /// a write until the end of that event-loop turn, and says how long to wait for that end.
 pub(crate) async fn run(
     sink: MessageSink,
+    Namespace { database, key_prefix }: Namespace,
     mut stage: watch::Receiver<Stage>,
     mut inbox: mpsc::Receiver<Job>,
     writing: watch::Receiver<Option<Duration>>,
@@ -114,15 +122,16 @@ pub(crate) async fn run(
     let port = Arc::clone(&sink.port);
     let Some(node) = ready(&mut stage, &mut inbox, &mut pending, &port).await else { return };
     // Colyseus' per-process entries are valid only while the process is alive.
-    let config = presence::Config { bind: presence::colyseus::bind(), ..Default::default() };
+    let bind = presence::colyseus::bind_with_prefix(&key_prefix);
+    let config = presence::Config { bind, ..Default::default() };
     let presence = match ClusterPresence::with(node.clone(), &config) {
-        Ok(presence) => presence,
+        Ok(presence) => presence.in_database(database),
         Err(error) => {
             return refuse(&Failure::new("CONFIG", error.to_string()), pending, &mut inbox, &port)
                 .await;
         }
     };
-    let driver = ClusterDriver::new(node.clone());
+    let driver = ClusterDriver::new(node.clone()).in_database(database, &key_prefix);
     let subscriber = Arc::new(node.subscriber());
     let listening = tokio::spawn(listen::deliver(sink, Arc::clone(&subscriber)));
     let reads = 0;

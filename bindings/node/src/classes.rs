@@ -15,6 +15,7 @@ use napi::{Env, Error, Result, Status};
 use napi_derive::napi;
 use parking_lot::Mutex;
 use quorate::Node;
+use quorate::command::entry::DATABASES;
 use quorate::pubsub::Kind;
 use tokio::sync::{Notify, OnceCell, Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;
@@ -22,7 +23,7 @@ use tokio::time::Instant;
 
 use crate::begin::Plan;
 use crate::call::{Call, CallFlags, Class, Limits};
-use crate::call_queue::{self, Job, Stage};
+use crate::call_queue::{self, Job, Namespace, Stage};
 use crate::claims::Claims;
 use crate::driver_call::DriverCall;
 use crate::listen::{self, Count, MessageSink, PendingRequests};
@@ -178,21 +179,35 @@ impl NativeNode {
         value::array(env, self.port.take())
     }
 
-    /// Opens a call queue whose messages are delivered under `number`, as buffers or strings.
+    /// Opens a call queue whose messages are delivered under `number`, as buffers or strings. Its
+    /// commands go to `database`. The caller puts `key_prefix` before their keys; the queue needs
+    /// it to find Colyseus' own.
     ///
     /// # Errors
-    /// Fails if the runtime cannot be started.
+    /// Fails if there is no such database, or if the runtime cannot be started.
     #[napi(js_name = "lane")]
-    pub fn call_queue(&self, number: u32, as_buffers: bool) -> Result<NativeCallQueue> {
+    pub fn call_queue(
+        &self,
+        number: u32,
+        as_buffers: bool,
+        database: Option<u32>,
+        key_prefix: Option<String>,
+    ) -> Result<NativeCallQueue> {
+        let database = u8::try_from(database.unwrap_or(0)).ok().filter(|it| *it < DATABASES);
+        let out_of_range = || js_error(&Failure::new("CONFIG", "db is out of range"));
+        let database = database.ok_or_else(out_of_range)?;
+        let namespace = Namespace { database, key_prefix: key_prefix.unwrap_or_default() };
         let (outbox, inbox) = mpsc::channel(call_queue::QUEUE_LEN_MAX);
         let port = Arc::clone(&self.port);
         let stage = self.stage.clone();
         let sink = MessageSink { call_queue: number, as_buffers, port: Arc::clone(&port) };
         let writing = watch::Sender::new(None);
-        or_throw(runtime())?.spawn(call_queue::run(sink, stage, inbox, writing.subscribe()));
+        let running = call_queue::run(sink, namespace, stage, inbox, writing.subscribe());
+        or_throw(runtime())?.spawn(running);
         let free_bytes = Arc::new(Semaphore::new(call_queue::QUEUE_BYTES_MAX));
         Ok(NativeCallQueue {
             outbox,
+            database,
             free_bytes,
             writing,
             claims: Arc::clone(&self.claims),
@@ -461,6 +476,10 @@ pub(crate) async fn start(
 }
 
 impl NativeCallQueue {
+    const fn flags(&self, bits: u32) -> CallFlags {
+        CallFlags { bits, database: self.database }
+    }
+
     fn limits(&self) -> Limits {
         match &*self.stage.borrow() {
             Stage::Ready(node) => Limits::of(&node.settings()),
@@ -473,6 +492,7 @@ impl NativeCallQueue {
 #[napi]
 pub struct NativeCallQueue {
     outbox: mpsc::Sender<Job>,
+    database: u8,
     /// Remaining queue capacity in bytes.
     free_bytes: Arc<Semaphore>,
     writing: watch::Sender<Option<Duration>>,
@@ -499,7 +519,7 @@ impl NativeCallQueue {
     pub fn command(&self, call: u32, words: Vec<Word>, manner: u32) -> Result<bool> {
         let words: Vec<Bytes> = words.into_iter().map(bytes).collect();
         let send = self.reserve(call, words.iter().map(Bytes::len).sum())?;
-        let command = Call::command(words, self.limits(), CallFlags(manner));
+        let command = Call::command(words, self.limits(), self.flags(manner));
         let is_first = command.class() == Class::Write
             && self.writing.send_if_modified(|wait| wait.replace(call_queue::TURN_WAIT).is_none());
         send(command);
@@ -524,7 +544,7 @@ impl NativeCallQueue {
         let words = |words: Vec<Word>| words.into_iter().map(bytes).collect();
         let commands: Vec<Vec<Bytes>> = commands.into_iter().map(words).collect();
         let size = commands.iter().flatten().map(Bytes::len).sum();
-        self.enqueue(call, size, Call::transaction(commands, self.limits(), CallFlags(manner)))
+        self.enqueue(call, size, Call::transaction(commands, self.limits(), self.flags(manner)))
     }
 
     /// Enqueues a matchmaking driver call.
@@ -608,7 +628,7 @@ impl NativeCallQueue {
         let channel = bytes(channel);
         let payload = bytes(payload);
         let timeout = Duration::from_millis(u64::from(timeout_ms));
-        let as_buffers = CallFlags(manner).as_buffers();
+        let as_buffers = self.flags(manner).as_buffers();
         let size = channel.len() + payload.len();
         self.enqueue(call, size, Call::Request { channel, payload, timeout, as_buffers })
     }

@@ -36,6 +36,7 @@ use crate::node::{self, Interrupt, Node};
 pub struct ClusterPresence {
     inner: Arc<Inner>,
     is_bound: bool,
+    database: u8,
 }
 
 #[derive(Debug)]
@@ -109,7 +110,7 @@ impl ClusterPresence {
         let patterns = Patterns::new(&config.bind);
         let calls = Calls::new(node.pubsub().clone());
         let inner = Inner { node, retry_timeout, patterns, listeners, calls };
-        Self { inner: Arc::new(inner), is_bound: false }
+        Self { inner: Arc::new(inner), is_bound: false, database: 0 }
     }
 
     /// Returns a handle whose writes are bound to this process. Its keys, fields, members and
@@ -119,7 +120,14 @@ impl ClusterPresence {
     /// Subscriptions are shared with `self`.
     #[must_use]
     pub fn bound(&self) -> Self {
-        Self { inner: Arc::clone(&self.inner), is_bound: true }
+        Self { is_bound: true, ..self.clone() }
+    }
+
+    /// Moves the presence's commands to another database, which must be one that `SELECT` accepts.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_database(self, database: u8) -> Self {
+        Self { database, ..self }
     }
 
     /// Returns the underlying node.
@@ -227,7 +235,8 @@ impl Presence for ClusterPresence {
             return calls.iter().map(|_| Err(error.clone())).collect();
         }
         let parse = |call| {
-            ParsedRequest::new(call, self.inner.node.key_max(), |command| self.binds(command))
+            let key_max = self.inner.node.key_max();
+            ParsedRequest::new(call, self.database, key_max, |command| self.binds(command))
         };
         let all: Vec<_> = calls.iter().map(parse).collect();
         let parsed: Vec<ParsedRequest> =
@@ -245,7 +254,7 @@ impl Presence for ClusterPresence {
         match parse(&words, self.inner.node.key_max()) {
             Ok(command) => {
                 let binding = if self.binds(&command) { Binding::Node } else { Binding::None };
-                self.wait_for(Operation { database: 0, binding, command }).await
+                self.wait_for(Operation { database: self.database, binding, command }).await
             }
             Err(error) => Ok(error.into()),
         }

@@ -48,7 +48,21 @@ const BOUND_KEYS: [&str; 4] =
 /// listings, its load, its address (0.16) and its clients' rooms (0.18).
 #[must_use]
 pub fn bind() -> Vec<Bind> {
-    BOUND_KEYS.map(|key| Bind { key: key.to_owned(), to: BindTo::Node }).into()
+    bind_with_prefix("")
+}
+
+/// Like [`bind`], for a game whose keys begin with `key_prefix`, which is not a pattern.
+#[doc(hidden)]
+#[must_use]
+pub fn bind_with_prefix(key_prefix: &str) -> Vec<Bind> {
+    let mut literal = String::new();
+    for character in key_prefix.chars() {
+        if "*?[]\\".contains(character) {
+            literal.push('\\');
+        }
+        literal.push(character);
+    }
+    BOUND_KEYS.map(|key| Bind { key: format!("{literal}{key}"), to: BindTo::Node }).into()
 }
 
 /// Tracks the pending remote calls of one process. Clones are cheap and share state.

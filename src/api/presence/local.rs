@@ -70,7 +70,7 @@ impl LocalPresence {
 
     fn execute_one(&self, call: &Asked) -> Result<Reply, Error> {
         self.ensure_open()?;
-        Ok(match ParsedRequest::new(call, usize::MAX, |_| false) {
+        Ok(match ParsedRequest::new(call, 0, usize::MAX, |_| false) {
             Ok(parsed) => {
                 let reply =
                     self.0.state.lock().execute(self.0.clock.read(), parsed.request.clone());

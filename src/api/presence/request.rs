@@ -54,13 +54,14 @@ impl ParsedRequest {
     /// Parses `call`. `bind` decides whether a command's writes are bound to this process.
     pub(super) fn new(
         call: &Asked,
+        database: u8,
         key_max: usize,
         bind: impl Fn(&Command) -> bool,
     ) -> Result<Self, command::Error> {
         let operation = |words: &[Bytes]| {
             let command = parse(words, key_max)?;
             let binding = if bind(&command) { Binding::Node } else { Binding::None };
-            Ok(Operation { database: 0, binding, command })
+            Ok(Operation { database, binding, command })
         };
         let is_idempotent = call.commands.iter().all(|words| is_idempotent(words));
         let mut operations = Vec::new();

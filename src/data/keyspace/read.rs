@@ -132,6 +132,17 @@ impl Keyspace {
         (record.deadline().is_none() && !hash.has_deadlines()).then(|| Arc::clone(hash))
     }
 
+    /// Returns up to `limit` keys that end with `suffix` and have something bound, each with its
+    /// database, in no order. Cost: O(bound keys).
+    pub(crate) fn bound_keys_ending_with(&self, suffix: &[u8], limit: usize) -> Vec<(u8, Bytes)> {
+        let databases = (0..=u8::MAX).zip(self.bound.databases());
+        let keys = databases.flat_map(|(database, shards)| {
+            shards.iter().flat_map(|shard| shard.keys()).map(move |key| (database, key))
+        });
+        let found = keys.filter(|(_, key)| key.ends_with(suffix)).take(limit);
+        found.map(|(database, key)| (database, Bytes::copy_from_slice(key))).collect()
+    }
+
     /// Returns `true` if any of `keys` or their fields has expired by `at` but is not removed yet.
     /// `WATCH` waits for the removal, which would otherwise count as a change.
     #[must_use]

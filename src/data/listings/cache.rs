@@ -11,11 +11,13 @@ use bytes::Bytes;
 
 use super::filter::{is_match, merge_sorted, sorts_after, value_of};
 use super::row::Scalar;
-use super::{Row, Search};
+use super::{Row, Search, Table};
 use crate::data::keyspace::{Hash, Part, PartVersion};
 
 /// Maximum total size of the rows that are kept parsed. The rest are parsed when they are needed.
 const CACHE_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// Maximum number of tables with a cache. A search of a further one parses its rows again.
+const TABLES_MAX: usize = 4;
 /// Maximum columns that a block keeps between searches.
 const COLUMNS_MAX: usize = 32;
 /// How many rows a search parses or indexes before it yields to other tasks.
@@ -24,9 +26,25 @@ const ROWS_PER_YIELD: usize = 512;
 /// A room id and its row.
 type Field = (Bytes, Bytes);
 
+/// The caches of the tables that were searched last, the most recent at the end.
+#[derive(Debug, Default)]
+pub(crate) struct Caches(Vec<(Table, Cache)>);
+
+impl Caches {
+    /// Returns the rows that `search` asks for, from `hash`, the contents of `table`. Cancel safe.
+    pub(crate) async fn search(&mut self, table: &Table, hash: &Hash, search: &Search) -> Vec<Row> {
+        let known = self.0.iter().position(|(other, _)| other == table);
+        let entry = known.map_or_else(|| (table.clone(), Cache::default()), |at| self.0.remove(at));
+        self.0.drain(..self.0.len().saturating_sub(TABLES_MAX - 1));
+        self.0.push(entry);
+        let (_, cache) = self.0.last_mut().expect("an entry has just been pushed");
+        cache.search(hash, search).await
+    }
+}
+
 /// The rows seen by earlier searches, in hash order.
 #[derive(Debug, Default)]
-pub(crate) struct Cache {
+struct Cache {
     blocks: Vec<Block>,
 }
 
@@ -200,7 +218,7 @@ fn is_after<'a>(
 
 impl Cache {
     /// Returns the rows of `hash` that `search` asks for. Cancel safe.
-    pub(crate) async fn search(&mut self, hash: &Hash, search: &Search) -> Vec<Row> {
+    async fn search(&mut self, hash: &Hash, search: &Search) -> Vec<Row> {
         while self.blocks.len().checked_sub(1).is_some_and(|last| hash.part(last).is_none()) {
             self.blocks.pop();
         }

@@ -7,12 +7,14 @@ mod cache;
 mod coercion;
 mod filter;
 mod row;
+mod table;
 mod unseen;
 
-pub(crate) use self::cache::Cache;
+pub(crate) use self::cache::Caches;
 pub(crate) use self::filter::Search;
 pub use self::filter::{Conditions, Order, Sort};
 pub use self::row::Row;
+pub(crate) use self::table::Table;
 pub(crate) use self::unseen::warning_of_unseen;
 
 /// The hash of listings by room id. Source: `@colyseus/redis-driver` 0.14 to 0.18.

@@ -9,7 +9,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
+use serde_json::value::RawValue;
 
 use super::owners::ElementOwner;
 use super::process::{Process, ProcessState};
@@ -35,6 +36,8 @@ const SET_ASIDE_KEY: &[u8] = b"colyseus:set-aside";
 /// Maximum number of rooms, and of groups, per response.
 const ROOMS_MAX: usize = 25;
 const GROUPS_MAX: usize = 5_000;
+/// Maximum number of hashes that are read for one name, in all databases and with any prefix.
+const HASHES_MAX: usize = 64;
 /// Reasons are truncated to this many characters.
 const REASON_MAX: usize = 400;
 /// Node ids and the names of releases are truncated to this many characters.
@@ -44,7 +47,7 @@ const RELEASE_MAX: usize = 64;
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Row<'a> {
-    #[serde(borrow)]
+    #[serde(borrow, deserialize_with = "read_room_id")]
     room_id: Cow<'a, str>,
     #[serde(borrow, default)]
     name: Cow<'a, str>,
@@ -61,6 +64,16 @@ struct Row<'a> {
     private: bool,
     /// Why a room of a Rust game cannot move.
     quorate_obstacle: Option<String>,
+}
+
+/// Reads a string, or a number as it is written.
+fn read_room_id<'de, D: Deserializer<'de>>(input: D) -> Result<Cow<'de, str>, D::Error> {
+    let json = <&RawValue>::deserialize(input)?.get();
+    if json.parse::<f64>().is_ok() {
+        return Ok(json.into());
+    }
+    let borrowed = serde_json::from_str::<&str>(json).map(Cow::from);
+    borrowed.or_else(|_| serde_json::from_str(json).map(Cow::Owned)).map_err(de::Error::custom)
 }
 
 #[derive(Debug, PartialEq, Serialize)]
@@ -127,9 +140,11 @@ struct Owners {
 }
 
 impl Owners {
-    fn read(node: &Node) -> Self {
-        let mut holders = node.element_owners(0, ROOMS_KEY);
-        holders.extend(node.element_owners(0, RUST_ROOMS_KEY));
+    fn read(node: &Node, listings: &[(u8, Bytes)]) -> Self {
+        let mut holders = OrdMap::new();
+        for (database, key) in listings {
+            holders.extend(node.element_owners(*database, key));
+        }
         Self { holders, processes: node.processes() }
     }
 
@@ -149,21 +164,42 @@ impl Owners {
     }
 }
 
+/// Returns Colyseus' hash `name`, and those of the games that have a database or a key prefix of
+/// their own. These are recognised by their ending, and by being bound to a process.
+fn hashes_named(node: &Node, name: &'static [u8]) -> Vec<(u8, Bytes)> {
+    let mut keys = node.consensus().with_state(|it| it.bound_keys_ending_with(name, HASHES_MAX));
+    keys.push((0, Bytes::from_static(name)));
+    keys.cold_sort_by(Ord::cmp);
+    keys.dedup();
+    keys
+}
+
+/// Returns the hashes that list rooms, each with its database.
+fn listings(node: &Node) -> Vec<(u8, Bytes)> {
+    let mut keys = hashes_named(node, ROOMS_KEY);
+    keys.push((0, Bytes::from_static(RUST_ROOMS_KEY)));
+    keys
+}
+
 /// Returns the name of the live process that hosts `room`, if any.
 pub(super) fn process_of(node: &Node, room: &[u8]) -> Option<String> {
-    let owners = Owners::read(node);
+    let listings = listings(node);
+    let owners = Owners::read(node, &listings);
     // The field of a Rust room is `KIND/ID`.
     let suffix = [b"/".as_slice(), room].concat();
     let mut rows =
-        [ROOMS_KEY, RUST_ROOMS_KEY].into_iter().flat_map(|key| node.owners_of_elements(0, key));
+        listings.iter().flat_map(|(database, key)| node.owners_of_elements(*database, key));
     let is_match =
         |field: &[u8]| (field == room || field.ends_with(&suffix)) && !owners.is_gone(field);
     rows.find(|(field, _)| is_match(field)).map(|(_, process)| process)
 }
 
 fn whole_hash(key: &'static [u8]) -> Request {
-    let command = HashCommand::GetAll { key: Bytes::from_static(key) };
-    Request::One(Operation::new(0, command.into()))
+    whole_hash_in((0, Bytes::from_static(key)))
+}
+
+fn whole_hash_in((database, key): (u8, Bytes)) -> Request {
+    Request::One(Operation::new(database, HashCommand::GetAll { key }.into()))
 }
 
 /// Returns up to [`ROOMS_MAX`] of the rooms that are set aside.
@@ -182,10 +218,12 @@ pub(super) async fn set_aside(node: &Node) -> Vec<SetAside> {
 
 pub(super) async fn search(node: &Node, from: usize, query: String) -> Result<Rooms, Error> {
     let set_aside = set_aside(node).await;
-    let requests =
-        [ROOMS_KEY, RUST_ROOMS_KEY, PROCESSES_KEY, OBSTACLES_KEY, RELEASES_KEY].map(whole_hash);
+    let listings = listings(node);
+    let mut requests: Vec<_> = listings.iter().cloned().map(whole_hash_in).collect();
+    requests.extend([OBSTACLES_KEY, RELEASES_KEY].map(whole_hash));
+    requests.extend(hashes_named(node, PROCESSES_KEY).into_iter().map(whole_hash_in));
     let replies = remote::read(node, &requests).await;
-    let mut owners = Owners::read(node);
+    let mut owners = Owners::read(node, &listings);
     // Only a search needs the names of light nodes. Otherwise the browser fills them in.
     if !query.is_empty() && owners.processes.values().any(|process| process.pid.is_none()) {
         for (id, profile) in node.profiles().await {
@@ -197,12 +235,12 @@ pub(super) async fn search(node: &Node, from: usize, query: String) -> Result<Ro
     // Parsing the rooms of a large fleet would hold up consensus.
     let list = move || {
         let mut hashes = replies.into_iter().map(hash_entries);
-        let rows: Vec<_> = hashes.by_ref().take(2).flatten().collect();
+        let rows: Vec<_> = hashes.by_ref().take(listings.len()).flatten().collect();
         let mut rooms = list_rooms(&rows, &owners, from, &query);
-        rooms.is_game |= hashes.next().is_some_and(|processes| !processes.is_empty());
         rooms.obstacles.extend(obstacles(&hashes.next().unwrap_or_default()));
         rooms.set_aside = set_aside;
         rooms.releases = releases(&hashes.next().unwrap_or_default());
+        rooms.is_game |= hashes.any(|processes| !processes.is_empty());
         rooms
     };
     task::spawn_blocking(list).await.map_err(|_| Error::Stopped)
@@ -392,5 +430,13 @@ mod tests {
         assert_eq!((chats.total, chats.players, chats.unreadable, chats.found), (9, 42, 1, 4));
         let processes: Vec<_> = chats.rooms.iter().map(|room| room.process.as_str()).collect();
         assert_eq!(processes, ["p0", "game-2", "p2", "p0"]);
+    }
+
+    #[test]
+    fn a_room_with_a_numeric_id_is_listed() {
+        let texts = ["7", r#"{"roomId":7}"#, "a\"", r#"{"roomId":"a\""}"#].map(Bytes::from);
+        let all = list_rooms(&texts, &Owners::default(), 0, "");
+        let ids: Vec<_> = all.rooms.iter().map(|room| room.id.as_str()).collect();
+        assert_eq!((ids, all.unreadable), (vec!["7", "a\""], 0));
     }
 }

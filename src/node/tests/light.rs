@@ -12,9 +12,9 @@ use tokio::time::{sleep, timeout};
 use super::bound::{bulk, until};
 use super::{TEST_TIMEOUT, address, command, config, exec, parts};
 use crate::cluster::CopyMode;
-use crate::data::command::entry::Watched;
+use crate::data::command::entry::{Binding, Watched};
 use crate::data::command::{Command, Operation, Reply, Request, ScriptCommand};
-use crate::data::listings::{Conditions, Order, Row, Search, Sort};
+use crate::data::listings::{Conditions, Order, Row, Search, Sort, Table};
 use crate::net::pubsub::Kind;
 use crate::net::transport::{Link, MemoryNetwork};
 use crate::node::*;
@@ -162,6 +162,7 @@ async fn reads_and_transactions_run_at_the_gateway() {
 #[tokio::test(start_paused = true)]
 async fn rooms_are_searched_at_the_gateway() {
     let TestFleet { light, other, .. } = TestFleet::start(CopyMode::Never).await;
+    let table = Table::DEFAULT;
     for (id, clients, locked) in [("a", 1, false), ("b", 4, true), ("c", 3, false)] {
         let row =
             format!(r#"{{"roomId":"{id}","processId":"p","clients":{clients},"locked":{locked}}}"#);
@@ -170,16 +171,36 @@ async fn rooms_are_searched_at_the_gateway() {
     let open = Conditions::none().and("locked", false);
     let fullest = Sort::none().by("clients", Order::Descending);
     let find = async |search| {
-        let rows = light.find_rooms(&search, light.consensus().deadline()).await.unwrap();
+        let rows = light.find_rooms(&table, &search, light.consensus().deadline()).await.unwrap();
         rows.map(|rows| rows.iter().map(Row::room_id).collect::<String>())
     };
     assert_eq!(find(Search::first(&open, &fullest)).await.unwrap(), "c");
-    let sessions = light.room_sessions("p", light.consensus().deadline()).await;
-    assert_eq!(sessions, Ok(Ok(vec![other.consensus().session().unwrap()])));
+    let sessions = light.room_sessions(&table, "p", light.consensus().deadline()).await;
+    assert_eq!(sessions, Ok(Ok(Some(vec![other.consensus().session().unwrap()]))));
     exec(&other, "EXPIRE roomcaches 100").await;
     assert_eq!(find(Search::all(&open, &fullest)).await.unwrap(), "ca");
     exec(&other, "SET roomcaches text").await;
     assert_eq!(find(Search::of_process("p")).await, Err(crate::data::command::Error::WrongType));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_table_is_searched_at_the_gateway_and_numeric_ids_arrive_unchanged() {
+    let TestFleet { light, other, .. } = TestFleet::start(CopyMode::Never).await;
+    let tables = [Table::DEFAULT, Table::new(2, ""), Table::new(2, "prod:")];
+    let row = |id: usize| format!(r#"{{"roomId":{id},"processId":"p"}}"#);
+    for (id, Table { database, key }) in tables.iter().enumerate() {
+        let command = command(&format!("HSET {} {id} {}", String::from_utf8_lossy(key), row(id)));
+        let write = Operation { database: *database, binding: Binding::Node, command };
+        let replies = other.execute_by(vec![Request::One(write)], other.consensus().deadline());
+        assert_eq!(replies.await, [Ok(Reply::Integer(1))]);
+    }
+    for (id, table) in tables.iter().enumerate() {
+        let deadline = light.consensus().deadline();
+        let rows = light.locate_rooms(table, &Search::of_process("p"), deadline).await;
+        assert_eq!(rows, Ok(Ok(vec![Row::parse(row(id)).unwrap()])));
+        let sessions = light.room_sessions(table, "p", deadline).await;
+        assert_eq!(sessions, Ok(Ok(Some(vec![other.consensus().session().unwrap()]))));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -22,7 +22,7 @@ use crate::data::command::entry::Binding;
 use crate::data::command::{
     self, BoundCommand, Command, HashCommand, KeyCommand, Operation, Reply, Request,
 };
-use crate::data::listings::Search;
+use crate::data::listings::{Search, Table};
 use crate::net::pubsub::Kind;
 use crate::node::{self, Node};
 
@@ -45,6 +45,7 @@ const REMOVE_BATCH_BYTES: usize = 512 * 1024;
 #[derive(Clone)]
 pub struct ClusterDriver {
     node: Node,
+    table: Table,
     retry_timeout: Duration,
     order: Arc<WriteOrder>,
 }
@@ -73,7 +74,15 @@ impl ClusterDriver {
     #[must_use]
     pub fn with(node: Node, config: &Config) -> Self {
         let retry_timeout = config.patience;
-        Self { node, retry_timeout, order: Arc::default() }
+        Self { node, table: Table::DEFAULT, retry_timeout, order: Arc::default() }
+    }
+
+    /// Moves the driver to the listings of a game that uses a database and a key prefix of its own.
+    /// `database` must be one that `SELECT` accepts.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_database(self, database: u8, key_prefix: &str) -> Self {
+        Self { table: Table::new(database, key_prefix), ..self }
     }
 
     /// Removes a room if its row names `process_id`, so that a former owner cannot remove its
@@ -100,7 +109,7 @@ impl ClusterDriver {
         let budget = &mut self.new_budget();
         let guard = self.order.begin(room_id);
         budget.charge(guard.wait_for_earlier()).await;
-        let withdraw = |_: &Error| self.node.withdraw_rooms(Some(room_id), process_id);
+        let withdraw = |_: &Error| self.node.withdraw_rooms(&self.table, Some(room_id), process_id);
         if let Some(row) = expected
             && row.room_id() == room_id
             && row.text("processId") == Some(process_id)
@@ -128,12 +137,12 @@ impl ClusterDriver {
     /// As [`Driver::query`].
     #[doc(hidden)]
     pub async fn is_other_member(&self, process_id: &str) -> Result<bool, Error> {
-        let query = |deadline| self.node.room_sessions(process_id, deadline);
+        let query = |deadline| self.node.room_sessions(&self.table, process_id, deadline);
         let budget = &mut self.new_budget();
         budget.charge(self.order.settled()).await;
         let sessions = self.attempt(budget, Retry::Allowed, query).await?;
         let own = self.node.consensus().session();
-        if sessions.into_iter().all(|session| Some(session) == own) {
+        if sessions.is_some_and(|all| all.into_iter().all(|session| Some(session) == own)) {
             return Ok(false);
         }
         let channel = Bytes::from(format!("p:{process_id}"));
@@ -167,7 +176,7 @@ impl ClusterDriver {
     /// As [`Driver::find_by_ids`].
     #[doc(hidden)]
     pub async fn locate_by_ids(&self, room_ids: &[String]) -> Result<BTreeMap<String, Row>, Error> {
-        if !self.node.can_locate_rooms() {
+        if !self.node.can_locate_rooms(&self.table) {
             return self.find_by_ids(room_ids).await;
         }
         let budget = &mut self.new_budget();
@@ -177,6 +186,9 @@ impl ClusterDriver {
         for row in rows {
             found.insert(row.room_id().to_owned(), row);
         }
+        let missing = |id: &&String| !found.contains_key(*id) && self.may_be_hidden(id);
+        let missing: Vec<String> = room_ids.iter().filter(missing).cloned().collect();
+        found.extend(self.find_by_ids(&missing).await?);
         Ok(found)
     }
 
@@ -195,7 +207,7 @@ impl ClusterDriver {
         search: &Search,
     ) -> Result<Vec<Row>, Error> {
         budget.charge(self.order.settled()).await;
-        let query = |deadline| self.node.locate_rooms(search, deadline);
+        let query = |deadline| self.node.locate_rooms(&self.table, search, deadline);
         self.attempt(budget, Retry::Allowed, query).await
     }
 
@@ -205,21 +217,35 @@ impl ClusterDriver {
         budget: &mut RetryBudget,
         room_id: &str,
     ) -> Result<Option<Row>, Error> {
-        if !self.node.can_locate_rooms() {
-            return self.row(budget, room_id).await;
+        if self.node.can_locate_rooms(&self.table) {
+            let row = self.locate_ids(budget, vec![field(room_id)]).await?.pop();
+            if row.is_some() || !self.may_be_hidden(room_id) {
+                return Ok(row);
+            }
         }
-        Ok(self.locate_ids(budget, vec![field(room_id)]).await?.pop())
+        self.row(budget, room_id).await
+    }
+
+    /// Returns `true` if a room may be listed although the gateway has not located it. Up to
+    /// release 0.7.0, a gateway skips each row with a numeric id.
+    fn may_be_hidden(&self, room_id: &str) -> bool {
+        !self.node.has_copy() && room_id.parse::<f64>().is_ok()
     }
 
     async fn store(&self, row: &Row, may_defer: bool) -> Result<bool, Error> {
         let budget = &mut self.new_budget();
         let guard = self.order.begin(row.room_id());
         budget.charge(guard.wait_for_earlier()).await;
+        let may_defer = may_defer && self.table.is_default();
         if may_defer && self.node.defer_count(row) || self.set(budget, row).await? {
             Ok(true)
         } else {
             self.persist_foreign(budget, row).await
         }
+    }
+
+    fn key(&self) -> Bytes {
+        self.table.key.clone()
     }
 
     fn new_budget(&self) -> RetryBudget {
@@ -282,7 +308,8 @@ impl ClusterDriver {
         budget: &mut RetryBudget,
         command: HashCommand,
     ) -> Result<Reply, Error> {
-        self.execute(budget, Retry::Allowed, Operation::new(0, command.into())).await
+        let operation = Operation::new(self.table.database, command.into());
+        self.execute(budget, Retry::Allowed, operation).await
     }
 
     async fn write(
@@ -291,19 +318,20 @@ impl ClusterDriver {
         retry: Retry,
         command: impl Into<Command>,
     ) -> Result<Reply, Error> {
-        let operation = Operation { database: 0, binding: Binding::Node, command: command.into() };
+        let database = self.table.database;
+        let operation = Operation { database, binding: Binding::Node, command: command.into() };
         self.execute(budget, retry, operation).await
     }
 
     /// Searches after all earlier writes have finished.
     async fn search(&self, budget: &mut RetryBudget, search: &Search) -> Result<Vec<Row>, Error> {
         budget.charge(self.order.settled()).await;
-        self.attempt(budget, Retry::Allowed, |deadline| self.node.find_rooms(search, deadline))
-            .await
+        let query = |deadline| self.node.find_rooms(&self.table, search, deadline);
+        self.attempt(budget, Retry::Allowed, query).await
     }
 
     async fn row(&self, budget: &mut RetryBudget, room_id: &str) -> Result<Option<Row>, Error> {
-        let command = HashCommand::Get { key: key(), field: field(room_id) };
+        let command = HashCommand::Get { key: self.key(), field: field(room_id) };
         bulk(self.read_now(budget, command).await?).map(Row::parse).transpose()
     }
 
@@ -311,7 +339,7 @@ impl ClusterDriver {
     async fn set(&self, budget: &mut RetryBudget, row: &Row) -> Result<bool, Error> {
         let field = field(row.room_id());
         let value = row.bytes();
-        let command = BoundCommand::SetField { key: key(), field, value };
+        let command = BoundCommand::SetField { key: self.key(), field, value };
         let reply = self.write(budget, Retry::Allowed, command).await?;
         if reply == Reply::Nil { Ok(false) } else { number(&reply).map(|_| true) }
     }
@@ -327,7 +355,7 @@ impl ClusterDriver {
         let held = old.bytes();
         let value = Some(new.bytes());
         let fields = vec![Exchange { field, held, value }];
-        let command = BoundCommand::Exchange { key: key(), fields };
+        let command = BoundCommand::Exchange { key: self.key(), fields };
         Ok(number(&self.write(budget, Retry::Forbidden, command).await?)? > 0)
     }
 
@@ -368,7 +396,7 @@ impl ClusterDriver {
                 Exchange { field, held, value: None }
             };
             let fields = batch.iter().map(removal).collect();
-            let command = BoundCommand::Exchange { key: key(), fields };
+            let command = BoundCommand::Exchange { key: self.key(), fields };
             let count = number(&self.write(budget, Retry::Allowed, command).await?)?;
             removed = removed.saturating_add(usize::try_from(count).unwrap_or(0));
             rest = tail;
@@ -381,7 +409,7 @@ async_impl!(
 impl Driver for ClusterDriver {
     async fn has(&self, room_id: &str) -> Result<bool, Error> {
         let budget = &mut self.new_budget();
-        let command = HashCommand::Contains { key: key(), field: field(room_id) };
+        let command = HashCommand::Contains { key: self.key(), field: field(room_id) };
         Ok(number(&self.read(budget, command).await?)? > 0)
     }
 
@@ -403,7 +431,7 @@ impl Driver for ClusterDriver {
             return Ok(BTreeMap::new());
         }
         let fields = room_ids.iter().map(|id| field(id)).collect();
-        let command = HashCommand::GetEach { key: key(), fields };
+        let command = HashCommand::GetEach { key: self.key(), fields };
         let reply = self.read(&mut self.new_budget(), command).await?;
         let Reply::Array(values) = reply else {
             return Err(unexpected(&reply));
@@ -419,7 +447,7 @@ impl Driver for ClusterDriver {
         budget.charge(guard.wait_for_earlier()).await;
         let field = field(row.room_id());
         let value = row.bytes();
-        let command = HashCommand::SetIfAbsent { key: key(), field, value };
+        let command = HashCommand::SetIfAbsent { key: self.key(), field, value };
         for _ in 0..ATTEMPTS_MAX {
             let error = match self.write(budget, Retry::Forbidden, command.clone()).await {
                 Ok(reply) => return Ok(number(&reply)? > 0),
@@ -466,7 +494,7 @@ impl Driver for ClusterDriver {
         let budget = &mut self.new_budget();
         let guard = self.order.begin(room_id);
         budget.charge(guard.wait_for_earlier()).await;
-        let command = HashCommand::Delete { key: key(), fields: vec![field(room_id)] };
+        let command = HashCommand::Delete { key: self.key(), fields: vec![field(room_id)] };
         Ok(number(&self.write(budget, Retry::Allowed, command).await?)? > 0)
     }
 
@@ -474,7 +502,7 @@ impl Driver for ClusterDriver {
         let budget = &mut self.new_budget();
         let mut removed = 0usize;
         for _ in 0..ATTEMPTS_MAX {
-            let withdraw = |_: &Error| self.node.withdraw_rooms(None, process_id);
+            let withdraw = |_: &Error| self.node.withdraw_rooms(&self.table, None, process_id);
             let search = Search::of_process(process_id);
             let mut rows = self.locate_all(budget, &search).await.inspect_err(withdraw)?;
             rows.retain(|row| row.text("processId") == Some(process_id));
@@ -493,7 +521,7 @@ impl Driver for ClusterDriver {
         let budget = &mut self.new_budget();
         budget.charge(self.order.settled()).await;
         let _guard = self.order.begin("");
-        let command = KeyCommand::Delete { keys: vec![key()] };
+        let command = KeyCommand::Delete { keys: vec![self.key()] };
         number(&self.write(budget, Retry::Allowed, command).await?).map(drop)
     }
 
@@ -507,10 +535,6 @@ impl Driver for ClusterDriver {
     }
 }
 );
-
-const fn key() -> Bytes {
-    Bytes::from_static(ROOMS_KEY.as_bytes())
-}
 
 fn field(room_id: &str) -> Bytes {
     Bytes::copy_from_slice(room_id.as_bytes())

@@ -151,7 +151,7 @@ async fn queued_calls_keep_their_own_deadline_without_a_majority() {
 #[test]
 fn only_idempotent_commands_may_be_retried() {
     let words = |text: &str| text.split(' ').map(|word| word.to_owned().into()).collect::<Vec<_>>();
-    let parsed = |call: &Asked| ParsedRequest::new(call, 64, |_| false).unwrap();
+    let parsed = |call: &Asked| ParsedRequest::new(call, 0, 64, |_| false).unwrap();
     for (text, may_repeat) in [
         ("GET k", true),
         ("SET k v", true),
@@ -180,7 +180,9 @@ fn only_idempotent_commands_may_be_retried() {
     let is_error = |reply: &Reply| matches!(reply, Reply::Error(_));
     assert_eq!(replies.iter().map(is_error).collect::<Vec<_>>(), [true, false, true]);
     let long = Asked::one(vec!["SET".into(), "k".repeat(65).into(), "v".into()]);
-    assert!(ParsedRequest::new(&long, 64, |_| false).unwrap_err().to_string().contains("65 bytes"));
+    assert!(
+        ParsedRequest::new(&long, 0, 64, |_| false).unwrap_err().to_string().contains("65 bytes")
+    );
 }
 
 #[tokio::test]

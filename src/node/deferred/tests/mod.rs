@@ -15,7 +15,7 @@ use crate::cluster::CopyMode;
 use crate::data::command::entry::Watched;
 use crate::data::command::{Level, Operation, Reply, Request};
 use crate::data::keyspace::reserve_group;
-use crate::data::listings::{Conditions, Order, ROOMS_KEY, Row, Search, Sort};
+use crate::data::listings::{Conditions, Order, ROOMS_KEY, Row, Search, Sort, Table};
 use crate::net::transport::MemoryNetwork;
 use crate::node::Node;
 use crate::node::tests::{TEST_TIMEOUT, address, command, config, exec, parts};
@@ -75,7 +75,7 @@ async fn logged(node: &Node) -> Vec<Row> {
 
 async fn queried(node: &Node) -> Vec<Row> {
     let search = Search::all(&Conditions::none(), &Sort::none());
-    node.find_rooms(&search, node.consensus().deadline()).await.unwrap().unwrap()
+    node.find_rooms(&Table::DEFAULT, &search, node.consensus().deadline()).await.unwrap().unwrap()
 }
 
 async fn until_listed(reader: &Node, is_listed: bool) -> Vec<Row> {
@@ -126,7 +126,8 @@ async fn the_first_read_of_each_kind_sees_a_deferred_count() {
             Search::first(&Conditions::none(), &Sort::none().by("clients", Order::Ascending)),
         ] {
             assert!(defers(owner, 2).await);
-            let found = reader.locate_rooms(&search, reader.consensus().deadline()).await;
+            let found =
+                reader.locate_rooms(&Table::DEFAULT, &search, reader.consensus().deadline()).await;
             assert_eq!(found, Ok(Ok(vec![row(2)])));
             forget_readers(&nodes).await;
         }
