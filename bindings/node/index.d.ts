@@ -98,11 +98,19 @@ export interface Leaderboard<T = string> {
   zcard(key: string): Promise<number>;
 }
 
+/** Where a presence or a driver keeps its keys, as with ioredis. Channels are shared by all databases and prefixes. */
+export interface KeyOptions {
+  /** The database, from 0 to 15. Default 0. */
+  db?: number | string;
+  /** Text of up to 256 bytes that is put before each key, including Colyseus' own. Default none. */
+  keyPrefix?: string;
+}
+
 export interface ClusterPresence extends Leaderboard {}
 /** The presence of Colyseus 0.15 to 0.18 over the cluster: the calls of `RedisPresence`, with the same values. */
 export declare class ClusterPresence {
-  /** Returns at once; calls wait until the node is ready. All presences with the same options share one node. */
-  constructor(options?: NodeOptions);
+  /** Returns at once; calls wait until the node is ready. All presences with the same `NodeOptions` share one node. */
+  constructor(options?: NodeOptions & KeyOptions);
   /** The page for the game's own server, and options for Redis clients. */
   readonly ports: Ports;
   /** The callbacks of this process by topic. */

@@ -1,14 +1,17 @@
 // The matchmaking driver of Colyseus over the cluster: room listings that are answered from this process' own memory.
 // Owns: the calls that Colyseus 0.15 to 0.18 make on a driver, and the shape of a row as they expect it. Does not
-// own: filtering, sorting, the binding of rows to this process (all in the addon), and the life of the node (`handle`).
+// own: filtering, sorting, the binding of rows to this process (in the addon, and `search.cjs`), and the life of the node (`handle`).
 // Invariant: needs no package; calls take effect in the order in which they were made, awaited or not. Only a search for a seat
 // can be held back (`admission.cjs`).
 "use strict";
 
+const { inspect } = require("node:util");
 const { isOutage } = require("./client/bookkeeping.cjs");
-const { noteRemoval } = require("./lobby.cjs");
-const { isSearchOfJoin, meetColyseus, promiseForColyseus, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
+const { QuorateError } = require("./error.cjs");
+const { noteDriver, noteRemoval } = require("./lobby.cjs");
+const { isSearchOfJoin, lineInUse, meetColyseus, promiseForColyseus, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
 const { Phases } = require("./matchmaking/outage-retries.cjs");
+const { Search, isPlainText } = require("./matchmaking/search.cjs");
 const { Unresponsive } = require("./matchmaking/unresponsive.cjs");
 const { warn } = require("./warnings.cjs");
 
@@ -32,9 +35,22 @@ const { warn } = require("./warnings.cjs");
  * @property {() => Promise<void>} driverClear
  */
 
-/** Whether JSON carries a value of a condition as it is. What it does not carry equals no field of a row. */
-const isPlain = (value) =>
-  value === null || typeof value === "string" || typeof value === "boolean" || Number.isFinite(value);
+/** The release lines whose RedisDriver does not look into the metadata. */
+const LINES_WITHOUT_METADATA = ["0.15", "0.16"];
+
+/** The field of a room in the hash of listings, as ioredis sends it. */
+const fieldOf = (roomId) => String(roomId ?? "");
+
+/** Whether a room has an id. RedisDriver skips some writes for 0 and "", which leaves such a room listed wrongly. */
+const hasId = ({ roomId }) => Boolean(roomId) || roomId === 0 || roomId === "";
+
+/** Returns a row as it is stored. Refuses one whose id would no longer name its field after JSON. */
+function serialize(row) {
+  const { roomId } = row;
+  const isKept = typeof roomId === "string" || Number.isFinite(roomId) || JSON.stringify(roomId) === JSON.stringify(fieldOf(roomId));
+  if (!isKept) throwWithStatus(new QuorateError("ERR", `a roomId must be a string or a finite number, and not ${inspect(roomId)}`));
+  return JSON.stringify(row);
+}
 
 /** What Colyseus 0.17 and 0.18 fill in where a stored row does not say. */
 const DEFAULTS = Object.entries({
@@ -53,23 +69,12 @@ function listing(row) {
   return row;
 }
 
-/** Colyseus takes every direction but these three as descending. */
-const order = (sort) =>
-  JSON.stringify(
-    Object.entries(sort ?? {}).map(([name, direction]) => [
-      name,
-      direction === 1 || direction === "asc" || direction === "ascending" ? 1 : -1,
-    ]),
-  );
-
 /** Room listings for the matchmaker, kept by the node that the presence of this process runs. */
 class ClusterDriver {
-  /** Makes a driver on the node of `presence`, or on that which all of this process share. */
+  /** Makes a driver with the node, the database and the key prefix of a presence, or with options on the node that this process shares. */
   constructor(presence) {
-    if (presence?.constructor === Object && !presence.handle) {
-      warn("QUORATE_IGNORED_OPTION", "ClusterDriver takes a ClusterPresence, and ignores options: give them to the presence");
-    }
-    this.handle = presence?.handle ?? require("./shared.cjs").open();
+    this.handle = presence?.handle ?? openWith(presence);
+    if (this.handle.shared) noteDriver(this.handle);
     this.booted = false;
     this.unresponsive = new Unresponsive(this.handle.shared);
     /** Whether the game may look at `clients` in the results of Colyseus' own searches, as a subclass can. */
@@ -87,14 +92,13 @@ class ClusterDriver {
   }
 
   async has(roomId) {
-    return this.handle.driverHas(`${roomId}`);
+    return this.handle.driverHas(fieldOf(roomId));
   }
 
   async query(conditions = {}, sort) {
-    const [asked, rest] = this.split(conditions);
-    if (asked === undefined) return [];
-    const rows = (await this.rows(conditions, asked, sort)).map((row) => this.row(row));
-    return rest.length === 0 ? rows : rows.filter((row) => rest.every((name) => isUndefined(row, name)));
+    const search = this.plan(conditions, sort);
+    if (search.isImpossible) return [];
+    return search.finish((await this.rows(search)).map((row) => this.row(row)), !this.booted);
   }
 
   /** What Colyseus 0.15 calls in place of `query`. */
@@ -103,9 +107,9 @@ class ClusterDriver {
   }
 
   /** The rows as they are stored. One that is asked for by its id, as lobbies do, is looked up and not looked for. */
-  async rows(conditions, asked, sort) {
-    if (typeof conditions.roomId !== "string") return JSON.parse(await this.handle.driverQuery(asked, order(sort)));
-    const read = () => this.handle.driverFindOne(asked, order(sort));
+  async rows({ isById, words }) {
+    if (!isById) return JSON.parse(await this.handle.driverQuery(...words));
+    const read = () => this.handle.driverFindOne(...words);
     const row = await (this.handle.shared ? Phases.of(this.handle.shared).lookUp(read) : read());
     return row === null ? [] : [JSON.parse(row)];
   }
@@ -144,11 +148,11 @@ class ClusterDriver {
   }
 
   async first(conditions, sort, needsCount = true) {
-    const [asked, rest] = this.split(conditions);
-    if (asked === undefined) return undefined;
-    if (rest.length > 0) return (await this.query(conditions, sort))[0];
-    const text = await (needsCount ? this.handle.driverFindOne(asked, order(sort)) : this.handle.driverLocate(asked, order(sort)));
+    const search = this.plan(conditions, sort);
+    if (!search.isPlain) return (await this.query(conditions, sort))[0];
+    const text = await (needsCount ? this.handle.driverFindOne(...search.words) : this.handle.driverLocate(...search.words));
     const row = text === null ? undefined : this.row(JSON.parse(text));
+    if (row && !search.confirms(row)) return (await this.query(conditions, sort))[0];
     return needsCount ? row : watchCount(this, row);
   }
 
@@ -164,13 +168,13 @@ class ClusterDriver {
   /** Lists a room unless one of this id is listed: true for exactly one of those who ask. */
   async insert(room) {
     justRemoved.clear();
-    return this.handle.driverInsert(`${room.roomId}`, JSON.stringify(room)).catch(throwWithStatus);
+    return this.handle.driverInsert(fieldOf(room.roomId), serialize(room)).catch(throwWithStatus);
   }
 
   async persist(room, _create = false) {
     // A room that lost its id to another process' insert has no row to write or remove any more.
-    if (!room.roomId) return false;
-    const written = this.handle.driverPersist(`${room.roomId}`, JSON.stringify(room));
+    if (!hasId(room)) return false;
+    const written = this.handle.driverPersist(fieldOf(room.roomId), serialize(room));
     await this.handle.books.keep(`room ${room.roomId}`, written, undefined, () => this.persist(room)).catch(throwWithStatus);
     return true;
   }
@@ -181,10 +185,12 @@ class ClusterDriver {
   }
 
   async remove(roomId) {
-    return roomId === undefined ? false : remove(this.handle, `${roomId}`);
+    return roomId === undefined ? false : remove(this.handle, fieldOf(roomId));
   }
 
   async cleanup(processId) {
+    // The addon takes only ids of the kind that Colyseus makes.
+    if (!isPlainText(processId)) return void (await Promise.all((await this.query({ processId })).map(({ roomId }) => this.remove(roomId))));
     const { shared } = this.handle;
     const remove = () => this.handle.driverCleanup(processId);
     if (!shared) return void (await remove());
@@ -218,23 +224,25 @@ class ClusterDriver {
     return this.booted ? listing(row) : new RoomData(row, this.handle);
   }
 
-  /** The conditions that the addon checks, and the names of those that ask for a field to be undefined. */
-  split(conditions) {
-    const asked = {};
-    const rest = [];
-    for (const [name, value] of Object.entries(conditions)) {
-      if (value === undefined) rest.push(name);
-      else if (isPlain(value)) asked[name] = value;
-      else return [undefined, rest];
-    }
-    return [JSON.stringify(asked), rest];
+  plan(conditions, sort) {
+    return new Search(conditions, sort, this.booted || !LINES_WITHOUT_METADATA.includes(lineInUse()));
   }
+}
+
+/** Opens the node that this process shares, for a driver that was given options or nothing. */
+function openWith(options) {
+  if (typeof options !== "object" || options === null) return require("./shared.cjs").open();
+  const { db, keyPrefix, ...others } = options;
+  if (Object.keys(others).length > 0) {
+    warn("QUORATE_IGNORED_OPTION", "ClusterDriver takes a ClusterPresence, and ignores options other than db and keyPrefix: give them to the presence");
+  }
+  return require("./shared.cjs").open({ db, keyPrefix });
 }
 
 async function byIds(driver, roomIds, read) {
   const found = new Map();
   if (roomIds.length === 0) return found;
-  const rows = JSON.parse(await read(roomIds.map(String)));
+  const rows = JSON.parse(await read(roomIds.map(fieldOf)));
   for (const [index, row] of rows.entries()) if (row !== null) found.set(roomIds[index], driver.row(row));
   return found;
 }
@@ -254,9 +262,6 @@ function watchCount(driver, row) {
   });
 }
 
-/** Whether a row meets a condition that asks for `undefined`: Colyseus 0.16 does not mind whether the field is there. */
-const isUndefined = (row, name) => row[name] === undefined && (row instanceof RoomData || Object.hasOwn(row, name));
-
 /** The removals that this turn of the event loop has begun. */
 const justRemoved = new Set();
 
@@ -272,13 +277,17 @@ function remove(handle, roomId) {
 }
 
 /** Applies `$set` and `$inc` to the caller's own row, which is what is then written, whole. */
-function apply(room, { $set = {}, $inc = {} } = {}) {
+function apply(room, { $set, $inc } = {}) {
   Object.assign(room, $set);
-  for (const [name, by] of Object.entries($inc)) room[name] += by;
+  for (const [name, by] of Object.entries($inc ?? {})) room[name] += by;
 }
 
 /** A row of Colyseus 0.15 and 0.16, with the methods that their rooms call on their own. */
 class RoomData {
+  // These are private, because a game may give its rows fields of any name.
+  #handle;
+  #isRemoved = false;
+
   constructor(initial, handle) {
     this.clients = 0;
     this.locked = false;
@@ -287,9 +296,7 @@ class RoomData {
     this.unlisted = false;
     this.createdAt = initial?.createdAt ? new Date(initial.createdAt) : new Date();
     Object.assign(this, initial);
-    // Neither is part of the row: not written, not compared, not copied.
-    Object.defineProperty(this, "handle", { value: handle });
-    Object.defineProperty(this, "removed", { value: false, writable: true });
+    this.#handle = handle;
   }
 
   /** What players are told of a room; all of it is stored. */
@@ -299,9 +306,9 @@ class RoomData {
   }
 
   async save() {
-    if (this.removed || !this.roomId) return;
-    const written = this.handle.driverPersist(this.roomId, JSON.stringify({ ...this }));
-    await this.handle.books.keep(`room ${this.roomId}`, written, undefined, () => this.save()).catch(throwWithStatus);
+    if (this.#isRemoved || !hasId(this)) return;
+    const written = this.#handle.driverPersist(fieldOf(this.roomId), serialize({ ...this }));
+    await this.#handle.books.keep(`room ${this.roomId}`, written, undefined, () => this.save()).catch(throwWithStatus);
   }
 
   updateOne(operations) {
@@ -310,10 +317,10 @@ class RoomData {
   }
 
   remove() {
-    if (!this.roomId) return undefined;
-    this.removed = true;
-    const removal = remove(this.handle, this.roomId);
-    noteRemoval(this.roomId, removal);
+    if (!hasId(this)) return undefined;
+    this.#isRemoved = true;
+    const removal = remove(this.#handle, fieldOf(this.roomId));
+    noteRemoval(fieldOf(this.roomId), removal);
     return removal.then(Number);
   }
 }

@@ -1,8 +1,11 @@
 // Types of the matchmaking driver. They are those of `MatchMakerDriver` in `@colyseus/core` 0.15 to 0.18, written
 // out, so that no package is needed to use them.
 
+import type { KeyOptions } from "../index.js";
+
 /** A room as it is listed. Rooms may add fields of their own; they are stored and matched like the others. */
 export interface RoomListing<Metadata = any> {
+  /** A number, if the room has set one. */
   roomId: string;
   processId: string;
   name: string;
@@ -45,12 +48,14 @@ export interface Sortable {
  * The calls that a join makes fail with an HTTP status as their `code`, and a `QuorateError` as their `cause`.
  */
 export declare class ClusterDriver {
-  /** Takes the node of `presence` (a `ClusterPresence`), or the one that all of this process share. */
+  /** Takes the node, the database and the key prefix of `presence`, a `ClusterPresence`. */
   constructor(presence?: object);
+  /** Takes the node that this process shares. */
+  constructor(options: KeyOptions);
   /** Resolves when the node is in sync and serves. */
   boot(): Promise<void>;
-  has(roomId: string): Promise<boolean>;
-  /** The rooms that meet every condition: fields of the room first, else of its metadata. */
+  has(roomId: string | number): Promise<boolean>;
+  /** The rooms that meet every condition: fields of the room first, else of its metadata (from Colyseus 0.17 on). */
   query(conditions?: object, sort?: SortOptions): Promise<any[]>;
   /** The same under its name in Colyseus 0.15. */
   find(conditions?: object): Promise<any[]>;
@@ -62,7 +67,7 @@ export declare class ClusterDriver {
   persist(room: object, create?: boolean): Promise<boolean>;
   /** Applies `$set` and `$inc` to `room` itself and writes it whole. */
   update(room: object, operations: { $set?: object; $inc?: object }): Promise<boolean>;
-  remove(roomId: string): Promise<boolean>;
+  remove(roomId: string | number): Promise<boolean>;
   /** Removes all rooms of a process, in one step. */
   cleanup(processId: string): Promise<void>;
   clear(): Promise<void>;

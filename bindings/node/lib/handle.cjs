@@ -5,6 +5,7 @@
 
 const { checkCommand, checkMessage } = require("./client/arguments.cjs");
 const { Bookkeeping } = require("./client/bookkeeping.cjs");
+const { Namespace } = require("./namespace.cjs");
 
 /** How a command is to be done: the bits of `Manner` in `src/call.rs`. */
 const BUFFERS = 1;
@@ -19,11 +20,13 @@ const word = (value) => {
 };
 
 /** The words of a command. `flat` is slow, and only arrays and holes need it. */
-const spread = (words) => (words.some(Array.isArray) || words.includes(undefined) ? words.flat() : words).map(word);
+const spread = (words, namespace) =>
+  namespace.prefixKeys((words.some(Array.isArray) || words.includes(undefined) ? words.flat() : words).map(word));
 
 class Handle {
-  constructor(shared, hasBuffers = false) {
+  constructor(shared, hasBuffers = false, namespace = Namespace.DEFAULT) {
     this.shared = shared;
+    this.namespace = namespace;
     this.isMarked = false;
     /** Whether commands and messages are checked. A presence takes whatever Redis clients take. */
     this.isStrict = false;
@@ -39,8 +42,12 @@ class Handle {
   }
 
   connect() {
-    this.lane = this.shared.native.lane(this.number, this.hasBuffers);
+    this.lane = this.openLane(this.number, this.hasBuffers);
     this.driverLane = undefined;
+  }
+
+  openLane(number, hasBuffers) {
+    return this.shared.native.lane(number, hasBuffers, this.namespace.db, this.namespace.keyPrefix);
   }
 
   /** Joins the cluster again, for a server that starts after its shutdown, as it does for each suite of `@colyseus/testing`. */
@@ -85,7 +92,7 @@ class Handle {
     return this.shared.askWithinLimit((call) => {
       if (this.isStrict) checkCommand(words);
       // Fake timers of a game's tests can hold `queueMicrotask` back, but no promise.
-      if (this.lane.command(call, spread(words), manner) === true) Promise.resolve().then(() => this.lane.endTurn());
+      if (this.lane.command(call, spread(words, this.namespace), manner) === true) Promise.resolve().then(() => this.lane.endTurn());
     });
   }
 
@@ -94,7 +101,7 @@ class Handle {
     return this.shared.askWithinLimit((call) => {
       if (!Array.isArray(commands)) throw new TypeError("a transaction must be an array of commands");
       if (this.isStrict) commands.forEach(checkCommand);
-      this.lane.transaction(call, commands.map(spread), manner);
+      this.lane.transaction(call, commands.map((words) => spread(words, this.namespace)), manner);
     });
   }
 
@@ -125,7 +132,7 @@ class Handle {
   /** Returns the queue of the driver, whose calls keep an order of their own, as on the connection of RedisDriver. */
   driverQueue() {
     this.shared.use();
-    return (this.driverLane ??= this.shared.native.lane(this.shared.next(), false));
+    return (this.driverLane ??= this.openLane(this.shared.next(), false));
   }
 
   drive(name, ...words) {

@@ -31,6 +31,15 @@ function noteRemoval(room, removal) {
   removal.then(end, end);
 }
 
+/** The handles of the drivers on each node, by the tag of their namespace. */
+const drivers = new WeakMap();
+
+/** Records where a driver lists rooms. That need not be the database and the key prefix of the presence. */
+function noteDriver(handle) {
+  if (!drivers.has(handle.shared)) drivers.set(handle.shared, new Map());
+  drivers.get(handle.shared).set(handle.namespace.tag, handle);
+}
+
 class Lobby {
   constructor(presence) {
     this.presence = presence;
@@ -63,8 +72,14 @@ class Lobby {
   }
 
   /** Returns the ids of all rooms. Their rows would be many times as large. */
-  listedIds() {
-    return this.presence.handle.command(["HKEYS", ROOMS]);
+  async listedIds() {
+    return (await Promise.all(this.handles().map((handle) => handle.command(["HKEYS", ROOMS])))).flat();
+  }
+
+  /** Returns one handle for each namespace in which the rooms of a lobby may be listed. */
+  handles() {
+    const { handle } = this.presence;
+    return [...new Map(drivers.get(handle.shared)).set(handle.namespace.tag, handle).values()];
   }
 
   /** A room of this process is shown to lobbies, or no more. */
@@ -100,7 +115,7 @@ class Lobby {
     const rooms = [...this.known];
     if (rooms.length === 0) return undefined;
     // A read of the driver waits for the listings that this process is writing.
-    await this.presence.handle.driverHas("");
+    await Promise.all(this.handles().map((handle) => handle.driverHas("")));
     const listed = new Set(await this.listedIds());
     for (const room of rooms) {
       if (listed.has(room) || !this.known.delete(room)) continue;
@@ -152,4 +167,4 @@ class Lobby {
   }
 }
 
-module.exports = { Lobby, LOBBY, noteRemoval };
+module.exports = { Lobby, LOBBY, noteDriver, noteRemoval };

@@ -243,7 +243,7 @@ class Node extends Commands {
 
   /** The page for the game's own server, and options for Redis clients. */
   get ports() {
-    return new Ports(this.handle.shared);
+    return new Ports(this.handle.shared, this.handle.namespace);
   }
 
   /** The same commands, whose replies are buffers in place of strings. */

@@ -6,12 +6,13 @@
 
 const { EventEmitter } = require("node:events");
 const { isOutage, warnOfWrite } = require("./client/bookkeeping.cjs");
+const { QuorateError } = require("./error.cjs");
 const { BACKGROUND, PATIENT } = require("./handle.cjs");
 const { Leaderboard } = require("./leaderboard.cjs");
 const { Lobby, LOBBY } = require("./lobby.cjs");
 const { LostMessages } = require("./matchmaking/lost-messages.cjs");
 const { isJoinStep } = require("./internals/colyseus/ipc.cjs");
-const { isCalledByColyseus, isChoosingProcess, isUnlockOfJoin, meetColyseus, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
+const { isCalledByColyseus, isChoosingProcess, isUnlockOfJoin, lineInUse, meetColyseus, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
 const { Phases } = require("./matchmaking/outage-retries.cjs");
 const { Ports } = require("./client/ports.cjs");
 const { checkReply } = require("./process/projects.cjs");
@@ -67,6 +68,9 @@ function record(list) {
 
 const isOwnProcess = (presence, processId) => presence.subscriptions.listenerCount(PROCESS_TOPICS + processId) > 0;
 
+/** Whether the presence replaces one of Colyseus 0.15, some of whose calls have other results. */
+const isOfLine15 = (presence) => (presence.colyseus.line ?? lineInUse()) === "0.15";
+
 function moveListeners(topic, from, to) {
   for (const listener of from.rawListeners(topic)) to.addListener(topic, listener);
   from.removeAllListeners(topic);
@@ -98,7 +102,7 @@ class ClusterPresence extends Leaderboard {
 
   async subscribe(topic, callback) {
     this.subscriptions.addListener(topic, callback);
-    if (`${topic}`.startsWith(PROCESS_TOPICS)) {
+    if (String(topic).startsWith(PROCESS_TOPICS)) {
       this.colyseus.line ??= meetColyseus();
       if (this.handle.shared.isGone) await this.handle.rejoin();
       surviveOutages();
@@ -126,7 +130,7 @@ class ClusterPresence extends Leaderboard {
 
   /** The page for the game's own server, and options for Redis clients. */
   get ports() {
-    return new Ports(this.handle.shared);
+    return new Ports(this.handle.shared, this.handle.namespace);
   }
 
   async channels(pattern = "*") {
@@ -143,7 +147,7 @@ class ClusterPresence extends Leaderboard {
 
   async exists(key) {
     // The presences of Colyseus 0.15 say whether a topic has a subscriber.
-    if (this.colyseus.line === "0.15") return (await this.channels(key)).length > 0;
+    if (isOfLine15(this)) return (await this.channels(key)).length > 0;
     return (await this.handle.command(["EXISTS", key])) === 1;
   }
 
@@ -194,7 +198,7 @@ class ClusterPresence extends Leaderboard {
 
   hset(key, field, value) {
     // An `await` here would keep the value in memory until the answer comes.
-    if (key !== ROOM_COUNTS) return this.handle.command(["HSET", key, field, value]).then((count) => count > 0);
+    if (key !== ROOM_COUNTS) return this.handle.command(["HSET", key, field, value]).then(isOfLine15(this) ? Number : Boolean);
     if (isOwnProcess(this, field)) {
       this.phases.isStarting = false;
       this.handle.shared.offerRooms();
@@ -211,15 +215,17 @@ class ClusterPresence extends Leaderboard {
   async hincrbyex(key, field, value, expireInSeconds) {
     this.roomCounts.flush();
     // Colyseus calls the new room next. That call does not depend on the unlock, so it need not wait for it.
-    const isUnlock = value === -1 && `${key}`.startsWith(JOIN_COUNTS) && isUnlockOfJoin();
+    const isUnlock = value === -1 && String(key).startsWith(JOIN_COUNTS) && isUnlockOfJoin();
     const commands = [
       ["HINCRBY", key, field, value],
       ["EXPIRE", key, expireInSeconds],
     ];
+    // An array among the arguments is spread. Redis runs neither command if one then has a wrong number of them.
+    if (commands[0].flat().length !== 4 || commands[1].flat().length < 3) throw new QuorateError("EXECABORT", "EXECABORT Transaction discarded because of previous errors.");
     const written = this.handle.transaction(commands, isUnlock ? PATIENT | BACKGROUND : PATIENT);
-    if (`${key}`.startsWith(JOIN_COUNTS)) this.handle.shared.admission.track(written);
+    if (String(key).startsWith(JOIN_COUNTS)) this.handle.shared.admission.track(written);
     // Colyseus would not catch the error. Its next step fails too, and refuses the join.
-    const [sum] = await written.catch((error) => (isOutage(error) && `${key}`.startsWith(JOIN_COUNTS) ? [] : Promise.reject(error)));
+    const [sum] = await written.catch((error) => (isOutage(error) && String(key).startsWith(JOIN_COUNTS) ? [] : Promise.reject(error)));
     // An increment that failed is told by no value, as with Redis.
     return typeof sum === "number" ? sum : undefined;
   }
@@ -306,7 +312,7 @@ class ClusterPresence extends Leaderboard {
   shutdown() {
     this.roomCounts.flush();
     // A remote call that is under way still gets its reply, and then unsubscribes by itself.
-    for (const topic of this.subscriptions.eventNames().filter((one) => !one.startsWith("ipc:"))) {
+    for (const topic of this.subscriptions.eventNames().filter((one) => !String(one).startsWith("ipc:"))) {
       moveListeners(topic, this.subscriptions, this.suspended);
       // A node that has stopped has no subscriptions either.
       this.handle.unsubscribe(topic).catch(() => {});

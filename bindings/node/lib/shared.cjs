@@ -11,6 +11,7 @@ const { context, removeAtExit } = require("./process/context.cjs");
 const { QuorateError } = require("./error.cjs");
 const { Handle } = require("./handle.cjs");
 const { checkNode } = require("./internals/node/check.cjs");
+const { Namespace } = require("./namespace.cjs");
 const { NativeNode } = require("./native.cjs");
 const { checkProject } = require("./process/projects.cjs");
 const { ServerReport } = require("./hosting/server-report.cjs");
@@ -415,13 +416,15 @@ function refusal(error) {
 
 /**
  * Uses the node with these options; without options the one that this process shares. It is started when it is not there yet.
+ * `db` and `keyPrefix` belong to the handle, and do not choose the node.
  *
  * @returns {Handle}
  */
-function open(options) {
+function open(given) {
+  const [namespace, options] = Namespace.split(given);
   if (options === undefined) {
     const [first] = nodes.values();
-    if (first) return new Handle(first);
+    if (first) return new Handle(first, false, namespace);
   }
   const key = text(options ?? {});
   let shared = nodes.get(key);
@@ -429,7 +432,7 @@ function open(options) {
     shared = new Shared(key, key);
     nodes.set(key, shared);
   }
-  return new Handle(shared);
+  return new Handle(shared, false, namespace);
 }
 
 /** Starts a node that nobody else in this process uses. */

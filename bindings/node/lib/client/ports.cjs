@@ -65,12 +65,14 @@ function withSlash(request, path) {
 class Ports {
   /** @type {Shared} */
   #shared;
+  #namespace;
 
-  /** @param {Shared} shared */
-  constructor(shared) {
+  /** @param {Shared} shared @param {{ db: number, keyPrefix: string }} namespace that of the owner of these ports */
+  constructor(shared, namespace) {
     if (!shared.native.httpGet)
       throw new QuorateError("CONFIG", "ports need the addon, and there is none for this platform");
     this.#shared = shared;
+    this.#namespace = namespace;
   }
 
   /** @type {import("./ports").Ports["addresses"]} */
@@ -126,13 +128,14 @@ class Ports {
     const login =
       shared.privateRedis ?? /** @type {Login} */ (JSON.parse(shared.native.openPrivateRedis(shared.next())));
     shared.privateRedis = login;
-    return { ...login };
+    const { db, keyPrefix } = this.#namespace;
+    return { ...login, ...(db > 0 && { db }), ...(keyPrefix !== "" && { keyPrefix }) };
   }
 
   /** @type {import("./ports").Ports["nodeRedis"]} */
   nodeRedis() {
-    const { password, ...socket } = this.ioredis();
-    return { socket, password };
+    const { host, port, password, db } = this.ioredis();
+    return { socket: { host, port }, password, ...(db !== undefined && { database: db }) };
   }
 }
 

@@ -23,9 +23,9 @@ export interface Ports {
   handler(options?: { path?: string }): RequestHandler;
   /**
    * Returns the connection options for ioredis and BullMQ to reach this process' node. This works without the node's
-   * `redis` option.
+   * `redis` option. The options of a presence include its `db` and `keyPrefix`, if it has any.
    */
-  ioredis(): { host: string; port: number; password: string };
-  /** Like `ioredis`, but returns the options for `createClient` of node-redis. */
-  nodeRedis(): { socket: { host: string; port: number }; password: string };
+  ioredis(): { host: string; port: number; password: string; db?: number; keyPrefix?: string };
+  /** Like `ioredis`, but returns the options for `createClient` of node-redis. They include no key prefix. */
+  nodeRedis(): { socket: { host: string; port: number }; password: string; database?: number };
 }

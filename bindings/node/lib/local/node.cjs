@@ -73,7 +73,8 @@ function localNode(missing) {
       this.hasCopy = true;
       this.wake = wake;
       this.items = [];
-      this.keys = new Keyspace();
+      /** The keyspaces by database number, each made at its first use. */
+      this.databases = new Map();
       this.lanes = new Map();
       this.responders = new Map();
       this.asked = new Map();
@@ -109,8 +110,9 @@ function localNode(missing) {
       }
     }
 
-    lane(number, asBuffers) {
-      return new Lane(this, number, asBuffers);
+    lane(number, asBuffers, database = 0, keyPrefix = "") {
+      if (!this.databases.has(database)) this.databases.set(database, new Keyspace());
+      return new Lane(this, number, asBuffers, this.databases.get(database), keyPrefix);
     }
 
     ready(call) {
@@ -128,7 +130,7 @@ function localNode(missing) {
     }
 
     leave(call) {
-      this.answer(call, () => this.keys.end() ?? null);
+      this.answer(call, () => this.databases.forEach((keys) => keys.end()) ?? null);
     }
 
     status(call) {
@@ -196,15 +198,15 @@ function check(options, missing) {
 
 /** The calls of one object, and what it listens to. */
 class Lane {
-  constructor(node, number, asBuffers) {
-    Object.assign(this, { node, number, asBuffers, named: new Set(), patterns: new Map() });
+  constructor(node, number, asBuffers, keys, keyPrefix) {
+    Object.assign(this, { node, number, asBuffers, keys, keyPrefix, named: new Set(), patterns: new Map() });
     node.lanes.set(number, this);
   }
 
   command(call, words, manner) {
     const asBuffers = (manner & BUFFERS) !== 0;
     if (words.length > 2 && /^brpop$/i.test(text(words[0]))) return this.wait(call, words.slice(1), asBuffers);
-    return this.node.answer(call, () => value(this.node.keys.do(words), asBuffers));
+    return this.node.answer(call, () => value(this.keys.do(words), asBuffers));
   }
 
   /** BRPOP, whose last word is for how many seconds it waits; 0: for ever. */
@@ -212,7 +214,7 @@ class Lane {
     const seconds = Number(text(words.pop()));
     if (!(seconds >= 0)) return this.node.put(FAILURE, call, { code: "ERR", message: "ERR timeout is not a float or out of range" });
     let timer;
-    const end = this.node.keys.wait(words, (taken) => {
+    const end = this.keys.wait(words, (taken) => {
       clearTimeout(timer);
       this.node.put(ANSWER, call, value(taken, asBuffers));
     });
@@ -226,7 +228,7 @@ class Lane {
   transaction(call, commands, manner) {
     const one = (words) => {
       try {
-        return value(this.node.keys.do(words), (manner & BUFFERS) !== 0);
+        return value(this.keys.do(words), (manner & BUFFERS) !== 0);
       } catch ({ code, message }) {
         return { code, message };
       }
@@ -235,7 +237,7 @@ class Lane {
   }
 
   driver(call, name, words) {
-    const ask = (...command) => value(this.node.keys.do(command), false);
+    const ask = (command, key, ...rest) => value(this.keys.do([command, this.keyPrefix + key, ...rest]), false);
     this.node.answer(call, () => CALLS[name](ask, ...words));
   }
 

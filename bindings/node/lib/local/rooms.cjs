@@ -43,16 +43,16 @@ const CALLS = {
   findByIds: (ask, ...rooms) => list(rooms.map((room) => ask("HGET", KEY, room))),
   locate: (...words) => CALLS.findOne(...words),
   locateByIds: (...words) => CALLS.findByIds(...words),
-  insert: (ask, row) => ask("HGET", KEY, JSON.parse(row).roomId) === null && CALLS.persist(ask, row),
+  insert: (ask, row) => ask("HGET", KEY, String(JSON.parse(row).roomId)) === null && CALLS.persist(ask, row),
   persist: (ask, row) => {
-    ask("HSET", KEY, JSON.parse(row).roomId, row);
+    ask("HSET", KEY, String(JSON.parse(row).roomId), row);
     return true;
   },
   remove: (ask, room) => ask("HDEL", KEY, room) === 1,
   removeOf: (ask, room, process) => JSON.parse(ask("HGET", KEY, room))?.processId === process && CALLS.remove(ask, room),
   cleanup: (ask, process) => {
     const rows = all(ask).map((text) => JSON.parse(text));
-    return rows.filter(({ processId, roomId }) => processId === process && CALLS.remove(ask, roomId)).length;
+    return rows.filter(({ processId, roomId }) => processId === process && CALLS.remove(ask, String(roomId))).length;
   },
   clear: (ask) => {
     ask("DEL", KEY);

@@ -41,6 +41,8 @@ const guarded = new WeakSet();
  * @type {Map<string, string>}
  */
 const known = new Map();
+/** @type {string | undefined} */
+let onlyLine;
 
 /** Returns the files of the callers, as they were loaded and not as source maps name them. */
 const callingFiles = () => currentFrames(FRAMES_MAX).map((site) => String(site.getFileName()));
@@ -161,6 +163,7 @@ function meetColyseus() {
   const version = versionOf(file);
   const line = version.split(".").slice(0, 2).join(".");
   known.set(matchMaker, line);
+  onlyLine = new Set(known.values()).size === 1 ? line : undefined;
   if (!LINES.includes(line)) {
     const remedy = "Use one of those, or a quorate that knows this one, or RedisPresence with quorate's Redis port";
     warn(
@@ -176,6 +179,9 @@ function meetColyseus() {
     .catch(() => {});
   return line;
 }
+
+/** Returns the release line of the Colyseus that this process runs, unless it has met none or several. */
+const lineInUse = () => onlyLine;
 
 /** Returns whether Colyseus itself has called the presence, and not the game. */
 function isCalledByColyseus() {
@@ -218,6 +224,7 @@ module.exports = {
   isRemoteRoomCall,
   isSearchOfJoin,
   isUnlockOfJoin,
+  lineInUse,
   meetColyseus,
   promiseForColyseus,
   throwWithStatus,

@@ -1,0 +1,91 @@
+// The conditions and the order of one search for rooms. The addon judges what JSON and Rust's strings can express, and
+// this file judges the rest.
+//
+// Invariant: the addon finds at least the rooms that RedisDriver would, so the rest only ever removes or reorders rows.
+"use strict";
+
+/** With the flag `u`, this matches a surrogate only if it is not half of a pair. Rust's strings cannot hold one. */
+const LONE_SURROGATE = /[\ud800-\udfff]/u;
+
+/** Returns whether the addon reads a value as it is. @param {unknown} value @returns {value is string} */
+const isPlainText = (value) => typeof value === "string" && !LONE_SURROGATE.test(value);
+
+/** The addon reads a lone surrogate in a field's name as U+FFFD, and cannot tell the two apart. @param {string} name */
+const isPlainName = (name) => isPlainText(name) && !name.includes("\ufffd");
+
+/** @param {unknown} value */
+const isPlainValue = (value) =>
+  value === null || typeof value === "boolean" || Number.isFinite(value) || isPlainText(value);
+
+/** Returns whether a row can have a value. An object is equal only to itself. @param {unknown} value */
+const canBeListed = (value) =>
+  isPlainValue(value) || typeof value === "string" || value === undefined || value === Infinity;
+
+/** Colyseus takes every direction but these three as descending. @param {unknown} direction */
+const signOf = (direction) => (direction === 1 || direction === "asc" || direction === "ascending" ? 1 : -1);
+
+class Search {
+  /**
+   * @param {object} conditions
+   * @param {object | undefined} sort
+   * @param {boolean} usesMetadata whether a field that a row lacks is looked up in its metadata, as from Colyseus 0.17 on
+   */
+  constructor(conditions, sort, usesMetadata) {
+    this.conditions = Object.entries(conditions);
+    /** @type {Array<[string, number]>} */
+    this.order = Object.entries(sort ?? {}).map(([name, direction]) => [name, signOf(direction)]);
+    this.usesMetadata = usesMetadata;
+    this.isImpossible = !this.conditions.every(([, value]) => canBeListed(value));
+    const asked = this.conditions.filter(([name, value]) => isPlainName(name) && isPlainValue(value));
+    const hasPlainOrder = this.order.every(([name]) => isPlainName(name));
+    /** Whether the addon gets all conditions and the order. */
+    this.isPlain = hasPlainOrder && asked.length === this.conditions.length;
+    this.isById = asked.some(([name, value]) => name === "roomId" && typeof value === "string");
+    /** The conditions and the order for the addon, as JSON. */
+    this.words = [JSON.stringify(Object.fromEntries(asked)), JSON.stringify(hasPlainOrder ? this.order : [])];
+  }
+
+  /** Returns the object that has a field of a row, if any. @param {any} row @param {string} name */
+  #holderOf(row, name) {
+    if (Object.hasOwn(row, name)) return row;
+    return this.usesMetadata && Object.hasOwn(row.metadata ?? {}, name) ? row.metadata : undefined;
+  }
+
+  /** @param {any} row @param {boolean} isMissingUndefined whether a field that the row lacks equals `undefined` */
+  #matches(row, isMissingUndefined) {
+    return this.conditions.every(([name, value]) => {
+      const holder = this.#holderOf(row, name);
+      return holder ? holder[name] === value : isMissingUndefined && value === undefined;
+    });
+  }
+
+  /** @param {any} one @param {any} other */
+  #compare(one, other) {
+    for (const [name, sign] of this.order) {
+      const [a, b] = [one, other].map((row) => this.#holderOf(row, name)?.[name]);
+      if (a > b) return sign;
+      if (a < b) return -sign;
+    }
+    return 0;
+  }
+
+  /** Returns whether the addon's first row for a plain search is the right one, although it has used the metadata. @param {any} row */
+  confirms(row) {
+    if (this.usesMetadata) return true;
+    const isOwn = (/** @type {[string, unknown]} */ [name]) => Object.hasOwn(row, name);
+    return this.conditions.every(isOwn) && this.order.every(isOwn);
+  }
+
+  /**
+   * Applies to the addon's rows what it has not judged.
+   *
+   * @param {any[]} rows
+   * @param {boolean} isMissingUndefined whether a field that a row lacks equals `undefined`, as up to Colyseus 0.16
+   */
+  finish(rows, isMissingUndefined) {
+    if (this.isPlain && this.usesMetadata) return rows;
+    return rows.filter((row) => this.#matches(row, isMissingUndefined)).sort((one, other) => this.#compare(one, other));
+  }
+}
+
+module.exports = { Search, isPlainText };
