@@ -2,7 +2,7 @@
 // versions. A "release" here is a deployed version of the game, and a "save" is a snapshot of a room.
 
 import type { RegisteredHandler, Router, Server, ServerOptions } from "@colyseus/core";
-import type { NodeOptions } from "./index.js";
+import type { KeyOptions, NodeOptions } from "./index.js";
 
 export interface AttachOptions {
   /**
@@ -64,7 +64,7 @@ export declare function attach(server: object, options?: AttachOptions): void;
  * node's options to that.
  */
 export declare function defineServer<Rooms extends Record<string, RegisteredHandler>, Routes extends Router>(
-  options?: ServerOptions & { rooms?: Rooms; routes?: Routes; quorate?: NodeOptions & AttachOptions },
+  options?: ServerOptions & { rooms?: Rooms; routes?: Routes; quorate?: NodeOptions & KeyOptions & AttachOptions },
 ): Server<Rooms, Routes>;
 
 /** One way in which the data of a saved room does not fit the release that restores it. */

@@ -163,6 +163,8 @@ class Fleet {
     this.exported = exported;
     this.presence = presence;
     this.driver = driver;
+    /** That of the listings. A room never moves to a process with another. @type {import("../namespace.cjs").Namespace} */
+    this.namespace = driver.handle.namespace;
     this.takesRooms = !isStandaloneMatchMaker;
     /** False on platforms without the native addon, where the node cannot reach other processes. */
     this.hasCluster = "connect" in presence.handle.shared.native;

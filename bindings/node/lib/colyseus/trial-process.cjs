@@ -51,7 +51,7 @@ async function librariesFor(Game) {
  *
  * @param {import("./rehearse/trial.cjs").Move} request
  */
-async function defineExported({ name, className, options, packages }) {
+async function defineExported({ name, className, options, packages, namespace }) {
   const exported = await loaded;
   const isRoom = (/** @type {any} */ value) => typeof value?.prototype?.allowReconnection === "function";
   const all = [...new Set([exported, exported.default].flatMap((one) => Object.values(one ?? {})).filter(isRoom))];
@@ -62,7 +62,7 @@ async function defineExported({ name, className, options, packages }) {
   let server = Fleet.latest?.server;
   if (!server) {
     const { ClusterDriver, ClusterPresence } = require("../../index.cjs");
-    const presence = new ClusterPresence();
+    const presence = new ClusterPresence(namespace);
     server = new core.Server({ greet: false, presence, driver: new ClusterDriver(presence) });
     (Game[PLAN] ?? moving).attach(server, { packages });
   }

@@ -26,6 +26,13 @@ class Exiting extends Counter {
   }
 }
 
+class Numbered extends Counter {
+  onCreate({ pin = 482913 }) {
+    this.roomId = pin;
+    super.onCreate();
+  }
+}
+
 class Unsavable extends Counter {
   onJoin() {
     this.seen = new WeakSet();
@@ -38,11 +45,16 @@ const movableRooms = () => ({
   unscheduled: defineRoom(movable(Counter, { saveEveryMs: 0 })),
   unsavable: defineRoom(movable(Unsavable)),
   exiting: defineRoom(movable(Exiting)),
+  numbered: defineRoom(movable(Numbered)),
 });
 
 const server = defineServer({
   greet: false,
-  rooms: { ...(process.env.ONLY_PLAIN ? {} : movableRooms()), plain: defineRoom(Counter) },
+  rooms: {
+    ...(process.env.ONLY_PLAIN ? {} : movableRooms()),
+    plain: defineRoom(Counter),
+    plainNumbered: defineRoom(Numbered, { pin: 7 }),
+  },
   express: (app) => void app.get("/own", (_, response) => response.send("own")),
   ...JSON.parse(process.argv[2]),
 });

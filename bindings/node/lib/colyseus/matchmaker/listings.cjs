@@ -4,6 +4,7 @@
 // Invariant: a former owner neither removes nor replaces the listing of a later one.
 "use strict";
 
+const { BOUND, Handle } = require("../../handle.cjs");
 const { isInJoinById } = require("../../internals/colyseus/matchmaker.cjs");
 const { scopes } = require("../tasks/scopes.cjs");
 const { Gaps } = require("./waiting-searches.cjs");
@@ -20,6 +21,10 @@ const PAUSE_MAX_MS = 8_000;
 const TWIN_WAIT_MS = 5_000;
 const POLL_MS = 25;
 const POLL_MAX_MS = 500;
+
+/** A game may ask for a room by a number, but gaps are known by the text of the id. @param {any} conditions */
+const withTextId = (conditions) =>
+  typeof conditions.roomId === "number" ? { ...conditions, roomId: String(conditions.roomId) } : conditions;
 
 class Listings {
   /** Whether this Colyseus lists a room by `insert`, which it calls right after `onCreate`. Earlier versions do not. */
@@ -39,6 +44,8 @@ class Listings {
   #duplicates = new WeakSet();
   /** @type {Map<string, Promise<boolean>>} */
   #justRemoved = new Map();
+  /** @type {Handle | undefined} */
+  #rows;
 
   /** @param {import("../fleet.cjs").Fleet} fleet @param {any} driver @param {any} presence */
   constructor(fleet, driver, presence) {
@@ -57,7 +64,8 @@ class Listings {
       if (row && isHidden(row.roomId)) return (await driver.query(conditions, sort))[0];
       const mayWait = !row && !this.#isCalledInRestore();
       if (mayWait && (await awaitOnlyRoom(fleet, conditions))) row = await this.find(conditions, sort);
-      if (!row && mayWait && (await this.#gaps.awaitMissed(conditions))) row = await this.find(conditions, sort);
+      if (!row && mayWait && (await this.#gaps.awaitMissed(withTextId(conditions))))
+        row = await this.find(conditions, sort);
       if (row?.locked && isJoinById) row = (await fleet.machinery?.lockedRooms.open(row)) ?? row;
       // Colyseus always asks for `private: false`. A further filter, such as a room code, may stand for one room.
       if (!row && mayWait && locked === false && Object.keys(filters).length > 1)
@@ -196,6 +204,14 @@ class Listings {
     };
   }
 
+  /** Returns a handle in the driver's namespace. The driver's own would retry a write after the room is lost. */
+  #handleForRows() {
+    const { namespace, node } = this.fleet;
+    if (namespace.tag === "") return /** @type {any} */ (node).handle;
+    // This handle must not keep the node from leaving.
+    return (this.#rows ??= Object.assign(new Handle(this.driver.handle.shared, false, namespace), { isMarked: true }));
+  }
+
   /** Writes a listing over that of the former owner. Returns false if this process has lost the room meanwhile. @param {any} row */
   async replace(row) {
     // Cancel any pending retry of a removal, which would delete the new listing.
@@ -203,7 +219,7 @@ class Listings {
     const match = this.fleet.matches.get(row.roomId);
     try {
       if (!(await match?.isOwner())) return false;
-      await this.fleet.node.bound.hset(ROOMS, row.roomId, JSON.stringify(row));
+      await this.#handleForRows().command(["HSET", ROOMS, row.roomId, JSON.stringify(row)], BOUND);
       return true;
     } finally {
       // The room may have ended meanwhile, so that its removal has come before this write. Every join would then fail.

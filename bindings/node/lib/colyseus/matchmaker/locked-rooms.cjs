@@ -21,7 +21,7 @@ class LockedRooms {
   }
 
   listen() {
-    return this.fleet.node.subscribe(CHANNEL, (text) => {
+    return this.fleet.node.subscribe(CHANNEL + this.fleet.namespace.tag, (text) => {
       const [ms, key, roomId] = text.split("\n");
       this.#announced.delete(key);
       this.#announced.set(key, { roomId, end: performance.now() + Number(ms) });
@@ -35,7 +35,10 @@ class LockedRooms {
   /** @param {import("../../internals/colyseus/core.cjs").Room} room @param {string} identity that of the absent player @param {number} ms */
   announce({ roomName, roomId }, identity, ms) {
     const [ofOptions] = identity.split(" ");
-    if (ofOptions) this.fleet.node.send(CHANNEL, `${ms}\n${roomName} ${ofOptions}\n${roomId}`).catch(() => {});
+    if (ofOptions)
+      this.fleet.node
+        .send(CHANNEL + this.fleet.namespace.tag, `${ms}\n${roomName} ${ofOptions}\n${roomId}`)
+        .catch(() => {});
   }
 
   /**

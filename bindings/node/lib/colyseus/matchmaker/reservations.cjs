@@ -39,8 +39,9 @@ class Reservations {
     fleet.node.on("lost", ({ cause }) => cause === "link" && this.#repeat());
   }
 
-  /** Notes the listing that a search has found. @param {{ roomId: string, processId: string }} row */
-  noteFound({ roomId, processId }) {
+  /** Notes the listing that a search has found. @param {{ roomId: string | number, processId: string }} row */
+  noteFound({ roomId: id, processId }) {
+    const roomId = String(id);
     this.#owners.delete(roomId);
     this.#owners.set(roomId, processId);
     if (this.#owners.size > OWNERS_MAX) this.#owners.delete(String(this.#owners.keys().next().value));

@@ -26,6 +26,7 @@ class Singletons {
   /** @param {import("../fleet.cjs").Fleet} fleet */
   constructor(fleet) {
     this.fleet = fleet;
+    this.key = KEY + fleet.namespace.tag;
   }
 
   /** Calls `build` unless the room exists. @param {import("../room/match.cjs").Match} match @param {() => Promise<void>} build */
@@ -34,7 +35,7 @@ class Singletons {
     const name = match.room.roomName;
     const end = performance.now() + WAIT_MAX_MS;
     for (let pause = LOOK_MS; performance.now() < end; pause = await sleep(pause, backOff(pause))) {
-      const lock = await node.claim(`${KEY}:${name}`);
+      const lock = await node.claim(`${this.key}:${name}`);
       try {
         const listing = await listings.find({ name });
         if (listing) {
@@ -43,7 +44,7 @@ class Singletons {
         }
         if (!lock || (await this.#isComing(name))) continue;
         await build();
-        return void (await node.hset(KEY, name, match.room.roomId));
+        return void (await node.hset(this.key, name, match.room.roomId));
       } finally {
         if (lock) await this.fleet.release(lock, undefined);
       }
@@ -54,7 +55,7 @@ class Singletons {
   /** Returns whether the room is about to be listed. @param {string} name */
   async #isComing(name) {
     const { node, vacantRooms } = this.fleet;
-    const roomId = await node.hget(KEY, name);
+    const roomId = await node.hget(this.key, name);
     if (roomId === null) return false;
     if (await node.owner(PREFIX + roomId)) return true;
     if (!(await vacantRooms.canBeRestored(unpack(await node.saved(PREFIX + roomId))))) return false;

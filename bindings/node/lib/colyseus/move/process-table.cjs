@@ -133,6 +133,8 @@ class Processes {
     const rows = Object.entries(await this.fleet.node.hgetall(PROCESSES));
     /** @type {Map<string, Row>} */
     const table = new Map(rows.map(([id, row]) => [id, this.#parse(row)]));
+    // A process of another namespace can take none of this game's rooms.
+    for (const row of table.values()) if ((row.namespace ?? "") !== this.fleet.namespace.tag) row.isStandalone = true;
     this.someIgnoreHeartbeats = [...table.values()].some((row) => !row.readsHeartbeats);
     return table;
   }
@@ -215,6 +217,7 @@ class Processes {
         isStandalone: !fleet.takesRooms,
         sign: fleet.peers.own,
         readsHeartbeats: true,
+        namespace: fleet.namespace.tag || undefined,
       };
       [this.#announcedRooms, this.#announcedTypes] = [row.rooms, types?.all().length ?? 0];
       const name = process.env.QUORATE_RELEASE || (row.kinds.length > 0 && row.release?.slice(0, RELEASE_DIGITS));

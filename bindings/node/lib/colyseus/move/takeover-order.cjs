@@ -18,6 +18,7 @@ const { createHash } = require("node:crypto");
  * @property {number} rooms
  * @property {boolean} isLeaving
  * @property {boolean} [isStandalone]
+ * @property {string} [namespace] the tag of its database and key prefix, unless these are the default
  * @property {import("../../client/life-sign.cjs").Sign} [sign] missing up to quorate 0.5
  * @property {boolean} [readsHeartbeats] whether it applies the heartbeats of `schedule.cjs`; missing up to quorate 0.5
  */

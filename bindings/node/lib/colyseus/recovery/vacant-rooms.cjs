@@ -172,7 +172,8 @@ class VacantRooms {
     const saved = unpack(bytes);
     if (!bytes) return;
     const isOurs = saved ? fleet.types.isDefined(saved.name) : fleet.types.marks().includes(markOf(bytes));
-    if (!isOurs) return;
+    // The save of another namespace waits for the processes of its own game.
+    if (!isOurs || (saved && !saved.lacks && (saved.namespace ?? "") !== fleet.namespace.tag)) return;
     if (saved && (await fleet.peers.isReturning(saved.owner?.sign))) {
       const endWait = fleet.listings.expectOwner(roomId, saved);
       try {

@@ -27,6 +27,7 @@ function requestFor({ fleet, room, plan }) {
     className: plan.Game.name,
     options: { version, holdSeats: holdsSeats, leaveOut: [...leaveOut] },
     packages: fleet.settings.packages,
+    namespace: { db: fleet.namespace.db, keyPrefix: fleet.namespace.keyPrefix },
   };
 }
 

@@ -28,6 +28,7 @@ const OUTPUT_MAX = 2_000;
  * @property {string} className
  * @property {object} options the options for `movable`, for a module that exports only the class
  * @property {object} packages that option of `attach`, for such a module
+ * @property {{ db: number, keyPrefix: string }} namespace those options of the driver, for such a module
  * @property {{ roomId: string, bytes: Buffer }} [save] Without it, the process only loads the game.
  */
 /** @typedef {{ step: "rehearse", samples: import("./samples.cjs").Sample[], playMs: number }} Rehearsal */

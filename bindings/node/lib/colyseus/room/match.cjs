@@ -96,7 +96,7 @@ class Match {
     );
     activity.tracksPromises = !this.hasHooks;
     watchPromises();
-    this.family = familyFor(internals.line, room.roomName, plan.version);
+    this.family = familyFor(internals.line + fleet.namespace.tag, room.roomName, plan.version);
     this.shape = Shape.of(internals.trees, plan.State);
     /** @type {Seats} */
     this.seats = new Seats(this);
@@ -155,6 +155,8 @@ class Match {
       fleet.monitor.noteRoom(this.activity);
       const run = () => this.activity.run("onCreate", () => onCreate(options, { restored: Boolean(arrival) }));
       await (arrival ? arrival.runOnCreate(this.activity, run) : run());
+      // Claims, URLs and other processes know the room by the text of its id, and a restore gives it that text too.
+      if (typeof room.roomId === "number") room.roomId = String(room.roomId);
       // Turning `autoDispose` on starts a new timer.
       internals.postponeWaitForFirstPlayer(room);
       isIntercepted = true;
@@ -166,7 +168,7 @@ class Match {
         );
       }
       this.shape = Shape.of(internals.trees, this.hasSchema ? room.state.constructor : undefined);
-      this.kind = kindFor(internals.line, room.roomName, plan.version, this.shape);
+      this.kind = kindFor(internals.line + fleet.namespace.tag, room.roomName, plan.version, this.shape);
       if (arrival) await arrival.host(this);
       else if (!(await this.#begin(room.roomId === givenId))) return;
       this.stage = "playing";

@@ -83,7 +83,8 @@ class RoomTypes {
    * @param {{ name: string, plan: Plan }} type
    */
   #marksOf({ name, plan }) {
-    const { line, trees } = this.internals;
+    const { trees } = this.internals;
+    const line = this.internals.line + this.fleet.namespace.tag;
     return [kindFor(line, name, plan.version, Shape.of(trees, plan.State)), familyFor(line, name, plan.version)];
   }
 
@@ -119,7 +120,7 @@ class RoomTypes {
     const type = this.all().find((one) => one.name === name);
     if (!type) throw new Error(`the next process has no movable room '${name}'`);
     if (!this.#marksOf(type).includes(String(family ?? kind)))
-      throw new Error("the next process has another 'version' or line of Colyseus");
+      throw new Error("the next process has another 'version' or line of Colyseus, or another db or keyPrefix");
     if (type.plan.State) this.checkSchema(type.name, shape, Shape.of(this.internals.trees, type.plan.State));
   }
 

@@ -34,6 +34,7 @@ const SUMMARY_LENGTH = 36;
  * @property {object} listing
  * @property {unknown} [state] the typed state, in a save without `contents`
  * @property {unknown} [cached] what `onCacheRoom` returned
+ * @property {string} [namespace] the tag of the game's database and key prefix, unless these are the default
  * @property {string} [family]
  * @property {string} [kind]
  * @property {boolean} [hasRestoreHook] whether the room had `onRestoreRoom`; missing before quorate 0.5

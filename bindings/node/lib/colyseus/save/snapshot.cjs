@@ -155,6 +155,7 @@ function captureParts(match, isOnlyState) {
     name: match.room.roomName,
     options: match.options,
     family: match.family,
+    ...(match.fleet.namespace.tag !== "" && { namespace: match.fleet.namespace.tag }),
     kind: match.kind,
     shape: match.shape.description,
     isPlanned: false,
