@@ -13,8 +13,8 @@ install_colyseus() {
     "$root"/bindings/node/test/shapes/*.mjs "$root"/benches/play/*.mjs
   cd "$cache" || exit 1
   # A copy, so that `quorate/colyseus` finds the Colyseus of this folder. QUORATE_TEST_SOURCE names another folder to copy.
-  rm -rf edits node_modules/quorate && mkdir node_modules/quorate || exit 1
-  cp -r "$here/edits" . && cp -r "${QUORATE_TEST_SOURCE:-$root/bindings/node}"/{package.json,*js,bin,lib} node_modules/quorate/ || exit 1
+  rm -rf compare edits node_modules/quorate && mkdir node_modules/quorate || exit 1
+  cp -r "$here"/{compare,edits} . && cp -r "${QUORATE_TEST_SOURCE:-$root/bindings/node}"/{package.json,*js,bin,lib} node_modules/quorate/ || exit 1
 }
 
 install_released() { # in the folder of a line: the JavaScript of release 0.3.0 as `quorate-released`, and of later ones as `quorate-VERSION`
