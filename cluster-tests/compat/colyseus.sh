@@ -1,5 +1,6 @@
 # Plays Colyseus games of 0.15 to 0.18 whose processes are the cluster themselves (ClusterPresence, ClusterDriver), with
-# two and four processes; compares the 33 methods with RedisPresence; kills, stalls and replaces processes, also by PM2.
+# two and four processes; kills, stalls and replaces processes, also by PM2.
+# `compare` plays seeded calls of the presence, the driver and the matchmaker beside RedisPresence and RedisDriver.
 # The words from `moves` on are about rooms that move; --rounds and --rooms size those with many players.
 # `counts` checks that each kind of reader sees the counts of clients that joins have kept out of the log.
 # `edits` moves rooms between edited releases of a game; colyseus/edits.mjs lists its options.
@@ -12,8 +13,8 @@
 # `port` plays a game with RedisPresence at the Redis ports of three nodes, and again with bound keys and kills.
 # Invariant: what cannot be installed or started fails; the redis-server beside which things are measured is the test's own.
 options="[--redis] [--line 0.18|0.17|0.16|0.15|CORE+TRANSPORT]... [--rounds N] [--rooms N]
-  [port|play|counts|oldest|tools|compare|death|reload|overload|moves|shapes|deploys|stalls|browser|deploy|kill|kill-apart|freeze|cut|saving|recreate|upgrade]...
-  [edits [-- OPTION...]] [waiting [-- SEED]] [play-cost [-- FLEET/GAME[:ROOMS]...]] [crashes [-- kill|container|cut [chromium]]] [reliable-cost]"
+  [port|play|counts|oldest|tools|death|reload|overload|moves|shapes|deploys|stalls|browser|deploy|kill|kill-apart|freeze|cut|saving|recreate|upgrade]...
+  [compare [-- --seeds N|FIRST-LAST]] [edits [-- OPTION...]] [waiting [-- SEED]] [play-cost [-- FLEET/GAME[:ROOMS]...]] [crashes [-- kill|container|cut [chromium]]] [reliable-cost]"
 
 words=() lines=() place=embedded rounds=2 rooms= wrapper=()
 while (($#)); do
@@ -94,7 +95,12 @@ for word in "${words[@]}"; do
     # Each transport of 0.18 on npm needs a later core, and 0.17.1 does not load with its own dependencies.
     oldest) for line in 0.18.0+0.17.13 0.17.28+0.17.8 0.16.0+0.16.0 0.15.0+0.15.0; do run "$line" 300 presence.mjs "$place"; done ;;
     tools) [[ $place == redis ]] || run 0.18 600 tools.mjs "$root/deploy/game" ;;
-    compare) [[ $place == redis ]] || run "$newest" 200 compare.mjs ;;
+    compare)
+      manual=$root/docs/redis/from-redis-presence.md
+      for line in "${lines[@]}"; do
+        [[ $place == redis ]] || QUORATE_TEST_ADDON=quorate run "$line" 1800 compare.mjs "$manual" "$@"
+      done
+      ;;
     death) run "$newest" 500 death.mjs "$place" ;;
     reload) [[ $place == redis ]] || run "$newest" 300 reload.mjs ;;
   esac

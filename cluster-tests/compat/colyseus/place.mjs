@@ -12,11 +12,11 @@ let folder;
 
 const addon = () => import(process.env.QUORATE_TEST_ADDON ?? "quorate");
 
-/** `{ presence, driver }` for a Server of Colyseus. */
-export async function services(place) {
+/** `{ presence, driver }` for a Server of Colyseus. `keys` may have the options `db` and `keyPrefix`. */
+export async function services(place, keys = {}) {
   if (place.redis) {
     const [host, port] = place.redis.split(":");
-    const options = () => ({ host, port: Number(port) });
+    const options = () => ({ host, port: Number(port), ...keys });
     const [{ RedisPresence }, { RedisDriver }] = await Promise.all([
       import("@colyseus/redis-presence"),
       import("@colyseus/redis-driver"),
@@ -25,7 +25,7 @@ export async function services(place) {
   }
   if (place.cluster) {
     const { ClusterPresence, ClusterDriver } = await addon();
-    const presence = new ClusterPresence(place.cluster);
+    const presence = new ClusterPresence({ ...place.cluster, ...keys });
     return { presence, driver: new ClusterDriver(presence) };
   }
   return {};

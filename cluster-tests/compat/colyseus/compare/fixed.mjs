@@ -1,14 +1,12 @@
 // The 33 methods of a Colyseus presence, case by case: the published RedisPresence on a real redis-server beside ClusterPresence.
-// Owns: running both, and telling where they differ. Does not own: the cases (`cases.mjs`, `talk.mjs`). Invariant: a difference
-// is either listed here with its reason or fails; a listed one that is none any more fails too.
+// Owns: running both, and telling where they differ. Does not own: the cases (`cases.mjs`, `talk.mjs`). Invariant: any difference
+// fails.
 import { inspect, isDeepStrictEqual } from "node:util";
 import { start, within } from "../harness.mjs";
 import { embedded, redisServer, services } from "../place.mjs";
 import { cases } from "./cases.mjs";
 import { talks } from "./talk.mjs";
 
-/** Differences that are meant, by the name of the case. */
-const INTENDED = new Map([]);
 /** Answers that Redis gives in no order of their own. */
 const UNORDERED = new Set(["smembers", "sinter"]);
 
@@ -94,29 +92,20 @@ async function throwing(place, topic) {
   return caught;
 }
 
-const redis = await redisServer();
-const cluster = embedded();
-// This process is one of three, so that answers come from a cluster and not from one node.
-const others = [await start(cluster.place(0)), await start(cluster.place(1))];
-const [expected, actual] = [await runAll(redis.place()), await runAll(cluster.place(2))];
-
-let [equal, different, methods] = [0, 0, new Set()];
-for (const [, calls] of cases) for (const call of calls) if (Array.isArray(call)) methods.add(call[0]);
-for (const [title, right] of expected) {
-  const same = isDeepStrictEqual(actual.get(title), right);
-  const reason = INTENDED.get(title);
-  if (same && !reason) {
-    equal++;
-  } else if (!same && reason) {
-    console.log(`meant   ${title}: ${reason}`);
-  } else {
-    different++;
-    const show = (value) => inspect(value, { depth: 6, breakLength: 160, maxArrayLength: 30 });
-    console.log(`FAILED  ${title}:${same ? " is equal, but listed as different" : `\n  Redis   ${show(right)}\n  Cluster ${show(actual.get(title))}`}`);
+/** Returns how many cases are equal, and how many are not. */
+export async function compareFixedCases() {
+  const redis = await redisServer();
+  const cluster = embedded();
+  // This process is one of three, so that answers come from a cluster and not from one node.
+  const others = [await start(cluster.place(0)), await start(cluster.place(1))];
+  const [expected, actual] = [await runAll(redis.place()), await runAll(cluster.place(2))];
+  const show = (value) => inspect(value, { depth: 6, breakLength: 160, maxArrayLength: 30 });
+  const different = [...expected].filter(([title, right]) => !isDeepStrictEqual(actual.get(title), right));
+  for (const [title, right] of different) {
+    console.log(`FAILED  ${title}:\n  Redis   ${show(right)}\n  quorate ${show(actual.get(title))}`);
   }
+  console.log(`figure: ${expected.size} cases compared with RedisPresence on redis-server, ${different.length} different`);
+  await Promise.all(others.map((side) => side.stop()));
+  await redis.close();
+  return { passed: expected.size - different.length, failed: different.length };
 }
-console.log(`figure: ${expected.size} cases compared with RedisPresence on redis-server: ${equal} equal, ${different} different, ${INTENDED.size} meant to differ`);
-await Promise.all(others.map((side) => side.stop()));
-await redis.close();
-console.log(`${equal} passed, ${different} failed`);
-process.exit(different === 0 ? 0 : 1);
