@@ -24,10 +24,11 @@ const spread = (words, namespace) =>
   namespace.prefixKeys((words.some(Array.isArray) || words.includes(undefined) ? words.flat() : words).map(word));
 
 class Handle {
+  #isMarked = false;
+
   constructor(shared, hasBuffers = false, namespace = Namespace.DEFAULT) {
     this.shared = shared;
     this.namespace = namespace;
-    this.isMarked = false;
     /** Whether commands and messages are checked. A presence takes whatever Redis clients take. */
     this.isStrict = false;
     this.number = shared.next();
@@ -36,9 +37,20 @@ class Handle {
     this.books = new Bookkeeping();
     this.onMessage = () => {};
     this.onLost = () => {};
+    /** @type {(name: string, ...details: any[]) => void} */
+    this.onEvent = () => {};
     this.topics = () => [];
     shared.handles.add(this);
-    shared.lanes.set(this.number, this);
+  }
+
+  /** Whether this handle lets the node leave. From then on, it lives only as long as its owner keeps it. */
+  get isMarked() {
+    return this.#isMarked;
+  }
+
+  set isMarked(isMarked) {
+    this.#isMarked = isMarked;
+    this.shared.handles.keep(this, !isMarked);
   }
 
   connect() {
@@ -72,7 +84,10 @@ class Handle {
   mark() {
     if (this.isMarked) return;
     this.isMarked = true;
-    setImmediate(() => this.shared.leaveUnused());
+    setImmediate(() => {
+      // A later leave waits for the calls of this handle only if it has not been collected.
+      if (!this.shared.leaveUnused() && this.shared.calls.size > 0) this.shared.settle([this]).then(() => this);
+    });
   }
 
   /** Uses the node no more. Resolves when what was asked is done and, unless others use it still, the node has left. */
@@ -84,7 +99,6 @@ class Handle {
   /** Makes the node forget this handle, which must have no subscriptions. Its calls under way still end. */
   release() {
     this.shared.handles.delete(this);
-    this.shared.lanes.delete(this.number);
   }
 
   /** Does a command; arrays among its words are spread. */

@@ -51,7 +51,7 @@ class Lobby {
     this.isShowDue = false;
     /** Listens to `AGAIN`, once this process has shown a room. */
     this.listener = undefined;
-    presence.handle.shared.events.on("event", (name) => {
+    presence.handle.onEvent = (name) => {
       // What another process had bound is gone, and its rooms with it.
       if (name === "boundTaken" || name === "missed") this.sweepSoon();
       // This process was thought dead, and its rooms are listed again.
@@ -59,7 +59,7 @@ class Lobby {
         this.show();
         this.catchUpSoon();
       }
-    });
+    };
   }
 
   /** A lobby of this process listens from now on; it shows all that is listed. */

@@ -179,9 +179,9 @@ class Node extends Commands {
     for (const emitter of Object.values(this.listeners)) emitter.setMaxListeners(0);
     handle.onMessage = (channel, payload, pattern) => this.deliver(channel, payload, pattern);
     handle.onLost = (cause, count) => this.events.emit("lost", { cause, count });
-    handle.shared.events.on("event", (name, ...details) => {
+    handle.onEvent = (name, ...details) => {
       this.events.emit(name, Object.fromEntries(DETAILS[name].map((detail, at) => [detail, details[at]])));
-    });
+    };
   }
 
   /** Starts a node and gives it when it is ready. */

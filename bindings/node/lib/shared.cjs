@@ -10,6 +10,7 @@ const { Aside } = require("./hosting/store-hand-over.cjs");
 const { context, removeAtExit } = require("./process/context.cjs");
 const { QuorateError } = require("./error.cjs");
 const { Handle } = require("./handle.cjs");
+const { Handles } = require("./handles.cjs");
 const { checkNode } = require("./internals/node/check.cjs");
 const { Namespace } = require("./namespace.cjs");
 const { NativeNode } = require("./native.cjs");
@@ -85,8 +86,7 @@ class Shared {
     this.calls = new Map();
     this.admission = new Admission();
     this.servers = new ServerReport(this);
-    this.handles = new Set();
-    this.lanes = new Map();
+    this.handles = new Handles();
     this.responders = new Map();
     this.events = new EventEmitter().setMaxListeners(0);
     this.number = 0;
@@ -333,8 +333,8 @@ class Shared {
   /** Calls the program. What it throws is uncaught, as from any event, and holds up nothing that is behind. */
   tell(kind, number, value) {
     try {
-      if (kind === MESSAGE) this.lanes.get(number)?.onMessage(...value);
-      else if (kind === LOST) this.lanes.get(number)?.onLost(...value);
+      if (kind === MESSAGE) this.handles.get(number)?.onMessage(...value);
+      else if (kind === LOST) this.handles.get(number)?.onLost(...value);
       else if (kind === EVENT) this.happened(...value);
       else if (kind === REQUEST) this.responders.get(number)?.(...value);
       else if (kind === STREAM) (this.responders.get(number) ?? ((stream) => this.native.closeStream(stream)))(...value);
@@ -356,6 +356,7 @@ class Shared {
       if (details[1]) warn("QUORATE_NODE_STOPPED", `the node of this process has stopped: ${details[0]}`);
     }
     this.events.emit("event", name, ...details);
+    for (const handle of [...this.handles]) handle.onEvent(name, ...details);
   }
 
   forget() {

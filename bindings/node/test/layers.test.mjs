@@ -13,7 +13,7 @@ const LAYERS = [
   ["graph/serialize"],
   ["graph/compatibility"],
   ["native.cjs", "client"],
-  ["handle.cjs", "forwarding", "hosting", "internals/colyseus"],
+  ["handle.cjs", "handles.cjs", "forwarding", "hosting", "internals/colyseus"],
   ["lobby.cjs", "matchmaking"],
   ["shared.cjs"],
   ["presence.cjs", "driver.cjs"],

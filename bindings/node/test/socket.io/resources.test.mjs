@@ -67,7 +67,7 @@ async function resourcesOf(node, servers) {
     subscriptions: (await node.status()).subscribers.subscriptions,
     keys: (await node.command("KEYS", "*")).map(String).sort(),
     rows: await node.command("HLEN", "socket.io:servers"),
-    handles: [shared.handles.size, shared.lanes.size, shared.responders.size],
+    handles: [[...shared.handles].length, shared.responders.size],
     listeners: [listenersOf(shared.events), listenersOf(process)],
     timers: timers.size,
   };
