@@ -13,6 +13,8 @@ const room = (roomId, processId) => ({ roomId, processId, name: "game", clients:
 for (const copy of ["always", "never"]) {
   test(`the rooms and counts of a namespace end with their process, with QUORATE_COPY=${copy}`, async (t) => {
     const replica = await startReplica();
+    // The end of the test waits for this process.
+    replica.child.ref();
     const options = { ...replica.options, ...KEYS, vote: false };
     const [doomed, watcher] = [0, 1].map(() => new Member(options, { QUORATE_COPY: copy }));
     t.after(() => Promise.all([replica, doomed, watcher].map((member) => member.kill())));
@@ -52,6 +54,8 @@ test("the status page and the options for Redis clients follow the namespace", a
 
 test("movable rooms stay within their namespace, in a deploy and after a crash", COLYSEUS, async (t) => {
   const replica = await startReplica();
+  // The end of the test waits for this process.
+  replica.child.ref();
   t.after(() => replica.kill());
   const start = (keys) =>
     startGame(t, { quorate: { ...replica.options, vote: false, ...keys } }, { NODE_ENV: "production" });
