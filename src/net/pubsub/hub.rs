@@ -174,10 +174,12 @@ impl Hub {
         }
     }
 
-    pub(super) async fn stopped(&self) {
-        // Cannot fail: `self` owns the sender.
+    /// Waits until the hub has stopped or has been dropped. The future does not keep it alive.
+    pub(super) fn stopped(&self) -> impl Future<Output = ()> + use<> {
         let mut stopped = self.stopped.subscribe();
-        let _stopped = stopped.wait_for(|is_stopped| *is_stopped).await;
+        async move {
+            let _dropped = stopped.wait_for(|is_stopped| *is_stopped).await;
+        }
     }
 }
 

@@ -65,13 +65,14 @@ impl Hub {
             let outbox = Arc::new(stream.outbox.take_over());
             let hub = Arc::downgrade(self);
             let kept = Arc::downgrade(&outbox);
+            let stopped = self.stopped();
             let peers = &mut state.absent.0;
             peers.push(AbsentPeer { node, address: stream.address, origin: stream.origin, outbox });
             if peers.len() > PEERS_MAX {
                 peers.remove(0);
             }
             self.task("messages for an absent peer").spawn(async move {
-                tokio::time::sleep(ABSENCE_MAX).await;
+                let _timed_out = tokio::time::timeout(ABSENCE_MAX, stopped).await;
                 if let Some(hub) = hub.upgrade() {
                     hub.state().absent.0.retain(|it| Arc::as_ptr(&it.outbox) != kept.as_ptr());
                 }
