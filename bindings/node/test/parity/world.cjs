@@ -47,7 +47,7 @@ class World extends EventEmitter {
         new Promise((resolve) => {
           const write = {};
           this.#writes.push(write);
-          const done = method(...words);
+          const done = method.apply(driver, words);
           Promise.allSettled([done]).then(() => (write.answer = () => resolve(done)));
         });
     }
