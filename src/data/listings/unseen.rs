@@ -17,7 +17,6 @@ const PREFIX_LEN_MAX: usize = 128;
 
 #[derive(Default)]
 struct Database<'a> {
-    keys: usize,
     /// What precedes the keys of Colyseus.
     prefixes: OrdSet<&'a [u8]>,
     /// The start that all keys share.
@@ -26,10 +25,10 @@ struct Database<'a> {
 
 impl<'a> Database<'a> {
     fn add(&mut self, key: &'a [u8]) {
-        self.keys = self.keys.saturating_add(1);
         let prefix = KEYS_OF_COLYSEUS.iter().find_map(|name| key.strip_suffix(name.as_bytes()));
         let has_space = self.prefixes.len() < PREFIXES_MAX;
-        self.prefixes.extend(prefix.filter(|it| has_space && it.len() <= PREFIX_LEN_MAX));
+        let is_kept = |it: &&[u8]| it.is_empty() || has_space && it.len() <= PREFIX_LEN_MAX;
+        self.prefixes.extend(prefix.filter(is_kept));
         let common = self.common.unwrap_or(key);
         let shared = common.iter().zip(key).take(PREFIX_LEN_MAX).take_while(|(a, b)| a == b);
         self.common = common.get(..shared.count());
@@ -44,18 +43,21 @@ impl<'a> Database<'a> {
             database.into_iter().chain(prefix).collect::<Vec<_>>().join(", ")
         };
         if !self.prefixes.is_empty() {
+            // Beside keys without a prefix, `chatroomcount` is more likely the game's own key.
+            let has_plain = self.prefixes.contains(b"".as_slice());
+            let is_word = |it: &[u8]| it.last().is_some_and(u8::is_ascii_alphanumeric);
             let unseen = self.prefixes.iter().filter(|it| number != 0 || !it.is_empty());
-            return unseen.map(|it| format!("Colyseus' keys need {{ {} }}", options(it))).collect();
+            let likely = unseen.filter(|it| !(has_plain && is_word(it)));
+            return likely.map(|it| format!("Colyseus' keys need {{ {} }}", options(it))).collect();
         }
         // A game that has stopped leaves only its own keys, whose prefix is a guess.
         let common = self.common.unwrap_or_default();
         let guess = common.iter().rposition(|it| *it == b':').and_then(|end| common.get(..=end));
-        let count = self.keys;
         let of_database = (number != 0)
-            .then(|| format!("the {count} keys of database {number} need {{ {} }}", options(b"")));
+            .then(|| format!("the keys of database {number} need {{ {} }}", options(b"")));
         let of_prefix = guess.map(|prefix| {
             let options = options(prefix);
-            format!("all keys of database {number} begin alike, and may need {{ {options} }}")
+            format!("the keys of database {number} may need {{ {options} }}")
         });
         of_database.into_iter().chain(of_prefix).collect()
     }
@@ -82,8 +84,9 @@ mod tests {
 
     #[test]
     fn the_warning_names_the_options_that_the_keys_need() {
-        let cases: [(Keys<'_>, Option<&str>); 7] = [
+        let cases: [(Keys<'_>, Option<&str>); 8] = [
             (&[], None),
+            (&[(0, "roomcaches"), (0, "chatroomcount")], None),
             (&[(0, "roomcount"), (0, "user:1"), (0, "user:2")], None),
             (&[(0, "banned"), (0, "user:1")], None),
             (&[(2, "roomcount"), (2, "banned")], Some("Colyseus' keys need { db: 2 }")),
@@ -95,11 +98,11 @@ mod tests {
             ),
             (
                 &[(0, "roomcount"), (5, "banned"), (5, "scores")],
-                Some("the 2 keys of database 5 need { db: 5 }"),
+                Some("the keys of database 5 need { db: 5 }"),
             ),
             (
                 &[(0, "prod:banned"), (0, "prod:best")],
-                Some(r#"all keys of database 0 begin alike, and may need { keyPrefix: "prod:" }"#),
+                Some(r#"the keys of database 0 may need { keyPrefix: "prod:" }"#),
             ),
         ];
         for (keys, expected) in cases {
