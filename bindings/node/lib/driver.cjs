@@ -5,12 +5,11 @@
 // can be held back (`admission.cjs`).
 "use strict";
 
-const { inspect } = require("node:util");
 const { isOutage } = require("./client/bookkeeping.cjs");
-const { QuorateError } = require("./error.cjs");
 const { noteDriver, noteRemoval } = require("./lobby.cjs");
 const { isSearchOfJoin, lineInUse, meetColyseus, promiseForColyseus, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
 const { Phases } = require("./matchmaking/outage-retries.cjs");
+const { checkRoomId, fieldOf } = require("./matchmaking/room-id.cjs");
 const { Search, isPlainText } = require("./matchmaking/search.cjs");
 const { Unresponsive } = require("./matchmaking/unresponsive.cjs");
 const { warn } = require("./warnings.cjs");
@@ -38,17 +37,12 @@ const { warn } = require("./warnings.cjs");
 /** The release lines whose RedisDriver does not look into the metadata. */
 const LINES_WITHOUT_METADATA = ["0.15", "0.16"];
 
-/** The field of a room in the hash of listings, as ioredis sends it. */
-const fieldOf = (roomId) => String(roomId ?? "");
-
 /** Whether a room has an id. RedisDriver skips some writes for 0 and "", which leaves such a room listed wrongly. */
 const hasId = ({ roomId }) => Boolean(roomId) || roomId === 0 || roomId === "";
 
 /** Returns a row as it is stored. Refuses one whose id would no longer name its field after JSON. */
 function serialize(row) {
-  const { roomId } = row;
-  const isKept = typeof roomId === "string" || Number.isFinite(roomId) || JSON.stringify(roomId) === JSON.stringify(fieldOf(roomId));
-  if (!isKept) throwWithStatus(new QuorateError("ERR", `a roomId must be a string or a finite number, and not ${inspect(roomId)}`));
+  checkRoomId(row.roomId);
   return JSON.stringify(row);
 }
 

@@ -27,8 +27,9 @@ class Exiting extends Counter {
 }
 
 class Numbered extends Counter {
-  onCreate({ pin = 482913 }) {
+  async onCreate({ pin = globalThis.oddPin ?? 482913 }) {
     this.roomId = pin;
+    await this.presence.get("pins");
     super.onCreate();
   }
 }

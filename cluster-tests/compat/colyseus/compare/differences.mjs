@@ -50,7 +50,7 @@ const CONDITIONS = {
     const earlier = room && rows.get(fieldOf(room.roomId));
     return Boolean(earlier) && (step.creates ? hasCreated : earlier.processId !== room.processId);
   },
-  "A room's id is `0` or empty, or JSON changes its text, as for `NaN` or a `Date`.": ({ step, hasCreated }) => {
+  "A room's id is `0` or empty, or neither a string nor a finite number.": ({ step, hasCreated }) => {
     if (!listedBy(step) || (step.creates && !hasCreated)) return false;
     const { roomId } = listedBy(step);
     if (typeof roomId === "string" || Number.isFinite(roomId)) return !roomId;

@@ -161,7 +161,9 @@ class CallLog {
     const isUnknown = isTask && callee.type === "loop" && usage.busyMs === 0;
     const share = isUnknown ? 1 : watch && usage.busyMs / (since - watch.since);
     const isOwn = isTask ? (usage.isOwn ??= activity.concerns(callee)) : Boolean(callee) || running.depth > 0;
-    const call = { roomId: activity.room?.roomId, label, share, mayBeForeign: !isOwn };
+    // Until `onCreate` has ended, the id may be any value that the game has assigned.
+    const roomId = typeof activity.room?.roomId === "string" ? activity.room.roomId : undefined;
+    const call = { roomId, label, share, mayBeForeign: !isOwn };
     const bytes = Buffer.from(`    ${JSON.stringify(call)}\n`);
     bytes.writeInt32LE((this.#serial = (this.#serial % 2 ** 30) + 1));
     this.#show({ bytes, usage, since, outer: this.#current });

@@ -7,6 +7,7 @@
 
 const { QuorateError } = require("../../error.cjs");
 const { throwWithStatus } = require("../../internals/colyseus/matchmaker.cjs");
+const { checkRoomId } = require("../../matchmaking/room-id.cjs");
 const { outside } = require("../tasks/scopes.cjs");
 const { watchPromises } = require("../tasks/awaits.cjs");
 const { Calls } = require("../matchmaker/remote-calls.cjs");
@@ -156,7 +157,7 @@ class Match {
       const run = () => this.activity.run("onCreate", () => onCreate(options, { restored: Boolean(arrival) }));
       await (arrival ? arrival.runOnCreate(this.activity, run) : run());
       // Claims, URLs and other processes know the room by the text of its id, and a restore gives it that text too.
-      if (typeof room.roomId === "number") room.roomId = String(room.roomId);
+      if (typeof room.roomId !== "string") room.roomId = checkRoomId(room.roomId);
       // Turning `autoDispose` on starts a new timer.
       internals.postponeWaitForFirstPlayer(room);
       isIntercepted = true;
