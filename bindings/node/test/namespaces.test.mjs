@@ -58,7 +58,12 @@ test("movable rooms stay within their namespace, in a deploy and after a crash",
   replica.child.ref();
   t.after(() => replica.kill());
   const start = (keys) =>
-    startGame(t, { quorate: { ...replica.options, vote: false, ...keys } }, { NODE_ENV: "production" });
+    startGame(
+      t,
+      { quorate: { ...replica.options, vote: false, ...keys } },
+      { NODE_ENV: "production" },
+      { keepsErrors: true },
+    );
   const listed = (game) => game.run(async ({ matchMaker }) => (await matchMaker.query()).map(({ roomId }) => roomId));
   const hosts = (game) => game.run(({ matchMaker }) => matchMaker.getLocalRoomById(482913)?.count);
   const [first, stranger] = await Promise.all([start(KEYS), start({})]);
@@ -70,11 +75,16 @@ test("movable rooms stay within their namespace, in a deploy and after a crash",
   assert.equal(await first.ended, 0);
   assert.deepEqual([await hosts(second), await listed(second), await listed(stranger)], [1, ["482913"], []]);
 
+  assert.doesNotMatch(first.errors, /QUORATE_OTHER_KEYS/);
+
   await second.kill();
   const third = await start(KEYS);
   await until("the room is restored", async () => (await listed(third)).length > 0, 60_000);
   assert.deepEqual([await hosts(third), await hosts(stranger), await listed(stranger)], [1, undefined, []]);
   assert.equal(await third.run(async ({ matchMaker }) => (await matchMaker.joinById(482913)).roomId), "482913");
+
+  third.child.kill("SIGTERM");
+  await until("the last process of its namespace warns", () => third.errors.includes("QUORATE_OTHER_KEYS"), 30_000);
 });
 
 test("a player reaches a plain room with a numeric id through another process", COLYSEUS, async (t) => {
@@ -83,4 +93,22 @@ test("a player reaches a plain room with a numeric id through another process", 
   await host.run(async ({ matchMaker }) => void (await matchMaker.handleCreateRoom("plainNumbered", {})));
   const joined = await play(t, guest, "7", "joinById");
   assert.deepEqual(await joined.add(), { count: 1, pid: host.child.pid });
+});
+
+test("a movable room with an id that cannot be listed is refused, and leaves nothing behind", COLYSEUS, async (t) => {
+  const game = await startGame(t, { quorate: { alone: true } });
+  const outcomes = await game.run(async ({ matchMaker, node }) => {
+    const all = [];
+    for (const pin of [123n, true, NaN, new Date(0), {}]) {
+      // Options must be savable, so the id comes by another way.
+      globalThis.oddPin = pin;
+      const { message } = await matchMaker.handleCreateRoom("numbered", {}).catch((error) => error);
+      all.push([message, await node.saved(`room:${String(pin)}`)]);
+    }
+    return all;
+  });
+  for (const [message, saved] of outcomes) {
+    assert.match(message, /a roomId must be a string or a finite number/);
+    assert.equal(saved, null);
+  }
 });

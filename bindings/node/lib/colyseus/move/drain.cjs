@@ -14,7 +14,7 @@ const { Ring } = require("./takeover-order.cjs");
 const { MISFIT } = require("../save/migration.cjs");
 const { Obstacle, capture } = require("../save/snapshot.cjs");
 const { sleep, until, within } = require("../wait.cjs");
-const { messageOf, warn } = require("../../warnings.cjs");
+const { messageOf, warn, warnOnce } = require("../../warnings.cjs");
 
 const SERVER_SHUTDOWN = 4001;
 const RETRY_MS = 250;
@@ -126,6 +126,11 @@ async function tryToMove(match, attempts) {
   if (isAlone && (await isSaferHere(match, attempts))) {
     if (match.obstacle && match.isOpen && !attempts.isMisfit) recheckObstacle(match);
     return true;
+  }
+  if (others.size === 0 && fleet.processes.hasOtherNamespace) {
+    const text =
+      "the other processes have another db or keyPrefix, so the rooms of this one wait for a process with its own";
+    warnOnce("QUORATE_OTHER_KEYS", text);
   }
   const hasOlder = Ring.of(others, match.kind).ids.some((id) => !ring.indexes.has(id));
   try {

@@ -113,6 +113,8 @@ class Processes {
   );
   /** Whether the table, when it was last read, had a process that ignores the heartbeats of `schedule.cjs`. */
   someIgnoreHeartbeats = false;
+  /** Whether it had a process that would take rooms, but has another database or key prefix. */
+  hasOtherNamespace = false;
   /** @type {WeakMap<object, Map<string, Row>>} */
   #others = new WeakMap();
   /** @type {NodeJS.Timeout | undefined} */
@@ -134,7 +136,9 @@ class Processes {
     /** @type {Map<string, Row>} */
     const table = new Map(rows.map(([id, row]) => [id, this.#parse(row)]));
     // A process of another namespace can take none of this game's rooms.
-    for (const row of table.values()) if ((row.namespace ?? "") !== this.fleet.namespace.tag) row.isStandalone = true;
+    const strangers = [...table.values()].filter((row) => (row.namespace ?? "") !== this.fleet.namespace.tag);
+    this.hasOtherNamespace = strangers.some(takesRooms);
+    for (const row of strangers) row.isStandalone = true;
     this.someIgnoreHeartbeats = [...table.values()].some((row) => !row.readsHeartbeats);
     return table;
   }
