@@ -26,7 +26,7 @@ class Namespace {
 
   /** @param {{ db?: unknown, keyPrefix?: unknown }} options */
   constructor(options) {
-    const [db, keyPrefix] = [options.db ?? 0, options.keyPrefix ?? ""];
+    const [db, keyPrefix] = [options.db ?? 0, options.keyPrefix || ""];
     // ioredis takes the number as text too, as it comes from a variable.
     const number = typeof db === "string" && /^\d+$/.test(db) ? Number(db) : db;
     if (typeof number !== "number" || !Number.isInteger(number) || number < 0 || number >= DATABASES)
