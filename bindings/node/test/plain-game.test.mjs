@@ -71,3 +71,20 @@ test("a room type that is defined while the server listens can move", OPTIONS, a
   assert.equal(await owner.kill("SIGTERM"), 0);
   assert.deepEqual(await room.add(), { count: 2, pid: heir.child.pid });
 });
+
+test("a join through a process without movable rooms waits for a crashed room's restore", OPTIONS, async (t) => {
+  const start = fleet(t);
+  const [entrance, owner, heir] = [await start(), await start({}), await start({})];
+  const hasVoters = () => entrance.run(async ({ node }) => (await node.status()).voters.length === 3);
+  await until("all three vote", hasVoters, 60_000);
+  const room = await playThrough(t, entrance, owner, "counter");
+  // The join begins as soon as the fleet has noticed the crash.
+  await entrance.run(async ({ matchMaker, node, seen }, roomId) => {
+    let notice;
+    seen.push(new Promise((resolve) => (notice = resolve)).then(() => matchMaker.joinById(roomId)));
+    await node.vacant("room:", notice, { delay: false });
+  }, room.roomId);
+  await owner.kill();
+  const processId = await entrance.run(async ({ seen }) => (await seen[0]).processId);
+  assert.equal(processId, await heir.run(({ matchMaker }) => matchMaker.processId));
+});

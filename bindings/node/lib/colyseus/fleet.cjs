@@ -340,6 +340,7 @@ class Fleet {
   /** Notices a saved room that has no owner. An earlier release of the game may have left it. */
   async #watchForSaves() {
     const check = async (/** @type {string} */ name) => {
+      this.listings.expect(name.slice(PREFIX.length));
       // A game's own claim may have such a name too.
       const found = this.machinery ? undefined : await this.survey.of(name).catch(() => undefined);
       if (found?.summary) this.noteMovableRooms();

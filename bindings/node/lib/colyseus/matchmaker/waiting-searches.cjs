@@ -190,14 +190,14 @@ class Gaps {
   #about(gap) {
     const read = async () => {
       const { isSaved, summary } = await this.fleet.survey.of(PREFIX + gap.roomId);
-      if (!isSaved) return undefined;
+      if (!isSaved || !(summary || this.fleet.machinery)) return undefined;
       await timeSlice();
       const name = summary && this.fleet.types.nameFor(summary);
       if (name) return { name, hasSeats: summary.hasSeats };
       const bytes = await this.fleet.node.saved(PREFIX + gap.roomId);
       await timeSlice();
       const saved = unpack(bytes);
-      if (!saved || !(await this.fleet.vacantRooms.canBeRestored(saved))) return undefined;
+      if (!saved || !(await this.fleet.vacantRooms.mayBeRestored(saved))) return undefined;
       return { name: saved.name, hasSeats: hasSeats(saved) };
     };
     return (gap.about ??= outside(() => read().catch(() => undefined)));

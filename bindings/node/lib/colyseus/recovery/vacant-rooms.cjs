@@ -102,6 +102,18 @@ class VacantRooms {
   }
 
   /**
+   * Like `canBeRestored`, but also true if only other processes have the room's type. Whether its data fits is then
+   * unknown here.
+   *
+   * @param {Saved} saved
+   */
+  async mayBeRestored(saved) {
+    if (await this.canBeRestored(saved)) return true;
+    if (saved.lacks || this.fleet.types.isDefined(saved.name)) return false;
+    return Ring.of(await this.fleet.processes.others(), String(saved.family)).ids.length > 0;
+  }
+
+  /**
    * Handles the notification that a room's claim has lost its owner.
    *
    * @param {string} name
