@@ -8,9 +8,12 @@ import * as schema from "@colyseus/schema";
 import { make } from "./lib/colyseus/index.cjs";
 import { versionOf } from "./lib/internals/colyseus/matchmaker.cjs";
 
+// A CommonJS bundle has no `import.meta.url`.
+const { resolve } = createRequire(import.meta.url ?? __filename);
+
 export const { attach, defineServer, movable, save, after, every, testMove, wasSetBack } = make(
   core,
   schema,
-  versionOf(createRequire(import.meta.url).resolve("@colyseus/core")),
-  versionOf(createRequire(import.meta.url).resolve("@colyseus/schema")),
+  versionOf(resolve("@colyseus/core")),
+  versionOf(resolve("@colyseus/schema")),
 );
