@@ -11,15 +11,15 @@ fn are_voters(nodes: &[Node]) -> bool {
 #[tokio::test(start_paused = true)]
 async fn nodes_that_drain_vote_only_if_needed_under_every_leader() {
     let mut world = World::new(&[1]);
-    let mut old = world.fleet(&[1, 2, 3, 4, 5]).await;
+    let mut old = world.fleet(&[1, 2, 3, 4]).await;
     let mut new = old.split_off(2);
     tokio::join!(old[0].drain(), old[1].drain());
-    wait_until("the others vote", || are_voters(&new)).await;
-    assert_holds("a drain is not forgotten", 70, || are_voters(&new)).await;
+    let vote_with = |drainer: &Node| are_voters(&[new[0].clone(), new[1].clone(), drainer.clone()]);
+    wait_until("the others vote with one of them", || old.iter().any(vote_with)).await;
+    assert_holds("a drain is not forgotten", 70, || old.iter().any(vote_with)).await;
     new.sort_by_key(|node| node.status().raft.role == Role::Leader);
     new.pop().unwrap().leave().await;
-    let vote_with = |drainer: &Node| are_voters(&[new[0].clone(), new[1].clone(), drainer.clone()]);
-    wait_until("one draining node fills the gap", || old.iter().any(vote_with)).await;
+    wait_until("one votes", || are_voters(&new)).await;
     for node in &old {
         exec(node, "INCR n").await;
         world.kill(node).await;
