@@ -36,6 +36,8 @@ pub(crate) struct Roster {
     pub(crate) roles: Mutex<OrdMap<SessionId, SessionRole>>,
     /// On a light node, the sessions that have ended.
     pub(crate) ended: broadcast::Sender<EndedSession>,
+    /// The ends that were reported last. A gateway repeats an end in each update of one round.
+    reported: Mutex<OrdSet<SessionId>>,
 }
 
 impl Default for Roster {
@@ -45,6 +47,7 @@ impl Default for Roster {
             replicas: Default::default(),
             roles: Default::default(),
             ended: broadcast::Sender::new(ENDED_QUEUE_MAX),
+            reported: Default::default(),
         }
     }
 }
@@ -92,12 +95,14 @@ impl Roster {
     /// Applies an update from the gateway. With `kept`, first removes all other sessions.
     pub(super) fn apply(&self, kept: Option<&OrdSet<SessionId>>, update: RosterUpdate) {
         self.all.send_if_modified(|all| {
+            let mut reported = self.reported.lock();
             let mut has_changed = kept.is_some() || !update.opened.is_empty();
             if let Some(kept) = kept {
                 let is_gone = |id: &SessionId| {
                     !kept.contains(id) && update.opened.binary_search_by_key(id, |it| it.0).is_err()
                 };
                 for (session, peer) in all.extract_if(.., |id, _| is_gone(id)) {
+                    reported.insert(session);
                     // It ended between two feeds, so the size of its bound state is unknown.
                     let _no_receivers =
                         self.ended.send(EndedSession { session, node: peer.node, bound: 1 });
@@ -106,11 +111,16 @@ impl Roster {
             for (id, node, placement) in update.opened {
                 all.insert(id, SessionPeer { node, placement });
             }
-            for ended in update.ended {
-                if all.remove(&ended.session).is_some() {
-                    has_changed = true;
-                    let _no_receivers = self.ended.send(ended);
+            for ended in &update.ended {
+                let was_known = all.remove(&ended.session).is_some();
+                has_changed |= was_known;
+                // A session may open and end between two updates.
+                if was_known || !reported.contains(&ended.session) {
+                    let _no_receivers = self.ended.send(*ended);
                 }
+            }
+            if !update.ended.is_empty() {
+                *reported = update.ended.iter().map(|it| it.session).collect();
             }
             has_changed
         });
@@ -134,5 +144,24 @@ impl super::state::State {
     /// Returns the node of an open session. Does not lock the keyspace.
     pub(crate) fn node_of(&self, session: SessionId) -> Option<NodeId> {
         self.roster.all.borrow().get(&session).map(|peer| peer.node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_session_that_was_never_announced_is_reported_once() {
+        let roster = Roster::default();
+        let mut reports = roster.ended.subscribe();
+        let end =
+            |id: &u64| EndedSession { session: SessionId(*id), node: NodeId::from(*id), bound: 1 };
+        for ids in [&[7][..], &[], &[7, 8], &[9]] {
+            let ended = ids.iter().map(end).collect();
+            roster.apply(None, RosterUpdate { opened: Vec::new(), ended, replicas: Vec::new() });
+        }
+        let reported = std::iter::from_fn(|| reports.try_recv().ok()).map(|it| it.session.0);
+        assert_eq!(reported.collect::<Vec<_>>(), [7, 8, 9]);
     }
 }
