@@ -232,13 +232,18 @@ fn step_towards(view: &View, current: &Nodes, goal: Nodes, reason: &str) -> Deci
     }
     // The crash of a second voter halts the cluster, and the nodes of a deploy may all end together.
     // So such a node, which may run a bad release, must first be listed in DNS or stay up a while.
-    // A draining node is no such risk, because it is in the minority.
+    // If the nodes that stay get a majority, a draining node adds no risk, and a draining leader is
+    // no safer than they are.
+    let stays = |id: &&NodeId| view.nodes.get(id).is_some_and(|node| node.draining.is_none());
+    let majority_stays = goal.iter().filter(stays).count() > goal.len() / 2;
     let is_risky = |node: &NodeView| {
-        node.is_unproven && (goal.len() == 2 || node.is_other_deployment && node.draining.is_none())
+        node.is_unproven
+            && (goal.len() == 2 || node.is_other_deployment)
+            && !(majority_stays && node.draining.is_some())
     };
     let is_alone = current.len() == 1
         && !view.is_leaving(view.leader)
-        && !drains::is_draining(view, view.leader);
+        && !(majority_stays && drains::is_draining(view, view.leader));
     if is_alone && added.iter().filter_map(|id| view.nodes.get(id)).any(is_risky) {
         return decide(Step::Idle, format!("{reason}, once it has run for a while"));
     }

@@ -16,6 +16,7 @@ fn an_unproven_node_waits_as_second_voter_of_a_staying_leader() {
     let mut pair = healthy(&[1], &[1, 2]);
     assert_eq!(step(pair.clone(), &[], &[2]), Step::Idle);
     assert_eq!(step(pair.clone(), &[1], &[2]), Step::SetVoters(ids(&[1, 2])));
+    assert_eq!(step(pair.clone(), &[1, 2], &[2]), Step::Idle, "no node stays");
     leave(&mut pair, 1);
     assert_eq!(step(pair, &[], &[2]), Step::SetVoters(ids(&[1, 2])));
     assert_eq!(step(healthy(&[1], &[1, 2, 3]), &[], &[2, 3]), Step::SetVoters(ids(&[1, 2, 3])));
@@ -31,7 +32,11 @@ fn a_single_voter_gives_no_majority_to_unproven_nodes_of_a_deploy() {
     assert_eq!(step(view.clone(), &[], &[]), Step::SetVoters(ids(&[1, 2, 3])));
     let all_vote = Step::SetVoters(ids(&[1, 2, 3]));
     assert_eq!(step(view.clone(), &[1], &[2, 3]), all_vote, "the single voter may be killed");
-    assert_eq!(step(view, &[2], &[2]), all_vote, "a draining node does not hold the others up");
+    assert_eq!(step(view.clone(), &[2], &[2]), all_vote, "a draining node holds no other up");
+    for node in view.nodes.values_mut().skip(1) {
+        (node.draining, node.is_unproven) = (Some(Duration::ZERO), true);
+    }
+    assert_eq!(plan(&view).step, Step::Idle, "the deploy has just been aborted");
 }
 
 #[test]
