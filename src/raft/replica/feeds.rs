@@ -184,6 +184,11 @@ impl Feeds {
         self.open.send_if_modified(|open| {
             open.get(&node).is_some_and(|it| Arc::ptr_eq(it, feed)) && open.remove(&node).is_some()
         });
+        // No round runs without a feed, so the next node would hear of these ends much later.
+        let open = self.open.borrow();
+        if open.is_empty() {
+            self.ended.lock().clear();
+        }
     }
 
     pub(crate) fn close_all(&self) {

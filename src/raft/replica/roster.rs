@@ -36,7 +36,7 @@ pub(crate) struct Roster {
     pub(crate) roles: Mutex<OrdMap<SessionId, SessionRole>>,
     /// On a light node, the sessions that have ended.
     pub(crate) ended: broadcast::Sender<EndedSession>,
-    /// The ends that were reported last. A gateway repeats an end in each update of one round.
+    /// The ends that were reported lately. A gateway repeats an end in each update of one round.
     reported: Mutex<OrdSet<SessionId>>,
 }
 
@@ -119,9 +119,10 @@ impl Roster {
                     let _no_receivers = self.ended.send(*ended);
                 }
             }
-            if !update.ended.is_empty() {
-                *reported = update.ended.iter().map(|it| it.session).collect();
+            if reported.len() > ENDED_QUEUE_MAX && !update.ended.is_empty() {
+                *reported = OrdSet::default();
             }
+            reported.extend(update.ended.iter().map(|it| it.session));
             has_changed
         });
         self.set_replicas(update.replicas.iter());
@@ -157,7 +158,7 @@ mod tests {
         let mut reports = roster.ended.subscribe();
         let end =
             |id: &u64| EndedSession { session: SessionId(*id), node: NodeId::from(*id), bound: 1 };
-        for ids in [&[7][..], &[], &[7, 8], &[9]] {
+        for ids in [&[7][..], &[], &[7, 8], &[9], &[7]] {
             let ended = ids.iter().map(end).collect();
             roster.apply(None, RosterUpdate { opened: Vec::new(), ended, replicas: Vec::new() });
         }
