@@ -65,7 +65,8 @@ test("all searches share the polls for all vacant rooms, and read a save only if
       survey: new Survey(async (all, length) => (surveys++, all.map(() => [false, bytes.subarray(-length)]))),
       processes: { count: async () => 3 },
       types: { nameFor: (summary) => summary.family === family && summary.kind === kind && "game" },
-      vacantRooms: { canBeRestored: () => true },
+      machinery: {},
+      vacantRooms: { mayBeRestored: () => true },
     });
     for (const id of names(100)) gaps.open(id);
     await Promise.all(names(100).map(() => gaps.awaitMissed({ name: "game" })));
