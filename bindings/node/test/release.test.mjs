@@ -11,7 +11,12 @@ import { COLYSEUS, play, startGame } from "./colyseus/games.mjs";
 const PROGRAM = fileURLToPath(new URL("life-cycles.mjs", import.meta.url));
 const { QUICK_TESTS, QUORATE_TEST_CYCLES = "24", QUORATE_TEST_MEBIBYTES = "6" } = process.env;
 const OPTIONS = { skip: IS_LIGHT || (process.platform !== "linux" && "reads /proc") };
-/** The allocator keeps some free memory, in an arena for each thread. A leak adds the data of each cycle. */
+/**
+ * Makes glibc return freed blocks at once. By default each thread's arena keeps as much as it has ever needed, so resident
+ * memory would grow until every thread has had its turn.
+ */
+const ALLOCATOR = { MALLOC_ARENA_MAX: "1", MALLOC_MMAP_THRESHOLD_: "65536" };
+/** A leak adds the data of each cycle, which is several times this. */
 const RESIDENT_SLACK_MIB = 5 * QUORATE_TEST_MEBIBYTES + 20;
 const CYCLES = [
   "local",
@@ -28,6 +33,7 @@ for (const cycle of QUICK_TESTS ? ["local", "subscription"] : CYCLES) {
   test(`the resources stay level over many cycles of the kind '${cycle}'`, OPTIONS, async (t) => {
     const folder = place();
     const env = { ...process.env, ...NO_TEST, QUORATE_RENDEZVOUS: folder, TMPDIR: folder, QUORATE_LOG: "error" };
+    Object.assign(env, ALLOCATOR);
     const words = ["--expose-gc", PROGRAM, cycle, QUORATE_TEST_CYCLES, QUORATE_TEST_MEBIBYTES];
     const { stdout } = await promisify(execFile)(process.execPath, words, { env });
     t.diagnostic(stdout.trim());
@@ -47,7 +53,10 @@ for (const name of ["plain", "counter"]) {
     const remains = () =>
       game.run(async ({ node, seen }) => {
         globalThis.gc();
-        const keys = await node.command("KEYS", "*");
+        // A process adds its one field to this hash whenever it begins to defer its counts of clients.
+        const markers = "colyseus:deferred";
+        const hasOneMarker = (await node.command("HLEN", markers)) <= 1;
+        const keys = (await node.command("KEYS", "*")).filter((key) => !(hasOneMarker && String(key) === markers));
         const rooms = seen.filter((room) => room.deref()).length;
         return { rooms, channels: (await node.channels()).map(String).sort(), keys: keys.map(String).sort() };
       });
