@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Any outgoing traffic counts as a probe. The links to all but the next two nodes share a fixed
-//! probe budget. Links to 0.2.0 peers rely on QUIC's idle timeout instead. An alarm never suspends
+//! probe budget. Two nodes have a connection in each direction, and one that hears its peer on the
+//! incoming one probes less often, until the peer falls silent. Links to 0.2.0 peers rely on QUIC's idle timeout instead. An alarm never suspends
 //! a connection; only the peer's silence on it does (`monitor.rs`).
 //!
 //! This applies to the *mesh*, the lasting links between replicas. The connections of light nodes
@@ -15,6 +16,7 @@
 //! probed only while something that was sent has no answer.
 
 use std::collections::BTreeSet;
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +35,8 @@ use crate::base::ordered::OrdMap;
 
 /// Number of successors by id that each node probes frequently.
 const MONITORED_PEERS: usize = 2;
+/// A peer that is heard is probed this many times less often, which still measures its distance.
+const HEARD_FACTOR: u32 = 8;
 /// QUIC's own keep-alive interval, as a multiple of `keep_alive`.
 const KEEP_ALIVE_FACTOR: u32 = 20;
 /// How long a connection may stay suspended, as a multiple of `idle_timeout`.
@@ -247,7 +251,11 @@ impl Liveness {
         let slow_period = fast_period.saturating_mul(factor);
         state.peers.retain(|peer, monitors| {
             let is_probed = probed.contains(peer);
-            let mut period = Some(if is_probed { fast_period } else { slow_period });
+            let period = if is_probed { fast_period } else { slow_period };
+            let is_heard = monitors.iter().any(|it| it.reports_loss)
+                && monitors.iter().any(|it| it.hears_peer(round.now, period));
+            let mut period =
+                Some(if is_heard { slow_period.max(fast_period * HEARD_FACTOR) } else { period });
             let mut is_back = false;
             monitors.retain_mut(|monitor| {
                 monitor.silence.discount_stall(stall);
@@ -259,7 +267,15 @@ impl Liveness {
                     outcome.any_down = true;
                     return false;
                 }
-                match monitor.check(round, period.take_if(|_| is_up(monitor))) {
+                let period = period.take_if(|_| is_up(monitor));
+                let was_listening =
+                    mem::replace(&mut monitor.is_listening, is_heard && period.is_some());
+                let change = monitor.check(round, period);
+                if was_listening && !is_heard {
+                    // The peer's last packet has come up to one check before it was noticed.
+                    monitor.silence.backdate(interval);
+                }
+                match change {
                     None => {}
                     Some(Change::Suspected) => {
                         outcome.suspects.insert(*peer);

@@ -26,6 +26,10 @@ pub(super) const PROBE_TAG: u8 = 0x80;
 const LOADED: u8 = 1;
 /// Probe flag: the sender has suspended the connection.
 const SUSPENDED: u8 = 2;
+/// Probe flag: the sender still waits for an answer. Release 0.7.0 ignores it.
+const UNANSWERED: u8 = 4;
+/// Probe flag: the sender knows [`UNANSWERED`].
+const REPORTS_LOSS: u8 = 8;
 /// Interval between [`LOADED`] probes on a connection that is in use.
 const LOAD_REPORT_INTERVAL: Duration = Duration::from_secs(8);
 /// Number of ACKs after which past overload no longer affects the smoothed round-trip time.
@@ -70,6 +74,12 @@ pub(super) struct Monitor {
     pub(super) resumed_at: Option<Instant>,
     /// Start and end of the latest run of [`SUSPENDED`] probes from the peer.
     unheard: Option<(Instant, Instant)>,
+    /// When the peer last said that it gets no answers.
+    unanswered_at: Option<Instant>,
+    /// Whether the peer would say so.
+    pub(super) reports_loss: bool,
+    /// Whether this node leaves the probes to the peer.
+    pub(super) is_listening: bool,
     /// When this node last sent a [`LOADED`] probe.
     load_sent_at: Option<Instant>,
     load_received_at: Option<Instant>,
@@ -112,6 +122,9 @@ impl Monitor {
             suspended_at: None,
             resumed_at: None,
             unheard: None,
+            unanswered_at: None,
+            reports_loss: false,
+            is_listening: false,
             load_sent_at: None,
             load_received_at: None,
             settled_acks: 0,
@@ -124,11 +137,12 @@ impl Monitor {
     }
 
     pub(super) fn probe(&mut self, now: Instant) {
-        self.probe_with(if self.suspended_at.is_some() { SUSPENDED } else { 0 }, now);
+        let suspended = if self.suspended_at.is_some() { SUSPENDED } else { 0 };
+        self.probe_with(suspended | if self.silence.is_waiting() { UNANSWERED } else { 0 }, now);
     }
 
     fn probe_with(&mut self, flags: u8, now: Instant) {
-        self.send(Bytes::copy_from_slice(&[flags, PROBE_TAG]));
+        self.send(Bytes::copy_from_slice(&[flags | REPORTS_LOSS, PROBE_TAG]));
         self.silence.on_probe_sent(now);
     }
 
@@ -136,10 +150,29 @@ impl Monitor {
         if flags & LOADED != 0 {
             self.load_received_at = Some(now);
         }
+        self.reports_loss |= flags & REPORTS_LOSS != 0;
+        if flags & (SUSPENDED | UNANSWERED) != 0 {
+            self.unanswered_at = Some(now);
+            // A probe of this node would have been lost too, so the peer's wait counts.
+            if std::mem::take(&mut self.is_listening) && self.silence.suspect(now) {
+                self.probe(now);
+            }
+        }
         if flags & SUSPENDED != 0 {
             let run = self.unheard.filter(|(_, last)| now - *last < self.idle_timeout);
             self.unheard = Some((run.map_or(now, |(first, _)| first), now));
         }
+    }
+
+    /// Returns `true` if the peer has sent something on a healthy connection of its own within
+    /// `period`.
+    pub(super) fn hears_peer(&self, now: Instant, period: Duration) -> bool {
+        let is_recent = |at: Instant, limit| now.saturating_duration_since(at) < limit;
+        self.dialler == Dialler::Peer
+            && self.suspended_at.is_none()
+            && self.unanswered_at.is_none_or(|at| !is_recent(at, self.idle_timeout))
+            && (is_recent(self.silence.last_received, period)
+                || self.silence.has_news(sample(&self.connection)))
     }
 
     /// Checks the connection. While it is up, probes it once per `period`.

@@ -78,6 +78,11 @@ impl SilenceDetector {
         self.waiting_since.is_some()
     }
 
+    /// Returns `true` if something has arrived since the last check.
+    pub(super) const fn has_news(&self, sample: Sample) -> bool {
+        sample.received != self.last_sample.received
+    }
+
     pub(super) fn idle_for(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.last_sent)
     }
@@ -133,6 +138,12 @@ impl SilenceDetector {
         self.waiting_since = Some(self.waiting_since.map_or(since, |start| start.min(since)));
         self.is_suspect = true;
         true
+    }
+
+    /// Lets a wait that is under way begin earlier.
+    pub(super) fn backdate(&mut self, time: Duration) {
+        self.waiting_since =
+            self.waiting_since.map(|since| since.checked_sub(time).unwrap_or(since));
     }
 
     /// Discounts a stall of this process, which must not count as the peer's silence.

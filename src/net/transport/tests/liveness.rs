@@ -155,6 +155,32 @@ async fn both_ends_notice_a_cut_in_one_direction() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pair_shares_its_probes_and_still_notices_each_failure() {
+    for (step, (from, to)) in (0..10).flat_map(|step| [(step, (1, 2)), (step, (2, 1))]) {
+        let network = MemoryNetwork::new(1);
+        let mut nodes = Vec::new();
+        for number in [1, 2] {
+            let (node, incoming) = NodeSpec::default().start(&network, number).await;
+            echo(incoming);
+            nodes.push(node);
+        }
+        within_timeout(ping(&nodes[0], &peer(2))).await.unwrap();
+        within_timeout(ping(&nodes[1], &peer(1))).await.unwrap();
+        sleep(Duration::from_secs(3)).await;
+        let before = network.trace().sent;
+        sleep(Duration::from_secs(20) + Duration::from_millis(410) * step).await;
+        let sent = network.trace().sent - before;
+        assert!(sent <= 150, "{sent} packets");
+        network.cut(address(from), address(to));
+        let deaf = usize::from(to) - 1;
+        let elapsed = wait_for_disconnect(&nodes[deaf..=deaf], &[from]).await;
+        assert!(elapsed <= Duration::from_millis(2_100), "{elapsed:?}");
+        sleep(Duration::from_secs(3)).await;
+        assert!(nodes.iter().all(|node| node.links().is_empty()), "{step}: {from} to {to}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_handshake_that_ends_late_is_used() {
     let network = MemoryNetwork::new(1);
     network.set_default(Link { delay: Duration::from_millis(500), ..Link::default() });
