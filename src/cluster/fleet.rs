@@ -235,6 +235,11 @@ impl Consensus {
         self.shared.has_leader() || self.shared.replica.light_leader().is_some()
     }
 
+    /// Returns the interval for a task on a replica that polls for the loss of the leader.
+    pub(crate) fn poll_interval(&self) -> Duration {
+        self.shared.observers.poll_interval()
+    }
+
     /// Returns the formation of which this node has a copy.
     pub(crate) fn formation_of_copy(&self) -> Option<FormationId> {
         self.shared.replica.is_member().then(|| self.shared.replica.links.formation())

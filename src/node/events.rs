@@ -12,7 +12,7 @@ use tokio::sync::{broadcast, mpsc, watch};
 use super::Node;
 use super::life::Life;
 use crate::base::ids::{NodeId, SessionId};
-use crate::base::time::beat;
+use crate::base::time::{beat, timeouts};
 use crate::cluster::Notice;
 #[doc(inline)]
 pub use crate::data::command::score::Score;
@@ -21,8 +21,7 @@ pub use crate::data::keyspace::{Left, Taken, TakenWhat};
 
 /// When the channel is full, the oldest events are dropped.
 const CHANNEL_CAPACITY: usize = 1024;
-const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Replaces [`LEADER_POLL_INTERVAL`] while the node does not follow the log.
+/// How often a node that does not follow the log looks for a change of its leader.
 const LIGHT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A change in the node or its cluster that an application may need to handle.
@@ -125,9 +124,8 @@ pub(super) fn channel() -> broadcast::Sender<Event> {
 
 /// Emits events for consensus notices, leader changes and halts, until the node leaves.
 pub(super) async fn run(node: Node, mut notices: mpsc::Receiver<Notice>) {
-    let mut ticks = beat::every(LEADER_POLL_INTERVAL);
     let mut following = node.consensus().watch_following();
-    following.mark_changed();
+    let mut tick = Box::pin(beat::next(timeouts::POLL_INTERVAL));
     let mut leader = None;
     let mut is_halted = false;
     while node.life().is_running() {
@@ -137,11 +135,10 @@ pub(super) async fn run(node: Node, mut notices: mpsc::Receiver<Notice>) {
                 Some(notice) => forward_notice(&node, notice),
                 None => return,
             },
-            Ok(()) = following.changed() => {
-                let follows = *following.borrow_and_update();
-                ticks = beat::every(if follows { LEADER_POLL_INTERVAL } else { LIGHT_POLL_INTERVAL });
-            }
-            _ = ticks.tick() => {
+            Ok(()) = following.changed() => tick.set(beat::next(timeouts::POLL_INTERVAL)),
+            () = &mut tick => {
+                let follows = *following.borrow();
+                tick.set(beat::next(if follows { node.consensus().poll_interval() } else { LIGHT_POLL_INTERVAL }));
                 let current = node.consensus().leader();
                 if current != leader {
                     leader = current;

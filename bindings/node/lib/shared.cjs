@@ -33,8 +33,8 @@ const LATE_ANSWER_MS = 1_000;
  * the event loop, so one long turn could make any number of calls, each of which holds its promises.
  */
 const UNANSWERED_MAX = 131_072;
-/** How often an idle node looks for a change of the variables that choose a fleet. */
-const VARIABLES_INTERVAL_MS = 1_000;
+/** How often an idle node looks for a change of the variables that choose a fleet. They mostly change during the start. */
+const [VARIABLES_INTERVAL_MS, EARLY_LOOKS, LATER_INTERVAL_MS] = [1_000, 10, 10_000];
 
 /** The nodes that are shared, by their options; one table for ESM and CommonJS. */
 const nodes = (globalThis[Symbol.for("quorate.nodes")] ??= new Map());
@@ -136,8 +136,18 @@ class Shared {
     this.hasBooted = undefined;
     this.isGone = false;
     /** This timer also keeps the event loop alive while a call is under way. */
-    this.hold = setInterval(() => this.followVariables(), VARIABLES_INTERVAL_MS).unref();
+    this.hold = setInterval(() => this.lookAtVariables(), VARIABLES_INTERVAL_MS).unref();
+    this.looks = 0;
     shutdown.add(this);
+  }
+
+  lookAtVariables() {
+    if (++this.looks === EARLY_LOOKS) {
+      clearInterval(this.hold);
+      this.hold = setInterval(() => this.followVariables(), LATER_INTERVAL_MS);
+      if (this.calls.size === 0) this.hold.unref();
+    }
+    this.followVariables();
   }
 
   /** Starts the prepared node with the variables as they are now. */

@@ -10,6 +10,9 @@ use std::time::Duration;
 ///
 /// The longer intervals are multiples of this one, so that they share its wakeups; see `beat`.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Replaces [`POLL_INTERVAL`] while a node has just heard from its leader, so that no failure can
+/// be due before the next check.
+pub(crate) const REST_INTERVAL: Duration = POLL_INTERVAL.saturating_mul(2);
 /// The pause before a failed dial or call is repeated.
 pub(crate) const RETRY_INTERVAL: Duration = POLL_INTERVAL.saturating_mul(2);
 /// How often a task checks a condition that rarely changes, and for which no caller is waiting.

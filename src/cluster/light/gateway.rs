@@ -245,6 +245,7 @@ pub(crate) async fn send_news(shared: Arc<Light>) {
     let roster = &shared.replica.state.roster;
     let mut open = feeds.open.subscribe();
     let mut replicas = roster.replicas.subscribe();
+    let mut sessions = shared.replica.state.sessions();
     let mut route = shared.route.subscribe();
     let mut slow_at = Instant::now();
     while open.wait_for(|open| !open.is_empty()).await.is_ok() {
@@ -275,7 +276,11 @@ pub(crate) async fn send_news(shared: Arc<Light>) {
         tokio::select! {
             biased;
             _ = route.changed() => {}
-            () = beat::next(NEWS_INTERVAL) => {}
+            () = async {
+                let _is_stopped = sessions.changed().await.is_err();
+                beat::next(NEWS_INTERVAL).await;
+            } => {}
+            () = beat::next(shared.requests.observers.poll_interval()) => {}
         }
     }
 }

@@ -22,8 +22,8 @@ use crate::raft::requests::{propose, writer};
 
 const QUEUE_MAX: usize = 16;
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
-/// Number of empty reports after the last feed has ended. They tell the leader that the silence is
-/// the light node's, not the gateway's.
+/// For how many intervals the reports go on after the last feed has ended. They tell the leader that
+/// the silence is the light node's, not the gateway's.
 const TRAILING_REPORTS: u32 = 12;
 
 /// Keeps a stream to the leader while this node has light nodes.
@@ -79,7 +79,7 @@ async fn leader_lost(shared: &Light, leader: NodeId) {
         tokio::select! {
             biased;
             changed = metrics.changed() => if changed.is_err() { return },
-            () = beat::next(timeouts::POLL_INTERVAL) => {}
+            () = beat::next(observers.poll_interval()) => {}
         }
     }
 }
@@ -125,6 +125,7 @@ pub(crate) async fn renew(shared: Arc<Light>) {
     let mut ticks = replica.ticker(|it| it.session_timeout / 10);
     while open.wait_for(|open| !open.is_empty()).await.is_ok() {
         let mut empty_reports = 0;
+        let mut may_skip = false;
         while empty_reports < TRAILING_REPORTS && !replica.state.is_light() {
             ticks.tick().await;
             let mut heard = feeds.all();
@@ -132,6 +133,10 @@ pub(crate) async fn renew(shared: Arc<Light>) {
             // A starved gateway reads pings late, so it must not blame its light nodes.
             let is_late = replica.links.transport.load().slowdown() > 1;
             heard.retain(|feed| feed.is_heard.swap(false, Ordering::Relaxed));
+            // A report without sessions only shows that this gateway lives. Every second one does so.
+            if std::mem::take(&mut may_skip) && heard.is_empty() && !is_late {
+                continue;
+            }
             let sessions = heard
                 .iter()
                 .filter_map(|feed| {
@@ -141,7 +146,8 @@ pub(crate) async fn renew(shared: Arc<Light>) {
             let call = Call::Light(LightCall::Renew { gateway: replica.node, sessions });
             let answer = leader::call(&shared, call, replica.timing().session_timeout / 4).await;
             // The leader may not have got the report, so repeat these sessions in the next one.
-            if !matches!(answer, Some(Answer::Done)) {
+            may_skip = matches!(answer, Some(Answer::Done));
+            if !may_skip {
                 heard.iter().for_each(|feed| feed.is_heard.store(true, Ordering::Relaxed));
             }
         }

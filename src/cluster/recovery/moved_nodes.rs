@@ -17,13 +17,17 @@ use crate::raft::replica::wire::{Answer, Call};
 pub(crate) async fn run(shared: Arc<Recovery>) {
     let shared = &*shared;
     let mut has_warned = false;
+    let mut has_dead = true;
     loop {
-        beat::next(timeouts::IDLE_INTERVAL).await;
+        // A node must end before it can move, and needs time to start elsewhere.
+        beat::next(if has_dead { timeouts::IDLE_INTERVAL } else { timeouts::UPKEEP_INTERVAL })
+            .await;
         let mut nodes: BTreeSet<NodeId> = shared.replica.voters().into_iter().collect();
         nodes.extend(shared.replica.state.replicas().borrow().values().map(|peer| peer.node));
         nodes.extend(shared.observers.upstream.known_nodes());
         let host = &shared.replica.links.host;
         nodes.retain(|node| host.evidence(*node) == Evidence::Dead { is_durable: true });
+        has_dead = !nodes.is_empty();
         let ask = async |node: NodeId| is_reachable(shared, node).await.then_some(node);
         for node in join_all(nodes.into_iter().map(ask)).await.into_iter().flatten() {
             match host.invalidate(node) {

@@ -27,7 +27,7 @@ async fn consecutive_writes_piggyback_the_commit_index() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_cluster_keeps_its_leader_with_half_of_the_heartbeats() {
+async fn an_idle_cluster_keeps_its_leader_with_a_quarter_of_the_heartbeats() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network).await;
     let follower =
@@ -39,7 +39,7 @@ async fn an_idle_cluster_keeps_its_leader_with_half_of_the_heartbeats() {
         tokio::time::sleep(Duration::from_millis(10)).await;
         beats.insert(follower.observers.contact.last_quorum());
     }
-    assert!((95..120).contains(&beats.len()), "{} heartbeats in 10 s", beats.len());
+    assert!((45..60).contains(&beats.len()), "{} heartbeats in 10 s", beats.len());
     assert_eq!(follower.replica.log.vote(), vote);
 }
 

@@ -218,7 +218,12 @@ pub(crate) async fn run(shared: Arc<Voters>) {
     let replica = &shared.replica;
     let mut timers = Timers::default();
     loop {
-        beat::next(timeouts::POLL_INTERVAL).await;
+        beat::next(if timers.due.is_some() {
+            timeouts::POLL_INTERVAL
+        } else {
+            timeouts::REST_INTERVAL
+        })
+        .await;
         if !replica.is_leader()
             || !shared.observers.has_live_leader()
             || !replica.has_applied_term()

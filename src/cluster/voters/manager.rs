@@ -51,7 +51,7 @@ pub(crate) async fn run(shared: Arc<Voters>) {
         let pause = if pause < timeouts::POLL_INTERVAL {
             tokio::time::sleep(pause)
         } else {
-            beat::next(timeouts::POLL_INTERVAL)
+            beat::next(shared.observers.poll_interval())
         };
         tokio::select! {
             () = pause => {}

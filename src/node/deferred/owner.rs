@@ -22,7 +22,7 @@ use crate::node::{Error, Node};
 /// How often a busy owner asks the replicas whether the readers have gone.
 const START_INTERVAL: Duration = Duration::from_secs(10);
 /// How often an owner looks at its marker, and at the age of its counts.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Node {

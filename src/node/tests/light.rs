@@ -455,11 +455,17 @@ async fn light_nodes_of_a_small_fleet_move_from_observers_to_voters() {
     let network = MemoryNetwork::new(1);
     let replicas = join_all([1, 2, 3, 4, 5].map(|it| join(&network, it, CopyMode::Always))).await;
     eventually(|| replicas.iter().filter(|it| it.consensus().votes()).count() == 3).await;
-    let light = join_all([6, 7, 8, 9].map(|it| join(&network, it, CopyMode::Never))).await;
     let is_at_voter = |node: &Node| {
         let gateway = node.consensus().gateway().borrow().and_then(|it| it.id);
         replicas.iter().any(|it| Some(it.id()) == gateway && it.consensus().votes())
     };
+    // Chance decides where a light node begins.
+    let mut light = Vec::new();
+    for number in 6..=10 {
+        if light.iter().all(is_at_voter) {
+            light.push(join(&network, number, CopyMode::Never).await);
+        }
+    }
     let mover = light.iter().find(|it| !is_at_voter(it)).expect("a node at an observer");
     check_calls_survive(mover, &replicas[0], eventually(|| light.iter().all(is_at_voter))).await;
 }

@@ -27,8 +27,10 @@ use crate::base::ids::{FormationId, NodeId};
 use crate::base::time::beat;
 use crate::disk::locks::Evidence;
 use crate::net::transport::{Class, FrameReceiver, Peer};
+use crate::raft::config::Timing;
 use crate::raft::replica::peers::REGION_RTT_MAX;
 use crate::raft::replica::raft::{Vote, foreign_id};
+use crate::raft::replica::settings::Ticker;
 use crate::raft::replica::wire::{
     Answer, Call, FollowRequest, RelayFrame, ResumePoint, SourceStatus, Urgency,
 };
@@ -312,6 +314,15 @@ struct SourceStream<'a> {
     snapshot_started: Option<(Instant, u64)>,
 }
 
+/// Waits until a source is checked again. One that has missed a status is checked more often.
+async fn next_check(ticks: &mut Ticker, last_data: Instant, timing: Timing) {
+    if last_data.elapsed() > idle_timer::period(&timing) {
+        beat::next(idle_timer::check_period(&timing)).await;
+    } else {
+        ticks.tick().await;
+    }
+}
+
 impl SourceStream<'_> {
     async fn run(&mut self) -> FollowEnd {
         let mut ticks = self.shared.replica.ticker(idle_timer::period);
@@ -343,7 +354,7 @@ impl SourceStream<'_> {
                         return FollowEnd::Closed("stopped".to_owned());
                     }
                 }
-                () = ticks.tick() => {
+                () = next_check(&mut ticks, last_data, self.shared.replica.timing()) => {
                     let timing = self.shared.replica.timing();
                     let silence_max = timing.heartbeat.saturating_mul(SILENT_HEARTBEATS);
                     let stale_after = sources::stale_after(timing.election_max);

@@ -394,7 +394,7 @@ impl Feed<'_> {
             }
             // `tasks::failed` reports a stopped engine.
             let _stopped = self.shared.replica.raft().trigger().snapshot().await;
-            tokio::time::sleep(self.status_interval()).await;
+            tokio::time::sleep(idle_timer::check_period(&self.shared.replica.timing())).await;
             self.send_status().await?;
         }
         Err(closed_error("no snapshot in time"))

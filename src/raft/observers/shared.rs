@@ -14,11 +14,14 @@ use super::followers::Followers;
 use super::sources;
 use super::upstream::Upstream;
 use crate::base::ids::{NodeId, Placement};
+use crate::base::time::timeouts;
 use crate::raft::replica::raft::Vote;
 use crate::raft::replica::shared::Replica;
 
 /// Interval for polling the leader, since a source's report triggers no event.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Most calls to the leader end within this time, and then cost no wakeup for that poll.
+const FIRST_POLL_DELAY: Duration = Duration::from_millis(40);
 
 pub(crate) struct Observers {
     pub(crate) replica: Arc<Replica>,
@@ -55,9 +58,12 @@ impl Observers {
     /// Waits for a leader other than `known`.
     pub(crate) async fn leader_changed(&self, known: NodeId) {
         let mut metrics = self.replica.raft().server_metrics();
+        let mut pause = FIRST_POLL_DELAY;
         while self.leader().is_none_or(|(id, _)| id == known) {
             // Poll as well: the change may come from the source instead of the engine.
-            if let Ok(Err(_)) = timeout(POLL_INTERVAL, metrics.changed()).await {
+            if let Ok(Err(_)) =
+                timeout(std::mem::replace(&mut pause, POLL_INTERVAL), metrics.changed()).await
+            {
                 // The engine has stopped. Subscribe to its replacement.
                 sleep(POLL_INTERVAL).await;
                 metrics = self.replica.raft().server_metrics();
@@ -74,12 +80,27 @@ impl Observers {
 
     /// Returns `true` if a leader with a quorum was seen recently.
     pub(crate) fn has_live_leader(&self) -> bool {
+        self.has_live_leader_for(Duration::ZERO)
+    }
+
+    /// Returns `true` if [`Self::has_live_leader`] holds for `time` more, whatever happens.
+    fn has_live_leader_for(&self, time: Duration) -> bool {
         let max_age = self.replica.timing().election_max;
         if self.replica.is_leader() {
-            return self.freshness().0 <= max_age;
+            return self.freshness().0.saturating_add(time) <= max_age;
         }
         let max_age = if self.replica.votes() { max_age } else { sources::stale_after(max_age) };
-        self.contact.last_quorum().is_some_and(|at| at.elapsed() <= max_age)
+        self.contact.last_quorum().is_some_and(|at| at.elapsed() + time <= max_age)
+    }
+
+    /// Returns the interval for a task that polls for the loss of the leader. It skips a poll that
+    /// could not find one.
+    pub(crate) fn poll_interval(&self) -> Duration {
+        // On an observer, the poll itself renews the time of the last quorum.
+        let margin =
+            if self.replica.votes() { timeouts::POLL_INTERVAL } else { timeouts::REST_INTERVAL };
+        let may_rest = self.has_live_leader_for(margin);
+        if may_rest { timeouts::REST_INTERVAL } else { timeouts::POLL_INTERVAL }
     }
 
     /// Returns the time since the voter at the start of this node's relay chain heard from a

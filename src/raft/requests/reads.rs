@@ -23,6 +23,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// Interval for checking deadlines while a request is in flight.
 const DEADLINE_INTERVAL: Duration = Duration::from_millis(20);
+/// Most reads end within this time, and then cost no wakeup for that check.
+const FIRST_CHECK_DELAY: Duration = Duration::from_millis(40);
 const BATCH_LEN_MAX: usize = 65_536;
 
 #[derive(Debug)]
@@ -59,8 +61,9 @@ pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<Pending
         // Reads that arrive from now on need the next request: this index may be too old.
         let mut later = Vec::new();
         let mut request = pin!(confirm(&shared));
+        let mut pause = FIRST_CHECK_DELAY;
         let at = loop {
-            match timeout(DEADLINE_INTERVAL, &mut request).await {
+            match timeout(std::mem::replace(&mut pause, DEADLINE_INTERVAL), &mut request).await {
                 Ok(at) => break at,
                 Err(_elapsed) => {
                     while later.len() < BATCH_LEN_MAX

@@ -138,6 +138,10 @@ impl SessionClocks {
         self.0.lock().last_seen.get(&session).map(Instant::elapsed)
     }
 
+    pub(crate) fn longest_silence(&self) -> Duration {
+        self.0.lock().last_seen.values().min().map(Instant::elapsed).unwrap_or_default()
+    }
+
     /// Returns the sessions that have timed out, and starts the clocks of new ones.
     pub(crate) fn timed_out(&self, replica: &Replica, is_reachable: bool) -> Vec<SessionId> {
         let now = Instant::now();

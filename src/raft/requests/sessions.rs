@@ -90,7 +90,11 @@ pub(crate) async fn run(shared: Arc<Requests>) {
     let mut sessions = shared.replica.state.roster.all.subscribe();
     sessions.mark_changed();
     loop {
-        if pause < POLL_INTERVAL { sleep(pause) } else { beat::next(POLL_INTERVAL) }.await;
+        if pause < POLL_INTERVAL {
+            sleep(pause).await;
+        } else {
+            next_poll(&shared).await;
+        }
         pause = POLL_INTERVAL;
         compaction.trim_log(&shared.observers).await;
         shared.drop_idle_fork();
@@ -131,6 +135,29 @@ pub(crate) async fn run(shared: Arc<Requests>) {
             pause = Duration::from_millis(left).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL);
         }
     }
+}
+
+/// Waits for the next check of sessions and keys. An idle leader skips one at which nothing can be due.
+async fn next_poll(shared: &Requests) {
+    let (replica, rest) = (&shared.replica, shared.observers.poll_interval());
+    if !replica.is_leader() {
+        return beat::next(rest).await;
+    }
+    let mut applied = replica.state.applied();
+    applied.mark_unchanged();
+    let next_key = replica.state.with(crate::data::keyspace::Keyspace::next_deadline);
+    let may_rest = replica.links.transport.load().pressure() == 0
+        && next_key.is_none_or(|due| due > replica.state.time.now().saturating_add(rest))
+        && shared.session_clocks.longest_silence() + rest < replica.timing().session_timeout;
+    if may_rest {
+        tokio::select! {
+            biased;
+            () = beat::next(rest) => return,
+            // The entry may have set a deadline.
+            _ = applied.changed() => {}
+        }
+    }
+    beat::next(POLL_INTERVAL).await;
 }
 
 fn current_term(shared: &Requests) -> Option<u64> {
@@ -174,6 +201,9 @@ async fn renew(shared: &Requests) {
             // The gateway renews the session.
             continue;
         }
+        // Let the check of the links go first, which runs on the same beat. Otherwise it would date
+        // this call back to its last run, and send a needless probe before the next one.
+        tokio::task::yield_now().await;
         let interval = shared.replica.timing().session_timeout / 4;
         let (Some(session), Some((leader, placement))) =
             (shared.replica.state.pending.known_session(), shared.observers.leader())

@@ -13,15 +13,15 @@ use tokio::time::timeout;
 
 use super::shared::Requests;
 use crate::base::ids::NodeId;
-use crate::base::time::{DRIFT_TOLERANCE, UnixOffset, beat};
+use crate::base::time::{DRIFT_TOLERANCE, UnixOffset, beat, timeouts};
 use crate::data::command::Action;
 use crate::raft::replica::cluster_time::{CLOCK_TOLERANCE, Drift};
 use crate::raft::replica::wire::{Answer, Call};
 
 /// Interval at which an idle leader checks its wall clock.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Ask the voters periodically even if the clock matches the log, since both may be wrong.
-const POLLS_PER_SURVEY: u32 = 100;
+const POLLS_PER_SURVEY: u32 = 50;
 /// Timeout for a voter's reply, on top of the round-trip time.
 const CALL_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long a caller waits for the time update to be applied.
@@ -29,10 +29,10 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Checks the wall clock while this node leads, until the node is dropped.
 pub(crate) async fn run(shared: Arc<Requests>) {
-    let mut ticks = beat::every(POLL_INTERVAL);
     let mut count = 0u32;
     loop {
-        ticks.tick().await;
+        // A leader also checks its clock before each write.
+        beat::next(if count > 0 { POLL_INTERVAL } else { timeouts::REVIEW_INTERVAL }).await;
         if !shared.replica.is_leader() {
             count = 0;
             continue;

@@ -341,7 +341,7 @@ async fn await_trouble(
         // A large fleet cannot afford that all its nodes poll quickly.
         let is_idle = is_idle || replica.pace() > 2;
         let pause =
-            if is_idle { beat::next(timeouts::POLL_INTERVAL) } else { sleep(POLL_INTERVAL) };
+            if is_idle { beat::next(observers.poll_interval()) } else { sleep(POLL_INTERVAL) };
         tokio::select! {
             _ = dead.changed() => {}
             () = pause => {}
