@@ -15,6 +15,7 @@ use crate::data::command::{Command, ListCommand, Operation, Reply, Request};
 use crate::raft::error::Error;
 use crate::raft::replica::feed_wire::Question;
 use crate::raft::requests::{reads, submit};
+use crate::raft::session::batch::Sequence;
 use crate::raft::session::receipts::Receipt;
 
 impl Consensus {
@@ -45,6 +46,17 @@ impl Consensus {
         deadline: Instant,
     ) -> Result<Vec<Reply>, Error> {
         submit::submit(&self.shared.requests, &self.submissions, requests, deadline).boxed().await
+    }
+
+    /// Like [`Consensus::submit_by`], but the requests have their place in the order of this node's
+    /// writes on return. Returns `None`, without any effect, if that would need a wait.
+    pub(crate) fn try_submit(
+        &self,
+        requests: Vec<Request>,
+        deadline: Instant,
+        sequence: Option<Sequence>,
+    ) -> Option<impl Future<Output = Result<Vec<Reply>, Error>> + use<>> {
+        submit::try_submit(&self.shared.requests, &self.submissions, requests, deadline, sequence)
     }
 
     /// Returns the default deadline: now plus `consensus.request_timeout`.

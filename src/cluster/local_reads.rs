@@ -7,6 +7,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::base::time::Timestamp;
@@ -72,6 +73,11 @@ impl Consensus {
     pub async fn pass(&self, deadline: Instant) -> Result<(), Error> {
         let no_op = Request::Transaction { watched: Vec::new(), operations: Vec::new() };
         self.submit_by(vec![no_op], deadline).await.map(drop)
+    }
+
+    /// Returns a channel with the index of the last entry that this node has applied.
+    pub(crate) fn watch_applied(&self) -> watch::Receiver<u64> {
+        self.shared.replica.state.applied()
     }
 
     /// Returns `true` if any of `keys` has expired by `at` but is not yet removed.

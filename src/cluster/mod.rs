@@ -131,6 +131,7 @@ use crate::raft::requests::session_clocks::SessionClocks;
 use crate::raft::requests::shared::Requests;
 use crate::raft::requests::speculative::Sequencer;
 pub use crate::raft::requests::speculative::Settings as ScriptSettings;
+pub(crate) use crate::raft::session::batch::Sequence;
 use crate::raft::session::batch::Submission;
 pub use crate::raft::session::clients::{BOUND_MAX, Client, Clients};
 pub(crate) use crate::raft::session::followers::{ChangeQueue, EntryChanges};

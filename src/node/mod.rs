@@ -24,6 +24,7 @@
 // | a second secret in the URL | `src/node/rendezvous/secrets.rs` |
 // | how is a key bound | patterns: `src/node/bind.rs`; a connection: `src/server/resp/binding.rs`; the effect: `src/data/keyspace/bound/mod.rs` |
 // | `CLIENT LIST` and `WAIT` across nodes | `src/node/client_queries.rs`; `src/node/overview/replica_count.rs` |
+// | the search and the lock of a Colyseus join | `src/node/seek.rs` |
 // | a read of a light node | `src/node/queries.rs`; how others find its ports: `src/node/ports.rs` |
 
 mod assembly;
@@ -77,6 +78,7 @@ mod rooms;
 mod roster;
 mod script_messages;
 mod script_pubsub;
+pub(crate) mod seek;
 mod stall;
 pub mod status;
 pub(crate) mod store;

@@ -26,6 +26,7 @@ use super::redis_endpoints::ListEndpoints;
 use super::removals::OwnsAlone;
 use super::rooms::{FindRooms, LocateRooms, RoomSessions, SearchTable, TableSessions};
 use super::script_pubsub::MayCallPubSub;
+use super::seek::SeekRoom;
 use super::streams::{AwaitEntries, ReadStreams};
 use super::vacant::AwaitVacancies;
 use super::{Error, Node};
@@ -95,6 +96,7 @@ queries! {
     OwnsAlone,
     SearchTable,
     TableSessions,
+    SeekRoom,
 }
 
 /// Why a gateway has no answer.

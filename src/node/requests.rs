@@ -7,6 +7,7 @@ use std::pin::pin;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -16,7 +17,7 @@ use super::{Error, Node, operator};
 use crate::base::codec;
 use crate::base::ids::WaitId;
 use crate::base::time::Timestamp;
-use crate::cluster::{self, Consensus, Receipt};
+use crate::cluster::{self, Consensus, Receipt, Sequence};
 use crate::data::command::users::{self, Caller};
 use crate::data::command::{Command, ListCommand, Operation, Reply, Request};
 use crate::data::keyspace::Size;
@@ -24,6 +25,9 @@ use crate::data::listings::access;
 
 /// Maximum bytes of one call's requests per log entry. A larger request is sent alone.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
+
+/// The results of requests that have been submitted, one for each.
+type StartedWrites = BoxFuture<'static, Vec<Result<Reply, Error>>>;
 
 /// How a blocking command is interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +79,47 @@ impl Node {
     ) -> Vec<Result<Reply, Error>> {
         self.bind_by_pattern(&mut requests);
         self.execute_bound_by(None, requests, deadline).await
+    }
+
+    /// Like [`Node::execute_by`], but all requests go through the log, and have their place in the
+    /// order of this node's writes on return. So a caller may start further ones before these end.
+    ///
+    /// Returns `None`, without any effect, if the requests need more than one plain log entry.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn try_start(&self, requests: Vec<Request>, deadline: Instant) -> Option<StartedWrites> {
+        self.try_start_in(None, requests, deadline)
+    }
+
+    /// Like [`Node::try_start`], for a caller that retries in order.
+    pub(crate) fn try_start_in(
+        &self,
+        sequence: Option<Sequence>,
+        mut requests: Vec<Request>,
+        deadline: Instant,
+    ) -> Option<StartedWrites> {
+        let count = requests.len();
+        if self.count_before_pubsub(&requests, false) < count
+            || batch_len(&requests) < count
+            || access::reads_counts(&requests)
+            || !access::written_rooms(&requests).is_empty()
+        {
+            return None;
+        }
+        self.bind_by_pattern(&mut requests);
+        let (node, started) = (self.clone(), Instant::now());
+        let outcome = self.consensus().try_submit(requests, deadline, sequence)?;
+        Some(Box::pin(async move {
+            let mut outcome = outcome.await.map_err(|error| node.client_error(error));
+            if let Ok(replies) = &mut outcome {
+                node.publish_script_messages(replies).await;
+            }
+            node.0.meter.record(count, if outcome.is_ok() { 0 } else { count }, started.elapsed());
+            match outcome {
+                Ok(replies) => replies.into_iter().map(Ok).collect(),
+                Err(error) => vec![Err(error); count],
+            }
+        }))
     }
 
     /// Like [`Node::execute`], but skips the `[[bind]]` patterns, which ports apply themselves.

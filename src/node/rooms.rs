@@ -8,6 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use tokio::time::Instant;
 
 use super::queries::Query;
+use super::reads::Freshness::Confirmed;
 use super::reads::{CopyReader, Freshness};
 use super::{Error, Node};
 use crate::base::ids::SessionId;
@@ -16,10 +17,10 @@ use crate::data::keyspace::Hash;
 use crate::data::listings::{Caches, Row, Search, Table};
 
 /// The inner error is the reply to a key of the wrong type.
-type Outcome<T> = Result<Result<T, command::Error>, Error>;
+pub(super) type Outcome<T> = Result<Result<T, command::Error>, Error>;
 
 /// A list of rows, each serialized as its JSON bytes.
-pub(super) struct Rows(Vec<Row>);
+pub(crate) struct Rows(pub(crate) Vec<Row>);
 
 impl Serialize for Rows {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
@@ -42,15 +43,25 @@ impl Query for FindRooms {
     type Answer = Result<Rows, command::Error>;
 
     async fn run(&self, node: &Node, deadline: Instant) -> Outcome<Rows> {
-        let table = Table::DEFAULT;
-        loop {
-            let length = read_length(node, &table, deadline).await?;
-            node.await_counts(deadline).await?;
-            let rows = search(node, &table, &self.0, length, deadline).await?;
-            // A stalled owner may have restored its listings in between.
-            if node.request_counts() {
-                return Ok(rows);
-            }
+        search_counted(node, &self.0, Confirmed, deadline).await
+    }
+}
+
+/// Searches the default table, after the deferred counts have been written.
+pub(super) async fn search_counted(
+    node: &Node,
+    wanted: &Search,
+    freshness: Freshness,
+    deadline: Instant,
+) -> Outcome<Rows> {
+    let table = Table::DEFAULT;
+    loop {
+        let length = read_length(node, &table, freshness, deadline).await?;
+        node.await_counts(deadline).await?;
+        let rows = search(node, &table, wanted, length, deadline).await?;
+        // A stalled owner may have restored its listings in between.
+        if node.request_counts() {
+            return Ok(rows);
         }
     }
 }
@@ -70,10 +81,12 @@ impl Query for LocateRooms {
         let table = Table::DEFAULT;
         let fields = match self {
             Self::WithIds(ids) => ids.clone(),
-            Self::Matching(wanted) => return search_stored(node, &table, wanted, deadline).await,
+            Self::Matching(wanted) => {
+                return search_stored(node, &table, wanted, Confirmed, deadline).await;
+            }
         };
         let command = HashCommand::GetEach { key: table.key.clone(), fields };
-        let reply = read(node, &table, command, deadline).await?;
+        let reply = read(node, &table, command, Confirmed, deadline).await?;
         if let Reply::Error(error) = reply {
             return Ok(Err(error));
         }
@@ -92,18 +105,19 @@ impl Query for SearchTable {
     type Answer = Result<Rows, command::Error>;
 
     async fn run(&self, node: &Node, deadline: Instant) -> Outcome<Rows> {
-        search_stored(node, &self.0, &self.1, deadline).await
+        search_stored(node, &self.0, &self.1, Confirmed, deadline).await
     }
 }
 
 /// Searches the rows as the log has them, without asking for deferred counts.
-async fn search_stored(
+pub(super) async fn search_stored(
     node: &Node,
     table: &Table,
     wanted: &Search,
+    freshness: Freshness,
     deadline: Instant,
 ) -> Outcome<Rows> {
-    let length = read_length(node, table, deadline).await?;
+    let length = read_length(node, table, freshness, deadline).await?;
     search(node, table, wanted, length, deadline).await
 }
 
@@ -125,7 +139,8 @@ async fn search(
         }
         drop(caches);
         // Some rows have deadlines, which only a command can judge.
-        reply = read(node, table, HashCommand::GetAll { key: key.clone() }, deadline).await?;
+        reply = read(node, table, HashCommand::GetAll { key: key.clone() }, Confirmed, deadline)
+            .await?;
     }
     Ok(search_reply(node, table, wanted, reply).await)
 }
@@ -144,24 +159,25 @@ async fn search_reply(
     Ok(Rows(node.0.rooms.lock().await.search(table, &hash, wanted).await))
 }
 
-async fn read_length(node: &Node, table: &Table, deadline: Instant) -> Result<Reply, Error> {
-    read(node, table, HashCommand::Length { key: table.key.clone() }, deadline).await
+async fn read_length(
+    node: &Node,
+    table: &Table,
+    freshness: Freshness,
+    deadline: Instant,
+) -> Result<Reply, Error> {
+    read(node, table, HashCommand::Length { key: table.key.clone() }, freshness, deadline).await
 }
 
 async fn read(
     node: &Node,
     table: &Table,
     command: HashCommand,
+    freshness: Freshness,
     deadline: Instant,
 ) -> Result<Reply, Error> {
     let requests = [Request::One(Operation::new(table.database, command.into()))];
     let reader = CopyReader { node, wants_misses: false };
-    reader
-        .read_stored(&requests, Freshness::Confirmed, deadline)
-        .await?
-        .replies
-        .pop()
-        .ok_or(Error::Stopped)
+    reader.read_stored(&requests, freshness, deadline).await?.replies.pop().ok_or(Error::Stopped)
 }
 
 /// Returns the fields in the reply to `HGETALL`, or none for any other reply.
@@ -204,7 +220,8 @@ impl Query for TableSessions {
 
     async fn run(&self, node: &Node, deadline: Instant) -> Outcome<Vec<SessionId>> {
         let Self { table, process_id } = self;
-        let rows = search_stored(node, table, &Search::of_process(process_id), deadline).await?;
+        let rows = search_stored(node, table, &Search::of_process(process_id), Confirmed, deadline)
+            .await?;
         Ok(rows.map(|Rows(rows)| {
             let row = rows.iter().find(|row| row.text("processId") == Some(process_id));
             let Some(row) = row else { return Vec::new() };

@@ -180,7 +180,11 @@ impl PubSubExchange {
 
 impl Node {
     /// Returns the number of requests before the first that may call `PUBSUB`.
-    fn count_before_pubsub(&self, requests: &[Request], is_stored_code_plain: bool) -> usize {
+    pub(super) fn count_before_pubsub(
+        &self,
+        requests: &[Request],
+        is_stored_code_plain: bool,
+    ) -> usize {
         // The code of a function loaded earlier in this batch is not in the local state yet.
         let mut is_after_load = false;
         let mut may_query = |command: &ScriptCommand| {

@@ -7,12 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use quorate::Node;
 use quorate::command::entry::Binding;
 use quorate::command::settings::{Setting, Settings};
 use quorate::command::{self, Command, Operation, Reply, Request, table};
 use quorate::node::{self, Claim, Interrupt};
-use quorate::presence::{self, Asked, ClusterPresence, Presence as _};
+use quorate::presence::{self, Asked, ClusterPresence, Pipeline, Presence as _};
 use quorate::pubsub::{Kind, RequestError};
 use tokio::time::Instant;
 
@@ -58,6 +60,8 @@ pub(crate) enum Call {
         command: ParseResult,
         flags: CallFlags,
         size: usize,
+        /// Whether it takes constant or logarithmic time.
+        is_fast: bool,
     },
     /// Several commands that run atomically.
     Transaction {
@@ -70,6 +74,7 @@ pub(crate) enum Call {
         class: Class,
         flags: CallFlags,
         size: usize,
+        is_fast: bool,
     },
     /// A blocking presence command.
     Wait {
@@ -118,7 +123,7 @@ pub(crate) enum Call {
 pub(crate) enum Class {
     /// Runs concurrently with other reads.
     Read,
-    /// Excludes reads and other writes.
+    /// Excludes reads, and follows other writes.
     Write,
     /// Starts at once; the driver orders its own calls.
     Driver,
@@ -166,20 +171,22 @@ impl Call {
     /// Creates a call from a command's name and arguments.
     pub(crate) fn command(words: Vec<Bytes>, limits: Limits, flags: CallFlags) -> Self {
         let size = words.iter().map(Bytes::len).sum();
+        let spec = table::resolve(&words).ok();
+        let is_fast = spec.is_some_and(|spec| spec.has("fast"));
         // The presence parses the words itself, off the JavaScript thread.
         if flags.is_presence()
             && limits.check(&words).is_ok()
-            && let Some(class) = Class::by_name(&words)
+            && let Some(class) = spec.and_then(Class::by_name)
         {
-            return Self::Presence { request: Asked::one(words), class, flags, size };
+            return Self::Presence { request: Asked::one(words), class, flags, size, is_fast };
         }
         let command = limits.parse(&words);
         match command.as_ref().map(Class::of) {
             Ok(Class::Unordered) if flags.is_presence() => Self::Wait { words },
             Ok(class) if flags.is_presence() => {
-                Self::Presence { request: Asked::one(words), class, flags, size }
+                Self::Presence { request: Asked::one(words), class, flags, size, is_fast }
             }
-            Ok(_) | Err(_) => Self::Command { command, flags, size },
+            Ok(_) | Err(_) => Self::Command { command, flags, size, is_fast },
         }
     }
 
@@ -187,7 +194,7 @@ impl Call {
         if flags.is_presence() {
             let size = commands.iter().flatten().map(Bytes::len).sum();
             let request = Asked::transaction(commands);
-            return Self::Presence { request, class: Class::Write, flags, size };
+            return Self::Presence { request, class: Class::Write, flags, size, is_fast: false };
         }
         let commands = commands.iter().map(|words| limits.parse(words)).collect();
         Self::Transaction { commands, flags }
@@ -216,6 +223,15 @@ impl Call {
             && !matches!(self, Self::Presence { flags, .. } if flags.is_background())
     }
 
+    /// Returns `true` for a read that is too expensive to be run by every replica.
+    fn is_slow_read(&self) -> bool {
+        let is_slow = matches!(
+            self,
+            Self::Command { is_fast: false, .. } | Self::Presence { is_fast: false, .. }
+        );
+        is_slow && self.class() == Class::Read
+    }
+
     /// Returns the approximate size in bytes, or `None` if the call cannot be batched.
     pub(crate) fn batch_size(&self) -> Option<usize> {
         if let Self::Presence { size, .. } = self {
@@ -230,9 +246,10 @@ impl Call {
 
 impl Class {
     /// Returns `None` if the class depends on the arguments, as for blocking commands and scripts.
-    fn by_name(words: &[Bytes]) -> Option<Self> {
-        let spec = table::resolve(words).ok().filter(|spec| !spec.has("blocking"))?;
-        if spec.has("write") {
+    fn by_name(spec: &table::Spec) -> Option<Self> {
+        if spec.has("blocking") {
+            None
+        } else if spec.has("write") {
             Some(Self::Write)
         } else {
             spec.has("readonly").then_some(Self::Read)
@@ -248,15 +265,17 @@ impl Class {
     }
 }
 
-/// Executes `requests` within `consensus.request_timeout`, less the time already `waited` in the
-/// queue.
+/// Returns the end of `consensus.request_timeout` for a call that has `waited` in the queue.
+fn deadline(node: &Node, waited: Duration) -> Instant {
+    Instant::now() + presence::left(node.config().consensus.request_timeout, waited)
+}
+
 async fn execute(
     node: &Node,
     requests: Vec<Request>,
     waited: Duration,
 ) -> Vec<Result<Reply, node::Error>> {
-    let limit = node.config().consensus.request_timeout;
-    node.execute_by(requests, Instant::now() + presence::left(limit, waited)).await
+    node.execute_by(requests, deadline(node, waited)).await
 }
 
 pub(crate) async fn command(
@@ -311,36 +330,70 @@ pub(crate) async fn transaction(
     Value::Array(each.map(|reply| Value::from_reply(reply, flags.as_buffers())).collect())
 }
 
-/// Executes a batch in order. Either all calls are presence calls, or none is.
-pub(crate) async fn batch(
-    node: Node,
-    presence: ClusterPresence,
-    calls: Vec<Call>,
-    waited: Duration,
-) -> Vec<Value> {
-    let mut presence_calls = Vec::new();
-    let mut requests = Vec::new();
-    let mut all_flags = Vec::new();
-    for call in calls {
-        if let Call::Presence { request, .. } = call {
-            presence_calls.push(request);
-        } else if let Call::Command { command: Ok(command), flags, .. } = call {
-            let operation =
-                Operation { database: flags.database, binding: binding(flags), command };
-            requests.push(Request::One(operation));
-            all_flags.push(flags);
+/// The calls of a batch. Either all are presence calls, or none is.
+#[derive(Default)]
+struct Parts<'a> {
+    presence_calls: Vec<&'a Asked>,
+    requests: Vec<Request>,
+    flags: Vec<CallFlags>,
+}
+
+impl<'a> Parts<'a> {
+    fn of(calls: impl Iterator<Item = &'a Call>) -> Self {
+        let mut parts = Self::default();
+        for call in calls {
+            if let Call::Presence { request, .. } = call {
+                parts.presence_calls.push(request);
+            } else if let Call::Command { command: Ok(command), flags, .. } = call {
+                let (database, binding) = (flags.database, binding(*flags));
+                let command = command.clone();
+                parts.requests.push(Request::One(Operation { database, binding, command }));
+                parts.flags.push(*flags);
+            }
         }
+        parts
     }
-    if !presence_calls.is_empty() {
-        return presence
-            .execute_after(waited, presence_calls)
-            .await
-            .into_iter()
-            .map(presence_value)
-            .collect();
+}
+
+/// Executes a batch in order. No other writes of its queue may be in flight.
+pub(crate) fn batch<'a>(
+    presence: &ClusterPresence,
+    calls: impl Iterator<Item = &'a Call>,
+    waited: Duration,
+) -> BoxFuture<'static, Vec<Value>> {
+    let Parts { presence_calls, requests, flags } = Parts::of(calls);
+    let presence = presence.clone();
+    let calls: Vec<_> = presence_calls.into_iter().cloned().collect();
+    Box::pin(async move {
+        if calls.is_empty() {
+            return node_values(execute(presence.node(), requests, waited).await, flags);
+        }
+        presence.execute_after(waited, calls).await.into_iter().map(presence_value).collect()
+    })
+}
+
+/// Starts a batch that takes effect after the earlier ones of `pipeline`. Its reads go through the
+/// log, so that they see no later write. Returns `None` if it must run alone instead.
+pub(crate) fn pipelined_batch<'a>(
+    presence: &ClusterPresence,
+    pipeline: &mut Pipeline,
+    calls: impl Iterator<Item = &'a Call> + Clone,
+    waited: Duration,
+) -> Option<BoxFuture<'static, Vec<Value>>> {
+    if calls.clone().any(Call::is_slow_read) {
+        return None;
     }
-    let replies = execute(&node, requests, waited).await.into_iter().zip(all_flags);
-    replies.map(|(reply, flags)| node_value(reply, flags)).collect()
+    let Parts { presence_calls, requests, flags } = Parts::of(calls);
+    if presence_calls.is_empty() {
+        let started = presence.node().try_start(requests, deadline(presence.node(), waited))?;
+        return Some(started.map(|replies| node_values(replies, flags)).boxed());
+    }
+    let started = presence.try_start(pipeline, waited, presence_calls.into_iter())?;
+    Some(started.map(|replies| replies.into_iter().map(presence_value).collect()).boxed())
+}
+
+fn node_values(replies: Vec<Result<Reply, node::Error>>, flags: Vec<CallFlags>) -> Vec<Value> {
+    replies.into_iter().zip(flags).map(|(reply, flags)| node_value(reply, flags)).collect()
 }
 
 fn node_value(reply: Result<Reply, node::Error>, flags: CallFlags) -> Value {

@@ -1,9 +1,11 @@
 //! Runs the calls of one JavaScript object in the order in which they were made, awaited or not.
 //!
-//! Also waits for a starting node. Queued writes are batched into one log entry. Invariants: a read
-//! sees every earlier write of the queue and no later one; writes take effect in order; driver
-//! calls begin in order, and the driver keeps that order; a message leaves after earlier writes,
-//! unless they take longer than [`MESSAGE_WAIT`] or are marked as background writes.
+//! Also waits for a starting node. Queued writes are batched into one log entry, and several such
+//! batches can be in flight.
+//!
+//! Invariants: a read sees every earlier write of the queue and no later one; writes take effect in
+//! order; driver calls begin in order, and the driver keeps that order; a message leaves after
+//! earlier writes, unless they take longer than [`MESSAGE_WAIT`] or are marked as background writes.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -11,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use futures_util::stream::FuturesUnordered;
+use futures_util::stream::{FuturesOrdered, FuturesUnordered};
 use futures_util::{FutureExt, StreamExt};
 use quorate::Node;
 use quorate::presence::driver::ClusterDriver;
-use quorate::presence::{self, ClusterPresence, Running};
+use quorate::presence::{self, ClusterPresence, Pipeline, Running};
 use quorate::pubsub::Subscriber;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -32,6 +34,8 @@ pub(crate) const QUEUE_LEN_MAX: usize = 65_536;
 pub(crate) const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Limit on the batches in flight, and on the calls prefetched from the inbox.
 const IN_FLIGHT_MAX: usize = 1024;
+/// Limit on the batches of writes in flight. Later writes gather into a larger batch meanwhile.
+const WRITES_IN_FLIGHT_MAX: usize = 4;
 /// Limits per batch. A larger call is sent alone.
 const BATCH_LEN_MAX: usize = 1024;
 const BATCH_BYTES_MAX: usize = 512 * 1024;
@@ -87,6 +91,7 @@ pub(crate) struct Job {
 /// The results of a finished call or batch.
 struct Completion {
     class: Class,
+    holds_messages: bool,
     numbers: Vec<u32>,
     values: Vec<Value>,
 }
@@ -99,12 +104,15 @@ struct CallQueue {
     subscriber: Arc<Subscriber>,
     pending: VecDeque<Job>,
     in_flight: FuturesUnordered<BoxFuture<'static, Completion>>,
+    /// The writes in flight, which are answered in order.
+    writes: FuturesOrdered<BoxFuture<'static, Completion>>,
     /// In-flight counts by class. Unordered calls are not counted.
     reads: usize,
-    writes: usize,
     messages: usize,
-    /// Whether messages wait for the write in flight. There is at most one, or one batch.
-    holds_messages: bool,
+    /// How many of the writes in flight messages wait for.
+    awaited_writes: usize,
+    /// Orders the writes in flight. `None` if the next write must wait until they have ended.
+    pipeline: Option<Pipeline>,
     running: Running,
 }
 
@@ -135,7 +143,6 @@ pub(crate) async fn run(
     let subscriber = Arc::new(node.subscriber());
     let listening = tokio::spawn(listen::deliver(sink, Arc::clone(&subscriber)));
     let reads = 0;
-    let writes = 0;
     let messages = 0;
     let in_flight = FuturesUnordered::new();
     let running = Running::default();
@@ -148,9 +155,10 @@ pub(crate) async fn run(
         pending,
         in_flight,
         reads,
-        writes,
+        writes: FuturesOrdered::new(),
         messages,
-        holds_messages: false,
+        awaited_writes: 0,
+        pipeline: None,
         running,
     };
     queue.serve(&mut stage, &mut inbox, writing).await;
@@ -250,12 +258,17 @@ impl CallQueue {
         loop {
             self.running.look();
             let deadline = self.start_ready();
-            if !is_open && self.pending.is_empty() && self.in_flight.is_empty() {
+            if !is_open
+                && self.pending.is_empty()
+                && self.in_flight.is_empty()
+                && self.writes.is_empty()
+            {
                 break;
             }
             let has_space = is_open && self.pending.len() < IN_FLIGHT_MAX;
             tokio::select! {
                 Some(completion) = self.in_flight.next(), if !self.in_flight.is_empty() => self.complete(completion),
+                Some(completion) = self.writes.next(), if !self.writes.is_empty() => self.complete(completion),
                 job = inbox.recv(), if has_space => match job {
                     Some(job) => {
                         self.pending.push_back(job);
@@ -279,11 +292,22 @@ impl CallQueue {
     fn start_ready(&mut self) -> Option<Instant> {
         while let Some(next) = self.pending.front() {
             let class = next.call.class();
-            let busy = self.reads + self.writes + self.messages;
+            let busy = self.reads + self.writes.len() + self.messages;
+            if busy >= IN_FLIGHT_MAX {
+                return None;
+            }
+            // Time spent in the queue counts against the call's timeout.
+            let waited = self.running.waited(next.since);
+            if next.call.batch_size().is_some() {
+                if self.start_batch(waited) {
+                    continue;
+                }
+                return None;
+            }
             let may_start = match class {
-                Class::Read => self.writes == 0,
-                Class::Write => self.reads + self.writes == 0,
-                Class::Message if self.holds_messages => {
+                Class::Read => self.writes.is_empty(),
+                Class::Write => self.reads == 0 && self.writes.is_empty(),
+                Class::Message if self.awaited_writes > 0 => {
                     let deadline = next.since.checked_add(MESSAGE_WAIT)?;
                     if deadline > Instant::now() {
                         return Some(deadline);
@@ -293,148 +317,129 @@ impl CallQueue {
                 Class::Message | Class::Driver | Class::Unordered => true,
                 Class::Flush => busy == 0,
             };
-            if !may_start || busy >= IN_FLIGHT_MAX {
+            if !may_start {
                 return None;
             }
-            if let Some(job) = self.pending.pop_front() {
-                self.start(class, job);
+            match self.dispatch(&next.call, waited) {
+                Ok(value) => self.port.answer(self.pending.pop_front()?.number, value),
+                Err(future) => {
+                    if class == Class::Write {
+                        self.pipeline = None;
+                    }
+                    self.launch(class, 1, future.map(|value| vec![value]).boxed());
+                }
             }
         }
         None
     }
 
-    fn start(&mut self, class: Class, first: Job) {
-        // Time spent in the queue counts against the call's timeout.
-        let waited = self.running.waited(first.since);
-        let (class, numbers, future) = match self.dispatch(&first.call, waited) {
-            Dispatch::Ready(value) => return self.port.answer(first.number, value),
-            Dispatch::Pending(future) => {
-                self.holds_messages |= first.call.holds_messages();
-                (class, vec![first.number], future.map(|value| vec![value]).boxed())
+    /// Starts the next calls as one batch. Returns `false` if they must wait.
+    fn start_batch(&mut self, waited: Duration) -> bool {
+        if self.writes.is_empty() {
+            self.pipeline = Some(Pipeline::default());
+        } else if self.pipeline.is_none() || self.writes.len() >= WRITES_IN_FLIGHT_MAX {
+            return false;
+        }
+        let len = self.batch_len();
+        let calls = self.pending.iter().take(len).map(|job| &job.call);
+        let is_write = calls.clone().any(|call| call.class() == Class::Write);
+        if len == 0 || !is_write && !self.writes.is_empty() {
+            return false;
+        }
+        let pipeline = self.pipeline.as_mut().filter(|_| is_write);
+        let started = pipeline
+            .and_then(|it| call::pipelined_batch(&self.presence, it, calls.clone(), waited));
+        if started.is_none() {
+            self.pipeline = None;
+            if !self.writes.is_empty() {
+                return false;
             }
-            Dispatch::Batch => {
-                let (class, all) = self.take_batch(class, first);
-                self.holds_messages |= all.iter().any(|job| job.call.holds_messages());
-                let (numbers, calls) = all.into_iter().map(|job| (job.number, job.call)).unzip();
-                let future = call::batch(self.node.clone(), self.presence.clone(), calls, waited);
-                (class, numbers, future.boxed())
-            }
+        }
+        let future = started.unwrap_or_else(|| call::batch(&self.presence, calls, waited));
+        self.launch(if is_write { Class::Write } else { Class::Read }, len, future);
+        true
+    }
+
+    /// Returns how many of the next calls can form a batch. No write may overtake a read in flight.
+    fn batch_len(&self) -> usize {
+        let Some(first) = self.pending.front() else { return 0 };
+        let mut bytes = 0_usize;
+        let fits = |(at, job): &(usize, &Job)| {
+            let Some(size) = job.call.batch_size() else { return false };
+            bytes = bytes.saturating_add(size);
+            (self.reads == 0 || job.call.class() == Class::Read)
+                && job.since.saturating_duration_since(first.since) <= BATCH_WINDOW
+                && (*at == 0 || bytes <= BATCH_BYTES_MAX)
         };
+        self.pending.iter().take(BATCH_LEN_MAX).enumerate().take_while(fits).count()
+    }
+
+    /// Puts the next `len` calls in flight. `future` gives their results.
+    fn launch(&mut self, class: Class, len: usize, future: BoxFuture<'static, Vec<Value>>) {
+        let holds_messages = self.pending.iter().take(len).any(|job| job.call.holds_messages());
+        let numbers = self.pending.drain(..len).map(|job| job.number).collect();
+        self.awaited_writes += usize::from(holds_messages);
         match class {
             Class::Read => self.reads += 1,
-            Class::Write => self.writes += 1,
             Class::Message | Class::Driver => self.messages += 1,
-            Class::Unordered | Class::Flush => {}
+            Class::Write | Class::Unordered | Class::Flush => {}
         }
         // Keep the watchdog from declaring JavaScript hung while this call is in flight. Blocking
         // pops and requests are exempt, since they may wait indefinitely.
         let hold = (class != Class::Unordered).then(|| self.port.liveness.hold());
         let completion = future.map(move |values| {
             drop(hold);
-            Completion { class, numbers, values }
+            Completion { class, holds_messages, numbers, values }
         });
-        self.in_flight.push(completion.boxed());
+        if class == Class::Write {
+            self.writes.push_back(completion.boxed());
+        } else {
+            self.in_flight.push(completion.boxed());
+        }
     }
 
-    /// Collects the calls that can be batched with `first`. The class is `Write` if any of them
-    /// writes.
-    fn take_batch(&mut self, class: Class, first: Job) -> (Class, Vec<Job>) {
-        let may_write = self.reads + self.writes == 0;
-        let mut is_write = class == Class::Write;
-        let mut bytes = first.call.batch_size().unwrap_or_default();
-        let since = first.since;
-        let mut all = vec![first];
-        let mut fits = |next: &mut Job| {
-            let call = &next.call;
-            let may_go = call.class() == Class::Read || call.class() == Class::Write && may_write;
-            let size = call.batch_size().filter(|_| may_go);
-            bytes = bytes.saturating_add(size.unwrap_or_default());
-            let is_near = next.since.saturating_duration_since(since) <= BATCH_WINDOW;
-            size.is_some() && is_near && bytes <= BATCH_BYTES_MAX
-        };
-        while all.len() < BATCH_LEN_MAX
-            && let Some(next) = self.pending.pop_front_if(&mut fits)
-        {
-            is_write |= next.call.class() == Class::Write;
-            all.push(next);
-        }
-        (if is_write { Class::Write } else { Class::Read }, all)
-    }
-
-    /// Completes a call synchronously if possible; otherwise returns how to run it.
-    fn dispatch(&self, call: &Call, waited: Duration) -> Dispatch {
-        if call.batch_size().is_some() {
-            return Dispatch::Batch;
-        }
+    /// Runs a call that is not batched. `Err` holds a future for a result that is not ready yet.
+    fn dispatch(&self, call: &Call, waited: Duration) -> Result<Value, BoxFuture<'static, Value>> {
         let node = self.node.clone();
         match call.clone() {
             Call::Command { command, flags, .. } => {
-                Dispatch::Pending(call::command(node, command, flags, waited).boxed())
+                Err(call::command(node, command, flags, waited).boxed())
             }
             Call::Transaction { commands, flags } => {
-                Dispatch::Pending(call::transaction(node, commands, flags, waited).boxed())
+                Err(call::transaction(node, commands, flags, waited).boxed())
             }
-            Call::Wait { words } => {
-                Dispatch::Pending(call::wait(self.presence.clone(), words).boxed())
-            }
-            Call::Driver(driver_call) => {
-                Dispatch::Pending(driver_call.run(self.driver.clone()).boxed())
-            }
+            Call::Wait { words } => Err(call::wait(self.presence.clone(), words).boxed()),
+            Call::Driver(driver_call) => Err(driver_call.run(self.driver.clone()).boxed()),
             Call::Save { claim, state } => {
-                Dispatch::Pending(async move { claims::outcome(claim.save(state).await) }.boxed())
+                Err(async move { claims::outcome(claim.save(state).await) }.boxed())
             }
             Call::Finish(claim) => {
-                Dispatch::Pending(async move { claims::outcome(claim.finish().await) }.boxed())
+                Err(async move { claims::outcome(claim.finish().await) }.boxed())
             }
-            Call::Publish { channel, payload, count } => Dispatch::from_result(listen::publish(
-                &node,
-                &self.presence,
-                &channel,
-                payload,
-                count,
-            )),
-            Call::Subscribe { kind, name } => {
-                Dispatch::from_result(listen::subscribe(&self.subscriber, kind, &name))
+            Call::Publish { channel, payload, count } => {
+                listen::publish(&node, &self.presence, &channel, payload, count)
             }
+            Call::Subscribe { kind, name } => listen::subscribe(&self.subscriber, kind, &name),
             Call::Unsubscribe { kind, name } => {
-                Dispatch::Ready(Value::Boolean(self.subscriber.unsubscribe(kind, &name)))
+                Ok(Value::Boolean(self.subscriber.unsubscribe(kind, &name)))
             }
-            Call::Channels { pattern } => Dispatch::Pending(call::channels(node, pattern).boxed()),
-            Call::Request { channel, payload, timeout, as_buffers } => Dispatch::Pending(
-                call::request(node, channel, payload, timeout, as_buffers).boxed(),
-            ),
-            Call::Presence { .. } | Call::Flush => Dispatch::Ready(Value::Null),
+            Call::Channels { pattern } => Err(call::channels(node, pattern).boxed()),
+            Call::Request { channel, payload, timeout, as_buffers } => {
+                Err(call::request(node, channel, payload, timeout, as_buffers).boxed())
+            }
+            Call::Presence { .. } | Call::Flush => Ok(Value::Null),
         }
     }
 
     fn complete(&mut self, completion: Completion) {
-        let Completion { class, numbers, values } = completion;
+        let Completion { class, holds_messages, numbers, values } = completion;
+        self.awaited_writes -= usize::from(holds_messages);
         match class {
             Class::Read => self.reads -= 1,
-            Class::Write => {
-                self.writes -= 1;
-                self.holds_messages = false;
-            }
             Class::Message | Class::Driver => self.messages -= 1,
-            Class::Unordered | Class::Flush => {}
+            Class::Write | Class::Unordered | Class::Flush => {}
         }
         let answers = numbers.into_iter().zip(values);
         self.port.put(answers.map(|(number, value)| Item::answer(number, value)));
-    }
-}
-
-enum Dispatch {
-    Ready(Value),
-    Pending(BoxFuture<'static, Value>),
-    /// The call should be batched with those behind it.
-    Batch,
-}
-
-impl Dispatch {
-    fn from_result(result: Result<Value, BoxFuture<'static, Value>>) -> Self {
-        match result {
-            Ok(value) => Self::Ready(value),
-            Err(future) => Self::Pending(future),
-        }
     }
 }

@@ -16,7 +16,9 @@ use napi_derive::napi;
 use parking_lot::Mutex;
 use quorate::Node;
 use quorate::command::entry::DATABASES;
+use quorate::presence::driver::{ClusterDriver, Conditions, Row};
 use quorate::pubsub::Kind;
+use tokio::runtime::Runtime;
 use tokio::sync::{Notify, OnceCell, Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -196,7 +198,8 @@ impl NativeNode {
         let database = u8::try_from(database.unwrap_or(0)).ok().filter(|it| *it < DATABASES);
         let out_of_range = || js_error(&Failure::new("CONFIG", "db is out of range"));
         let database = database.ok_or_else(out_of_range)?;
-        let namespace = Namespace { database, key_prefix: key_prefix.unwrap_or_default() };
+        let key_prefix = key_prefix.unwrap_or_default();
+        let namespace = Namespace { database, key_prefix: key_prefix.clone() };
         let (outbox, inbox) = mpsc::channel(call_queue::QUEUE_LEN_MAX);
         let port = Arc::clone(&self.port);
         let stage = self.stage.clone();
@@ -208,6 +211,7 @@ impl NativeNode {
         Ok(NativeCallQueue {
             outbox,
             database,
+            key_prefix,
             free_bytes,
             writing,
             claims: Arc::clone(&self.claims),
@@ -480,6 +484,12 @@ impl NativeCallQueue {
         CallFlags { bits, database: self.database }
     }
 
+    /// Returns a driver for calls that end at once, unless the node is not ready.
+    fn ready_driver(&self) -> Option<ClusterDriver> {
+        let Stage::Ready(node) = &*self.stage.borrow() else { return None };
+        Some(ClusterDriver::new(node.clone()).in_database(self.database, &self.key_prefix))
+    }
+
     fn limits(&self) -> Limits {
         match &*self.stage.borrow() {
             Stage::Ready(node) => Limits::of(&node.settings()),
@@ -493,6 +503,7 @@ impl NativeCallQueue {
 pub struct NativeCallQueue {
     outbox: mpsc::Sender<Job>,
     database: u8,
+    key_prefix: String,
     /// Remaining queue capacity in bytes.
     free_bytes: Arc<Semaphore>,
     writing: watch::Sender<Option<Duration>>,
@@ -557,6 +568,30 @@ impl NativeCallQueue {
             return Ok(());
         };
         self.enqueue(call, size, Call::Driver(driver_call))
+    }
+
+    /// Returns the row of a room that fits `conditions` and is not among `refused`, if this node's
+    /// copy shows one at once. This spares a join the hop to the node's thread.
+    #[napi]
+    pub fn try_seek(&self, conditions: String, refused: Vec<String>) -> Option<String> {
+        let _context = runtime().ok()?.enter();
+        let row = self.ready_driver()?.try_seek(&Conditions::parse(&conditions).ok()?, refused)?;
+        Some(row.json().to_owned())
+    }
+
+    /// Returns the row of one of this process' rooms as the log has it.
+    #[napi]
+    pub fn own_row(&self, room_id: String) -> Option<String> {
+        let row = self.ready_driver()?.own_row(&room_id)?;
+        Some(String::from_utf8_lossy(&row).into_owned())
+    }
+
+    /// Defers a change of a room's count, without the hop to the node's thread. Returns `false` if
+    /// the row must be persisted. No write of the driver may be under way.
+    #[napi]
+    pub fn try_defer(&self, row: String) -> bool {
+        let _context = runtime().map(Runtime::enter);
+        self.ready_driver().zip(Row::parse(row).ok()).is_some_and(|(it, row)| it.try_defer(&row))
     }
 
     /// Enqueues a save of the claim `number`, or its end if there is no `state`. Resolves to false

@@ -4,7 +4,12 @@
 //! refused with the crate's error text.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate::presence::driver::{ClusterDriver, Conditions, Driver as _, Error, Order, Row, Sort};
+use futures_util::future::join;
+use quorate::presence::driver::{
+    Accuracy, ClusterDriver, Conditions, CreationLock, Driver as _, Error, Found, Order, Row, Sort,
+};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::call;
 use crate::value::{Failure, Value};
@@ -12,17 +17,47 @@ use crate::value::{Failure, Value};
 #[derive(Clone, Debug)]
 pub(crate) enum DriverCall {
     Has(String),
-    Query { conditions: String, sort: String },
-    FindOne { conditions: String, sort: String },
+    Query {
+        conditions: String,
+        sort: String,
+    },
+    FindOne {
+        conditions: String,
+        sort: String,
+    },
     FindByIds(Vec<String>),
-    Locate { conditions: String, sort: String },
+    Locate {
+        conditions: String,
+        sort: String,
+    },
     LocateByIds(Vec<String>),
     Insert(String),
     Persist(String),
     Remove(String),
-    RemoveOf { room: String, process: String, expected: String },
+    RemoveOf {
+        room: String,
+        process: String,
+        expected: String,
+    },
     Cleanup(String),
     Clear,
+    /// The conditions, the order, and the rest of the search as [`SeekOptions`].
+    Seek {
+        conditions: String,
+        sort: String,
+        options: String,
+    },
+    Unlock(String),
+    /// A write of a new room's row, and the lock to release in the same log entry.
+    WithUnlock(Box<Self>, String),
+    OtherNodes,
+}
+
+#[derive(Deserialize)]
+struct SeekOptions {
+    refused: Vec<String>,
+    accuracy: Accuracy,
+    lock: Option<CreationLock>,
 }
 
 impl DriverCall {
@@ -47,6 +82,11 @@ impl DriverCall {
             "removeOf" => Self::RemoveOf { room: word(), process: word(), expected: word() },
             "cleanup" => Self::Cleanup(word()),
             "clear" => Self::Clear,
+            "seek" => Self::Seek { conditions: word(), sort: word(), options: word() },
+            "unlock" => Self::Unlock(word()),
+            "insertAndUnlock" => Self::WithUnlock(Box::new(Self::Insert(word())), word()),
+            "persistAndUnlock" => Self::WithUnlock(Box::new(Self::Persist(word())), word()),
+            "otherNodes" => Self::OtherNodes,
             _ => return None,
         })
     }
@@ -100,8 +140,35 @@ impl DriverCall {
                 driver.clear().await?;
                 Value::Null
             }
+            Self::Seek { conditions, sort, options } => {
+                let search = (&Conditions::parse(&conditions)?, &parse_sort(&sort)?);
+                let SeekOptions { refused, accuracy, lock } = parse(&options)?;
+                driver.seek(search, refused, accuracy, lock).await?.map_or(Value::Null, found_value)
+            }
+            Self::Unlock(lock) => Value::Boolean(driver.unlock(&parse(&lock)?).await?),
+            Self::WithUnlock(write, lock) => {
+                let lock = parse(&lock)?;
+                // Both are queued before the node's writer runs, which gives them one entry.
+                let (written, is_free) =
+                    join(Box::pin(write.try_run(driver)), driver.unlock(&lock)).await;
+                Value::Array(vec![written?, is_free.map_or(Value::Null, Value::Boolean)])
+            }
+            Self::OtherNodes => {
+                Value::Array(driver.other_nodes().into_iter().map(Value::text).collect())
+            }
         })
     }
+}
+
+/// Returns `[row, whether the caller holds the lock, room counts]`.
+fn found_value(Found { row, holds_lock, counts, .. }: Found) -> Value {
+    let texts = |words: Vec<Bytes>| Value::Array(words.into_iter().map(Value::Text).collect());
+    let row = row.map_or(Value::Null, |row| Value::Text(row.bytes()));
+    Value::Array(vec![row, Value::Boolean(holds_lock), counts.map_or(Value::Null, texts)])
+}
+
+fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Error> {
+    serde_json::from_str(json).map_err(Error::NoObject)
 }
 
 /// Joins rows into one JSON array, so that JavaScript parses once. Missing rows become `null`.
@@ -119,7 +186,7 @@ fn json_array<'a>(rows: impl Iterator<Item = Option<&'a Row>>) -> Bytes {
 
 /// Parses a sort order from an array of `[field, 1 | -1]`.
 fn parse_sort(sort: &str) -> Result<Sort, Error> {
-    let fields: Vec<(String, i8)> = serde_json::from_str(sort).map_err(Error::NoObject)?;
+    let fields: Vec<(String, i8)> = parse(sort)?;
     let direction = |sign: i8| if sign > 0 { Order::Ascending } else { Order::Descending };
     Ok(fields.iter().fold(Sort::none(), |sort, (field, sign)| sort.by(field, direction(*sign))))
 }

@@ -131,7 +131,12 @@ impl RetryBudget {
         self.spent
     }
 
-    fn is_exhausted(&self) -> bool {
+    /// Adds time that was measured elsewhere.
+    pub(super) fn spend(&mut self, time: Duration) {
+        (self.spent, self.last_tick) = (self.spent.saturating_add(time), Instant::now());
+    }
+
+    pub(super) fn is_exhausted(&self) -> bool {
         self.spent >= self.limit
     }
 

@@ -3,21 +3,25 @@
 //! Handles calls while there is no leader, and decides which writes are bound to the process.
 //! Invariant: a call with an unknown outcome is retried only if it is idempotent.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use tokio::time::Instant;
 
 use super::async_impl::async_impl;
 use super::budget::RetryBudget;
 use super::colyseus::Calls;
 use super::listeners::{Listeners, Upstream};
+use super::pipeline::{FailedBatch, Failures};
 use super::request::{ParsedRequest, parse};
-use super::{Asked, Config, Error, Presence, Subscription, typed_reply};
+use super::retry::{self, Batch};
+use super::{Asked, Config, Error, Pipeline, Presence, Subscription, typed_reply};
 use crate::data::command::entry::Binding;
-use crate::data::command::{Command, Operation, Reply, Request};
+use crate::data::command::{Command, Operation, Reply};
 use crate::net::pubsub::{Kind, Subscription as Local};
 use crate::node::bind::Patterns;
 use crate::node::{self, Interrupt, Node};
@@ -144,43 +148,82 @@ impl ClusterPresence {
         self.is_bound || self.inner.patterns.to(command).is_some()
     }
 
-    /// Executes `calls`, retrying each until it is answered or must not be retried.
-    async fn execute_with_retry(
+    fn parse(&self, call: &Asked) -> Result<ParsedRequest, crate::data::command::Error> {
+        let key_max = self.inner.node.key_max();
+        ParsedRequest::new(call, self.database, key_max, |command| self.binds(command))
+    }
+
+    /// Like [`Presence::execute_after`], but the calls take effect after the earlier ones of
+    /// `pipeline`, which need not have ended. Reads go through the log too. The node must be ready.
+    ///
+    /// Returns `None`, without any effect, if the calls can only run after the pipeline has drained.
+    #[doc(hidden)]
+    pub fn try_start<'a>(
         &self,
-        calls: &[ParsedRequest],
-        budget: &mut RetryBudget,
-    ) -> Vec<Result<Reply, Error>> {
-        let mut answers: Vec<Option<Result<Reply, Error>>> = calls.iter().map(|_| None).collect();
+        pipeline: &mut Pipeline,
+        waited: Duration,
+        calls: impl Iterator<Item = &'a Asked>,
+    ) -> Option<BoxFuture<'static, Vec<Result<Reply, Error>>>> {
+        self.ensure_open().ok()?;
+        let calls: Vec<_> = calls.map(|call| self.parse(call).ok()).collect::<Option<_>>()?;
+        let budget = RetryBudget::with_spent(waited, self.inner.retry_timeout);
+        let mut batch = Batch::new(calls.into_iter(), budget);
+        let (sequence, deadline) = (Some(pipeline.sequence.clone()), self.deadline(&batch));
+        let started = self.node().try_start_in(sequence, batch.requests().collect(), deadline)?;
+        let (presence, attempt) = (self.clone(), pipeline.add());
+        Some(Box::pin(async move {
+            let replies = batch.budget.charge(started).await;
+            retry::record([&mut batch], replies);
+            if batch.has_succeeded() {
+                attempt.succeed();
+                return batch.into_answers();
+            }
+            if batch.budget.is_exhausted() {
+                attempt.give_up();
+                return batch.into_answers();
+            }
+            let (batch, answers) = FailedBatch::new(batch);
+            let Failures { overtaken, retried } = attempt.fail(batch).await;
+            overtaken.into_iter().for_each(FailedBatch::answer);
+            presence.retry(retried.into()).await;
+            answers.await
+        }))
+    }
+
+    fn deadline(&self, batch: &Batch) -> Instant {
+        batch.budget.deadline(self.node().config().consensus.request_timeout)
+    }
+
+    /// Executes a batch, retrying each call until it is answered or must not be retried.
+    async fn execute_with_retry(&self, mut batch: Batch) -> Vec<Result<Reply, Error>> {
+        let attempt = self.node().execute_by(batch.requests().collect(), self.deadline(&batch));
+        let replies = batch.budget.charge(attempt).await;
+        retry::record([&mut batch], replies);
+        if batch.is_finished() {
+            return batch.into_answers();
+        }
+        let (batch, answers) = FailedBatch::new(batch);
+        self.retry([batch].into()).boxed().await;
+        answers.await
+    }
+
+    /// Retries batches together, and answers each when it is finished. The oldest comes first.
+    async fn retry(&self, mut failed: VecDeque<FailedBatch>) {
         loop {
-            let pending: Vec<usize> = (0..).zip(&answers).filter_map(pending_index).collect();
-            let parsed = || pending.iter().filter_map(|index| calls.get(*index));
-            let requests: Vec<Request> = parsed().map(|parsed| parsed.request.clone()).collect();
-            let node = &self.inner.node;
-            let deadline = budget.deadline(node.config().consensus.request_timeout);
-            let replies = budget.charge(node.execute_by(requests, deadline)).await;
-            let is_last = replies.iter().all(Result::is_ok) || !budget.back_off().await;
-            // A read that follows a failed write in the same batch may have run too early.
-            let mut earlier_error = None;
-            for ((index, parsed), reply) in pending.iter().zip(parsed()).zip(replies) {
-                let may_repeat = match &reply {
-                    Ok(_) => earlier_error.is_some() && !parsed.request.is_write(),
-                    Err(_) => parsed.is_idempotent || had_no_effect(&reply),
-                };
-                let reply = reply.map_err(|error| Error::from_node(&error, budget.spent()));
-                let reply = match (&earlier_error, reply) {
-                    (Some(earlier_error), Ok(_)) if may_repeat => Err(Error::clone(earlier_error)),
-                    (_, reply) => reply.map(|reply| parsed.complete(reply)),
-                };
-                if let Err(error) = &reply {
-                    earlier_error = Some(error.clone());
-                }
-                if let Some(slot) = answers.get_mut(*index).filter(|_| is_last || !may_repeat) {
-                    *slot = Some(reply);
-                }
+            retry::keep_order(failed.iter_mut().map(|it| &mut it.batch));
+            while let Some(finished) = failed.pop_front_if(|it| it.batch.is_finished()) {
+                finished.answer();
             }
-            if answers.iter().all(Option::is_some) {
-                return answers.into_iter().flatten().collect();
-            }
+            let requests = failed.iter().flat_map(|it| it.batch.requests()).collect();
+            let mut batches = failed.iter_mut().map(|it| &mut it.batch);
+            let Some(oldest) = batches.next() else { return };
+            let before = oldest.budget.spent();
+            oldest.budget.back_off().await;
+            let attempt = self.node().execute_by(requests, self.deadline(oldest));
+            let replies = oldest.budget.charge(attempt).await;
+            let time = oldest.budget.spent().saturating_sub(before);
+            batches.for_each(|batch| batch.budget.spend(time));
+            retry::record(failed.iter_mut().map(|it| &mut it.batch), replies);
         }
     }
 
@@ -201,19 +244,11 @@ impl ClusterPresence {
             }
             match reply {
                 Ok(reply) => return Ok(reply),
-                reply if had_no_effect(&reply) && budget.back_off().await => {}
+                Err(error) if retry::has_no_effect(&error) && budget.back_off().await => {}
                 Err(error) => return Err(Error::from_node(&error, budget.spent())),
             }
         }
     }
-}
-
-fn pending_index<T>((index, answer): (usize, &Option<T>)) -> Option<usize> {
-    answer.is_none().then_some(index)
-}
-
-const fn had_no_effect(reply: &Result<Reply, node::Error>) -> bool {
-    matches!(reply, Err(node::Error::TryAgain | node::Error::ClusterDown { .. }))
 }
 
 async_impl!(
@@ -234,14 +269,9 @@ impl Presence for ClusterPresence {
         if let Err(error) = ready(&self.inner.node, &mut budget).await {
             return calls.iter().map(|_| Err(error.clone())).collect();
         }
-        let parse = |call| {
-            let key_max = self.inner.node.key_max();
-            ParsedRequest::new(call, self.database, key_max, |command| self.binds(command))
-        };
-        let all: Vec<_> = calls.iter().map(parse).collect();
-        let parsed: Vec<ParsedRequest> =
-            all.iter().filter_map(|one| one.as_ref().ok()).cloned().collect();
-        let mut answers = self.execute_with_retry(&parsed, &mut budget).await.into_iter();
+        let all: Vec<_> = calls.iter().map(|call| self.parse(call)).collect();
+        let batch = Batch::new(all.iter().flatten().cloned(), budget);
+        let mut answers = self.execute_with_retry(batch).await.into_iter();
         let answer = |one: Result<ParsedRequest, crate::data::command::Error>| match one {
             Ok(_parsed) => answers.next().unwrap_or(Err(Error::ShutDown)),
             Err(error) => Ok(error.into()),

@@ -16,10 +16,12 @@ mod leaderboard;
 mod listeners;
 mod local;
 mod local_state;
+mod pipeline;
 mod queue;
 #[cfg(feature = "redis")]
 mod redis;
 mod request;
+mod retry;
 mod subscription;
 #[cfg(test)]
 mod tests;
@@ -33,6 +35,8 @@ pub use self::contract::Presence;
 pub use self::error::Error;
 pub use self::leaderboard::{Leaderboard, Standing};
 pub use self::local::LocalPresence;
+#[doc(hidden)]
+pub use self::pipeline::Pipeline;
 pub use self::queue::Queue;
 #[cfg(feature = "redis")]
 pub use self::redis::{RedisConfig, RedisPresence};

@@ -123,6 +123,11 @@ impl Search {
         Self { is_first_only: true, ..Self::all(conditions, sort) }
     }
 
+    /// Sets whether the search ends with the first matching row.
+    pub(crate) fn first_only(self, is_first_only: bool) -> Self {
+        Self { is_first_only, ..self }
+    }
+
     /// Returns a search for the rows of a process. It also finds rows that name the process only in
     /// their metadata.
     pub(crate) fn of_process(process_id: &str) -> Self {

@@ -20,7 +20,7 @@ use crate::data::command::{
     BoundCommand, ClusterCommand, Command, Level, Operation, Reply, Request,
 };
 use crate::raft::error::Error;
-use crate::raft::session::batch::Submission;
+use crate::raft::session::batch::{ReplyReceiver, Sequence, Submission};
 use crate::raft::session::receipts::ReceiptReport;
 
 const RELEASE_BATCH_LEN: usize = 1024;
@@ -94,7 +94,36 @@ async fn enqueue(
         pending.record_failed(number, &requests);
         return Err(Error::TryAgain);
     };
-    slot.map_err(|_| Error::Stopped)?.send(Submission { number, requests, bytes, deadline, done });
+    let submission = Submission { number, requests, bytes, deadline, sequence: None, done };
+    slot.map_err(|_| Error::Stopped)?.send(submission);
+    outcome(replies).await
+}
+
+/// Like [`submit`], but queues the requests before it returns, so that the order of calls is the
+/// order in the log. Returns `None`, without any effect, if that would need a wait.
+pub(crate) fn try_submit(
+    shared: &Requests,
+    submissions: &mpsc::Sender<Submission>,
+    requests: Vec<Request>,
+    deadline: Instant,
+    sequence: Option<Sequence>,
+) -> Option<impl Future<Output = Result<Vec<Reply>, Error>> + use<>> {
+    let level = shared.replica.state.level().max(Level::V0_2);
+    let bytes = requests.iter().map(codec::size_of).sum();
+    if bytes > shared.submission_max
+        || requests.iter().any(|request| request.level() > level)
+        || sequence.as_ref().is_some_and(Sequence::is_broken)
+    {
+        return None;
+    }
+    let slot = submissions.try_reserve().ok()?;
+    let (done, replies) = oneshot::channel();
+    let number = shared.replica.state.pending.next_number();
+    slot.send(Submission { number, requests, bytes, deadline, sequence, done });
+    Some(outcome(replies))
+}
+
+async fn outcome(replies: ReplyReceiver) -> Result<Vec<Reply>, Error> {
     // This node has stopped, but the batch may be in the leader's log.
     replies.await.map_err(|_| Error::Unknown)?
 }

@@ -29,6 +29,8 @@ use crate::raft::session::batch::{OutgoingBatch, Submission};
 
 /// Interval for checking deadlines and reconnecting to the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Most writes end within this time, and then cost no wakeup for that check.
+const FIRST_POLL_DELAY: Duration = Duration::from_millis(60);
 const IDLE_INTERVAL: Duration = Duration::from_millis(200);
 /// A light node is told of each change of its route, so it need not poll.
 const LIGHT_IDLE_INTERVAL: Duration = Duration::from_secs(2);
@@ -96,9 +98,11 @@ impl Writer {
         let shared = Arc::clone(&self.shared);
         let mut incoming = Vec::new();
         let mut metrics = Some(shared.replica.raft().server_metrics());
+        let mut was_idle = false;
         loop {
             let space = shared.replica.config.queue_max.saturating_sub(self.backlog.len());
             let is_idle = self.is_idle();
+            was_idle |= is_idle;
             let idle_ticks = &mut idle_ticks[usize::from(shared.replica.state.is_light())];
             tokio::select! {
                 () = shared.replica.state.pending.changed.notified() => self.backoff = BACKOFF_MIN,
@@ -131,10 +135,12 @@ impl Writer {
                     if metrics.is_none() {
                         metrics = Some(shared.replica.raft().server_metrics());
                     }
+                    self.maintain();
                     if let pace @ 2.. = shared.replica.pace() {
                         ticks.reset_after(POLL_INTERVAL * pace);
+                    } else if !is_idle && std::mem::take(&mut was_idle) && self.stream.is_some() {
+                        ticks.reset_after(FIRST_POLL_DELAY);
                     }
-                    self.maintain();
                 }
             }
             self.gather().await;
@@ -178,7 +184,18 @@ impl Writer {
         let pending = &shared.replica.state.pending;
         let now = Instant::now();
         pending.expire(now);
-        let is_late = |submission: &Submission| submission.deadline <= now;
+        // Read first: the snapshot that makes a target available may also end the session.
+        let target = self.target();
+        if pending.is_session_lost() {
+            if !pending.is_retired() {
+                tracing::warn!("this node's session has ended; opening another");
+            }
+            self.close_stream();
+            pending.begin_session(shared.replica.random_u64());
+            // The batches that have just failed may have broken the sequences of others.
+            pending.expire(now);
+        }
+        let is_late = |submission: &Submission| submission.is_void(now);
         if self.backlog.iter().any(is_late) {
             for submission in std::mem::take(&mut self.backlog) {
                 if is_late(&submission) {
@@ -189,15 +206,6 @@ impl Writer {
                     self.backlog.push_back(submission);
                 }
             }
-        }
-        // Read first: the snapshot that makes a target available may also end the session.
-        let target = self.target();
-        if pending.is_session_lost() {
-            if !pending.is_retired() {
-                tracing::warn!("this node's session has ended; opening another");
-            }
-            self.close_stream();
-            pending.begin_session(shared.replica.random_u64());
         }
         let Some(target) = target else {
             // Hold new batches back, so that they fail as "no effect" if no route comes.

@@ -4,6 +4,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -19,6 +20,22 @@ pub(crate) type ReplySender = oneshot::Sender<Result<Vec<Reply>, Error>>;
 /// Receives the reply to a blocking command.
 pub(crate) type ReplyReceiver = oneshot::Receiver<Result<Vec<Reply>, Error>>;
 
+/// Ties together submissions that a caller has in flight at once, and retries in order. When one
+/// fails with its session, the later ones must not move on to the next session and overtake it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Sequence(Arc<AtomicBool>);
+
+impl Sequence {
+    /// Makes the submissions that are in no log fail, as if their deadlines had passed.
+    pub(crate) fn break_off(&self) {
+        self.0.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_broken(&self) -> bool {
+        self.0.load(Ordering::SeqCst)
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Submission {
     /// Grows with each submission of a caller. 0 for the node's own removal of withdrawn values.
@@ -26,7 +43,15 @@ pub(crate) struct Submission {
     pub(crate) requests: Vec<Request>,
     pub(crate) bytes: usize,
     pub(crate) deadline: Instant,
+    pub(crate) sequence: Option<Sequence>,
     pub(crate) done: ReplySender,
+}
+
+impl Submission {
+    /// Returns `true` if the requests must no longer be sent.
+    pub(crate) fn is_void(&self, now: Instant) -> bool {
+        self.deadline <= now || self.sequence.as_ref().is_some_and(Sequence::is_broken)
+    }
 }
 
 /// One caller's share of a batch.
@@ -36,6 +61,7 @@ pub(crate) struct CallerShare {
     pub(crate) number: u64,
     pub(crate) count: usize,
     pub(crate) deadline: Instant,
+    sequence: Option<Sequence>,
     pub(crate) done: Option<ReplySender>,
     /// The ACL user, if the caller's guard can be merged with those of its neighbours.
     pub(super) caller: Option<Caller>,
@@ -44,6 +70,11 @@ pub(crate) struct CallerShare {
 }
 
 impl CallerShare {
+    /// Like [`Submission::is_void`].
+    pub(super) fn is_void(&self, now: Instant) -> bool {
+        self.deadline <= now || self.sequence.as_ref().is_some_and(Sequence::is_broken)
+    }
+
     /// Sends the caller one reply for each of its requests. Returns `false` if it is gone.
     pub(crate) fn reply(&mut self, replies: &[Reply]) -> bool {
         let all = self.is_merged.then_some(Reply::Ok).into_iter().chain(replies.iter().cloned());
@@ -58,7 +89,7 @@ pub(crate) fn combine(submissions: Vec<Submission>) -> (Arc<[Request]>, Vec<Call
     let mut all = Vec::new();
     let mut shares = Vec::<CallerShare>::with_capacity(submissions.len());
     let mut guard_at = 0;
-    for Submission { number, requests, deadline, done, .. } in submissions {
+    for Submission { number, requests, deadline, sequence, done, .. } in submissions {
         let caller = sole_caller(&requests).cloned();
         let start = all.len();
         let is_merged = caller.is_some() && shares.last().is_some_and(|last| last.caller == caller);
@@ -76,6 +107,7 @@ pub(crate) fn combine(submissions: Vec<Submission>) -> (Arc<[Request]>, Vec<Call
             number,
             count: all.len() - start,
             deadline,
+            sequence,
             done: Some(done),
             caller,
             is_merged,
@@ -128,7 +160,7 @@ impl PendingBatch {
         self.shares.iter().any(|share| share.number == 0)
     }
 
-    /// Removes expired shares and fails them with `TryAgain`. The batch must not be in any log.
+    /// Removes void shares and fails them with `TryAgain`. The batch must not be in any log.
     pub(crate) fn remove_expired(&mut self, now: Instant) {
         debug_assert!(
             !self.may_have_effect(),
@@ -140,7 +172,7 @@ impl PendingBatch {
         for mut share in std::mem::take(&mut self.shares) {
             let (head, tail) = rest.split_at(share.count.min(rest.len()));
             rest = tail;
-            if share.deadline > now {
+            if !share.is_void(now) {
                 // Each caller gets its own guard back, because a shared one may be removed.
                 let has_guard = share.caller.is_some() && !share.is_merged;
                 let start = requests.len();
@@ -158,6 +190,7 @@ impl PendingBatch {
     }
 
     pub(crate) fn fail(&mut self, error: &Error) {
+        self.shares.iter().filter_map(|it| it.sequence.as_ref()).for_each(Sequence::break_off);
         for done in self.shares.iter_mut().filter_map(|share| share.done.take()) {
             // The caller may have been cancelled.
             let _gone = done.send(Err(error.clone()));
@@ -205,6 +238,7 @@ mod tests {
                     requests,
                     bytes: 0,
                     deadline: now + Duration::from_secs(seconds),
+                    sequence: None,
                     done,
                 },
                 replies,

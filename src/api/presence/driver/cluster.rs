@@ -44,10 +44,10 @@ const REMOVE_BATCH_BYTES: usize = 512 * 1024;
 /// [`Config::patience`] runs out.
 #[derive(Clone)]
 pub struct ClusterDriver {
-    node: Node,
-    table: Table,
+    pub(super) node: Node,
+    pub(super) table: Table,
     retry_timeout: Duration,
-    order: Arc<WriteOrder>,
+    pub(super) order: Arc<WriteOrder>,
 }
 
 impl fmt::Debug for ClusterDriver {
@@ -58,7 +58,7 @@ impl fmt::Debug for ClusterDriver {
 
 /// Whether a command may be retried when its outcome is unknown.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Retry {
+pub(super) enum Retry {
     Allowed,
     Forbidden,
 }
@@ -248,18 +248,18 @@ impl ClusterDriver {
         self.table.key.clone()
     }
 
-    fn new_budget(&self) -> RetryBudget {
+    pub(super) fn new_budget(&self) -> RetryBudget {
         RetryBudget::new(self.retry_timeout)
     }
 
-    async fn execute(
+    pub(super) async fn request(
         &self,
         budget: &mut RetryBudget,
         retry: Retry,
-        operation: Operation,
+        request: Request,
     ) -> Result<Reply, Error> {
         let execute = |deadline| {
-            let requests = vec![Request::One(operation.clone())];
+            let requests = vec![request.clone()];
             async move {
                 let reply = self.node.execute_by(requests, deadline).await.pop();
                 let reply = reply.unwrap_or(Err(node::Error::Stopped))?;
@@ -270,7 +270,7 @@ impl ClusterDriver {
     }
 
     /// Runs `call` with a deadline, retrying while that is safe and the budget lasts.
-    async fn attempt<T, F>(
+    pub(super) async fn attempt<T, F>(
         &self,
         budget: &mut RetryBudget,
         retry: Retry,
@@ -280,18 +280,22 @@ impl ClusterDriver {
         F: Future<Output = Result<Result<T, command::Error>, node::Error>>,
     {
         budget.timeout(self.node.ready()).await;
+        let mut may_have_effect = false;
         loop {
             let deadline = budget.deadline(self.node.config().consensus.request_timeout);
             let error = match budget.charge(call(deadline)).await {
                 Ok(reply) => return reply.map_err(|error| Error::Asked(error.into())),
                 Err(error) => error,
             };
+            may_have_effect |= matches!(error, node::Error::Unknown);
             let may_repeat = match error {
                 node::Error::TryAgain | node::Error::ClusterDown { .. } => true,
                 node::Error::Unknown => retry == Retry::Allowed,
                 node::Error::TooLarge { .. } | node::Error::Stopped => false,
             };
             if !may_repeat || !budget.back_off().await {
+                let error =
+                    if may_repeat && may_have_effect { node::Error::Unknown } else { error };
                 return Err(Error::Asked(presence::Error::from_node(&error, budget.spent())));
             }
         }
@@ -309,7 +313,7 @@ impl ClusterDriver {
         command: HashCommand,
     ) -> Result<Reply, Error> {
         let operation = Operation::new(self.table.database, command.into());
-        self.execute(budget, Retry::Allowed, operation).await
+        self.request(budget, Retry::Allowed, Request::One(operation)).await
     }
 
     async fn write(
@@ -320,7 +324,7 @@ impl ClusterDriver {
     ) -> Result<Reply, Error> {
         let database = self.table.database;
         let operation = Operation { database, binding: Binding::Node, command: command.into() };
-        self.execute(budget, retry, operation).await
+        self.request(budget, retry, Request::One(operation)).await
     }
 
     /// Searches after all earlier writes have finished.

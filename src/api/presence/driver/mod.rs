@@ -10,6 +10,7 @@ mod json;
 mod local;
 mod order;
 mod redis;
+mod seats;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -22,7 +23,11 @@ pub use self::error::Error;
 pub use self::json::Listing;
 pub use self::local::LocalDriver;
 pub use self::redis::RedisDriver;
+#[doc(hidden)]
+pub use self::seats::Found;
 pub use crate::data::listings::{Conditions, Order, ROOMS_KEY, Row, Sort};
+#[doc(hidden)]
+pub use crate::node::seek::{Accuracy, CreationLock};
 
 /// The room listings of all processes, modelled on the matchmaker driver of Colyseus 0.18.
 ///

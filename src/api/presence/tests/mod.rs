@@ -2,6 +2,9 @@
 //!
 //! The conformance suite compares the replies of all calls.
 
+mod pipeline;
+mod seats;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -87,24 +90,35 @@ async fn stall_does_not_consume_the_retry_budget() {
     assert!(budget.spent() >= Duration::from_secs(60), "time in which it ran does count");
 }
 
-/// Starts two nodes, then isolates the second.
-async fn without_a_majority(network: &MemoryNetwork) -> (Node, Node) {
-    let address = |number: u8| std::net::SocketAddr::from(([10, 0, 0, number], 7000));
-    let start = async |number: u8| {
+fn address(number: u8) -> std::net::SocketAddr {
+    ([10, 0, 0, number], 7000).into()
+}
+
+/// Starts voters with the numbers from 1 on.
+async fn fleet<const N: usize>(network: &MemoryNetwork) -> [Node; N] {
+    let numbers = 1..=u8::try_from(N).unwrap();
+    let mut nodes = Vec::new();
+    for number in numbers.clone() {
         let mut config = node::Config::default();
         config.cluster.secret = Some(Secret::generate([7; 32]));
-        config.cluster.bootstrap_expect = 2;
+        config.cluster.bootstrap_expect = (*numbers.end()).into();
         config.node.listen = address(number);
-        config.node.seeds = [1, 2].map(|seed| address(seed).to_string()).into();
+        config.node.seeds = numbers.clone().map(|seed| address(seed).to_string()).collect();
         let socket = Socket::Simulated(network.socket(address(number)));
         let clock = Clock::simulated(Timestamp::from_millis(1_000_000));
         let (locks, rng_seed) = (Place::Nowhere, [number; 32]);
         let parts = Parts { socket, clock, rng_seed, locks, disk: None, witness: None };
-        Node::assemble(config, parts).await.unwrap()
-    };
-    let one = start(1).await;
-    let two = start(2).await;
-    in_time(async { tokio::join!(one.ready(), two.ready()) }).await;
+        nodes.push(Node::assemble(config, parts).await.unwrap());
+    }
+    for node in &nodes {
+        in_time(node.ready()).await;
+    }
+    nodes.try_into().unwrap()
+}
+
+/// Starts two nodes, then isolates the second.
+async fn without_a_majority(network: &MemoryNetwork) -> (Node, Node) {
+    let [one, two] = fleet(network).await;
     network.isolate(address(2));
     (one, two)
 }

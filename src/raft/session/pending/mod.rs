@@ -477,8 +477,7 @@ impl PendingWrites {
     /// their requests, so that these never take effect. Other batches must be resent unchanged.
     pub(crate) fn expire(&self, now: Instant) {
         let inner = &mut *self.inner.lock();
-        let is_late =
-            |batch: &&mut PendingBatch| batch.shares.iter().any(|share| share.deadline <= now);
+        let is_late = |batch: &&mut PendingBatch| batch.shares.iter().any(|it| it.is_void(now));
         for batch in inner.batches.iter_mut().filter(is_late) {
             if batch.may_have_effect() {
                 let late = batch.shares.iter_mut().filter(|share| share.deadline <= now);

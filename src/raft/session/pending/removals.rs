@@ -19,12 +19,12 @@ use crate::raft::session::failed_removals::{FailedRemovals, collect_binds};
 use crate::raft::session::lost_bindings::BoundItem;
 use crate::raft::session::removals::{Filter, Target};
 
-/// Records the removals of `batch`. With `now`, only those whose deadline has passed.
+/// Records the removals of `batch`. With `now`, only those that must no longer be sent.
 pub(super) fn record(failed: &mut FailedRemovals, batch: &PendingBatch, now: Option<Instant>) {
     for (share, range) in batch.parts() {
         // A share that was merged with its neighbour has no guard of its own.
         let is_trusted = share.caller.as_ref().is_none_or(Caller::is_default);
-        if is_trusted && now.is_none_or(|now| share.deadline <= now) {
+        if is_trusted && now.is_none_or(|now| share.is_void(now)) {
             failed.record(share.number, &batch.requests[range], &[]);
         }
     }
@@ -169,7 +169,14 @@ impl PendingWrites {
             return None;
         }
         let (done, replies) = oneshot::channel();
-        let submission = Submission { number: 0, requests: build(items), bytes: 0, deadline, done };
+        let submission = Submission {
+            number: 0,
+            requests: build(items),
+            bytes: 0,
+            deadline,
+            sequence: None,
+            done,
+        };
         let (requests, shares) = combine(vec![submission]);
         let restores = Vec::new();
         let batch =

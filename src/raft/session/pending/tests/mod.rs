@@ -16,7 +16,17 @@ fn hset(field: &str) -> Request {
 /// Returns a submission of one write, and the receiver of its reply.
 fn submission(field: &str, deadline: Instant) -> (Submission, ReplyReceiver) {
     let (done, reply) = oneshot::channel();
-    (Submission { number: 1, requests: vec![hset(field)], bytes: 1, deadline, done }, reply)
+    (
+        Submission {
+            number: 1,
+            requests: vec![hset(field)],
+            bytes: 1,
+            deadline,
+            sequence: None,
+            done,
+        },
+        reply,
+    )
 }
 
 fn outcome(event: Event) -> Outcome {

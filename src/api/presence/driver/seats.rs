@@ -1,0 +1,101 @@
+//! The calls with which the Node.js package finds a room for a player, or creates one.
+//!
+//! `node/seek.rs` explains the search and the lock.
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+
+use super::cluster::{ClusterDriver, Retry};
+use super::{Conditions, Error, ROOMS_KEY, Row, Sort};
+use crate::data::command::Reply;
+use crate::data::listings::Search;
+use crate::node::seek::{Accuracy, CreationLock, SeekRoom};
+
+/// The result of [`ClusterDriver::seek`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Found {
+    /// The first room that fits.
+    pub row: Option<Row>,
+    /// Whether the caller must release the lock.
+    pub holds_lock: bool,
+    /// The fields and values of the processes' room counts, if the caller is to create a room.
+    pub counts: Option<Vec<Bytes>>,
+}
+
+#[doc(hidden)]
+impl ClusterDriver {
+    /// Finds the first room that fits and is not among `refused`. If there is none and `lock` is
+    /// given, waits for a room or for that lock. Returns `None` if the node's gateway is too old.
+    ///
+    /// # Errors
+    /// As [`Driver::find_one`](super::Driver::find_one).
+    pub async fn seek(
+        &self,
+        (conditions, sort): (&Conditions, &Sort),
+        refused: Vec<String>,
+        accuracy: Accuracy,
+        lock: Option<CreationLock>,
+    ) -> Result<Option<Found>, Error> {
+        let budget = &mut self.new_budget();
+        if accuracy != Accuracy::Local {
+            budget.charge(self.order.settled()).await;
+        }
+        let search = Search::first(conditions, sort);
+        let query = SeekRoom { table: self.table.clone(), search, refused, accuracy, lock };
+        let seek = |deadline| self.node.seek_room(&query, deadline);
+        Ok(self.attempt(budget, Retry::Allowed, seek).await?.map(|mut it| Found {
+            row: it.rows.0.pop(),
+            holds_lock: it.holds_lock,
+            counts: it.counts,
+        }))
+    }
+
+    /// Like [`Self::seek`] for [`Accuracy::Local`], but never waits. `None` says nothing about the
+    /// listings.
+    #[must_use]
+    pub fn try_seek(&self, conditions: &Conditions, refused: Vec<String>) -> Option<Row> {
+        let (table, search) = (self.table.clone(), Search::first(conditions, &Sort::none()));
+        let query = SeekRoom { table, search, refused, accuracy: Accuracy::Local, lock: None };
+        self.node.seek_room_locally(&query).now_or_never().flatten()
+    }
+
+    /// Like [`Self::persist_or_defer`], but returns `false` instead of writing. No write of the
+    /// room may be under way.
+    ///
+    /// # Panics
+    /// Panics outside a Tokio runtime.
+    #[must_use]
+    pub fn try_defer(&self, row: &Row) -> bool {
+        self.table.is_default() && self.node.defer_count(row)
+    }
+
+    /// Returns the row of a room as the log has it, if this node owns it in the default table.
+    #[must_use]
+    pub fn own_row(&self, room_id: &str) -> Option<Bytes> {
+        let field = Bytes::copy_from_slice(room_id.as_bytes());
+        self.node.consensus().owned_field(ROOMS_KEY, field).filter(|_| self.table.is_default())
+    }
+
+    /// Releases a lock that [`Self::seek`] has taken. Returns `false`, without any effect, if joins
+    /// of Colyseus have counted themselves in meanwhile. The caller must then release it in their
+    /// way.
+    ///
+    /// # Errors
+    /// As [`Driver::remove`](super::Driver::remove).
+    pub async fn unlock(&self, lock: &CreationLock) -> Result<bool, Error> {
+        let reply = self.request(&mut self.new_budget(), Retry::Forbidden, lock.release()).await?;
+        Ok(
+            !matches!(reply, Reply::Array(replies) if matches!(replies.last(), Some(Reply::Bulk(_)))),
+        )
+    }
+
+    /// Returns the ids of the other nodes, as far as this one knows them.
+    #[must_use]
+    pub fn other_nodes(&self) -> Vec<String> {
+        let sessions = self.node.consensus().sessions();
+        let sessions = sessions.borrow();
+        let others = sessions.values().filter(|peer| peer.node != self.node.id());
+        others.map(|peer| peer.node.to_string()).collect()
+    }
+}

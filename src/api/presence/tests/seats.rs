@@ -1,0 +1,95 @@
+//! The search of a join, and the lock under which its room is created.
+
+use futures_util::future::{join_all, select_all};
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::*;
+use crate::api::presence::driver::{Accuracy, Conditions, CreationLock, Found, Sort};
+
+const LOCK_TTL: Duration = Duration::from_secs(1);
+
+fn lock() -> CreationLock {
+    let ttl = LOCK_TTL.as_millis();
+    let lock =
+        json!({"database": 0, "key": "ch:a", "field": "", "ttlMs": ttl, "countsKey": "counts"});
+    serde_json::from_value(lock).unwrap()
+}
+
+fn room(id: &str) -> Row {
+    Row::parse(json!({"roomId": id, "name": "a", "processId": "p"}).to_string()).unwrap()
+}
+
+fn conditions() -> Conditions {
+    Conditions::none().and("name", "a")
+}
+
+async fn seek(driver: &ClusterDriver, refused: &[&str], lock: Option<CreationLock>) -> Found {
+    let refused = refused.iter().map(|id| (*id).to_owned()).collect();
+    let search = (&conditions(), &Sort::none());
+    in_time(driver.seek(search, refused, Accuracy::Local, lock)).await.unwrap().unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_seeker_gets_the_lock_and_the_others_its_room() {
+    let nodes: [Node; 3] = fleet(&MemoryNetwork::new(1)).await;
+    ClusterPresence::new(nodes[0].clone()).hset("counts", "p", "0,0".into()).await.unwrap();
+    let drivers = nodes.map(ClusterDriver::new);
+    let seeks = drivers.iter().map(|driver| Box::pin(seek(driver, &[], Some(lock()))));
+    let (first, holder, others) = select_all(seeks).await;
+    assert!(first.holds_lock && first.row.is_none());
+    assert_eq!(first.counts.unwrap(), ["p", "0,0"]);
+    let create = async {
+        sleep(LOCK_TTL / 2).await;
+        drivers[holder].persist(&room("new")).await.unwrap();
+        assert!(drivers[holder].unlock(&lock()).await.unwrap());
+    };
+    for found in tokio::join!(join_all(others), create).0 {
+        assert!(!found.holds_lock);
+        assert_eq!(found.row.unwrap().room_id(), "new");
+    }
+    assert!(seek(&drivers[0], &["new"], Some(lock())).await.holds_lock);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_lock_of_a_dead_holder_passes_to_one_seeker() {
+    let drivers = fleet::<3>(&MemoryNetwork::new(1)).await.map(ClusterDriver::new);
+    assert!(seek(&drivers[0], &[], Some(lock())).await.holds_lock);
+    let start = Instant::now();
+    let seeks = drivers[1..].iter().map(|driver| Box::pin(seek(driver, &[], Some(lock()))));
+    let (first, _, mut others) = select_all(seeks).await;
+    assert!(first.holds_lock && start.elapsed() > LOCK_TTL / 2);
+    assert!(timeout(LOCK_TTL / 10, others.remove(0)).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_stays_while_joins_of_colyseus_wait_for_it() {
+    let [node, _other] = fleet(&MemoryNetwork::new(1)).await;
+    let (driver, presence) = (ClusterDriver::new(node.clone()), ClusterPresence::new(node));
+    assert!(seek(&driver, &[], Some(lock())).await.holds_lock);
+    assert_eq!(presence.hincrbyex("ch:a", "", 1, 1).await, Ok(2));
+    assert!(!driver.unlock(&lock()).await.unwrap());
+    assert_eq!(presence.hget("ch:a", "").await, Ok(Some("2".into())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_is_behind_never_shows_that_there_is_no_room() {
+    let network = MemoryNetwork::new(1);
+    let nodes: [Node; 3] = fleet(&network).await;
+    let leader = nodes[0].consensus().leader();
+    let behind = nodes.iter().position(|node| Some(node.id()) != leader).unwrap();
+    let drivers = nodes.map(ClusterDriver::new);
+    let (writer, reader) = (&drivers[(behind + 1) % 3], &drivers[behind]);
+    for (id, lock) in [("one", None), ("two", Some(lock()))] {
+        network.isolate(address(u8::try_from(behind).unwrap() + 1));
+        writer.persist(&room(id)).await.unwrap();
+        let refused = if id == "two" { &["one"][..] } else { &[] };
+        assert!(reader.try_seek(&conditions(), vec!["one".into()]).is_none());
+        let heal = async {
+            sleep(Duration::from_millis(150)).await;
+            network.heal();
+        };
+        let (found, ()) = tokio::join!(seek(reader, refused, lock), heal);
+        assert_eq!(found.row.unwrap().room_id(), id);
+    }
+}

@@ -1,0 +1,265 @@
+//! Finds a room for a player, or else takes the lock under which the player's room is created.
+//!
+//! The room's own process checks each seat, so a room may come from a copy that is out of date. A
+//! miss has no such check, and makes the caller create a room or turn the player away. Everything
+//! runs at a replica, so a light node needs one round trip to its gateway.
+//!
+//! The lock is Colyseus' own counter of the joins that wait for a new room. So it also excludes
+//! processes that use the Redis port or an earlier release. It only avoids needless rooms: a caller
+//! that has waited for too long goes on as if it held the lock, as in Colyseus.
+//!
+//! Invariant: a miss is linearizable.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout_at};
+
+use super::queries::Query;
+use super::reads::{CopyReader, Freshness};
+use super::rooms::{self, Outcome, Rows};
+use super::{Error, Node};
+use crate::data::command::bound::Exchange;
+use crate::data::command::{self, BoundCommand, Command, HashCommand, Operation, Reply, Request};
+use crate::data::listings::{Row, Search, Table};
+
+/// The counter of a lock that has one holder and no waiting joins of Colyseus.
+const HELD: Bytes = Bytes::from_static(b"1");
+/// The room counts of a larger fleet are not sent along, because its processes read only a sample.
+const PROCESSES_MAX: i64 = 100;
+
+/// The lock under which the rooms of one filter are created: a field of a hash.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CreationLock {
+    database: u8,
+    key: String,
+    field: String,
+    /// When the lock expires, in case its holder dies.
+    ttl_ms: u32,
+    /// The hash from which the holder chooses the process of the new room.
+    counts_key: String,
+}
+
+impl CreationLock {
+    fn operation(&self, command: impl Into<Command>) -> Operation {
+        Operation::new(self.database, command.into())
+    }
+
+    fn read(&self) -> Operation {
+        let (key, field) = (self.key.clone().into(), self.field.clone().into());
+        self.operation(HashCommand::Get { key, field })
+    }
+
+    fn exchange(&self, held: Bytes, value: Option<Bytes>) -> Operation {
+        let fields = vec![Exchange { field: self.field.clone().into(), held, value }];
+        self.operation(BoundCommand::Exchange { key: self.key.clone().into(), fields })
+    }
+
+    /// Returns the request that takes the lock, if its counter is still `seen` or has gone.
+    fn acquire(&self, seen: Bytes) -> Request {
+        let (key, field) = (Bytes::from(self.key.clone()), self.field.clone().into());
+        let expire =
+            Command::parse(&["PEXPIRE".into(), key.clone(), self.ttl_ms.to_string().into()]);
+        let mut operations = vec![
+            self.operation(HashCommand::SetIfAbsent { key, field, value: HELD }),
+            self.exchange(seen, Some(HELD)),
+        ];
+        operations.extend(expire.map(|command| self.operation(command)));
+        Request::Transaction { watched: Vec::new(), operations }
+    }
+
+    /// Returns the request that frees the lock unless joins of Colyseus wait for it. The last of its
+    /// replies is the counter that is left.
+    pub(crate) fn release(&self) -> Request {
+        let operations = vec![self.exchange(HELD, None), self.read()];
+        Request::Transaction { watched: Vec::new(), operations }
+    }
+}
+
+/// How current a room that is found must be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Accuracy {
+    /// It may be out of date.
+    Local,
+    /// It is linearizable, except for its `clients`.
+    Listed,
+    /// It is linearizable.
+    Counted,
+}
+
+/// The query. A gateway of release 0.7.0 cannot answer. A repeat may have to wait until the lock
+/// that the first run has taken expires.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SeekRoom {
+    pub(crate) table: Table,
+    pub(crate) search: Search,
+    /// The ids of the rooms that have refused the player.
+    pub(crate) refused: Vec<String>,
+    pub(crate) accuracy: Accuracy,
+    pub(crate) lock: Option<CreationLock>,
+}
+
+/// The answer to [`SeekRoom`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Sought {
+    pub(crate) rows: Rows,
+    /// Whether the caller must release the lock.
+    pub(crate) holds_lock: bool,
+    /// The fields and values of the room counts, if the caller is to create a room.
+    pub(crate) counts: Option<Vec<Bytes>>,
+}
+
+impl Sought {
+    fn unlocked(row: Option<Row>) -> Self {
+        Self { rows: Rows(Vec::from_iter(row)), holds_lock: false, counts: None }
+    }
+}
+
+impl Query for SeekRoom {
+    type Answer = Result<Sought, command::Error>;
+
+    async fn run(&self, node: &Node, deadline: Instant) -> Outcome<Sought> {
+        let Some(lock) = &self.lock else {
+            if self.may_be_stale(node)
+                && let Some(row) = self.find_local(node).await
+            {
+                return Ok(Ok(Sought::unlocked(Some(row))));
+            }
+            let row = self.find(node, Freshness::Confirmed, deadline).await?;
+            return Ok(row.map(Sought::unlocked));
+        };
+        let freshness = match self.find_or_lock(node, lock, deadline).await? {
+            Ok(row) => return Ok(Ok(Sought::unlocked(Some(row)))),
+            Err(freshness) => freshness,
+        };
+        let row = match self.find(node, freshness, deadline).await? {
+            Ok(row) => row,
+            Err(error) => return Ok(Err(error)),
+        };
+        let counts = if row.is_none() { read_counts(node, lock).await } else { None };
+        Ok(Ok(Sought { rows: Rows(Vec::from_iter(row)), holds_lock: true, counts }))
+    }
+}
+
+impl SeekRoom {
+    /// Without a leader, the room could not list a seat, and the player's retries would fill it.
+    fn may_be_stale(&self, node: &Node) -> bool {
+        self.accuracy == Accuracy::Local && node.consensus().is_in_contact()
+    }
+
+    /// Waits until there is a room, or until the caller has the lock. In the second case, returns
+    /// what a read still needs to be linearizable.
+    async fn find_or_lock(
+        &self,
+        node: &Node,
+        lock: &CreationLock,
+        deadline: Instant,
+    ) -> Result<Result<Row, Freshness>, Error> {
+        // Longer than the lock lasts, so that only one process takes over from a dead holder.
+        let wait = Duration::from_millis(lock.ttl_ms.into()) * 3 / 2;
+        let give_up = Instant::now() + wait.min((deadline - Instant::now()) / 2);
+        let mut applied = node.consensus().watch_applied();
+        while Instant::now() < give_up {
+            applied.mark_unchanged();
+            let is_current = !self.may_be_stale(node);
+            let mut row = self.find_local(node).await;
+            if is_current && row.is_some() {
+                row = self.find(node, Freshness::Confirmed, deadline).await?.ok().flatten();
+            }
+            if let Some(row) = row {
+                return Ok(Ok(row));
+            }
+            let counter = read_local(node, lock.read()).await;
+            let seen = if let Reply::Bulk(seen) = counter { seen } else { "0".into() };
+            if str::from_utf8(&seen).is_ok_and(|it| it.parse::<i64>().is_ok_and(|it| it > 0)) {
+                let _is_late = timeout_at(give_up, applied.changed()).await.is_err();
+                continue;
+            }
+            let replies = node.consensus().submit_by(vec![lock.acquire(seen)], deadline).await;
+            // An error reply, as from a full state, must not keep the room from being created.
+            let is_lost = matches!(replies.map_err(|error| node.read_error(error))?.first(),
+                Some(Reply::Array(replies)) if replies.starts_with(&[Reply::Integer(0), Reply::Integer(0)]));
+            if !is_lost {
+                return Ok(Err(Freshness::AfterWrite));
+            }
+        }
+        Ok(Err(Freshness::Confirmed))
+    }
+
+    /// Searches this node's copy as it is.
+    async fn find_local(&self, node: &Node) -> Option<Row> {
+        let Table { database, key } = &self.table;
+        let mut caches = node.0.rooms.lock().await;
+        let hash = node.consensus().with_state(|state| state.persistent_hash(*database, key))?;
+        self.choose(caches.search(&self.table, &hash, &self.widened()).await)
+    }
+
+    async fn find(
+        &self,
+        node: &Node,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Outcome<Option<Row>> {
+        let search = self.widened();
+        let needs_counts = self.accuracy == Accuracy::Counted || search.uses_counts();
+        let rows = if needs_counts && self.table.is_default() {
+            rooms::search_counted(node, &search, freshness, deadline).await?
+        } else {
+            rooms::search_stored(node, &self.table, &search, freshness, deadline).await?
+        };
+        Ok(rows.map(|Rows(rows)| self.choose(rows)))
+    }
+
+    /// Returns a search whose result has the first room that has not refused the player.
+    fn widened(&self) -> Search {
+        self.search.clone().first_only(self.refused.is_empty())
+    }
+
+    fn choose(&self, rows: Vec<Row>) -> Option<Row> {
+        rows.into_iter().find(|row| self.refused.iter().all(|id| id != row.room_id()))
+    }
+}
+
+async fn read_local(node: &Node, operation: Operation) -> Reply {
+    let reader = CopyReader { node, wants_misses: false };
+    reader.read_local(&[Request::One(operation)]).await.replies.pop().unwrap_or(Reply::Nil)
+}
+
+async fn read_counts(node: &Node, lock: &CreationLock) -> Option<Vec<Bytes>> {
+    let key = Bytes::from(lock.counts_key.clone());
+    let length = read_local(node, lock.operation(HashCommand::Length { key: key.clone() })).await;
+    if !matches!(length, Reply::Integer(..=PROCESSES_MAX)) {
+        return None;
+    }
+    let Reply::Map(words) = read_local(node, lock.operation(HashCommand::GetAll { key })).await
+    else {
+        return None;
+    };
+    let bytes = |word| if let Reply::Bulk(bytes) = word { Some(bytes) } else { None };
+    words.into_iter().map(bytes).collect()
+}
+
+impl Node {
+    /// Returns `None` if this node's gateway does not know the query.
+    pub(crate) async fn seek_room(
+        &self,
+        query: &SeekRoom,
+        deadline: Instant,
+    ) -> Outcome<Option<Sought>> {
+        let started = Instant::now();
+        let found = self.query_if_known(query, deadline).await;
+        self.0.meter.record(1, usize::from(found.is_err()), started.elapsed());
+        Ok(found?.transpose())
+    }
+
+    /// Returns a room from this node's own copy, if it has one and the query allows that.
+    pub(crate) async fn seek_room_locally(&self, query: &SeekRoom) -> Option<Row> {
+        let _copy = self.consensus().hold_copy().filter(|_| query.may_be_stale(self))?;
+        let row = query.find_local(self).await?;
+        self.0.meter.record(1, 0, Duration::ZERO);
+        Some(row)
+    }
+}
