@@ -7,7 +7,7 @@
 
 const { isOutage } = require("./client/bookkeeping.cjs");
 const { noteDriver, noteRemoval } = require("./lobby.cjs");
-const { isSearchOfJoin, lineInUse, meetColyseus, promiseForColyseus, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
+const { lineInUse, meetColyseus, promiseForColyseus, searchOfJoin, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
 const { Phases } = require("./matchmaking/outage-retries.cjs");
 const { checkRoomId, fieldOf } = require("./matchmaking/room-id.cjs");
 const { Search, isPlainText } = require("./matchmaking/search.cjs");
@@ -27,8 +27,8 @@ const { warn } = require("./warnings.cjs");
  * @property {(roomIds: string[]) => Promise<string>} driverFindByIds a JSON array of rows and `null`, in the order asked
  * @property {Handle["driverFindOne"]} driverLocate like `driverFindOne`, but the `clients` of the result may be outdated
  * @property {Handle["driverFindByIds"]} driverLocateByIds the same for `driverFindByIds`
- * @property {(roomId: string, row: string) => Promise<boolean>} driverInsert true when the room was not listed before
- * @property {(roomId: string, row: string) => Promise<void>} driverPersist
+ * @property {(roomId: string, row: string, newListing: object) => Promise<boolean>} driverInsert true when the room was not listed before
+ * @property {(roomId: string, row: string, newListing?: object) => Promise<void>} driverPersist `newListing` is the row of a new room
  * @property {(roomId: string) => Promise<boolean>} driverRemove true when the room was listed
  * @property {(processId: string) => Promise<number>} driverCleanup how many rooms were removed
  * @property {() => Promise<void>} driverClear
@@ -36,6 +36,9 @@ const { warn } = require("./warnings.cjs");
 
 /** The release lines whose RedisDriver does not look into the metadata. */
 const LINES_WITHOUT_METADATA = ["0.15", "0.16"];
+
+/** A game may call the rooms of a small result next, so their processes are noted. */
+const NOTED_ROWS_MAX = 256;
 
 /** Whether a room has an id. RedisDriver skips some writes for 0 and "", which leaves such a room listed wrongly. */
 const hasId = ({ roomId }) => Boolean(roomId) || roomId === 0 || roomId === "";
@@ -92,7 +95,9 @@ class ClusterDriver {
   async query(conditions = {}, sort) {
     const search = this.plan(conditions, sort);
     if (search.isImpossible) return [];
-    return search.finish((await this.rows(search)).map((row) => this.row(row)), !this.booted);
+    const rows = await this.rows(search);
+    if (rows.length <= NOTED_ROWS_MAX) for (const row of rows) this.handle.seating?.calls.noteOwner(row);
+    return search.finish(rows.map((row) => this.row(row)), !this.booted);
   }
 
   /** What Colyseus 0.15 calls in place of `query`. */
@@ -101,7 +106,13 @@ class ClusterDriver {
   }
 
   /** The rows as they are stored. One that is asked for by its id, as lobbies do, is looked up and not looked for. */
-  async rows({ isById, words }) {
+  async rows(search) {
+    const { seating } = this.handle;
+    if (!seating) return this.storedRows(search);
+    return seating.presence.lobby.query(search, this.handle.namespace, () => this.storedRows(search));
+  }
+
+  async storedRows({ isById, words }) {
     if (!isById) return JSON.parse(await this.handle.driverQuery(...words));
     const read = () => this.handle.driverFindOne(...words);
     const row = await (this.handle.shared ? Phases.of(this.handle.shared).lookUp(read) : read());
@@ -110,10 +121,16 @@ class ClusterDriver {
 
   /** Every join begins here. Colyseus 0.15 gives the order afterwards, by a call of `sort` on the result. */
   findOne(conditions = {}, sort) {
-    const search = (needsCount = true) => this.search(conditions, sort, needsCount).catch(throwWithStatus);
-    if (this.booted && !this.showsCounts && isSearchOfJoin()) {
-      // A function around `findOne` that awaits the listing may read its count, so it gets a second, exact search.
-      const listing = search(false).then((row) => (row && this.showsCounts ? search() : row));
+    const { seating } = this.handle;
+    const noted = (row) => (row && seating?.calls.noteOwner(row), row);
+    const search = (needsCount = true) => this.search(conditions, sort, needsCount).then(noted, throwWithStatus);
+    const caller = (this.booted || seating) && !this.showsCounts && searchOfJoin();
+    const join = caller && seating?.joinOf(caller.site, conditions, sort);
+    const find = () => (join ? seating.find(join, () => search(!this.booted)).catch(throwWithStatus) : search(false));
+    if (join || (caller && this.booted)) {
+      if (!caller.isWrapped) return find();
+      // A function around `findOne` that awaits the listing may read its count or reject it, so it gets the usual search.
+      const listing = Promise.resolve().then(() => (this.showsCounts ? search() : find()));
       return promiseForColyseus(listing, () => (this.showsCounts = true));
     }
     if (this.booted || sort !== undefined || conditions?.roomId !== undefined) return search();
@@ -162,13 +179,13 @@ class ClusterDriver {
   /** Lists a room unless one of this id is listed: true for exactly one of those who ask. */
   async insert(room) {
     justRemoved.clear();
-    return this.handle.driverInsert(fieldOf(room.roomId), serialize(room)).catch(throwWithStatus);
+    return this.handle.driverInsert(fieldOf(room.roomId), serialize(room), room).catch(throwWithStatus);
   }
 
-  async persist(room, _create = false) {
+  async persist(room, isNew = false) {
     // A room that lost its id to another process' insert has no row to write or remove any more.
     if (!hasId(room)) return false;
-    const written = this.handle.driverPersist(fieldOf(room.roomId), serialize(room));
+    const written = this.handle.driverPersist(fieldOf(room.roomId), serialize(room), isNew ? room : undefined);
     await this.handle.books.keep(`room ${room.roomId}`, written, undefined, () => this.persist(room)).catch(throwWithStatus);
     return true;
   }
@@ -210,7 +227,7 @@ class ClusterDriver {
 
   /** What Colyseus 0.15 and 0.16 call for each room that they make: a row that saves itself. */
   createInstance(initial = {}) {
-    return new RoomData(initial, this.handle);
+    return new RoomData(initial, this.handle, true);
   }
 
   /** A stored row, as the Colyseus that uses this driver expects it: only those that know `boot` take plain objects. */
@@ -281,8 +298,9 @@ class RoomData {
   // These are private, because a game may give its rows fields of any name.
   #handle;
   #isRemoved = false;
+  #isNew;
 
-  constructor(initial, handle) {
+  constructor(initial, handle, isNew = false) {
     this.clients = 0;
     this.locked = false;
     this.private = false;
@@ -291,6 +309,7 @@ class RoomData {
     this.createdAt = initial?.createdAt ? new Date(initial.createdAt) : new Date();
     Object.assign(this, initial);
     this.#handle = handle;
+    this.#isNew = isNew;
   }
 
   /** What players are told of a room; all of it is stored. */
@@ -301,7 +320,8 @@ class RoomData {
 
   async save() {
     if (this.#isRemoved || !hasId(this)) return;
-    const written = this.#handle.driverPersist(fieldOf(this.roomId), serialize({ ...this }));
+    const written = this.#handle.driverPersist(fieldOf(this.roomId), serialize({ ...this }), this.#isNew ? this : undefined);
+    this.#isNew = false;
     await this.#handle.books.keep(`room ${this.roomId}`, written, undefined, () => this.save()).catch(throwWithStatus);
   }
 

@@ -25,6 +25,12 @@ const spread = (words, namespace) =>
 
 class Handle {
   #isMarked = false;
+  /** The number of the last command that later messages wait for, if it is a write. */
+  #lastCommand = -1;
+  /** How many writes of the driver are under way. */
+  #driverWrites = 0;
+  /** Set if a Colyseus server finds its rooms through this handle's driver. @type {import("./matchmaking/seating.cjs").Seating | undefined} */
+  seating;
 
   constructor(shared, hasBuffers = false, namespace = Namespace.DEFAULT) {
     this.shared = shared;
@@ -105,6 +111,8 @@ class Handle {
   command(words, manner = PATIENT) {
     return this.shared.askWithinLimit((call) => {
       if (this.isStrict) checkCommand(words);
+      // A blocking pop can end before earlier writes.
+      if (!(manner & BACKGROUND) && words[0] !== "BRPOP") this.#lastCommand = call;
       // Fake timers of a game's tests can hold `queueMicrotask` back, but no promise.
       if (this.lane.command(call, spread(words, this.namespace), manner) === true) Promise.resolve().then(() => this.lane.endTurn());
     });
@@ -115,8 +123,15 @@ class Handle {
     return this.shared.askWithinLimit((call) => {
       if (!Array.isArray(commands)) throw new TypeError("a transaction must be an array of commands");
       if (this.isStrict) commands.forEach(checkCommand);
+      if (!(manner & BACKGROUND)) this.#lastCommand = call;
       this.lane.transaction(call, commands.map((words) => spread(words, this.namespace)), manner);
     });
+  }
+
+  /** Returns a promise that resolves when a message would leave, unless no command can hold one up. */
+  awaitWrites() {
+    // The queue treats this like a message, and it has no effect.
+    return this.shared.calls.has(this.#lastCommand) ? this.unsubscribe("colyseus:nothing") : undefined;
   }
 
   /** With `isExact`, the count is null unless every node has answered. */
@@ -152,6 +167,43 @@ class Handle {
   drive(name, ...words) {
     const queue = this.driverQueue();
     return this.shared.askWithinLimit((call) => queue.driver(call, name, words));
+  }
+
+  /** Like `drive`, for a call that changes listings. */
+  driveWrite(name, ...words) {
+    const written = this.drive(name, ...words);
+    const end = () => this.#driverWrites--;
+    this.#driverWrites++;
+    written.then(end, end);
+    return written;
+  }
+
+  /** Does a command in the driver's queue, in one log entry with the driver call that `drive` makes. Returns both results. */
+  commandWithDriver(words, drive) {
+    const queue = this.driverQueue();
+    const done = this.shared.askWithinLimit((call) => queue.command(call, spread(words, this.namespace), PATIENT | BACKGROUND));
+    try {
+      return [done, drive()];
+    } finally {
+      queue.endTurn();
+    }
+  }
+
+  /** Returns the row of a room for a join, if this node's copy shows one at once. */
+  trySeek(conditions, refused) {
+    return this.shared.left ? null : this.driverQueue().trySeek(conditions, refused);
+  }
+
+  /** Returns the row of one of this process' rooms as the log has it, or null. */
+  ownRow(roomId) {
+    return this.driverQueue().ownRow(roomId);
+  }
+
+  /** Writes the first listing of a room, with which a join's lock may end. */
+  #list(name, listing, row) {
+    const track = (...words) => this.shared.admission.track(this.driveWrite(...words));
+    if (!this.seating || !listing) return track(name, row);
+    return this.seating.list(listing, () => track(name, row), (lock) => track(`${name}AndUnlock`, row, JSON.stringify(lock)));
   }
 
   /** Lets the driver's writes and the saves of claims share one log entry, until all pending promise callbacks have run. */
@@ -195,24 +247,27 @@ class Handle {
     return this.drive("locateByIds", ...roomIds);
   }
 
-  driverInsert(_roomId, row) {
-    return this.shared.admission.track(this.drive("insert", row));
+  driverInsert(_roomId, row, newListing) {
+    return this.#list("insert", newListing, row);
   }
 
-  driverPersist(_roomId, row) {
-    return this.shared.admission.track(this.drive("persist", row));
+  driverPersist(_roomId, row, newListing) {
+    const mayDefer = this.#driverWrites === 0 && this.seating?.calls.isActive && !this.shared.left;
+    if (mayDefer && !newListing && this.driverQueue().tryDefer(row)) return Promise.resolve(true);
+    return this.#list("persist", newListing, row);
   }
 
   driverRemove(roomId) {
-    return this.drive("remove", roomId);
+    const remove = () => this.driveWrite("remove", roomId);
+    return this.seating ? this.seating.unlist(roomId, remove) : remove();
   }
 
   driverCleanup(processId) {
-    return this.drive("cleanup", processId);
+    return this.driveWrite("cleanup", processId);
   }
 
   driverClear() {
-    return this.drive("clear");
+    return this.driveWrite("clear");
   }
 
   async status({ withMembers = true } = {}) {

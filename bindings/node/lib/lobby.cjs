@@ -2,9 +2,13 @@
 // Owns: which rooms the lobbies of this process may show, and which rooms this process has shown to lobbies. Does not own: the
 // lobbies, and the listing that they are held against. Invariant: lobbies are told only what is so in the listing, in the words that
 // Colyseus uses itself: `<room>,0` for a room to show, `<room>,1` for one that is gone.
+//
+// A lobby answers `<room>,0` with a query for that room. To spare it that read, the room's process appends the listing after
+// another comma, where Colyseus ignores it. The presence that gets the message removes it again.
 "use strict";
 
 const { Handle } = require("./handle.cjs");
+const { isCalledByLobby } = require("./internals/colyseus/matchmaker.cjs");
 
 /** The topic of all lobbies. Source: `@colyseus/core` 0.15 to 0.18, `matchmaker/Lobby.ts`. */
 const LOBBY = "$lobby";
@@ -13,6 +17,10 @@ const ROOMS = "roomcaches";
 const AGAIN = "colyseus:lobby-again";
 /** Losses within this time share one catch-up. The other processes also need it to hear of this one's subscriptions. */
 const CATCH_UP_MS = 1_000;
+
+/** A longer listing is not sent along. */
+const CARRIED_MAX = 16 * 1024;
+const WITH_LISTING = /^([^,]*,0),(\[.*\])$/s;
 
 /** Puts a room in a set, or takes it out, as a message of Colyseus says. */
 function note(rooms, message) {
@@ -49,6 +57,10 @@ class Lobby {
     this.isSweepDue = false;
     this.isCatchUpDue = false;
     this.isShowDue = false;
+    /** The namespace and the listing that came with the message which lobbies are being told, as JSON. */
+    this.carried = undefined;
+    /** How many queries of the driver are under way. */
+    this.queries = 0;
     /** Listens to `AGAIN`, once this process has shown a room. */
     this.listener = undefined;
     presence.handle.onEvent = (name) => {
@@ -82,6 +94,36 @@ class Lobby {
     return [...new Map(drivers.get(handle.shared)).set(handle.namespace.tag, handle).values()];
   }
 
+  /** Publishes a message to all lobbies. */
+  async publish(message) {
+    const { calls, handle } = this.presence;
+    this.published(message);
+    const seating = calls.isActive ? calls.joins : undefined;
+    // Colyseus tells of a lock just before it changes the listing.
+    if (seating) await undefined;
+    const roomId = typeof message === "string" && message.endsWith(",0") && message.slice(0, -",0".length);
+    const listing = roomId && seating?.internals.listingOf(roomId);
+    const text = listing && JSON.stringify([seating.driver.handle.namespace.tag, { ...listing }]);
+    const carries = text && text.length <= CARRIED_MAX && !roomId.includes(",");
+    await handle.publish(LOBBY, JSON.stringify(carries ? `${message},${text}` : message === undefined ? false : message));
+  }
+
+  /** Answers a query of the driver. A lobby gets the listing that its message has carried, and others get `read()`. */
+  async query(search, namespace, read) {
+    // A query under way could end later, with an older listing.
+    if (this.carried && this.queries === 0 && search.isById && isCalledByLobby()) {
+      const [tag, row] = JSON.parse(this.carried);
+      // All databases and key prefixes share the topic.
+      if (tag === namespace.tag && search.conditions.length === 1 && search.conditions[0][1] === row.roomId) return [row];
+    }
+    this.queries++;
+    try {
+      return await read();
+    } finally {
+      this.queries--;
+    }
+  }
+
   /** A room of this process is shown to lobbies, or no more. */
   published(message) {
     note(this.shown, message);
@@ -95,9 +137,16 @@ class Lobby {
     this.settle(removal.then(() => this.presence.handle.publish(LOBBY, JSON.stringify(message))));
   }
 
-  /** The lobbies of this process are told of a room. */
-  heard(message) {
+  /** Has `tell` pass a message on to the lobbies of this process. */
+  hear(data, tell) {
+    const [, message = data, carried] = (typeof data === "string" && WITH_LISTING.exec(data)) || [];
     note(this.known, message);
+    this.carried = carried;
+    try {
+      tell(message);
+    } finally {
+      this.carried = undefined;
+    }
   }
 
   /** Sweeps once for all events that come during a sweep, since each reads every room. */

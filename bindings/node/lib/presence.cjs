@@ -11,18 +11,21 @@ const { BACKGROUND, PATIENT } = require("./handle.cjs");
 const { Leaderboard } = require("./leaderboard.cjs");
 const { Lobby, LOBBY } = require("./lobby.cjs");
 const { LostMessages } = require("./matchmaking/lost-messages.cjs");
-const { isJoinStep } = require("./internals/colyseus/ipc.cjs");
-const { isCalledByColyseus, isChoosingProcess, isUnlockOfJoin, lineInUse, meetColyseus, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
+const { Calls } = require("./matchmaking/calls.cjs");
+const { Seating } = require("./matchmaking/seating.cjs");
+const { JoinInternals } = require("./internals/colyseus/joins.cjs");
+const { isCallListener, isJoinStep } = require("./internals/colyseus/ipc.cjs");
+const { isCalledByColyseus, isChoosingProcess, isUnlockOfJoin, lineInUse, loadColyseus, meetColyseus, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
 const { Phases } = require("./matchmaking/outage-retries.cjs");
 const { Ports } = require("./client/ports.cjs");
 const { checkReply } = require("./process/projects.cjs");
 const { surviveOutages } = require("./matchmaking/unhandled-rejections.cjs");
-const { RoomCounts } = require("./matchmaking/room-counts.cjs");
+const { ROOM_COUNTS, RoomCounts, writeCount } = require("./matchmaking/room-counts.cjs");
 const { open } = require("./shared.cjs");
 const { warn } = require("./warnings.cjs");
 
-/** The hash in which Colyseus counts the rooms of each process, and how those begin in which it counts joins under way. */
-const [ROOM_COUNTS, JOIN_COUNTS] = ["roomcount", "ch:"];
+/** How the hashes begin in which Colyseus counts joins under way. */
+const JOIN_COUNTS = "ch:";
 
 /** How the topic of a process begins. Colyseus subscribes to it first when a server listens. */
 const PROCESS_TOPICS = "p:";
@@ -76,10 +79,22 @@ function moveListeners(topic, from, to) {
   from.removeAllListeners(topic);
 }
 
-/** Writes the statistics of a process, if need be after an outage. */
-function writeCount(handle, processId, value, manner) {
-  const written = handle.command(["HSET", ROOM_COUNTS, processId, value], manner).then((count) => count > 0);
-  return handle.books.keep(`count ${processId}`, written, false, () => writeCount(handle, processId, value, manner));
+/** Opens the links to the other processes of a server that begins to listen, and shortens its joins where that is possible. */
+function startMatchmaking(presence, processId, modules) {
+  const { driver, presence: inUse } = modules?.matchMaker ?? {};
+  const isOurs = inUse?.handle === presence.handle && driver?.handle?.shared === presence.handle.shared;
+  const internals = isOurs && JoinInternals.of(modules);
+  const seating = internals ? new Seating(internals, presence, driver) : undefined;
+  presence.calls.start(processId, seating);
+  if (seating && presence.calls.isActive) driver.handle.seating = seating;
+}
+
+/** Calls the listeners of a topic. */
+function deliver(presence, topic, data) {
+  presence.handle.shared.admission.end(topic, true);
+  checkReply(topic, data);
+  if (topic !== LOBBY) return void presence.subscriptions.emit(topic, data);
+  presence.lobby.hear(data, (message) => presence.phases.tellLobbies(() => presence.subscriptions.emit(topic, message)));
 }
 
 /** A method that only passes a command on is not `async`, which would hold one more promise for each call. */
@@ -93,6 +108,7 @@ class ClusterPresence extends Leaderboard {
     this.phases = Phases.of(this.handle.shared);
     this.lobby = new Lobby(this);
     this.roomCounts = new RoomCounts();
+    this.calls = new Calls(this, (topic, data) => deliver(this, topic, data));
     this.colyseus = { line: undefined };
     this.handle.onMessage = (topic, message) => this.handleSubscription(topic, message);
     this.handle.topics = () => this.subscriptions.eventNames();
@@ -102,8 +118,10 @@ class ClusterPresence extends Leaderboard {
 
   async subscribe(topic, callback) {
     this.subscriptions.addListener(topic, callback);
+    if (this.calls.takeSubscription(topic, callback)) return this;
     if (String(topic).startsWith(PROCESS_TOPICS)) {
       this.colyseus.line ??= meetColyseus();
+      const colyseus = isCallListener(callback) && loadColyseus();
       if (this.handle.shared.isGone) await this.handle.rejoin();
       surviveOutages();
       this.phases.isStarting = true;
@@ -111,10 +129,17 @@ class ClusterPresence extends Leaderboard {
       const topics = [topic, ...this.suspended.eventNames()];
       for (const one of topics) moveListeners(one, this.suspended, this.subscriptions);
       await this.phases.patiently(() => Promise.all(topics.map((one) => this.handle.subscribe(one))));
+      const modules = await colyseus;
+      if (colyseus && this.subscriptions.listenerCount(topic) > 0) startMatchmaking(this, topic.slice(PROCESS_TOPICS.length), modules);
       return this;
     }
     if (topic === LOBBY) this.lobby.begin();
-    await this.handle.subscribe(topic);
+    const subscribed = this.handle.subscribe(topic);
+    const isOfRoom = this.calls.isActive && isCallListener(callback);
+    if (!isOfRoom) this.calls.noteSubscription(subscribed);
+    // The join for which a room was created calls it over a link, and need not wait until messages reach it.
+    if (isOfRoom && this.calls.joins?.newRooms.isOrdered(topic.slice(1))) subscribed.catch(warnOfWrite);
+    else await subscribed;
     return this;
   }
 
@@ -124,7 +149,7 @@ class ClusterPresence extends Leaderboard {
       if (callback) listeners.removeListener(topic, callback);
       else listeners.removeAllListeners(topic);
     }
-    if (this.subscriptions.listenerCount(topic) === 0) await this.handle.unsubscribe(topic);
+    if (this.subscriptions.listenerCount(topic) === 0 && !this.calls.takeUnsubscription(topic)) await this.handle.unsubscribe(topic);
     return this;
   }
 
@@ -138,10 +163,11 @@ class ClusterPresence extends Leaderboard {
   }
 
   async publish(topic, data) {
-    if (topic === LOBBY) this.lobby.published(data);
+    if (topic === LOBBY) return this.lobby.publish(data);
     // The step lasts until its reply comes, or until Colyseus stops listening for it.
     if (isJoinStep(data) && this.subscriptions.listenerCount(`ipc:${data[1]}`) > 0) this.handle.shared.admission.begin(`ipc:${data[1]}`, data[0] === undefined);
     checkReply(topic, data);
+    if (this.calls.takePublication(topic, data)) return undefined;
     return this.handle.publish(topic, JSON.stringify(data === undefined ? false : data)).then(() => {});
   }
 
@@ -199,13 +225,10 @@ class ClusterPresence extends Leaderboard {
   hset(key, field, value) {
     // An `await` here would keep the value in memory until the answer comes.
     if (key !== ROOM_COUNTS) return this.handle.command(["HSET", key, field, value]).then(isOfLine15(this) ? Number : Boolean);
-    if (isOwnProcess(this, field)) {
-      this.phases.isStarting = false;
-      this.handle.shared.offerRooms();
-    }
-    const writeLater = () => writeCount(this.handle, field, value, PATIENT | BACKGROUND).catch(warnOfWrite);
-    if (isOwnProcess(this, field) && this.roomCounts.hold(value, writeLater)) return Promise.resolve(false);
-    return writeCount(this.handle, field, value, PATIENT);
+    if (!isOwnProcess(this, field)) return writeCount(this.handle, field, value, PATIENT);
+    this.phases.isStarting = false;
+    this.handle.shared.offerRooms();
+    return this.roomCounts.write(this.handle, field, value);
   }
 
   hincrby(key, field, value) {
@@ -238,13 +261,13 @@ class ClusterPresence extends Leaderboard {
     if (key !== ROOM_COUNTS) return record(await this.handle.command(["HGETALL", key]));
     // Colyseus reads the counts for each new room.
     try {
-      const { isLarge, createsOwnRooms } = this.roomCounts;
+      const { isLarge, createsOwnRooms, known } = this.roomCounts;
       const isChoosing = (isLarge || createsOwnRooms) && isChoosingProcess();
-      if (isLarge && isChoosing) {
+      if (isLarge && isChoosing && !known) {
         const [count, sample] = await Promise.all([this.hlen(key), this.handle.command(["HRANDFIELD", key, SAMPLE_SIZE, "WITHVALUES"])]);
         if (count > EXACT_CHOICE_MAX) return record(sample.flat());
       }
-      const list = await this.phases.patiently(() => this.handle.command(["HGETALL", key]));
+      const list = known ?? (await this.phases.patiently(() => this.handle.command(["HGETALL", key])));
       this.roomCounts.isLarge = list.length / 2 > EXACT_CHOICE_MAX;
       // Without any counts, Colyseus chooses its own process.
       const mayBeInDeploy = isChoosing && list.length / 2 > 1 && list.length / 2 <= OVERLAPPING_MAX;
@@ -258,7 +281,7 @@ class ClusterPresence extends Leaderboard {
     // Colyseus begins its shutdown by removing the count of its own process.
     const isEnding = key === ROOM_COUNTS && isOwnProcess(this, field);
     if (isEnding) {
-      this.roomCounts.forget();
+      this.roomCounts.withdraw(() => this.hdel(key, field).catch(warnOfWrite));
       this.handle.shared.beginDrain(field);
     }
     if (key === ROOM_COUNTS) this.handle.shared.abandonBoot?.();
@@ -311,6 +334,7 @@ class ClusterPresence extends Leaderboard {
   /** Ends the subscriptions, and uses the node no more. The driver's `shutdown`, which Colyseus awaits, is what leaves the cluster. */
   shutdown() {
     this.roomCounts.flush();
+    this.calls.stop();
     // A remote call that is under way still gets its reply, and then unsubscribes by itself.
     for (const topic of this.subscriptions.eventNames().filter((one) => !String(one).startsWith("ipc:"))) {
       moveListeners(topic, this.subscriptions, this.suspended);
@@ -329,11 +353,7 @@ class ClusterPresence extends Leaderboard {
       warn("QUORATE_INVALID_MESSAGE", `a message to ${JSON.stringify(topic)} is no JSON`);
       return;
     }
-    if (topic === LOBBY) this.lobby.heard(data);
-    this.handle.shared.admission.end(topic, true);
-    checkReply(topic, data);
-    if (topic === LOBBY) this.phases.tellLobbies(() => this.subscriptions.emit(topic, data));
-    else this.subscriptions.emit(topic, data);
+    if (!this.calls.takeMessage(topic, data)) deliver(this, topic, data);
   }
 }
 

@@ -55,6 +55,7 @@ class Machinery {
     watchProcess();
     watchErrors();
     watchPresence(presence);
+    presence.calls.forbid();
     fleet.listings.guardMovableRooms();
     this.limits = new ClusterLimits(presence.handle);
     /** @type {LockedRooms} */

@@ -36,6 +36,10 @@ class Phases {
     });
   }
 
+  get isHalted() {
+    return this.#isHalted;
+  }
+
   /** Runs the callbacks of lobbies, which look up a room and catch no error. @param {() => void} tell */
   tellLobbies(tell) {
     this.#isTellingLobbies = true;

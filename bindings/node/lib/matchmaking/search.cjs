@@ -24,6 +24,16 @@ const canBeListed = (value) =>
 /** Colyseus takes every direction but these three as descending. @param {unknown} direction */
 const signOf = (direction) => (direction === 1 || direction === "asc" || direction === "ascending" ? 1 : -1);
 
+/** Returns the object that has a field of a row, if any. @param {any} row @param {string} name @param {boolean} usesMetadata */
+function holderOf(row, name, usesMetadata) {
+  if (Object.hasOwn(row, name)) return row;
+  return usesMetadata && Object.hasOwn(row.metadata ?? {}, name) ? row.metadata : undefined;
+}
+
+/** Returns whether a row fits conditions whose values are all plain. @param {any} row @param {object} conditions @param {boolean} usesMetadata */
+const matchesPlainly = (row, conditions, usesMetadata) =>
+  Object.entries(conditions).every(([name, value]) => holderOf(row, name, usesMetadata)?.[name] === value);
+
 class Search {
   /**
    * @param {object} conditions
@@ -45,16 +55,10 @@ class Search {
     this.words = [JSON.stringify(Object.fromEntries(asked)), JSON.stringify(hasPlainOrder ? this.order : [])];
   }
 
-  /** Returns the object that has a field of a row, if any. @param {any} row @param {string} name */
-  #holderOf(row, name) {
-    if (Object.hasOwn(row, name)) return row;
-    return this.usesMetadata && Object.hasOwn(row.metadata ?? {}, name) ? row.metadata : undefined;
-  }
-
   /** @param {any} row @param {boolean} isMissingUndefined whether a field that the row lacks equals `undefined` */
   #matches(row, isMissingUndefined) {
     return this.conditions.every(([name, value]) => {
-      const holder = this.#holderOf(row, name);
+      const holder = holderOf(row, name, this.usesMetadata);
       return holder ? holder[name] === value : isMissingUndefined && value === undefined;
     });
   }
@@ -62,7 +66,7 @@ class Search {
   /** @param {any} one @param {any} other */
   #compare(one, other) {
     for (const [name, sign] of this.order) {
-      const [a, b] = [one, other].map((row) => this.#holderOf(row, name)?.[name]);
+      const [a, b] = [one, other].map((row) => holderOf(row, name, this.usesMetadata)?.[name]);
       if (a > b) return sign;
       if (a < b) return -sign;
     }
@@ -88,4 +92,4 @@ class Search {
   }
 }
 
-module.exports = { Search, isPlainText };
+module.exports = { Search, isPlainText, matchesPlainly };

@@ -52,6 +52,8 @@ class Listings {
     this.fleet = fleet;
     this.driver = driver;
     this.#gaps = new Gaps(fleet);
+    // A search that finds nothing may have to wait, so it must not create a room by itself.
+    presence.calls.isSuspended = () => this.#gaps.mayWait;
     /** Finds a listing without waiting. @type {(conditions: any, sort?: object) => Promise<any>} */
     this.find = driver.findOne.bind(driver);
     const reservations = new Reservations(fleet, presence);

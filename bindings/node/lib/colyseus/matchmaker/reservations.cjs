@@ -70,11 +70,12 @@ class Reservations {
       call.hasWaited = true;
       this.#repeat();
     };
-    return (/** @type {unknown} */ reply) => {
+    const listener = (/** @type {unknown} */ reply) => {
       const call = this.#open.get(topic);
       if (call?.owner && isUnheard(reply)) judge(call, call.owner, reply);
       else handle(reply);
     };
+    return Object.assign(listener, { original: handle });
   }
 
   async #repeat() {
@@ -97,13 +98,14 @@ class Reservations {
 
   /** Wraps a room's handler of calls, so that it ignores repeats. @param {(message: unknown) => void} handle */
   once(handle) {
-    return (/** @type {unknown} */ message) => {
+    const listener = (/** @type {unknown} */ message) => {
       const id = reservationIdOf(message);
       if (id && this.#seen.has(id)) return;
       if (id) this.#seen.add(id);
       if (this.#seen.size > SEEN_MAX) this.#seen.delete(String(this.#seen.values().next().value));
       handle(message);
     };
+    return Object.assign(listener, { original: handle });
   }
 }
 

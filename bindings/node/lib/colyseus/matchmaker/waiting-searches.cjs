@@ -69,6 +69,12 @@ class Gaps {
     this.fleet = fleet;
   }
 
+  /** Whether `awaitMissed` could wait now. */
+  get mayWait() {
+    const { starting, peers } = this.fleet;
+    return this.#gaps.size > 0 || this.#stalls.size > 0 || Boolean(starting) || peers.hasMissing(UNLISTED_WAIT_MS);
+  }
+
   /** @param {string} roomId */
   open(roomId) {
     const gap = { roomId, end: performance.now() + WAIT_MAX_MS };

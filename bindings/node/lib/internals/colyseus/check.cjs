@@ -13,7 +13,8 @@
 // player-socket.cjs  a player's WebSocket                         wait for the cluster; note a deliberate close
 // matchmaker.cjs     invokeMethod, getAvailableRooms              retry joins, and give their errors a status
 //                    function names on the stack                  tell Colyseus' own calls from the game's
-// ipc.cjs            remote calls and their timeout               repeat or prolong them while a room moves
+// joins.cjs          the source of the joins, and their lock      find or create a room in fewer steps
+// ipc.cjs            remote calls and their timeout               send them directly; repeat them while a room moves
 //
 // Public methods are wrapped where their behaviour is: a room's hooks in `hooks.cjs`, its clock in `activity.cjs`, and
 // `gracefullyShutdown` in `colyseus/fleet.cjs`.

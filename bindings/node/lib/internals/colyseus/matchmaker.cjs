@@ -23,6 +23,7 @@ const LINES = ["0.15", "0.16", "0.17", "0.18"];
 const LINES_WITH_WORDS = ["0.15", "0.16"];
 const CORE_FILE = /@colyseus[\\/]core[\\/]/;
 const MATCHMAKER_FILE = /@colyseus[\\/]core[\\/]\w+[\\/]MatchMaker\./;
+const LOBBY_FILE = /@colyseus[\\/]core[\\/]\w+[\\/]matchmaker[\\/]Lobby\./;
 const FRAMES_MAX = 18;
 /**
  * The error codes for which a retry cannot help (HTTP 500). All others mean that the cluster is unavailable (HTTP 503).
@@ -48,31 +49,42 @@ let onlyLine;
 const callingFiles = () => currentFrames(FRAMES_MAX).map((site) => String(site.getFileName()));
 
 /**
- * Returns the names of the matchmaker's functions that have led to this call, the innermost first. An anonymous one
- * is "". Wrappers of the presence or the driver are skipped, and the list ends at a caller outside the matchmaker.
+ * Returns the frames of the matchmaker that have led to this call, the innermost first. Wrappers of the presence or the
+ * driver are skipped, which sets `isWrapped`. The list ends at a caller outside the matchmaker.
  */
 function matchmakerCallers() {
-  const names = [];
+  const sites = [];
+  let isWrapped = false;
   for (const site of currentFrames(FRAMES_MAX)) {
     const file = String(site.getFileName());
     // A function that only awaits the result has not made the call.
     if (/** @type {any} */ (site).isAsync?.()) break;
-    if (MATCHMAKER_FILE.test(file)) names.push(site.getFunctionName() ?? "");
-    else if (names.length > 0 || CORE_FILE.test(file)) break;
+    if (MATCHMAKER_FILE.test(file)) sites.push(site);
+    else if (sites.length > 0 || CORE_FILE.test(file)) break;
+    else isWrapped ||= !file.startsWith(LIB_FOLDER);
   }
-  return names;
+  return { sites, isWrapped };
 }
 
+/** @param {NodeJS.CallSite | undefined} site */
+const nameAt = (site) => site && (site.getFunctionName() ?? "");
+
 /**
- * Returns whether Colyseus is looking for the room of a join. From 0.17 on, it shows that listing to nobody, and does
- * not read its `clients`. A game that calls `findOneRoomAvailable` itself may do so. Source: `@colyseus/core` 0.17 and
- * 0.18, `MatchMaker.ts`.
+ * Returns the place in Colyseus that is looking for the room of a join, if any. From 0.17 on, it shows that listing to
+ * nobody, and does not read its `clients`. A game that calls `findOneRoomAvailable` itself may do so. Source:
+ * `@colyseus/core` 0.17 and 0.18, `MatchMaker.ts`.
  */
-function isSearchOfJoin() {
-  const [caller, outer] = matchmakerCallers();
-  if (caller === "findOneRoomAvailable") return outer !== undefined;
-  return caller === "joinById" || caller === "reconnect" || (caller === "" && outer === "fulfill");
+function searchOfJoin() {
+  const { sites, isWrapped } = matchmakerCallers();
+  const [caller, outer] = [nameAt(sites[0]), nameAt(sites[1])];
+  if (caller === "findOneRoomAvailable") return sites[1] && { site: sites[1], isWrapped };
+  const isOfJoin = caller === "joinById" || caller === "reconnect" || (caller === "" && outer === "fulfill");
+  return isOfJoin ? { site: sites[0], isWrapped } : undefined;
 }
+
+/** Returns whether Colyseus has made this call of `matchMaker.query` for a lobby. */
+const isCalledByLobby = () =>
+  LOBBY_FILE.test(callingFiles().find((file) => !file.startsWith(LIB_FOLDER) && !MATCHMAKER_FILE.test(file)) ?? "");
 
 /** Returns whether the caller is Colyseus' default choice of a process for a new room, which needs only one row of the counts. */
 const isChoosingProcess = () =>
@@ -85,10 +97,7 @@ const isInJoinById = (callee) => framesBelow(callee).some((frame) => frame.getFu
 const isRemoteRoomCall = (callee) => framesBelow(callee)[0]?.getFunctionName() === "remoteRoomCall";
 
 /** Returns whether Colyseus is releasing the lock of `joinOrCreate`. */
-function isUnlockOfJoin() {
-  const [caller] = matchmakerCallers();
-  return caller === "fulfill";
-}
+const isUnlockOfJoin = () => nameAt(matchmakerCallers().sites[0]) === "fulfill";
 
 /** Returns the version of the package that a file belongs to. Some lines do not export their `package.json`. @param {string} file */
 function versionOf(file) {
@@ -148,6 +157,34 @@ function guardErrors(controller, line) {
     });
 }
 
+/** Returns the file of Colyseus that is on the stack, and the way to the modules beside it. */
+function callingColyseus() {
+  const found = callingFiles().find((file) => CORE_FILE.test(file));
+  if (!found) return undefined;
+  const file = found.startsWith("file:") ? fileURLToPath(found) : found;
+  const isModule = found.startsWith("file:") || file.endsWith(".mjs");
+  const pathOf = (/** @type {string} */ name) => join(dirname(file), `${name}${extname(file)}`);
+  const load = async (/** @type {string} */ name) =>
+    isModule ? import(pathToFileURL(pathOf(name)).href) : createRequire(file)(pathOf(name));
+  return { file, pathOf, load };
+}
+
+/** @typedef {{ matchMaker: any, RegisteredHandler: any, source: string }} Modules `source` is that of the matchmaker. */
+
+/** Loads the matchmaker of the calling Colyseus, unless that is bundled or a loader refuses. @returns {Promise<Modules | undefined>} */
+async function loadColyseus() {
+  const { pathOf, load } = callingColyseus() ?? {};
+  if (!pathOf || !load) return undefined;
+  try {
+    const [matchMaker, { RegisteredHandler }] = await Promise.all(
+      ["MatchMaker", "matchmaker/RegisteredHandler"].map(load),
+    );
+    return { matchMaker, RegisteredHandler, source: readFileSync(pathOf("MatchMaker"), "utf8") };
+  } catch {
+    return undefined;
+  }
+}
+
 /**
  * Finds the calling Colyseus in the stack trace and returns its release line, such as "0.18". The first time, it also
  * warns if that line is untested, and applies `guardErrors`.
@@ -155,10 +192,9 @@ function guardErrors(controller, line) {
  * @returns {string | undefined}
  */
 function meetColyseus() {
-  const found = callingFiles().find((file) => CORE_FILE.test(file));
-  if (!found) return undefined;
-  const file = found.startsWith("file:") ? fileURLToPath(found) : found;
-  const matchMaker = join(dirname(file), `MatchMaker${extname(file)}`);
+  const { file, pathOf, load } = callingColyseus() ?? {};
+  if (!file || !pathOf || !load) return undefined;
+  const matchMaker = pathOf("MatchMaker");
   if (known.has(matchMaker)) return known.get(matchMaker);
   const version = versionOf(file);
   const line = version.split(".").slice(0, 2).join(".");
@@ -171,10 +207,8 @@ function meetColyseus() {
       `quorate is made for Colyseus ${LINES[0]} to ${LINES.at(-1)}, and may fail with @colyseus/core ${version}. ${remedy}`,
     );
   }
-  const isModule = found.startsWith("file:") || file.endsWith(".mjs");
-  const load = async () => (isModule ? import(pathToFileURL(matchMaker).href) : createRequire(file)(matchMaker));
   // A test runner with a loader of its own may refuse.
-  load()
+  load("MatchMaker")
     .then(({ controller }) => guardErrors(controller, line))
     .catch(() => {});
   return line;
@@ -219,14 +253,16 @@ function promiseForColyseus(result, onOtherReader) {
 module.exports = {
   interceptJoins,
   isCalledByColyseus,
+  isCalledByLobby,
   isChoosingProcess,
   isInJoinById,
   isRemoteRoomCall,
-  isSearchOfJoin,
   isUnlockOfJoin,
   lineInUse,
+  loadColyseus,
   meetColyseus,
   promiseForColyseus,
+  searchOfJoin,
   throwWithStatus,
   versionOf,
 };

@@ -1,0 +1,440 @@
+// Sends Colyseus' calls to rooms and processes over a link, as one frame each way.
+//
+// Colyseus subscribes to a new topic for each reply, and publishes the call. If the process of the target is known and
+// has a link, neither reaches the node. All other calls are published as usual.
+//
+// If a link closes, its unanswered calls are *repeated* as published messages. The node then fails them at once if the
+// process is dead. A process that is alive recognizes a repeat by its link and number, and publishes the reply.
+//
+// A frame could overtake a published message, or be overtaken by one. So the game's own calls use links only between
+// processes that publish nothing else, and a process closes the links with such calls before it publishes. The steps of
+// joins need no order with messages.
+//
+// Invariants: a call runs at most once. A frame leaves after the earlier writes and subscriptions of its presence.
+"use strict";
+
+const { nextTick } = require("node:process");
+const { setTimeout } = require("node:timers");
+const { NO_ANSWER, isCall, isReplyListener, replyTopicOf, reservationIdOf } = require("../internals/colyseus/ipc.cjs");
+const { FRAME_MAX, Links } = require("./links.cjs");
+
+/** The kinds of frames. */
+const [CALL, ANSWER, DONE, PUBLISHES] = [0, 1, 2, 3];
+/** The method of a repeated call, and the code of its reply. */
+const [REPEAT, REPEAT_ANSWER] = ["quorate:repeat", "quorate:answer"];
+/** How long a closed link's answers are kept for repeats. A later repeat fails like a call that has timed out. */
+const KEEP_CLOSED_MS = 60_000;
+/** The next call tells which answers the other end may forget. Beyond this size, a frame of its own does. */
+const DONE_CHARACTERS_MAX = 16 * 1024;
+/** A link closes if the other end lets more calls than this pile up. */
+const INCOMING_MAX = 131_072;
+const OWNERS_MAX = 4_096;
+/** Colyseus' own messages, which need no order with calls. */
+const UNORDERED_TOPICS = /^(ipc:|concurrent:|\$lobby$|colyseus:nodes:discovery$)/;
+
+/** @typedef {import("./links.cjs").Link} Link */
+/**
+ * What the called process makes of a call. Without `reply`, the call has not run. `isUnsent` says that it
+ * needs a link, and has none.
+ *
+ * @typedef {{ reply?: unknown, details?: any, isUnsent?: boolean }} Answer
+ */
+/**
+ * What a join adds to one of its calls. `request` travels with the call, and `settle` turns the answer into the reply for
+ * Colyseus. If it returns nothing, the call is published.
+ *
+ * @typedef {{ request: object, needsLink: boolean, settle: (answer: Answer) => unknown }} Step
+ */
+/**
+ * The part of joins in calls.
+ *
+ * @typedef {object} Joins
+ * @property {(topic: string, message: any[]) => Step | undefined} stepOf in the calling process
+ * @property {(topic: string, request: any, run: (details?: () => any) => void, refuse: () => void) => void} serve
+ */
+/**
+ * A call of this process. `text` is the call as JSON, and `route` is set while it awaits an answer from a link.
+ *
+ * @typedef {object} Outgoing
+ * @property {string} replyTopic
+ * @property {boolean} [isSubscribed]
+ * @property {boolean} [isOrdered]
+ * @property {Step} [step]
+ * @property {{ link: Link, number: number, topic: string, message: string, text: string }} [route]
+ */
+/**
+ * A call of another process.
+ *
+ * @typedef {{ link?: Link, number: number, replyTopic: string, isOrdered: boolean, isRepeated: boolean,
+ *   details?: () => any, answer?: string }} Incoming
+ */
+
+/** The calls on one link. */
+class Traffic {
+  lastSent = 0;
+  lastReceived = 0;
+  /** @type {Map<number, Outgoing>} */
+  outgoing = new Map();
+  /** @type {Map<number, Incoming>} */
+  incoming = new Map();
+  /** The numbers of the calls that have ended since the last frame. @type {number[]} */
+  done = [];
+  doneCharacters = 0;
+}
+
+class Calls {
+  /** @type {Joins | undefined} */
+  joins;
+  /** Tells whether joins must take their usual steps for now. `attach` sets it. */
+  isSuspended = () => false;
+  /** @type {Links | undefined} */
+  #links;
+  #presence;
+  #deliver;
+  #isForbidden = false;
+  /** By link id. @type {Map<string, Traffic>} */
+  #traffic = new Map();
+  /** By reply topic. @type {Map<string, Outgoing>} */
+  #outgoing = new Map();
+  /** The calls that run here, by reply topic. @type {Map<string, Incoming>} */
+  #running = new Map();
+  /** The process ids of rooms that were found lately, by topic. @type {Map<string, string>} */
+  #owners = new Map();
+  /** The game's calls that were published, and have no reply yet. @type {Set<Outgoing>} */
+  #published = new Set();
+  /** The game's calls that are on open links. @type {Set<Outgoing>} */
+  #ordered = new Set();
+  /** The game's subscriptions that are not in effect yet. @type {Set<Promise<unknown>>} */
+  #subscribing = new Set();
+  #hasPublished = false;
+  /** The links to processes that publish messages of the game. @type {Set<string>} */
+  #publishers = new Set();
+  /** Resolves when the frames that wait for writes have been sent. @type {Promise<unknown> | undefined} */
+  #held;
+
+  /** @param {any} presence @param {(topic: string, data: unknown) => void} deliver calls the presence's listeners */
+  constructor(presence, deliver) {
+    this.#presence = presence;
+    this.#deliver = deliver;
+  }
+
+  /** @param {string} processId @param {Joins} [joins] */
+  start(processId, joins) {
+    const { handle } = this.#presence;
+    this.stop();
+    // The addon of an earlier release, and the node in JavaScript, lack what this needs.
+    if (this.#isForbidden || !handle.lane.trySeek) return;
+    this.joins = joins;
+    const self = { processId, checksSeats: joins !== undefined };
+    this.#links = new Links(handle, self, {
+      onFrame: (link, frame) => this.#handleFrame(link, frame),
+      onClose: (link) => this.#repeatCalls(link),
+    });
+    this.#links.start();
+  }
+
+  get isActive() {
+    return this.#links !== undefined;
+  }
+
+  /** Publishes all further calls. A link stays open until its calls have ended. */
+  stop() {
+    const links = this.#links;
+    this.#links = undefined;
+    links?.stop();
+    for (const link of links?.all ?? []) this.#closeIfUnused(link);
+  }
+
+  /** Stops for good. Calls to rooms that can move must be published, so that a room's next process gets them. */
+  forbid() {
+    this.#isForbidden = true;
+    this.stop();
+  }
+
+  /** Notes a subscription of the game. A later call may cause a message to it. @param {Promise<unknown>} subscribed */
+  noteSubscription(subscribed) {
+    const end = () => this.#subscribing.delete(subscribed);
+    this.#subscribing.add(subscribed);
+    subscribed.then(end, end);
+  }
+
+  /** Notes which process has a room. @param {{ roomId?: unknown, processId?: unknown }} row */
+  noteOwner({ roomId, processId }) {
+    if (!this.#links || typeof processId !== "string") return;
+    const topic = `$${roomId}`;
+    this.#owners.delete(topic);
+    this.#owners.set(topic, processId);
+    if (this.#owners.size > OWNERS_MAX) this.#owners.delete(String(this.#owners.keys().next().value));
+  }
+
+  /** Returns whether a process would check a seat against the search that has found its room. @param {string} processId */
+  checksSeats(processId) {
+    return this.#links?.to(processId)?.peer?.checksSeats === true;
+  }
+
+  /** Returns true if Colyseus subscribes to the reply of a call, which the node need not know yet. @param {unknown} topic @param {unknown} callback */
+  takeSubscription(topic, callback) {
+    if (!this.#links || !isReplyListener(topic, callback)) return false;
+    this.#outgoing.set(topic, { replyTopic: topic });
+    return true;
+  }
+
+  /** Ends the wait for a reply. Returns true if the node has no subscription to end. @param {string} topic */
+  takeUnsubscription(topic) {
+    const call = this.#outgoing.get(topic);
+    if (!call) return false;
+    this.#outgoing.delete(topic);
+    this.#published.delete(call);
+    this.#endRoute(call, 0);
+    return !call.isSubscribed;
+  }
+
+  /** Returns true if a message is a call or a reply that must not be published. @param {string} topic @param {any} data */
+  takePublication(topic, data) {
+    const incoming = this.#running.get(topic);
+    if (incoming) return (this.#answer(incoming, { reply: data, details: incoming.details?.() }), true);
+    const call = isCall(data) ? this.#outgoing.get(replyTopicOf(data)) : undefined;
+    // `defineServer` sends a reservation again while the room's process is stopped.
+    if (call?.route) return (call.route.link.isOpen || this.#repeat(call), true);
+    if (call) return this.#send(call, topic, data);
+    if (!this.#hasPublished && !UNORDERED_TOPICS.test(topic)) {
+      this.#hasPublished = true;
+      this.#closeOrderedLinks();
+    }
+    return false;
+  }
+
+  /** Returns true if a published message was meant for this class. @param {string} topic @param {any} data */
+  takeMessage(topic, data) {
+    if (!Array.isArray(data)) return false;
+    if (data[0] === REPEAT && topic.startsWith("p:")) return (this.#serveRepeat(data), true);
+    const call = this.#outgoing.get(topic);
+    if (data[0] === REPEAT_ANSWER) return (call?.route && this.#settle(call, data[1] ?? {}), true);
+    if (!call?.step || call.route) return false;
+    this.#settle(call, { reply: data });
+    return true;
+  }
+
+  /** Whether frames could pass messages of this process. */
+  get #hasMessages() {
+    return this.#hasPublished || this.#published.size > 0;
+  }
+
+  /** Sends a call over a link. Returns false if it must be published. @param {Outgoing} call @param {string} topic @param {any[]} data */
+  #send(call, topic, data) {
+    const message = JSON.stringify(data);
+    const step = (call.step ??= this.joins?.stepOf(topic, data));
+    call.isOrdered = !step && reservationIdOf(data) === undefined;
+    const processId = String(topic).startsWith("p:") ? topic.slice(2) : this.#owners.get(topic);
+    const link = processId === undefined || call.isSubscribed ? undefined : this.#links?.to(processId);
+    const text = `${JSON.stringify(topic)},${message},${JSON.stringify(step?.request ?? null)},${call.isOrdered}`;
+    const isOutOfOrder = call.isOrdered && (this.#hasMessages || this.#publishers.has(String(processId)));
+    if (!link || isOutOfOrder || text.length > FRAME_MAX / 2) {
+      if (step?.needsLink) return (this.#settle(call, { isUnsent: true }), true);
+      this.#prepareToPublish(call);
+      return false;
+    }
+    const traffic = this.#trafficOf(link);
+    const number = ++traffic.lastSent;
+    call.route = { link, number, topic, message, text };
+    traffic.outgoing.set(number, call);
+    if (call.isOrdered) this.#ordered.add(call);
+    this.#afterWrites(call.isOrdered, () => link.send(`[${CALL},[${this.#takeDone(traffic)}],${number},${text}]`));
+    return true;
+  }
+
+  /** @param {Outgoing} call */
+  #prepareToPublish(call) {
+    if (call.isOrdered) this.#closeOrderedLinks();
+    this.#subscribe(call);
+  }
+
+  /** @param {Outgoing} call */
+  #subscribe(call) {
+    if (call.isOrdered) this.#published.add(call);
+    if (call.isSubscribed) return;
+    call.isSubscribed = true;
+    // The node handles this before the call, so nothing needs to wait for it. If it fails, so does the call.
+    this.#presence.handle.subscribe(call.replyTopic).catch(() => {});
+  }
+
+  /** Makes the game's calls that are on links continue as messages, ahead of the next one. */
+  #closeOrderedLinks() {
+    for (const { route } of this.#ordered) route?.link.close();
+  }
+
+  /** @param {Link} link */
+  #repeatCalls(link) {
+    for (const call of this.#trafficOf(link).outgoing.values()) this.#repeat(call);
+    forgetLater(new WeakRef(this.#traffic), String(link.peer?.linkId));
+  }
+
+  /** @param {Outgoing} call */
+  #repeat(call) {
+    if (!call.route?.link.peer) return;
+    const { number, text } = call.route;
+    const { linkId, processId } = call.route.link.peer;
+    this.#ordered.delete(call);
+    this.#subscribe(call);
+    const requestId = JSON.stringify(call.replyTopic.slice("ipc:".length));
+    this.#publish(`p:${processId}`, `["${REPEAT}",${requestId},[${JSON.stringify(linkId)},${number},${text}]]`);
+  }
+
+  /** Publishes a call or a reply. If that fails, the caller's timeout reports it. @param {string} topic @param {string} text */
+  #publish(topic, text) {
+    this.#presence.handle.publish(topic, text).catch(() => {});
+  }
+
+  /** Passes the answer to a call on to Colyseus. @param {Outgoing} call @param {Answer} answer */
+  #settle(call, answer, characters = 0) {
+    const { route, step } = call;
+    this.#endRoute(call, characters);
+    const reply = step ? step.settle(answer) : answer.reply;
+    if (Array.isArray(reply)) {
+      if (route?.topic.startsWith("p:") && reply[1]) this.noteOwner(reply[1]);
+      // Colyseus starts its timeout after it has published, and ends it when the reply comes.
+      return void Promise.resolve().then(() => this.#deliver(call.replyTopic, reply));
+    }
+    if (!route) return;
+    // The room is not in that process, but another one may have a room with its id.
+    this.#owners.delete(route.topic);
+    this.#prepareToPublish(call);
+    this.#publish(route.topic, route.message);
+  }
+
+  /** @param {Outgoing} call @param {number} characters the size of the answer */
+  #endRoute(call, characters) {
+    if (!call.route) return;
+    const { link, number } = call.route;
+    call.route = undefined;
+    this.#ordered.delete(call);
+    const traffic = this.#traffic.get(String(link.peer?.linkId));
+    if (!traffic) return;
+    traffic.outgoing.delete(number);
+    traffic.done.push(number);
+    traffic.doneCharacters += characters + 16;
+    if (traffic.doneCharacters > DONE_CHARACTERS_MAX) link.send(`[${DONE},[${this.#takeDone(traffic)}]]`);
+    this.#closeIfUnused(link);
+  }
+
+  /** @param {Traffic} traffic */
+  #takeDone(traffic) {
+    traffic.doneCharacters = 0;
+    return traffic.done.splice(0);
+  }
+
+  /** @param {Link} link */
+  #trafficOf(link) {
+    const id = String(link.peer?.linkId);
+    if (!this.#traffic.has(id)) this.#traffic.set(id, new Traffic());
+    return /** @type {Traffic} */ (this.#traffic.get(id));
+  }
+
+  /** Closes a link that has outlived `stop`, once it has no calls. @param {Link} link */
+  #closeIfUnused(link) {
+    if (!link.isOpen || this.#links?.all.has(link)) return;
+    const traffic = this.#traffic.get(String(link.peer?.linkId));
+    const isRunning = [...(traffic?.incoming.values() ?? [])].some(({ answer }) => answer === undefined);
+    if (!isRunning && !traffic?.outgoing.size) link.close();
+  }
+
+  /**
+   * Runs `send` after the presence's writes, and after the earlier frames that wait for those.
+   *
+   * @param {boolean} isOrdered whether the frame also waits for subscriptions
+   * @param {() => void} send
+   */
+  #afterWrites(isOrdered, send) {
+    const written = this.#presence.handle.awaitWrites();
+    const subscribed = isOrdered ? [...this.#subscribing] : [];
+    if (!written && !this.#held && subscribed.length === 0) return send();
+    const held = Promise.allSettled([this.#held, written, ...subscribed]).then(() => {
+      if (this.#held === held) this.#held = undefined;
+      send();
+    });
+    this.#held = held;
+  }
+
+  /** @param {Link} link @param {any[]} frame */
+  #handleFrame(link, [kind, ...words]) {
+    const traffic = this.#trafficOf(link);
+    if (kind === PUBLISHES) return void this.#publishers.add(String(link.peer?.processId));
+    if (kind === ANSWER) {
+      const call = traffic.outgoing.get(words[0]);
+      return void (call && this.#settle(call, words[1] ?? {}, Number(words[2])));
+    }
+    const [done, ...call] = words;
+    if (kind === CALL) this.#serve(link, traffic, call);
+    for (const number of Array.isArray(done) ? done : []) {
+      const replyTopic = String(traffic.incoming.get(number)?.replyTopic);
+      if (this.#running.get(replyTopic) === traffic.incoming.get(number)) this.#running.delete(replyTopic);
+      traffic.incoming.delete(number);
+    }
+    if (traffic.incoming.size > INCOMING_MAX) link.close();
+  }
+
+  /** @param {any[]} message */
+  #serveRepeat(message) {
+    const [linkId, ...call] = Array.isArray(message[2]) ? message[2] : [];
+    const link = [...(this.#links?.all ?? [])].find(({ peer }) => peer?.linkId === linkId);
+    // Whatever the link has not delivered is being repeated.
+    link?.close();
+    const traffic = this.#traffic.get(linkId);
+    if (!traffic) return this.#publish(replyTopicOf(message), JSON.stringify(NO_ANSWER));
+    const incoming = traffic.incoming.get(call[0]);
+    if (!incoming) return this.#serve(undefined, traffic, call);
+    incoming.isRepeated = true;
+    if (incoming.answer !== undefined) this.#sendAnswer(incoming);
+  }
+
+  /** @param {Link | undefined} link undefined for a repeat @param {Traffic} traffic @param {any[]} call */
+  #serve(link, traffic, [number, topic, message, request, isOrdered]) {
+    if (!(number > traffic.lastReceived) || typeof topic !== "string" || !isCall(message)) return;
+    traffic.lastReceived = number;
+    /** @type {Incoming} */
+    const incoming = { link, number, replyTopic: replyTopicOf(message), isOrdered, isRepeated: !link };
+    traffic.incoming.set(number, incoming);
+    const refuse = () => this.#answer(incoming, {});
+    const run = (/** @type {(() => any) | undefined} */ details) => {
+      if (this.#presence.subscriptions.listenerCount(topic) === 0) return refuse();
+      incoming.details = details;
+      this.#running.set(incoming.replyTopic, incoming);
+      try {
+        this.#deliver(topic, message);
+      } catch (error) {
+        // What a listener throws is uncaught, as with any message, and must not hold up the next frames.
+        nextTick(() => {
+          throw error;
+        });
+      }
+    };
+    if (this.joins) this.joins.serve(topic, request, run, refuse);
+    else run(undefined);
+  }
+
+  /** @param {Incoming} incoming @param {Answer} answer */
+  #answer(incoming, answer) {
+    this.#running.delete(incoming.replyTopic);
+    incoming.answer = JSON.stringify(answer);
+    this.#sendAnswer(incoming);
+  }
+
+  /** @param {Incoming} incoming */
+  #sendAnswer({ link, number, replyTopic, isOrdered, isRepeated, answer = "" }) {
+    if (isRepeated || !link) return this.#publish(replyTopic, `["${REPEAT_ANSWER}",${answer}]`);
+    this.#afterWrites(isOrdered, () => {
+      if (isOrdered && this.#hasPublished) link.send(`[${PUBLISHES}]`);
+      // The caller then repeats the call, and the answer is published.
+      if ((isOrdered && this.#hasMessages) || answer.length > FRAME_MAX / 2) return link.close();
+      link.send(`[${ANSWER},${number},${answer},${answer.length}]`);
+      this.#closeIfUnused(link);
+    });
+  }
+}
+
+/** The timer must not keep a presence alive that was shut down. @param {WeakRef<Map<string, Traffic>>} traffic @param {string} linkId */
+function forgetLater(traffic, linkId) {
+  setTimeout(() => traffic.deref()?.delete(linkId), KEEP_CLOSED_MS).unref();
+}
+
+module.exports = { Calls };

@@ -1,0 +1,136 @@
+// The joins of one process that wait for a room of one filter. They share one search and one attempt at the lock, and
+// each room goes to as many of them as it has seats.
+//
+// The lock lets the fleet create one room at a time, so that players of several processes meet in it. A room that the
+// joins of this queue fill by themselves needs no lock. So a crowd gets many rooms at once, and still no more than it
+// needs.
+//
+// Invariant: a room is created only after a current read has found none.
+"use strict";
+
+const { AsyncResource } = require("node:async_hooks");
+const { clearTimeout, setTimeout } = require("node:timers");
+
+const CREATIONS_MAX = 16;
+/** After so many creations in a row that have served nobody else, each join is expected to need a room of its own. */
+const UNSHARED_MAX = 3;
+
+/** @typedef {import("./seating.cjs").Join} Join */
+/**
+ * A room for a join to try. `isCurrent` says that a linearizable read has found it after the join asked, and
+ * `isRemembered` that it is the result of an earlier search.
+ *
+ * @typedef {{ row?: any, isCurrent?: boolean, isRemembered?: boolean, isCreator?: boolean, isUnsupported?: boolean }} Offer
+ */
+/** @typedef {Offer & { holdsLock?: boolean, counts?: string[] | null }} Found */
+/**
+ * `context` lets `onCreate` see the `AsyncLocalStorage` of its own player's request.
+ *
+ * @typedef {{ join: Join, resolve: (offer: Offer) => void, reject: (error: unknown) => void, context: AsyncResource }} Waiter
+ */
+/**
+ * @typedef {object} Steps
+ * @property {(join: Join, refused: string[]) => Promise<Found>} seekOrLock
+ * @property {(join: Join, found: Found) => Promise<{ row: any, fits: boolean }>} create releases the lock too
+ * @property {() => void} onEmpty
+ */
+
+/** JSON writes an unlimited room's `maxClients` as null. @param {any} row */
+const seatsOf = ({ maxClients }) => (maxClients >= 1 ? Math.floor(maxClients) : Infinity);
+
+class RoomQueue {
+  /** @type {Waiter[]} */
+  #waiting = [];
+  #isRunning = false;
+  /** How many joins one new room is expected to take. */
+  #seats = Infinity;
+  #unshared = 0;
+  /** The last room whose seats have all been offered. Its listing may not show that yet. @type {string[]} */
+  #filled = [];
+
+  /** @param {Steps} steps @param {number} patienceMs how long joins wait for a room that is being created */
+  constructor(steps, patienceMs) {
+    this.steps = steps;
+    this.patienceMs = patienceMs;
+  }
+
+  /** @param {Join} join @returns {Promise<Offer>} */
+  add(join) {
+    return new Promise((resolve, reject) => {
+      this.#waiting.push({ join, resolve, reject, context: new AsyncResource("quorate.join") });
+      if (!this.#isRunning) this.#run();
+    });
+  }
+
+  async #run() {
+    this.#isRunning = true;
+    while (this.#waiting.length > 0) {
+      const asking = new Set(this.#waiting);
+      try {
+        await this.#serve(asking);
+      } catch (error) {
+        for (const { reject } of this.#take(Infinity, (waiter) => asking.has(waiter))) reject(error);
+      }
+    }
+    this.steps.onEmpty();
+  }
+
+  /** @param {Set<Waiter>} asking those that wait when the search begins */
+  async #serve(asking) {
+    const [{ join }] = this.#waiting;
+    const found = await this.steps.seekOrLock(join, [...join.refused, ...this.#filled.splice(0)]);
+    if (found.isUnsupported) return this.#waiting.splice(0).forEach(({ resolve }) => resolve(found));
+    if (found.row) {
+      this.#seats = seatsOf(found.row);
+      return this.#offer(found.row, this.#seats, found.isCurrent ? asking : undefined);
+    }
+    const full = Math.min(CREATIONS_MAX, Math.floor(this.#waiting.length / this.#seats));
+    const creators = this.#waiting.splice(0, Math.max(1, full));
+    const creations = creators.map((waiter, at) => this.#create(waiter, { ...found, holdsLock: at === 0 }));
+    // One `onCreate` that hangs must not hold up all other players.
+    await new Promise((resolve) => {
+      const timer = setTimeout(resolve, this.patienceMs);
+      Promise.all(creations).then(() => resolve(clearTimeout(timer)));
+    });
+  }
+
+  /** @param {Waiter} creator @param {Found} found */
+  async #create({ join, resolve, reject, context }, found) {
+    try {
+      const { row, fits } = await context.runInAsyncScope(() => this.steps.create(join, found));
+      resolve({ row, isCreator: true });
+      if (!fits) return this.#noteUnshared();
+      [this.#seats, this.#unshared] = [seatsOf(row), 0];
+      this.#offer(row, this.#seats - 1);
+    } catch (error) {
+      reject(error);
+      this.#noteUnshared();
+    }
+  }
+
+  /**
+   * Notes a creation that has failed, or whose room other joins cannot find. If that is so for every player, as when
+   * `onCreate` makes rooms private, they should not take turns.
+   */
+  #noteUnshared() {
+    if (++this.#unshared >= UNSHARED_MAX) this.#seats = 1;
+  }
+
+  /** @param {any} row @param {number} seats @param {Set<Waiter>} [current] those for whom the row is current */
+  #offer(row, seats, current) {
+    const roomId = String(row.roomId);
+    const takers = this.#take(seats, ({ join }) => !join.refused.includes(roomId));
+    for (const waiter of takers) waiter.resolve({ row, isCurrent: current?.has(waiter) });
+    if (takers.length === seats && this.#waiting.length > 0) this.#filled.push(roomId);
+  }
+
+  /** Removes the first `count` waiters that fit. @param {number} count @param {(waiter: Waiter) => boolean} fits */
+  #take(count, fits) {
+    /** @type {Waiter[]} */
+    const taken = [];
+    this.#waiting = this.#waiting.filter((waiter) => !(taken.length < count && fits(waiter) && taken.push(waiter)));
+    return taken;
+  }
+}
+
+module.exports = { RoomQueue };
