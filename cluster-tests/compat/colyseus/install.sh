@@ -10,7 +10,7 @@ install_colyseus() {
     list=$cache.json
   fi
   install_node "$cache" "$list" "$here"/*.mjs "$root"/cluster-tests/compat/{launch,page/browser}.mjs \
-    "$root"/bindings/node/test/shapes/*.mjs "$root"/benches/play/*.mjs
+    "$root"/bindings/node/test/shapes/*.mjs "$root"/benches/play/*.mjs "$root"/benches/matchmaking/*
   cd "$cache" || exit 1
   # A copy, so that `quorate/colyseus` finds the Colyseus of this folder. QUORATE_TEST_SOURCE names another folder to copy.
   rm -rf compare edits node_modules/quorate && mkdir node_modules/quorate || exit 1
@@ -19,7 +19,7 @@ install_colyseus() {
 
 install_released() { # in the folder of a line: the JavaScript of release 0.3.0 as `quorate-released`, and of later ones as `quorate-VERSION`
   local release
-  for release in released:b88e240 0.4.0:ea5249e 0.5.0:0f0a6820 0.6.0:7600ec40; do
+  for release in released:b88e240 0.4.0:ea5249e 0.5.0:0f0a6820 0.6.0:7600ec40 0.7.0:1a72aa93; do
     mkdir -p "node_modules/quorate-${release%:*}" &&
       git -C "$root" archive "${release#*:}:bindings/node" | tar -x -C "node_modules/quorate-${release%:*}" || exit 1
   done

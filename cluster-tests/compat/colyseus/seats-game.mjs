@@ -1,0 +1,123 @@
+// A game process of seats.mjs: `node seats-game.mjs <place>`. Its rooms note each seat that they should not have given.
+import { setTimeout as sleep } from "node:timers/promises";
+import { LobbyRoom, matchMaker, Room, Server } from "@colyseus/core";
+import { WebSocketTransport } from "@colyseus/ws-transport";
+import Redis from "ioredis";
+import { freePort } from "./launch.mjs";
+import { services } from "./place.mjs";
+
+const place = JSON.parse(process.argv[2]);
+const faults = [];
+/** What the rooms of this process have been called with, and the messages that it has got, in order. */
+const events = [];
+/** How often `onAuth` has run for each player. */
+const authorized = {};
+
+class Table extends Room {
+  maxClients = 4;
+
+  static onAuth(...words) {
+    const player = words.find((word) => word?.player)?.player;
+    if (player) authorized[player] = (authorized[player] ?? 0) + 1;
+    return true;
+  }
+
+  async onCreate({ seats = 4, player, delayMs, fails, isPrivate }) {
+    if (delayMs) await sleep(delayMs);
+    if (fails) throw new Error("no table for this player");
+    Object.assign(this, { maxClients: seats, creator: player, autoDispose: false });
+    if (isPrivate) await this.setPrivate(true);
+  }
+
+  _reserveSeat(sessionId, options, ...rest) {
+    const isSearch = options?.code !== undefined && options.player !== this.creator;
+    if (isSearch && (this.isClosed || (this._listing ?? this.listing).private))
+      faults.push(`${options.player} has got a seat in the closed room ${this.roomId}`);
+    return super._reserveSeat(sessionId, options, ...rest);
+  }
+
+  onJoin() {
+    if (this.clients.length > this.maxClients) faults.push(`${this.roomId} is overfilled`);
+  }
+
+  async close(how) {
+    this.isClosed = true;
+    await (how === "lock" ? this.lock() : this.setPrivate(true));
+  }
+
+  async note(event, delayMs) {
+    events.push(event);
+    if (delayMs) await sleep(delayMs);
+    return event;
+  }
+
+  read(key) {
+    return this.presence.get(key);
+  }
+
+  answerAfter(topic, message) {
+    this.presence.publish(topic, message);
+    return message;
+  }
+
+  echo(length) {
+    return "x".repeat(length);
+  }
+}
+
+const call = (roomId, method, ...args) => matchMaker.remoteRoomCall(roomId, method, args, 30_000);
+
+const answers = {
+  faults: () => faults.splice(0),
+  events: () => events.splice(0),
+  authorized: () => authorized,
+  call,
+  createHere: (options) => matchMaker.handleCreateRoom("table", options),
+  matchMaker: (method, ...args) => matchMaker[method](...args),
+  driver: (method, ...args) => matchMaker.driver[method](...args),
+  presence: (method, ...args) => matchMaker.presence[method](...args),
+  listen: (topic) => matchMaker.presence.subscribe(topic, (message) => events.push(message)).then(() => {}),
+  status: () => matchMaker.presence.handle.status(),
+  hasLinks: (ids) => ids.every((id) => id === matchMaker.processId || matchMaker.presence.calls.checksSeats(id)),
+  async listenToAll() {
+    const client = new Redis(await matchMaker.presence.ports.ioredis());
+    client.on("pmessage", (_, topic) => events.push(topic));
+    await client.psubscribe("*");
+  },
+  // Makes calls, writes and messages without awaiting any, and returns what each call has seen.
+  async burst(roomId, steps) {
+    const results = [];
+    for (const [kind, value] of steps) {
+      if (kind === "publish") results.push(matchMaker.presence.publish("news", value));
+      else if (kind === "set") results.push(matchMaker.presence.set("key", value));
+      else results.push(kind === "read" ? call(roomId, "read", "key") : call(roomId, "note", value));
+      // Colyseus passes a call to the presence only after it has awaited the subscription for the reply.
+      await new Promise((resolve) => process.nextTick(resolve));
+    }
+    return Promise.all(results);
+  },
+  async hearsBeforeAnswer(roomId, message) {
+    await call(roomId, "answerAfter", "news", message);
+    return events.splice(0).includes(message);
+  },
+  exit: () => server.gracefullyShutdown(false).then(() => process.exit(0)),
+};
+
+const [ip, port] = [place.ip ?? "127.0.0.1", await freePort()];
+const transport = new WebSocketTransport();
+const server = new Server({ greet: false, transport, ...(await services(place)), publicAddress: `${ip}:${port}` });
+server.define("table", Table).filterBy(["code"]);
+server.define("shown", Table).filterBy(["code"]).enableRealtimeListing();
+server.define("fullest", Table).filterBy(["code"]).sortBy({ clients: -1 });
+server.define("lobby", LobbyRoom);
+await server.listen(port, ip);
+
+process.on("message", async ({ id, method, args }) => {
+  try {
+    process.send({ id, result: JSON.parse(JSON.stringify((await answers[method](...args)) ?? null)) });
+  } catch (error) {
+    process.send({ id, error: String(error?.message ?? error) });
+  }
+});
+process.on("disconnect", () => process.exit(0));
+process.send({ ready: `ws://${ip}:${port}`, processId: matchMaker.processId });
