@@ -23,8 +23,6 @@ NAMES = [
     "jobs",
     "distance",
     "eviction",
-    "game",
-    "joins",
     "fleet",
     "outages",
 ]
@@ -48,17 +46,13 @@ parser.add_argument("--rounds", type=int, default=3, help="how often the sides t
 parser.add_argument("--etcd", default="etcd", metavar="PROGRAM", help="for durable")
 parser.add_argument("--baseline", metavar="PROGRAM", help="for instructions: an earlier release to compare with")
 parser.add_argument("--server", action="append", metavar="PROGRAM", help="a Redis or Valkey for rdb; can be repeated")
-parser.add_argument("--nodes", type=sizes, metavar="3,10,30", help="the sizes for joins, fleet and outages")
-parser.add_argument("--plot", metavar="FILE", help="for joins: write an SVG picture")
+parser.add_argument("--nodes", type=sizes, metavar="3,10,30", help="the sizes for fleet and outages")
 parser.add_argument(
     "--slow",
     type=int,
     default=1,
     metavar="N",
     help="for fleet: run the clocks of the nodes N times slower, so that more nodes fit the machine",
-)
-parser.add_argument(
-    "--calls", action="store_true", help="for game: list the presence and driver calls of one join and one creation"
 )
 options = parser.parse_intermixed_args()
 if set(options.names) - set(NAMES + OPTIONAL) or options.scale <= 0 or options.rounds < 1 or options.slow < 1:

@@ -1,0 +1,167 @@
+// One fleet of matchmaking.mjs and its players, in a network namespace of their own. A join that fails ends the run.
+import { fork, spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, readdirSync, readFileSync } from "node:fs";
+import { networkInterfaces } from "node:os";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Client } from "@colyseus/sdk";
+
+if (Object.keys(networkInterfaces()).join() !== "lo") throw new Error("this needs a network namespace of its own");
+const { side, count, wire, folder: parent, before } = JSON.parse(process.argv[2]);
+/** Servers listen on the first address, and are reached through the delay at the second. See wire.c. */
+const [NEAR, FAR] = ["10.9.0.1", "10.9.0.2"];
+const REDIS_PORT = 35000;
+/** A fleet above this size keeps copies only on three voters and two spares. */
+const [SMALL_FLEET, REPLICAS] = [10, 5];
+/** Light nodes have chosen their gateways after this time. */
+const SETTLE_MS = 12_000;
+
+const folder = mkdtempSync(join(parent, "fleet-"));
+const range = (length) => Array.from({ length }, (_, at) => at);
+const children = [];
+const own = (child) => (children.push(child), child);
+process.on("exit", () => children.forEach((child) => child.kill("SIGKILL")));
+for (const event of ["disconnect", "SIGINT", "SIGTERM"]) process.on(event, () => process.exit());
+
+const line = own(spawn(wire, { stdio: ["pipe", "pipe", "inherit"] }));
+await once(line.stdout, "data");
+const redisWords = ["--bind", NEAR, "--port", REDIS_PORT, "--save", "", "--dir", folder, "--protected-mode", "no"];
+const redis = side === "Redis" && own(spawn("redis-server", redisWords));
+if (redis) await new Promise((resolve) => redis.stdout.on("data", (text) => /Ready to accept/.test(text) && resolve()));
+
+async function startGame(at) {
+  const port = REDIS_PORT + 10 + at;
+  const store = redis
+    ? { redis: `redis://${FAR}:${REDIS_PORT}` }
+    : {
+        module: side === "before" ? join(before, "index.mjs") : "quorate",
+        listen: `${NEAR}:${port}`,
+        advertise: `${FAR}:${port}`,
+      };
+  const env = { PATH: process.env.PATH, TMPDIR: folder, NODE_ENV: "production" };
+  if (side === "quorate") env.NAPI_RS_NATIVE_LIBRARY_PATH = process.env.NAPI_RS_NATIVE_LIBRARY_PATH;
+  const settings = JSON.stringify({ at, count, port, store });
+  const child = own(fork(new URL("matchmaking-game.mjs", import.meta.url), [settings], { env }));
+  child.on("exit", () => (console.error(`process ${at} of ${side} has ended`), process.exit(1)));
+  const answer = async () => (await once(child, "message"))[0].value;
+  await answer();
+  const ask = (...call) => (child.send(call), answer());
+  return { pid: child.pid, client: new Client(`ws://127.0.0.1:${port}`), ask };
+}
+
+const games = [];
+while (games.length < count) {
+  const next = range(Math.min(3, count - games.length)).map((at) => startGame(games.length + at));
+  games.push(...(await Promise.all(next)));
+}
+const askAll = (...call) => Promise.all(games.map((game) => game.ask(...call)));
+await askAll("open");
+
+/** Returns the totals so far, without waking anything. V8's own threads are left out: in a short run they mostly compile. */
+function spent() {
+  const read = (path) => readFileSync(`/proc/${path}`, "utf8");
+  const total = { ms: 0, wakeUps: 0, seconds: performance.now() / 1000 };
+  for (const { pid } of redis ? [...games, redis] : games) {
+    for (const task of readdirSync(`/proc/${pid}/task`)) {
+      try {
+        const status = read(`${pid}/task/${task}/status`);
+        if (pid !== redis.pid && Number(task) !== pid && !/^Name:\s+quorate/.test(status)) continue;
+        total.ms += parseInt(read(`${pid}/task/${task}/schedstat`)) / 1e6;
+        total.wakeUps += Number(status.match(/\nvoluntary_ctxt_switches:\s+(\d+)/)[1]);
+      } catch {
+        // The thread has ended.
+      }
+    }
+  }
+  const [names, values] = read("net/snmp")
+    .match(/^Udp:.*/gm)
+    .map((row) => row.split(" "));
+  return { ...total, udp: Number(values[names.indexOf("OutDatagrams")]) };
+}
+
+/** Returns what `work` has cost, with its result as `waits`. */
+async function costOf(work) {
+  const entries = async () => Math.max(...(await askAll("status")).map((it) => it.entries));
+  const first = await entries();
+  await sleep(100);
+  const begin = spent();
+  const waits = await work();
+  const cost = Object.entries(spent()).map(([kind, value]) => [kind, value - begin[kind]]);
+  return { ...Object.fromEntries(cost), entries: (await entries()) - first, waits };
+}
+
+// Every side gets the same sequence of processes and rooms.
+let seed = 1;
+const random = () => Math.floor(((seed = (seed * 48271) % 2147483647) / 2147483647) * count);
+const enter = (name, map) => games[random()].client.joinOrCreate(name, { map });
+let serial = 0;
+let lobby;
+/** The callbacks of those who wait until the lobby shows a player, by map. */
+const shown = new Map();
+const seated = [];
+
+/** Returns how long a player has waited for a seat. It leaves after `stayMs`, or after the measurement. */
+async function play(name, map, stayMs) {
+  const begin = performance.now();
+  const room = await enter(name, map);
+  const wait = performance.now() - begin;
+  if (stayMs === undefined) seated.push(room);
+  else await sleep(stayMs).then(() => room.leave());
+  return wait;
+}
+
+const plays = {
+  join: () => play("table", `m${random()}`),
+  visit: () => play("table", `m${random()}`, 200),
+  create: () => play("table", `new${serial++}`, 200),
+  // All players use one filter, so they compete for the last seat as they do in a real queue.
+  match: () => play("match", "queue", 600),
+  // The wait lasts until another player sees the join in the lobby.
+  async lobby(at) {
+    const begin = performance.now();
+    const seen = new Promise((resolve) => shown.set(`m${at % count}`, () => resolve(performance.now() - begin)));
+    const [room, wait] = await Promise.all([enter("listed", `m${at % count}`), seen]);
+    await room.leave();
+    return wait;
+  },
+};
+
+const calls = {
+  async delay(rtt) {
+    line.stdin.write(`${rtt * 500}\n`);
+    // QUIC must learn the new round trip.
+    await sleep(1000);
+  },
+  async warm(players) {
+    for (let left = players; left > 0; left -= 4) {
+      const [name, map] = ++serial % 2 ? ["match", `warm${serial}`] : ["table", `m${random()}`];
+      const rooms = [];
+      while (rooms.length < 4) rooms.push(await enter(name, map));
+      await Promise.all(rooms.map((room) => room.leave()));
+    }
+  },
+  async settle() {
+    if (redis || count <= SMALL_FLEET) return;
+    while ((await askAll("status")).filter(({ hasCopy }) => hasCopy).length > REPLICAS) await sleep(1000);
+    await sleep(SETTLE_MS);
+  },
+  async prepare(rooms, name) {
+    await askAll("list", rooms);
+    if (name === "lobby") {
+      lobby = await games.at(-1).client.joinOrCreate("lobby");
+      lobby.onMessage("*", (type, [, row]) => type === "+" && row.clients > 0 && shown.get(row.metadata.map)?.());
+    }
+    if (rooms > 0 || lobby) for (const at of range(3)) await plays[name](at);
+  },
+  rest: (ms) => costOf(() => sleep(ms)),
+  /** Begins a play at a steady rate, whether or not the earlier ones have ended. */
+  async run(name, rate, players) {
+    const begin = (at) => sleep((at * 1000) / rate).then(() => plays[name](at));
+    const cost = await costOf(() => Promise.all(range(players).map(begin)).then((waits) => sleep(60, waits)));
+    await Promise.all(seated.splice(0).map((room) => room.leave()));
+    return cost;
+  },
+};
+process.on("message", async ([name, ...words]) => process.send({ value: await calls[name](...words) }));
+process.send({});
