@@ -102,8 +102,8 @@ class Lobby {
     // Colyseus tells of a lock just before it changes the listing.
     if (seating) await undefined;
     const roomId = typeof message === "string" && message.endsWith(",0") && message.slice(0, -",0".length);
-    const listing = roomId && seating?.internals.listingOf(roomId);
-    const text = listing && JSON.stringify([seating.driver.handle.namespace.tag, { ...listing }]);
+    const listing = roomId && seating?.internals.listingAsJson(roomId);
+    const text = listing && `[${JSON.stringify(seating.driver.handle.namespace.tag)},${listing}]`;
     const carries = text && text.length <= CARRIED_MAX && !roomId.includes(",");
     await handle.publish(LOBBY, JSON.stringify(carries ? `${message},${text}` : message === undefined ? false : message));
   }

@@ -69,6 +69,8 @@ const answers = {
   overtakesUnlock(byColyseus) {
     const { presence } = matchMaker;
     const { hincrbyex } = presence;
+    // Only Colyseus' own steps have such an unlock.
+    presence.calls.isSuspended = () => true;
     return new Promise((resolve, reject) => {
       presence.hincrbyex = (...args) => {
         const written = hincrbyex.apply(presence, args);

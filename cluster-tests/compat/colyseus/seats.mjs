@@ -81,6 +81,13 @@ await check("a listing that another process has changed keeps players out too", 
   await until(async () => (await enter(light, { code, seats: 100 })).roomId !== roomId);
 });
 
+await check("a full room that the game has unlocked holds up no player", async () => {
+  const code = newCode();
+  const { roomId } = await enter(other, { code, seats: 1 });
+  await other.ask("call", roomId, "unlock");
+  for (const game of games) assert.notEqual((await enter(game, { code, seats: 1 })).roomId, roomId);
+});
+
 await check("`join` finds a room that was just created, and creates none", async () => {
   for (const game of games) {
     const code = newCode();

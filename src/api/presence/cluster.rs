@@ -24,7 +24,7 @@ use crate::data::command::entry::Binding;
 use crate::data::command::{Command, Operation, Reply};
 use crate::net::pubsub::{Kind, Subscription as Local};
 use crate::node::bind::Patterns;
-use crate::node::{self, Interrupt, Node};
+use crate::node::{Interrupt, Node};
 
 /// A presence backed by a cluster node. Clones are cheap and share state; several presences may use
 /// one node.

@@ -153,8 +153,8 @@ class Seating {
       const { roomId, processId } = offer.row;
       if (processId === this.matchMaker.processId) {
         await new Promise((resolve) => this.newRooms.whenOpen(String(roomId), () => resolve(this.#awaitCheck())));
-        const listing = this.#listingFor(roomId, join.conditions, offer.isRemembered);
-        if (listing) return { row: this.driver.booted ? offer.row : JSON.parse(JSON.stringify({ ...listing })) };
+        if (this.#hasSeat(roomId, join.conditions, offer.isRemembered))
+          return { row: (!this.driver.booted && this.#copyOfListing(roomId)) || offer.row };
       } else {
         this.#prefersCurrent = !this.calls.checksSeats(processId);
         if (!this.#prefersCurrent && !join.needsCurrent) return offer;
@@ -177,17 +177,22 @@ class Seating {
   }
 
   /**
-   * Returns the listing of a room in this process, if a search may have a seat there now.
+   * Returns whether a search may have a seat in a room of this process now.
    *
    * @param {unknown} roomId
    * @param {object} conditions
    * @param {boolean} [isRemembered] whether the search has not looked at the log, where anybody can change a listing
    */
-  #listingFor(roomId, conditions, isRemembered) {
+  #hasSeat(roomId, conditions, isRemembered) {
     const listing = this.internals.openListingOf(roomId);
-    if (!listing || !this.#fits(listing, conditions)) return undefined;
+    if (!listing || !this.#fits(listing, conditions)) return false;
     const stored = isRemembered ? JSON.parse(this.driver.handle.ownRow(String(roomId))) : listing;
-    return stored === listing || (stored && this.#fits(stored, conditions)) ? listing : undefined;
+    return stored === listing || (stored !== null && this.#fits(stored, conditions));
+  }
+
+  /** @param {unknown} roomId */
+  #copyOfListing(roomId) {
+    return JSON.parse(this.internals.listingAsJson(roomId) ?? "null");
   }
 
   /** @param {any} row @param {object} conditions */
@@ -446,9 +451,8 @@ class Seating {
     }
     this.newRooms.whenOpen(roomId, () => {
       if (!conditions) return run();
-      const listing = this.#listingFor(roomId, conditions, isRemembered);
-      if (!listing) return refuse();
-      const copy = wantsListing ? JSON.parse(JSON.stringify({ ...listing })) : undefined;
+      if (!this.#hasSeat(roomId, conditions, isRemembered)) return refuse();
+      const copy = wantsListing ? this.#copyOfListing(roomId) : undefined;
       run(() => copy);
     });
   }

@@ -42,7 +42,7 @@ function usesBuiltIn({ conditions, sort }, row, line) {
 
 /**
  * Whether each of the other differences applies to a step. `rows` are the listings before it by their fields, `searches`
- * are those that it has caused in RedisDriver, and `hasCreated` says whether it has created a room.
+ * are those that it has caused in RedisDriver, `hasCreated` says whether it has created a room, and `outcome` is its result.
  */
 const CONDITIONS = {
   "Two rooms get the same id.": ({ step, rows, hasCreated }) => {
@@ -56,6 +56,8 @@ const CONDITIONS = {
     if (typeof roomId === "string" || Number.isFinite(roomId)) return !roomId;
     return !survives(JSON.stringify, roomId) || JSON.stringify(roomId) !== JSON.stringify(fieldOf(roomId));
   },
+  "`join` or `joinOrCreate` finds a full room that the game has unlocked.": ({ step, outcome }) =>
+    /^join(OrCreate)?$/.test(step.method) && outcome.includes(" is already full."),
   "`findOne` asks for a `name` that is no string, or that JSON escapes.": ({ searches }) =>
     searches.some(({ isForOne, conditions: { name } }) => {
       const isPlain = typeof name === "string" && JSON.stringify(name) === `"${name}"`;

@@ -98,7 +98,7 @@ const answers = {
     reference.end();
     const { searches } = reference;
     const hasCreated = step.method !== "joinOrCreate" || !reference.hasFound;
-    return { outcome, noted, allowed: differenceFor({ step, rows, searches, hasCreated, line: LINE }) };
+    return { outcome, noted, allowed: differenceFor({ step, rows, searches, hasCreated, outcome, line: LINE }) };
   },
 
   /** Waits until the writes and messages of both processes have arrived. Returns what they have caused here. */
