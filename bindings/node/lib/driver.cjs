@@ -27,8 +27,8 @@ const { warn } = require("./warnings.cjs");
  * @property {(roomIds: string[]) => Promise<string>} driverFindByIds a JSON array of rows and `null`, in the order asked
  * @property {Handle["driverFindOne"]} driverLocate like `driverFindOne`, but the `clients` of the result may be outdated
  * @property {Handle["driverFindByIds"]} driverLocateByIds the same for `driverFindByIds`
- * @property {(roomId: string, row: string, newListing: object) => Promise<boolean>} driverInsert true when the room was not listed before
- * @property {(roomId: string, row: string, newListing?: object) => Promise<void>} driverPersist `newListing` is the row of a new room
+ * @property {(roomId: string, row: string, listing: object) => Promise<boolean>} driverInsert true when the room was not listed before
+ * @property {(roomId: string, row: string, listing?: object, isNew?: boolean) => Promise<void>} driverPersist `listing` is the object behind `row`
  * @property {(roomId: string) => Promise<boolean>} driverRemove true when the room was listed
  * @property {(processId: string) => Promise<number>} driverCleanup how many rooms were removed
  * @property {() => Promise<void>} driverClear
@@ -185,7 +185,7 @@ class ClusterDriver {
   async persist(room, isNew = false) {
     // A room that lost its id to another process' insert has no row to write or remove any more.
     if (!hasId(room)) return false;
-    const written = this.handle.driverPersist(fieldOf(room.roomId), serialize(room), isNew ? room : undefined);
+    const written = this.handle.driverPersist(fieldOf(room.roomId), serialize(room), room, isNew);
     await this.handle.books.keep(`room ${room.roomId}`, written, undefined, () => this.persist(room)).catch(throwWithStatus);
     return true;
   }
@@ -320,7 +320,7 @@ class RoomData {
 
   async save() {
     if (this.#isRemoved || !hasId(this)) return;
-    const written = this.#handle.driverPersist(fieldOf(this.roomId), serialize({ ...this }), this.#isNew ? this : undefined);
+    const written = this.#handle.driverPersist(fieldOf(this.roomId), serialize({ ...this }), this, this.#isNew);
     this.#isNew = false;
     await this.#handle.books.keep(`room ${this.roomId}`, written, undefined, () => this.save()).catch(throwWithStatus);
   }

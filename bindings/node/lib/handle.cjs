@@ -247,14 +247,16 @@ class Handle {
     return this.drive("locateByIds", ...roomIds);
   }
 
-  driverInsert(_roomId, row, newListing) {
-    return this.#list("insert", newListing, row);
+  driverInsert(_roomId, row, listing) {
+    if (listing) this.seating?.noteWrite(listing, row);
+    return this.#list("insert", listing, row);
   }
 
-  driverPersist(_roomId, row, newListing) {
+  driverPersist(_roomId, row, listing, isNew) {
+    if (listing) this.seating?.noteWrite(listing, row);
     const mayDefer = this.#driverWrites === 0 && this.seating?.calls.isActive && !this.shared.left;
-    if (mayDefer && !newListing && this.driverQueue().tryDefer(row)) return Promise.resolve(true);
-    return this.#list("persist", newListing, row);
+    if (mayDefer && !isNew && this.driverQueue().tryDefer(row)) return Promise.resolve(true);
+    return this.#list("persist", isNew && listing, row);
   }
 
   driverRemove(roomId) {

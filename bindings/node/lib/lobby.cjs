@@ -7,6 +7,7 @@
 // another comma, where Colyseus ignores it. The presence that gets the message removes it again.
 "use strict";
 
+const { nextTick } = require("node:process");
 const { Handle } = require("./handle.cjs");
 const { isCalledByLobby } = require("./internals/colyseus/matchmaker.cjs");
 
@@ -99,10 +100,10 @@ class Lobby {
     const { calls, handle } = this.presence;
     this.published(message);
     const seating = calls.isActive ? calls.joins : undefined;
-    // Colyseus tells of a lock just before it changes the listing.
-    if (seating) await undefined;
+    // The promise callbacks that follow may still change the listing or remove it, which a lobby's read would see.
+    if (seating) await Promise.resolve().then(() => new Promise(nextTick));
     const roomId = typeof message === "string" && message.endsWith(",0") && message.slice(0, -",0".length);
-    const listing = roomId && seating?.internals.listingAsJson(roomId);
+    const listing = roomId && seating?.writtenListing(roomId);
     const text = listing && `[${JSON.stringify(seating.driver.handle.namespace.tag)},${listing}]`;
     const carries = text && text.length <= CARRIED_MAX && !roomId.includes(",");
     await handle.publish(LOBBY, JSON.stringify(carries ? `${message},${text}` : message === undefined ? false : message));

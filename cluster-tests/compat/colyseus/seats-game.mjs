@@ -1,6 +1,6 @@
 // A game process of seats.mjs: `node seats-game.mjs <place>`. Its rooms note each seat that they should not have given.
 import { setTimeout as sleep } from "node:timers/promises";
-import { LobbyRoom, matchMaker, Room, Server } from "@colyseus/core";
+import { LobbyRoom, matchMaker, Room, Server, updateLobby } from "@colyseus/core";
 import { WebSocketTransport } from "@colyseus/ws-transport";
 import Redis from "ioredis";
 import { freePort } from "./launch.mjs";
@@ -12,6 +12,8 @@ const faults = [];
 const events = [];
 /** How often `onAuth` has run for each player. */
 const authorized = {};
+/** How many calls of `onCreate` are under way, and the most so far. */
+let [creations, mostCreations] = [0, 0];
 
 class Table extends Room {
   maxClients = 4;
@@ -22,10 +24,14 @@ class Table extends Room {
     return true;
   }
 
-  async onCreate({ seats = 4, player, delayMs, fails, isPrivate }) {
+  async onCreate({ seats = 4, player, delayMs, fails, isPrivate, code, hasOddCode, tellsLobby }) {
+    this.tellsLobby = tellsLobby;
+    mostCreations = Math.max(mostCreations, ++creations);
     if (delayMs) await sleep(delayMs);
+    creations--;
     if (fails) throw new Error("no table for this player");
-    Object.assign(this, { maxClients: seats, creator: player, autoDispose: false });
+    Object.assign(this, { maxClients: seats, creator: player, autoDispose: Boolean(tellsLobby) });
+    if (hasOddCode) Object.assign(this._listing?.metadata ?? this.listing, { code: { toJSON: () => code } });
     if (isPrivate) await this.setPrivate(true);
   }
 
@@ -38,6 +44,11 @@ class Table extends Room {
 
   onJoin() {
     if (this.clients.length > this.maxClients) faults.push(`${this.roomId} is overfilled`);
+    if (this.tellsLobby) updateLobby(this);
+  }
+
+  onLeave() {
+    if (this.tellsLobby) updateLobby(this);
   }
 
   async close(how) {
@@ -71,6 +82,7 @@ const answers = {
   faults: () => faults.splice(0),
   events: () => events.splice(0),
   authorized: () => authorized,
+  mostCreations: () => mostCreations,
   call,
   createHere: (options) => matchMaker.handleCreateRoom("table", options),
   matchMaker: (method, ...args) => matchMaker[method](...args),

@@ -117,6 +117,40 @@ await check("a slow `onCreate` holds up no other filter, and its players meet", 
   assert.deepEqual((await slow).rooms.length, 1);
 });
 
+await check("a crowd does not wait for slow rooms one after the other", async () => {
+  const code = newCode();
+  const answers = range(40).map((at) =>
+    light.ask("matchMaker", "joinOrCreate", "table", { code, seats: 1, delayMs: 600, at }, {}),
+  );
+  await Promise.all(answers);
+  const peaks = await askAll("mostCreations");
+  assert.ok(peaks.reduce((sum, count) => sum + count) >= 39, `only ${peaks} rooms were created at once`);
+});
+
+await check("the player of `create` gets a seat before those who search", async () => {
+  for (const [at, host] of games.entries()) {
+    const options = { code: newCode(), seats: 1, delayMs: 100 };
+    const created = enter(host, options, { method: "create" });
+    const others = range(3).map((step) => enter(games[(at + step + 1) % games.length], { ...options, delayMs: 200 }));
+    leave(await Promise.all([created, ...others]));
+  }
+});
+
+await check("a filter meets a value in the form in which it is stored", async () => {
+  const { rooms, errors } = await crowd(games, 10, { seats: 100, hasOddCode: true });
+  assert.deepEqual([errors, rooms.length], [[], 1]);
+});
+
+await check("a lobby drops a room that tells it of its last leave", async () => {
+  const lobby = fragile(quiet(await replica.client.joinOrCreate("lobby")));
+  const shown = heard(lobby, "+");
+  const player = await enter(other, { code: newCode(), tellsLobby: true });
+  await shown;
+  const removed = heard(lobby, "-");
+  await player.leave();
+  assert.equal(await removed, player.roomId);
+});
+
 await check("a lobby sees each change of a listing", async () => {
   const lobby = fragile(quiet(await light.client.joinOrCreate("lobby")));
   const code = newCode();

@@ -1,16 +1,19 @@
 // The rooms that this process is creating, from the point of view of the joins that wait for them.
 //
 // Other processes see a new listing before Colyseus has finished the room here, and before the player for whom it was
-// created has heard of it. So calls to a new room wait until it is finished and that player has a seat.
+// created has heard of it. So calls to a new room wait until it is finished, and searches until that player has a seat.
 //
 // A join that creates a room holds the lock of its filter. The first listing that fits the filter releases that lock, in
 // the same log entry.
 "use strict";
 
+const { nextTick } = require("node:process");
 const { clearTimeout, setImmediate, setTimeout } = require("node:timers");
 
-/** How long other players wait for the creator of a room, whose process may have died. */
-const CREATOR_WAIT_MS = 500;
+/** How long other players wait for the join that has created a room, whose process may have died. */
+const JOIN_WAIT_MS = 500;
+/** The same for any other room. The game may have created it for nobody. */
+const CREATOR_WAIT_MS = 100;
 
 /**
  * A room that a join wants.
@@ -22,11 +25,31 @@ const CREATOR_WAIT_MS = 500;
  * @property {boolean | null} [isLockFree] false if joins of Colyseus wait for the lock, and null if that is unknown
  */
 
+/** Holds callbacks back until it opens. */
+class Gate {
+  /** @type {Array<() => void> | undefined} */
+  #waiting = [];
+
+  /** @param {() => void} run */
+  pass(run) {
+    if (this.#waiting) this.#waiting.push(run);
+    else run();
+  }
+
+  open() {
+    const waiting = this.#waiting ?? [];
+    this.#waiting = undefined;
+    for (const run of waiting) run();
+  }
+}
+
+/** @typedef {{ calls: Gate, searches: Gate, isOrdered: boolean, timer?: NodeJS.Timeout }} NewRoom */
+
 class NewRooms {
   /** @type {Set<Order>} */
   orders = new Set();
-  /** What waits for each new room, by room id. @type {Map<string, { waiting: Array<() => void>, isOrdered: boolean, timer?: NodeJS.Timeout }>} */
-  #gates = new Map();
+  /** By room id. @type {Map<string, NewRoom>} */
+  #rooms = new Map();
 
   /**
    * Writes the first listing of a room.
@@ -39,12 +62,11 @@ class NewRooms {
    */
   async list(row, write, writeAndUnlock) {
     const roomId = String(row.roomId);
-    if (this.#gates.has(roomId)) return write();
+    if (this.#rooms.has(roomId)) return write();
     const order = [...this.orders].find(({ fits }) => fits(row));
-    /** @type {{ waiting: Array<() => void>, isOrdered: boolean, timer?: NodeJS.Timeout }} */
-    const gate = { waiting: [], isOrdered: order !== undefined };
-    const open = () => this.#gates.get(roomId) === gate && this.open(roomId);
-    this.#gates.set(roomId, gate);
+    /** @type {NewRoom} */
+    const room = { calls: new Gate(), searches: new Gate(), isOrdered: order !== undefined };
+    this.#rooms.set(roomId, room);
     try {
       if (!order) return await write();
       this.orders.delete(order);
@@ -55,29 +77,38 @@ class NewRooms {
       return result;
     } finally {
       // Colyseus finishes the room in the promise callbacks that follow.
-      if (order) gate.timer = setTimeout(open, CREATOR_WAIT_MS).unref();
-      else setImmediate(open);
+      setImmediate(() => room.calls.open());
+      const end = () => this.#rooms.get(roomId) === room && this.noteFirstSeat(roomId);
+      room.timer = setTimeout(end, order ? JOIN_WAIT_MS : CREATOR_WAIT_MS);
     }
   }
 
   /** Returns whether a room was just created for a join. @param {string} roomId */
   isOrdered(roomId) {
-    return this.#gates.get(roomId)?.isOrdered === true;
+    return this.#rooms.get(roomId)?.isOrdered === true;
   }
 
   /** Calls `run` as soon as a room takes calls. @param {string} roomId @param {() => void} run */
-  whenOpen(roomId, run) {
-    const gate = this.#gates.get(roomId);
-    if (gate) gate.waiting.push(run);
+  whenFinished(roomId, run) {
+    const room = this.#rooms.get(roomId);
+    if (room) room.calls.pass(run);
     else run();
   }
 
-  /** Lets the calls to a room through. @param {string} roomId */
-  open(roomId) {
-    const gate = this.#gates.get(roomId);
-    this.#gates.delete(roomId);
-    clearTimeout(gate?.timer);
-    for (const run of gate?.waiting ?? []) run();
+  /** Calls `run` as soon as a room takes the players of searches. @param {string} roomId @param {() => void} run */
+  whenOpen(roomId, run) {
+    const room = this.#rooms.get(roomId);
+    if (room) room.searches.pass(run);
+    else run();
+  }
+
+  /** Lets the searches through, once Colyseus has reserved that seat. @param {string} roomId */
+  noteFirstSeat(roomId) {
+    const room = this.#rooms.get(roomId);
+    if (!room) return;
+    this.#rooms.delete(roomId);
+    clearTimeout(room.timer);
+    nextTick(() => [room.calls, room.searches].forEach((gate) => gate.open()));
   }
 }
 

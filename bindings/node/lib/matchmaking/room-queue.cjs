@@ -9,9 +9,9 @@
 "use strict";
 
 const { AsyncResource } = require("node:async_hooks");
+const { performance } = require("node:perf_hooks");
 const { clearTimeout, setTimeout } = require("node:timers");
 
-const CREATIONS_MAX = 16;
 /** After so many creations in a row that have served nobody else, each join is expected to need a room of its own. */
 const UNSHARED_MAX = 3;
 
@@ -32,6 +32,7 @@ const UNSHARED_MAX = 3;
  * @typedef {object} Steps
  * @property {(join: Join, refused: string[]) => Promise<Found>} seekOrLock
  * @property {(join: Join, found: Found) => Promise<{ row: any, fits: boolean }>} create releases the lock too
+ * @property {() => Promise<void>} admit resolves when the fleet can take one more creation
  * @property {() => void} onEmpty
  */
 
@@ -84,36 +85,46 @@ class RoomQueue {
       this.#seats = seatsOf(found.row);
       return this.#offer(found.row, this.#seats, found.isCurrent ? asking : undefined);
     }
-    const full = Math.min(CREATIONS_MAX, Math.floor(this.#waiting.length / this.#seats));
-    const creators = this.#waiting.splice(0, Math.max(1, full));
-    const creations = creators.map((waiter, at) => this.#create(waiter, { ...found, holdsLock: at === 0 }));
-    // One `onCreate` that hangs must not hold up all other players.
+    const creators = this.#waiting.splice(0, Math.max(1, Math.floor(this.#waiting.length / this.#seats)));
+    await Promise.all(creators.map((waiter, at) => this.#start(waiter, { ...found, holdsLock: at === 0 })));
+  }
+
+  /** Creates a room, and waits for that only so long that one `onCreate` cannot hold up all players. @param {Waiter} creator @param {Found} found */
+  async #start(creator, found) {
+    try {
+      if (!found.holdsLock) await this.steps.admit();
+    } catch (error) {
+      return creator.reject(error);
+    }
     await new Promise((resolve) => {
       const timer = setTimeout(resolve, this.patienceMs);
-      Promise.all(creations).then(() => resolve(clearTimeout(timer)));
+      this.#create(creator, found).then(() => resolve(clearTimeout(timer)));
     });
   }
 
   /** @param {Waiter} creator @param {Found} found */
   async #create({ join, resolve, reject, context }, found) {
+    const begin = performance.now();
     try {
       const { row, fits } = await context.runInAsyncScope(() => this.steps.create(join, found));
       resolve({ row, isCreator: true });
-      if (!fits) return this.#noteUnshared();
+      if (!fits) return this.#noteUnshared(begin);
       [this.#seats, this.#unshared] = [seatsOf(row), 0];
       this.#offer(row, this.#seats - 1);
     } catch (error) {
       reject(error);
-      this.#noteUnshared();
+      this.#noteUnshared(begin);
     }
   }
 
   /**
    * Notes a creation that has failed, or whose room other joins cannot find. If that is so for every player, as when
-   * `onCreate` makes rooms private, they should not take turns.
+   * `onCreate` makes rooms private, they should not take turns. After a slow one, they have waited long enough.
+   *
+   * @param {number} begin
    */
-  #noteUnshared() {
-    if (++this.#unshared >= UNSHARED_MAX) this.#seats = 1;
+  #noteUnshared(begin) {
+    if (++this.#unshared >= UNSHARED_MAX || performance.now() - begin > this.patienceMs / 2) this.#seats = 1;
   }
 
   /** @param {any} row @param {number} seats @param {Set<Waiter>} [current] those for whom the row is current */

@@ -13,7 +13,6 @@
 
 const { performance } = require("node:perf_hooks");
 const { nextTick } = require("node:process");
-const { setImmediate } = require("node:timers");
 const { isCreation, isRefusal, optionsOf, reservationIdOf, successWith } = require("../internals/colyseus/ipc.cjs");
 const { NewRooms } = require("./new-rooms.cjs");
 const { Phases } = require("./outage-retries.cjs");
@@ -31,6 +30,8 @@ const LARGE_SEATS_MIN = 16;
 const [LARGE_ROOMS_MAX, CONDITIONS_MAX] = [256, 1_024];
 /** How long a room that a search has returned waits for Colyseus to reserve the seat. */
 const OFFER_MS = 10_000;
+/** The conditions that Colyseus adds to the filter of each join. */
+const TAKES_PLAYERS = { locked: false, private: false };
 
 /** @typedef {import("./room-queue.cjs").Offer} Offer */
 /** @typedef {import("./room-queue.cjs").Found} Found */
@@ -82,6 +83,8 @@ class Seating {
   #oldGatewayAt = -Infinity;
   /** @type {Promise<unknown>} */
   #lastCheck = Promise.resolve();
+  /** The JSON with which each listing of this process was last written, unless it was removed since. @type {WeakMap<object, string>} */
+  #written = new WeakMap();
 
   /** @param {import("../internals/colyseus/joins.cjs").JoinInternals} internals @param {any} presence @param {any} driver */
   constructor(internals, presence, driver) {
@@ -111,7 +114,7 @@ class Seating {
     const search = driver.plan(conditions, sort);
     // The addon would sort by metadata, which Colyseus 0.16 does not.
     const isJudged = search.isPlain && (search.usesMetadata || search.order.every(([name]) => name === "clients"));
-    const isForSeat = conditions.locked === false && conditions.private === false;
+    const isForSeat = matchesPlainly(conditions, TAKES_PLAYERS, false);
     return isJudged && isForSeat ? { ...join, conditions, search, refused: [] } : undefined;
   }
 
@@ -152,8 +155,9 @@ class Seating {
       if (!offer.row || offer.isCreator) return offer;
       const { roomId, processId } = offer.row;
       if (processId === this.matchMaker.processId) {
-        await new Promise((resolve) => this.newRooms.whenOpen(String(roomId), () => resolve(this.#awaitCheck())));
-        if (this.#hasSeat(roomId, join.conditions, offer.isRemembered))
+        const conditions = await new Promise((resolve) => this.#prepareCheck(String(roomId), join.conditions, resolve));
+        await this.#awaitCheck();
+        if (this.#hasSeat(roomId, conditions, offer.isRemembered))
           return { row: (!this.driver.booted && this.#copyOfListing(roomId)) || offer.row };
       } else {
         this.#prefersCurrent = !this.calls.checksSeats(processId);
@@ -177,6 +181,27 @@ class Seating {
   }
 
   /**
+   * Waits until a room of this process can check a seat. Then calls `check` with the conditions that are left.
+   *
+   * If the room differs from the game's filter, either the search's copy was out of date, or the room differs from its
+   * stored listing, as with a value that has `toJSON`. A current read tells which.
+   *
+   * @param {string} roomId
+   * @param {object} conditions
+   * @param {(conditions: object) => void} check
+   */
+  #prepareCheck(roomId, conditions, check) {
+    this.newRooms.whenOpen(roomId, () => {
+      const listing = this.internals.openListingOf(roomId);
+      const differsInFilter = listing && this.#fits(listing, TAKES_PLAYERS) && !this.#fits(listing, conditions);
+      if (!differsInFilter || "clients" in conditions) return check(conditions);
+      const fits = (/** @type {string} */ rows) => this.#fits(JSON.parse(rows)[0] ?? {}, conditions);
+      const isStored = this.driver.handle.driverLocateByIds([roomId]).then(fits, () => false);
+      isStored.then((/** @type {boolean} */ is) => check(is ? TAKES_PLAYERS : conditions));
+    });
+  }
+
+  /**
    * Returns whether a search may have a seat in a room of this process now.
    *
    * @param {unknown} roomId
@@ -192,7 +217,7 @@ class Seating {
 
   /** @param {unknown} roomId */
   #copyOfListing(roomId) {
-    return JSON.parse(this.internals.listingAsJson(roomId) ?? "null");
+    return JSON.parse(this.writtenListing(roomId) ?? "null");
   }
 
   /** @param {any} row @param {object} conditions */
@@ -251,6 +276,7 @@ class Seating {
         return found;
       },
       create: (creator, found) => this.#create(creator, found),
+      admit: () => this.driver.handle.shared.admission.admit(async () => {}),
       onEmpty: () => this.#queues.delete(key),
     };
     this.#queues.set(key, (queue = new RoomQueue(steps, this.#lockOf(join).ttlMs)));
@@ -265,10 +291,14 @@ class Seating {
     return { database, key: keyPrefix + key, field, ttlMs, countsKey: keyPrefix + ROOM_COUNTS };
   }
 
+  /** @param {object} conditions @param {object} [lock] @returns {Order} */
+  #orderOf(conditions, lock) {
+    return { fits: (row) => this.#fits(JSON.parse(this.#written.get(row) ?? "{}"), conditions), lock };
+  }
+
   /** @param {Join} join @param {Found} found */
   async #create(join, { holdsLock, counts }) {
-    /** @type {Order} */
-    const order = { fits: (row) => this.#fits(row, join.conditions), lock: holdsLock ? this.#lockOf(join) : undefined };
+    const order = this.#orderOf(join.conditions, holdsLock ? this.#lockOf(join) : undefined);
     this.newRooms.orders.add(order);
     this.#unplaced.set(order, join);
     let row;
@@ -304,6 +334,17 @@ class Seating {
     }
   }
 
+  /** Notes a write of the driver. @param {any} row @param {string} json */
+  noteWrite(row, json) {
+    this.#written.set(this.internals.listingOf(row.roomId) ?? row, json).set(row, json);
+    if (row.clients > 0) this.newRooms.noteFirstSeat(String(row.roomId));
+  }
+
+  /** Returns what this process has last written for one of its rooms. @param {unknown} roomId */
+  writtenListing(roomId) {
+    return this.#written.get(this.internals.listingOf(roomId));
+  }
+
   /**
    * Writes the first listing of a room.
    *
@@ -321,7 +362,9 @@ class Seating {
 
   /** Removes a listing. @template T @param {string} roomId @param {() => T} remove */
   unlist(roomId, remove) {
-    return this.calls.isActive && this.internals.listingOf(roomId) ? this.#withRoomCount(-1, remove) : remove();
+    const listing = this.internals.listingOf(roomId);
+    this.#written.delete(listing);
+    return this.calls.isActive && listing ? this.#withRoomCount(-1, remove) : remove();
   }
 
   /**
@@ -350,11 +393,8 @@ class Seating {
    * @param {unknown[]} [words] the arguments of the call, if they are known
    */
   #expectCall(offer, join, words) {
-    const { row, isCreator } = offer;
-    if (row.processId === this.matchMaker.processId) {
-      if (isCreator) setImmediate(() => this.newRooms.open(String(row.roomId)));
-      return;
-    }
+    const { row } = offer;
+    if (row.processId === this.matchMaker.processId) return;
     const at = performance.now();
     this.calls.noteOwner(row);
     while (at - this.#seats[0]?.at > OFFER_MS) this.#seats.shift();
@@ -395,9 +435,7 @@ class Seating {
 
   /** @param {Seat} seat @param {any[]} message @returns {import("./calls.cjs").Step} */
   #reservationStep({ row, join, isCreator, isCurrent, isRemembered }, message) {
-    const request = isCreator
-      ? { isCreator }
-      : { conditions: join.conditions, isRemembered, wantsListing: !this.driver.booted };
+    const request = isCreator ? {} : { conditions: join.conditions, isRemembered, wantsListing: !this.driver.booted };
     return {
       request,
       needsLink: !isCreator && !isCurrent,
@@ -441,17 +479,12 @@ class Seating {
    * @param {() => void} refuse
    */
   serve(topic, request, run, refuse) {
-    const { conditions, lock, isCreator, isRemembered, wantsListing } = request ?? {};
-    if (!topic.startsWith("$"))
-      return run(conditions && this.#takeOrder({ fits: (row) => this.#fits(row, conditions), lock }));
+    const { conditions, lock, isRemembered, wantsListing } = request ?? {};
+    if (!topic.startsWith("$")) return run(conditions && this.#takeOrder(this.#orderOf(conditions, lock)));
     const roomId = topic.slice(1);
-    if (isCreator) {
-      run();
-      return this.newRooms.open(roomId);
-    }
-    this.newRooms.whenOpen(roomId, () => {
-      if (!conditions) return run();
-      if (!this.#hasSeat(roomId, conditions, isRemembered)) return refuse();
+    if (!conditions) return this.newRooms.whenFinished(roomId, run);
+    this.#prepareCheck(roomId, conditions, (left) => {
+      if (!this.#hasSeat(roomId, left, isRemembered)) return refuse();
       const copy = wantsListing ? this.#copyOfListing(roomId) : undefined;
       run(() => copy);
     });

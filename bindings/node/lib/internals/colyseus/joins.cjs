@@ -84,17 +84,6 @@ class JoinInternals {
     return listing && !this.matchMaker.getLocalRoomById(roomId).hasReachedMaxClients() ? listing : undefined;
   }
 
-  /** Returns a room's listing as JSON, unless the game has put a value into it that has none. @param {unknown} roomId */
-  listingAsJson(roomId) {
-    const listing = this.listingOf(roomId);
-    try {
-      // Up to Colyseus 0.16, a listing's own `toJSON` leaves fields out.
-      return listing ? JSON.stringify({ ...listing }) : undefined;
-    } catch {
-      return undefined;
-    }
-  }
-
   /** Returns what Colyseus would store about this process, if it had `change` more rooms. @param {number} change */
   statistics(change) {
     const { roomCount, ccu } = this.matchMaker.stats.local;
