@@ -15,6 +15,8 @@ const SIDES = ["Redis", "quorate", ...(given.before ? ["before"] : [])];
 /** Node.js compiles a function only after it has run often, so each process first gets so many players. */
 const WARM_UP = 40;
 const IDLE_MS = 3_000;
+/** So long after the last player, the timers of seats have ended, and V8 has collected its garbage. */
+const QUIET_MS = 30_000;
 
 /**
  * `play` names what a player does, in matchmaking-fleet.mjs, and `rate` how many do it each second. `rooms` further
@@ -92,18 +94,22 @@ async function measure(count) {
   const askAll = (...call) => Promise.all(fleets.map((fleet) => fleet.ask(...call)));
   for (const fleet of fleets) await fleet.ask("warm", WARM_UP * count);
   await askAll("settle");
-  const [rows, idleMs] = [[], SIDES.map(() => [])];
+  const rows = [];
   for (const operations of Map.groupBy(OPERATIONS, ({ rooms, play }) => rooms ?? play === "lobby").values()) {
     await askAll("delay", 0);
     await askAll("prepare", operations[0].rooms ?? 0, operations[0].play);
     for (const rtt of numbers(given.rtt)) {
       await askAll("delay", rtt);
       const results = await takeTurns(fleets, operations);
-      for (const [turn, { idle }] of results.entries()) idleMs[turn].push(...idle.map((it) => it.ms / it.seconds));
       for (const [at, { label }] of operations.entries())
         rows.push({ label, rtt, sides: results.map(({ costs, idle }) => summarize(costs[at], idle)) });
     }
   }
+  await askAll("prepare", 0);
+  await sleep(QUIET_MS);
+  const idleMs = SIDES.map(() => []);
+  for (let round = 0; round < given.rounds; round++)
+    for (const [turn, { ms, seconds }] of (await askAll("rest", IDLE_MS)).entries()) idleMs[turn].push(ms / seconds);
   await Promise.all(fleets.map((fleet) => fleet.stop()));
   print(count, rows, idleMs.map(median));
 }

@@ -67,7 +67,7 @@ pub(super) async fn search_counted(
 }
 
 /// Finds rows of the default table for a caller that ignores their `clients`, which may be
-/// deferred. Needs feature level 5 on a light node.
+/// deferred, like the lock of a room that has just been filled. Needs feature level 5 on a light node.
 #[derive(Serialize, Deserialize)]
 pub(super) enum LocateRooms {
     Matching(Search),

@@ -84,7 +84,7 @@ impl CreationLock {
 pub enum Accuracy {
     /// It may be out of date.
     Local,
-    /// It is linearizable, except for its `clients`.
+    /// It is linearizable, except for its `clients`, and for the lock that its last seat has set.
     Listed,
     /// It is linearizable.
     Counted,

@@ -5,7 +5,7 @@
 // can be held back (`admission.cjs`).
 "use strict";
 
-const { isOutage } = require("./client/bookkeeping.cjs");
+const { isOutage, warnOfWrite } = require("./client/bookkeeping.cjs");
 const { noteDriver, noteRemoval } = require("./lobby.cjs");
 const { lineInUse, meetColyseus, promiseForColyseus, searchOfJoin, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
 const { Phases } = require("./matchmaking/outage-retries.cjs");
@@ -192,7 +192,11 @@ class ClusterDriver {
 
   async update(room, operations) {
     apply(room, operations);
-    return this.persist(room);
+    // Colyseus awaits this before it confirms the seat that fills a room.
+    const isLastSeat = operations?.$inc?.clients === 1 && operations.$set?.locked === true;
+    if (!(isLastSeat && this.handle.seating && hasId(room) && this.handle.tryKeep(serialize(room)))) return this.persist(room);
+    this.persist(room).catch(warnOfWrite);
+    return true;
   }
 
   async remove(roomId) {

@@ -29,6 +29,8 @@ class Handle {
   #lastCommand = -1;
   /** How many writes of the driver are under way. */
   #driverWrites = 0;
+  /** How many changes of subscriptions are under way. */
+  #subscriptionCalls = 0;
   /** Set if a Colyseus server finds its rooms through this handle's driver. @type {import("./matchmaking/seating.cjs").Seating | undefined} */
   seating;
 
@@ -143,11 +145,23 @@ class Handle {
   }
 
   subscribe(name, isPattern = false) {
-    return this.shared.ask((call) => this.lane.subscribe(call, word(name), isPattern));
+    return this.#countSubscription(this.shared.ask((call) => this.lane.subscribe(call, word(name), isPattern)));
   }
 
   unsubscribe(name, isPattern = false) {
-    return this.shared.ask((call) => this.lane.unsubscribe(call, word(name), isPattern));
+    return this.#countSubscription(this.shared.ask((call) => this.lane.unsubscribe(call, word(name), isPattern)));
+  }
+
+  #countSubscription(done) {
+    const end = () => this.#subscriptionCalls--;
+    this.#subscriptionCalls++;
+    done.then(end, end);
+    return done;
+  }
+
+  /** Subscribes or unsubscribes without waiting for any other thread. Returns false if that is not possible now. */
+  trySetSubscribed(name, isSubscribed) {
+    return this.#subscriptionCalls === 0 && !this.shared.left && this.lane.trySetSubscribed(word(name), isSubscribed);
   }
 
   channels(pattern) {
@@ -197,6 +211,15 @@ class Handle {
   /** Returns the row of one of this process' rooms as the log has it, or null. */
   ownRow(roomId) {
     return this.driverQueue().ownRow(roomId);
+  }
+
+  get #mayDefer() {
+    return this.#driverWrites === 0 && this.seating?.calls.isActive && !this.shared.left;
+  }
+
+  /** Returns true if the game's reads will see a row from now on, although it is only about to be written. */
+  tryKeep(row) {
+    return this.#mayDefer && this.driverQueue().tryKeep(row);
   }
 
   /** Writes the first listing of a room, with which a join's lock may end. */
@@ -254,8 +277,7 @@ class Handle {
 
   driverPersist(_roomId, row, listing, isNew) {
     if (listing) this.seating?.noteWrite(listing, row);
-    const mayDefer = this.#driverWrites === 0 && this.seating?.calls.isActive && !this.shared.left;
-    if (mayDefer && !isNew && this.driverQueue().tryDefer(row)) return Promise.resolve(true);
+    if (this.#mayDefer && !isNew && this.driverQueue().tryDefer(row)) return Promise.resolve(true);
     return this.#list("persist", isNew && listing, row);
   }
 

@@ -134,22 +134,24 @@ class ClusterPresence extends Leaderboard {
       return this;
     }
     if (topic === LOBBY) this.lobby.begin();
-    const subscribed = this.handle.subscribe(topic);
     const isOfRoom = this.calls.isActive && isCallListener(callback);
-    if (!isOfRoom) this.calls.noteSubscription(subscribed);
     // The join for which a room was created calls it over a link, and need not wait until messages reach it.
-    if (isOfRoom && this.calls.joins?.newRooms.isOrdered(topic.slice(1))) subscribed.catch(warnOfWrite);
-    else await subscribed;
+    if (isOfRoom && this.calls.joins?.newRooms.isOrdered(topic.slice(1)) && this.handle.trySetSubscribed(topic, true)) return this;
+    const subscribed = this.handle.subscribe(topic);
+    if (!isOfRoom) this.calls.noteSubscription(subscribed);
+    await subscribed;
     return this;
   }
 
   async unsubscribe(topic, callback) {
     this.handle.shared.admission.end(topic, false);
+    const isOfRoom = this.calls.isActive && String(topic).startsWith("$") && this.subscriptions.listeners(topic).some(isCallListener);
     for (const listeners of [this.subscriptions, this.suspended]) {
       if (callback) listeners.removeListener(topic, callback);
       else listeners.removeAllListeners(topic);
     }
-    if (this.subscriptions.listenerCount(topic) === 0 && !this.calls.takeUnsubscription(topic)) await this.handle.unsubscribe(topic);
+    if (this.subscriptions.listenerCount(topic) > 0 || this.calls.takeUnsubscription(topic)) return this;
+    if (!(isOfRoom && this.handle.trySetSubscribed(topic, false))) await this.handle.unsubscribe(topic);
     return this;
   }
 

@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -125,6 +125,7 @@ pub(crate) async fn run(
     mut stage: watch::Receiver<Stage>,
     mut inbox: mpsc::Receiver<Job>,
     writing: watch::Receiver<Option<Duration>>,
+    shared_subscriber: Arc<OnceLock<Weak<Subscriber>>>,
 ) {
     let mut pending = VecDeque::new();
     let port = Arc::clone(&sink.port);
@@ -141,6 +142,7 @@ pub(crate) async fn run(
     };
     let driver = ClusterDriver::new(node.clone()).in_database(database, &key_prefix);
     let subscriber = Arc::new(node.subscriber());
+    shared_subscriber.get_or_init(|| Arc::downgrade(&subscriber));
     let listening = tokio::spawn(listen::deliver(sink, Arc::clone(&subscriber)));
     let reads = 0;
     let messages = 0;

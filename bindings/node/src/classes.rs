@@ -5,8 +5,8 @@
 //! thread.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use quorate::Node;
 use quorate::command::entry::DATABASES;
 use quorate::presence::driver::{ClusterDriver, Conditions, Row};
-use quorate::pubsub::Kind;
+use quorate::pubsub::{Kind, Policy, Subscriber};
 use tokio::runtime::Runtime;
 use tokio::sync::{Notify, OnceCell, Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;
@@ -205,13 +205,16 @@ impl NativeNode {
         let stage = self.stage.clone();
         let sink = MessageSink { call_queue: number, as_buffers, port: Arc::clone(&port) };
         let writing = watch::Sender::new(None);
-        let running = call_queue::run(sink, namespace, stage, inbox, writing.subscribe());
+        let subscriber = Arc::default();
+        let shared = Arc::clone(&subscriber);
+        let running = call_queue::run(sink, namespace, stage, inbox, writing.subscribe(), shared);
         or_throw(runtime())?.spawn(running);
         let free_bytes = Arc::new(Semaphore::new(call_queue::QUEUE_BYTES_MAX));
         Ok(NativeCallQueue {
             outbox,
             database,
             key_prefix,
+            subscriber,
             free_bytes,
             writing,
             claims: Arc::clone(&self.claims),
@@ -504,6 +507,8 @@ pub struct NativeCallQueue {
     outbox: mpsc::Sender<Job>,
     database: u8,
     key_prefix: String,
+    /// Set once the node is ready.
+    subscriber: Arc<OnceLock<Weak<Subscriber>>>,
     /// Remaining queue capacity in bytes.
     free_bytes: Arc<Semaphore>,
     writing: watch::Sender<Option<Duration>>,
@@ -592,6 +597,27 @@ impl NativeCallQueue {
     pub fn try_defer(&self, row: String) -> bool {
         let _context = runtime().map(Runtime::enter);
         self.ready_driver().zip(Row::parse(row).ok()).is_some_and(|(it, row)| it.try_defer(&row))
+    }
+
+    /// Lets readers of counts see a row that is about to be persisted. Returns `false` if they
+    /// would not. No write of the driver may be under way.
+    #[napi]
+    pub fn try_keep(&self, row: String) -> bool {
+        let _context = runtime().map(Runtime::enter);
+        self.ready_driver().zip(Row::parse(row).ok()).is_some_and(|(it, row)| it.try_keep(&row))
+    }
+
+    /// Subscribes to a channel or unsubscribes, without waiting for the queue or for the effect on
+    /// other nodes. Returns `false` if the call must be queued instead.
+    #[napi]
+    pub fn try_set_subscribed(&self, name: Word, is_subscribed: bool) -> bool {
+        let Some(subscriber) = self.subscriber.get().and_then(Weak::upgrade) else { return false };
+        let (_context, name) = (runtime().map(Runtime::enter), bytes(name));
+        if is_subscribed {
+            subscriber.subscribe_with(Kind::Channel, &name, Policy::DropOldest).is_ok()
+        } else {
+            subscriber.unsubscribe(Kind::Channel, &name)
+        }
     }
 
     /// Enqueues a save of the claim `number`, or its end if there is no `state`. Resolves to false

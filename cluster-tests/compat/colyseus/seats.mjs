@@ -38,6 +38,15 @@ const check = (name, play) =>
     60_000,
   );
 
+await check("a query sees the seat that has just filled a room", async () => {
+  // Nothing has read counts so far, so the processes keep them out of the log after a few joins.
+  leave((await crowd(games, 40)).players);
+  const code = newCode();
+  const { roomId } = await light.ask("createHere", { code, seats: 1 });
+  const [{ clients, locked }] = await replica.ask("joinAndQuery", { code }, { roomId });
+  assert.deepEqual({ clients, locked }, { clients: 1, locked: true });
+});
+
 await check("a crowd fills as few rooms as it can, and each player is authorized once", async () => {
   for (const [count, seats, name] of [
     [24, 4],

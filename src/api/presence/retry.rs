@@ -77,12 +77,12 @@ pub(super) fn record<'a>(
                 (Ok(_), Some(error)) if !is_write => (Err(error.clone()), true),
                 (Ok(reply), _) => (Ok(call.parsed.complete(reply)), false),
                 (Err(error), _) => {
-                    let is_void = has_no_effect(&error);
-                    call.is_uncertain |= is_write && error == node::Error::Unknown;
-                    let error =
-                        if is_void && call.is_uncertain { node::Error::Unknown } else { error };
+                    let is_unknown = error == node::Error::Unknown;
+                    let is_open = has_no_effect(&error) || is_unknown && call.parsed.is_idempotent;
+                    call.is_uncertain |= is_write && is_unknown;
+                    let error = if call.is_uncertain { node::Error::Unknown } else { error };
                     let error = earlier_error.insert(Error::from_node(&error, budget.spent()));
-                    (Err(error.clone()), is_void || call.parsed.is_idempotent)
+                    (Err(error.clone()), is_open)
                 }
             };
         }
@@ -113,7 +113,7 @@ mod tests {
 
     use super::*;
     use crate::api::presence::Asked;
-    use crate::node::Error::{TryAgain, Unknown};
+    use crate::node::Error::{Stopped, TryAgain, Unknown};
 
     #[test]
     fn a_repeat_never_passes_a_later_write() {
@@ -124,6 +124,7 @@ mod tests {
             ("SET k 1", "SET k 2", [Err(Unknown), Ok(Reply::Ok)], [false, false]),
             ("SET k 1", "INCR k", [Err(Unknown), Err(Unknown)], [true, false]),
             ("INCR k", "SET k 2", [Err(TryAgain), Err(Unknown)], [false, true]),
+            ("SET k 1", "GET k", [Err(Stopped), Err(Stopped)], [false, false]),
             ("INCR k", "GET k", [Err(TryAgain), Ok(Reply::Nil)], [true, true]),
         ] {
             let mut batches = [first, second].map(|text| {

@@ -17,7 +17,7 @@ struct Fixture {
     sessions: [SessionId; 3],
     needed: Outbox,
     spare: Outbox,
-    _nodes: Vec<TestNode>,
+    nodes: Vec<TestNode>,
 }
 
 const LEADER: usize = 0;
@@ -36,7 +36,7 @@ impl Fixture {
         });
         let sessions = [LEADER, NEEDED, SPARE].map(|i| nodes[i].consensus.session().unwrap());
         let vote = shared.replica.log.vote().unwrap();
-        let mut fixture = Self { vote, sessions, needed, spare, _nodes: nodes };
+        let mut fixture = Self { vote, sessions, needed, spare, nodes };
         let first = fixture.request(1000, LEADER, 1);
         for outbox in [&mut fixture.needed, &mut fixture.spare] {
             assert!(outbox.put(first.clone()).is_some());
@@ -114,11 +114,20 @@ async fn a_batch_is_bounded_and_a_large_entry_is_sent_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_commits_early_only_forwarded_entries_and_only_if_supported() {
-    for (can_commit, origin, commits) in
-        [(true, NEEDED, true), (true, LEADER, false), (true, SPARE, true), (false, NEEDED, false)]
-    {
+async fn a_follower_commits_early_if_it_can_and_if_that_delays_no_read_of_the_leader() {
+    for (can_commit, origin, has_reads, commits) in [
+        (true, NEEDED, true, true),
+        (true, LEADER, true, false),
+        (true, LEADER, false, true),
+        (true, SPARE, true, true),
+        (false, NEEDED, false, false),
+    ] {
         let mut fixture = Fixture::new(can_commit).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        if has_reads {
+            let requests = &fixture.nodes[LEADER].consensus.shared.requests;
+            requests.index_by_majority().await.unwrap();
+        }
         let request = fixture.request(1001, origin, 1);
         assert_eq!(fixture.needed.frames(&request)[0] == COMMIT_NEXT, commits);
     }

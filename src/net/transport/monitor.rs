@@ -154,8 +154,9 @@ impl Monitor {
         if flags & (SUSPENDED | UNANSWERED) != 0 {
             self.unanswered_at = Some(now);
             // A probe of this node would have been lost too, so the peer's wait counts.
-            if std::mem::take(&mut self.is_listening) && self.silence.suspect(now) {
+            if std::mem::take(&mut self.is_listening) && !self.silence.is_waiting() {
                 self.probe(now);
+                self.silence.backdate(self.idle_timeout / 6);
             }
         }
         if flags & SUSPENDED != 0 {

@@ -29,12 +29,22 @@ impl Node {
     /// Defers the write of `row`, if only its count differs from the listing that this node owns,
     /// and nobody reads counts. Returns `false` if the caller must write it.
     pub(crate) fn defer_count(&self, row: &Row) -> bool {
+        self.defer_if(row, access::differs_only_in_count)
+    }
+
+    /// Like [`Node::defer_count`], for any change. Readers of counts see it from now on. The caller
+    /// must still write the row at once, for the sake of all others.
+    pub(crate) fn keep_until_written(&self, row: &Row) -> bool {
+        self.defer_if(row, |_, _| true)
+    }
+
+    fn defer_if(&self, row: &Row, is_allowed: fn(&[u8], &[u8]) -> bool) -> bool {
         let table = &self.0.deferred;
         let mut state = table.state.lock();
         let field = Bytes::copy_from_slice(row.room_id().as_bytes());
         let value = row.bytes();
         let held = self.consensus().owned_field(ROOMS_KEY, field.clone());
-        let Some(held) = held.filter(|held| access::differs_only_in_count(held, &value)) else {
+        let Some(held) = held.filter(|held| is_allowed(held, &value)) else {
             return false;
         };
         match state.mode {

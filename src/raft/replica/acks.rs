@@ -3,12 +3,18 @@
 //! A commit may be delegated only if the follower and the leader form a majority, which the caller
 //! checks. From then on, reads wait for that entry.
 
+use std::time::Duration;
+
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::log::LogStore;
 use super::raft::{LogId, Vote};
 use crate::base::ids::NodeId;
 use crate::base::ordered::OrdMap;
+
+/// While reads go on, a leader renews its lease more often than this.
+const READ_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -16,6 +22,8 @@ struct Inner {
     matched: OrdMap<NodeId, LogId>,
     /// The last entry whose commit was delegated to a follower.
     delegated: Option<LogId>,
+    /// When this leader last asked the voters for the sake of reads.
+    last_read: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -58,6 +66,15 @@ impl Acks {
             inner.delegated = inner.delegated.max(Some(id));
         }
         is_current
+    }
+
+    /// Notes that reads may be answered from a lease for a while.
+    pub(crate) fn note_read(&self) {
+        self.inner.lock().last_read = Some(Instant::now());
+    }
+
+    pub(super) fn has_reads(&self) -> bool {
+        self.inner.lock().last_read.is_some_and(|at| at.elapsed() < READ_PAUSE)
     }
 
     /// Returns the highest index that followers may have committed on their own under `vote`.

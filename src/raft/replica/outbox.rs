@@ -178,12 +178,14 @@ impl Outbox {
     ///
     /// That saves a commit notice with its reply, and a round trip for writers behind the follower.
     /// But all reads wait for a delegated entry. So the leader's own writes, which would get no
-    /// faster, are not delegated, and a follower in another region commits only its own.
+    /// faster, are delegated only while nobody reads on its lease. A follower in another region
+    /// commits only its own.
     fn should_delegate(&self, request: &Request) -> bool {
         let leader = request.vote.leader_id.node_id;
         let is_near = !self.links.peers.is_far(self.follower);
         let mut origins = request.entries.iter().filter_map(|entry| self.origin(entry));
-        origins.any(|node| node == self.follower || is_near && node != leader)
+        let gains = |node| node != leader || !self.links.acks.has_reads();
+        origins.any(|node| node == self.follower || is_near && gains(node))
     }
 
     /// Lets the follower commit `id` on receipt, if it and the leader are a majority. A durable

@@ -164,6 +164,7 @@ impl Requests {
     pub(crate) async fn index_by_majority(&self) -> Option<u64> {
         // Start the lease before asking, so that network delay can only shorten it.
         let start = self.replica.lease_stamp();
+        self.replica.links.acks.note_read();
         let leader = self.leader_state().await?;
         let mut confirmed = BTreeSet::from([self.replica.node]);
         let voters: BTreeSet<_> = leader.configs.iter().flatten().copied().collect();

@@ -294,8 +294,7 @@ impl ClusterDriver {
                 node::Error::TooLarge { .. } | node::Error::Stopped => false,
             };
             if !may_repeat || !budget.back_off().await {
-                let error =
-                    if may_repeat && may_have_effect { node::Error::Unknown } else { error };
+                let error = if may_have_effect { node::Error::Unknown } else { error };
                 return Err(Error::Asked(presence::Error::from_node(&error, budget.spent())));
             }
         }

@@ -70,6 +70,16 @@ impl ClusterDriver {
         self.table.is_default() && self.node.defer_count(row)
     }
 
+    /// Like [`Self::try_defer`], for the seat that locks a room. The caller must still persist the
+    /// row, but need not wait for that: only searches for a seat can miss it meanwhile.
+    ///
+    /// # Panics
+    /// Panics outside a Tokio runtime.
+    #[must_use]
+    pub fn try_keep(&self, row: &Row) -> bool {
+        self.table.is_default() && self.node.keep_until_written(row)
+    }
+
     /// Returns the row of a room as the log has it, if this node owns it in the default table.
     #[must_use]
     pub fn own_row(&self, room_id: &str) -> Option<Bytes> {

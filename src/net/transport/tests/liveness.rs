@@ -168,9 +168,10 @@ async fn a_pair_shares_its_probes_and_still_notices_each_failure() {
         within_timeout(ping(&nodes[1], &peer(1))).await.unwrap();
         sleep(Duration::from_secs(3)).await;
         let before = network.trace().sent;
-        sleep(Duration::from_secs(20) + Duration::from_millis(410) * step).await;
+        sleep(Duration::from_secs(20)).await;
         let sent = network.trace().sent - before;
-        assert!(sent <= 150, "{sent} packets");
+        assert!(sent <= 140, "{sent} packets, where two probes a second from each end take 160");
+        sleep(Duration::from_millis(410) * step).await;
         network.cut(address(from), address(to));
         let deaf = usize::from(to) - 1;
         let elapsed = wait_for_disconnect(&nodes[deaf..=deaf], &[from]).await;

@@ -192,6 +192,18 @@ async fn a_deferred_count_never_replaces_a_later_write() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_query_sees_a_lock_that_is_not_written_yet() {
+    let nodes = fleet(&MemoryNetwork::new(1)).await;
+    let locked = Row::from_json(r#"{"clients":4,"roomId":"r","locked":true}"#.into()).unwrap();
+    for owner in &nodes[2..4] {
+        assert!(defers(owner, 3).await && owner.keep_until_written(&locked));
+        assert_eq!(queried(&nodes[1]).await, std::slice::from_ref(&locked));
+        assert!(!owner.keep_until_written(&row(3)), "there is a reader now");
+        forget_readers(&nodes).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cut_off_owner_is_listed_with_its_last_count_or_not_at_all() {
     for number in [3_u8, 4] {
         let network = MemoryNetwork::new(1);
