@@ -84,7 +84,11 @@ const answers = {
   authorized: () => authorized,
   mostCreations: () => mostCreations,
   call,
-  joinAndQuery: (options, filter) => matchMaker.join("table", options, {}).then(() => matchMaker.query(filter)).then((rows) => rows.map((row) => ({ ...row }))),
+  joinAndQuery: (options, filter) =>
+    matchMaker
+      .join("table", options, {})
+      .then(() => matchMaker.query(filter))
+      .then((rows) => rows.map((row) => ({ ...row }))),
   createHere: (options) => matchMaker.handleCreateRoom("table", options),
   matchMaker: (method, ...args) => matchMaker[method](...args),
   driver: (method, ...args) => matchMaker.driver[method](...args),
