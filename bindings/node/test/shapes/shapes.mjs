@@ -4,7 +4,8 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { EventEmitter } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
@@ -743,8 +744,9 @@ await play(
   },
 );
 
-// Below this folder, the builds find its packages.
-const builds = mkdtempSync(fileURLToPath(new URL("builds-", import.meta.url)));
+// The builds lie outside the checkout, which other checks read meanwhile. A link gives them this folder's packages.
+const builds = mkdtempSync(join(tmpdir(), "quorate-builds-"));
+symlinkSync(fileURLToPath(new URL("node_modules", import.meta.url)), join(builds, "node_modules"), "junction");
 process.once("exit", () => rmSync(builds, { recursive: true, force: true }));
 
 /** Writes a release whose field and variable have these names. */
