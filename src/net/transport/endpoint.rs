@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use super::closable::ClosableSocket;
 use super::connection_ids::DistinctIds;
+use super::monitor::Dialler;
 use super::runtime::QuicRuntime;
 use super::tls::{Tls, derive};
 use super::{Config, Error, Parts, acks, liveness};
@@ -119,19 +120,16 @@ pub(super) fn build(
     let ids = keys.connection_ids;
     endpoint_config.cid_generator(move || Box::new(DistinctIds::new(ids)));
     endpoint_config.rng_seed(Some(keys.rng_seed));
-    let mut transport = transport_config(config)?;
     let is_on_loopback = advertised.ip().is_loopback() && matches!(parts.socket, Socket::Real(_));
-    if is_on_loopback && send_to_self(advertised.ip(), LOOPBACK_PACKET_MAX).is_ok() {
+    let has_large_packets =
+        is_on_loopback && send_to_self(advertised.ip(), LOOPBACK_PACKET_MAX).is_ok();
+    if has_large_packets {
         let result = endpoint_config.max_udp_payload_size(LOOPBACK_PACKET_MAX);
         result.map_err(|e| Error::fatal(format!("unusable size of packets: {e}")))?;
-        let mut discovery = quinn::MtuDiscoveryConfig::default();
-        discovery.upper_bound(LOOPBACK_PACKET_MAX);
-        // Start at the maximum: MTU discovery would be a large part of a connection's cost.
-        transport.initial_mtu(LOOPBACK_PACKET_MAX).mtu_discovery_config(Some(discovery));
     }
-    let transport = Arc::new(transport);
-    let client = client_config(tls.client, Arc::clone(&transport))?;
-    let server = server_config(config, tls.server, keys.tokens, transport)?;
+    let transport = |dialler| transport_config(config, dialler, has_large_packets).map(Arc::new);
+    let client = client_config(tls.client, transport(Dialler::Local)?)?;
+    let server = server_config(config, tls.server, keys.tokens, transport(Dialler::Peer)?)?;
     let configs = QuicConfigs { server: server.clone(), client };
     let unusable = |error| Error::fatal_io(format!("cannot use the socket {local}"), error);
     let (socket, closable): (Arc<dyn AsyncUdpSocket>, _) = match parts.socket {
@@ -202,8 +200,12 @@ fn send_to_self(ip: IpAddr, size: u16) -> io::Result<()> {
     UdpSocketState::new((&socket).into())?.try_send((&socket).into(), &packet)
 }
 
-fn transport_config(config: &Config) -> Result<TransportConfig, Error> {
-    let (keep_alive, idle) = liveness::quic_timeouts(config);
+fn transport_config(
+    config: &Config,
+    dialler: Dialler,
+    has_large_packets: bool,
+) -> Result<TransportConfig, Error> {
+    let (keep_alive, idle) = liveness::quic_timeouts(config, dialler);
     let idle = IdleTimeout::try_from(idle)
         .map_err(|e| Error::fatal(format!("idle_timeout of {:?}: {e}", config.idle_timeout)))?;
     let buffer = usize::try_from(config.datagram_buffer.as_u64()).unwrap_or(usize::MAX);
@@ -221,6 +223,12 @@ fn transport_config(config: &Config) -> Result<TransportConfig, Error> {
         .datagram_receive_buffer_size(Some(buffer))
         .datagram_send_buffer_size(buffer);
     acks::configure(&mut transport);
+    if has_large_packets {
+        let mut discovery = quinn::MtuDiscoveryConfig::default();
+        discovery.upper_bound(LOOPBACK_PACKET_MAX);
+        // Start at the maximum: MTU discovery would be a large part of a connection's cost.
+        transport.initial_mtu(LOOPBACK_PACKET_MAX).mtu_discovery_config(Some(discovery));
+    }
     Ok(transport)
 }
 

@@ -51,9 +51,13 @@ pub(super) const fn linger(config: &Config) -> Duration {
 }
 
 /// Returns QUIC's keep-alive interval and idle timeout, the fallback for unmonitored connections.
-pub(super) const fn quic_timeouts(config: &Config) -> (Duration, Duration) {
-    let keep_alive = config.keep_alive.saturating_mul(KEEP_ALIVE_FACTOR);
-    (keep_alive, keep_alive.saturating_add(linger(config)))
+///
+/// The end that has dialled pings a little sooner. That restarts the other end's timer, so an idle
+/// connection carries one ping in each interval instead of two.
+pub(super) const fn quic_timeouts(config: &Config, dialler: Dialler) -> (Duration, Duration) {
+    let interval = config.keep_alive.saturating_mul(KEEP_ALIVE_FACTOR);
+    let lead = if matches!(dialler, Dialler::Local) { config.keep_alive } else { Duration::ZERO };
+    (interval.saturating_sub(lead), interval.saturating_add(linger(config)))
 }
 
 /// Returns the interval between calls of [`Liveness::check`].
