@@ -24,7 +24,7 @@ use crate::base::ordered::{OrdMap, OrdSet};
 use crate::base::time::{beat, timeouts};
 use crate::data::command::{Action, Level};
 use crate::data::keyspace::Keyspace;
-use crate::disk::locks::{self, Evidence};
+use crate::disk::locks::{self, Evidence, OpenLocks};
 use crate::raft::replica::raft::Vote;
 use crate::raft::replica::roster::{SessionPeer, SessionPeers};
 use crate::raft::replica::wire::{Answer, Call};
@@ -175,13 +175,15 @@ async fn end_sessions(shared: Arc<Recovery>) {
     let mut reported: OrdMap<SessionId, (NodeId, Instant)> = OrdMap::new();
     let mut attempt = None;
     let mut seen_alive = OrdSet::new();
+    let mut files = OpenLocks::default();
     let mut last_vote = None;
     let mut verified_vote = None;
     loop {
         poller.next(&shared, last_vote, has_dead).await;
         // Read the vote first, so the lock's owner is the process that won it, or a later one.
         let (vote, leader) = leadership(&shared);
-        if leader.is_some_and(|id| shared.replica.links.host.evidence(id) == Evidence::Alive) {
+        let host = &shared.replica.links.host;
+        if leader.is_some_and(|id| files.evidence(host, id) == Evidence::Alive) {
             verified_vote = Some(vote);
         }
         last_vote = Some(vote);
@@ -189,7 +191,7 @@ async fn end_sessions(shared: Arc<Recovery>) {
         reported.retain(|session, (_, at)| {
             open.contains_key(session) && at.elapsed() < REPORT_INTERVAL
         });
-        let dead = find_dead(&shared, open, &mut seen_alive);
+        let dead = find_dead(&shared, open, &mut files, &mut seen_alive);
         has_dead = !dead.is_empty();
         shared.dead.send_if_modified(|known| {
             let now: BTreeSet<NodeId> = dead.iter().map(|(_, node, _)| *node).collect();
@@ -253,12 +255,14 @@ fn nearby_sessions(shared: &Recovery) -> SessionPeers {
 fn find_dead(
     shared: &Recovery,
     open: &SessionPeers,
+    files: &mut OpenLocks,
     seen_alive: &mut OrdSet<SessionId>,
 ) -> Vec<(SessionId, NodeId, bool)> {
     seen_alive.retain(|session| open.contains_key(session));
+    files.retain(&|node| open.values().any(|peer| peer.node == node));
     let mut dead = Vec::new();
     for (session, peer) in open.iter().filter(|(_, peer)| peer.node != shared.replica.node) {
-        match shared.replica.links.host.evidence(peer.node) {
+        match files.evidence(&shared.replica.links.host, peer.node) {
             Evidence::Alive => {
                 seen_alive.insert(*session);
             }

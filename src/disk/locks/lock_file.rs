@@ -69,6 +69,11 @@ impl LockFile {
         probe(&path_of(&self.folder, node), &self.boot)
     }
 
+    /// Returns the lock file of `node`, if a live process holds it.
+    pub(super) fn open_held(&self, node: NodeId) -> Option<File> {
+        File::open(path_of(&self.folder, node)).ok().filter(is_locked)
+    }
+
     /// Truncates the file. Removing it by name could delete the lock of a newly started process.
     pub(super) fn invalidate(&self, node: NodeId) -> Result<(), Error> {
         let file = match OpenOptions::new().write(true).open(path_of(&self.folder, node)) {
@@ -199,6 +204,10 @@ pub(super) fn is_from_earlier_boot(folder: &Path, node: NodeId) -> bool {
 
 fn path_of(folder: &Path, node: NodeId) -> PathBuf {
     folder.join(format!("{node}.{EXTENSION}"))
+}
+
+pub(super) fn is_locked(file: &File) -> bool {
+    matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock))
 }
 
 /// Probes the lock at `path`. Any error yields [`Evidence::Unknown`].

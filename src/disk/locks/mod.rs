@@ -17,6 +17,7 @@ mod temp_file;
 mod tests;
 mod watch;
 
+use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -27,6 +28,7 @@ pub use self::memory::MemoryHost;
 pub(crate) use self::origin::{check_replaceable, is_own_file, is_own_text};
 pub use self::watch::Watch;
 use crate::base::ids::{FormationId, NodeId};
+use crate::base::ordered::OrdMap;
 
 /// Where processes hold their locks.
 #[derive(Clone, Debug)]
@@ -50,6 +52,35 @@ enum Backend {
     File(lock_file::LockFile),
     Memory(memory::MemoryLock),
     Disabled,
+}
+
+/// The lock files that were held at their last probe. To probe an open file is far cheaper.
+#[derive(Debug, Default)]
+pub(crate) struct OpenLocks(OrdMap<NodeId, File>);
+
+impl OpenLocks {
+    const FILES_MAX: usize = 32;
+
+    /// Like [`Host::evidence`], for a caller that asks about the same nodes again and again.
+    pub(crate) fn evidence(&mut self, host: &Host, node: NodeId) -> Evidence {
+        if self.0.get(&node).is_some_and(lock_file::is_locked) {
+            return Evidence::Alive;
+        }
+        self.0.remove(&node);
+        let evidence = host.evidence(node);
+        if let Backend::File(locks) = &*host.0
+            && evidence == Evidence::Alive
+            && self.0.len() < Self::FILES_MAX
+        {
+            self.0.extend(locks.open_held(node).map(|file| (node, file)));
+        }
+        evidence
+    }
+
+    /// Closes the files of all other nodes.
+    pub(crate) fn retain(&mut self, is_watched: &dyn Fn(NodeId) -> bool) {
+        self.0.retain(|node, _| is_watched(*node));
+    }
 }
 
 impl Place {
