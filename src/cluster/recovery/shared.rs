@@ -124,6 +124,7 @@ impl Recovery {
         Some(Sighting {
             address,
             unchanged_for: sight.as_ref().map(|it| it.unchanged_for).unwrap_or_default(),
+            has_holder_ended: sight.as_ref().is_some_and(|it| it.has_holder_ended),
             chain: sight.as_ref().and_then(|it| it.found.head()).map(|it| it.chain.clone()),
             found: sight.map(|it| it.found),
         })

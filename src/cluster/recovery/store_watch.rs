@@ -30,6 +30,7 @@ pub(crate) async fn run(shared: Arc<Recovery>) {
         access::check_access(store).boxed(),
         watch(&shared).boxed(),
         announce(&shared).boxed(),
+        check_ahead(&shared).boxed(),
         ask(&shared).boxed(),
         hand_over::run(store).boxed(),
     );
@@ -45,6 +46,25 @@ async fn announce(shared: &Recovery) {
         {
             tracing::debug!(%error, "cannot announce this node in the store");
         }
+    }
+}
+
+/// Tests the store's conditional writes while this node waits for the lease, so that its take need not.
+async fn check_ahead(shared: &Recovery) {
+    let store = &shared.store;
+    while !shared.has_leader() {
+        let has_head =
+            store.notes.lock().sight.as_ref().is_some_and(|it| it.found.head().is_some());
+        if let Some(Ok(remote)) = store.address().map(|it| store.remote(&it))
+            && has_head
+            && !store.keeps_out()
+            && shared.living().iter().all(|it| it.formation.is_none())
+        {
+            // The take repeats a test that has failed, and reports that.
+            let _has_failed = remote.check(shared.replica.random_u64()).await.is_err();
+            return;
+        }
+        beat::next(timeouts::POLL_INTERVAL).await;
     }
 }
 

@@ -5,11 +5,12 @@
 //! head     format, the cluster's name, `Head`
 //! chain    its key is followed by a zero byte and its `Extension`; its end is that of its objects
 //! owners   they and `is_unused` follow the `Extension` of the current chain
+//! mark     if there is one, it follows those
 //! ```
 //!
 //! Invariant: release 0.5.0 reads every head. It ignores what follows a chain's key, and drops that
 //! when it writes. What remains is the same chain without its inline entries. Release 0.6.0 does
-//! the same with what follows an `Extension`.
+//! the same with what follows an `Extension`, and 0.7.0 with the mark.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -83,6 +84,9 @@ impl Remote {
             chain.key.extend_from_slice(&codec::encode(&chain.extension));
         }
         head.chain.key.extend_from_slice(&codec::encode(&(&head.owners, head.is_unused)));
+        if head.mark.is_some() {
+            head.chain.key.extend_from_slice(&codec::encode(&head.mark));
+        }
         Ok(codec::encode(&(FORMAT, self.access.cluster.clone().unwrap_or_default(), head)))
     }
 }
@@ -95,9 +99,11 @@ pub(super) fn decode_head(plain: &[u8]) -> Result<(String, Head), Error> {
     head.previous.as_mut().map(take_extension).transpose()?;
     let rest = take_extension(&mut head.chain)?;
     if !rest.is_empty() {
-        // A later release may append fields.
-        ((head.owners, head.is_unused), _) =
+        let left;
+        ((head.owners, head.is_unused), left) =
             codec::decode_prefix(&rest).map_err(|_| later_release())?;
+        // A later release may append fields.
+        head.mark = codec::decode_prefix(&rest[rest.len() - left..]).ok().and_then(|it| it.0);
     }
     Ok((cluster, head))
 }

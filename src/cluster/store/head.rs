@@ -10,6 +10,7 @@ use super::owners::Owners;
 use crate::base::ids::{FormationId, NodeId};
 use crate::base::time::Timestamp;
 use crate::data::command::entry::{Attachment, Ticket};
+use crate::disk::locks::LockMark;
 use crate::raft::replica::history::History;
 use crate::raft::replica::record::{Kind, Position, Record};
 
@@ -55,6 +56,9 @@ pub(crate) struct Head {
     /// Whether the holder's server does not listen, so that any other should ask for the lease.
     #[serde(skip)]
     pub(crate) is_unused: bool,
+    /// The writer's locks, if it is the only replica; see `lone_holder.rs`.
+    #[serde(skip)]
+    pub(crate) mark: Option<LockMark>,
 }
 
 /// A snapshot and the committed entries after it.
@@ -210,6 +214,7 @@ impl Head {
             previous: None,
             owners: Some(Owners::default()),
             is_unused: false,
+            mark: None,
         }
     }
 

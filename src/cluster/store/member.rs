@@ -54,9 +54,14 @@ impl FleetStore {
         let attachment = permit.attachment();
         let unset = || "the leader does not have this setting yet".to_owned();
         let complete_at = self.notes.lock().complete_at;
+        let is_other = request.ticket.node != self.replica.node;
+        if is_other {
+            self.record_shared_permit();
+        }
+        let is_withheld = is_other && self.replica.keeps_permit();
         let reply = PermitReply {
             permit_id: attachment.as_ref().map(|it| it.permit_id),
-            left: self.replica.permit_left(),
+            left: if is_withheld { Duration::ZERO } else { self.replica.permit_left() },
             is_listed: self.roll().iter().any(|it| it.process == request.ticket.process),
             complete_at,
             failure: if self.address().is_some() { self.failure() } else { Some(unset()) },
@@ -91,6 +96,7 @@ impl FleetStore {
         };
         let Answer::Permit(reply) = answer else { return None };
         if !is_leader {
+            self.record_shared_permit();
             // A fifth less, so that clocks of different rates cannot lengthen a permit.
             let left = reply.left.min(super::PERMIT_TIME) / 5 * 4;
             if let Some(id) = reply.permit_id.filter(|_| !left.is_zero()) {

@@ -14,6 +14,7 @@ pub(super) mod demand;
 mod format;
 pub(super) mod hand_over;
 pub(super) mod head;
+pub(super) mod lone_holder;
 pub(super) mod member;
 pub(super) mod options;
 pub(super) mod owners;

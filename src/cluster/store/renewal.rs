@@ -111,6 +111,7 @@ impl Renewal<'_> {
             || store.replica.clock.elapsed() >= self.last_start + interval
             || store.permit().is_shut() && self.closed.is_none()
             || self.is_flushed(head)
+            || head.mark.is_some() && !store.is_only_replica()
             || store.kept_tickets() != head.roll
             || !store.new_tickets().is_empty()
     }
@@ -292,6 +293,7 @@ impl Renewal<'_> {
             roll: store.kept_tickets(),
             owners: Some(store.service().next_owners(base.owners.as_ref(), store.names_hosts())),
             is_unused: store.is_unused(),
+            mark: None,
             ..base.clone()
         };
         if let Some(ours) = store.permit().attachment().filter(|it| it.tenure.succeeds(base.tenure))
@@ -345,7 +347,10 @@ impl Renewal<'_> {
         self.last_start = replica.clock.elapsed();
         let committed = term.confirm().await?;
         self.check_chain(base, committed)?;
-        let (head, is_flushed) = self.next_head(base);
+        let (mut head, is_flushed) = self.next_head(base);
+        if head.hold == Hold::Held {
+            head.mark = store.mark_for_head(&term.address).await;
+        }
         let head = Arc::new(head);
         if head.history.formation != term.formation {
             return Err(no_majority());
@@ -356,6 +361,7 @@ impl Renewal<'_> {
         let attachment = store.permit().attachment().filter(|it| it.tenure == head.tenure);
         let version = remote.write(&head, found).await?;
         tracing::trace!(index = head.chain.position.index, hold = ?head.hold, "renewed the store's head");
+        store.record_mark(&head);
         term.written.send_replace(Some(Arc::clone(&head)));
         store.record_renewal(&head, is_flushed);
         store.meet_demand(&head);

@@ -14,6 +14,7 @@ use super::audit::Damage;
 use super::demand::Demand;
 use super::hand_over::Stance;
 use super::head::{Head, Run};
+use super::lone_holder::Solitude;
 use super::options::StoreOptions;
 use super::owners::Service;
 use super::remote::{Found, Remote, StoreAccess};
@@ -24,6 +25,7 @@ use crate::base::ids::{FormationId, NodeId};
 use crate::base::ordered::OrdMap;
 use crate::base::time::{Timestamp, timeouts};
 use crate::cluster::voters::shared::Voters;
+use crate::disk::locks::KernelLocks;
 use crate::disk::object_store::{Counters, Error};
 use crate::raft::replica::permit::Permit;
 use crate::raft::replica::shared::Replica;
@@ -47,6 +49,8 @@ pub(crate) struct Sight {
     latency: Duration,
     /// For how long the store has shown this version while it was answering.
     pub(crate) unchanged_for: Duration,
+    /// Whether the lease of this version is free because its only holder has ended.
+    pub(crate) has_holder_ended: bool,
 }
 
 impl Sight {
@@ -57,11 +61,12 @@ impl Sight {
     fn after(last: Option<Self>, found: Found, latency: Duration) -> Self {
         let read_at = Instant::now();
         let Some(last) = last.filter(|it| it.found.version() == found.version()) else {
-            return Self { found, read_at, latency, unchanged_for: Duration::ZERO };
+            let unchanged_for = Duration::ZERO;
+            return Self { found, read_at, latency, unchanged_for, has_holder_ended: false };
         };
         let latency = latency.min(last.latency);
         let passed = (read_at - last.read_at).min(timeouts::RESPONSE_TIMEOUT + latency * 2);
-        Self { found, read_at, latency, unchanged_for: last.unchanged_for + passed }
+        Self { found, read_at, latency, unchanged_for: last.unchanged_for + passed, ..last }
     }
 }
 
@@ -145,6 +150,8 @@ pub(crate) struct FleetStore {
     /// The store that the state names, if it is not that of the setting.
     inherited: Mutex<Option<Arc<Remote>>>,
     pub(super) pledges: Mutex<Pledges>,
+    pub(super) solitude: Mutex<Solitude>,
+    pub(super) locks: Arc<Mutex<KernelLocks>>,
     pub(crate) notes: Mutex<Notes>,
     pub(crate) stance: watch::Sender<Stance>,
     /// Whether the program is ready for a hand-over. `None` if it needs no time for that.
@@ -164,6 +171,8 @@ impl FleetStore {
             access: OnceLock::new(),
             inherited: Mutex::default(),
             pledges: Mutex::default(),
+            solitude: Mutex::default(),
+            locks: Arc::default(),
             notes: Mutex::default(),
             stance: watch::Sender::default(),
             is_prepared: watch::Sender::default(),
@@ -257,9 +266,14 @@ impl FleetStore {
             let mut notes = self.notes.lock();
             notes.interrupted = notes.sight.take().or(notes.interrupted.take());
         })?;
+        let latency = started.elapsed();
+        let has_holder_ended = match found.head() {
+            Some(head) => self.has_holder_ended(address, head).await,
+            None => false,
+        };
         if self.address().as_deref() != Some(address) {
             // This node has changed its store during the read, so the head says nothing about it.
-            return Ok(Sight::after(None, found, started.elapsed()));
+            return Ok(Sight::after(None, found, latency));
         }
         if found.head().is_some_and(|it| !it.covers(formation))
             && self.replica.links.is_formation(formation)
@@ -276,7 +290,11 @@ impl FleetStore {
         let is_recent = |it: &Sight| it.read_at.elapsed() < timeouts::SILENCE_TIMEOUT;
         let interrupted = notes.interrupted.take().filter(is_recent);
         let last = notes.sight.take().or(interrupted);
-        Ok(notes.sight.insert(Sight::after(last, found, started.elapsed())).clone())
+        let sight = notes.sight.insert(Sight::after(last, found, latency));
+        if has_holder_ended && !std::mem::replace(&mut sight.has_holder_ended, true) {
+            tracing::info!(store = address, "the holder of the store's lease has ended");
+        }
+        Ok(sight.clone())
     }
 
     /// Records a head that the store has confirmed to this leader.

@@ -130,6 +130,7 @@ fn build_view(
         nodes,
         target: replica.voting().target,
         has_store: replica.state.permit.is_attached(),
+        is_marked_alone: replica.keeps_permit(),
         replace_after: replica.voting().replace_after,
     };
     Some(with_limits(shared, view))

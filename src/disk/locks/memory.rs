@@ -74,6 +74,10 @@ impl MemoryHost {
 }
 
 impl MemoryLock {
+    pub(super) fn boot_id(&self) -> Option<String> {
+        self.host.boot_id()
+    }
+
     pub(super) fn evidence(&self, node: NodeId) -> Evidence {
         match self.host.0.lock().processes.get(&node) {
             None => Evidence::Unknown,

@@ -9,6 +9,7 @@ mod claims;
 mod error;
 mod evidence;
 mod folder;
+mod kernel;
 mod lock_file;
 mod memory;
 mod origin;
@@ -20,15 +21,18 @@ mod watch;
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use self::error::Error;
 pub use self::evidence::{Claim, Evidence};
 pub use self::folder::{Folder, Share, Turn};
+pub(crate) use self::kernel::{KernelLocks, LockMark};
 pub use self::memory::MemoryHost;
 pub(crate) use self::origin::{check_replaceable, is_own_file, is_own_text};
 pub use self::watch::Watch;
 use crate::base::ids::{FormationId, NodeId};
 use crate::base::ordered::OrdMap;
+use crate::base::time::Timestamp;
 
 /// Where processes hold their locks.
 #[derive(Clone, Debug)]
@@ -153,6 +157,25 @@ impl Host {
             Backend::Memory(lock) => lock.evidence(node),
             Backend::Disabled => Evidence::Unknown,
         }
+    }
+
+    /// Returns `true` if this is a real machine, whose kernel has [`KernelLocks`].
+    pub(crate) fn is_real(&self) -> bool {
+        matches!(&*self.0, Backend::File(_))
+    }
+
+    /// Stands for [`KernelLocks::hold`] on a host in memory.
+    pub(crate) fn simulated_mark(&self, node: NodeId, now: Timestamp) -> Option<LockMark> {
+        let Backend::Memory(lock) = &*self.0 else { return None };
+        let uptime = now.since(Timestamp::ZERO);
+        Some(LockMark { node, kernel: lock.boot_id()?, namespace: None, file: None, uptime })
+    }
+
+    /// Stands for [`KernelLocks::age_at_end`] on a host in memory.
+    pub(crate) fn simulated_age_at_end(&self, mark: &LockMark, now: Timestamp) -> Option<Duration> {
+        let own = self.simulated_mark(mark.node, now).filter(|it| it.kernel == mark.kernel)?;
+        let has_ended = matches!(self.evidence(mark.node), Evidence::Dead { .. });
+        own.uptime.checked_sub(mark.uptime).filter(|_| has_ended)
     }
 
     /// Returns `true` if an in-memory `node` left a lock file with a different boot id. This proves

@@ -20,6 +20,8 @@ struct Inner {
     granted: Option<(u64, Duration)>,
     /// The permit id under which this node has seen another tenure begin.
     revoked: Option<u64>,
+    /// Until when no other node may get the permit; see `cluster/store/lone_holder.rs`.
+    kept_until: Duration,
     is_shut: bool,
     is_paused: bool,
 }
@@ -106,6 +108,10 @@ impl Permit {
         }
     }
 
+    pub(crate) fn keep_until(&self, end: Duration) {
+        self.inner.lock().kept_until = end;
+    }
+
     /// Counts the time for applying an entry, which a start from the store would spend again.
     pub(super) fn add_apply_time(&self, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or_default();
@@ -159,6 +165,11 @@ impl Replica {
         let inner = self.state.permit.inner.lock();
         let end = inner.end().filter(|_| !inner.is_closed());
         end.unwrap_or_default().saturating_sub(self.clock.elapsed())
+    }
+
+    /// Returns `true` while this node may give no other a permit or a vote.
+    pub(crate) fn keeps_permit(&self) -> bool {
+        self.state.permit.inner.lock().kept_until > self.clock.elapsed()
     }
 
     /// Returns `true` if no other side can serve yet, even if this node has ended its own service.

@@ -61,6 +61,7 @@ async fn write_take(
     tracing::debug!(?result, tenure = %head.tenure, "tried to take the store's head");
     if result == Ok(true) {
         store.permit().revoke();
+        store.record_take();
     }
     store.end_take();
     result

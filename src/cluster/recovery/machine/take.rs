@@ -29,6 +29,7 @@ pub(crate) struct Sighting {
     /// `None` if the store has not answered.
     pub(crate) found: Option<Found>,
     pub(crate) unchanged_for: Duration,
+    pub(crate) has_holder_ended: bool,
     /// The usable part of the store's copy.
     pub(crate) chain: Option<Chain>,
 }
@@ -78,6 +79,7 @@ impl Sighting {
             takes: base.takes.saturating_add(u64::from(base.hold == Hold::Held || view.is_forced)),
             roll: view.peers().filter_map(|it| it.report.ticket).collect(),
             is_unused: false,
+            mark: None,
             ..base.clone()
         };
         let ticket = view.local.report.ticket?;
@@ -98,6 +100,7 @@ impl Machine {
             },
             copy: sighting.chain.as_ref().map(Chain::record),
             unchanged_for: sighting.unchanged_for,
+            has_holder_ended: sighting.has_holder_ended,
             is_attached: facts.store.is_attached,
             is_pledged: facts.store.is_pledged,
             seeds: self.discovery.seeds.clone(),

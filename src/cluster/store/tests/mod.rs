@@ -340,3 +340,20 @@ async fn a_chain_with_its_seam_gives_the_state_that_the_founder_has() {
     assert!(loaded.sessions().is_empty() && loaded.attachment().unwrap().takes == 1);
     assert!(loaded.snapshot().chunks().eq(founded.snapshot().chunks()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_mark_is_stored_where_the_last_release_ignores_it() {
+    let remote = open(Bucket::new(Memory::default().handle()), 1);
+    let node = NodeId::from_random(7);
+    let machine = crate::disk::locks::Place::Memory(crate::disk::locks::MemoryHost::booted(3));
+    let mark =
+        machine.hold(node, false).unwrap().simulated_mark(node, Timestamp::from_millis(2_000));
+    let unmarked = head(&remote, 1);
+    let key_of = |head: Head| {
+        let bytes = remote.encode_head(head.clone()).unwrap();
+        assert_eq!(super::format::decode_head(&bytes).unwrap().1.mark, head.mark);
+        codec::decode::<(u16, String, Head)>(&bytes).unwrap().2.chain.key
+    };
+    let length = key_of(unmarked.clone()).len();
+    assert_eq!(key_of(Head { mark, ..unmarked })[length..], [1, 1, 7, 1, b'3', 0, 0, 2, 0]);
+}

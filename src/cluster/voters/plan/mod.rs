@@ -230,6 +230,9 @@ fn step_towards(view: &View, current: &Nodes, goal: Nodes, reason: &str) -> Deci
     if !view.has_quorum(&goal) {
         return decide(Step::Idle, format!("{reason}, but too few of them answer"));
     }
+    if view.is_marked_alone && !added.is_empty() {
+        return decide(Step::Wait, format!("{reason}, once the store knows of it"));
+    }
     // The crash of a second voter halts the cluster, and the nodes of a deploy may all end together.
     // So such a node, which may run a bad release, must first be listed in DNS or stay up a while.
     // If the nodes that stay get a majority, a draining node adds no risk, and a draining leader is

@@ -63,6 +63,8 @@ pub(crate) struct View {
     pub(crate) neighbours: Nodes,
     pub(crate) target: usize,
     pub(crate) has_store: bool,
+    /// Whether the store's head may still say that the leader is alone; see `store/lone_holder.rs`.
+    pub(crate) is_marked_alone: bool,
     /// How long a voter may be silent before it is replaced.
     pub(crate) replace_after: Duration,
 }

@@ -34,6 +34,8 @@ pub(crate) struct StoreView<'a> {
     /// The store's copy, unless it is known to be unusable.
     pub(crate) copy: Option<Record>,
     pub(crate) unchanged_for: Duration,
+    /// Whether the head's only holder has provably ended.
+    pub(crate) has_holder_ended: bool,
     /// Whether this node's state has an attachment.
     pub(crate) is_attached: bool,
     pub(crate) is_pledged: bool,
@@ -145,7 +147,8 @@ fn may_take_early(view: &View, store: &StoreView<'_>, head: &Head, plan: &Plan) 
 
 /// Returns the wait for a lease that has not lapsed, or that another node should take first.
 fn await_lapse(view: &View, store: &StoreView<'_>, head: &Head) -> Option<Ruling> {
-    let lapse = if head.hold == Hold::Held { LAPSE_TIME } else { Duration::ZERO };
+    let may_serve = head.hold == Hold::Held && !store.has_holder_ended;
+    let lapse = if may_serve { LAPSE_TIME } else { Duration::ZERO };
     let is_early = store.is_pledged || store.unchanged_for < lapse;
     let is_others_turn = is_early || store.unchanged_for < lapse + STANDBY_DELAY;
     let why = match &store.waiting {

@@ -34,6 +34,7 @@ pub(super) fn healthy(voters: &[u64], all: &[u64]) -> View {
         replace_after: REPLACE_AFTER,
         neighbours: Nodes::new(),
         has_store: false,
+        is_marked_alone: false,
     }
 }
 

@@ -141,6 +141,7 @@ impl World {
             replace_after: REPLACE_AFTER,
             neighbours: Nodes::new(),
             has_store: false,
+            is_marked_alone: false,
         }
     }
 

@@ -37,6 +37,7 @@ pub(super) fn takes_after(view: &View, (hold, seconds): (Hold, u64), waiting: Wa
         head: Ok(Some(&head)),
         copy: Some(head.chain.record()),
         unchanged_for: Duration::from_secs(seconds),
+        has_holder_ended: false,
         is_attached: true,
         is_pledged: false,
         seeds: SeedView { is_settled: true, ..SeedView::default() },

@@ -1,0 +1,128 @@
+//! Lets a successor skip the wait for a lease whose only holder has provably ended.
+//!
+//! The only replica of a fleet names its kernel locks in the head. If they are free, that process
+//! has ended, but it might have passed its permit on. So it gives no other node a permit or a vote
+//! while the head may have its mark. A failing store must not block a deploy for long, so a mark
+//! counts only for [`MARK_TIME`], which both sides read from the same kernel's clock.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::LAPSE_TIME;
+use super::head::{Head, Hold};
+use super::shared::FleetStore;
+use crate::base::task::spawn_blocking;
+use crate::disk::locks::{KernelLocks, LockMark};
+use crate::disk::object_store::Location;
+
+/// Long enough for a renewal's interval, a platform's pause before a restart, and a slow start.
+pub(crate) const MARK_TIME: Duration = Duration::from_secs(30);
+
+/// What decides whether this process may mark the head.
+#[derive(Debug)]
+pub(crate) struct Solitude {
+    /// When another process may last have got this tenure's permit. `None` if none ever has.
+    shared_at: Option<Instant>,
+    /// The mark of the writes that the store has not confirmed. A failing store must not extend it.
+    unconfirmed: Option<LockMark>,
+}
+
+impl Default for Solitude {
+    fn default() -> Self {
+        Self { shared_at: Some(Instant::now()), unconfirmed: None }
+    }
+}
+
+fn folder_of(address: &str) -> Option<PathBuf> {
+    if let Ok(Location::Folder(folder)) = address.parse() { Some(folder) } else { None }
+}
+
+impl FleetStore {
+    /// Returns `true` if no other node has a copy, or is about to get a vote.
+    pub(super) fn is_only_replica(&self) -> bool {
+        let replica = &self.replica;
+        replica.membership().membership().nodes().all(|(node, _)| *node == replica.node)
+            && replica.state.replicas().borrow().values().all(|it| it.node == replica.node)
+    }
+
+    /// Notes that this node has given a permit to another, or has asked a leader for one.
+    pub(super) fn record_shared_permit(&self) {
+        self.solitude.lock().shared_at = Some(Instant::now());
+    }
+
+    /// Notes that this node has begun a tenure, which voids all earlier permits.
+    pub(crate) fn record_take(&self) {
+        *self.solitude.lock() = Solitude { shared_at: None, unconfirmed: None };
+    }
+
+    /// Notes that the store has confirmed `head`, so that no earlier write can land any more.
+    pub(super) fn record_mark(&self, head: &Head) {
+        self.solitude.lock().unconfirmed = None;
+        if head.mark.is_none() {
+            self.permit().keep_until(Duration::ZERO);
+        }
+    }
+
+    /// Returns `true` if no other node has a copy, a vote, or a permit that may still be valid.
+    fn may_mark(&self) -> bool {
+        let shared_at = self.solitude.lock().shared_at;
+        self.is_only_replica() && shared_at.is_none_or(|at| at.elapsed() >= LAPSE_TIME)
+    }
+
+    /// The host name and the address tell apart machines that were restored from one snapshot.
+    fn place(&self) -> String {
+        let placement = &self.replica.placement;
+        format!("{} {}", placement.host, placement.address.ip())
+    }
+
+    /// Returns the mark for the next held head, and keeps the permit on this node if there is one.
+    pub(super) async fn mark_for_head(&self, address: &str) -> Option<LockMark> {
+        if !self.may_mark() {
+            return None;
+        }
+        let unconfirmed = self.solitude.lock().unconfirmed.clone();
+        if unconfirmed.is_some() {
+            return unconfirmed;
+        }
+        let replica = &self.replica;
+        let node = replica.node;
+        let mark = if replica.links.host.is_real() {
+            let locks = Arc::clone(&self.locks);
+            let folder = folder_of(address);
+            let place = self.place();
+            spawn_blocking(move || locks.lock().hold(node, place, folder.as_deref()))
+                .await
+                .ok()??
+        } else {
+            replica.links.host.simulated_mark(node, replica.clock.now())?
+        };
+        // In this order, a node that joins meanwhile either is seen here, or finds the permit kept.
+        self.permit().keep_until(replica.clock.elapsed() + MARK_TIME);
+        let mark = self.may_mark().then_some(mark);
+        self.solitude.lock().unconfirmed.clone_from(&mark);
+        mark
+    }
+
+    /// Returns `true` if the writer of `head` has ended, and no other node can serve on its permit.
+    pub(super) async fn has_holder_ended(&self, address: &str, head: &Head) -> bool {
+        let replica = &self.replica;
+        let is_current = |mark: &LockMark| {
+            head.hold == Hold::Held
+                && head.leader.is_some_and(|(_, writer)| writer == mark.node)
+                && mark.node != replica.node
+        };
+        let Some(mark) = head.mark.clone().filter(is_current) else { return false };
+        let age = if replica.links.host.is_real() {
+            let folder = folder_of(address);
+            let place = self.place();
+            let probe = move || KernelLocks::age_at_end(&mark, &place, folder.as_deref());
+            spawn_blocking(probe).await.ok().flatten()
+        } else {
+            replica.links.host.simulated_age_at_end(&mark, replica.clock.now())
+        };
+        age.is_some_and(|age| age < MARK_TIME)
+    }
+}
