@@ -270,7 +270,9 @@ impl Builder {
         };
         let setup = DeploySetup { is_shared, has_store, ..DeploySetup::default() };
         let is_deployed = !is_alone && Url::of_test_fleet()?.is_none();
-        let node = discovery.start(config, options, &ports, None).await?;
+        let is_held = self.has_server && discovery.holds_starts();
+        let start = discovery.start(config, options, &ports, None);
+        let node = if is_held { crate::node::hold_start(start).await } else { start.await }?;
         if self.has_server {
             node.note_listening(false);
         }

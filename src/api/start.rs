@@ -95,6 +95,15 @@ impl Discovery {
         })
     }
 
+    /// Returns `true` if a game that is still starting should [hold its node back]. On one machine
+    /// that is needless, because the others learn of a death at once.
+    ///
+    /// [hold its node back]: crate::node::hold_start
+    #[must_use]
+    pub const fn holds_starts(&self) -> bool {
+        !matches!(self, Self::Local)
+    }
+
     /// Starts the node, which may not be ready yet. The caller then opens `ports`.
     ///
     /// A fleet node needs DNS to find its own address. While it waits, the HTTP port answers health

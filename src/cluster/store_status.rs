@@ -2,13 +2,16 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::store::chain::Extent;
 use super::store::head::Hold;
+use super::store::lone_holder::MARK_TIME;
 use super::store::remote::Found;
 use super::{Backup, Consensus, Remote, ServerState, Stance, StoreAccess};
 use crate::base::time::{Timestamp, timeouts};
@@ -93,6 +96,24 @@ impl Consensus {
 
     pub(crate) fn record_client(&self) {
         self.shared.store.activity.lock().has_client = true;
+    }
+
+    /// Returns how long the leader may still have to withhold a vote, because its store fails.
+    pub(crate) fn time_of_withheld_vote(&self) -> Duration {
+        let permit = self.shared.store.permit();
+        if permit.is_attached() && !permit.was_granted() { MARK_TIME } else { Duration::ZERO }
+    }
+
+    pub(crate) fn hold_requests_for_lease(&self, is_held: bool) {
+        self.shared.store.activity.lock().is_held = is_held;
+    }
+
+    pub(crate) async fn read_cache(&self) -> Result<Option<Bytes>, Error> {
+        self.shared.store.read_cache().await
+    }
+
+    pub(crate) async fn write_cache(&self, contents: &[u8]) -> Result<(), Error> {
+        self.shared.store.write_cache(contents).await
     }
 
     pub(crate) fn record_server(&self, state: ServerState) {

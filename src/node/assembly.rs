@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use super::bind::Patterns;
 use super::dumps::{Dumps, dump_path};
 use super::fleet::{BootstrapMode, Fleet, Machine, deployment_fact, fnv1a, initial_facts};
+use super::hosting::{Start, StartStage};
 use super::life::Life;
 use super::meter::Meter;
 use super::overview::History;
@@ -151,7 +152,9 @@ impl Node {
         let is_simulated = matches!(socket, Socket::Simulated(_));
         let offer =
             features::local_offer(&config, is_simulated, check_copy(&config, is_durable, copy)?);
-        let (fleet, others) = init_fleet(&mut config, &locks, machine, (is_durable, is_simulated));
+        let start = Start::of_this_task();
+        let (fleet, others) =
+            init_fleet(&mut config, &locks, (machine, &start), (is_durable, is_simulated));
         let parts = crate::net::transport::Parts { socket, rng_seed: next_seed() };
         let (transport, incoming) =
             Transport::start(config.transport.clone(), credentials, identity, parts).await?;
@@ -206,6 +209,7 @@ impl Node {
             leave_steps: Default::default(),
             readiness: super::hosting::Readiness::default(),
             service: super::hosting::Service::default(),
+            start,
             room_turns: Arc::default(),
             room_paths: OnceLock::new(),
             stalled_since: Mutex::new(None),
@@ -280,7 +284,7 @@ async fn start_gossip(
 fn init_fleet(
     config: &mut Config,
     locks: &Place,
-    machine: Option<Arc<dyn Machine>>,
+    (machine, start): (Option<Arc<dyn Machine>>, &Start),
     (is_durable, is_simulated): (bool, bool),
 ) -> (Fleet, BTreeMap<String, String>) {
     let stored_index = (BootstrapMode::from_config(config) == BootstrapMode::Any).then_some(0);
@@ -288,6 +292,7 @@ fn init_fleet(
     let kernel = boot.as_deref().filter(|_| config.node.host.is_none()).map(fnv1a);
     let mut facts = initial_facts(config, is_durable, boot.as_deref(), kernel, stored_index);
     facts.extend(machine.as_ref().and_then(|it| deployment_fact(it.hosting())));
+    facts.extend(super::fleet::start_fact(start.stage()));
     if !is_simulated {
         config.node.host = config.node.host.take().or_else(machine_name);
         facts.extend(overview::process_facts());
@@ -308,6 +313,7 @@ fn identity(config: &Config, node: NodeId, name: &str) -> Identity {
 }
 
 fn spawn_tasks(node: &Node, incoming: Incoming, backup: Option<Backup>) {
+    node.0.consensus.hold_requests_for_lease(node.0.start.stage() == StartStage::Held);
     let asks_first = matches!(
         BootstrapMode::from_config(&node.0.config),
         BootstrapMode::Any | BootstrapMode::Join

@@ -60,6 +60,7 @@ impl Node {
     #[doc(hidden)]
     pub fn client(&self) -> Client {
         self.0.consensus.record_client();
+        self.need_cluster();
         self.0.consensus.clients().enter()
     }
 

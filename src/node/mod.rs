@@ -112,7 +112,7 @@ use self::fleet::Fleet;
 pub(crate) use self::fleet::{Hosting, Machine};
 pub use self::hosting::Health;
 #[doc(hidden)]
-pub use self::hosting::{DeploySetup, ServerState, Stance, grace_period};
+pub use self::hosting::{DeploySetup, ServerState, Stance, grace_period, hold_start};
 pub(crate) use self::leave_delay::{LeaveDelay, LeaveStep};
 pub(crate) use self::leave_hook::LeaveHook;
 use self::life::Life;
@@ -194,6 +194,7 @@ struct Inner {
     leave_steps: leave_delay::LeaveSteps,
     readiness: hosting::Readiness,
     service: hosting::Service,
+    start: hosting::Start,
     room_turns: Arc<tokio::sync::RwLock<()>>,
     room_paths: OnceLock<Box<dyn std::any::Any + Send + Sync>>,
     stalled_since: stall::StalledSince,

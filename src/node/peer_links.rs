@@ -128,6 +128,12 @@ fn roster(node: &Node) -> Roster {
 async fn become_ready(node: Node, session: SessionId) {
     node.0.pubsub.settled().await;
     attach_all(&node, session).await;
+    if node.0.start.was_held {
+        // Light nodes may attach to this one while its own game is still starting.
+        let _guard = node.0.notify_lock.lock();
+        node.consensus().notifications().enable_messages();
+        node.0.pubsub.begin_serving();
+    }
     fleet::admit(&node).await;
     {
         let _guard = node.0.notify_lock.lock();

@@ -439,7 +439,10 @@ pub(crate) async fn start(
         tokio::time::sleep(DNS_GRACE).await;
         shutdown.notified().await;
     });
-    let node = match discovery.start(config, rendezvous, &ports, Some(cancel)).await {
+    let is_held = context.is_starting && discovery.holds_starts();
+    let start = discovery.start(config, rendezvous, &ports, Some(cancel));
+    let started = if is_held { quorate::node::hold_start(start).await } else { start.await };
+    let node = match started {
         Ok(node) => crate::ports::open(&ports, node).await,
         Err(error) => Err((error.is_configuration(), error.to_string())),
     };

@@ -1,4 +1,4 @@
-//! What a process on a hosting platform needs: a leave at its exit, hand-overs through the store,
+//! What a process on a hosting platform needs: a start that disturbs nobody, a leave at its exit, hand-overs through the store,
 //! and the crate's knowledge of platforms.
 //!
 //! Invariant: `leave_now` is the only call of the addon that blocks a JavaScript thread.
@@ -17,7 +17,7 @@ use crate::call_queue::Stage;
 use crate::classes::{NativeNode, or_throw};
 use crate::port::{Kind, Port};
 use crate::runtime::runtime;
-use crate::value::Value;
+use crate::value::{Failure, Value};
 
 /// How long an exit waits for the leave. After that it is like a kill.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -181,6 +181,56 @@ impl NativeNode {
                 .spawn(forward_reports(self.stage.clone(), self.server.subscribe()));
         }
         Ok(())
+    }
+
+    /// Lets a node that is held back become ready.
+    ///
+    /// # Errors
+    /// Fails if the runtime cannot be started.
+    #[napi]
+    pub fn need_cluster(&self) -> Result<()> {
+        let mut stage = self.stage.clone();
+        or_throw(runtime())?.spawn(async move {
+            await_start(&mut stage).await.inspect(Node::need_cluster);
+        });
+        Ok(())
+    }
+
+    /// Reports that the game could serve at once. Resolves when its port may open.
+    ///
+    /// # Errors
+    /// Fails if the runtime cannot be started.
+    #[napi]
+    pub fn finish_start(&self, call: u32) -> Result<()> {
+        self.with_node(call, async |node| {
+            node.finish_start().await;
+            Value::Null
+        })
+    }
+
+    /// Resolves to what `write_cache` has last put into the store, or to `null`.
+    ///
+    /// # Errors
+    /// Fails if the runtime cannot be started.
+    #[napi]
+    pub fn read_cache(&self, call: u32) -> Result<()> {
+        self.with_node(call, async |node| match node.read_cache().await {
+            Ok(contents) => contents.map_or(Value::Null, Value::Bytes),
+            Err(error) => Value::Error(Failure::new("ERR", error.to_string())),
+        })
+    }
+
+    /// Keeps `contents` in the store for the game's next start.
+    ///
+    /// # Errors
+    /// Fails if the runtime cannot be started.
+    #[napi]
+    pub fn write_cache(&self, call: u32, contents: &[u8]) -> Result<()> {
+        let contents = contents.to_vec();
+        self.with_node(call, async move |node| match node.write_cache(&contents).await {
+            Ok(()) => Value::Null,
+            Err(error) => Value::Error(Failure::new("ERR", error.to_string())),
+        })
     }
 
     /// Reports that a new player has arrived.

@@ -65,6 +65,8 @@ pub(crate) struct Context {
     /// of this machine by the cluster's name alone.
     pub(crate) project: Option<String>,
     pub(crate) is_worker: bool,
+    /// Whether a game's server is starting, which calls `need_cluster` or `finish_start` later.
+    pub(crate) is_starting: bool,
     /// Whether a debugger may pause JavaScript, which must then not count as a hang.
     pub(crate) is_debugged: bool,
     /// How long JavaScript may be blocked before the process loses its bound state.

@@ -64,6 +64,7 @@ impl Builder {
         let address = apply_port_variable(resolve("serve", address)?)?;
         self.with_server().run(async |node: Node| {
             let routes = setup(node.clone()).await?;
+            node.finish_start().await;
             // Some platforms take an open port for health, so it opens only now.
             let serve = async {
                 let listener = TcpListener::bind(address).await?;

@@ -103,6 +103,7 @@ impl Recovery {
         let in_memory = NodeTraits {
             is_durable: false,
             may_vote: true,
+            is_starting: false,
             boot: None,
             machine: None,
             deployment: None,

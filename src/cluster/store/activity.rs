@@ -43,6 +43,8 @@ pub(crate) struct Activity {
     owes_players: bool,
     /// Whether a Redis client has connected. The game may wait for the cluster through it.
     pub(crate) has_client: bool,
+    /// Whether the game is still starting, and does not need the cluster for that.
+    pub(crate) is_held: bool,
     has_served: bool,
     has_served_and_listened: bool,
 }
@@ -117,7 +119,7 @@ impl Activity {
         };
         let is_wanted =
             is_new || arrivals != Arrivals::None || is_unused && is_server && self.listens(now);
-        is_wanted.then_some(Demand { is_server, is_new, arrivals })
+        (is_wanted && !self.is_held).then_some(Demand { is_server, is_new, arrivals })
     }
 
     /// Returns the use that this process makes of the lease. One that has just got it gets time.

@@ -9,6 +9,7 @@ pub(super) mod activity;
 pub(super) mod addresses;
 mod archive;
 pub(super) mod audit;
+mod cache;
 pub(super) mod chain;
 pub(super) mod demand;
 mod format;

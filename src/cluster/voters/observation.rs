@@ -28,6 +28,8 @@ const SILENCE_THRESHOLD: Duration = Duration::from_millis(1_001);
 const PROMOTION_LAG_MAX: u64 = 256;
 /// A learner without a session for this long is considered abandoned.
 const SESSIONLESS_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(2);
+/// How long a node's session may precede its gossip.
+const GOSSIP_TIME: Duration = timeouts::UPKEEP_INTERVAL;
 /// How long a second voter waits for DNS to list it, where DNS lists the first.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -81,7 +83,8 @@ fn build_view(
     let leading_for = now.duration_since(timers.since);
     for (id, node) in &mut nodes {
         // Only Raft acks count for a voter. For other nodes, a session renewal counts too.
-        let is_voter = membership.get_node(id).is_some() && !learners.contains(id);
+        let is_learner = learners.contains(id);
+        let is_voter = membership.get_node(id).is_some() && !is_learner;
         let renewed = node.session.filter(|_| !is_voter);
         let renewed = renewed.and_then(|session| shared.requests.session_clocks.idle_time(session));
         node.silence = silence_of(*id, metrics, renewed, leading_for);
@@ -89,24 +92,20 @@ fn build_view(
         let last = metrics.last_log_index.unwrap_or(0);
         node.is_caught_up =
             matched.is_some_and(|id| last.saturating_sub(id.index()) <= PROMOTION_LAG_MAX);
-        let is_learner = learners.contains(id);
-        node.is_slow = has_lasted(
-            &mut timers.lagging_since,
-            *id,
-            is_learner && !node.is_caught_up,
-            timeouts::TRANSFER_TIMEOUT,
-        );
+        let lags = is_learner && !node.is_caught_up;
+        node.is_slow = has_lasted(&mut timers.lagging_since, *id, lags, timeouts::TRANSFER_TIMEOUT);
         let lacks_session = is_learner && node.session.is_none();
         node.is_abandoned =
             has_lasted(&mut timers.sessionless_since, *id, lacks_session, SESSIONLESS_TIMEOUT);
         let first_seen = node.session.and_then(|session| timers.sessions.get(&session));
-        let settled_after = replica.voting().replace_after;
-        node.is_settled = first_seen.is_some_and(|at| now.duration_since(*at) >= settled_after);
+        let age = first_seen.map(|at| now.duration_since(*at));
+        node.is_starting = is_starting(shared, *id, age);
+        node.is_settled = age.is_some_and(|age| age >= replica.voting().replace_after);
         // `apply_peer_traits` narrows this to a second voter on another machine.
         node.is_unproven = match address_of(node, sessions) {
             _ if provable.is_empty() => !node.is_settled,
             Some(address) if provable.contains(&address) => false,
-            Some(_) | None => first_seen.is_none_or(|at| now.duration_since(*at) < LISTING_TIMEOUT),
+            Some(_) | None => age.is_none_or(|age| age < LISTING_TIMEOUT),
         };
         let is_provable = address_of(node, sessions).is_some_and(|it| provable.contains(&it));
         node.deployment =
@@ -134,6 +133,13 @@ fn build_view(
         replace_after: replica.voting().replace_after,
     };
     Some(with_limits(shared, view))
+}
+
+/// Returns `true` if a node's game is still starting, or if its session, of the given `age`, is too
+/// new for gossip to have said so.
+fn is_starting(shared: &Voters, id: NodeId, age: Option<Duration>) -> bool {
+    let may_start = shared.replica.local.policy.is_fleet && age.is_none_or(|it| it < GOSSIP_TIME);
+    shared.replica.links.peers.traits(id).map_or(may_start, |it| it.is_starting)
 }
 
 /// Returns for how long the leader has not heard a node. `renewed` is the age of its last renewal.

@@ -12,10 +12,13 @@ use super::{Hosting, names};
 use crate::base::time::{beat, timeouts};
 use crate::cluster::{NodeTraits, SessionTimeout, Turnover, with_hysteresis};
 use crate::net::gossip::{Facts, Member, SEEDLESS, State, View};
+use crate::node::hosting::StartStage;
 use crate::node::{Config, Node};
 
 const DISK: &str = "disk";
 const VOTE: &str = "vote";
+/// Set until the node's game could serve; see `hosting/start.rs`.
+const STARTS: &str = "starts";
 const BOOT: &str = "boot";
 /// See [`NodeTraits::machine`].
 const MACHINE: &str = "machine";
@@ -57,6 +60,10 @@ pub(in crate::node) fn deployment_fact(hosting: Hosting) -> Option<(String, Stri
     Some((DEPLOYMENT.to_owned(), hosting.deployment?.to_string()))
 }
 
+pub(in crate::node) fn start_fact(stage: StartStage) -> Option<(String, String)> {
+    (stage != StartStage::Done).then(|| (STARTS.to_owned(), true.to_string()))
+}
+
 pub(in crate::node) fn fnv1a(text: &str) -> u64 {
     let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
@@ -75,6 +82,7 @@ fn traits(facts: &Facts) -> Option<NodeTraits> {
     Some(NodeTraits {
         is_durable: read(facts, DISK)?,
         may_vote: read(facts, VOTE).unwrap_or(true) || crate::node::drain::is_draining(facts),
+        is_starting: facts.others.contains_key(STARTS),
         boot: read(facts, BOOT),
         machine: read(facts, MACHINE),
         deployment: read(facts, DEPLOYMENT),
@@ -129,8 +137,11 @@ pub(super) fn forward_turnover(node: &Node, view: &View) {
     };
     let formation = node.0.consensus.formation().map(|it| it.to_string());
     let is_leaving = |it: &&Member| it.facts.state == State::Leaving;
+    let replicas = Vec::from_iter(node.0.consensus.replicas().borrow().values().map(|it| it.node));
     let is_fetching = |it: &&Member| {
         it.alive
+            // A node that is held back has the state long before it is ready.
+            && !(it.facts.others.contains_key(STARTS) && replicas.contains(&it.id))
             && !matches!(it.facts.state, State::Ready | State::Leaving)
             && it.facts.others.get(FETCHES).is_some_and(|it| Some(it) == formation.as_ref())
     };
@@ -172,7 +183,10 @@ pub(super) async fn run(node: &Node) {
     let mut fetched = None;
     let mut sessions = node.0.consensus.sessions();
     let mut timeouts = Vec::new();
+    let mut stages = node.0.start.stage.subscribe();
+    let mut is_starting = node.0.start.was_held;
     views.mark_changed();
+    stages.mark_changed();
     while node.life().is_running() {
         tokio::select! {
             changed = views.changed() => {
@@ -181,6 +195,12 @@ pub(super) async fn run(node: &Node) {
                 }
                 let view = views.borrow_and_update().clone();
                 forward_traits(node, &view);
+            }
+            Ok(()) = stages.changed(), if is_starting => {
+                is_starting = *stages.borrow_and_update() != StartStage::Done;
+                if !is_starting {
+                    node.0.membership.remove(STARTS).await;
+                }
             }
             // At once, because this node may be about to leave.
             Ok(()) = sessions.changed() => gossip_timeouts(node, &mut timeouts).await,

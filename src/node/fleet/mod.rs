@@ -32,11 +32,11 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-pub(super) use self::admission::admit;
+pub(super) use self::admission::{admit, await_vote};
 use self::arrivals::Arrivals;
 pub(super) use self::bootstrap::BootstrapMode;
 use self::capacity::Capacity;
-pub(super) use self::facts::{deployment_fact, fnv1a, initial_facts, is_in_memory};
+pub(super) use self::facts::{deployment_fact, fnv1a, initial_facts, is_in_memory, start_fact};
 use self::listing::Listing;
 pub(super) use self::names::refresh as refresh_names;
 use self::problems::Problems;

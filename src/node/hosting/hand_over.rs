@@ -1,8 +1,11 @@
-//! The program's part in a hand-over through the store; see docs/internals/hand-over.md.
+//! The program's own dealings with the store, mostly its part in a hand-over; see docs/internals/hand-over.md.
 
+use bytes::Bytes;
 use tokio::sync::watch;
 
+use super::StartStage;
 pub use crate::cluster::{ServerState, Stance};
+use crate::disk::object_store::Error;
 use crate::node::Node;
 
 impl Node {
@@ -23,6 +26,29 @@ impl Node {
     #[doc(hidden)]
     pub fn report_server(&self, state: ServerState) {
         self.0.consensus.record_server(state);
+        self.advance_start(match state {
+            ServerState::Starting => StartStage::Held,
+            ServerState::Waiting => StartStage::Calling,
+            ServerState::Listening | ServerState::Playing => StartStage::Done,
+        });
+    }
+
+    /// Returns what [`Node::write_cache`] has last stored, in this or an earlier process.
+    ///
+    /// # Errors
+    /// Fails if the store does.
+    #[doc(hidden)]
+    pub async fn read_cache(&self) -> Result<Option<Bytes>, Error> {
+        Box::pin(self.0.consensus.read_cache()).await
+    }
+
+    /// Keeps data for the game's next start in the fleet's store, if it has one.
+    ///
+    /// # Errors
+    /// Fails if the store does, or if `contents` exceed the size of an object.
+    #[doc(hidden)]
+    pub async fn write_cache(&self, contents: &[u8]) -> Result<(), Error> {
+        Box::pin(self.0.consensus.write_cache(contents)).await
     }
 
     /// Reports that a new player has arrived, which shows that the platform sends its traffic here.

@@ -28,6 +28,8 @@ pub(crate) const REGION_RTT_MAX: Duration = Duration::from_millis(25);
 pub(crate) struct NodeTraits {
     pub(crate) is_durable: bool,
     pub(crate) may_vote: bool,
+    /// Whether the node's game cannot serve yet.
+    pub(crate) is_starting: bool,
     /// The boot id of the node's machine.
     pub(crate) boot: Option<u64>,
     /// The same as `boot`, but `None` if the operator has named the node's host.

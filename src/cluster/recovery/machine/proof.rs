@@ -115,6 +115,7 @@ mod tests {
                 Some(NodeTraits {
                     is_durable,
                     may_vote: true,
+                    is_starting: false,
                     boot,
                     machine: None,
                     deployment: None,

@@ -26,6 +26,8 @@ pub(crate) struct NodeView {
     pub(crate) draining: Option<Duration>,
     /// Whether the node drains and runs release 0.7 or earlier, whose `drain` waits for the vote to go.
     pub(crate) awaits_demotion: bool,
+    /// Whether the node's game is still starting, or gossip has yet to say so.
+    pub(crate) is_starting: bool,
     /// Whether the node is new to a single-voter fleet and nothing would prove its crash.
     pub(crate) is_unproven: bool,
     /// The node's deployment, if its platform names one and DNS would show the node's end.
@@ -126,7 +128,19 @@ impl View {
         self.count(voters, Liveness::Silent).saturating_sub(voters.len() / 2 + 1)
     }
 
-    /// Returns the non-voters that are eligible for promotion.
+    /// Returns `true` if a node that may well die is better than none: no voter stays, or it would
+    /// replace a dead one among at least three.
+    fn needs_any_voter(&self) -> bool {
+        let Some(voters) = self.configs.last() else { return false };
+        let is_dead = |id: &NodeId| self.liveness(*id) == Liveness::Dead;
+        let goes = |id: &NodeId| {
+            is_dead(id) || self.nodes.get(id).is_some_and(|it| it.leaving.or(it.draining).is_some())
+        };
+        voters.iter().all(goes) || voters.len() >= 3 && voters.iter().any(is_dead)
+    }
+
+    /// Returns the non-voters that are eligible for promotion. One whose game is still starting is
+    /// the last resort.
     pub(crate) fn candidates(&self) -> Nodes {
         let voters = self.configs.last();
         let is_eligible = |(id, node): &(&NodeId, &NodeView)| {
@@ -136,7 +150,10 @@ impl View {
                 && node.leaving.is_none()
                 && !node.is_slow
         };
-        self.nodes.iter().filter(is_eligible).map(|(id, _)| *id).collect()
+        let eligible = || self.nodes.iter().filter(is_eligible);
+        let has_started = |node: &NodeView| !node.is_starting && node.draining.is_none();
+        let takes_any = self.needs_any_voter() && !eligible().any(|(_, node)| has_started(node));
+        eligible().filter(|(_, node)| takes_any || !node.is_starting).map(|(id, _)| *id).collect()
     }
 
     pub(crate) fn find_moved(&self, voters: &Nodes) -> Option<NodeId> {

@@ -3,6 +3,7 @@
 mod distance;
 mod model;
 mod rollout;
+mod starts;
 
 use super::*;
 use crate::base::ids::SessionId;
