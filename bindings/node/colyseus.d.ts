@@ -117,8 +117,7 @@ export interface MovableOptions<Room = any> {
   holdSeats?: boolean;
   /**
    * Whether messages, patches and closes wait until a save covers them, so that a crash undoes nothing that a player has
-   * seen. Each then costs a save, and with one container an upload to the store. Default `false`. A deployed game that
-   * seems turn-based gets a warning until it sets this to either value.
+   * seen. Each then costs a save, and with one container an upload to the store. Default `false`.
    */
   holdOutput?: boolean;
   /**

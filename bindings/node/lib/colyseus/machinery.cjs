@@ -4,7 +4,6 @@
 // Invariant: nothing else replaces a timer function, or starts a thread or a process.
 "use strict";
 
-const { listScripts } = require("../internals/node/inspector.cjs");
 const { setOwners } = require("../graph/reflect/packages.cjs");
 const { prolongNextTimeout, watchPresence, watchProcess } = require("./tasks/async-context.cjs");
 const { leaveScope } = require("./tasks/scopes.cjs");
@@ -27,7 +26,6 @@ const { RoomTypes } = require("./room/room-types.cjs");
 const { ClusterLimits } = require("./save/cluster-limits.cjs");
 const { Schedule } = require("./save/schedule.cjs");
 const { VacantRooms } = require("./recovery/vacant-rooms.cjs");
-const { sleep } = require("./wait.cjs");
 
 /** The copies of Colyseus whose rooms leave their creator's async context. @type {WeakSet<object>} */
 const patched = new WeakSet();
@@ -74,12 +72,9 @@ class Machinery {
     this.singletons = new Singletons(fleet);
   }
 
-  /**
-   * Does the slowest step of the analysis before the port opens. The rest reads module variables, which a game may still
-   * set right after `listen`.
-   */
-  beforeListen() {
-    if (this.fleet.takesRooms && this.types.all().length > 0) listScripts();
+  /** Does the slow part of the analysis, so that this process can take rooms as soon as it listens. */
+  async beforeListen() {
+    if (this.fleet.takesRooms && this.fleet.hostsMovable) await this.types.analyses.analyze();
   }
 
   /** Starts what must run before this process announces its room types. A further call starts what is missing. */
@@ -102,12 +97,7 @@ class Machinery {
     const { fleet } = this;
     await fleet.begin(() => this.monitor.start());
     await fleet.begin(async () => injectFaults(fleet));
-    for (const { name } of this.types.all()) {
-      this.types.prepare(name);
-      // Yield between room types. Analyzing them all at once could block the event loop long enough to be reported as a
-      // stall.
-      await sleep(0);
-    }
+    await this.types.analyses.complete();
   }
 
   /** Begins to restore the rooms that have no owner. */

@@ -398,26 +398,6 @@ for (const [what, Game, options, count] of [
   scene(`a crash of a room with ${what} causes ${count} warnings about its messages`, Game, check, options);
 }
 
-scene("a deployed turn-based game is warned before any crash, unless it has chosen", Duel, async (it) => {
-  const warned = [];
-  world.on("report", (_, text) => warned.push(/'(\w+)' seems turn-based/.exec(text)?.[1] ?? text));
-  const define = (name, options) => {
-    world.server.define(name, world.quorate.movable(Dealing, options));
-    it.match.fleet.types.prepare(name);
-    matchMaker.removeRoomType(name);
-  };
-  define("local");
-  const { env } = process;
-  process.env = { NODE_ENV: "production" };
-  try {
-    for (const holdOutput of [true, false, undefined]) define(String(holdOutput), { holdOutput });
-  } finally {
-    process.env = env;
-  }
-  await world.pass();
-  assert.deepEqual(warned, ["undefined"]);
-});
-
 scene("a state and its patches stay intact while they wait in a socket", Hall, async (it) => {
   const { room, stays } = it;
   const block = (player) => player.link.server.cork();

@@ -8,11 +8,15 @@
 
 const { scopes } = require("./scopes.cjs");
 const { calleeOf } = require("../../graph/reflect/expressions.cjs");
-const { isNative, textOf, wordsIn, wrapped } = require("../../graph/reflect/source.cjs");
+const { remember } = require("../../graph/reflect/memo.cjs");
+const { digestOf, isNative, textOf, wrapped } = require("../../graph/reflect/source.cjs");
 const { Syntax, enclosing, isFunction } = require("../../graph/reflect/syntax.cjs");
 
 const STARTS_TIMER = /^set(Timeout|Interval)$/;
 const STARTS_TASK = /^(setTimeout|setInterval|setSimulationInterval|set(Fixed)?Timestep|onMessage|subscribe|on|once)$/;
+const MAY_START_TASK = new RegExp(`\\b${STARTS_TASK.source.slice(1, -1)}\\b`);
+
+/** @typedef {import("../../graph/analyze/program.cjs").Program} Program */
 
 /** The `this` and the source text of the running method that has a plain wrapper. @type {{ self: any, text: string }} */
 const current = { self: undefined, text: "" };
@@ -53,12 +57,9 @@ function startsTimersAtOnce(text) {
 /**
  * Returns whether a method both registers a timer, handler or listener, and has an arrow function that uses `this`.
  *
- * @param {Function} method
+ * @param {string} text
  */
-function mayGiveAwayThis(method) {
-  const text = textOf(method);
-  // Most methods need no parsing.
-  if (!text.includes("=>") || ![...wordsIn(text)].some((word) => STARTS_TASK.test(word))) return false;
+function mayGiveAwayThis(text) {
   const { nodes } = new Syntax(text);
   const isInArrow = (/** @type {import("../../graph/reflect/syntax.cjs").Node} */ node) =>
     enclosing(node, isFunction)?.type === "ArrowFunctionExpression";
@@ -66,6 +67,15 @@ function mayGiveAwayThis(method) {
     nodes.some((node) => STARTS_TASK.test(calleeOf(node))) &&
     nodes.some((node) => node.type === "ThisExpression" && isInArrow(node))
   );
+}
+
+/** Returns the kind of wrapper that a method needs, if any. @param {Function} method */
+function wrapperFor(method) {
+  const text = textOf(method);
+  // Most methods need no parsing.
+  if (isNative(text) || !text.includes("=>") || !MAY_START_TASK.test(text)) return "";
+  const choose = () => (!mayGiveAwayThis(text) ? "" : startsTimersAtOnce(text) ? "plain" : "lasting");
+  return remember(`receiver ${digestOf(text)}`, choose);
 }
 
 /** @param {Function} method */
@@ -90,29 +100,29 @@ function noting(method) {
       ? runWithReceiver({ ...scope, receiver: { self: this, text } }, () => method.apply(this, words))
       : method.apply(this, words);
   }
-  const wrapper = startsTimersAtOnce(text) ? plain : lasting;
+  const wrapper = wrapperFor(method) === "plain" ? plain : lasting;
   wrapped.set(wrapper, method);
   return Object.defineProperties(wrapper, { name: { value: method.name }, length: { value: method.length } });
 }
 
-/** @param {import("../../graph/analyze/program.cjs").Program} program @param {Function} Room whose subclasses need no wrapping */
-function watchReceivers(program, Room) {
-  for (const { Class, code } of program.unreadable ? [] : program.gameHomes) {
+/** Returns the methods that need a wrapper. @param {Program} program @param {Function} Room whose subclasses need none */
+function receiversIn(program, Room) {
+  return (program.unreadable ? [] : program.gameHomes).flatMap(({ Class, code }) => {
     const { prototype } = Class;
-    if (!prototype || code !== Class || prototype instanceof Room) continue;
-    for (const [name, { value, writable }] of Object.entries(Object.getOwnPropertyDescriptors(prototype))) {
-      if (
-        name === "constructor" ||
-        !writable ||
-        typeof value !== "function" ||
-        isNative(textOf(value)) ||
-        !mayGiveAwayThis(wrapped.get(value) ?? value)
-      )
-        continue;
-      if (!wrapped.has(value)) prototype[name] = noting(value);
-      program.alias(prototype[name], wrapped.get(prototype[name]));
-    }
+    if (!prototype || code !== Class || prototype instanceof Room) return [];
+    return Object.entries(Object.getOwnPropertyDescriptors(prototype))
+      .filter(([name, { value, writable }]) => name !== "constructor" && writable && typeof value === "function")
+      .filter(([, { value }]) => wrapperFor(wrapped.get(value) ?? value))
+      .map(([name]) => ({ prototype, name }));
+  });
+}
+
+/** @param {Program} program @param {Function} Room */
+function watchReceivers(program, Room) {
+  for (const { prototype, name } of receiversIn(program, Room)) {
+    if (!wrapped.has(prototype[name])) prototype[name] = noting(prototype[name]);
+    program.alias(prototype[name], wrapped.get(prototype[name]));
   }
 }
 
-module.exports = { runWithReceiver, thisOf, watchReceivers };
+module.exports = { receiversIn, runWithReceiver, thisOf, watchReceivers };

@@ -146,8 +146,9 @@ function isForNewRooms({ callback, settings }, before, { program, facts }) {
   const words = isClosure ? wordsIn(text) : facts.mentionedIn([name]);
   const reached = facts.reachedFrom(isClosure ? [...words] : [name]);
   const writes = facts.writes.filter(
-    ({ place, home, node }) =>
-      reached.has(place) || (home.text.includes(text) && isClosure && text.includes(home.syntax.textOf(node))),
+    (write) =>
+      reached.has(write.place) ||
+      (isClosure && write.home.text.includes(text) && text.includes(write.home.syntax.textOf(write.node))),
   );
   const oldWritten = new Set(before.written.map((name) => name.replace(/^this\./, "")));
   const endsByItself = settings[0] === "setTimeout" || words.has("clear") || words.has("clearInterval");

@@ -3,7 +3,7 @@
 "use strict";
 
 const { calleeOf, keyOf, outer, storeOf, targetOf } = require("../reflect/expressions.cjs");
-const { placeOf } = require("./facts.cjs");
+const { placeOf } = require("./function-facts.cjs");
 const { digestOf } = require("../reflect/source.cjs");
 const { Syntax, enclosing, isClass, isFunction, thisScopeOf } = require("../reflect/syntax.cjs");
 const { listAt } = require("../reflect/values.cjs");

@@ -5,11 +5,13 @@
 "use strict";
 
 const { EQUALITY, calleeOf, inner, keyOf, nameOf, outer, storeOf } = require("../reflect/expressions.cjs");
+const { pathOf } = require("../reflect/function-source.cjs");
 const { hash } = require("./identity.cjs");
 const { enclosing, isFunction } = require("../reflect/syntax.cjs");
 const { hasIdentity, isRecord, listAt } = require("../reflect/values.cjs");
 
 const ARITHMETIC = /^([-+*/%]|\*\*|\+\+|--)=?$/;
+const STATEMENT = /Statement$|Declaration$|SwitchCase|PropertyDefinition/;
 const TABLE_MAX = 500;
 
 /** @typedef {import("../reflect/home.cjs").Home} Home */
@@ -27,6 +29,14 @@ const TABLE_MAX = 500;
  * digests of the elements if the collection is an array, and otherwise its keys.
  *
  * @typedef {{ uses: Array<[name: string, uses: Use[]]>, tables: Array<[name: string, table: string, elements: string[]]> }} Codes
+ */
+/**
+ * What one function contributes to `Codes`.
+ *
+ * @typedef {object} FunctionCodes
+ * @property {string[]} quantities the fields and variables with which it computes
+ * @property {Array<[table: string, index: string]>} lookups the path of each collection, and the name of the index
+ * @property {Array<[name: string, variable: string, use: Use]>} uses `variable` has the code, unless it is ""
  */
 
 /** @param {any} value */
@@ -83,68 +93,77 @@ function partnerOf(home, node) {
 }
 
 /**
+ * @param {Home} home
+ * @param {(home: Home, node: Node) => string} placeOf
+ * @returns {FunctionCodes}
+ */
+function codesIn(home, placeOf) {
+  const { syntax } = home;
+  /** @type {FunctionCodes} */
+  const { lookups, uses } = { quantities: [], lookups: [], uses: [] };
+  const quantities = new Set();
+  /** @type {Map<Node, string>} */
+  const forms = new Map();
+  const contextOf = (/** @type {Node} */ node) => {
+    const around = enclosing(node, (one) => isFunction(one) || STATEMENT.test(one.type)) ?? node;
+    const isNumber = (/** @type {Node} */ { value }) => typeof value === "number";
+    if (!forms.has(around))
+      forms.set(
+        around,
+        syntax.formOf(around, (name) => home.isStable(name), isNumber),
+      );
+    return hash(`${placeOf(home, node)} ${forms.get(around)}`);
+  };
+  for (const node of syntax.nodes.slice(1)) {
+    if (node.parent.operator && ARITHMETIC.test(node.parent.operator)) quantities.add(nameOf(syntax, node));
+    const callee = calleeOf(node);
+    const lookup =
+      (node.type === "MemberExpression" && node.computed && node.property) ||
+      ((callee === "get" || callee === "at") && node.arguments[0]);
+    const isSearch = callee === "indexOf" || callee === "findIndex";
+    const table = (lookup || isSearch) && pathOf(syntax, node.object ?? inner(node.callee).object ?? node);
+    const index = table && (isSearch ? partnerOf(home, node).name : nameOf(syntax, lookup));
+    if (index) lookups.push([table, index]);
+    const isValue =
+      node.type === "Literal" ||
+      (node.role !== "object" && (node.type === "MemberExpression" || syntax.bindings.has(node)));
+    const constant = isValue && node.role !== "key" && constantOf(home, node);
+    if (!constant) continue;
+    const { code, label } = constant;
+    if (node.type === "Literal" && label) uses.push(["", "", [`=${label}`, code]]);
+    const { name, isCompared } = partnerOf(home, node);
+    // Skip plain string literals, which `SavedFacts.tags` in `facts.cjs` covers.
+    if (name && (label || typeof code === "number"))
+      uses.push([name, node.name ?? "", [label ? `=${label}` : contextOf(node), code, isCompared]]);
+  }
+  return { quantities: [...quantities], lookups, uses };
+}
+
+/**
  * @param {import("./program.cjs").Program} program
  * @param {import("./identity.cjs").Identities} identities
- * @param {(home: Home, node: Node) => string} placeOf
+ * @param {Array<[Home, { codes: FunctionCodes }]>} functions
  * @returns {Codes}
  */
-function codesOf(program, identities, placeOf) {
+function codesOf(program, identities, functions) {
   /** @type {Map<string, Use[]>} */
   const uses = new Map();
   /** @type {Map<string, [string, string, string[]]>} */
   const tables = new Map();
   const quantities = new Set(["length", "size"]);
-  const variables = new Set(
-    program.gameHomes.flatMap(({ syntax }) =>
-      syntax
-        .freeIn()
-        .filter((one) => syntax.assigned.has(one))
-        .map(({ name }) => name),
-    ),
-  );
-  for (const home of program.gameHomes) {
-    const { syntax } = home;
-    const contextOf = (/** @type {Node} */ node) => {
-      const around =
-        enclosing(
-          node,
-          (one) => isFunction(one) || /Statement$|Declaration$|SwitchCase|PropertyDefinition/.test(one.type),
-        ) ?? node;
-      const form = syntax.formOf(
-        around,
-        (name) => home.isStable(name),
-        ({ value }) => typeof value === "number",
-      );
-      return hash(`${placeOf(home, node)} ${form}`);
-    };
-    for (const node of syntax.nodes.slice(1)) {
-      if (ARITHMETIC.test(node.parent.operator)) quantities.add(nameOf(syntax, node));
-      const lookup =
-        (node.type === "MemberExpression" && node.computed && node.property) ||
-        (["get", "at"].includes(calleeOf(node)) && node.arguments[0]);
-      const isSearch = ["indexOf", "findIndex"].includes(calleeOf(node));
-      const table = (lookup || isSearch) && home.resolve(node.object ?? inner(node.callee).object ?? node);
-      const entries = table && program.firstEntries.get(table.value);
-      const index = entries && (isSearch ? partnerOf(home, node).name : nameOf(syntax, lookup));
-      if (index && entries.length <= TABLE_MAX) {
-        const elements = entries.map((/** @type {any[]} */ [key, element]) => {
-          if (!Array.isArray(table.value)) return `=${key}`;
-          return hasIdentity(element) || typeof element === "string" ? hash(identities.contentOf(element)) : "";
-        });
-        const name = home.isStable(table.name) ? table.name : "";
-        tables.set(`${index} ${table.name}`, [index, name, elements]);
-      }
-      const isValue =
-        node.type === "Literal" ||
-        (node.role !== "object" && (node.type === "MemberExpression" || syntax.bindings.has(node)));
-      const constant = isValue && !variables.has(node.name) && node.role !== "key" && constantOf(home, node);
-      if (!constant) continue;
-      const { code, label } = constant;
-      if (node.type === "Literal" && label) listAt(uses, "").push([`=${label}`, code]);
-      const { name, isCompared } = partnerOf(home, node);
-      // Skip plain string literals, which `SavedFacts.tags` in `facts.cjs` covers.
-      if (name && (label || typeof code === "number"))
-        listAt(uses, name).push([label ? `=${label}` : contextOf(node), code, isCompared]);
+  const variables = new Set(functions.flatMap(([{ source }]) => source.outline.assigned));
+  for (const [home, { codes }] of functions) {
+    for (const name of codes.quantities) quantities.add(name);
+    for (const [name, variable, use] of codes.uses) if (!variables.has(variable)) listAt(uses, name).push(use);
+    for (const [path, index] of codes.lookups) {
+      const table = home.lookUp(path);
+      const entries = program.firstEntries.get(table?.value);
+      if (!table || !entries || entries.length > TABLE_MAX) continue;
+      const elements = entries.map(([key, element]) => {
+        if (!Array.isArray(table.value)) return `=${key}`;
+        return hasIdentity(element) || typeof element === "string" ? hash(identities.contentOf(element)) : "";
+      });
+      tables.set(`${index} ${table.name}`, [index, home.isStable(table.name) ? table.name : "", elements]);
     }
   }
   for (const [value, entries] of program.firstEntries) {
@@ -261,4 +280,4 @@ function changedMeanings(before, after) {
   return [...codes, ...tables];
 }
 
-module.exports = { partnerOf, changedMeanings, codesOf };
+module.exports = { partnerOf, changedMeanings, codesIn, codesOf };

@@ -3,6 +3,7 @@
 "use strict";
 
 const { calleeOf, inner, keyOf, nameOf, valueOf } = require("../reflect/expressions.cjs");
+const { pathOf } = require("../reflect/function-source.cjs");
 const { hash } = require("./identity.cjs");
 const { enclosing, isFunction } = require("../reflect/syntax.cjs");
 const { kindOf } = require("../reflect/values.cjs");
@@ -19,6 +20,13 @@ const KINDS_OF_CALLS = new Map(
 /** @typedef {import("../reflect/home.cjs").Home} Home */
 /** @typedef {import("../reflect/syntax.cjs").Node} Node */
 /** @typedef {{ home: Home, node: Node }} Expression */
+/** @typedef {import("./game-code.cjs").GameCode} GameCode */
+/**
+ * The calls through which an inference has looked into other functions. `caller` is 0 for the function itself, and
+ * otherwise counts these entries from 1. `key` is that of the callee, and `earlier` its first such number, or -1.
+ *
+ * @typedef {Array<[caller: number, path: string, key: string, earlier: number]>} Followed
+ */
 
 /**
  * Returns the expression that a synchronous function returns, unless it has several `return` statements.
@@ -37,21 +45,42 @@ function resultOf({ syntax }, callback) {
 }
 
 class Inference {
-  /** The game's own functions. @type {Map<unknown, Home>} */
+  /** @type {Followed} */
+  followed = [];
+  #game;
+  /** The first function, and then those of `followed`. */
   #homes;
 
-  /** @param {import("./program.cjs").Program} program */
-  constructor(program) {
-    this.#homes = new Map(program.gameHomes.map((home) => [home.code, home]));
+  /** @param {GameCode} game @param {Home} home the function whose expressions are asked for */
+  constructor(game, home) {
+    this.#game = game;
+    this.#homes = [home];
+  }
+
+  /** Returns whether the calls that an earlier inference has followed still lead to alike functions. @param {GameCode} game @param {Home} home @param {Followed} followed */
+  static wouldFollow(game, home, followed) {
+    const homes = [home];
+    return followed.every(([caller, path, key, earlier]) => {
+      const callee = game.homeOf(homes[caller].lookUp(path)?.value);
+      if (!callee || game.keyOf(callee) !== key || homes.indexOf(callee) !== earlier) return false;
+      homes.push(callee);
+      return true;
+    });
   }
 
   /** Follows variables and calls of the game's functions to the expression that makes a value. @param {Home} home @param {Node} expression @returns {Expression} */
   #origin(home, expression, depth = 0) {
     const node = valueOf(home.syntax, expression);
-    const callee =
-      node.type === "CallExpression" && depth < CALLS_MAX && this.#homes.get(home.resolve(node.callee)?.value);
+    const path = node.type === "CallExpression" && depth < CALLS_MAX && pathOf(home.syntax, node.callee);
+    const callee = path && this.#game.homeOf(home.lookUp(path)?.value);
     const result = callee && resultOf(callee, callee.syntax.root);
-    return callee && result ? this.#origin(callee, result, depth + 1) : { home, node };
+    if (!path || !callee || !result) return { home, node };
+    const caller = this.#homes.indexOf(home);
+    if (!this.followed.some((one) => one[0] === caller && one[1] === path)) {
+      this.followed.push([caller, path, this.#game.keyOf(callee), this.#homes.indexOf(callee)]);
+      this.#homes.push(callee);
+    }
+    return this.#origin(callee, result, depth + 1);
   }
 
   /**

@@ -8,13 +8,13 @@
 "use strict";
 
 const { types } = require("node:util");
-const { isDiscarded } = require("../reflect/expressions.cjs");
+const { GameCode } = require("./game-code.cjs");
 const { libraryOf } = require("../reflect/home.cjs");
 const { scopeWith, scopesOf } = require("../../internals/node/inspector.cjs");
 const { ID_FIELD } = require("./program.cjs");
 const { isLogger, isService } = require("../reflect/services.cjs");
 const { textOf } = require("../reflect/source.cjs");
-const { isWriteOnly, purposeOf, usesIn } = require("./variable-uses.cjs");
+const { ModuleVariables } = require("./module-variables.cjs");
 const { entriesOf, hasIdentity, isRecord, kindOf } = require("../reflect/values.cjs");
 
 const VALUES_MAX = 200_000;
@@ -30,15 +30,16 @@ const CACHE_NAME = /cache|memo(?!r)/i;
 const METRICS_NAME = /(?<![a-z])metrics|Metrics|(?<![A-Z])METRICS|[tT]elemetry/;
 const LOG_METHODS = ["log", "debug", "info", "warn", "error"];
 
-/** @typedef {import("./variable-uses.cjs").Use} Use */
-/** @typedef {ReturnType<typeof usesIn>["variables"][number] & { purpose: ReturnType<typeof purposeOf> }} Root */
+/** @typedef {import("./module-variables.cjs").Mention} Use */
+/** @typedef {ReturnType<ModuleVariables["purposeOf"]>} Purpose */
+/** @typedef {import("./module-variables.cjs").Variable & { purpose: Purpose }} Root */
 /**
  * An object that a scan has reached from a module variable.
  *
  * @typedef {object} Visit
  * @property {any} value
  * @property {string} path
- * @property {ReturnType<typeof purposeOf>} purpose
+ * @property {Purpose} purpose
  * @property {boolean} isInLibrary whether it is inside a library's object, where only added entries count as changes
  */
 
@@ -102,7 +103,7 @@ class Outside {
    * @type {WeakSet<object>}
    */
   #carried = new WeakSet();
-  /** @type {Map<string, ReturnType<typeof purposeOf>>} */
+  /** @type {Map<string, Purpose>} */
   #purposes = new Map();
   /** @type {Map<unknown, boolean>} */
   #areCollectors = new Map();
@@ -123,8 +124,8 @@ class Outside {
   constructor(classes) {
     this.classes = classes;
     this.program = classes.program;
-    const { variables, fields } = usesIn(this.program.gameHomes);
-    this.fields = fields;
+    const code = (this.code = new ModuleVariables(GameCode.of(this.program)));
+    const variables = code.all();
     for (const [first, [{ role = "" }]] of this.program.routes)
       if (role.startsWith("option ") && typeof first === "object")
         variables.push({
@@ -132,7 +133,7 @@ class Outside {
           first,
           home: this.program.gameHomes[0],
           path: [],
-          uses: fields.get(role.slice("option ".length)) ?? [],
+          uses: code.field(role.slice("option ".length)) ?? [],
         });
     for (const variable of variables) {
       const { first, name } = variable;
@@ -140,15 +141,11 @@ class Outside {
       // with the room once it changes.
       const isShared =
         !["record", "array"].includes(kindOf(first)) || entriesOf(first).some(([, part]) => typeof part === "function");
-      const uses = variable.uses.flatMap((use) => [use, ...((isShared && use.field && fields.get(use.field)) || [])]);
+      const uses = variable.uses.flatMap((use) => [use, ...((isShared && use.field && code.field(use.field)) || [])]);
       // A restore advances counters in fields (`Program.idFields`). It cannot do so for a variable, which only its own
       // module can assign.
       const isIdField = ID_FIELD.test(name.split(".")[1] ?? "");
-      const handsOut = (/** @type {Use} */ { node, isWrite }) =>
-        (node.parent.operator === "++" &&
-          !isDiscarded(node.parent) &&
-          !/^[^+=]|==/.test(node.parent.parent.operator ?? "")) ||
-        (isWrite && ID_NAME.test(name));
+      const handsOut = (/** @type {Use} */ { isCounted, isWrite }) => isCounted || (isWrite && ID_NAME.test(name));
       const isCounter = typeof first === "number" && !isIdField && uses.some(handsOut);
       if (isCounter) this.counters.add(name);
       const mayChange = uses.some((use) => use.isWrite || (hasIdentity(first) && (use.isPassed || use.isMethodCall)));
@@ -156,10 +153,16 @@ class Outside {
         this.#roots.push({
           ...variable,
           uses,
-          purpose: CACHE_NAME.test(name) || METRICS_NAME.test(name) ? "log" : purposeOf(uses, this.program.gameHomes),
+          purpose: CACHE_NAME.test(name) || METRICS_NAME.test(name) ? "log" : code.purposeOf(uses),
         });
       this.#findRegistries(first, 0, mayChange);
     }
+    this.#look();
+  }
+
+  /** Takes the data as it is now for what the game has started with. */
+  restart() {
+    this.#first = new WeakMap();
     this.#look();
   }
 
@@ -217,18 +220,15 @@ class Outside {
    * @param {any} value
    */
   #isCollector({ uses }, value) {
-    const isHandedOut = (/** @type {Use} */ { isRead, isChecked, isReplacement, node }) =>
-      !isRead || isChecked || isReplacement || node.parent.type === "ReturnStatement";
+    const isHandedOut = (/** @type {Use} */ { isRead, isChecked, isReplacement, isReturned }) =>
+      !isRead || isChecked || isReplacement || isReturned;
     if (kindOf(value) !== "class instance" || Symbol.iterator in value || !uses.every(isHandedOut)) return false;
     const { Class, chain } = this.classes.infoOf(value);
     if (!this.#areCollectors.has(Class)) {
       const home = chain.length === 1 ? this.program.gameHomes.find(({ code }) => code === Class) : undefined;
       const members = [...Object.keys(value), ...Object.getOwnPropertyNames(Class?.prototype ?? {})];
       const named = members.filter((name) => name !== "constructor");
-      this.#areCollectors.set(
-        Class,
-        home !== undefined && isWriteOnly(home, named, this.fields, this.program.gameHomes),
-      );
+      this.#areCollectors.set(Class, home !== undefined && this.code.isWriteOnly(home, named));
     }
     const isOfRoom = (/** @type {[any, any]} */ [, part]) =>
       this.#leadsToRoom(part) || (hasIdentity(part) && typeof part === "object" && this.program.isRoomData(part));
@@ -276,16 +276,16 @@ class Outside {
    * @param {unknown} key
    */
   #purposeOf({ value, purpose }, root, key) {
-    const uses = typeof key === "string" && !types.isMap(value) ? this.fields.get(key) : undefined;
+    const uses = typeof key === "string" && !types.isMap(value) ? this.code.field(key) : undefined;
     // A library may read the fields of a record that is passed to it.
     if (
       purpose === "log" ||
       !uses ||
-      (isRecord(value) && root.uses.some(({ isPassed, node }) => isPassed && node.type === "Identifier"))
+      (isRecord(value) && root.uses.some(({ isPassed, isWhole }) => isPassed && isWhole))
     )
       return purpose;
     if (!this.#purposes.has(String(key)))
-      this.#purposes.set(String(key), CACHE_NAME.test(String(key)) ? "log" : purposeOf(uses, this.program.gameHomes));
+      this.#purposes.set(String(key), CACHE_NAME.test(String(key)) ? "log" : this.code.purposeOf(uses));
     const own = /** @type {Visit["purpose"]} */ (this.#purposes.get(String(key)));
     return own === "match" ? purpose : own;
   }
@@ -373,7 +373,7 @@ class Outside {
           continue;
         const purpose = this.#purposeOf(visit, root, key);
         // Real cache entries do not change once added. An entry that does is treated as lazily created game state.
-        const isEntry = purpose === "cache" && !visit.isInLibrary && (types.isMap(object) || !this.fields.has(key));
+        const isEntry = purpose === "cache" && !visit.isInLibrary && (types.isMap(object) || !this.code.hasField(key));
         queue.push({
           value: part,
           path: stepTo(key),

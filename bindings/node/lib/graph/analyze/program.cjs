@@ -10,20 +10,13 @@
 
 const { EventEmitter } = require("node:events");
 const { types } = require("node:util");
-const { loadedModules } = require("../../internals/node/process.cjs");
-const { isChecked } = require("../reflect/expressions.cjs");
-const { Home, isModule } = require("../reflect/home.cjs");
-const {
-  firstScopesOf,
-  inspectEach,
-  partsOfBound,
-  scopeWith,
-  scopesOf,
-  scriptOf,
-} = require("../../internals/node/inspector.cjs");
+const { inspectAll } = require("../reflect/declarations.cjs");
+const { Home } = require("../reflect/home.cjs");
+const { firstScopesOf, partsOfBound, scopeWith, scopesOf, scriptOf } = require("../../internals/node/inspector.cjs");
 const { packageOfFile } = require("../reflect/packages.cjs");
-const { bareWordsIn, digestOf, isNative, methodsOf, textOf, wordsIn } = require("../reflect/source.cjs");
-const { dataOf, entriesOf, hasIdentity, listAt } = require("../reflect/values.cjs");
+const { digestOf, isNative, methodsOf, textOf } = require("../reflect/source.cjs");
+const { StartValues } = require("../reflect/start-values.cjs");
+const { dataOf, hasIdentity, listAt } = require("../reflect/values.cjs");
 
 // Limits of the traversal. It is breadth first, so they tend to cut off code deep inside libraries, not the game's own.
 const FUNCTIONS_MAX = 3_000;
@@ -67,18 +60,24 @@ const GLOBALS = {
  * list.
  *
  * @param {any} element
+ * @param {StartValues} startValues
  */
-function nameOfElement(element) {
+function nameOfElement(element, startValues) {
   if (typeof element === "symbol") return String(element);
   if (typeof element === "function") return element.name || digestOf(textOf(element));
   if (types.isProxy(element) || ArrayBuffer.isView(element)) return "";
-  const fields = dataOf(element).filter(([, value]) => !hasIdentity(value));
+  const data = types.isMap(element) || types.isSet(element) ? dataOf(element) : startValues.entries.of(element);
+  const fields = data.filter(([, value]) => !hasIdentity(value));
   return String(fields.find(([key]) => key === "id")?.[1] ?? digestOf(fields.join()));
 }
 
-/** Returns the loaded modules of Node.js and what they export. */
-function builtIns() {
-  return loadedModules().flatMap((exported) => [exported, ...dataOf(exported).map(([, value]) => value)]);
+/** Returns why some code cannot be parsed, if that is so. @param {Home} home */
+function faultOf({ source, name }) {
+  try {
+    return source.outline && undefined;
+  } catch (error) {
+    return `uses ${name}, which cannot be read: ${/** @type {Error} */ (error).message}`;
+  }
 }
 
 class Program {
@@ -133,21 +132,27 @@ class Program {
    * @type {Array<{ variable: string, user: Home }>}
    */
   #late = [];
+  /** Whether `read` has run. */
+  isRead = false;
+  /** The game's homes in each script, or whether they have shown it to be unminified. @type {Map<object, Home[] | boolean>} */
+  #scripts = new Map();
   #libraryFunctions = 0;
   #closed;
 
   /**
-   * Builds the index by a breadth-first traversal from `roots`.
+   * Builds the index by a breadth-first traversal from `roots`. It parses no code.
    *
    * @param {Array<[name: string, value: unknown, role?: string]>} roots `role` identifies a root across releases; it
    *   defaults to the name, and "" means none
    * @param {unknown[]} [closed] values that get a name, but are not searched
    * @param {(value: object) => boolean} [isRoomData] whether an object can never belong to the process
    * @param {(value: object) => boolean} [isRoom]
+   * @param {StartValues} [startValues] those that the indexes of other room types have read
    */
-  constructor(roots, closed = [], isRoomData = () => false, isRoom = () => false) {
+  constructor(roots, closed = [], isRoomData = () => false, isRoom = () => false, startValues = new StartValues()) {
     this.isRoom = isRoom;
-    this.#closed = new Set([...closed, ...builtIns(), ...Object.values(GLOBALS)]);
+    this.startValues = startValues;
+    this.#closed = new Set([...closed, ...startValues.builtIns, ...Object.values(GLOBALS)]);
     this.isRoomData = isRoomData;
     for (const [name, value] of Object.entries(GLOBALS)) this.#name(value, `global ${name}`, "");
     for (const [name, method] of [...methodsOf(Math), ...methodsOf(Date)]) this.#name(method, `global ${name}`, "");
@@ -166,34 +171,37 @@ class Program {
       }
     }
     this.#queue = [];
-    this.#readGame();
+    this.gameHomes = [...this.homes.values()].filter(({ library }) => !library);
+    for (const home of this.gameHomes)
+      listAt(/** @type {Map<object, Home[]>} */ (this.#scripts), home.script).push(home);
     /** A digest of the source text of all indexed functions, which identifies the game's release. */
     this.digest = digestOf([...this.homes.values()].map((home) => home.text).join());
     this.readsClock = [...this.homes.values()].some(({ text }) => text.includes("elapsedTime"));
   }
 
-  /** Parses the game's own code. */
-  #readGame() {
-    const unminified = new Set();
-    for (const home of this.homes.values()) {
-      try {
-        if (!home.library && home.hasLongLocal()) unminified.add(home.script);
-        if (!home.library) this.gameHomes.push(home);
-      } catch (error) {
-        this.unreadable ??= `uses ${home.name}, which cannot be read: ${/** @type {Error} */ (error).message}`;
-      }
-    }
-    for (const home of this.homes.values()) home.isUnminified = unminified.has(home.script);
+  /** Returns whether a script is known to keep the names that its author gave to variables. @param {object} script */
+  isUnminified(script) {
+    const homes = this.#scripts.get(script) ?? false;
+    if (!Array.isArray(homes)) return homes;
+    const result = homes.some((home) => !faultOf(home) && home.source.outline.hasLongLocal);
+    this.#scripts.set(script, result);
+    return result;
+  }
+
+  /** Finds the game's code that cannot be parsed, and the variables that may be initialized lazily. */
+  read() {
+    this.isRead = true;
+    for (const home of this.gameHomes) this.unreadable ??= faultOf(home);
+    if (this.unreadable) this.gameHomes = this.gameHomes.filter((home) => !faultOf(home));
     // Lazy initialization checks a variable before assigning it. A variable that is assigned unchecked is assumed to
     // hold room data.
     const overwritten = new Set();
     for (const user of this.gameHomes) {
-      const { syntax, scopes } = user;
-      const unset = syntax.freeIn().filter(({ name }) => (scopeWith(scopes, name)?.object[name] ?? null) === null);
-      for (const variable of new Set(unset.map(({ name }) => name).filter((name) => scopeWith(scopes, name)))) {
-        const uses = unset.filter(({ name }) => name === variable);
-        if (uses.some((use) => syntax.assigned.has(use)) && !uses.some((use) => isChecked(syntax, use)))
-          overwritten.add(variable);
+      const { outline } = user.source;
+      for (const variable of outline.variables) {
+        const found = user.lookUp(variable);
+        if (!found || (found.value ?? null) !== null) continue;
+        if (outline.overwritten.includes(variable)) overwritten.add(variable);
         this.#late.push({ variable, user });
       }
     }
@@ -207,7 +215,9 @@ class Program {
 
   /** @param {any} value @param {Route} route */
   #route(value, route) {
-    listAt(this.routes, value).push(route);
+    // Most values have one route, and an array that grows takes five times the memory.
+    if (this.routes.has(value)) listAt(this.routes, value).push(route);
+    else this.routes.set(value, [route]);
   }
 
   /**
@@ -243,9 +253,11 @@ class Program {
   #name(value, wish, user) {
     if (this.names.has(value)) return undefined;
     let name = this.values.has(wish) ? `${wish} of ${user}` : wish;
-    const repeats = this.#repeats.get(name) ?? 0;
-    this.#repeats.set(name, repeats + 1);
-    if (repeats > 0) name += ` ${repeats}`;
+    if (this.values.has(name)) {
+      const repeats = this.#repeats.get(name) ?? 1;
+      this.#repeats.set(name, repeats + 1);
+      name += ` ${repeats}`;
+    }
     this.names.set(value, name);
     this.values.set(name, value);
     return name;
@@ -272,9 +284,9 @@ class Program {
     const name = /** @type {string} */ (this.#name(value, wish, user));
     this.#route(value, route);
     if (!isOpen || depth > DEPTH_MAX) return;
-    for (const [key, field] of Array.isArray(value) || types.isModuleNamespaceObject(value) ? [] : dataOf(value)) {
-      if (Number.isInteger(field) && ID_FIELD.test(key)) this.idFields.set(`${name}.${key}`, [value, key]);
-    }
+    for (const key of Array.isArray(value) || types.isModuleNamespaceObject(value) ? [] : Object.keys(value))
+      if (ID_FIELD.test(key) && Number.isInteger(Object.getOwnPropertyDescriptor(value, key)?.value))
+        this.idFields.set(`${name}.${key}`, [value, key]);
     if (typeof value === "function") this.#queueCode(value, () => this.#searchFunction(value, name));
     else this.#queue.push(() => this.#searchObject(value, name, depth));
   }
@@ -282,7 +294,7 @@ class Program {
   /** Queues the search of a function, which is inspected together with those that are queued until then. @param {Function} code @param {() => void} search */
   #queueCode(code, search) {
     if (this.#queuedCode.length === 0)
-      this.#queue.push(() => this.homes.size < FUNCTIONS_MAX && inspectEach(this.#queuedCode.splice(0)));
+      this.#queue.push(() => this.homes.size < FUNCTIONS_MAX && inspectAll(this.#queuedCode.splice(0)));
     if (!isNative(textOf(code))) this.#queuedCode.push(code);
     this.#queue.push(search);
   }
@@ -293,13 +305,14 @@ class Program {
     this.services.add(Class);
     this.#add(Class, Class.name ?? "", name, 1, {});
     if (object instanceof EventEmitter || types.isModuleNamespaceObject(object)) return;
-    this.firstEntries.set(object, entriesOf(object));
+    const entries = this.startValues.entries.of(object);
+    this.firstEntries.set(object, entries);
     if (Array.isArray(object) || types.isSet(object)) {
-      for (const element of object)
-        if (hasIdentity(element) && this.names.size <= VALUES_MAX)
-          this.#add(element, `${name}[${nameOfElement(element)}]`, "", depth + 1, { parent: object });
+      for (const [at, element] of entries)
+        if (hasIdentity(element) && Number.isInteger(at) && this.names.size <= VALUES_MAX)
+          this.#add(element, `${name}[${nameOfElement(element, this.startValues)}]`, "", depth + 1, { parent: object });
     } else {
-      for (const [key, value] of types.isMap(object) ? object : dataOf(object))
+      for (const [key, value] of entries)
         if (!hasIdentity(key)) this.#add(value, `${name}.${key}`, "", depth + 1, { parent: object, key: `.${key}` });
     }
   }
@@ -314,15 +327,16 @@ class Program {
     const text = textOf(code);
     if (isNative(text) || this.homes.size >= FUNCTIONS_MAX || this.#fileOf(code).startsWith("node:")) return;
     this.#searchText(code, name, code);
-    this.#add(Object.getPrototypeOf(code), `parent of ${name}`, name, 1, {});
-    for (const [key, method] of methodsOf(code.prototype)) {
+    const { parent, methods, statics, staticMethods } = this.startValues.members.of(code);
+    this.#add(parent, `parent of ${name}`, name, 1, {});
+    for (const [key, method] of methods) {
       const own = this.#name(method, `${name}#${key}`, "");
       this.#route(method, { parent: code, key: `#${key}` });
       if (own && !text.includes(textOf(method))) this.#queueCode(method, () => this.#searchText(method, own, code));
     }
-    for (const [key, value] of dataOf(code))
+    for (const [key, value] of statics)
       if (key[0] !== "~") this.#add(value, `${name}.${key}`, "", 0, { parent: code, key: `.${key}` });
-    for (const [key, method] of methodsOf(code))
+    for (const [key, method] of staticMethods)
       if (this.#name(method, `${name}.${key}`, "")) this.#route(method, { parent: code, key: `.${key}` });
   }
 
@@ -332,33 +346,17 @@ class Program {
     // The game's own packages are never cut off. They count, so that libraries are cut off where quorate 0.6 does it.
     const source = packageOfFile(this.#fileOf(code));
     if (source && ++this.#libraryFunctions > LIBRARY_FUNCTIONS_MAX && !source.isOfGame) return;
-    const home = new Home(code, name, Class);
+    const home = new Home(code, name, Class, this);
     this.homes.set(code, home);
-    const words = wordsIn(home.text);
-    for (const variable of bareWordsIn(home.text)) {
-      const value = scopeWith(home.scopes, variable)?.object[variable];
-      if (types.isWeakMap(value) || types.isWeakSet(value)) home.tables.push(value);
-      // Do not follow the module loader, through which every loaded module is reachable.
-      if (variable !== "require" && variable !== "module") this.#addUsed(value, variable, home, words, 0);
-    }
-  }
-
-  /**
-   * Indexes the value of a variable. If the value is a module, indexes only the exports that the code mentions.
-   *
-   * @param {any} value @param {string} variable @param {Home} user @param {Set<string>} words @param {number} depth
-   */
-  #addUsed(value, variable, user, words, depth) {
-    if (!isModule(value, variable)) return this.#add(value, variable, user.name, 0, { variable, user });
-    this.#name(value, `module ${variable}`, user.name);
-    this.#route(value, { variable, user });
-    if (this.#closed.has(value) || depth > DEPTH_MAX) return;
-    for (const key of Object.getOwnPropertyNames(value).filter((word) => words.has(word))) {
-      try {
-        this.#addUsed(value[key], key === "default" ? `default of ${variable}.` : key, user, words, depth + 1);
-      } catch {
-        // The module has not initialized this export yet.
-      }
+    let closedDepth = Infinity;
+    for (const [variable, value, isModule, depth] of this.startValues.used.of(code)) {
+      if (depth > closedDepth) continue;
+      closedDepth = isModule && this.#closed.has(value) ? depth : Infinity;
+      if (depth === 0 && (types.isWeakMap(value) || types.isWeakSet(value))) home.tables.push(value);
+      const route = { variable, user: home };
+      if (isModule) this.#name(value, `module ${variable}`, name);
+      if (isModule) this.#route(value, route);
+      else this.#add(value, variable, name, 0, route);
     }
   }
 }

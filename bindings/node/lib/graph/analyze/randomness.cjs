@@ -5,7 +5,7 @@
 "use strict";
 
 const { calleeOf, inner, keyOf, storeOf } = require("../reflect/expressions.cjs");
-const { placeOf } = require("./facts.cjs");
+const { placeOf } = require("./function-facts.cjs");
 const { enclosing, isFunction } = require("../reflect/syntax.cjs");
 const { listAt } = require("../reflect/values.cjs");
 
@@ -52,11 +52,11 @@ class Randomness {
   /** The names of the game's own functions and classes. */
   #own;
 
-  /** @param {Pick<import("../serialize/classes.cjs").Classes, "program" | "facts">} classes */
-  constructor({ program, facts }) {
+  /** @param {Pick<import("../serialize/classes.cjs").Classes, "facts">} classes */
+  constructor({ facts }) {
     this.#own = new Set(facts.saved.places);
     const creating = facts.reachedFrom(["constructor", "onCreate"]);
-    for (const home of program.gameHomes)
+    for (const home of facts.homesWith(creating))
       for (const node of home.syntax.nodes) if (creating.has(placeOf(home, node))) this.#read(home, node);
   }
 

@@ -10,12 +10,11 @@ const {
   inner,
   isChecked,
   isDiscarded,
-  keyOf,
   outer,
   storeOf,
   targetOf,
 } = require("../reflect/expressions.cjs");
-const { placeOf } = require("./facts.cjs");
+const { placeOf } = require("./function-facts.cjs");
 const { contains, enclosing, isFunction } = require("../reflect/syntax.cjs");
 const { listAt } = require("../reflect/values.cjs");
 
@@ -40,6 +39,7 @@ const INSPECTS =
 const CONTAINER_METHODS = /^(get|has|set|add|push|String|Number)$/;
 const ALIASES_MAX = 3;
 
+/** @typedef {import("./game-code.cjs").GameCode} GameCode */
 /** @typedef {import("../reflect/home.cjs").Home} Home */
 /** @typedef {import("../reflect/syntax.cjs").Node} Node */
 /**
@@ -159,31 +159,6 @@ function useOf(home, start, depth = 0) {
   };
 }
 
-/** The uses of each property name. They are analyzed on demand, because module data has few of a game's names. */
-class FieldUses {
-  /** @type {Map<string, Array<[Home, Node]>>} */
-  #mentions = new Map();
-  /** @type {Map<string, Use[]>} */
-  #uses = new Map();
-
-  /** @param {string} name @param {Home} home @param {Node} node */
-  add(name, home, node) {
-    listAt(this.#mentions, name).push([home, node]);
-  }
-
-  /** @param {string} name */
-  has(name) {
-    return this.#mentions.has(name);
-  }
-
-  /** @param {string} name */
-  get(name) {
-    const uses = this.#uses.get(name) ?? this.#mentions.get(name)?.map(([home, node]) => useOf(home, node));
-    if (uses) this.#uses.set(name, uses);
-    return uses;
-  }
-}
-
 /** @param {Node} node */
 const isInTest = (node) => enclosing(node, (one) => one.role === "test" || isFunction(one))?.role === "test";
 
@@ -200,11 +175,11 @@ function isLogged(node) {
  *
  * @param {Home} home
  * @param {Node} callee
- * @param {Home[]} homes
+ * @param {GameCode} game
  */
-function isStateful(home, callee, homes) {
+function isStateful(home, callee, game) {
   const Class = home.resolve(callee)?.value;
-  const { syntax } = homes.find(({ code }) => code === Class) ?? {};
+  const { syntax } = game.homeOf(Class) ?? {};
   const changes = (/** @type {Node} */ node) => {
     const store = syntax && storeOf(syntax, node);
     return (
@@ -222,14 +197,14 @@ function isStateful(home, callee, homes) {
  *
  * @param {Home} home
  * @param {Node} expression
- * @param {Home[]} homes
+ * @param {GameCode} game
  * @returns {boolean}
  */
-function isLoaded(home, expression, homes, depth = 0) {
+function isLoaded(home, expression, game, depth = 0) {
   const node = inner(expression);
   const partsAreLoaded = (/** @type {Node[]} */ parts) =>
-    depth < ALIASES_MAX && parts.some((part) => part && isLoaded(home, part, homes, depth + 1));
-  if (node.type === "NewExpression") return !isStateful(home, node.callee, homes) && node.callee.name !== "Date";
+    depth < ALIASES_MAX && parts.some((part) => part && isLoaded(home, part, game, depth + 1));
+  if (node.type === "NewExpression") return !isStateful(home, node.callee, game) && node.callee.name !== "Date";
   if (node.type === "CallExpression") return !["now", "random"].includes(calleeOf(node)) && !TAKES.has(calleeOf(node));
   if (node.type === "ObjectExpression")
     return partsAreLoaded(node.properties.map((/** @type {Node} */ one) => one.value ?? one.argument));
@@ -243,9 +218,9 @@ function isLoaded(home, expression, homes, depth = 0) {
  * Returns whether a function looks something up, and loads it if it is missing.
  *
  * @param {Use[]} uses the uses of a variable within that function
- * @param {Home[]} homes
+ * @param {GameCode} game
  */
-function fillsOnMiss(uses, homes) {
+function fillsOnMiss(uses, game) {
   const mentions = uses.flatMap(({ node, aliases }) => [node, ...aliases]);
   const isFill = (/** @type {Use} */ { home, store, isReplacement }) => {
     const { value, node } = store ?? {};
@@ -262,7 +237,7 @@ function fillsOnMiss(uses, homes) {
     const values = block
       ? home.syntax.within(block).flatMap((one) => (one.operator === "=" ? [one.right] : []))
       : [value];
-    return values.some((one) => isLoaded(home, one, homes));
+    return values.some((one) => isLoaded(home, one, game));
   };
   return uses.some((use) => use.isChecked) && uses.some(isFill) && !uses.some(({ store }) => store?.isUpdate);
 }
@@ -293,52 +268,15 @@ function sparesArguments(home) {
  * function of the game. What it reads then cannot reach its caller.
  *
  * @param {Home} home
- * @param {Set<Function>} gameCode
+ * @param {GameCode} game
  */
-function onlyRecords(home, gameCode) {
+function onlyRecords(home, game) {
   const { root, nodes } = home.syntax;
   const letsOut = (/** @type {Node} */ node) =>
     (node.type === "ReturnStatement" && node.argument) ||
     ["ThisExpression", "ThrowStatement", "YieldExpression"].includes(node.type) ||
-    (node.callee && gameCode.has(home.resolve(node.callee)?.value));
+    (node.callee && game.homeOf(home.resolve(node.callee)?.value));
   return isFunction(root) && !root.expression && !nodes.some(letsOut) && sparesArguments(home);
-}
-
-/**
- * Stops counting the reads of the functions that only record, unless other code reads what they write.
- *
- * @param {Use[][]} variables the uses of each variable
- * @param {Set<Function>} gameCode
- */
-function ignoreRecorders(variables, gameCode) {
-  const users = new Set(variables.flat().map(({ home }) => home));
-  const recorders = new Set([...users].filter((home) => onlyRecords(home, gameCode)));
-  for (let count = Infinity; recorders.size < count; ) {
-    count = recorders.size;
-    for (const uses of variables.filter((all) => all.some(({ isRead, home }) => isRead && !recorders.has(home))))
-      for (const { home, isWrite } of uses) if (isWrite) recorders.delete(home);
-  }
-  for (const use of variables.flat()) if (recorders.has(use.home)) use.isRead = false;
-}
-
-/**
- * Returns whether other code only writes to the instances of a class: it uses no result of their methods, and reads
- * none of their fields.
- *
- * @param {Home} home that of the class
- * @param {string[]} members the names of its fields and methods
- * @param {FieldUses} fields
- * @param {Home[]} homes
- */
-function isWriteOnly(home, members, fields, homes) {
-  const isReadOutside = (/** @type {Use} */ use) => use.home !== home && !use.isOwn && (use.isRead || use.field);
-  const destructures = (/** @type {Home} */ { syntax }) =>
-    syntax.nodes.some((node) => node.parent?.type === "ObjectPattern" && members.includes(String(keyOf(node))));
-  return (
-    sparesArguments(home) &&
-    !members.some((name) => fields.get(name)?.some(isReadOutside)) &&
-    !homes.some((other) => other !== home && destructures(other))
-  );
 }
 
 /**
@@ -346,10 +284,10 @@ function isWriteOnly(home, members, fields, homes) {
  * fails, and "scratch" is overwritten before each use. Anything else is game state, "match".
  *
  * @param {Use[]} uses
- * @param {Home[]} homes
+ * @param {GameCode} game
  * @returns {"log" | "cache" | "scratch" | "match"}
  */
-function purposeOf(uses, homes) {
+function purposeOf(uses, game) {
   /** @type {Map<string, Use[]>} */
   const byFunction = new Map();
   for (const use of uses)
@@ -359,7 +297,7 @@ function purposeOf(uses, homes) {
     own.some(({ store }) => store?.value && isDiscarded(store.node) && contains(store.value, use.node));
   const readers = [...byFunction.values()].filter((own) => own.some((use) => use.isRead && !isSum(use, own)));
   if (readers.length === 0) return "log";
-  const others = readers.filter((own) => !fillsOnMiss(own, homes));
+  const others = readers.filter((own) => !fillsOnMiss(own, game));
   if (others.length < readers.length && others.every((own) => own.some(({ isChecked }) => isChecked))) return "cache";
   return readers.every(([first]) => first.isReset && !isConditional(first.node)) ? "scratch" : "match";
 }
@@ -368,49 +306,4 @@ function purposeOf(uses, homes) {
 const isConditional = (node) =>
   enclosing(node, (one) => isFunction(one) || one.type === "IfStatement")?.type === "IfStatement";
 
-/**
- * Collects the uses of each module variable and static field (`variables`), and of each property name on any object
- * (`fields`).
- *
- * @param {Home[]} homes
- */
-function usesIn(homes) {
-  /** `path` leads from a variable of `home` to the value. @type {Map<unknown, { name: string, first: any, home: Home, path: string[], uses: Use[] }>} */
-  const variables = new Map();
-  const fields = new FieldUses();
-  const gameCode = new Set(homes.map(({ code }) => code));
-  for (const home of homes) {
-    for (const node of home.syntax.nodes.slice(1)) {
-      const key = node.type === "MemberExpression" ? keyOf(node) : undefined;
-      if (key !== undefined) fields.add(key, home, node);
-      if (key === undefined && !(home.syntax.bindings.has(node) && !home.syntax.bindings.get(node))) continue;
-      const holder = key === undefined ? undefined : home.resolve(node.object);
-      const isStatic = holder !== undefined && gameCode.has(holder.value) && key !== "prototype";
-      const found =
-        key === undefined || holder?.isModule
-          ? home.resolve(node)
-          : isStatic && (home.resolve(node) ?? { value: undefined, name: `${holder.name}.${key}`, isModule: false });
-      if (!found || found.isModule || typeof found.value === "function") continue;
-      const identity =
-        typeof found.value === "object" && found.value
-          ? found.value
-          : `${found.name} in ${holder ? "" : home.script.url}`;
-      if (!variables.has(identity))
-        variables.set(identity, {
-          name: found.name,
-          first: found.value,
-          home,
-          path: home.syntax.within(node).flatMap((one) => (one.type === "Identifier" ? [one.name] : [])),
-          uses: [],
-        });
-      variables.get(identity)?.uses.push(useOf(home, node));
-    }
-  }
-  ignoreRecorders(
-    Array.from(variables.values(), ({ uses }) => uses),
-    gameCode,
-  );
-  return { variables: [...variables.values()], fields };
-}
-
-module.exports = { isWriteOnly, purposeOf, usesIn };
+module.exports = { onlyRecords, purposeOf, sparesArguments, useOf };

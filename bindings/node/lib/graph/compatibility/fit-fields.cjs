@@ -219,7 +219,7 @@ function checkNewFields(fit) {
       [object],
       (path) => `${path} lacks the new field '${name}', which its constructor computes from arguments or other fields`,
     );
-  const oldMembers = new Set(fit.before.members);
+  const [oldMembers, oldOwn] = [new Set(fit.before.members), new Set(fit.before.written)];
   const writes = facts.writes.filter(
     ({ place }) => !["constructor", "onCreate"].includes(place) && fit.mayHaveRun.has(place),
   );
@@ -263,10 +263,10 @@ function checkNewFields(fit) {
       )
         fit.report("missing", container, [], () => `the new '${container}' is empty, though ${place} fills it`);
     } else if (
-      write.object &&
-      !write.home.resolve(write.object) &&
+      !(isOwn ? oldOwn.has(`this.${name}`) : oldWritten.has(name)) &&
       (isUpdate || isNeeded(fit, name, place)) &&
-      !(isOwn ? fit.before.written.includes(`this.${name}`) : oldWritten.has(name))
+      write.object &&
+      !write.home.resolve(write.object)
     ) {
       const targets = targetsOf(fit, write);
       // If the code names the class or the holder, and the room has no such object, then nothing lacks the field.
@@ -290,7 +290,8 @@ function tellsNullApart(fit, name) {
   const isStrict = (/** @type {import("../reflect/syntax.cjs").Node} */ node) =>
     keyOf(node) === name &&
     (outer(node).role === "init" || ["===", "!==", "typeof"].includes(outer(node).parent.operator));
-  return isNeeded(fit, name) || fit.reader.classes.program.gameHomes.some(({ syntax }) => syntax.nodes.some(isStrict));
+  const { gameHomes } = fit.reader.classes.program;
+  return isNeeded(fit, name) || gameHomes.some((home) => home.text.includes(name) && home.syntax.nodes.some(isStrict));
 }
 
 /** Returns whether a write assigns the value that the room has there already. @param {Fit} fit @param {Write} write @param {any[]} targets */
@@ -318,6 +319,7 @@ function checkJoins(fit) {
   const { reader, facts, before, holdings } = fit;
   for (const write of facts.joinWrites) {
     const { name, home, isUpdate } = write;
+    if (before.joined.includes(name)) continue;
     const field = name.replace(/\[\]$/, "");
     const reads = [...(facts.reads.get(field) ?? []), ...(name === field ? [] : (facts.reads.get(name) ?? []))];
     const isRead =
@@ -325,7 +327,6 @@ function checkJoins(fit) {
       (!write.object && !write.isOwn) ||
       (name !== field && facts.variables.has(field));
     if (
-      before.joined.includes(name) ||
       !isRead ||
       write.node.type === "VariableDeclarator" ||
       (isUpdate && write.object && home.resolve(write.object)) ||

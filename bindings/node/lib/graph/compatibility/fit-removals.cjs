@@ -14,13 +14,13 @@ const STARTS_TIMER = /^(setTimeout|setInterval|after|every)$/;
 /** @typedef {Pick<import("./fit.cjs").Fit, "facts" | "holdings">} Context */
 
 /** Returns the value that a write assigns, if that is a constant. @param {Write} write @returns {{ value?: any } | undefined} */
-function constantOf(write) {
+function constantOf(write, value = write.value) {
   if (write.isUpdate) return undefined;
-  const node = write.value && inner(write.value);
+  const node = value && inner(value);
   if (!node || node.name === "undefined" || node.operator === "void") return { value: undefined };
   if (node.type !== "UnaryExpression")
     return node.type === "Literal" ? { value: node.value } : write.home.resolve(node);
-  const operand = ["!", "-"].includes(node.operator) ? constantOf({ ...write, value: node.argument }) : undefined;
+  const operand = ["!", "-"].includes(node.operator) ? constantOf(write, node.argument) : undefined;
   return operand && { value: node.operator === "!" ? !operand.value : -operand.value };
 }
 

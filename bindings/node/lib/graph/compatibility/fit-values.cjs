@@ -3,7 +3,7 @@
 "use strict";
 
 const { changedMeanings } = require("../analyze/enum-codes.cjs");
-const { tagOf } = require("../analyze/facts.cjs");
+const { tagOf } = require("../analyze/function-facts.cjs");
 const { FRAMEWORK } = require("../analyze/fields.cjs");
 const { wordsIn } = require("../reflect/source.cjs");
 const { entriesOf, isRecord, savedKindOf, listAt } = require("../reflect/values.cjs");

@@ -2,12 +2,11 @@
 // defined. It provides the source text, the syntax tree, the script, and the package that the code comes from.
 "use strict";
 
-const { types } = require("node:util");
-const { inner, keyOf } = require("./expressions.cjs");
-const { firstScopesOf, scopeWith, scriptOf, sourceOfScript } = require("../../internals/node/inspector.cjs");
+const { FunctionSource, pathOf } = require("./function-source.cjs");
+const { firstScopesOf, scriptOf, sourceOfScript } = require("../../internals/node/inspector.cjs");
+const { remember } = require("./memo.cjs");
 const { packageOfFile } = require("./packages.cjs");
-const { digestOf, textOf } = require("./source.cjs");
-const { Syntax } = require("./syntax.cjs");
+const { lookUp } = require("./start-values.cjs");
 
 /**
  * Above this many variables in one scope, three-letter names may be minified too. Smaller scopes need only two letters.
@@ -59,7 +58,7 @@ function packageOf(code) {
   const own = packageOfFile(url);
   if (own && !own.isOfGame) return own;
   const bundled = packageOfFile(bundledAt(location.scriptId, location.lineNumber) ?? "");
-  return bundled ? { ...bundled, version: `code ${digestOf(textOf(code)).slice(0, 6)}` } : own;
+  return bundled ? { ...bundled, version: `code ${FunctionSource.of(code).digest.slice(0, 6)}` } : own;
 }
 
 /** Returns the library that defines a function, or undefined for the game's own code. @param {Function} code */
@@ -68,30 +67,22 @@ function libraryOf(code) {
   return found?.isOfGame ? undefined : found;
 }
 
-/** Returns whether a value holds the exports of a module. @param {any} value @param {string} variable the name under which it is used */
-const isModule = (value, variable) =>
-  typeof value === "object" &&
-  value !== null &&
-  !types.isProxy(value) &&
-  (types.isModuleNamespaceObject(value) ||
-    Object.hasOwn(value, "__esModule") ||
-    /^import_|_exports\d*$/.test(variable));
+/** Whether each scope has more than `MANY_VARIABLES`. @type {WeakMap<object, boolean>} */
+const areLarge = new WeakMap();
+
+/** @param {import("../../internals/node/inspector.cjs").Scope} scope */
+function isLarge({ object }) {
+  if (!areLarge.has(object)) areLarge.set(object, Object.keys(object).length > MANY_VARIABLES);
+  return areLarge.get(object);
+}
 
 /**
- * What all types of room share of a function: its syntax tree, and the digests of its nodes. A digest depends on
- * `Home.isUnminified`, which each type finds out for itself.
+ * What a home needs of the index that it belongs to.
  *
- * @typedef {{ syntax: Syntax, forms: Map<Node, string>, minifiedForms: Map<Node, string> }} Parsed
+ * @typedef {object} Index
+ * @property {import("./start-values.cjs").StartValues} startValues
+ * @property {(script: import("../../internals/node/inspector.cjs").Script) => boolean} isUnminified
  */
-/** @type {WeakMap<Function, Parsed>} */
-const parsed = new WeakMap();
-
-/** Throws if the function cannot be parsed. @param {Function} code */
-function parseOnce(code) {
-  if (!parsed.has(code))
-    parsed.set(code, { syntax: new Syntax(textOf(code)), forms: new Map(), minifiedForms: new Map() });
-  return /** @type {Parsed} */ (parsed.get(code));
-}
 
 class Home {
   /**
@@ -100,20 +91,24 @@ class Home {
    * @type {Array<WeakMap<object, any> | WeakSet<object>>}
    */
   tables = [];
-  /** Whether its script is known to keep the names that the author gave to variables. */
-  isUnminified = false;
-  /** @type {Syntax | undefined} */
-  #syntax;
+  #index;
   /** @type {number | undefined} */
   #shortMax;
 
-  /** @param {Function} code @param {string} name its name in the index @param {Function} Class the class of `this` in it */
-  constructor(code, name, Class) {
+  /**
+   * @param {Function} code
+   * @param {string} name its name in the index
+   * @param {Function} Class the class of `this` in it
+   * @param {Index} [index]
+   */
+  constructor(code, name, Class, index) {
     const { scopes, location } = firstScopesOf(code);
+    this.#index = index;
     this.code = code;
     this.name = name;
     this.Class = Class;
-    this.text = textOf(code);
+    this.source = FunctionSource.of(code);
+    this.text = this.source.text;
     this.scopes = scopes;
     this.script = scriptOf(location?.scriptId ?? "");
     this.package = packageOf(code);
@@ -122,16 +117,12 @@ class Home {
 
   /** Throws if the text cannot be parsed. */
   get syntax() {
-    return (this.#syntax ??= parseOnce(this.code).syntax);
+    return this.source.syntax;
   }
 
-  /**
-   * Returns whether the code has a parameter or local variable with a long name, which shows that it is not minified.
-   */
-  hasLongLocal() {
-    return [...this.syntax.bindings.values()].some(
-      (binding) => binding && binding.name.length > 3 && ["Parameter", "Variable"].includes(binding.defs[0].type),
-    );
+  /** The length up to which a name may come from a minifier. It is 0 if the script is known to keep the author's names. */
+  get shortMax() {
+    return (this.#shortMax ??= this.#index?.isUnminified(this.script) ? 0 : this.scopes.some(isLarge) ? 3 : 2);
   }
 
   /**
@@ -141,65 +132,36 @@ class Home {
    * @param {string} name
    */
   isStable(name) {
-    if (this.isUnminified) return true;
-    this.#shortMax ??= this.scopes.some(({ object }) => Object.keys(object).length > MANY_VARIABLES) ? 3 : 2;
-    return name.length > this.#shortMax;
+    return this.shortMax === 0 || name.length > this.shortMax;
   }
 
   /**
-   * Returns a cached digest of a node's code that ignores formatting, comments, and local or minified variable names.
+   * Returns a digest of a node's code that ignores formatting, comments, and local or minified variable names.
    *
-   * @param {Node} node
+   * @param {Node} [node] the whole function by default
+   * @returns {string}
    */
-  formOf(node = this.syntax.root) {
-    const forms = parseOnce(this.code)[this.isUnminified ? "forms" : "minifiedForms"];
-    if (!forms.has(node))
-      forms.set(
-        node,
-        this.syntax.formOf(node, (name) => this.isStable(name)),
-      );
-    return String(forms.get(node));
+  formOf(node) {
+    if (!node) return remember(`form ${this.source.digest} ${this.shortMax}`, () => this.formOf(this.syntax.root));
+    const forms = (node.forms ??= {});
+    return (forms[this.shortMax] ??= this.syntax.formOf(node, (name) => this.isStable(name)));
+  }
+
+  /** Returns what a path leads to. In the game's own code, that is its value at the start. @param {import("./function-source.cjs").Path} path */
+  lookUp(path) {
+    const found = this.library ? undefined : this.#index?.startValues.lookups.of(this.code).found;
+    return found?.has(path) ? found.get(path) : lookUp(this.code, path);
   }
 
   /**
-   * Evaluates a reference to a module variable or one of its properties, such as `Phase.Playing`. The only getters that
-   * it calls are those of module exports.
+   * Evaluates a reference to a module variable or one of its properties, such as `Phase.Playing`.
    *
    * @param {Node} expression
-   * @returns {{ value: any, name: string, isModule: boolean } | undefined} `name` leaves out the module
    */
   resolve(expression) {
-    const { syntax } = this;
-    const node = inner(expression);
-    if (node.type === "Identifier") {
-      const binding = syntax.bindings.get(node);
-      if (binding)
-        return binding.defs[0].node === syntax.root && binding.defs[0].type !== "Parameter"
-          ? { value: this.code, name: node.name, isModule: false }
-          : undefined;
-      const scope = scopeWith(this.scopes, node.name);
-      return (
-        scope && {
-          value: scope.object[node.name],
-          name: node.name,
-          isModule: isModule(scope.object[node.name], node.name),
-        }
-      );
-    }
-    const key = node.type === "MemberExpression" ? keyOf(node) : undefined;
-    const holder = key === undefined ? undefined : this.resolve(node.object);
-    if (key === undefined || !holder || Object(holder.value) !== holder.value || types.isProxy(holder.value))
-      return undefined;
-    try {
-      const field = Object.getOwnPropertyDescriptor(holder.value, key);
-      if (!field || (field.get && !holder.isModule)) return undefined;
-      const value = holder.value[key];
-      return { value, name: holder.isModule ? key : `${holder.name}.${key}`, isModule: isModule(value, key) };
-    } catch {
-      // The module has not initialized this export yet.
-      return undefined;
-    }
+    const path = pathOf(this.syntax, expression);
+    return path === undefined ? undefined : this.lookUp(path);
   }
 }
 
-module.exports = { Home, isModule, libraryOf };
+module.exports = { Home, libraryOf };

@@ -92,6 +92,8 @@ class Syntax {
     /** @type {Node} */
     this.root = isWrapped ? (expression.properties ?? expression.body.body)[0] : expression;
     this.#list(this.root);
+    // Whoever holds a node then holds this object too, which `FunctionSource` relies on.
+    this.root.syntax = this;
     // The first two scopes are those of the wrapper.
     for (const scope of /** @type {any[]} */ (scopes.slice(2))) {
       for (const binding of scope.variables) for (const name of binding.identifiers) this.bindings.set(name, binding);

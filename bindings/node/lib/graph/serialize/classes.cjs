@@ -5,12 +5,15 @@
 const { Closures } = require("../analyze/closures.cjs");
 const { Facts } = require("../analyze/facts.cjs");
 const { fieldsOf } = require("../analyze/fields.cjs");
+const { packedFactsOf } = require("../analyze/function-facts.cjs");
 const { FUNCTION } = require("./functions.cjs");
+const { GameCode } = require("../analyze/game-code.cjs");
 const { Home } = require("../reflect/home.cjs");
 const { Identities } = require("../analyze/identity.cjs");
 const { hiddenOf, setPrivate } = require("../../internals/node/inspector.cjs");
 const { KINDS, OBJECT } = require("./kinds.cjs");
 const { Outside } = require("../analyze/module-data.cjs");
+const { usesOf } = require("../analyze/module-variables.cjs");
 const {
   INHERITING_ARRAY,
   INHERITING_OBJECT,
@@ -35,6 +38,26 @@ const { digestOf, isNative, textOf } = require("../reflect/source.cjs");
  */
 /** @typedef {Traits & { kind: Kind, Class: any, isBuiltIn: boolean, isOpaque: boolean }} Info */
 
+/**
+ * Does all that `Classes` needs of one function's syntax tree, so that the tree can be freed.
+ *
+ * @param {Home} home
+ * @param {import("../analyze/program.cjs").Program} program
+ * @param {boolean} hasHooks whether the room saves itself, and so needs only the index
+ */
+function analyzeFunction(home, program, hasHooks) {
+  try {
+    const game = GameCode.of(program);
+    game.keyOf(home);
+    if (hasHooks) return;
+    home.formOf();
+    packedFactsOf(home, game);
+    usesOf(home, game);
+  } catch {
+    // `Classes` meets the same error, and records it.
+  }
+}
+
 class Classes {
   /** @type {WeakMap<object, Info>} */
   #infos = new WeakMap();
@@ -50,9 +73,16 @@ class Classes {
   #facts;
   /** @type {Outside | undefined} */
   #outside;
+  #like;
 
-  /** @param {import("../analyze/program.cjs").Program} program @param {Kind[]} [kinds] kinds beside the built-in ones */
-  constructor(program, kinds = []) {
+  /**
+   * @param {import("../analyze/program.cjs").Program} program
+   * @param {Kind[]} [kinds] kinds beside the built-in ones
+   * @param {Classes} [like] the analysis of the same code and data, whose `facts` and `outside` this one shares
+   */
+  constructor(program, kinds = [], like) {
+    this.#like = like;
+    if (!program.isRead) program.read();
     this.program = program;
     this.closures = new Closures(program);
     this.identities = new Identities(program);
@@ -68,12 +98,12 @@ class Classes {
    * @returns {Facts}
    */
   get facts() {
-    return (this.#facts ??= this.#analyze(() => new Facts(this.program, this.identities)));
+    return (this.#facts ??= this.#analyze(() => this.#like?.facts ?? new Facts(this.program, this.identities)));
   }
 
   /** @returns {Outside} */
   get outside() {
-    return (this.#outside ??= this.#analyze(() => new Outside(this)));
+    return (this.#outside ??= this.#analyze(() => this.#like?.outside ?? new Outside(this)));
   }
 
   /**
@@ -85,7 +115,9 @@ class Classes {
    */
   #analyze(work) {
     try {
-      return work();
+      const result = work();
+      this.program.unreadable ??= this.#like?.program.unreadable;
+      return result;
     } catch (error) {
       this.program.unreadable ??= `has code that quorate cannot analyze: ${/** @type {Error} */ (error).stack}`;
       this.program.gameHomes = [];
@@ -218,4 +250,4 @@ class Classes {
   }
 }
 
-module.exports = { Classes };
+module.exports = { Classes, analyzeFunction };

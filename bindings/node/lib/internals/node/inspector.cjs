@@ -131,23 +131,64 @@ const scopesOf = (callback) => scopesOfEach([callback])[0];
 
 /** @type {WeakMap<Function, ReturnType<typeof scopesOf>>} */
 const inspected = new WeakMap();
+/** The last copy of each script's outermost scope, with its number of variables. @type {Map<string, [Scope, number]>} */
+const outermost = new Map();
 
 /**
- * Like `scopesOf`, but cached: the variables have the values that they had at the first call.
+ * Caches the result of `scopesOf`. V8 makes a copy of a module's scope for each of its functions, which in a bundle
+ * would take more memory than a container has. So equal copies are replaced by one.
+ *
+ * @param {Function} code
+ * @param {ReturnType<typeof scopesOf>} found
+ */
+function noteScopes(code, found) {
+  inspected.set(code, found);
+  const { scopes, location: { scriptId = "" } = {} } = found;
+  if (scopes.length === 0) return;
+  const own = scopes[scopes.length - 1];
+  const names = Object.keys(own.object);
+  const [last, count] = outermost.get(scriptId) ?? [];
+  const isSame = (/** @type {string} */ name) =>
+    last && Object.hasOwn(last.object, name) && Object.is(last.object[name], own.object[name]);
+  if (last && count === names.length && names.every(isSame)) scopes[scopes.length - 1] = last;
+  else outermost.set(scriptId, [own, names.length]);
+}
+
+/**
+ * Like `scopesOf`, but cached: the variables have the values that they had at the first call, or at `refreshScopes`.
  *
  * @param {Function} code
  */
 function firstScopesOf(code) {
-  if (!inspected.has(code)) inspected.set(code, scopesOf(code));
+  if (!inspected.has(code)) noteScopes(code, scopesOf(code));
   return /** @type {ReturnType<typeof scopesOf>} */ (inspected.get(code));
 }
 
-/** Fills the cache of `firstScopesOf` in batches, which is faster. @param {Function[]} functions */
+/** @param {Function} code */
+const isInspected = (code) => inspected.has(code);
+
+/** Fills the cache of `firstScopesOf` for some dozens of functions at once, which is faster. @param {Function[]} functions */
 function inspectEach(functions) {
-  const missing = functions.filter((code) => !inspected.has(code));
-  while (missing.length > 0) {
-    const batch = missing.splice(0, BATCH_MAX);
-    scopesOfEach(batch).forEach((found, at) => inspected.set(batch[at], found));
+  scopesOfEach(functions).forEach((found, at) => noteScopes(functions[at], found));
+}
+
+/** Fills that cache without the inspector. @param {Function} code @param {ReturnType<typeof scopesOf>} found */
+function assumeScopes(code, found) {
+  inspected.set(code, found);
+}
+
+/** Gives the cached scopes of some functions their present values. Each scope is read once. @param {Function[]} functions */
+function refreshScopes(functions) {
+  const seen = new Set();
+  const needed = functions.filter((code) => {
+    const unseen = firstScopesOf(code).scopes.filter((scope) => !seen.has(scope));
+    for (const scope of unseen) seen.add(scope);
+    return unseen.length > 0;
+  });
+  while (needed.length > 0) {
+    const batch = needed.splice(0, BATCH_MAX);
+    for (const [at, { scopes }] of scopesOfEach(batch).entries())
+      firstScopesOf(batch[at]).scopes.forEach(({ object }, depth) => Object.assign(object, scopes[depth]?.object));
   }
 }
 
@@ -165,9 +206,9 @@ const loadedScripts = new Map();
  * @param {() => T} work
  */
 function withDebugger(work) {
-  session?.on("Debugger.scriptParsed", ({ params: { scriptId, url, hash, length = 0 } }) =>
-    loadedScripts.set(scriptId, { url, hash, length }),
-  );
+  session?.on("Debugger.scriptParsed", ({ params: { scriptId, url, hash, length = 0 } }) => {
+    if (!loadedScripts.get(scriptId)?.hash) loadedScripts.set(scriptId, { url, hash, length });
+  });
   post("Debugger.enable", {});
   const result = work();
   post("Debugger.disable", {});
@@ -271,16 +312,19 @@ const startHeapSampling = (samplingInterval) =>
 const sampleHeap = () => post("HeapProfiler.getSamplingProfile", {})?.profile.head;
 
 module.exports = {
+  assumeScopes,
   canInspect,
   firstScopesOf,
   getPrivates,
   scopeWith,
   hiddenOf,
   inspectEach,
+  isInspected,
   listScripts,
   loadedScripts,
   partsOfBound,
   partsOfEachBound,
+  refreshScopes,
   sampleHeap,
   scopesOf,
   scopesOfEach,

@@ -1,0 +1,240 @@
+// Analyzes the code of the movable room types, before the server listens if that is possible.
+//
+// The slow part is to parse the game's functions. `analyze` does that while the process has neither a vote nor the
+// store's lease. A game may still set module variables right after `listen`, so the indexes are checked again before
+// the first room, and built anew from the remembered results if anything has changed.
+//
+// Invariant: room types that reach the same code and data share one analysis.
+"use strict";
+
+const { EventEmitter } = require("node:events");
+const { setImmediate: nextTurn } = require("node:timers/promises");
+const { types } = require("node:util");
+const { AnalysisCache } = require("./analysis-cache.cjs");
+const { watchEmitter } = require("../tasks/async-context.cjs");
+const { receiversIn, watchReceivers } = require("../tasks/callback-this.cjs");
+const { Classes, analyzeFunction } = require("../../graph/serialize/classes.cjs");
+const { forgetOffered } = require("../../graph/reflect/memo.cjs");
+const { Program } = require("../../graph/analyze/program.cjs");
+const { roomKinds } = require("../save/serializers.cjs");
+const { Shape } = require("../state/shape.cjs");
+const { digestOf, methodsOf } = require("../../graph/reflect/source.cjs");
+const { StartValues } = require("../../graph/reflect/start-values.cjs");
+const { hasIdentity } = require("../../graph/reflect/values.cjs");
+const { warnOnce } = require("../../warnings.cjs");
+
+/** How long the analysis may block the event loop. */
+const SLICE_MS = 50;
+/** With fewer characters of code, a game is analyzed sooner than its results could be fetched. */
+const CACHED_LENGTH_MIN = 20_000;
+
+/** @typedef {{ name: string, Class: any, plan: import("./room-types.cjs").Plan, defaults: object }} Type */
+/**
+ * The room types whose indexes would differ only in the class that `movable` has returned.
+ *
+ * @typedef {object} Group
+ * @property {Type} type the first of them
+ * @property {unknown[]} roots
+ * @property {Classes} [early] its analysis from before the server listened
+ * @property {Map<Function, Classes>} classes the analyses in use, that of `type` first
+ */
+
+/** @param {any} Class */
+const usesHooks = ({ prototype }) => Boolean(prototype.onCacheRoom || prototype.onRestoreRoom);
+
+/** Returns what decides the index of a type. @param {Type} type */
+const rootsOf = ({ Class, plan, defaults }) => [
+  Class === plan.Movable ? plan.Game : Class,
+  plan.State,
+  ...plan.classes,
+  ...Object.entries(defaults).flatMap((option) => (hasIdentity(option[1]) ? option : [])),
+];
+
+class Analyses {
+  /** @type {Group[]} */
+  #groups = [];
+  /** What the early analyses have read, until the start is over. @type {StartValues | undefined} */
+  #startValues;
+  /** Whether `#startValues` were compared with the game's variables after the server began to listen. */
+  #areChecked = false;
+  /** @type {AnalysisCache | undefined} */
+  #cache;
+  #analyzing = Promise.resolve();
+  #sliceEnd = 0;
+
+  /** @param {import("../fleet.cjs").Fleet} fleet @param {() => Type[]} all */
+  constructor(fleet, all) {
+    this.fleet = fleet;
+    this.all = all;
+  }
+
+  /** @param {Type} type */
+  #groupOf(type) {
+    const roots = rootsOf(type);
+    const isAlike = (/** @type {Group} */ one) =>
+      one.roots.length === roots.length && one.roots.every((root, at) => root === roots[at]);
+    const known = this.#groups.find(isAlike);
+    return known ?? this.#groups[this.#groups.push({ type, roots, classes: new Map() }) - 1];
+  }
+
+  async #pause() {
+    if (performance.now() < this.#sliceEnd) return;
+    await nextTurn();
+    this.#sliceEnd = performance.now() + SLICE_MS;
+  }
+
+  /** Drops the early analyses if the game has changed what they have read. */
+  #reread() {
+    const current = this.#startValues?.reread() ?? new StartValues();
+    if (current !== this.#startValues) for (const group of this.#groups) group.early = undefined;
+    return (this.#startValues = current);
+  }
+
+  /** Analyzes the types that are defined by now. It changes nothing of the game's. */
+  analyze() {
+    return (this.#analyzing = this.#analyzing.catch(() => {}).then(() => this.#analyzeAll()));
+  }
+
+  async #analyzeAll() {
+    // The game may be about to define more types.
+    await nextTurn();
+    const startValues = this.#reread();
+    /** @type {Map<Group, Program>} */
+    const programs = new Map();
+    for (const group of new Set(this.all().map((type) => this.#groupOf(type)))) {
+      if (!group.early && group.classes.size === 0) programs.set(group, this.#index(group.type, startValues));
+      await this.#pause();
+    }
+    await this.#loadCache([...programs.values()]);
+    for (const [group, program] of programs) {
+      const hasHooks = usesHooks(group.type.Class);
+      for (const home of program.gameHomes) {
+        analyzeFunction(home, program, hasHooks);
+        if (performance.now() >= this.#sliceEnd) await this.#pause();
+        if (this.fleet.isLeaving) return;
+      }
+      const classes = new Classes(program, roomKinds(this.fleet.internals));
+      // Both fill the remembered results.
+      if (!hasHooks && classes.outside) receiversIn(program, this.fleet.internals.core.Room);
+      if (startValues === this.#startValues) group.early = classes;
+    }
+    if (programs.size > 0) this.#cache?.saveToFile();
+  }
+
+  /** @param {Program[]} programs */
+  async #loadCache(programs) {
+    const homes = new Map(programs.flatMap(({ gameHomes }) => gameHomes.map(({ code, text }) => [code, text.length])));
+    if (this.#cache || [...homes.values()].reduce((sum, length) => sum + length, 0) < CACHED_LENGTH_MIN) return;
+    const names = [...new Set(this.all().map(({ name }) => name))].sort();
+    this.#cache = new AnalysisCache(this.fleet.presence.handle.shared, digestOf(names.join()));
+    await this.#cache.load();
+  }
+
+  /** Completes the analysis once the server listens. A room that arrives would otherwise be paused for it. */
+  async complete() {
+    await this.analyze();
+    this.#areChecked = true;
+    try {
+      for (const type of this.fleet.isLeaving ? [] : this.all()) {
+        this.firstLike(type);
+        await this.#pause();
+      }
+    } finally {
+      [this.#startValues, this.#areChecked] = [undefined, false];
+    }
+    const cache = this.#cache;
+    this.#cache = undefined;
+    (cache?.saveToStore() ?? Promise.resolve()).then(forgetOffered);
+  }
+
+  /**
+   * Returns the analysis of the first type that is like `type`. The first call notes the module data that rooms start
+   * with, and wraps the emitters and methods that the index has.
+   *
+   * @param {Type} type
+   * @returns {Classes}
+   */
+  firstLike(type) {
+    const group = this.#groupOf(type);
+    const known = group.classes.get(group.type.Class);
+    if (known) return known;
+    const startValues = this.#startValues && !this.#areChecked ? this.#reread() : this.#startValues;
+    const { early } = group;
+    const classes = early ?? new Classes(this.#index(group.type, startValues), roomKinds(this.fleet.internals));
+    for (const value of classes.program.names.keys())
+      if (value !== process && !types.isProxy(value) && value instanceof EventEmitter) watchEmitter(value);
+    if (!usesHooks(type.Class)) this.#watchModules(type, classes, early !== undefined);
+    group.early = undefined;
+    group.classes.set(group.type.Class, classes);
+    return classes;
+  }
+
+  /** Returns the analysis of the code that a room type can reach. @param {Type} type */
+  classesOf(type) {
+    const first = this.firstLike(type);
+    const { classes } = this.#groupOf(type);
+    if (!classes.has(type.Class)) {
+      const own = new Classes(this.#index(type, first.program.startValues), roomKinds(this.fleet.internals), first);
+      if (!usesHooks(type.Class)) watchReceivers(own.program, this.fleet.internals.core.Room);
+      classes.set(type.Class, own);
+    }
+    return /** @type {Classes} */ (classes.get(type.Class));
+  }
+
+  /** @param {Type} type @param {Classes} classes @param {boolean} isEarly */
+  #watchModules({ name, plan }, { program, outside }, isEarly) {
+    watchReceivers(program, this.fleet.internals.core.Room);
+    if (isEarly) outside.restart();
+    outside.isOwnId = (key) =>
+      [...this.fleet.matches.values()].some(
+        ({ hasHooks, room, seats }) => !hasHooks && (room.roomId === key || seats.all.has(key)),
+      );
+    for (const counter of [...outside.counters].filter((one) => !plan.leaveOut.has(one)))
+      warnOnce(
+        "QUORATE_MODULE_COUNTER",
+        `the room '${name}' takes numbers from '${counter}', a variable of a module. Each process counts for itself, so they can repeat after a move. Count in a field of the room, or name the variable in 'leaveOut'`,
+      );
+  }
+
+  /** @param {Type} type @param {StartValues | undefined} startValues */
+  #index({ Class, plan, defaults }, startValues) {
+    const { core, schema, trees } = this.fleet.internals;
+    const wrappers = methodsOf(plan.Movable.prototype).map(([name, method]) => [`method ${name}`, method]);
+    const shared = Object.entries({
+      matchMaker: core.matchMaker,
+      presence: this.fleet.presence,
+      driver: this.fleet.driver,
+      logger: core.logger,
+      server: this.fleet.server,
+    });
+    // Identify `plan.Game` and `Class` by role and not by name, because another release of the game may rename them.
+    const roles = ["the class of the room", "the movable class"];
+    const named = [plan.Game, Class, ...Shape.of(trees, plan.State).classes.map(([one]) => one), ...plan.classes].map(
+      (one, at) => [one.name || "nameless", one, roles[at] ?? ""],
+    );
+    const options = Object.entries(defaults).map(([key, value]) => [`option ${key}`, value]);
+    const library = [
+      core,
+      schema,
+      ...Object.values(core),
+      ...Object.values(schema),
+      ...Object.values(require("../../../index.cjs")),
+      ...this.fleet.exported,
+    ];
+    const closed = [
+      ...library.filter((one) => !(one?.prototype instanceof core.Room)),
+      ...this.all().map((type) => type.plan.Movable),
+      ...[...wrappers, ...shared].map(([, value]) => value),
+    ];
+    const isRoomData = (/** @type {any} */ value) => value instanceof core.Room || schema.$changes in value;
+    return new Program(
+      /** @type {Array<[string, unknown, string?]>} */ ([...shared, ...wrappers, ...named, ...options]),
+      closed,
+      isRoomData,
+      (value) => value instanceof core.Room,
+      startValues,
+    );
+  }
+}
+
+module.exports = { Analyses, usesHooks };
