@@ -7,7 +7,7 @@
 
 const { isOutage, warnOfWrite } = require("./client/bookkeeping.cjs");
 const { noteDriver, noteRemoval } = require("./lobby.cjs");
-const { lineInUse, meetColyseus, promiseForColyseus, searchOfJoin, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
+const { bootingMatchMaker, interceptBoot, lineInUse, meetColyseus, promiseForColyseus, searchOfJoin, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
 const { Phases } = require("./matchmaking/outage-retries.cjs");
 const { checkRoomId, fieldOf } = require("./matchmaking/room-id.cjs");
 const { Search, isPlainText } = require("./matchmaking/search.cjs");
@@ -80,8 +80,13 @@ class ClusterDriver {
 
   /** Resolves when the node is in sync. Colyseus 0.15 and 0.16 know no `boot`: there the first calls wait instead. */
   async boot() {
+    // A second call is the game's own, which needs the cluster.
+    if (this.booted) this.handle.shared?.servers?.noteCall();
     this.booted = true;
     meetColyseus();
+    const { starting } = this.handle.shared ?? {};
+    const matchMaker = starting?.canHold && bootingMatchMaker(this);
+    if (matchMaker && interceptBoot(matchMaker, () => starting.noteListen())) starting.hold();
     if (this.handle.shared?.isGone) await this.handle.rejoin();
     // Colyseus calls this as soon as a server is defined, whether or not it will ever listen.
     const ready = this.handle.shared?.servers?.inBackground(() => this.handle.ready()) ?? this.handle.ready();

@@ -17,6 +17,7 @@ const { NativeNode } = require("./native.cjs");
 const { checkProject } = require("./process/projects.cjs");
 const { ServerReport } = require("./hosting/server-report.cjs");
 const { shutdown } = require("./process/shutdown.cjs");
+const { Start } = require("./hosting/start.cjs");
 const { FleetVariables } = require("./process/variables.cjs");
 const { warn } = require("./warnings.cjs");
 
@@ -120,6 +121,7 @@ class Shared {
     /** The values with which the node has begun. `undefined` until then. */
     this.variables = undefined;
     this.isUsed = false;
+    this.starting = new Start(this);
     // ES modules run their imports first, so `dotenv.config()` often runs after this line, but in the same tick.
     Promise.resolve(this.replacing).then(() => this.begin(given));
     this.privateRedis = undefined;
@@ -154,7 +156,7 @@ class Shared {
   begin(given) {
     this.servers.restart();
     this.variables = new FleetVariables();
-    this.native.begin?.(JSON.stringify(context(given)));
+    this.native.begin?.(JSON.stringify({ ...context(given), isStarting: this.starting.isHeld }));
     // A replaced node has left by now.
     this.endExitWatch?.();
     this.endExitWatch = this.native.isShared ? shutdown.leaveAtExit(this.native) : undefined;

@@ -7,7 +7,6 @@
 
 const { AsyncLocalStorage } = require("node:async_hooks");
 const { randomUUID } = require("node:crypto");
-const { beforeListen } = require("../internals/node/http.cjs");
 const { callingFile } = require("../internals/node/stack.cjs");
 const { Aside } = require("../hosting/store-hand-over.cjs");
 const { survey } = require("../client/claim.cjs");
@@ -20,6 +19,7 @@ const { Health } = require("../hosting/health.cjs");
 const { LOCAL } = require("../local/claims.cjs");
 const { Node } = require("../node.cjs");
 const { ServerReport } = require("../hosting/server-report.cjs");
+const { shutdown } = require("../process/shutdown.cjs");
 const { outside } = require("./tasks/scopes.cjs");
 const { guardJoins } = require("./matchmaker/joins.cjs");
 const { redirectJoins } = require("./routing/redirect-joins.cjs");
@@ -93,6 +93,8 @@ class Fleet {
   /** Whether this process has defined a movable room itself. */
   hostsMovable = false;
   #stopWatchingForSaves = () => {};
+  /** The work between the call of `listen` and the opening of the port. @type {Promise<void> | undefined} */
+  #preparing;
   /** The last step of the start, from when the server listens until it has shut down. @type {Promise<unknown> | undefined} */
   #started;
   /**
@@ -172,8 +174,9 @@ class Fleet {
     this.node = /** @type {any} */ (new Node(presence));
     this.aside = Aside.of(presence.handle.shared);
     const servers = ServerReport.of(presence.handle.shared);
-    this.serverState = servers.add();
-    internals.onWaitForBoot(server, (isListen) => (isListen ? this.serverState.noteListening() : servers.noteCall()));
+    presence.handle.shared.starting?.manage();
+    this.serverState = servers.add(() => outside(() => this.machinery?.beforeListen()));
+    internals.onWaitForBoot(server, (isListen) => (isListen ? this.#prepareToListen() : servers.noteCall()));
     copyStateFrames(internals);
     this.survey = new Survey((names, tailLength) => survey(presence.handle.shared, names, tailLength));
     /** @type {Processes} */
@@ -261,6 +264,18 @@ class Fleet {
     return (this.machinery ??= new (require("./machinery.cjs").Machinery)(this));
   }
 
+  /** Analyzes the game's code, and only then lets the node ask for a vote and for the store's lease. */
+  #prepareToListen() {
+    return (this.#preparing ??= outside(async () => {
+      // After the port has opened, the analysis is completed, and a failure is reported.
+      await this.machinery?.beforeListen().catch(() => {});
+      // The process is about to exit, and must not open its port.
+      if (this.isLeaving && shutdown.hasSignal) await new Promise(() => {});
+      this.serverState.noteListening();
+      await this.presence.handle.shared.starting?.finish();
+    }));
+  }
+
   /** Starts the machinery in a server that listens already, and tells the other processes. */
   #startMachineryLate() {
     if (!this.#started) return;
@@ -302,7 +317,6 @@ class Fleet {
     redirectJoins(this, http);
     const state = () => (this.isLeaving ? "leaving" : this.starting ? "joining" : "ready");
     new Health(this.presence.handle, state).serveOn(http);
-    beforeListen(http, () => this.machinery?.beforeListen());
     http.on("listening", () => {
       checkDeploy(this.presence.handle);
       this.#started = undefined;

@@ -11,14 +11,29 @@ const REPORT_EVERY_MS = 2_000;
 
 /** What one server is doing. */
 class ServerState {
-  /** A worker may get its connections from the primary process, and never listen. */
-  isListening = cluster.isWorker;
   players = 0;
   #report;
+  #prepare;
+  #isPreparing = false;
 
-  /** @param {ServerReport} report */
-  constructor(report) {
+  /** @param {ServerReport} report @param {() => Promise<unknown> | undefined} [prepare] */
+  constructor(report, prepare) {
     this.#report = report;
+    this.#prepare = prepare;
+    /** A worker may get its connections from the primary process, and never listen. */
+    this.isListening = cluster.isWorker && !prepare;
+  }
+
+  /** Returns whether the server has done what it can do without the cluster. The first call begins that work. */
+  isPrepared() {
+    const prepare = this.#prepare;
+    this.#prepare = undefined;
+    const end = () => {
+      this.#isPreparing = false;
+      this.#report.update();
+    };
+    if (prepare?.()?.then(end, end)) this.#isPreparing = true;
+    return !this.#isPreparing;
   }
 
   noteListening() {
@@ -74,9 +89,9 @@ class ServerReport {
     this.shared = shared;
   }
 
-  /** Begins to report a server. */
-  add() {
-    const server = new ServerState(this);
+  /** Begins to report a server. @param {() => Promise<unknown> | undefined} [prepare] its work before it asks for the lease */
+  add(prepare) {
+    const server = new ServerState(this, prepare);
     this.#servers.add(server);
     this.restart();
     return server;
@@ -90,7 +105,9 @@ class ServerReport {
 
   /** Notes a call that needs the cluster. Whether the game awaits it cannot be seen, so it counts from then on. */
   noteCall() {
-    if (this.#hasGameWaited || this.#isOwnCall) return;
+    if (this.#isOwnCall) return;
+    this.shared.starting?.noteCall();
+    if (this.#hasGameWaited) return;
     this.#hasGameWaited = true;
     this.update();
   }
@@ -129,7 +146,8 @@ class ServerReport {
     const servers = [...this.#servers];
     if (servers.some(({ players }) => players > 0)) return "playing";
     if (servers.some(({ isListening }) => isListening)) return "listening";
-    return this.#hasGameWaited ? "waiting" : "starting";
+    if (!this.#hasGameWaited || !servers.every((server) => server.isPrepared())) return "starting";
+    return cluster.isWorker ? "listening" : "waiting";
   }
 }
 

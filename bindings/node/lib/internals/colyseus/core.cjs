@@ -5,6 +5,7 @@
 
 const { checkFeatures, missingOfColyseus } = require("./check.cjs");
 const { QuorateError } = require("../../error.cjs");
+const { interceptBoot } = require("./matchmaker.cjs");
 const { postpone, restart } = require("../node/timers.cjs");
 const { Trees } = require("./schema.cjs");
 
@@ -150,27 +151,22 @@ class Internals {
   }
 
   /**
-   * Calls `notify` whenever code begins to wait for the matchmaker's boot, and thus for the cluster.
+   * Calls `notify` whenever code begins to wait for the matchmaker's boot, and thus for the cluster. That code also
+   * waits for the result.
    *
    * @param {any} server
-   * @param {(isListen: boolean) => void} notify `isListen` says that `listen` has come so far. Before that, it runs the
-   *   game's `beforeListen` and connects to its database, either of which may hang.
+   * @param {(isListen: boolean) => Promise<unknown> | void} notify `isListen` says that `listen` has come so far. Before
+   *   that, it runs the game's `beforeListen` and connects to its database, either of which may hang.
    */
   onWaitForBoot(server, notify) {
-    const { onReady } = this.core.matchMaker;
+    let isServerless = false;
     // `listen` stores the port just before it waits.
-    const isListen = () => server.port !== undefined;
-    // `await` does not call the `then` of a native promise, so such a wait could not be seen.
-    if (isListen() || !onReady || onReady instanceof Promise) return notify(true);
-    const { then } = onReady;
-    onReady.then = (/** @type {unknown[]} */ ...words) => {
-      notify(isListen());
-      return then.apply(onReady, words);
-    };
+    const isListen = () => isServerless || server.port !== undefined;
+    if (isListen() || !interceptBoot(this.core.matchMaker, () => notify(isListen()))) return void notify(true);
     const { serverless } = server;
     if (!serverless) return;
     server.serverless = () => {
-      notify(true);
+      isServerless = true;
       return serverless.call(server);
     };
   }

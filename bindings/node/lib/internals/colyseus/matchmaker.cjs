@@ -23,6 +23,7 @@ const LINES = ["0.15", "0.16", "0.17", "0.18"];
 const LINES_WITH_WORDS = ["0.15", "0.16"];
 const CORE_FILE = /@colyseus[\\/]core[\\/]/;
 const MATCHMAKER_FILE = /@colyseus[\\/]core[\\/]\w+[\\/]MatchMaker\./;
+const SERVER_FILE = /@colyseus[\\/]core[\\/]\w+[\\/]Server\./;
 const LOBBY_FILE = /@colyseus[\\/]core[\\/]\w+[\\/]matchmaker[\\/]Lobby\./;
 const FRAMES_MAX = 18;
 /**
@@ -169,6 +170,44 @@ function callingColyseus() {
   return { file, pathOf, load };
 }
 
+/**
+ * Calls `notify` whenever code begins to wait for a matchmaker's boot, as `listen` does. That code also waits for the
+ * result. Returns false if such a wait cannot be seen.
+ *
+ * @param {any} matchMaker
+ * @param {() => Promise<unknown> | void} notify
+ */
+function interceptBoot({ onReady }, notify) {
+  // `await` does not call the `then` of a native promise.
+  if (!onReady || onReady instanceof Promise) return false;
+  const { then } = onReady;
+  onReady.then = (/** @type {unknown[]} */ ...words) => {
+    const goOn = () => then.apply(onReady, words);
+    return notify()?.then(goOn, goOn) ?? goOn();
+  };
+  return true;
+}
+
+/**
+ * Returns the matchmaker that boots `driver` for a new server, unless it cannot be loaded at once. `import` would be too late for
+ * a `listen` right after the server's constructor.
+ *
+ * @param {object} driver
+ */
+function bootingMatchMaker(driver) {
+  const { file, pathOf } = callingColyseus() ?? {};
+  if (!file || !pathOf || !callingFiles().some((one) => SERVER_FILE.test(one))) return undefined;
+  try {
+    const load = createRequire(file);
+    // A loader such as tsx would compile a second copy.
+    if (file.endsWith(".mjs") && (".mjs" in load.extensions || ".ts" in load.extensions)) return undefined;
+    const matchMaker = load(pathOf("MatchMaker"));
+    return matchMaker.driver === driver ? matchMaker : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
 /** @typedef {{ matchMaker: any, RegisteredHandler: any, source: string }} Modules `source` is that of the matchmaker. */
 
 /** Loads the matchmaker of the calling Colyseus, unless that is bundled or a loader refuses. @returns {Promise<Modules | undefined>} */
@@ -261,6 +300,8 @@ module.exports = {
   lineInUse,
   loadColyseus,
   meetColyseus,
+  bootingMatchMaker,
+  interceptBoot,
   promiseForColyseus,
   searchOfJoin,
   throwWithStatus,

@@ -21,12 +21,4 @@ function interceptRequests(http, handle) {
   });
 }
 
-/** Calls `prepare` before the port opens. @param {import("node:http").Server} http @param {() => void} prepare */
-function beforeListen(http, prepare) {
-  intercept(http, "listen", (words, listen) => {
-    prepare();
-    return listen(...words);
-  });
-}
-
-module.exports = { beforeListen, interceptRequests };
+module.exports = { interceptRequests };

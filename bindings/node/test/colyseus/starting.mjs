@@ -1,0 +1,59 @@
+// A Colyseus server with much code, which listens when its parent says so. KIND=classes uses only the presence and the
+// driver. It runs the functions that its parent sends, and ends when its parent does.
+import { createRequire } from "node:module";
+
+const require = createRequire(new URL("../../examples/colyseus/package.json", import.meta.url));
+const { Room, Server, defineRoom, matchMaker } = require("@colyseus/core");
+const { WebSocketTransport } = require("@colyseus/ws-transport");
+const own = (file) => require(require.resolve("quorate").replace(/index\.cjs$/, file));
+
+const counts = { parsed: 0, indexes: 0 };
+for (const [file, name, count] of [
+  ["lib/graph/reflect/syntax.cjs", "Syntax", "parsed"],
+  ["lib/graph/analyze/program.cjs", "Program", "indexes"],
+]) {
+  const exported = own(file);
+  exported[name] = new Proxy(exported[name], { construct: (Class, words) => (counts[count]++, new Class(...words)) });
+}
+const { ClusterDriver, ClusterPresence, Node } = require("quorate");
+const { defineServer, movable } = require("quorate/colyseus");
+const rules = require(process.env.RULES);
+
+let scores;
+
+class Zone extends Room {
+  gold = 0;
+
+  onCreate() {
+    this.onMessage("add", (client) => {
+      rules[0](this);
+      scores?.push(this.gold);
+      client.send("added", { gold: this.gold, rank: scores?.length });
+    });
+  }
+}
+
+const options = JSON.parse(process.argv[2]);
+const presence = new ClusterPresence(options);
+const given = { greet: false, presence, driver: new ClusterDriver(presence), transport: new WebSocketTransport() };
+const rooms = Array.from({ length: 30 }, (_, map) => [`zone${map}`, { map }]);
+const server =
+  process.env.KIND === "classes"
+    ? new Server(given)
+    : defineServer({
+        ...given,
+        rooms: Object.fromEntries(rooms.map(([name, defaults]) => [name, defineRoom(movable(Zone), defaults)])),
+      });
+const context = { counts, matchMaker, node: new Node(presence), presence, require };
+
+const calls = {
+  run: (source, ...args) => (0, eval)(`(${source})`)(context, ...args),
+  /** Returns the port, and how many functions were parsed when `listen` resolved. */
+  async listen() {
+    await server.listen(0, "127.0.0.1");
+    if (process.env.SETS_LATE) scores = [];
+    return { port: server.transport.server.address().port, parsed: counts.parsed };
+  },
+};
+process.on("message", async ({ call, name, args }) => process.send({ call, value: await calls[name](...args) }));
+process.on("disconnect", () => process.exit(0));
