@@ -84,7 +84,8 @@ pub(super) fn fresh() -> impl Iterator<Item = Job> {
             84..99 => plan(format!("store-{seed}")),
             99 => plan(format!("overload-{seed}")),
             100..104 => plan(format!("drains-{seed}")),
-            _ => plan(platform::plan_name(seed)),
+            _ if seed.is_multiple_of(4) => plan(platform::Family::Starts.plan_name(seed)),
+            _ => plan(platform::Family::Usual.plan_name(seed)),
         }
     })
 }

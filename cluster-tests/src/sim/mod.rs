@@ -66,7 +66,8 @@ pub struct SeedArgs {
     /// Run this scenario file instead of a seed
     #[arg(long, value_name = "FILE", conflicts_with = "seed")]
     scenario: Option<PathBuf>,
-    /// A plan instead: `seed-N`, `order-N`, `overload-N`, `deploys-N`, `drains-N`, `platform-N` or a name
+    /// A plan instead: `seed-N`, `order-N`, `overload-N`, `deploys-N`, `drains-N`, `platform-N`, `starts-N`,
+    /// `late-analysis-N` or a name
     #[arg(long, conflicts_with_all = ["seed", "scenario", "fleet"])]
     plan: Option<String>,
 }

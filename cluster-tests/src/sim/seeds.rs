@@ -83,6 +83,12 @@ pub struct SimArgs {
     /// A game with a store on a hosting platform, with deploys, crashes, previews and bad keys
     #[arg(long, conflicts_with_all = ["scenarios", "fleet", "restarts", "light", "seconds"])]
     platform: bool,
+    /// With --platform: games that need long to start, on a share of a core
+    #[arg(long, requires = "platform")]
+    starts: bool,
+    /// With --starts: plant a game that analyzes its code only once its node is ready
+    #[arg(long, requires = "starts")]
+    late_analysis: bool,
     /// Light nodes in every seed; with --restarts --scenarios, the named plans that have them
     #[arg(long)]
     light: bool,
@@ -122,7 +128,12 @@ impl SimArgs {
         } else if self.failed {
             Box::new(job::read_failed()?.into_iter())
         } else if self.platform {
-            Box::new(seeds.map(move |seed| Job::Plan { name: platform::plan_name(seed), is_light }))
+            let family = match (self.starts, self.late_analysis) {
+                (false, _) => platform::Family::Usual,
+                (true, false) => platform::Family::Starts,
+                (true, true) => platform::Family::LateAnalysis,
+            };
+            Box::new(seeds.map(move |seed| Job::Plan { name: family.plan_name(seed), is_light }))
         } else if self.restarts {
             let names = self.plan_names(seeds).into_iter();
             Box::new(names.map(move |name| Job::Plan { name, is_light }))

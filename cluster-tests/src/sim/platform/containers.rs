@@ -10,6 +10,7 @@ use std::time::Duration;
 use quorate::bucket::Bucket;
 use quorate::host::MemoryHost;
 use quorate::node::config::Url;
+use quorate::node::hold_start;
 use quorate::node::status::State;
 use quorate::storage::Survival;
 use quorate::transport::Secret;
@@ -162,11 +163,13 @@ impl World {
         let witnesses = self.invariants.witnesses();
         let rng_seed = self.rng.bytes();
         node_log::set_current_host(self.now, number);
+        let is_held = self.habits.holds_node();
         let Container { host, locks, .. } = &mut container;
         host.start_with(&self.network, locks, self.now, rng_seed, &witnesses, async |parts| {
             let folder = folder.join("meet");
             let start = rendezvous::assemble_with_store(&folder, &url, config, parts, bucket);
-            match Variables::new(variables).scope(start).await {
+            let start = Variables::new(variables).scope(start);
+            match if is_held { hold_start(start).await } else { start.await } {
                 Ok(node) => Ok((node, None)),
                 Err(error) => Err(Failure::new(format!("n{number} does not start: {error}"))),
             }
@@ -230,7 +233,10 @@ impl World {
             if self.platform.restart_keeps != Keeps::Nothing {
                 new.host.address = old.host.address;
             }
-            if self.platform.restart_keeps == Keeps::Machine {
+            if self.platform.restart_keeps == Keeps::Kernel {
+                fs::remove_dir_all(self.folder(&old))?;
+            }
+            if matches!(self.platform.restart_keeps, Keeps::Kernel | Keeps::Machine) {
                 new.machine = old.machine;
                 new.locks = old.locks;
             }
@@ -239,9 +245,19 @@ impl World {
         Ok(())
     }
 
+    /// Returns `true` for a container of a later release that must not have disturbed anyone yet.
+    pub(super) fn is_only_starting(&self, container: &Container) -> bool {
+        self.habits.analysis.is_some()
+            && container.rollout.number > self.live.number
+            && container.game.as_ref().is_none_or(|it| self.now < it.booted_at)
+    }
+
     fn record_kill(&mut self, killed: &Container) {
         if killed.game.as_ref().is_some_and(Game::has_joined) {
             self.ledger.allow_loss(self.now, Duration::ZERO);
+        }
+        if self.is_only_starting(killed) {
+            return;
         }
         // One of several may only be cut off, so the fault lasts for as long as DNS lists it.
         let has_peers = self.platform.provider.has_name() && self.running().next().is_some();

@@ -127,7 +127,8 @@ impl World {
     fn deploy(&mut self, release: Option<usize>) -> Outcome {
         let start = self.now;
         let rollout = self.roll_out(release, None);
-        let is_late = |it: &Self| it.now > start.max(it.faults_end) + DEPLOY_TIMEOUT;
+        let timeout = DEPLOY_TIMEOUT + self.habits.analysis.map_or(Duration::ZERO, |it| it.time);
+        let is_late = |it: &Self| it.now > start.max(it.faults_end) + timeout;
         self.wait_until(WAIT_MAX, |it| it.passes(rollout) || is_late(it))?;
         ensure(self.passes(rollout), || format!("a good release is never ready: {rollout:?}"))?;
         self.switch_to(rollout)
@@ -135,7 +136,8 @@ impl World {
 
     fn deploy_flaw(&mut self, flaw: Flaw) -> Outcome {
         let rollout = self.roll_out(None, Some(flaw));
-        let patience = seconds(&mut self.rng, 15, 30);
+        let patience = seconds(&mut self.rng, 15, 30)
+            + self.habits.analysis.map_or(Duration::ZERO, |it| it.time);
         if !self.wait_until(patience, |it| it.passes(rollout))? {
             // Platforms wait for minutes, so players must get in beside a release that stays up.
             if !matches!(flaw, Flaw::Crashes(_)) {

@@ -1,4 +1,4 @@
-//! A game server, which treats its node as `bindings/node/lib/aside.cjs` does.
+//! A game server, which treats its node as `bindings/node/lib/hosting` does.
 //!
 //! Invariant: it sends no write before its node has been ready, or once it has saved its rooms.
 
@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate::node::{ServerState, Stance};
 use tokio::sync::watch;
 
-use super::plan::{Flaw, Habits, Startup};
+use super::plan::{Analysis, Flaw, Habits, Startup};
 use crate::sim::host::Host;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
@@ -22,7 +22,14 @@ const HALT_MAX: Duration = Duration::from_secs(5);
 pub(super) struct Game {
     habits: Habits,
     flaw: Option<Flaw>,
+    /// When it could serve, if its node were ready.
     pub(super) booted_at: Duration,
+    /// When it wants to listen, or to call the cluster.
+    loaded_at: Duration,
+    /// The time of an analysis that it does once its node is ready.
+    late_analysis: Option<Duration>,
+    /// Whether the node has let it open its port.
+    is_admitted: Arc<AtomicBool>,
     pub(super) blocked_until: Duration,
     /// When the node's status has last said that it is ready.
     pub(super) ready_at: Option<Duration>,
@@ -53,10 +60,15 @@ impl Game {
             node.ready().await;
             flag.store(true, Ordering::Relaxed);
         });
+        let late_analysis = habits.analysis.filter(|it| it.is_late).map(|it| it.time);
+        let booted_at = now + habits.start_time();
         let mut game = Self {
             habits,
             flaw,
-            booted_at: now + habits.boot_time,
+            booted_at,
+            loaded_at: booted_at - late_analysis.unwrap_or_default(),
+            late_analysis,
+            is_admitted: Arc::new(AtomicBool::new(!habits.holds_node())),
             blocked_until: Duration::ZERO,
             ready_at: None,
             has_joined,
@@ -82,6 +94,8 @@ impl Game {
     fn answers(&self, now: Duration) -> bool {
         matches!(self.state, ServerState::Listening | ServerState::Playing)
             && (self.habits.startup == Startup::Independent || self.has_joined())
+            && self.is_admitted.load(Ordering::Relaxed)
+            && self.late_analysis.is_none()
             && now >= self.blocked_until
             && !self.is_stopping
     }
@@ -134,6 +148,9 @@ impl Game {
             host.leave();
         }
         let state = self.advance(now);
+        if state == ServerState::Listening {
+            self.listen(host, now);
+        }
         self.report(host, state, now);
         let writes = state == ServerState::Playing && now >= self.next_write;
         if writes {
@@ -142,8 +159,28 @@ impl Game {
         writes
     }
 
+    fn listen(&mut self, host: &Host, now: Duration) {
+        let has_joined = self.has_joined();
+        if let Some(time) = self.late_analysis.take_if(|_| has_joined) {
+            self.blocked_until = now + time;
+        }
+        if self.state != ServerState::Listening && !self.is_admitted.load(Ordering::Relaxed) {
+            let is_admitted = Arc::clone(&self.is_admitted);
+            host.spawn(|node| async move {
+                node.finish_start().await;
+                is_admitted.store(true, Ordering::Relaxed);
+            });
+        }
+    }
+
+    /// Returns `true` if the start has used up the container's share of the present 100 ms.
+    pub(super) fn is_throttled(&self, now: Duration) -> bool {
+        let is_over = |it: Analysis| now.subsec_millis() % 100 >= it.quota.next_multiple_of(10);
+        now < self.booted_at && self.habits.analysis.is_some_and(is_over)
+    }
+
     fn advance(&mut self, now: Duration) -> ServerState {
-        if now < self.booted_at {
+        if now < self.loaded_at {
             ServerState::Starting
         } else if self.habits.startup == Startup::WaitsBeforeListen && !self.has_joined() {
             ServerState::Waiting

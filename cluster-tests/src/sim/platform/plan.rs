@@ -32,6 +32,8 @@ pub(super) enum Listing {
 pub(super) enum Keeps {
     Nothing,
     Address,
+    /// The address, the host name and the kernel, as in a pod of Kubernetes.
+    Kernel,
     /// The address, the host name, the kernel and the files.
     Machine,
 }
@@ -127,17 +129,41 @@ pub(super) struct Platform {
     pub(super) request_time: Duration,
 }
 
+/// The work that a game with movable rooms does before it can take one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Analysis {
+    /// The container's share of a core, in percent.
+    pub(super) quota: u32,
+    /// How long the work takes with that share.
+    pub(super) time: Duration,
+    /// Whether it is done only once the node is ready, which is a planted fault.
+    pub(super) is_late: bool,
+}
+
 /// How the game and its players behave.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Habits {
     pub(super) startup: Startup,
     /// From the node's start until the game wants to listen.
     pub(super) boot_time: Duration,
+    pub(super) analysis: Option<Analysis>,
     /// How long it takes to save the rooms.
     pub(super) save_time: Duration,
     pub(super) arrival_interval: Duration,
     /// How long a player stays connected.
     pub(super) stay: Duration,
+}
+
+impl Habits {
+    /// Returns the time from the node's start until the game could serve.
+    pub(super) fn start_time(&self) -> Duration {
+        self.boot_time + self.analysis.map_or(Duration::ZERO, |it| it.time)
+    }
+
+    /// Returns `true` if the game holds its node back while it starts.
+    pub(super) fn holds_node(&self) -> bool {
+        self.analysis.is_some_and(|it| !it.is_late)
+    }
 }
 
 #[derive(Debug)]
@@ -168,6 +194,7 @@ impl Plan {
         let habits = Habits {
             startup: one_of(rng, [Independent, Independent, WaitsInListen, WaitsBeforeListen]),
             boot_time: up_to(rng, [0, 1, 6]),
+            analysis: None,
             save_time: up_to(rng, [0, 1, 3]),
             arrival_interval: seconds(rng, 1, 4),
             stay: Duration::from_secs(one_of(rng, [0, 15, 3_600, 3_600])),
@@ -186,6 +213,22 @@ impl Plan {
             events.extend(odds(rng, 50).then_some(Event::Settle));
         }
         Self { platform, habits, events }
+    }
+
+    /// Makes the game a large one on a small container, and begins with an event for its start.
+    pub(super) fn slow_down_starts(&mut self, rng: &mut Rng, is_late: bool) {
+        let quota = one_of(rng, [10, 10, 25, 50, 100]);
+        let time = seconds(rng, 1, 5) * 100 / quota;
+        self.habits.analysis = Some(Analysis { quota, time, is_late });
+        if self.habits.startup == Startup::Independent {
+            self.habits.startup = Startup::WaitsInListen;
+        }
+        if odds(rng, 40) {
+            self.platform.restart_keeps = Keeps::Kernel;
+        }
+        let death = Flaw::Crashes(rng.between(Duration::ZERO, time));
+        let first = one_of(rng, [Event::Deploy, Event::BadDeploy(death), Event::Crash]);
+        self.events.splice(0..0, [Event::Wait(seconds(rng, 1, 8)), first, Event::Settle]);
     }
 }
 

@@ -181,7 +181,8 @@ impl World {
     pub(super) fn check_waiting(&mut self) -> Outcome {
         let now = self.now;
         let sound = self.of_rollout(self.live).filter(|it| self.is_sound(it)).count();
-        let has_others = self.running().any(|it| it.rollout != self.live);
+        let has_others =
+            self.running().any(|it| it.rollout != self.live && !self.is_only_starting(it));
         // A new dyno counts only once the old one has ended.
         if sound < self.platform.size || has_others && self.platform.provider == Provider::Heroku {
             self.players.sound_since = now;

@@ -221,6 +221,10 @@ impl World {
         self.network.advance_to(self.now);
         for (number, container) in &mut self.containers {
             node_log::set_current_host(self.now, *number);
+            if let Some(game) = container.game.as_ref().filter(|_| self.habits.analysis.is_some()) {
+                let is_paused = self.now <= container.paused_until || game.is_throttled(self.now);
+                container.host.pause(is_paused);
+            }
             container.host.step_by(TICK);
         }
         let hosts = self.containers.values().map(|it| it.host.view()).collect();
