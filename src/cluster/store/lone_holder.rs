@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::LAPSE_TIME;
 use super::head::{Head, Hold};
 use super::shared::FleetStore;
+use crate::base::ids::NodeId;
 use crate::base::task::spawn_blocking;
 use crate::disk::locks::{KernelLocks, LockMark};
 use crate::disk::object_store::Location;
@@ -28,11 +29,13 @@ pub(crate) struct Solitude {
     shared_at: Option<Instant>,
     /// The mark of the writes that the store has not confirmed. A failing store must not extend it.
     unconfirmed: Option<LockMark>,
+    /// The last holder whose end was not proven at the first look.
+    seen_alive: Option<NodeId>,
 }
 
 impl Default for Solitude {
     fn default() -> Self {
-        Self { shared_at: Some(Instant::now()), unconfirmed: None }
+        Self { shared_at: Some(Instant::now()), unconfirmed: None, seen_alive: None }
     }
 }
 
@@ -55,7 +58,7 @@ impl FleetStore {
 
     /// Notes that this node has begun a tenure, which voids all earlier permits.
     pub(crate) fn record_take(&self) {
-        *self.solitude.lock() = Solitude { shared_at: None, unconfirmed: None };
+        *self.solitude.lock() = Solitude { shared_at: None, ..Solitude::default() };
     }
 
     /// Notes that the store has confirmed `head`, so that no earlier write can land any more.
@@ -93,7 +96,7 @@ impl FleetStore {
             let locks = Arc::clone(&self.locks);
             let folder = folder_of(address);
             let place = self.place();
-            spawn_blocking(move || locks.lock().hold(node, place, folder.as_deref()))
+            spawn_blocking(move || locks.lock().hold(node, &place, folder.as_deref()))
                 .await
                 .ok()??
         } else {
@@ -107,14 +110,19 @@ impl FleetStore {
     }
 
     /// Returns `true` if the writer of `head` has ended, and no other node can serve on its permit.
+    ///
+    /// A process that has run beside that holder does not take its place early. The holder may be
+    /// restarted with its journal, which has more than the store.
     pub(super) async fn has_holder_ended(&self, address: &str, head: &Head) -> bool {
         let replica = &self.replica;
         let is_current = |mark: &LockMark| {
             head.hold == Hold::Held
                 && head.leader.is_some_and(|(_, writer)| writer == mark.node)
                 && mark.node != replica.node
+                && self.solitude.lock().seen_alive != Some(mark.node)
         };
         let Some(mark) = head.mark.clone().filter(is_current) else { return false };
+        let holder = mark.node;
         let age = if replica.links.host.is_real() {
             let folder = folder_of(address);
             let place = self.place();
@@ -123,6 +131,9 @@ impl FleetStore {
         } else {
             replica.links.host.simulated_age_at_end(&mark, replica.clock.now())
         };
+        if age.is_none() {
+            self.solitude.lock().seen_alive = Some(holder);
+        }
         age.is_some_and(|age| age < MARK_TIME)
     }
 }

@@ -34,6 +34,7 @@ pub(crate) use self::linux::KernelLocks;
 #[cfg(target_os = "linux")]
 mod linux {
     use std::fs::{self, File, OpenOptions};
+    use std::net::{Ipv4Addr, UdpSocket};
     use std::os::linux::net::SocketAddrExt;
     use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
     use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -44,6 +45,12 @@ mod linux {
     use super::{Duration, LockMark, NodeId, Path};
 
     const FILE_NAME: &str = ".holder";
+    /// An address that is reserved for documentation.
+    const UNUSED_ADDRESS: (Ipv4Addr, u16) = (Ipv4Addr::new(192, 0, 2, 1), 9);
+    /// ext4, XFS, Btrfs, ZFS, F2FS, tmpfs and overlayfs. Another machine may share any other file
+    /// system without sharing its locks.
+    const LOCAL_FILE_SYSTEMS: [i128; 7] =
+        [0xef53, 0x5846_5342, 0x9123_683e, 0x2fc1_2fc1, 0xf2f5_2010, 0x0102_1994, 0x794c_7630];
 
     /// The locks of this process. They are released when this is dropped.
     #[derive(Debug, Default)]
@@ -58,8 +65,13 @@ mod linux {
         Some(offsets.split_whitespace().fold(boot, |all, word| all + " " + word))
     }
 
-    fn namespace() -> Option<u64> {
-        fs::metadata("/proc/thread-self/ns/net").ok().map(|it| it.ino())
+    /// Adds the address of the default route to `place`, which may name only the loopback address.
+    fn namespace(place: &str) -> Option<(u64, String)> {
+        let inode = fs::metadata("/proc/thread-self/ns/net").ok()?.ino();
+        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+        // This sends nothing.
+        let own = socket.connect(UNUSED_ADDRESS).and_then(|()| socket.local_addr());
+        Some((inode, own.map_or_else(|_| place.to_owned(), |it| format!("{place} {}", it.ip()))))
     }
 
     fn uptime() -> Option<Duration> {
@@ -75,6 +87,8 @@ mod linux {
     }
 
     fn lock_in(folder: &Path) -> Option<File> {
+        let kind = rustix::fs::statfs(folder).ok()?.f_type;
+        LOCAL_FILE_SYSTEMS.contains(&kind.into()).then_some(())?;
         let mut options = OpenOptions::new();
         let options = options.read(true).write(true).create(true).truncate(false).mode(0o600);
         options.open(folder.join(FILE_NAME)).ok().filter(|file| file.try_lock().is_ok())
@@ -89,13 +103,13 @@ mod linux {
         pub(crate) fn hold(
             &mut self,
             node: NodeId,
-            place: String,
+            place: &str,
             folder: Option<&Path>,
         ) -> Option<LockMark> {
             let kernel = kernel()?;
             self.socket = self.socket.take().or_else(|| bind(node));
             self.file = self.file.take().or_else(|| lock_in(folder?));
-            let namespace = namespace().filter(|_| self.socket.is_some()).map(|it| (it, place));
+            let namespace = namespace(place).filter(|_| self.socket.is_some());
             let file = self.file.as_ref().and_then(identity);
             let has_lock = namespace.is_some() || file.is_some();
             has_lock.then_some(LockMark { node, kernel, namespace, file, uptime: uptime()? })
@@ -108,8 +122,7 @@ mod linux {
             folder: Option<&Path>,
         ) -> Option<Duration> {
             kernel().filter(|it| *it == mark.kernel)?;
-            let is_same_namespace =
-                namespace().is_some_and(|it| Some((it, place.to_owned())) == mark.namespace);
+            let is_same_namespace = mark.namespace.is_some() && namespace(place) == mark.namespace;
             let is_file_free = |file: File| {
                 identity(&file).is_some_and(|it| Some(it) == mark.file)
                     && file.try_lock_shared().is_ok()
@@ -133,9 +146,11 @@ mod linux {
         fn only_the_release_of_the_same_lock_under_the_same_kernel_is_proof() {
             let folder = tempfile::tempdir().unwrap();
             let other_folder = tempfile::tempdir().unwrap();
-            drop(lock_in(other_folder.path()).unwrap());
+            if lock_in(other_folder.path()).is_none() {
+                return println!("left out: the temporary folder is on no local file system");
+            }
             let mut locks = KernelLocks::default();
-            let mark = locks.hold(node(), "pod".to_owned(), Some(folder.path())).unwrap();
+            let mark = locks.hold(node(), "pod", Some(folder.path())).unwrap();
             let in_pod = LockMark { file: None, ..mark.clone() };
             let on_volume = LockMark { namespace: Some((0, "pod".to_owned())), ..mark.clone() };
             let elsewhere = LockMark { kernel: "another".to_owned(), ..mark.clone() };
@@ -166,7 +181,7 @@ pub(crate) struct KernelLocks;
 #[cfg(not(target_os = "linux"))]
 impl KernelLocks {
     #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "as on Linux")]
-    pub(crate) fn hold(&mut self, _: NodeId, _: String, _: Option<&Path>) -> Option<LockMark> {
+    pub(crate) fn hold(&mut self, _: NodeId, _: &str, _: Option<&Path>) -> Option<LockMark> {
         None
     }
 
