@@ -19,6 +19,7 @@ pub(in crate::node) async fn admit(node: &Node) {
     let start = &node.0.start;
     let machine = node.0.fleet.machine.as_ref();
     if start.was_held {
+        start.has_caught_up.store(true, Ordering::SeqCst);
         // The wait may be long, and this node may get the only copy meanwhile.
         if let Some(machine) = machine {
             machine.admit(node).await;

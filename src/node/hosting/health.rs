@@ -77,6 +77,10 @@ impl Node {
         if self.is_aside() && !self.is_leaving() {
             return Health("not ready: another instance has taken over");
         }
-        self.0.readiness.judge(self.node_status().state)
+        let state = self.node_status().state;
+        if state == State::Ready && self.is_game_starting() {
+            return Health("not ready: the game is starting");
+        }
+        self.0.readiness.judge(state)
     }
 }

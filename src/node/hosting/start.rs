@@ -33,6 +33,10 @@ pub(in crate::node) struct Start {
     pub(in crate::node) was_held: bool,
     /// Whether the node has become ready without the usual wait for a vote.
     pub(in crate::node) owes_wait: AtomicBool,
+    /// Whether a node that was held back has caught up with its cluster.
+    pub(in crate::node) has_caught_up: AtomicBool,
+    /// Whether [`Node::finish_start`] was called and has yet to return.
+    is_finishing: AtomicBool,
 }
 
 impl Start {
@@ -40,7 +44,8 @@ impl Start {
     pub(in crate::node) fn of_this_task() -> Self {
         let was_held = IS_HELD.try_with(|()| ()).is_ok();
         let stage = watch::Sender::new(if was_held { Stage::Held } else { Stage::Done });
-        Self { stage, was_held, owes_wait: AtomicBool::default() }
+        let [owes_wait, has_caught_up, is_finishing] = Default::default();
+        Self { stage, was_held, owes_wait, has_caught_up, is_finishing }
     }
 
     pub(in crate::node) fn stage(&self) -> Stage {
@@ -66,6 +71,12 @@ impl Node {
         });
     }
 
+    /// Returns `true` until a game that holds its node back may open its port.
+    pub(crate) fn is_game_starting(&self) -> bool {
+        let start = &self.0.start;
+        start.stage() != Stage::Done || start.is_finishing.load(Ordering::SeqCst)
+    }
+
     /// Lets a node that is held back become ready, because its game cannot start without that.
     #[doc(hidden)]
     pub fn need_cluster(&self) {
@@ -77,6 +88,7 @@ impl Node {
     #[doc(hidden)]
     #[must_use]
     pub fn finish_start(&self) -> BoxFuture<'_, ()> {
+        self.0.start.is_finishing.store(self.0.start.stage() != Stage::Done, Ordering::SeqCst);
         self.advance_start(Stage::Done);
         let admitted = async {
             self.ready().await;
@@ -84,6 +96,7 @@ impl Node {
                 fleet::await_vote(self).await;
                 self.0.start.owes_wait.store(false, Ordering::SeqCst);
             }
+            self.0.start.is_finishing.store(false, Ordering::SeqCst);
         };
         Box::pin(async {
             tokio::select! {

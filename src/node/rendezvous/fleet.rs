@@ -9,6 +9,7 @@
 
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -166,6 +167,9 @@ async fn persist_wait(node: Node, copies: StoredCopies, mut waited: Duration) ->
             () = node.ends() => return Ok(()),
             () = node.ready() => return copies.dir.set_waited(None),
             () = tokio::time::sleep(WAIT_INTERVAL) => waited = waited.saturating_add(WAIT_INTERVAL),
+        }
+        if node.0.start.has_caught_up.load(Ordering::SeqCst) {
+            return copies.dir.set_waited(None);
         }
         if copies.refresh() {
             copies.dir.set_waited(Some(waited))?;

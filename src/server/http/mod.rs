@@ -55,6 +55,10 @@ use crate::server::migration::Bridge;
 trait StatusSource: Send + Sync {
     fn node(&self) -> NodeStatus;
     fn extended(&self, with_members: bool) -> ExtendedStatus;
+
+    fn is_game_starting(&self) -> bool {
+        false
+    }
 }
 
 impl StatusSource for Node {
@@ -64,6 +68,10 @@ impl StatusSource for Node {
 
     fn extended(&self, with_members: bool) -> ExtendedStatus {
         self.extended_status(with_members)
+    }
+
+    fn is_game_starting(&self) -> bool {
+        self.is_game_starting()
     }
 }
 
@@ -209,6 +217,9 @@ async fn healthz() -> &'static str {
 async fn readyz(State(source): State<Arc<dyn StatusSource>>) -> Response {
     let node = source.node();
     if node.state == status::State::Ready {
+        if source.is_game_starting() {
+            return (StatusCode::SERVICE_UNAVAILABLE, "the game is starting\n").into_response();
+        }
         return "ok\n".into_response();
     }
     let reason = node.reason.unwrap_or_else(|| format!("{:?}", node.state).to_lowercase());
