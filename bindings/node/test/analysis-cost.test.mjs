@@ -146,3 +146,16 @@ export class Game { tick() { return [${filler.map((_, at) => `rule${at}`)}, hidd
   const { values } = new (newProcess().Program)([["Game", Game]]);
   assert.deepEqual([values.get("secret"), values.get("other")], [{ name: "secret" }, { name: "other" }]);
 });
+
+test("a variable that is declared after the first analysis is found by the next", async (t) => {
+  const { Program } = newProcess();
+  const index = (Game, startValues) => new Program([["Game", Game]], [], undefined, undefined, startValues);
+  globalThis.index = index;
+  t.after(() => delete globalThis.index);
+  const { Game, early } = await load(`export class Game { tick() { return [late, known]; } }
+const known = {};
+export const early = index(Game);
+const late = { name: "late" };`);
+  assert.ok(early.values.has("known"));
+  assert.deepEqual(index(Game, early.startValues.reread()).values.get("late"), { name: "late" });
+});

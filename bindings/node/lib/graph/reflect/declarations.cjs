@@ -53,6 +53,13 @@ function declarationsIn(source) {
   return depth === 0 ? found : [];
 }
 
+/**
+ * The functions that a scan has found. `module` is the same object for those that share their scope.
+ *
+ * @type {WeakMap<Function, { module: object, location: import("../../internals/node/inspector.cjs").Location }>}
+ */
+const declared = new WeakMap();
+
 /** Notes the scope and the location of the functions that are declared beside `sample`. @param {Function} sample */
 function noteDeclarations(sample) {
   const { scopes, location: { scriptId = "" } = {} } = firstScopesOf(sample);
@@ -66,7 +73,7 @@ function noteDeclarations(sample) {
     // A class may have a scope of its own.
     const text = typeof value === "function" && !isInspected(value) ? textOf(value) : "class";
     if (!text.startsWith("class") && source.startsWith(text, start))
-      assumeScopes(value, { scopes, location: { scriptId, lineNumber, columnNumber: start - lineStart } });
+      declared.set(value, { module: scopes[0], location: { scriptId, lineNumber, columnNumber: start - lineStart } });
   }
 }
 
@@ -91,8 +98,19 @@ function countCopy(code) {
 
 /** Fills the cache of `firstScopesOf`. @param {Function[]} functions */
 function inspectAll(functions) {
+  /** The present scopes of each scanned module. @type {Map<object, ReturnType<typeof firstScopesOf>["scopes"]>} */
+  const present = new Map();
+  const inspectDeclared = (/** @type {Function} */ code) => {
+    const { module, location } = declared.get(code) ?? {};
+    if (!module || isInspected(code)) return;
+    const scopes = present.get(module);
+    if (scopes) assumeScopes(code, { scopes, location });
+    else present.set(module, firstScopesOf(code).scopes);
+  };
   for (let at = 0; at < functions.length; at += BATCH) {
-    const batch = functions.slice(at, at + BATCH).filter((code) => !isInspected(code));
+    const some = functions.slice(at, at + BATCH);
+    some.forEach(inspectDeclared);
+    const batch = some.filter((code) => !isInspected(code));
     inspectEach(batch);
     batch.forEach(countCopy);
   }

@@ -134,6 +134,18 @@ const inspected = new WeakMap();
 /** The last copy of each script's outermost scope, with its number of variables. @type {Map<string, [Scope, number]>} */
 const outermost = new Map();
 
+/** Makes the variables whose declarations have yet to run `undefined`. V8 throws when they are read. @param {Scope} scope */
+function fillUndeclared({ object }) {
+  for (const name of Object.keys(object)) {
+    try {
+      void object[name];
+    } catch {
+      delete object[name];
+      object[name] = undefined;
+    }
+  }
+}
+
 /**
  * Caches the result of `scopesOf`. V8 makes a copy of a module's scope for each of its functions, which in a bundle
  * would take more memory than a container has. So equal copies are replaced by one.
@@ -145,6 +157,7 @@ function noteScopes(code, found) {
   inspected.set(code, found);
   const { scopes, location: { scriptId = "" } = {} } = found;
   if (scopes.length === 0) return;
+  scopes.forEach(fillUndeclared);
   const own = scopes[scopes.length - 1];
   const names = Object.keys(own.object);
   const [last, count] = outermost.get(scriptId) ?? [];
@@ -187,8 +200,10 @@ function refreshScopes(functions) {
   });
   while (needed.length > 0) {
     const batch = needed.splice(0, BATCH_MAX);
-    for (const [at, { scopes }] of scopesOfEach(batch).entries())
+    for (const [at, { scopes }] of scopesOfEach(batch).entries()) {
+      scopes.forEach(fillUndeclared);
       firstScopesOf(batch[at]).scopes.forEach(({ object }, depth) => Object.assign(object, scopes[depth]?.object));
+    }
   }
 }
 
