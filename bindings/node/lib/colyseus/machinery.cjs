@@ -74,7 +74,7 @@ class Machinery {
 
   /** Does the slow part of the analysis, so that this process can take rooms as soon as it listens. */
   async beforeListen() {
-    if (this.fleet.takesRooms && this.fleet.hostsMovable) await this.types.analyses.analyze();
+    if (this.fleet.takesRooms && this.fleet.hostsMovable) await this.types.analyses.prepare();
   }
 
   /** Starts what must run before this process announces its room types. A further call starts what is missing. */

@@ -1,6 +1,6 @@
 // Analyzes the code of the movable room types, before the server listens if that is possible.
 //
-// The slow part is to parse the game's functions. `analyze` does that while the process has neither a vote nor the
+// The slow part is to parse the game's functions. `prepare` does that while the process has neither a vote nor the
 // store's lease. A game may still set module variables right after `listen`, so the indexes are checked again before
 // the first room, and built anew from the remembered results if anything has changed.
 //
@@ -10,10 +10,12 @@
 const { EventEmitter } = require("node:events");
 const { setImmediate: nextTurn } = require("node:timers/promises");
 const { types } = require("node:util");
+const { getHeapStatistics } = require("node:v8");
 const { AnalysisCache } = require("./analysis-cache.cjs");
 const { watchEmitter } = require("../tasks/async-context.cjs");
 const { receiversIn, watchReceivers } = require("../tasks/callback-this.cjs");
 const { Classes, analyzeFunction } = require("../../graph/serialize/classes.cjs");
+const { collectGarbage } = require("../../internals/node/inspector.cjs");
 const { forgetOffered } = require("../../graph/reflect/memo.cjs");
 const { Program } = require("../../graph/analyze/program.cjs");
 const { roomKinds } = require("../save/serializers.cjs");
@@ -21,12 +23,16 @@ const { Shape } = require("../state/shape.cjs");
 const { digestOf, methodsOf } = require("../../graph/reflect/source.cjs");
 const { StartValues } = require("../../graph/reflect/start-values.cjs");
 const { hasIdentity } = require("../../graph/reflect/values.cjs");
+const { within } = require("../wait.cjs");
 const { warnOnce } = require("../../warnings.cjs");
 
 /** How long the analysis may block the event loop. */
 const SLICE_MS = 50;
 /** With fewer characters of code, a game is analyzed sooner than its results could be fetched. */
 const CACHED_LENGTH_MIN = 20_000;
+/** An analysis that enlarges the heap by more than this factor is followed by a collection of its garbage. */
+const GROWTH_MAX = 1.5;
+const COLLECTION_WAIT_MS = 5_000;
 
 /** @typedef {{ name: string, Class: any, plan: import("./room-types.cjs").Plan, defaults: object }} Type */
 /**
@@ -90,8 +96,15 @@ class Analyses {
     return (this.#startValues = current);
   }
 
-  /** Analyzes the types that are defined by now. It changes nothing of the game's. */
-  analyze() {
+  /** Analyzes the types that are defined by now, while no player waits. It changes nothing of the game's. */
+  async prepare() {
+    const before = getHeapStatistics().used_heap_size;
+    await this.#analyze();
+    // V8 would keep the enlarged heap for as long as the process is busy, and the first rooms would add to it.
+    if (getHeapStatistics().used_heap_size > before * GROWTH_MAX) await within(collectGarbage(), COLLECTION_WAIT_MS);
+  }
+
+  #analyze() {
     return (this.#analyzing = this.#analyzing.catch(() => {}).then(() => this.#analyzeAll()));
   }
 
@@ -132,7 +145,7 @@ class Analyses {
 
   /** Completes the analysis once the server listens. A room that arrives would otherwise be paused for it. */
   async complete() {
-    await this.analyze();
+    await this.#analyze();
     this.#areChecked = true;
     try {
       for (const type of this.fleet.isLeaving ? [] : this.all()) {

@@ -8,7 +8,7 @@
 const { deflateRawSync, inflateRawSync } = require("node:zlib");
 const { codesOf } = require("./enum-codes.cjs");
 const { storeOf } = require("../reflect/expressions.cjs");
-const { factsOf, tagIn, tagOf } = require("./function-facts.cjs");
+const { packedFactsOf, tagIn, tagOf } = require("./function-facts.cjs");
 const { GameCode } = require("./game-code.cjs");
 const { digestOf } = require("../reflect/source.cjs");
 const { isRecord, kindOf, listAt } = require("../reflect/values.cjs");
@@ -18,6 +18,7 @@ const CONSTANT_RECORDS_MAX = 200;
 const FACTS_BYTES_MAX = 64 * 1024 * 1024;
 
 /** @typedef {import("../reflect/home.cjs").Home} Home */
+/** @typedef {import("./function-facts.cjs").FunctionFacts} FunctionFacts */
 /**
  * @typedef {object} SavedFacts
  * @property {string[]} names the names of all fields that the code mentions
@@ -98,8 +99,8 @@ class Facts {
   #mentions = new Map();
   /** @type {Map<string, string[]>} */
   #tagsByUse = new Map();
-  /** @type {Array<[Home, import("./function-facts.cjs").FunctionFacts]>} */
-  #functions;
+  /** Each function's facts, as JSON. @type {Array<[Home, string]>} */
+  #packed;
   // Only the comparison with another release needs these.
   /** @type {Write[] | undefined} */
   #writes;
@@ -109,11 +110,13 @@ class Facts {
   #firstValues;
   /** @type {Set<string> | undefined} */
   #variables;
+  /** @type {string[][] | undefined} */
+  #needs;
 
   /** @param {import("./program.cjs").Program} program @param {import("./identity.cjs").Identities} identities */
   constructor(program, identities) {
     const game = GameCode.of(program);
-    this.#functions = game.homes.map((home) => [home, factsOf(home, game)]);
+    this.#packed = game.homes.map((home) => [home, packedFactsOf(home, game).json]);
     /** @type {SavedFacts} */
     const saved = {
       names: [],
@@ -126,11 +129,18 @@ class Facts {
       places: [],
       forms: [],
       callbacks: [],
-      codes: codesOf(program, identities, this.#functions),
+      codes: codesOf(
+        program,
+        identities,
+        Array.from(this.#functions(), ([home, { codes }]) => [home, { codes }]),
+      ),
       libraries: [],
     };
     this.saved = saved;
-    for (const [, facts] of this.#functions) {
+    const keys = /** @type {const} */ (["names", "written", "members", "kinds", "forms", "callbacks"]);
+    const found = keys.map(() => new Set());
+    for (const [, facts] of this.#functions()) {
+      for (const [at, key] of keys.entries()) for (const one of facts[key]) found[at].add(one);
       for (const record of facts.records) saved.records.push(record);
       for (const [tag, use] of facts.tags) this.#noteTag(tag, use);
       for (const [place, words] of facts.mentions) listAt(this.#mentions, place).push(...words);
@@ -145,11 +155,7 @@ class Facts {
     saved.libraries = [
       ...new Map(libraries.filter(({ version }) => /^\d/.test(version)).map(({ name, version }) => [name, version])),
     ];
-    for (const key of /** @type {const} */ (["names", "written", "members", "kinds", "forms", "callbacks"])) {
-      const all = new Set(saved[key]);
-      for (const [, facts] of this.#functions) for (const one of facts[key]) all.add(one);
-      saved[key] = [...all].sort();
-    }
+    for (const [at, key] of keys.entries()) saved[key] = [...new Set([...saved[key], ...found[at]])].sort();
     for (const key of /** @type {const} */ (["joined", "tags"])) saved[key] = [...new Set(saved[key])].sort();
     this.written = new Set(saved.written);
     // The digest covers only what quorate 0.5 had, so that an upgrade of quorate does not look like a new release.
@@ -163,9 +169,19 @@ class Facts {
     return JSON.parse(inflateRawSync(bytes, { maxOutputLength: FACTS_BYTES_MAX }).toString());
   }
 
+  /** Unpacks one function's facts at a time. @returns {Generator<[Home, FunctionFacts]>} */
+  *#functions() {
+    for (const [home, json] of this.#packed) yield [home, JSON.parse(json)];
+  }
+
+  /** @template T @param {(entry: [Home, FunctionFacts]) => T[]} pick */
+  #collect(pick) {
+    return Array.from(this.#functions(), pick).flat();
+  }
+
   /** @param {(place: string) => boolean} isWanted */
   #writesIn(isWanted) {
-    return this.#functions.flatMap(([home, { writes }]) =>
+    return this.#collect(([home, { writes }]) =>
       writes.filter(([, , place]) => isWanted(place)).map((write) => new Write(home, write)),
     );
   }
@@ -176,7 +192,7 @@ class Facts {
 
   /** The reads of each field, and the lookups in each container. */
   get reads() {
-    return (this.#reads ??= readsIn(this.#functions.map(([, facts]) => facts)));
+    return (this.#reads ??= readsIn(Array.from(this.#functions(), ([, facts]) => facts)));
   }
 
   /**
@@ -184,29 +200,29 @@ class Facts {
    * has the object's name and the property's.
    */
   get needs() {
-    return this.#functions.flatMap(([, { reads }]) =>
+    return (this.#needs ??= this.#collect(([, { reads }]) =>
       reads.filter(([, holder, , , isProvided]) => holder && !isProvided).map(([, holder, field]) => [holder, field]),
-    );
+    ));
   }
 
   /** For each key, the source text of the values that it has in object literals. */
   get firstValues() {
     if (this.#firstValues) return this.#firstValues;
     this.#firstValues = new Map();
-    for (const [, facts] of this.#functions)
+    for (const [, facts] of this.#functions())
       for (const [key, text] of facts.firstValues) listAt(this.#firstValues, key).push(text);
     return this.#firstValues;
   }
 
   /** The variables of modules that the code names. */
   get variables() {
-    return (this.#variables ??= new Set(this.#functions.flatMap(([{ source }]) => source.outline.variables)));
+    return (this.#variables ??= new Set(this.#packed.flatMap(([{ source }]) => source.outline.variables)));
   }
 
   /** Returns the homes that have a function with one of these names. @param {Set<string>} places */
   homesWith(places) {
     const hasOne = (/** @type {[string, string[]]} */ [place]) => places.has(place);
-    return this.#functions.flatMap(([home, { mentions }]) => (mentions.some(hasOne) ? [home] : []));
+    return this.#collect(([home, { mentions }]) => (mentions.some(hasOne) ? [home] : []));
   }
 
   /**

@@ -268,7 +268,7 @@ class Collector {
 }
 
 /**
- * Returns a function's facts as JSON. That takes a third of the memory, and a type without rooms never needs more.
+ * Returns a function's facts as JSON. That takes a third of the memory.
  *
  * @param {Home} home
  * @param {import("./game-code.cjs").GameCode} game
@@ -281,14 +281,4 @@ function packedFactsOf(home, game) {
   return remember(`facts ${game.keyOf(home)}`, collect, ({ followed }) => Inference.wouldFollow(game, home, followed));
 }
 
-/** @type {WeakMap<object, FunctionFacts>} */
-const unpacked = new WeakMap();
-
-/** @param {Home} home @param {import("./game-code.cjs").GameCode} game */
-function factsOf(home, game) {
-  const packed = packedFactsOf(home, game);
-  if (!unpacked.has(packed)) unpacked.set(packed, JSON.parse(packed.json));
-  return /** @type {FunctionFacts} */ (unpacked.get(packed));
-}
-
-module.exports = { factsOf, packedFactsOf, placeOf, tagIn, tagOf };
+module.exports = { packedFactsOf, placeOf, tagIn, tagOf };

@@ -326,9 +326,14 @@ const startHeapSampling = (samplingInterval) =>
  */
 const sampleHeap = () => post("HeapProfiler.getSamplingProfile", {})?.profile.head;
 
+/** Collects all garbage, and returns the freed memory to the system. @returns {Promise<unknown>} */
+const collectGarbage = () =>
+  new Promise((done) => (canInspect() ? session?.post("HeapProfiler.collectGarbage", done) : done(undefined)));
+
 module.exports = {
   assumeScopes,
   canInspect,
+  collectGarbage,
   firstScopesOf,
   getPrivates,
   scopeWith,
