@@ -214,6 +214,7 @@ class ClusterDriver {
     const { shared } = this.handle;
     const remove = () => this.handle.driverCleanup(processId);
     if (!shared) return void (await remove());
+    if (shared.isAbandoned) return;
     if (shared.endingProcessId !== processId) {
       // The addon keeps the rooms of a process that is still a member.
       if ((await Phases.of(shared).patiently(remove)) === 0) this.unresponsive.add(processId);

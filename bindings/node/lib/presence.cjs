@@ -287,6 +287,7 @@ class ClusterPresence extends Leaderboard {
       this.handle.shared.beginDrain(field);
     }
     if (key === ROOM_COUNTS) this.handle.shared.abandonBoot?.();
+    if (key === ROOM_COUNTS && this.handle.shared.isAbandoned) return false;
     const written = this.handle.command(["HDEL", key, field]).then((count) => count > 0);
     if (key !== ROOM_COUNTS) return written;
     const kept = this.handle.books.keep(`count ${field}`, written, false, () => this.hdel(key, field));

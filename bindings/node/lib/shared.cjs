@@ -147,9 +147,15 @@ class Shared {
     if (++this.looks === EARLY_LOOKS) {
       clearInterval(this.hold);
       this.hold = setInterval(() => this.followVariables(), LATER_INTERVAL_MS);
-      if (this.calls.size === 0) this.hold.unref();
+      this.updateHold();
     }
     this.followVariables();
+  }
+
+  /** Keeps the event loop alive while a call is under way. A script that defines a server and never listens must end. */
+  updateHold() {
+    if (this.calls.size > 0 && (this.left || !this.starting.isUnwanted)) this.hold.ref();
+    else this.hold.unref();
   }
 
   /** Starts the prepared node with the variables as they are now. */
@@ -235,12 +241,19 @@ class Shared {
     if (this.endingProcessId !== undefined && !isEnding) this.cancelDrain();
   }
 
+  /** Whether the process is ending before Colyseus has booted, and so has no rooms and no count of them. */
+  get isAbandoned() {
+    return Boolean((shutdown.hasSignal || shutdown.hasCrashed) && this.left && this.hasBooted === false);
+  }
+
   /** Tracks Colyseus' wait for the node at its start. @param {Promise<void>} ready */
   async awaitBoot(ready) {
     this.hasBooted ??= false;
     await ready;
     // The wait also ends when `abandonBoot` stops the node.
-    if ((shutdown.hasSignal || shutdown.hasCrashed) && this.left && !this.hasBooted) throw stopped();
+    // Nobody would catch the error.
+    if (this.isAbandoned && this.starting.isUnwanted) await new Promise(() => {});
+    if (this.isAbandoned) throw stopped();
     this.hasBooted = true;
   }
 
@@ -277,7 +290,7 @@ class Shared {
     return new Promise((resolve, reject) => {
       const number = this.next();
       this.calls.set(number, { resolve, reject });
-      if (this.calls.size === 1) this.hold.ref();
+      if (this.calls.size === 1 || this.left) this.updateHold();
       try {
         begin(number);
       } catch (error) {
@@ -384,7 +397,7 @@ class Shared {
 
   /** Resolves when what handles have asked has ended, or takes too long. */
   settle(handles) {
-    if (Aside.of(this).isPrepared) return Promise.resolve();
+    if (Aside.of(this).isPrepared || this.starting.isUnwanted) return Promise.resolve();
     return within(FLUSH_MAX_MS, Promise.allSettled(handles.map((handle) => handle.flush())));
   }
 

@@ -96,7 +96,7 @@ test("a process that cannot save the state exits with 1", async () => {
 });
 
 for (const [state, options, awaited, out] of [
-  ["still waits for its cluster", `{ url: "quorate://${"ab".repeat(32)}@127.0.0.1:" + port + "/absent?join_only=true" }`, "", "STOPPED STOPPED"],
+  ["still waits for its cluster", `{ url: "quorate://${"ab".repeat(32)}@127.0.0.1:" + port + "/absent?join_only=true" }`, "", "ok STOPPED"],
   ["has booted", "{ alone: true }", "await boot;", "ok ok"],
 ]) {
   test(`the calls of a shutdown do not wait in a Colyseus that ${state}`, async () => {

@@ -98,6 +98,18 @@ for (const KIND of ["defineServer", "classes"]) {
   });
 }
 
+for (const KIND of ["defineServer", "classes"]) {
+  test(`a process of ${KIND} that never listens ends by itself, or quietly at a signal`, IN_FLEET, async (t) => {
+    for (const end of [({ child }) => child.disconnect(), (game) => game.kill("SIGTERM")]) {
+      const game = define(t, { url: await freeUrl() }, { KIND, STAYS: "1" });
+      await game.run(() => {});
+      end(game);
+      await until("it has ended", () => game.child.exitCode !== null, PATIENCE_MS);
+      assert.deepEqual([game.child.exitCode, game.errors], [0, ""]);
+    }
+  });
+}
+
 test("a process that is still starting keeps the state when the last other one leaves", IN_FLEET, async (t) => {
   const options = { url: await freeUrl() };
   const old = await listen(define(t, options));
@@ -132,7 +144,7 @@ test("a container without its files finds the lease free, and the analysis in th
     () => /waiting for the store/.test(third.errors),
     PATIENCE_MS,
   );
-  assert.doesNotMatch(third.errors, PROOF);
   await second.kill();
   assert.equal(await (await listening).run(({ presence }) => presence.get("key")), "kept");
+  assert.doesNotMatch(third.errors, PROOF);
 });

@@ -26,8 +26,14 @@ class Start {
     return variables === undefined && !left && "finishStart" in native;
   }
 
+  /** Whether the node is held back, and nothing but Colyseus' own boot waits for it. That wait may never end. */
+  get isUnwanted() {
+    return this.isHeld && !this.#hasCalled && !this.#finishing;
+  }
+
   hold() {
     this.isHeld ||= this.canHold;
+    this.#shared.updateHold();
   }
 
   manage() {
@@ -37,9 +43,10 @@ class Start {
 
   /** Notes a call that needs the cluster. A managed server reports that itself, once it is prepared. */
   noteCall() {
-    if (!this.isHeld || this.#isManaged || this.#hasCalled) return;
+    if (!this.isHeld || this.#hasCalled) return;
     this.#hasCalled = true;
-    this.#shared.native.needCluster();
+    this.#shared.updateHold();
+    if (!this.#isManaged) this.#shared.native.needCluster();
   }
 
   /** Notes that a server without `attach` is about to listen. */
@@ -52,9 +59,9 @@ class Start {
     if (!this.isHeld || this.#hasFinished) return undefined;
     const end = () => void (this.#hasFinished = true);
     const { native } = this.#shared;
-    return (this.#finishing ??= this.#shared
-      .ask((/** @type {number} */ call) => native.finishStart(call))
-      .then(end, end));
+    this.#finishing ??= this.#shared.ask((/** @type {number} */ call) => native.finishStart(call)).then(end, end);
+    this.#shared.updateHold();
+    return this.#finishing;
   }
 }
 

@@ -56,4 +56,4 @@ const calls = {
   },
 };
 process.on("message", async ({ call, name, args }) => process.send({ call, value: await calls[name](...args) }));
-process.on("disconnect", () => process.exit(0));
+process.on("disconnect", () => process.env.STAYS || process.exit(0));
