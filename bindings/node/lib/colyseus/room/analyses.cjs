@@ -89,8 +89,10 @@ class Analyses {
     this.#sliceEnd = performance.now() + SLICE_MS;
   }
 
-  /** Drops the early analyses if the game has changed what they have read. */
+  /** Drops the early analyses if the game has changed what they have read. Once the server listens, one look is enough. */
   #reread() {
+    if (this.#startValues && this.#areChecked) return this.#startValues;
+    this.#areChecked = Boolean(this.fleet.router.http?.listening);
     const current = this.#startValues?.reread() ?? new StartValues();
     if (current !== this.#startValues) for (const group of this.#groups) group.early = undefined;
     return (this.#startValues = current);
@@ -171,7 +173,7 @@ class Analyses {
     const group = this.#groupOf(type);
     const known = group.classes.get(group.type.Class);
     if (known) return known;
-    const startValues = this.#startValues && !this.#areChecked ? this.#reread() : this.#startValues;
+    const startValues = this.#startValues && this.#reread();
     const { early } = group;
     const classes = early ?? new Classes(this.#index(group.type, startValues), roomKinds(this.fleet.internals));
     for (const value of classes.program.names.keys())

@@ -105,8 +105,17 @@ function noting(method) {
   return Object.defineProperties(wrapper, { name: { value: method.name }, length: { value: method.length } });
 }
 
+/** @type {WeakMap<Program, ReturnType<typeof findReceivers>>} */
+const receivers = new WeakMap();
+
 /** Returns the methods that need a wrapper. @param {Program} program @param {Function} Room whose subclasses need none */
 function receiversIn(program, Room) {
+  if (!receivers.has(program)) receivers.set(program, findReceivers(program, Room));
+  return receivers.get(program) ?? [];
+}
+
+/** @param {Program} program @param {Function} Room */
+function findReceivers(program, Room) {
   return (program.unreadable ? [] : program.gameHomes).flatMap(({ Class, code }) => {
     const { prototype } = Class;
     if (!prototype || code !== Class || prototype instanceof Room) return [];

@@ -90,6 +90,12 @@ function readsIn(functions) {
   return reads;
 }
 
+/** @param {Array<[Home, Pick<FunctionFacts, "writes">]>} functions @param {(place: string) => boolean} isWanted */
+const writesIn = (functions, isWanted) =>
+  functions.flatMap(([home, { writes }]) =>
+    writes.filter(([, , place]) => isWanted(place)).map((write) => new Write(home, write)),
+  );
+
 class Facts {
   /**
    * The identifiers and fields that each function mentions. This serves as an approximate call graph.
@@ -129,26 +135,26 @@ class Facts {
       places: [],
       forms: [],
       callbacks: [],
-      codes: codesOf(
-        program,
-        identities,
-        Array.from(this.#functions(), ([home, { codes }]) => [home, { codes }]),
-      ),
+      codes: /** @type {any} */ (undefined),
       libraries: [],
     };
     this.saved = saved;
     const keys = /** @type {const} */ (["names", "written", "members", "kinds", "forms", "callbacks"]);
     const found = keys.map(() => new Set());
-    for (const [, facts] of this.#functions()) {
+    /** @type {Array<[Home, Pick<FunctionFacts, "codes" | "writes">]>} */
+    const parts = [];
+    for (const [home, facts] of this.#functions()) {
+      parts.push([home, { codes: facts.codes, writes: facts.writes }]);
       for (const [at, key] of keys.entries()) for (const one of facts[key]) found[at].add(one);
       for (const record of facts.records) saved.records.push(record);
       for (const [tag, use] of facts.tags) this.#noteTag(tag, use);
       for (const [place, words] of facts.mentions) listAt(this.#mentions, place).push(...words);
     }
+    saved.codes = codesOf(program, identities, parts);
     this.#readConstants(program);
     const joining = this.reachedFrom(["onJoin", "onAuth"]);
     /** The writes that may run when a player joins, other than by constructors. */
-    this.joinWrites = this.#writesIn((place) => place !== "constructor" && joining.has(place));
+    this.joinWrites = writesIn(parts, (place) => place !== "constructor" && joining.has(place));
     saved.joined = this.joinWrites.map(({ name }) => name);
     saved.places = [...this.#mentions.keys()];
     const libraries = [...program.homes.values()].flatMap(({ library }) => library ?? []);
@@ -179,15 +185,8 @@ class Facts {
     return Array.from(this.#functions(), pick).flat();
   }
 
-  /** @param {(place: string) => boolean} isWanted */
-  #writesIn(isWanted) {
-    return this.#collect(([home, { writes }]) =>
-      writes.filter(([, , place]) => isWanted(place)).map((write) => new Write(home, write)),
-    );
-  }
-
   get writes() {
-    return (this.#writes ??= this.#writesIn(() => true));
+    return (this.#writes ??= writesIn([...this.#functions()], () => true));
   }
 
   /** The reads of each field, and the lookups in each container. */

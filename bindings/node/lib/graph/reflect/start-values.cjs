@@ -59,9 +59,21 @@ function describe(found) {
   return `${kindOf(value)} ${hasIdentity(value) && typeof value !== "symbol" ? found.isModule : String(value)}`;
 }
 
+/** @type {WeakMap<Function, string[]>} */
+const variables = new WeakMap();
+
+/** Returns the variables in a function's scopes that its text mentions. @param {Function} code */
+function variablesOf(code) {
+  const { scopes } = firstScopesOf(code);
+  // The module loader is left out, because it leads to every loaded module.
+  const isUsed = (/** @type {string} */ word) => word !== "require" && word !== "module" && scopeWith(scopes, word);
+  if (!variables.has(code)) variables.set(code, [...bareWordsIn(textOf(code))].filter(isUsed));
+  return /** @type {string[]} */ (variables.get(code));
+}
+
 /** Returns the values of the variables that a function may use. Of a module, it lists the exports that the text mentions. @param {Function} code */
 function usedBy(code) {
-  const [text, { scopes }] = [textOf(code), firstScopesOf(code)];
+  const { scopes } = firstScopesOf(code);
   /** @type {Used[]} */
   const used = [];
   /** @type {Set<string> | undefined} */
@@ -72,7 +84,7 @@ function usedBy(code) {
     const isOfModule = isModule(value, variable);
     used.push([variable, value, isOfModule, depth]);
     if (!isOfModule || depth > MODULE_DEPTH_MAX) return;
-    for (const key of Object.getOwnPropertyNames(value).filter((word) => (words ??= wordsIn(text)).has(word))) {
+    for (const key of Object.getOwnPropertyNames(value).filter((word) => (words ??= wordsIn(textOf(code))).has(word))) {
       try {
         add(value[key], key === "default" ? `default of ${variable}.` : key, depth + 1);
       } catch {
@@ -80,10 +92,7 @@ function usedBy(code) {
       }
     }
   };
-  // The module loader is left out, because it leads to every loaded module.
-  for (const variable of bareWordsIn(text))
-    if (variable !== "require" && variable !== "module")
-      add(scopeWith(scopes, variable)?.object[variable], variable, 0);
+  for (const variable of variablesOf(code)) add(scopeWith(scopes, variable)?.object[variable], variable, 0);
   return used;
 }
 
