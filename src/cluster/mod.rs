@@ -597,5 +597,6 @@ impl Consensus {
         replica.state.record(|recorder| recorder.close_files());
         replica.log.close();
         replica.snapshots.close();
+        self.shared.store.release_locks();
     }
 }

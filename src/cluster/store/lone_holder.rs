@@ -61,6 +61,11 @@ impl FleetStore {
         *self.solitude.lock() = Solitude { shared_at: None, ..Solitude::default() };
     }
 
+    /// Releases the locks of a node that has stopped, and so can never serve again.
+    pub(crate) fn release_locks(&self) {
+        std::mem::take(&mut *self.locks.lock());
+    }
+
     /// Notes that the store has confirmed `head`, so that no earlier write can land any more.
     pub(super) fn record_mark(&self, head: &Head) {
         self.solitude.lock().unconfirmed = None;
