@@ -16,7 +16,6 @@ use crate::base::ids::NodeId;
 use crate::base::ordered::OrdMap;
 use crate::base::time::{beat, timeouts};
 use crate::node::Node;
-use crate::node::hosting::StartStage;
 
 /// How long a failure must persist before it is reported.
 const GRACE_PERIOD: Duration = Duration::from_secs(7);
@@ -256,8 +255,6 @@ pub(super) async fn run(node: &Node) {
             .consensus
             .wait_reason()
             .or_else(|| node.0.fleet.problems.bootstrap.lock().clone());
-        // A node that its game holds back waits on purpose.
-        let wait = wait.filter(|_| node.0.start.stage() != StartStage::Held);
         // Most waits at startup are brief, so report only those that span two polls.
         let has_lasted = std::mem::replace(&mut last_wait, wait.clone()).is_some();
         let wait = wait.filter(|_| has_lasted).map(|text| (format!("a wait: {text}"), text));
