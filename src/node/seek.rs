@@ -81,6 +81,7 @@ impl CreationLock {
 /// How current a room that is found must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[non_exhaustive]
 pub enum Accuracy {
     /// It may be out of date.
     Local,
