@@ -128,7 +128,7 @@ test("a container without its files finds the lease free, and the analysis in th
   const options = { url: await freeUrl(`?store=${pathToFileURL(store)}`) };
   const first = await listen(define(t, options));
   await first.run(({ presence, node }) => presence.set("key", "kept").then(() => node.durable()));
-  await until("the results are stored", () => existsSync(join(store, "cache")), PATIENCE_MS);
+  await until("the results are stored", () => existsSync(join(store, "head.analysis")), PATIENCE_MS);
   await first.kill();
   const second = await listen(define(t, options, { QUORATE_LOG: "info" }));
   assert.match(second.errors, PROOF);

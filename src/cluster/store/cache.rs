@@ -8,7 +8,8 @@ use bytes::Bytes;
 use super::shared::FleetStore;
 use crate::disk::object_store::{Condition, Error};
 
-const NAME: &str = "cache";
+/// It is written without a condition, so it must not have the name of another program's file.
+const NAME: &str = "head.analysis";
 
 impl FleetStore {
     /// Returns the contents, unless they are missing or damaged.
