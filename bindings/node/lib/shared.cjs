@@ -250,8 +250,7 @@ class Shared {
   async awaitBoot(ready) {
     this.hasBooted ??= false;
     await ready;
-    // The wait also ends when `abandonBoot` stops the node.
-    // Nobody would catch the error.
+    // The wait also ends when `abandonBoot` stops the node. If the game never waited, nobody would catch an error.
     if (this.isAbandoned && this.starting.isUnwanted) await new Promise(() => {});
     if (this.isAbandoned) throw stopped();
     this.hasBooted = true;
