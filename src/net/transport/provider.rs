@@ -1,16 +1,27 @@
-//! Installs the process-wide `rustls` crypto provider, for libraries that need one.
+//! The `rustls` crypto provider, and its installation for libraries that need a process-wide one.
 //!
-//! Links between nodes do not use it. A provider installed by the application is kept.
+//! Links between nodes do not use the installed one. A provider of the application is kept.
+
+use rustls::crypto::CryptoProvider;
+
+/// Returns the provider that is based on `ring`.
+#[expect(
+    deprecated,
+    reason = "it lacks post-quantum key exchange; see docs/internals/decisions.md"
+)]
+pub(super) fn ring() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
 
 /// Installs a default provider if there is none. Otherwise `rustls` panics if two are compiled in.
 pub(crate) fn install() {
-    if rustls::crypto::CryptoProvider::get_default().is_none() {
+    if CryptoProvider::get_default().is_none() {
         // Losing a race with another thread is fine: any provider will do.
-        let _already_installed = rustls::crypto::ring::default_provider().install_default();
+        let _already_installed = ring().install_default();
     }
 }
 
 #[cfg(test)]
 pub(crate) fn is_installed() -> bool {
-    rustls::crypto::CryptoProvider::get_default().is_some()
+    CryptoProvider::get_default().is_some()
 }

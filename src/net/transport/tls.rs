@@ -135,7 +135,7 @@ pub(super) fn configure(
     for root in roots {
         store.add(root).map_err(|e| Error::fatal(format!("unusable authority: {e}")))?;
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(super::provider::ring());
     let verifier = Arc::new(PeerVerifier::new(Arc::new(store), &provider, server_name(identity)?)?);
 
     let invalid = |e: rustls::Error| Error::fatal(format!("unusable certificate or key: {e}"));

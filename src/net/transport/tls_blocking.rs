@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::verify_tls13_signature_with_raw_key;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
@@ -31,8 +30,10 @@ impl TlsClient {
         let pins = read::<CertificateDer<'static>>(path)?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(pins.clone());
-        let builder =
-            WebPkiServerVerifier::builder_with_provider(roots.into(), default_provider().into());
+        let builder = WebPkiServerVerifier::builder_with_provider(
+            roots.into(),
+            super::provider::ring().into(),
+        );
         let verifier = PinVerifier { pins, others: builder.build().map_err(io::Error::other)? };
         Arc::make_mut(&mut client.0).dangerous().set_certificate_verifier(Arc::new(verifier));
         Ok(client)
@@ -87,7 +88,7 @@ impl ServerCertVerifier for PinVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = default_provider().signature_verification_algorithms;
+        let algorithms = super::provider::ring().signature_verification_algorithms;
         let key = public_key(certificate)?.into();
         verify_tls13_signature_with_raw_key(message, &key, signature, &algorithms)
     }

@@ -32,7 +32,7 @@ impl TlsClient {
             Some(path) => read::<CertificateDer<'_>>(path)?,
             None => system_authorities(),
         });
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(super::provider::ring());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
@@ -92,7 +92,7 @@ pub(super) fn certified_key(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<CertifiedKey, rustls::Error> {
-    let key = rustls::crypto::ring::default_provider().key_provider.load_private_key(key)?;
+    let key = super::provider::ring().key_provider.load_private_key(key)?;
     let identity = CertifiedKey::new(chain, key);
     let certified = public_key(identity.end_entity_cert()?)?;
     if identity.key.public_key().is_some_and(|own| own.as_ref() != certified.as_slice()) {
