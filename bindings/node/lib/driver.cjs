@@ -7,7 +7,7 @@
 
 const { isOutage, warnOfWrite } = require("./client/bookkeeping.cjs");
 const { noteDriver, noteRemoval } = require("./lobby.cjs");
-const { bootingMatchMaker, interceptBoot, lineInUse, meetColyseus, promiseForColyseus, searchOfJoin, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
+const { bootingMatchMaker, interceptBoot, isCalledByServer, lineInUse, meetColyseus, promiseForColyseus, searchOfJoin, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
 const { Phases } = require("./matchmaking/outage-retries.cjs");
 const { checkRoomId, fieldOf } = require("./matchmaking/room-id.cjs");
 const { Search, isPlainText } = require("./matchmaking/search.cjs");
@@ -72,6 +72,7 @@ class ClusterDriver {
   constructor(presence) {
     this.handle = presence?.handle ?? openWith(presence);
     if (this.handle.shared) noteDriver(this.handle);
+    this.handle.shared?.starting?.noteDriver?.();
     this.booted = false;
     this.unresponsive = new Unresponsive(this.handle.shared);
     /** Whether the game may look at `clients` in the results of Colyseus' own searches, as a subclass can. */
@@ -87,10 +88,19 @@ class ClusterDriver {
     const { starting } = this.handle.shared ?? {};
     const matchMaker = starting?.canHold && bootingMatchMaker(this);
     if (matchMaker && interceptBoot(matchMaker, () => starting.noteListen())) starting.hold();
+    const isForServer = isCalledByServer();
     if (this.handle.shared?.isGone) await this.handle.rejoin();
     // Colyseus calls this as soon as a server is defined, whether or not it will ever listen.
     const ready = this.handle.shared?.servers?.inBackground(() => this.handle.ready()) ?? this.handle.ready();
-    await (this.handle.shared?.awaitBoot?.(ready) ?? ready);
+    const booted = this.handle.shared?.awaitBoot?.(ready) ?? ready;
+    // The node has begun after one microtask.
+    await Promise.race([booted, undefined]);
+    if (starting?.endsWithCall) {
+      // The first call of `listen` waits for the node instead.
+      if (isForServer) return;
+      starting.finish();
+    }
+    await booted;
   }
 
   async has(roomId) {

@@ -160,9 +160,10 @@ class Shared {
 
   /** Starts the prepared node with the variables as they are now. */
   begin(given) {
+    const isStarting = this.starting.decide();
     this.servers.restart();
     this.variables = new FleetVariables();
-    this.native.begin?.(JSON.stringify({ ...context(given), isStarting: this.starting.isHeld }));
+    this.native.begin?.(JSON.stringify({ ...context(given), isStarting }));
     // A replaced node has left by now.
     this.endExitWatch?.();
     this.endExitWatch = this.native.isShared ? shutdown.leaveAtExit(this.native) : undefined;

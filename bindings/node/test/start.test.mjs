@@ -98,7 +98,23 @@ for (const KIND of ["defineServer", "classes"]) {
   });
 }
 
-for (const KIND of ["defineServer", "classes"]) {
+for (const KIND of ["loader", "bootless"]) {
+  test(`a process of ${KIND} gets its vote with its first call, or once its port is open`, IN_FLEET, async (t) => {
+    const [options, env] = [{ url: await freeUrl() }, { KIND }];
+    const running = await listen(define(t, options, env));
+    const silent = define(t, options, env);
+    await until("it has joined", async () => (await sessionsOf(running)) === 2, PATIENCE_MS);
+    const voters = async () => (await statusOf(running)).voters;
+    const last = await listen(define(t, options, env));
+    const ids = await Promise.all([running, last].map(async (game) => (await statusOf(game)).node.id));
+    await until("the last process votes", async () => (await voters()).includes(ids[1]), PATIENCE_MS);
+    assert.deepEqual((await voters()).sort(), ids.sort());
+    await silent.run(({ require }) => void require("node:http").createServer().listen(0, "127.0.0.1"));
+    await until("a third one votes", async () => (await voters()).length === 3, PATIENCE_MS);
+  });
+}
+
+for (const KIND of ["defineServer", "classes", "loader", "bootless"]) {
   test(`a process of ${KIND} that never listens ends by itself, or quietly at a signal`, IN_FLEET, async (t) => {
     for (const end of [({ child }) => child.disconnect(), (game) => game.kill("SIGTERM")]) {
       const game = define(t, { url: await freeUrl() }, { KIND, STAYS: "1" });

@@ -1,9 +1,14 @@
-// A Colyseus server with much code, which listens when its parent says so. KIND=classes uses only the presence and the
-// driver. It runs the functions that its parent sends, and ends when its parent does.
+// A Colyseus server with much code, which listens when its parent says so. It runs the functions that its parent sends,
+// and ends when its parent does. With a KIND other than `defineServer`, it uses only the presence and the driver: `loader`
+// looks as under tsx, and `bootless` as with Colyseus 0.16, which does not boot its driver.
 import { createRequire } from "node:module";
+import { pathToFileURL } from "node:url";
 
 const require = createRequire(new URL("../../examples/colyseus/package.json", import.meta.url));
-const { Room, Server, defineRoom, matchMaker } = require("@colyseus/core");
+const { KIND = "defineServer" } = process.env;
+if (KIND === "loader") require.extensions[".ts"] = require.extensions[".js"];
+const asModule = () => import(pathToFileURL(require.resolve("@colyseus/core").replace(/cjs$/, "mjs")));
+const { Room, Server, defineRoom, matchMaker } = KIND === "loader" ? await asModule() : require("@colyseus/core");
 const { WebSocketTransport } = require("@colyseus/ws-transport");
 const own = (file) => require(require.resolve("quorate").replace(/index\.cjs$/, file));
 
@@ -36,9 +41,10 @@ class Zone extends Room {
 const options = JSON.parse(process.argv[2]);
 const presence = new ClusterPresence(options);
 const given = { greet: false, presence, driver: new ClusterDriver(presence), transport: new WebSocketTransport() };
+if (KIND === "bootless") given.driver.boot = undefined;
 const rooms = Array.from({ length: 30 }, (_, map) => [`zone${map}`, { map }]);
 const server =
-  process.env.KIND === "classes"
+  KIND !== "defineServer"
     ? new Server(given)
     : defineServer({
         ...given,

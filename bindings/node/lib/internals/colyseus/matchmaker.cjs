@@ -188,6 +188,9 @@ function interceptBoot({ onReady }, notify) {
   return true;
 }
 
+/** Returns whether the constructor of Colyseus' server has led to this call. */
+const isCalledByServer = () => callingFiles().some((file) => SERVER_FILE.test(file));
+
 /**
  * Returns the matchmaker that boots `driver` for a new server, unless it cannot be loaded at once. `import` would be too late for
  * a `listen` right after the server's constructor.
@@ -196,7 +199,7 @@ function interceptBoot({ onReady }, notify) {
  */
 function bootingMatchMaker(driver) {
   const { file, pathOf } = callingColyseus() ?? {};
-  if (!file || !pathOf || !callingFiles().some((one) => SERVER_FILE.test(one))) return undefined;
+  if (!file || !pathOf || !isCalledByServer()) return undefined;
   try {
     const load = createRequire(file);
     // A loader such as tsx would compile a second copy.
@@ -293,6 +296,7 @@ module.exports = {
   interceptJoins,
   isCalledByColyseus,
   isCalledByLobby,
+  isCalledByServer,
   isChoosingProcess,
   isInJoinById,
   isRemoteRoomCall,
