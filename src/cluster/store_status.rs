@@ -70,6 +70,11 @@ impl Consensus {
         timeout(timeouts::SILENCE_TIMEOUT, taken).await.is_ok()
     }
 
+    /// Returns `true` if the store is known to have the newest copy outside this machine.
+    pub(crate) fn has_store_newest_copy(&self) -> bool {
+        self.shared.store.has_newest_copy()
+    }
+
     /// Returns the addresses at which the store says that the fleet runs.
     pub(crate) fn stored_addresses(&self) -> Vec<SocketAddr> {
         self.shared.store.notes.lock().addresses.replicas.clone()

@@ -4,6 +4,9 @@
 //! has ended, but it might have passed its permit on. So it gives no other node a permit or a vote
 //! while the head may have its mark. A failing store must not block a deploy for long, so a mark
 //! counts only for [`MARK_TIME`], which both sides read from the same kernel's clock.
+//!
+//! For the first [`SOLE_COPY_TIME`] of that, the holder also gives no node a copy of the state. A
+//! successor that is so quick need not wait for a call from a node with newer writes than the store.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,7 +15,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::LAPSE_TIME;
-use super::head::{Head, Hold};
+use super::head::{Chain, Head, Hold};
 use super::shared::FleetStore;
 use crate::base::ids::NodeId;
 use crate::base::task::spawn_blocking;
@@ -21,6 +24,8 @@ use crate::disk::object_store::Location;
 
 /// Long enough for a renewal's interval, a platform's pause before a restart, and a slow start.
 pub(crate) const MARK_TIME: Duration = Duration::from_secs(30);
+/// Long enough for an upload's interval and a prompt restart.
+const SOLE_COPY_TIME: Duration = Duration::from_secs(5);
 
 /// What decides whether this process may mark the head.
 #[derive(Debug)]
@@ -31,11 +36,18 @@ pub(crate) struct Solitude {
     unconfirmed: Option<LockMark>,
     /// The last holder whose end was not proven at the first look.
     seen_alive: Option<NodeId>,
+    /// The last holder that this process has replaced in its place, within [`SOLE_COPY_TIME`].
+    replaced: Option<NodeId>,
 }
 
 impl Default for Solitude {
     fn default() -> Self {
-        Self { shared_at: Some(Instant::now()), unconfirmed: None, seen_alive: None }
+        Self {
+            shared_at: Some(Instant::now()),
+            unconfirmed: None,
+            seen_alive: None,
+            replaced: None,
+        }
     }
 }
 
@@ -45,7 +57,7 @@ fn folder_of(address: &str) -> Option<PathBuf> {
 
 impl FleetStore {
     /// Returns `true` if no other node has a copy, or is about to get a vote.
-    pub(super) fn is_only_replica(&self) -> bool {
+    fn is_only_replica(&self) -> bool {
         let replica = &self.replica;
         replica.membership().membership().nodes().all(|(node, _)| *node == replica.node)
             && replica.state.replicas().borrow().values().all(|it| it.node == replica.node)
@@ -70,14 +82,18 @@ impl FleetStore {
     pub(super) fn record_mark(&self, head: &Head) {
         self.solitude.lock().unconfirmed = None;
         if head.mark.is_none() {
-            self.permit().keep_until(Duration::ZERO);
+            self.permit().keep_until(Duration::ZERO, Duration::ZERO);
         }
     }
 
-    /// Returns `true` if no other node has a copy, a vote, or a permit that may still be valid.
-    fn may_mark(&self) -> bool {
-        let shared_at = self.solitude.lock().shared_at;
-        self.is_only_replica() && shared_at.is_none_or(|at| at.elapsed() >= LAPSE_TIME)
+    /// Returns `true` if no other node has a vote, a permit that may still be valid, or a copy that
+    /// is newer than `chain`.
+    pub(super) fn may_mark(&self, chain: &Chain) -> bool {
+        let served_at = self.requests.observers.followers.served_at();
+        let shared_at = self.solitude.lock().shared_at.max(served_at);
+        let chain_age = self.replica.clock.now().since(chain.complete_at);
+        self.is_only_replica()
+            && shared_at.is_none_or(|at| at.elapsed() >= LAPSE_TIME.max(chain_age))
     }
 
     /// The host name and the address tell apart machines that were restored from one snapshot.
@@ -87,8 +103,8 @@ impl FleetStore {
     }
 
     /// Returns the mark for the next held head, and keeps the permit on this node if there is one.
-    pub(super) async fn mark_for_head(&self, address: &str) -> Option<LockMark> {
-        if !self.may_mark() {
+    pub(super) async fn mark_for_head(&self, address: &str, chain: &Chain) -> Option<LockMark> {
+        if !self.may_mark(chain) {
             return None;
         }
         let unconfirmed = self.solitude.lock().unconfirmed.clone();
@@ -108,8 +124,9 @@ impl FleetStore {
             replica.links.host.simulated_mark(node, replica.clock.now())?
         };
         // In this order, a node that joins meanwhile either is seen here, or finds the permit kept.
-        self.permit().keep_until(replica.clock.elapsed() + MARK_TIME);
-        let mark = self.may_mark().then_some(mark);
+        let now = replica.clock.elapsed();
+        self.permit().keep_until(now + MARK_TIME, now + SOLE_COPY_TIME);
+        let mark = self.may_mark(chain).then_some(mark);
         self.solitude.lock().unconfirmed.clone_from(&mark);
         mark
     }
@@ -128,17 +145,34 @@ impl FleetStore {
         };
         let Some(mark) = head.mark.clone().filter(is_current) else { return false };
         let holder = mark.node;
-        let age = if replica.links.host.is_real() {
+        // Only the lock in the network namespace shows that this process is in the holder's place.
+        let (age_in_place, age) = if replica.links.host.is_real() {
             let folder = folder_of(address);
             let place = self.place();
-            let probe = move || KernelLocks::age_at_end(&mark, &place, folder.as_deref());
-            spawn_blocking(probe).await.ok().flatten()
+            let probe = move || {
+                let age = |folder| KernelLocks::age_at_end(&mark, &place, folder);
+                (age(None), age(folder.as_deref()))
+            };
+            spawn_blocking(probe).await.unwrap_or_default()
         } else {
-            replica.links.host.simulated_age_at_end(&mark, replica.clock.now())
+            let age = replica.links.host.simulated_age_at_end(&mark, replica.clock.now());
+            (age, age)
         };
+        let mut solitude = self.solitude.lock();
         if age.is_none() {
-            self.solitude.lock().seen_alive = Some(holder);
+            solitude.seen_alive = Some(holder);
+        } else if age_in_place.is_some_and(|age| age < SOLE_COPY_TIME) {
+            solitude.replaced = Some(holder);
         }
         age.is_some_and(|age| age < MARK_TIME)
+    }
+
+    /// Returns `true` if no other machine can have a newer copy than the head that was last read.
+    pub(crate) fn has_newest_copy(&self) -> bool {
+        let replaced = self.solitude.lock().replaced;
+        let notes = self.notes.lock();
+        let sight = notes.sight.as_ref().filter(|it| it.has_holder_ended);
+        let mark = sight.and_then(|it| it.found.head()?.mark.as_ref());
+        mark.is_some_and(|it| Some(it.node) == replaced)
     }
 }

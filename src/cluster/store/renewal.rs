@@ -111,7 +111,7 @@ impl Renewal<'_> {
             || store.replica.clock.elapsed() >= self.last_start + interval
             || store.permit().is_shut() && self.closed.is_none()
             || self.is_flushed(head)
-            || head.mark.is_some() && !store.is_only_replica()
+            || head.mark.is_some() && !store.may_mark(&head.chain)
             || store.kept_tickets() != head.roll
             || !store.new_tickets().is_empty()
     }
@@ -349,7 +349,7 @@ impl Renewal<'_> {
         self.check_chain(base, committed)?;
         let (mut head, is_flushed) = self.next_head(base);
         if head.hold == Hold::Held {
-            head.mark = store.mark_for_head(&term.address).await;
+            head.mark = store.mark_for_head(&term.address, &head.chain).await;
         }
         let head = Arc::new(head);
         if head.history.formation != term.formation {

@@ -328,9 +328,12 @@ impl JoinLoop<'_> {
         let stored: OrdMap<_, _> = stored.collect();
         let keepers = others.iter().filter(|it| stored.contains_key(&it.node));
         let have_journals_had_time = time_journals(&mut self.journals_heard_at, keepers);
+        let expects_no_call = others.is_empty()
+            && consensus.remembered_index() == 0
+            && consensus.has_store_newest_copy();
         // A refusing seed prevents an empty bootstrap, but not resuming from stored state.
         let may_resume = are_seeds_settled(&table, others, false)
-            && self.started.elapsed() >= timeouts::MEETING_TIME
+            && (self.started.elapsed() >= timeouts::MEETING_TIME || expects_no_call)
             || self.leaves_it_to_the_store(&table);
         let machine = node.0.fleet.machine.as_ref();
         consensus.set_surroundings(DiscoveryState {

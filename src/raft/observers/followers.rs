@@ -44,6 +44,8 @@ pub(crate) struct Followers {
     /// Never reused, so that a replaced stream cannot remove its successor's slot.
     next_slot: AtomicU64,
     pub(crate) count: watch::Sender<usize>,
+    /// When a slot was last given up.
+    left_at: Mutex<Option<Instant>>,
     pub(crate) snapshot: Mutex<Option<SnapshotInUse>>,
 }
 
@@ -57,6 +59,7 @@ impl Drop for FollowerSlot<'_> {
     fn drop(&mut self) {
         let mut slots = self.followers.slots.lock();
         slots.remove(&self.number);
+        *self.followers.left_at.lock() = Some(Instant::now());
         self.followers.count.send_replace(slots.len());
     }
 }
@@ -72,6 +75,11 @@ impl Followers {
 
     pub(crate) fn active_count(&self) -> usize {
         self.slots.lock().len()
+    }
+
+    /// Returns when this node has last had a follower, if ever.
+    pub(crate) fn served_at(&self) -> Option<Instant> {
+        if self.active_count() > 0 { Some(Instant::now()) } else { *self.left_at.lock() }
     }
 
     /// The first entry that each follower still needs from the log.

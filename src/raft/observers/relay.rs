@@ -18,7 +18,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::entry::RaftEntry;
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::followers::{Follower, SNAPSHOT_TTL, SnapshotInUse};
 use super::idle_timer;
@@ -27,7 +27,7 @@ use super::shared::Observers;
 use super::sources::{self, SourceLoad};
 use crate::base::codec;
 use crate::base::ids::{NodeId, Placement};
-use crate::base::time::beat;
+use crate::base::time::{beat, timeouts};
 use crate::net::transport::{Error, FrameSender, Inbound};
 use crate::raft::replica::raft::{LogId, SnapshotMeta, Types, Vote};
 use crate::raft::replica::wire::{FollowRequest, RelayFrame, ResumePoint, SourceStatus};
@@ -136,7 +136,7 @@ pub(crate) async fn run(shared: Arc<Observers>) {
         tokio::select! {
             moved = applied.wait_for(|index| Some(*index) > head) => if moved.is_err() { return },
             _ = count.changed() => continue,
-            () = tokio::time::sleep(SNAPSHOT_TTL) => continue,
+            () = sleep(SNAPSHOT_TTL) => continue,
         }
         let pause = shared.replica.config.relay_pause;
         if window_start.elapsed() >= pause {
@@ -230,8 +230,15 @@ pub(crate) async fn serve(shared: &Observers, inbound: Inbound) -> Result<(), Er
         last_status: None,
         head,
     };
+    let feeding = async {
+        // The slot makes the leader remove its mark from the store's head, which ends this wait.
+        while shared.replica.keeps_copy() {
+            sleep(timeouts::FAST_POLL_INTERVAL).await;
+        }
+        feed.run().await
+    };
     tokio::select! {
-        ended = feed.run() => ended,
+        ended = feeding => ended,
         gone = receiver.receive() => gone.map(|_| ()),
     }
 }
@@ -394,7 +401,7 @@ impl Feed<'_> {
             }
             // `tasks::failed` reports a stopped engine.
             let _stopped = self.shared.replica.raft().trigger().snapshot().await;
-            tokio::time::sleep(idle_timer::check_period(&self.shared.replica.timing())).await;
+            sleep(idle_timer::check_period(&self.shared.replica.timing())).await;
             self.send_status().await?;
         }
         Err(closed_error("no snapshot in time"))

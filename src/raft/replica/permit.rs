@@ -22,6 +22,8 @@ struct Inner {
     revoked: Option<u64>,
     /// Until when no other node may get the permit; see `cluster/store/lone_holder.rs`.
     kept_until: Duration,
+    /// Until when no other node may get a copy of the state, for the same reason.
+    copy_kept_until: Duration,
     is_shut: bool,
     is_paused: bool,
 }
@@ -108,8 +110,10 @@ impl Permit {
         }
     }
 
-    pub(crate) fn keep_until(&self, end: Duration) {
-        self.inner.lock().kept_until = end;
+    /// Keeps the permit on this node until `end`, and the state until `copy_end`.
+    pub(crate) fn keep_until(&self, end: Duration, copy_end: Duration) {
+        let mut inner = self.inner.lock();
+        (inner.kept_until, inner.copy_kept_until) = (end, copy_end);
     }
 
     /// Counts the time for applying an entry, which a start from the store would spend again.
@@ -170,6 +174,11 @@ impl Replica {
     /// Returns `true` while this node may give no other a permit or a vote.
     pub(crate) fn keeps_permit(&self) -> bool {
         self.state.permit.inner.lock().kept_until > self.clock.elapsed()
+    }
+
+    /// Returns `true` while this node may give no other a copy of the state.
+    pub(crate) fn keeps_copy(&self) -> bool {
+        self.state.permit.inner.lock().copy_kept_until > self.clock.elapsed()
     }
 
     /// Returns `true` if no other side can serve yet, even if this node has ended its own service.

@@ -186,3 +186,30 @@ async fn many_uploads_keep_the_chain_short_and_the_sequence_number_slow() {
     // A successor's notice expires by this number.
     assert!(head.sequence - first.sequence <= started.elapsed().as_secs() + 5);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_in_the_holders_place_loses_nothing_that_another_node_has() {
+    // The store fails, a second node arrives, and the holder is restarted in its place.
+    for tenths in [0, 5, 20, 45, 80] {
+        let mut fleet = setup(&[(1, 0)]).await;
+        let holder = fleet.nodes.remove(0);
+        while fleet.remote.read_head().await.unwrap().mark.is_none() {
+            exec(&holder, "INCR stored").await;
+            sleep(Duration::from_millis(100)).await;
+        }
+        fleet.memory.set_fault(Some(Fault::Down));
+        exec(&holder, "SET unstored 1").await;
+        let other = Box::pin(fleet.world.start((2, 0))).await;
+        sleep(Duration::from_millis(100) * tenths).await;
+        let has_copy = other.consensus().session().is_some();
+        assert!(has_copy || tenths < 80, "an outage keeps the copy for too long");
+        fleet.world.kill(&holder).await;
+        fleet.memory.set_fault(None);
+        // The other node's call takes a while to arrive.
+        fleet.world.set_round_trip(&[1], &[2], 200);
+        let nodes = [Box::pin(fleet.world.start((1, 0))).await, other];
+        until_one_cluster(&nodes).await;
+        let expected = Reply::Integer(has_copy.into());
+        assert_eq!(exec(&nodes[0], "EXISTS unstored").await, expected, "{tenths}");
+    }
+}

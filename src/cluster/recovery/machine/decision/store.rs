@@ -150,7 +150,9 @@ fn await_lapse(view: &View, store: &StoreView<'_>, head: &Head) -> Option<Ruling
     let may_serve = head.hold == Hold::Held && !store.has_holder_ended;
     let lapse = if may_serve { LAPSE_TIME } else { Duration::ZERO };
     let is_early = store.is_pledged || store.unchanged_for < lapse;
-    let is_others_turn = is_early || store.unchanged_for < lapse + STANDBY_DELAY;
+    // The other nodes have no proof of the holder's end, and so would come later in any case.
+    let delay = if store.has_holder_ended { Duration::ZERO } else { STANDBY_DELAY };
+    let is_others_turn = is_early || store.unchanged_for < lapse + delay;
     let why = match &store.waiting {
         Waiting::StandsBy { is_other_asking } if !view.is_forced => {
             (is_others_turn || *is_other_asking).then(|| {
