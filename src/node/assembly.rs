@@ -159,6 +159,7 @@ impl Node {
         let (transport, incoming) =
             Transport::start(config.transport.clone(), credentials, identity, parts).await?;
         transport.set_capabilities(offer.capabilities(Level::V0_2, &offer.configured, false));
+        transport.set_store(setup.address());
         let (placement, facts) = describe_node(&config, &name, &transport, others);
         let membership = start_gossip(&config, &transport, generation, facts).await?;
         let parts = cluster::Parts {

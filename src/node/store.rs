@@ -69,6 +69,10 @@ impl StoreSetup {
         Ok(Self { remote, access, restored_up_to: OnceLock::new() })
     }
 
+    pub(super) fn address(&self) -> Option<String> {
+        self.remote.as_ref().map(|it| it.address.clone())
+    }
+
     /// Fails for a preview whose copy of the URL would lead it to the fleet that owns the store.
     pub(super) async fn refuse_preview(&self) -> Result<(), StartError> {
         let StoreAccess { service, options, .. } = &self.access;

@@ -285,7 +285,7 @@ async fn admit(
         }
     };
     match receive_hello(shared, &connection, address).await {
-        Ok(admitted) => Some(admitted),
+        Ok(admitted) => admitted,
         Err(Error::Refused { reason, .. }) => {
             connection.close(REFUSED, close::truncate(&reason));
             shared.warnings.warn(address, Kind::Hello, &reason);
@@ -299,11 +299,12 @@ async fn admit(
     }
 }
 
+/// Returns `None` if this node has dialled itself, which is normal if it is one of its own seeds.
 async fn receive_hello(
     shared: &Shared,
     connection: &quinn::Connection,
     address: SocketAddr,
-) -> Result<(Registration, HelloStream, Remote, u16), Error> {
+) -> Result<Option<(Registration, HelloStream, Remote, u16)>, Error> {
     let refused = |reason| Error::Refused { address, reason };
     let halves = connection.accept_bi().await.map_err(|e| close::connection_error(&e, address))?;
     let datagrams = DatagramSender::new(connection);
@@ -312,11 +313,15 @@ async fn receive_hello(
     let hello = stream.receive("hello").await?;
     let caps = shared.capabilities.borrow().clone();
     let (remote, version) = hello::validate(&shared.identity, &caps, &hello).map_err(refused)?;
+    if remote.id == shared.identity.node {
+        connection.close(close::SELF_DIAL, b"both ends are the same node");
+        return Ok(None);
+    }
     let registration = shared.inbound.add(&remote, link, &shared.config).map_err(refused)?;
     stream
         .send(shared, hello::welcome(&shared.identity, &caps, shared.advertised, version))
         .await?;
-    Ok((registration, stream, remote, version))
+    Ok(Some((registration, stream, remote, version)))
 }
 
 /// Dispatches a connection's streams and datagrams until it closes.

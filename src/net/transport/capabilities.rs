@@ -19,13 +19,17 @@ pub(crate) struct Capabilities {
     pub(crate) settings: Vec<(String, String)>,
     /// `false` while the node is in no cluster and can still adopt a cluster's settings.
     pub(crate) is_settled: bool,
+    /// The address of the node's store, if it has one and tells it. It follows the other fields.
+    #[serde(skip)]
+    pub(crate) store: Option<String>,
 }
 
 impl Capabilities {
     /// Returns the capabilities of a node with only fixed settings, as in release 0.2.0.
     pub(crate) fn fixed(settings: Vec<(String, String)>) -> Self {
         let (level, release) = LEGACY_PEER;
-        Self { release: release.to_owned(), supported: level, level, settings, is_settled: true }
+        let release = release.to_owned();
+        Self { release, supported: level, level, settings, is_settled: true, store: None }
     }
 
     /// Returns a refusal reason if this node, called `name`, does not support `other`'s level.
@@ -38,6 +42,19 @@ impl Capabilities {
         })
     }
 
+    /// Returns a refusal reason if the two nodes name different stores. They then belong to
+    /// different fleets, even with the same secret, as a preview and production do.
+    pub(super) fn store_conflict(&self, dialled: &Self) -> Option<String> {
+        let (ours, theirs) = self.store.as_ref().zip(dialled.store.as_ref())?;
+        (ours != theirs).then(|| {
+            format!(
+                "the dialling node has the store {}, and the dialled node {}. To move a fleet to another store, first deploy it without one",
+                ours.escape_debug(),
+                theirs.escape_debug()
+            )
+        })
+    }
+
     /// Returns the reason why two nodes are incompatible, if any. Each is paired with its name.
     pub(super) fn conflict(dialling: (&str, &Self), dialled: (&str, &Self)) -> Option<String> {
         let (local_name, local) = dialling;
@@ -46,7 +63,8 @@ impl Capabilities {
         let must_be_equal =
             local.is_settled && other.is_settled && local.level.min(other.level) <= LEGACY_PEER.0;
         local
-            .too_old(local_name, other)
+            .store_conflict(other)
+            .or_else(|| local.too_old(local_name, other))
             .or_else(|| other.too_old(other_name, local))
             .or_else(|| must_be_equal.then(|| difference(&local.settings, &other.settings))?)
     }
@@ -78,6 +96,7 @@ mod tests {
     fn caps(level: u16, supported: u16, timeout: &str) -> Capabilities {
         let settings = vec![("session_timeout".to_owned(), timeout.to_owned())];
         Capabilities {
+            store: None,
             release: format!("0.{supported}.0"),
             supported,
             level,

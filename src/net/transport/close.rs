@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use quinn::{ConnectionError, ReadError, VarInt, WriteError};
 
-use super::Error;
+use super::{DialError, DialErrorKind, Error};
 
 /// A clean shutdown: the node is leaving or stopping.
 pub(super) const GOODBYE: VarInt = VarInt::from_u32(0);
@@ -25,9 +25,11 @@ pub(super) const STALLED: VarInt = VarInt::from_u32(5);
 pub(super) const SILENT: VarInt = VarInt::from_u32(6);
 /// The dialler has closed an idle connection to or from a light node (`mesh.rs`).
 pub(super) const UNUSED: VarInt = VarInt::from_u32(7);
+/// Both ends of the connection are the same node.
+pub(super) const SELF_DIAL: VarInt = VarInt::from_u32(8);
 
 /// The error reason when a dialled node is alive but at its handshake limit.
-pub(crate) const BUSY: &str = "it has too many handshakes under way";
+const BUSY: &str = "it has too many handshakes under way";
 
 /// Maximum length of a close reason, in bytes.
 const REASON_MAX: usize = 500;
@@ -70,7 +72,9 @@ fn extract_verdict(reason: &str) -> String {
 
 pub(super) fn connection_error(error: &ConnectionError, address: SocketAddr) -> Error {
     match error {
-        ConnectionError::ApplicationClosed(close) if close.error_code == REFUSED => {
+        ConnectionError::ApplicationClosed(close)
+            if [REFUSED, SELF_DIAL].contains(&close.error_code) =>
+        {
             Error::Refused { address, reason: sanitize(&close.reason) }
         }
         ConnectionError::ApplicationClosed(close) => {
@@ -115,12 +119,20 @@ pub(super) fn connection_error(error: &ConnectionError, address: SocketAddr) -> 
 }
 
 /// Like [`connection_error`], but reports a connection that never came up as unreachable.
-pub(super) fn dial_error(error: &ConnectionError, address: SocketAddr) -> Error {
-    let error = connection_error(error, address);
+pub(super) fn dial_error(cause: &ConnectionError, address: SocketAddr) -> DialError {
+    let mut error = connection_error(cause, address);
     if let Error::Closed { reason } = error {
-        return Error::Unreachable { address, reason };
+        error = Error::Unreachable { address, reason };
     }
-    error
+    let is_busy = matches!(cause, ConnectionError::ConnectionClosed(close)
+        if close.error_code == quinn::TransportErrorCode::CONNECTION_REFUSED);
+    DialError { error, kind: if is_busy { DialErrorKind::Busy } else { DialErrorKind::Other } }
+}
+
+/// Returns `true` if this node has closed the other end of `connection`.
+pub(super) fn is_self_dial(connection: &quinn::Connection) -> bool {
+    matches!(connection.close_reason(), Some(ConnectionError::ApplicationClosed(close))
+        if close.error_code == SELF_DIAL)
 }
 
 pub(super) fn read_error(error: &ReadError, address: SocketAddr) -> Error {

@@ -13,14 +13,16 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::close::{self, BUSY, REFUSED};
+use super::close::{self, REFUSED};
 use super::datagrams::DatagramSender;
 use super::links::{DialOutcome, Entry, Link};
 use super::load::SMALL_FLEET;
 use super::mesh::{HelloStream, close_when_unused};
 use super::monitor::Dialler;
 use super::notice::Kind;
-use super::{Capabilities, Class, Config, Error, Peer, Remote, Shared, hello};
+use super::{
+    Capabilities, Class, Config, DialError, DialErrorKind, Error, Peer, Remote, Shared, hello,
+};
 
 /// How long an unanswered dial holds its slot, since its peer may be dead.
 const SLOT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -65,7 +67,7 @@ pub(super) async fn link(
     shared: &Arc<Shared>,
     peer: &Peer,
     class: Class,
-) -> Result<Arc<Link>, Error> {
+) -> Result<Arc<Link>, DialError> {
     if let Some(link) = shared.links.get(peer) {
         link.health.record_use();
         // The link may have been closed as idle just before `record_use`.
@@ -91,7 +93,11 @@ async fn link_up(shared: &Shared, peer: &Peer) -> Arc<Link> {
     }
 }
 
-async fn dial_in_turn(shared: &Arc<Shared>, peer: &Peer, class: Class) -> Result<Arc<Link>, Error> {
+async fn dial_in_turn(
+    shared: &Arc<Shared>,
+    peer: &Peer,
+    class: Class,
+) -> Result<Arc<Link>, DialError> {
     let slots = &shared.dial_slots;
     let is_mesh = class == Class::Gossip || class == Class::Publish && shared.is_in_mesh();
     if let Some(link) = shared.links.suspended(peer) {
@@ -151,7 +157,7 @@ async fn join_dial(
     shared: &Arc<Shared>,
     peer: &Peer,
     slot: Option<Slot>,
-) -> Result<Arc<Link>, Error> {
+) -> Result<Arc<Link>, DialError> {
     let mut outcome = match shared.links.entry(peer, shared.identity.node) {
         Entry::Up(link) => return Ok(link),
         Entry::Dialling(outcome) => {
@@ -171,18 +177,18 @@ async fn join_dial(
         }
     };
     let result = outcome.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
-    let link = result.unwrap_or_else(|| Err(Error::closed("this node is stopping")))?;
+    let link = result.unwrap_or_else(|| Err(Error::closed("this node is stopping").into()))?;
     if link.matches(peer) {
         return Ok(link);
     }
     // This caller shared a dial that accepted any node, and it reached a different one.
     let reason = format!("another node was expected, node {} is here", link.remote.id);
-    Err(Error::Refused { address: peer.address, reason })
+    Err(Error::Refused { address: peer.address, reason }.into())
 }
 
-fn no_answer(peer: &Peer, limit: Duration) -> Error {
+fn no_answer(peer: &Peer, limit: Duration) -> DialError {
     let reason = format!("no answer within {} ms", limit.as_millis());
-    Error::Unreachable { address: peer.address, reason }
+    Error::Unreachable { address: peer.address, reason }.into()
 }
 
 /// Dials at `start` and wakes all waiters, then maintains the link.
@@ -205,11 +211,13 @@ async fn dial(
         result = &mut attempt => (result, false),
         limit = deadline(&shared, slot, &is_answered) => (Err(no_answer(&peer, limit)), true),
     };
-    if let Err(Error::Refused { reason, .. }) = &result {
+    let kind = result.as_ref().err().map(|it| it.kind);
+    if kind == Some(DialErrorKind::ThisNode) {
+        tracing::debug!(address = %peer.address, "this address is this node's own");
+    } else if let Err(DialError { error: Error::Refused { reason, .. }, .. }) = &result {
         shared.warnings.warn(peer.address, Kind::Dial, reason);
     }
-    let is_busy = matches!(&result, Err(Error::Unreachable { reason, .. }) if reason == BUSY);
-    if is_busy && !shared.is_in_mesh() {
+    if kind == Some(DialErrorKind::Busy) && !shared.is_in_mesh() {
         shared.links.record_busy(&peer, shared.identity.node);
     }
     let mut dialled = result.as_ref().ok().cloned();
@@ -268,9 +276,9 @@ async fn connect(
     shared: &Shared,
     peer: &Peer,
     is_answered: &AtomicBool,
-) -> Result<Arc<Link>, Error> {
+) -> Result<Arc<Link>, DialError> {
     let address = peer.address;
-    let unreachable = |reason: String| Error::Unreachable { address, reason };
+    let unreachable = |reason: String| DialError::from(Error::Unreachable { address, reason });
     if address == shared.advertised {
         return Err(unreachable("it is the address of this node itself".to_owned()));
     }
@@ -299,12 +307,15 @@ async fn connect(
                 version,
                 capabilities,
             })),
-            Err(Error::Closed { reason }) => Err(unreachable(reason)),
-            Err(error) => {
-                if let Error::Refused { reason, .. } = &error {
+            Err(DialError { error, .. }) if close::is_self_dial(&connection) => {
+                Err(DialError { error, kind: DialErrorKind::ThisNode })
+            }
+            Err(DialError { error: Error::Closed { reason }, .. }) => Err(unreachable(reason)),
+            Err(failure) => {
+                if let Error::Refused { reason, .. } = &failure.error {
                     connection.close(REFUSED, close::truncate(reason));
                 }
-                Err(error)
+                Err(failure)
             }
         }
     };
@@ -316,7 +327,7 @@ async fn exchange_hello(
     shared: &Shared,
     connection: &quinn::Connection,
     peer: &Peer,
-) -> Result<(HelloStream, Remote, u16, Capabilities), Error> {
+) -> Result<(HelloStream, Remote, u16, Capabilities), DialError> {
     let Peer { id: expected, address } = *peer;
     let halves = connection.open_bi().await.map_err(|e| close::connection_error(&e, address))?;
     let mut stream = HelloStream::new(halves, address);
@@ -327,8 +338,10 @@ async fn exchange_hello(
     let (remote, version, caps) = hello::parse_welcome(&reply, &sent, expected).map_err(refused)?;
     // Read the capabilities again: they may have changed during the exchange.
     let current = shared.capabilities.borrow().clone();
+    let kind =
+        current.store_conflict(&caps).map_or(DialErrorKind::Other, |_| DialErrorKind::OtherStore);
     match Capabilities::conflict((&shared.identity.name, &current), (&remote.name, &caps)) {
-        Some(reason) => Err(refused(reason)),
+        Some(reason) => Err(DialError { error: refused(reason), kind }),
         None => Ok((stream, remote, version, caps)),
     }
 }

@@ -105,3 +105,34 @@ impl Error {
         Self::Fatal { what, source: Some(Arc::new(source)) }
     }
 }
+
+/// The error of a dial, with what the dialler can learn from it about the address.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{error}")]
+pub(crate) struct DialError {
+    pub(crate) error: Error,
+    pub(crate) kind: DialErrorKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DialErrorKind {
+    /// A node is there, but has too many handshakes under way.
+    Busy,
+    /// The address is this node's own.
+    ThisNode,
+    /// The node there keeps its state in another store, and so belongs to another fleet.
+    OtherStore,
+    Other,
+}
+
+impl From<Error> for DialError {
+    fn from(error: Error) -> Self {
+        Self { error, kind: DialErrorKind::Other }
+    }
+}
+
+impl From<DialError> for Error {
+    fn from(failure: DialError) -> Self {
+        failure.error
+    }
+}

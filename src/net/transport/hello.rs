@@ -1,7 +1,7 @@
 //! The hello exchange that opens a connection and identifies the node, cluster and settings.
 //!
 //! ```text
-//! hello: min version u16 | max version u16 | Hello     reply: Welcome | Capabilities (since v4)
+//! hello: min version u16 | max version u16 | Hello     reply: Welcome | Capabilities (since v4) | store (since v6)
 //! ```
 //!
 //! A refused hello gets no reply: the connection is closed with the reason. The dialling node
@@ -19,13 +19,13 @@ use crate::base::codec;
 use crate::base::ids::NodeId;
 
 /// Oldest and newest supported protocol version. The feature level governs log contents.
-const VERSIONS: (u16, u16) = (2, 5);
+const VERSIONS: (u16, u16) = (2, 6);
 /// The first protocol version that exchanges [`Capabilities`].
 pub(crate) const CAPABILITIES_SINCE: u16 = 4;
 /// The first protocol version in which messages and byte streams resume after a broken stream.
 pub(crate) const RESUMPTION_SINCE: u16 = 5;
-/// Refusal reason for a node that dialled itself. This is normal if it is one of its own seeds.
-pub(super) const SELF_DIAL: &str = "both ends are the same node";
+/// The first protocol version in which a node names its store, and a refused byte stream its cause.
+pub(crate) const STORE_SINCE: u16 = 6;
 /// Maximum size of a hello or its reply, in bytes.
 pub(super) const SIZE_MAX: usize = 64 * 1024;
 
@@ -105,10 +105,9 @@ pub(super) fn validate(
     {
         return Err(reason);
     }
-    if hello.node == local.node {
-        return Err(SELF_DIAL.into());
-    }
-    if let Some(expected) = hello.expected.filter(|id| *id != local.node) {
+    if let Some(expected) =
+        hello.expected.filter(|id| *id != local.node && hello.node != local.node)
+    {
         return Err(format!("node {expected} was expected, node {} is here", local.node));
     }
     Ok((Remote { id: hello.node, name: hello.name, address: hello.advertise }, version))
@@ -129,8 +128,10 @@ pub(super) fn welcome(
     let welcome = Welcome { version, node: local.node, name: local.name.clone(), advertise };
     if version < CAPABILITIES_SINCE {
         codec::encode(&welcome)
-    } else {
+    } else if version < STORE_SINCE {
         codec::encode(&(welcome, caps))
+    } else {
+        codec::encode(&(welcome, caps, &caps.store))
     }
 }
 
@@ -152,8 +153,12 @@ pub(super) fn parse_welcome(
     let caps = if welcome.version < CAPABILITIES_SINCE {
         // An old peer accepts a hello only if the settings equal its own.
         Capabilities::fixed(sent.settings.clone())
-    } else {
+    } else if welcome.version < STORE_SINCE {
         codec::decode::<(Welcome, Capabilities)>(reply).map_err(malformed)?.1
+    } else {
+        let (_, caps, store) =
+            codec::decode::<(Welcome, Capabilities, _)>(reply).map_err(malformed)?;
+        Capabilities { store, ..caps }
     };
     let remote = Remote { id: welcome.node, name: welcome.name, address: welcome.advertise };
     Ok((remote, welcome.version, caps))
@@ -236,11 +241,20 @@ mod tests {
     }
 
     #[test]
+    fn only_a_peer_that_reads_the_store_is_told_it() {
+        let local = identity("game", 1, &[]);
+        let caps = Capabilities { store: Some("s3://game/".to_owned()), ..capabilities(&local) };
+        let told = |version| {
+            parse_welcome(&welcome(&local, &caps, address(), version), &caps, None).unwrap().2.store
+        };
+        assert_eq!([told(STORE_SINCE - 1), told(STORE_SINCE)], [None, caps.store.clone()]);
+    }
+
+    #[test]
     fn refusals_name_what_differs() {
         let setting = [("session_timeout", "2s")];
         let other = NodeId::from_random(9);
         check_refused(&identity("chess", 2, &setting), None, &["'chess'", "'game'"]);
-        check_refused(&identity("game", 1, &setting), None, &["both ends"]);
         check_refused(&identity("game", 2, &setting), Some(other), &["0000000000009"]);
         let setting = [("session_timeout", "3s")];
         check_refused(&identity("game", 2, &setting), None, &["session_timeout", "'3s'", "'2s'"]);
@@ -269,7 +283,7 @@ mod tests {
     fn another_version_range_is_refused_before_the_rest_is_read() {
         let local = identity("game", 1, &[]);
         let reason = validate(&local, &[0, 7, 0, 9, 0xff, 0xff]).unwrap_err();
-        assert!(reason.contains("versions 7 to 9") && reason.contains("2 to 5"), "{reason}");
+        assert!(reason.contains("versions 7 to 9") && reason.contains("2 to 6"), "{reason}");
         assert!(validate(&local, &[0, 1]).is_err());
         assert!(validate(&local, &[0, 2, 0, 2, 9, 9]).is_err());
     }

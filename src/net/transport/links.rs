@@ -14,7 +14,7 @@ use super::close::{self, REFUSED, STALLED, SUPERSEDED};
 use super::datagrams::DatagramSender;
 use super::health::Health;
 use super::mesh::HelloStream;
-use super::{Capabilities, Error, Peer, Remote};
+use super::{Capabilities, DialError, Peer, Remote};
 use crate::base::ids::NodeId;
 use crate::base::ordered::OrdMap;
 
@@ -111,7 +111,7 @@ impl Backoff {
     }
 }
 
-pub(super) type DialOutcome = Option<Result<Arc<Link>, Error>>;
+pub(super) type DialOutcome = Option<Result<Arc<Link>, DialError>>;
 
 #[derive(Debug, Default)]
 struct AddressState {
@@ -221,8 +221,8 @@ impl Links {
     pub(super) fn finish_dial(
         &self,
         peer: &Peer,
-        result: Result<Arc<Link>, Error>,
-    ) -> Result<Arc<Link>, Error> {
+        result: Result<Arc<Link>, DialError>,
+    ) -> Result<Arc<Link>, DialError> {
         let mut table = self.0.lock();
         let entry = table.entry(peer.address).or_default();
         entry.dials.remove(&peer.id);

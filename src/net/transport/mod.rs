@@ -72,14 +72,14 @@ use tokio::sync::{mpsc, watch};
 
 pub use self::calls::serve_calls;
 pub(crate) use self::capabilities::Capabilities;
-pub(crate) use self::close::BUSY;
 pub use self::config::{Config, FrameMax};
 pub use self::credentials::{Credentials, Secret};
 pub use self::datagrams::{DATAGRAM_MAX, Datagram, DatagramReport, Datagrams};
 pub use self::endpoint::Socket;
 pub use self::error::Error;
+pub(crate) use self::error::{DialError, DialErrorKind};
 pub use self::frame::{FrameReceiver, FrameSender};
-pub(crate) use self::hello::{CAPABILITIES_SINCE, RESUMPTION_SINCE};
+pub(crate) use self::hello::{CAPABILITIES_SINCE, RESUMPTION_SINCE, STORE_SINCE};
 pub use self::link_faults::Link;
 pub(crate) use self::links::{LinkInfo, RoundTrips};
 use self::load::Load;
@@ -284,10 +284,30 @@ impl Transport {
         &self.0.0.identity
     }
 
-    /// Updates this node's capabilities and closes the links that conflict with them.
+    /// Updates this node's capabilities, except for its store.
     pub(crate) fn set_capabilities(&self, caps: Capabilities) {
+        self.edit_capabilities(&|own| {
+            *own = Capabilities { store: own.store.take(), ..caps.clone() }
+        });
+    }
+
+    /// Sets the address of this node's store. It has no links with nodes that name another.
+    pub(crate) fn set_store(&self, store: Option<String>) {
+        if self.0.0.capabilities.borrow().store != store {
+            self.edit_capabilities(&|own| own.store.clone_from(&store));
+        }
+    }
+
+    /// Changes the capabilities, and closes the links that conflict with the result.
+    fn edit_capabilities(&self, edit: &dyn Fn(&mut Capabilities)) {
         let shared = &self.0.0;
-        if shared.capabilities.send_replace(caps.clone()) != caps {
+        let has_changed = shared.capabilities.send_if_modified(|own| {
+            let before = own.clone();
+            edit(own);
+            *own != before
+        });
+        if has_changed {
+            let caps = shared.capabilities.borrow().clone();
             shared.links.close_conflicting(&shared.identity.name, &caps);
         }
     }
@@ -341,13 +361,13 @@ impl Transport {
     }
 
     /// Dials whichever node is at `address`, or reuses its link. Returns `None` if it is this node.
-    pub(crate) async fn reach(&self, address: SocketAddr) -> Result<Option<LinkInfo>, Error> {
+    pub(crate) async fn reach(&self, address: SocketAddr) -> Result<Option<LinkInfo>, DialError> {
         if address == self.advertised() || self.0.0.second_port.address() == Some(address) {
             return Ok(None);
         }
         match dial::link(&self.0.0, &Peer { id: None, address }, Class::Gossip).await {
             Ok(link) => Ok(Some(link.info())),
-            Err(Error::Refused { reason, .. }) if reason == hello::SELF_DIAL => Ok(None),
+            Err(DialError { kind: DialErrorKind::ThisNode, .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::hello;
 use crate::base::ordered::OrdMap;
 
 /// Minimum interval between warnings of one kind about one address.
@@ -45,10 +44,6 @@ fn limit_key(address: SocketAddr, kind: Kind) -> SocketAddr {
 
 impl WarningLimiter {
     pub(super) fn warn(&self, address: SocketAddr, kind: Kind, reason: &str) {
-        if reason == hello::SELF_DIAL {
-            tracing::debug!(%address, "this address is this node's own");
-            return;
-        }
         if kind == Kind::Dial {
             *self.refusal.lock() =
                 Some((Instant::now(), format!("no link to {address}: {reason}")));

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::facts::{self, START_INDEX, STORED_INDEX};
-use super::seeds::{DialOutcome, Origin, SeedTable};
+use super::seeds::{Contact, DialOutcome, Origin, SeedTable};
 use super::{merge, names, seeds};
 use crate::base::ids::{FormationId, Placement};
 use crate::base::ordered::OrdMap;
@@ -103,8 +103,10 @@ pub(super) fn are_seeds_settled(table: &SeedTable, others: &[Candidate], is_flee
     {
         return false;
     }
-    let is_settled = |outcome: &DialOutcome, since: Instant| match outcome {
+    let is_settled = |Contact { outcome, since, origin, .. }: &Contact| match outcome {
         DialOutcome::ThisNode => true,
+        // If a seed has another store, this node's setting may be a mistake, and its fleet there.
+        DialOutcome::OtherStore(_) => !(is_fleet && matches!(origin, Origin::Seed(_))),
         // Its machine has seen a state. That is in the census only if a node in gossip has too.
         DialOutcome::Outside { knows_state } => {
             !(*knows_state && is_fleet) || table.is_state_gossiped
@@ -123,7 +125,7 @@ pub(super) fn are_seeds_settled(table: &SeedTable, others: &[Candidate], is_flee
     table.resolved.as_ref().is_some_and(is_listed)
         // On a busy node, the first dial may still be queued.
         && table.contacts.values().all(|contact| contact.last_dial.is_some())
-        && table.contacts.values().all(|contact| is_settled(&contact.outcome, contact.since))
+        && table.contacts.values().all(is_settled)
         && table.unresolved.values().all(|(_, since)| since.elapsed() >= timeouts::SILENCE_TIMEOUT)
 }
 
@@ -157,7 +159,7 @@ fn dns_view(node: &Node, table: &SeedTable, others: &[Candidate]) -> DnsView {
     let fixed: Vec<_> = seeds.map(|it| it.ip()).collect();
     view.dropped.retain(|(it, _)| !fixed.contains(it));
     let may_serve = |(address, _, outcome): &(SocketAddr, &str, &DialOutcome)| match outcome {
-        DialOutcome::ThisNode | DialOutcome::Outside { .. } => false,
+        DialOutcome::ThisNode | DialOutcome::Outside { .. } | DialOutcome::OtherStore(_) => false,
         DialOutcome::Node(id) => others.iter().all(|it| it.node != *id),
         DialOutcome::NoReply => table.refuses(*address) != Some(true),
         DialOutcome::Busy | DialOutcome::Light | DialOutcome::Refused(_) => true,

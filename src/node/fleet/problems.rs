@@ -117,7 +117,9 @@ fn admission(table: &SeedTable) -> Admission {
         return Admission::Granted;
     }
     let refusal = |outcome: &DialOutcome| {
-        let DialOutcome::Refused(reason) = outcome else { return None };
+        let (DialOutcome::Refused(reason) | DialOutcome::OtherStore(reason)) = outcome else {
+            return None;
+        };
         Some(Admission::Refused(reason.clone()))
     };
     outcomes().find_map(refusal).unwrap_or(Admission::Open)
@@ -138,7 +140,7 @@ fn contact_problem(
                 "the node at {address} answers, but does not reach this node at {local}: the advertised address is wrong, or a firewall drops UDP to it"
             ))
         }
-        (DialOutcome::Refused(reason), Origin::Seed(_)) => {
+        (DialOutcome::Refused(reason) | DialOutcome::OtherStore(reason), Origin::Seed(_)) => {
             Some(format!("seed {address} refuses this node: {reason}"))
         }
         (DialOutcome::Busy, Origin::Seed(_)) if persists => Some(format!(

@@ -18,7 +18,7 @@ use crate::base::time::{beat, timeouts};
 use crate::cluster::Directions;
 use crate::data::command::Level;
 use crate::net::gossip::{LookupError, View};
-use crate::net::transport::{BUSY, Error, LinkInfo, Peer};
+use crate::net::transport::{DialError, DialErrorKind, Error, LinkInfo, Peer};
 use crate::node::{Node, operator};
 
 /// Delay before redialling an address that refused the connection or belongs to this node.
@@ -43,6 +43,8 @@ pub(super) enum DialOutcome {
         knows_state: bool,
     },
     Refused(String),
+    /// A node with another store, and so of another fleet. Holds the explanation.
+    OtherStore(String),
 }
 
 impl DialOutcome {
@@ -106,11 +108,12 @@ impl SeedTable {
         })
     }
 
-    /// Returns the addresses at which no node of this fleet answers, each with its seed.
+    /// Returns the addresses at which a node of this fleet may run but does not answer, each with its seed.
     pub(super) fn silent(&self) -> impl Iterator<Item = (SocketAddr, &str)> {
-        let silent = self
-            .seeds()
-            .filter(|(.., outcome)| **outcome != DialOutcome::ThisNode && !outcome.has_answered());
+        let silent = self.seeds().filter(|(.., outcome)| {
+            !matches!(outcome, DialOutcome::ThisNode | DialOutcome::OtherStore(_))
+                && !outcome.has_answered()
+        });
         silent.map(|(address, seed, _)| (address, seed))
     }
 
@@ -239,12 +242,17 @@ pub(super) async fn dial(node: &Node, address: SocketAddr) -> (DialOutcome, Opti
     (outcome, directions)
 }
 
-fn classify(reached: Result<Option<LinkInfo>, Error>) -> DialOutcome {
+fn classify(reached: Result<Option<LinkInfo>, DialError>) -> DialOutcome {
     match reached {
         Ok(Some(reached)) => DialOutcome::Node(reached.remote.id),
         Ok(None) => DialOutcome::ThisNode,
-        Err(Error::Refused { reason, .. }) => DialOutcome::Refused(reason),
-        Err(Error::Unreachable { reason, .. }) if reason == BUSY => DialOutcome::Busy,
+        Err(DialError { kind: DialErrorKind::Busy, .. }) => DialOutcome::Busy,
+        Err(DialError { error: Error::Refused { reason, .. }, kind }) => match kind {
+            DialErrorKind::OtherStore => DialOutcome::OtherStore(reason),
+            DialErrorKind::Busy | DialErrorKind::ThisNode | DialErrorKind::Other => {
+                DialOutcome::Refused(reason)
+            }
+        },
         Err(_) => DialOutcome::NoReply,
     }
 }
@@ -307,7 +315,7 @@ fn due_addresses(node: &Node, view: &View) -> Vec<SocketAddr> {
             DialOutcome::Busy => {
                 contact.last_dial.is_none_or(|at| at.elapsed() > BUSY_REDIAL_DELAY)
             }
-            DialOutcome::ThisNode | DialOutcome::Refused(_) => {
+            DialOutcome::ThisNode | DialOutcome::Refused(_) | DialOutcome::OtherStore(_) => {
                 contact.last_dial.is_none_or(|at| at.elapsed() > REDIAL_DELAY)
             }
         };
@@ -324,10 +332,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_node_waits_longer_for_a_busy_seed_than_for_a_silent_one() {
         let address = SocketAddr::from(([10, 0, 0, 1], 7_400));
-        for (reason, is_settled) in [(BUSY, false), ("no answer within 1500 ms", true)] {
+        for (kind, is_settled) in [(DialErrorKind::Busy, false), (DialErrorKind::Other, true)] {
+            let error = Error::Unreachable { address, reason: String::new() };
             let origin = Origin::Seed(address.to_string());
             let contact = Contact {
-                outcome: classify(Err(Error::Unreachable { address, reason: reason.to_owned() })),
+                outcome: classify(Err(DialError { error, kind })),
                 last_dial: Some(Instant::now()),
                 ..Contact::new(origin.clone())
             };
@@ -335,9 +344,9 @@ mod tests {
             let resolved = Some([(address, origin)].into());
             let table = SeedTable { contacts, resolved, ..SeedTable::default() };
             tokio::time::advance(Duration::from_secs(10)).await;
-            assert_eq!(are_seeds_settled(&table, &[], true), is_settled, "{reason}");
+            assert_eq!(are_seeds_settled(&table, &[], true), is_settled, "{kind:?}");
             tokio::time::advance(Duration::from_secs(10)).await;
-            assert!(are_seeds_settled(&table, &[], true), "{reason}");
+            assert!(are_seeds_settled(&table, &[], true), "{kind:?}");
         }
     }
 }

@@ -15,6 +15,7 @@ use crate::base::ordered::OrdSet;
 use crate::base::time::timeouts;
 use crate::cluster::probe;
 use crate::data::command::Level;
+use crate::disk::object_store;
 use crate::net::gossip::resolve;
 use crate::net::transport::{
     self, Capabilities, Identity, LinkInfo, Parts, Peer, Socket, Transport,
@@ -68,7 +69,7 @@ pub async fn examine(url: &Url) -> Result<Vec<Finding>, Error> {
 /// Like [`examine`]. If `verifies`, it also reads the whole copy in the fleet's store.
 pub(crate) async fn examine_with(url: &Url, verifies: bool) -> Result<Vec<Finding>, Error> {
     let url = &url.clone().at(address::own_ip);
-    let mut findings = Vec::from_iter(Box::pin(check_store(url, verifies)).await?);
+    let mut findings = Box::pin(check_store(url, verifies)).await?;
     let mut addresses = Vec::new();
     for (seed, resolved) in
         url.seeds.iter().zip(join_all(url.seeds.iter().map(|it| resolve(it, None))).await)
@@ -115,19 +116,28 @@ pub(crate) async fn examine_with(url: &Url, verifies: bool) -> Result<Vec<Findin
 }
 
 /// Checks the access to the fleet's store, if it has one.
-async fn check_store(url: &Url, verifies: bool) -> Result<Option<Finding>, Error> {
-    let store = url.store_or_variable().map_err(crate::node::StartError::Config)?;
-    let Some(address) = store.map(|it| it.to_string()) else { return Ok(None) };
-    let access = access_for(url);
+async fn check_store(url: &Url, verifies: bool) -> Result<Vec<Finding>, Error> {
+    let Some(address) = store_of(url)? else { return Ok(Vec::new()) };
     let id = random()?.first_chunk().copied().map_or(0, u64::from_le_bytes);
-    let result = async { access.open(&address)?.examine(id, verifies).await }.await;
-    Ok(Some(match result {
-        Ok(text) => finding(
-            Verdict::Good,
-            format!("store {address}: it honours conditional writes; {text}"),
-        ),
-        Err(error) => finding(Verdict::Bad, format!("store {address}: {error}")),
-    }))
+    let examined = async {
+        let remote = access_for(url).open(&address)?;
+        let text = remote.examine(id, verifies).await?;
+        Ok::<_, object_store::Error>((text, remote.refuse_stranger().await.err()))
+    };
+    let about_store = |verdict, text| finding(verdict, format!("store {address}: {text}"));
+    Ok(match examined.await {
+        Ok((text, refusal)) => {
+            let good = about_store(Verdict::Good, format!("it honours conditional writes; {text}"));
+            let doubt = refusal.map(|why| format!("a node here could not use it: {why}"));
+            [good].into_iter().chain(doubt.map(|it| about_store(Verdict::Doubtful, it))).collect()
+        }
+        Err(error) => vec![about_store(Verdict::Bad, error.to_string())],
+    })
+}
+
+fn store_of(url: &Url) -> Result<Option<String>, Error> {
+    let store = url.store_or_variable().map_err(crate::node::StartError::Config)?;
+    Ok(store.map(|it| it.to_string()))
 }
 
 /// Listens on the next process's port, so that the dial-back tests the same firewall rule.
@@ -174,13 +184,14 @@ pub(crate) async fn guest_transport(
         is_settled: false,
         ..Capabilities::fixed(config.cluster.settings())
     });
+    started.0.set_store(store_of(url)?);
     Ok(started)
 }
 
 /// Checks one seed. Also returns its formation, if it has one.
 async fn check_seed(transport: &Transport, address: SocketAddr) -> (Vec<Finding>, Option<String>) {
     let seed_finding = |verdict, text: String| finding(verdict, format!("{address}: {text}"));
-    let reached = match transport.reach(address).await {
+    let reached = match transport.reach(address).await.map_err(transport::Error::from) {
         Ok(Some(reached)) => reached,
         Ok(None) => {
             let text = "no node runs at this seed, which is this machine";

@@ -99,6 +99,7 @@ impl LocalSettings {
             level: level.number(),
             settings: handshake_settings(first),
             is_settled,
+            store: None,
         }
     }
 

@@ -187,7 +187,10 @@ async fn a_handshake_that_ends_late_is_used() {
     network.set_default(Link { delay: Duration::from_millis(500), ..Link::default() });
     let (one, _incoming) = NodeSpec::default().start(&network, 1).await;
     let _two = NodeSpec::default().start(&network, 2).await;
-    assert!(matches!(one.reach(address(2)).await, Err(Error::Unreachable { .. })));
+    assert!(matches!(
+        one.reach(address(2)).await.map_err(Error::from),
+        Err(Error::Unreachable { .. })
+    ));
     sleep(Duration::from_secs(5)).await;
     assert_eq!(one.links().len(), 1);
 }

@@ -129,7 +129,10 @@ async fn a_crowd_from_one_address_gets_in_and_does_not_lock_out_a_known_peer() {
     let deadline = Instant::now() + Duration::from_secs(3);
     let enter = async |node: &Transport| {
         while let Err(error) = call(node, &PEER_TWO).await {
-            assert!(error.to_string().contains(BUSY) && Instant::now() < deadline, "{error}");
+            assert!(
+                error.to_string().contains("too many handshakes") && Instant::now() < deadline,
+                "{error}"
+            );
         }
     };
     let known = async {
