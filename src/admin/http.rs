@@ -16,6 +16,7 @@ use super::arguments::HttpAccess;
 use super::https::Https;
 use super::{Failure, plain, token};
 use crate::net::transport::tls_client::TlsClient;
+use crate::net::transport::tls_client::certificate_error;
 use crate::node::config::Password;
 use crate::node::operator::Request;
 use crate::server::http::token::HEADER as TOKEN_HEADER;
@@ -151,7 +152,8 @@ fn read_text(url: &str, response: &mut Response<Body>) -> Result<String, Failure
 }
 
 fn request_error(url: &str, error: &ureq::Error) -> Failure {
-    let advice = match error.to_string().contains("invalid peer certificate") {
+    let is_rejected = matches!(error, ureq::Error::Io(cause) if certificate_error(cause).is_some());
+    let advice = match is_rejected {
         true => ". --tls-ca-cert-file takes the authority's certificate, or the port's own",
         false => "",
     };

@@ -30,7 +30,17 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub struct Error {
     kind: ErrorKind,
     effect: Effect,
+    pub(super) blame: Option<Blame>,
     text: String,
+}
+
+/// Who has caused the failure of a seat, if that decides whether its client tries again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Blame {
+    /// The whole room has failed, and a later release may mend it.
+    Room,
+    /// The seat has harmed a host, and might harm the next.
+    Seat,
 }
 
 /// The category of an [`Error`].
@@ -73,11 +83,16 @@ pub enum Effect {
 
 impl Error {
     pub(super) fn new(kind: ErrorKind, text: impl Display) -> Self {
-        Self { kind, effect: Effect::None, text: text.to_string() }
+        Self { kind, effect: Effect::None, blame: None, text: text.to_string() }
     }
 
     pub(super) const fn with_effect(mut self, effect: Effect) -> Self {
         self.effect = effect;
+        self
+    }
+
+    pub(super) const fn with_blame(mut self, blame: Option<Blame>) -> Self {
+        self.blame = blame;
         self
     }
 
@@ -242,7 +257,9 @@ impl From<RequestError> for Error {
 impl From<tunnel::Error> for Error {
     fn from(error: tunnel::Error) -> Self {
         match error {
-            tunnel::Error::Refused(text) => Self::new(ErrorKind::Refused, text),
+            tunnel::Error::Refused(text) | tunnel::Error::NoListener(text) => {
+                Self::new(ErrorKind::Refused, text)
+            }
             tunnel::Error::Unreachable(text) => Self::new(ErrorKind::Unavailable, text),
         }
     }

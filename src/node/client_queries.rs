@@ -135,7 +135,7 @@ impl Node {
         let mut stream = match timeout(IDLE_TIMEOUT, self.connect(node, service)).await? {
             Ok(stream) => stream,
             // The node has no Redis port, or runs release 0.2.0.
-            Err(tunnel::Error::Refused(_)) => return Ok(Vec::new()),
+            Err(tunnel::Error::Refused(_) | tunnel::Error::NoListener(_)) => return Ok(Vec::new()),
             Err(error @ tunnel::Error::Unreachable(_)) => return Err(io::Error::other(error)),
         };
         stream.write_all(query).await?;

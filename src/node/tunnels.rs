@@ -29,6 +29,22 @@ impl Node {
     /// # Cancel safety
     /// This method is cancel safe, though the peer may see a stream that closes immediately.
     pub async fn connect(&self, node: NodeId, service: &[u8]) -> Result<ByteStream, Error> {
+        self.connect_with_cause(node, service).await.map_err(|error| match error {
+            Error::NoListener(text) => Error::Refused(text),
+            Error::Refused(_) | Error::Unreachable(_) => error,
+        })
+    }
+
+    /// Like [`Node::connect`], but tells a missing listener from other refusals.
+    ///
+    /// # Errors
+    /// Fails like [`Node::connect`], or with [`Error::NoListener`].
+    #[doc(hidden)]
+    pub async fn connect_with_cause(
+        &self,
+        node: NodeId,
+        service: &[u8],
+    ) -> Result<ByteStream, Error> {
         let find = || {
             let sessions = self.consensus().sessions();
             let sessions = sessions.borrow();

@@ -81,7 +81,13 @@ impl Wake for Readable {
 }
 
 fn error_value(error: &Error) -> Value {
-    let code = if matches!(error, Error::Refused(_)) { "REFUSED" } else { "UNREACHABLE" };
+    let code = if matches!(error, Error::NoListener(_)) {
+        "NOLISTENER"
+    } else if matches!(error, Error::Refused(_)) {
+        "REFUSED"
+    } else {
+        "UNREACHABLE"
+    };
     Value::Error(Failure::new(code, error.to_string()))
 }
 
@@ -170,7 +176,7 @@ impl NativeNode {
         self.with_node(call, async move |node| {
             node.ready().await;
             let to = to.parse::<NodeId>().map_err(|error| Error::Refused(error.to_string()));
-            let connected = async { node.connect(to?, &service).await }.await;
+            let connected = async { node.connect_with_cause(to?, &service).await }.await;
             connected.map_or_else(|error| error_value(&error), |stream| streams.add(stream))
         })
     }

@@ -29,8 +29,8 @@ pub(super) async fn await_end(host: Node, holder: NodeId, seat: u64, timeout: Du
         sleep(CHECK_INTERVAL).await;
         let is_member = is_member(&host, holder);
         if is_member {
-            let answer = Box::pin(host.connect(holder, &service(seat))).await;
-            if answer.is_err_and(|error| error.is_no_listener()) {
+            let answer = Box::pin(host.connect_with_cause(holder, &service(seat))).await;
+            if matches!(answer, Err(crate::net::tunnel::Error::NoListener(_))) {
                 return;
             }
         }

@@ -61,10 +61,10 @@ impl Kind {
     }
 
     pub(super) async fn connect(&self, host: NodeId) -> Result<Wire, tunnel::Error> {
-        match self.node.connect(host, self.releases.as_bytes()).await {
-            Err(error) if error.is_no_listener() => {}
+        match self.node.connect_with_cause(host, self.releases.as_bytes()).await {
+            Err(tunnel::Error::NoListener(_)) => {}
             stream => return Ok(Wire::new(stream?, false)),
         }
-        Ok(Wire::new(self.node.connect(host, self.hosts.as_bytes()).await?, true))
+        Ok(Wire::new(self.node.connect_with_cause(host, self.hosts.as_bytes()).await?, true))
     }
 }

@@ -62,11 +62,11 @@ impl Paths {
             return Ok(Path::Local(own));
         }
         let connect = || async {
-            let stream = kind.node.connect(host, &service(kind)).await?;
+            let stream = kind.node.connect_with_cause(host, &service(kind)).await?;
             Ok(start(kind, Wire::new(stream, false), true))
         };
         match self.dial(kind, host).get_or_init(connect).await.clone() {
-            Err(error) if error.is_no_listener() => {}
+            Err(tunnel::Error::NoListener(_)) => {}
             trunk => return Ok(Path::Remote(trunk?, Dialect::Current)),
         }
         let wire = kind.connect(host).await?;

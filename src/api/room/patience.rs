@@ -15,6 +15,7 @@ use super::failure::OF_WHOLE_ROOM;
 use super::kind::Kind;
 use super::paths::Paths;
 use super::queues::Queues;
+use crate::api::error::Blame;
 use crate::api::{Error, ErrorKind};
 use crate::node::Node;
 
@@ -57,7 +58,8 @@ pub(super) async fn await_end(kind: &Kind, room: &str, queues: &Arc<Queues>) -> 
     Paths::of(node).watchlist.0.lock().get_or_insert_with(start_task).push(watch);
     let seconds = waited.await.unwrap_or_default().as_secs();
     if let Some(why) = &queues.state.lock().obstacle {
-        return Error::new(ErrorKind::Refused, format!("FAILED in '{room}': {why}{OF_WHOLE_ROOM}"));
+        let text = format!("FAILED in '{room}': {why}{OF_WHOLE_ROOM}");
+        return Error::new(ErrorKind::Refused, text).with_blame(Some(Blame::Room));
     }
     let has_leader = node.consensus().has_leader();
     let why = if has_leader { "" } else { "; this process cannot reach the cluster" };

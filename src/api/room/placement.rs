@@ -121,7 +121,7 @@ impl Kind {
     ) -> Result<Option<Successor>> {
         let wire = match self.connect(host).await {
             // A host whose start has failed or was cancelled may have left its row behind.
-            Err(error) if error.is_no_listener() => return Ok(None),
+            Err(crate::net::tunnel::Error::NoListener(_)) => return Ok(None),
             wire => wire?,
         };
         let mut successor = Successor { wire, release, needs_all_fields, size: 0 };

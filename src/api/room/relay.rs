@@ -36,8 +36,8 @@ const RETRY_MAX: Duration = Duration::from_millis(250);
 const INSPECT_INTERVAL: Duration = Duration::from_secs(3);
 /// A join is given up when this many hosts have died after they got it, because it may be fatal.
 const DEATHS_MAX: usize = 2;
-pub(super) const FATAL_JOIN: &str = "two hosts have ended during this join";
-pub(super) const BLOCKS_ROOM: &str = "an event of this seat blocks the room's thread";
+const FATAL_JOIN: &str = "two hosts have ended during this join";
+const BLOCKS_ROOM: &str = "an event of this seat blocks the room's thread";
 
 struct Relay {
     kind: Arc<Kind>,
@@ -105,7 +105,7 @@ impl Relay {
         // Its client must not send that input to the next host too.
         if Paths::of(&kind.node).activity(&kind, &self.ticket.room).is_blocked_by(self.ticket.seat)
         {
-            outcome = self.outcome(Ending::Failed(BLOCKS_ROOM.to_owned()));
+            outcome = self.outcome(Ending::Harmful(BLOCKS_ROOM.to_owned()));
         }
         let inputs = queues.state.lock().inputs.len();
         if let Err(error) = &mut outcome
@@ -151,7 +151,7 @@ impl Relay {
             let owner = if hint.is_some() { hint.take() } else { Box::pin(self.look_up()).await? };
             let deaths = asked.iter().filter(|host| !absence::is_member(&self.kind.node, **host));
             if !self.ticket.is_returning && deaths.count() >= DEATHS_MAX {
-                return Err(Ending::Failed(FATAL_JOIN.to_owned()));
+                return Err(Ending::Harmful(FATAL_JOIN.to_owned()));
             }
             if let Some(owner) = owner
                 && Box::pin(self.open_channel(owner)).await?
@@ -273,6 +273,7 @@ impl Relay {
         let room = self.kind.path(&self.ticket.room);
         let limit = self.kind.rules.max_clients;
         let is_replaced = self.queues.state.lock().is_replaced;
+        let blame = ending.blame();
         let (kind, text) = match ending {
             Ending::Done if is_replaced => return self.outcome(Ending::Replaced),
             Ending::Done => return Ok(()),
@@ -289,11 +290,13 @@ impl Relay {
             }
             Ending::Forgotten => (MessagesLost, format!("'{room}' has gone on without this seat")),
             Ending::Diverged => (MessagesLost, format!("the cluster has lost saves of '{room}'")),
-            Ending::Failed(why) => (Refused, format!("FAILED in '{room}': {why}")),
+            Ending::Failed(why) | Ending::Harmful(why) => {
+                (Refused, format!("FAILED in '{room}': {why}"))
+            }
             Ending::Unreadable(why) => {
                 (Conversion, format!("UNREADABLE '{room}' refuses an input: {why}"))
             }
         };
-        Err(Error::new(kind, text))
+        Err(Error::new(kind, text).with_blame(blame))
     }
 }

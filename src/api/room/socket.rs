@@ -16,13 +16,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::failure::OF_WHOLE_ROOM;
 use super::queues::Line;
-use super::relay::{BLOCKS_ROOM, FATAL_JOIN};
 use super::rules::from_json;
 use super::save::is_default;
 use super::seat::Seat;
 use super::wire::check_message;
+use crate::api::error::Blame;
 use crate::api::{Error, ErrorKind, Result};
 
 /// The source of a JavaScript module for browsers and Node.js, which talks to [`serve`].
@@ -128,8 +127,7 @@ fn run<'a>(
                 || error.code() == Some("UNREADABLE")
         });
         let code = error.and_then(Error::code);
-        let later =
-            is_failed_join || error.is_some_and(|it| it.to_string().ends_with(OF_WHOLE_ROOM));
+        let later = is_failed_join || error.is_some_and(|it| it.blame == Some(Blame::Room));
         let end = ToClient::End { code, error: error.map(Error::to_string), retry, later };
         if send(&mut outgoing, &end).await.is_some() {
             let _is_closed = timeout(SEND_TIMEOUT, outgoing.close()).await.is_ok();
@@ -140,8 +138,7 @@ fn run<'a>(
 
 /// Returns `true` if a join has failed for a bug of the game, and trying again harms no process.
 fn awaits_release(error: &Error) -> bool {
-    let text = error.to_string();
-    error.code() == Some("FAILED") && !text.ends_with(FATAL_JOIN) && !text.ends_with(BLOCKS_ROOM)
+    error.code() == Some("FAILED") && error.blame != Some(Blame::Seat)
 }
 
 /// Returns how the seat has ended, or `None` if the socket has.

@@ -15,7 +15,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::failure::OF_WHOLE_ROOM;
 use super::save::Notice;
+use crate::api::error::Blame;
 use crate::api::{Error, ErrorKind, Result};
 use crate::base::codec;
 use crate::base::ids::NodeId;
@@ -173,6 +175,18 @@ pub(super) enum Ending {
     Locked,
     /// `Room::authenticate` has taken too long, or cannot decide now. Release 0.6 lacks this.
     Unchecked,
+    /// The seat has harmed a host. Only its own process finds that, so this is never sent or stored.
+    Harmful(String),
+}
+
+impl Ending {
+    pub(super) fn blame(&self) -> Option<Blame> {
+        // Saves and releases up to 0.7 have no field for this, so the reason ends with a marker.
+        if matches!(self, Self::Failed(reason) if reason.ends_with(OF_WHOLE_ROOM)) {
+            return Some(Blame::Room);
+        }
+        matches!(self, Self::Harmful(_)).then_some(Blame::Seat)
+    }
 }
 
 impl Ending {

@@ -2,10 +2,10 @@
 //!
 //! Invariant: with IP addresses only, as in a simulation, the system's resolver is never called.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io};
 
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
@@ -59,16 +59,15 @@ pub(crate) enum LookupError {
     Failed(String),
 }
 
-impl From<io::Error> for LookupError {
-    /// The standard library passes on only the text of `getaddrinfo`, or on Windows its code.
-    fn from(error: io::Error) -> Self {
-        const TEXTS: [&str; 4] =
-            ["not known", "No address", "does not resolve", "no usable address"];
-        const CODES: [i32; 2] = [11_001, 11_004];
+impl From<dns_lookup::LookupError> for LookupError {
+    fn from(error: dns_lookup::LookupError) -> Self {
+        use dns_lookup::LookupErrorKind::{NoData, NoName};
         let text = error.to_string();
-        let is_absent = TEXTS.iter().any(|it| text.contains(it))
-            || error.raw_os_error().is_some_and(|code| CODES.contains(&code));
-        if is_absent { Self::Absent(text) } else { Self::Failed(text) }
+        if matches!(error.kind(), NoName | NoData) {
+            Self::Absent(text)
+        } else {
+            Self::Failed(text)
+        }
     }
 }
 
@@ -86,11 +85,20 @@ impl PartialEq for Resolver {
 
 /// Calls the system resolver on a detached thread. A lookup cannot be cancelled, so with
 /// `spawn_blocking` it would delay the runtime's shutdown.
-async fn lookup_host(seed: &str) -> io::Result<std::vec::IntoIter<SocketAddr>> {
-    let seed = seed.to_owned();
+///
+/// The standard library would not tell a missing name from a failing name server.
+async fn lookup_host(seed: &str) -> Result<Vec<SocketAddr>, LookupError> {
+    let failed = |error: &dyn fmt::Display| LookupError::Failed(error.to_string());
+    let parts = seed.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let (host, port) = parts.ok_or_else(|| failed(&"it is not of the form HOST:PORT"))?;
+    let host = host.to_owned();
+    let lookup = move || {
+        let found = dns_lookup::lookup_host(&host)?.take(ADDRESSES_MAX);
+        Ok(found.map(|ip| SocketAddr::new(ip, port)).collect())
+    };
     let (done, result) = oneshot::channel();
-    std::thread::Builder::new().spawn(move || done.send(seed.to_socket_addrs()))?;
-    result.await.map_err(io::Error::other)?
+    std::thread::Builder::new().spawn(move || done.send(lookup())).map_err(|it| failed(&it))?;
+    result.await.map_err(|it| failed(&it))?
 }
 
 /// Resolves a seed to at least one address.
@@ -104,9 +112,7 @@ pub(crate) async fn resolve(
         (Ok(address), _) => vec![address],
         (Err(_), Some(resolver)) => (resolver.lookup)(seed).ok_or_else(no_answer)?,
         (Err(_), None) => {
-            let found =
-                timeout(LOOKUP_TIMEOUT, lookup_host(seed)).await.map_err(|_| no_answer())?;
-            found?.take(ADDRESSES_MAX).collect()
+            timeout(LOOKUP_TIMEOUT, lookup_host(seed)).await.map_err(|_| no_answer())??
         }
     };
     if resolved.is_empty() {
@@ -190,16 +196,12 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn a_missing_name_is_told_from_a_failing_name_server() {
-        for (text, is_absent) in [
-            ("Name or service not known", true),
-            ("Name does not resolve", true),
-            ("nodename nor servname provided, or not known", true),
-            ("Temporary failure in name resolution", false),
-            ("Try again", false),
-        ] {
-            let error = LookupError::from(io::Error::other(text));
-            assert_eq!(matches!(error, LookupError::Absent(_)), is_absent, "{text}");
+        // The values of `EAI_NONAME`, `EAI_NODATA`, `EAI_AGAIN` and `EAI_FAIL`.
+        for (code, is_absent) in [(-2, true), (-5, true), (-3, false), (-4, false)] {
+            let error = LookupError::from(dns_lookup::LookupError::new(code));
+            assert_eq!(matches!(error, LookupError::Absent(_)), is_absent, "{error}");
         }
     }
 

@@ -101,9 +101,22 @@ pub(super) fn certified_key(
     Ok(identity)
 }
 
+/// Returns why the peer's certificate was rejected, if that is the cause of `error`.
+pub(crate) fn certificate_error(error: &io::Error) -> Option<&rustls::CertificateError> {
+    let error = error.get_ref()?.downcast_ref()?;
+    if let rustls::Error::InvalidCertificate(why) = error { Some(why) } else { None }
+}
+
+/// Returns `true` if no known authority has signed the peer's certificate.
+pub(crate) fn is_untrusted(error: &io::Error) -> bool {
+    certificate_error(error) == Some(&rustls::CertificateError::UnknownIssuer)
+}
+
 /// Appends advice to the error if the peer's certificate is X.509 version 1.
 pub(super) fn explain(error: io::Error) -> io::Error {
-    if !error.to_string().contains("UnsupportedCertVersion") {
+    let is_version = matches!(certificate_error(&error), Some(rustls::CertificateError::Other(other))
+        if other.0.downcast_ref() == Some(&webpki::Error::UnsupportedCertVersion));
+    if !is_version {
         return error;
     }
     let remedy = "it must be of X.509 version 3; sign it by `openssl x509 -req` with -extfile";

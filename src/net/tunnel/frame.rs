@@ -43,6 +43,10 @@ pub(super) enum Message {
     },
     /// The sender has received this many frames about streams. It is also the reply to `Resume`.
     Received(u64),
+    /// Like `Open`, from an end that understands `NoListener`. Both need protocol version 6.
+    Connect(Bytes),
+    /// Like `Refuse`, if the service has no listener.
+    NoListener,
 }
 
 #[cfg(test)]
@@ -70,5 +74,9 @@ mod tests {
         let bytes: Vec<u8> =
             messages.into_iter().flat_map(|it| codec::encode(&(0_u64, it))).collect();
         assert_eq!(bytes, b"\x01\x00\x07\x01\x00\x08\x01\x01\x00\x09\x01\x02\x01\x00\x0a\x02");
+        let messages = [Message::Connect("s".into()), Message::NoListener];
+        let bytes: Vec<u8> =
+            messages.into_iter().flat_map(|it| codec::encode(&(7_u64, it))).collect();
+        assert_eq!(bytes, b"\x01\x07\x0b\x01s\x01\x07\x0c");
     }
 }

@@ -17,7 +17,7 @@ use tokio::io::ReadBuf;
 use tokio::sync::{Notify, watch};
 
 use super::frame::{DATA_MAX, Frame, Message, WIDE_PREFIX, WIDE_WINDOW, WINDOW};
-use super::{ByteStream, Error, SERVICE_LEN_MAX, Services};
+use super::{ByteStream, Error, Refusal, SERVICE_LEN_MAX, Services};
 use crate::base::ids::NodeId;
 use crate::base::ordered::OrdMap;
 
@@ -52,7 +52,7 @@ enum EndState {
 #[derive(Debug, Default)]
 struct StreamState {
     /// The peer's reply to [`Message::Open`].
-    open_result: Option<Result<(), String>>,
+    open_result: Option<Result<(), Refusal>>,
     window: usize,
     inbox: BytesMut,
     /// Bytes read but not yet credited to the peer.
@@ -110,14 +110,17 @@ impl StreamState {
 
     fn handle(&mut self, message: Message) -> Result<(), &'static str> {
         match message {
-            Message::Open(_) => return Err("opened a stream against the rules"),
+            Message::Open(_) | Message::Connect(_) => {
+                return Err("opened a stream against the rules");
+            }
             Message::Begin(_) | Message::Resume { .. } | Message::Received(_) => {
                 return Err("sent a frame about the link on a stream");
             }
             _ if self.is_reset => {}
             Message::Reset => self.reset(),
             Message::Accept => self.open_result = Some(Ok(())),
-            Message::Refuse(reason) => self.open_result = Some(Err(reason)),
+            Message::Refuse(reason) => self.open_result = Some(Err(Refusal::from_text(reason))),
+            Message::NoListener => self.open_result = Some(Err(Refusal::NoListener)),
             Message::Data(bytes)
                 if self.inbox.len() + self.credit_owed + bytes.len() > self.window =>
             {
@@ -273,7 +276,12 @@ impl Link {
         result
     }
 
-    pub(super) async fn open(self: Arc<Self>, service: Bytes) -> Result<ByteStream, Error> {
+    /// Opens a stream. `is_current` says that the other end understands [`Message::Connect`].
+    pub(super) async fn open(
+        self: Arc<Self>,
+        service: Bytes,
+        is_current: bool,
+    ) -> Result<ByteStream, Error> {
         let id = {
             let mut table = self.table.lock();
             if table.streams.len() >= STREAMS_MAX {
@@ -283,14 +291,20 @@ impl Link {
             table.last_id += 1;
             let id = table.last_id;
             table.streams.insert(id, StreamState::new(&service));
-            table.handshakes.push((id, Message::Open(service)));
+            let open = if is_current { Message::Connect } else { Message::Open };
+            table.handshakes.push((id, open(service.clone())));
             id
         };
         self.send_ready.notify_one();
         // Created before the wait, so that a refusal or cancellation closes the stream on drop.
         let stream = ByteStream::new(Arc::clone(&self), id);
-        let refused =
-            |reason| Error::Refused(format!("node {} refuses the stream: {reason}", self.node));
+        let refused = |refusal: Refusal| {
+            let text = format!("node {} refuses the stream: {}", self.node, refusal.text(&service));
+            match refusal {
+                Refusal::NoListener => Error::NoListener(text),
+                Refusal::Other(_) => Error::Refused(text),
+            }
+        };
         let reply = poll_fn(|context| {
             self.with_stream(id, |state| {
                 if let Some(answer) = state.open_result.take() {
@@ -393,12 +407,13 @@ impl Link {
             return state.handle(message);
         }
         // Ignore frames that were in flight when the stream was closed locally.
-        let Message::Open(service) = message else { return Ok(()) };
+        let is_current = matches!(message, Message::Connect(_));
+        let (Message::Open(service) | Message::Connect(service)) = message else { return Ok(()) };
         let is_valid = service.len() <= SERVICE_LEN_MAX && table.handshakes.len() < 2 * STREAMS_MAX;
         let services = services.filter(|_| is_valid).ok_or("opened a stream against the rules")?;
         let permit = match table.streams.len() < STREAMS_MAX {
             true => services.reserve(&service),
-            false => Err(format!("{STREAMS_MAX} streams are open already")),
+            false => Err(Refusal::Other(format!("{STREAMS_MAX} streams are open already"))),
         };
         self.send_ready.notify_one();
         match permit {
@@ -409,7 +424,10 @@ impl Link {
                 drop(table);
                 permit.send(ByteStream::new(Arc::clone(self), id));
             }
-            Err(reason) => table.handshakes.push((id, Message::Refuse(reason))),
+            Err(Refusal::NoListener) if is_current => {
+                table.handshakes.push((id, Message::NoListener))
+            }
+            Err(refusal) => table.handshakes.push((id, Message::Refuse(refusal.text(&service)))),
         }
         Ok(())
     }

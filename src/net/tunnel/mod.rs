@@ -40,7 +40,7 @@ const SERVICE_LEN_MAX: usize = 255;
 const BACKLOG_MAX: usize = 4096;
 /// How long another node may take to accept or refuse a stream.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Other nodes recognize the refusal by these words, so they must not change.
+/// Releases up to 0.7 send and recognize this refusal only as text.
 const NO_LISTENER: &str = "nobody listens to";
 
 /// An error from opening a stream or listening on a service.
@@ -53,12 +53,29 @@ pub enum Error {
     /// The other node is gone or does not answer. Look up the destination again before retrying.
     #[error("{0}")]
     Unreachable(String),
+    /// The service has no listener. `Node::connect` reports this as [`Self::Refused`].
+    #[doc(hidden)]
+    #[error("{0}")]
+    NoListener(String),
 }
 
-impl Error {
-    /// Returns `true` if the other node has answered that the service has no listener.
-    pub(crate) fn is_no_listener(&self) -> bool {
-        matches!(self, Self::Refused(reason) if reason.contains(NO_LISTENER))
+/// Why the other end has refused a stream.
+#[derive(Debug)]
+enum Refusal {
+    NoListener,
+    Other(String),
+}
+
+impl Refusal {
+    fn from_text(text: String) -> Self {
+        if text.starts_with(NO_LISTENER) { Self::NoListener } else { Self::Other(text) }
+    }
+
+    fn text(&self, service: &[u8]) -> String {
+        match self {
+            Self::NoListener => format!("{NO_LISTENER} '{}'", String::from_utf8_lossy(service)),
+            Self::Other(text) => text.clone(),
+        }
     }
 }
 
@@ -93,12 +110,14 @@ struct Services(Mutex<OrdMap<Bytes, mpsc::Sender<ByteStream>>>);
 
 impl Services {
     /// Reserves a slot in the backlog of `service`, or returns the reason for refusing.
-    fn reserve(&self, service: &[u8]) -> Result<mpsc::OwnedPermit<ByteStream>, String> {
+    fn reserve(&self, service: &[u8]) -> Result<mpsc::OwnedPermit<ByteStream>, Refusal> {
         let name = || String::from_utf8_lossy(service);
         let listener = self.0.lock().get(service).cloned();
-        let listener = listener.ok_or_else(|| format!("{NO_LISTENER} '{}'", name()))?;
+        let listener = listener.ok_or(Refusal::NoListener)?;
         let permit = listener.try_reserve_owned();
-        permit.map_err(|_| format!("{BACKLOG_MAX} streams wait for '{}' already", name()))
+        permit.map_err(|_| {
+            Refusal::Other(format!("{BACKLOG_MAX} streams wait for '{}' already", name()))
+        })
     }
 }
 
@@ -166,7 +185,12 @@ impl Tunnels {
         service: &[u8],
     ) -> Result<ByteStream, Error> {
         let service = check_service(service)?;
-        let connect = async { self.link_to(node, peer).await?.open(service).await };
+        let connect = async {
+            let link = self.link_to(node, peer).await?;
+            let is_current = node == self.transport.identity().node
+                || self.transport.version(peer) >= Some(transport::STORE_SINCE);
+            link.open(service, is_current).await
+        };
         let timed_out =
             |_| Error::Unreachable(format!("node {node} did not answer in {CONNECT_TIMEOUT:?}"));
         timeout(CONNECT_TIMEOUT, connect).await.map_err(timed_out)?

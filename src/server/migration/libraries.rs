@@ -46,10 +46,8 @@ impl SentLibraries {
             self.0.iter().filter(|name| current.get(name).is_none()).cloned().collect();
         for name in deleted {
             let reason = refusal(link.request(&[b"FUNCTION", b"DELETE", &name]).await)?;
-            // A Redis without functions has none to delete.
-            match reason.filter(|reason| {
-                !reason.contains("not found") && !reason.contains("unknown command")
-            }) {
+            // With the code `ERR`, the library is missing, or this Redis has no functions at all.
+            match reason.filter(|reason| !reason.starts_with("ERR ")) {
                 None => drop(self.0.remove(&name)),
                 reason => rejection = reason,
             }

@@ -322,8 +322,8 @@ impl Sender<'_> {
     async fn send(&mut self, batch: Batch, refusals: &mut Refusals) -> Result<(), Error> {
         let Batch { database, keys, pipeline, is_large } = batch;
         if let Some(reason) = refusal(self.select(database).await)? {
-            // A database that does not exist has no key to remove.
-            let is_missing = reason.contains("out of range");
+            // With the code `ERR`, the database does not exist, and so has no key to remove.
+            let is_missing = reason.starts_with("ERR ");
             for (key, is_removed) in keys {
                 refusals
                     .record((database, key), (!(is_removed && is_missing)).then(|| reason.clone()));

@@ -111,6 +111,6 @@ impl Shared {
 /// Returns `true` if this `OBJECT IDLETIME` reply needs the access times of all nodes.
 fn lacks_uses(reply: &Reply) -> bool {
     let Reply::Error(error) = reply else { return matches!(reply, Reply::Integer(1..)) };
-    let text = error.to_string();
-    text.starts_with("ERR An LRU maxmemory policy") || text.starts_with("ERR the use of a key")
+    // The keyspace gives this code whenever it has no time of its own to tell.
+    error.to_string().starts_with("ERR ")
 }

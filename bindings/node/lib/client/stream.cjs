@@ -152,7 +152,10 @@ class ByteStream extends Duplex {
 
 /** Opens a stream to a service of a node. @param {any} shared @param {string} node @param {unknown} service */
 async function connect(shared, node, service) {
-  const [number, peer] = await ask(shared, "connect", node, data("a service", service));
+  const [number, peer] = await ask(shared, "connect", node, data("a service", service)).catch((error) => {
+    // Programs know this as one of the refusals.
+    throw error.code === "NOLISTENER" ? Object.assign(error, { code: "REFUSED", hasNoListener: true }) : error;
+  });
   return new ByteStream(shared, number, peer);
 }
 

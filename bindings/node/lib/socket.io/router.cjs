@@ -202,8 +202,7 @@ class Router {
     const node = owner.slice(0, NODE_ID_LENGTH);
     const uid = owner.slice(NODE_ID_LENGTH);
     const stream = await connect(this.fleet.handle.shared, node, `socket.io:${service}:${uid}`).catch((error) => {
-      if (this.fleet.peers.has(uid) && !/nobody listens/.test(error.message))
-        this.fleet.report("a request was not forwarded", error);
+      if (this.fleet.peers.has(uid) && !error.hasNoListener) this.fleet.report("a request was not forwarded", error);
       throw error;
     });
     if (this.#track(stream).destroyed) throw new QuorateError("STOPPED", "the server is closed");

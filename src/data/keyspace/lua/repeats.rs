@@ -59,11 +59,9 @@ impl Keyspace {
         command: &FunctionCommand,
         reply: &mut Reply,
     ) {
-        if let Reply::Error(error) = reply {
-            let text = error.to_string();
-            if text != "ERR Library not found" && !text.ends_with(" already exists") {
-                return;
-            }
+        // Any other code is a refusal, as for a lack of memory or permission.
+        if matches!(reply, Reply::Error(error) if !error.to_string().starts_with("ERR ")) {
+            return;
         }
         let name = match command {
             FunctionCommand::Load { code, .. } => self.first_installed(std::slice::from_ref(code)),

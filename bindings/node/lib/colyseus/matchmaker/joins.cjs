@@ -8,13 +8,13 @@ const { sleep, until } = require("../wait.cjs");
 
 /**
  * Matches Colyseus' error for a new room that it discarded because its process is shutting down. No seat was reserved,
- * so the request is safe to retry.
+ * so the request is safe to retry. Colyseus gives this error and the next one the same code as any error of the game.
  */
 const REFUSAL = /not created: shutting down$/;
 /** Matches the errors that an outage causes. A seat or a room that such a request has got expires by itself. */
 const OUTAGE = /^(CLUSTERDOWN|TRYAGAIN|UNKNOWN) |^process \S+ is not available/;
-/** Matches the error of `join` if no room is open. */
-const NO_ROOM = /^no rooms found/;
+/** Colyseus' `MATCHMAKE_INVALID_CRITERIA`, with which `join` fails if no room is open. */
+const NO_ROOM = 521;
 const SEARCHES = ["join", "joinOrCreate"];
 const TRIES_MAX = 10;
 const RETRY_MS = 50;
@@ -57,7 +57,13 @@ function guardJoins(controller, owner = {}) {
       try {
         return await invoke(...words);
       } catch (/** @type {any} */ error) {
-        if (tries === 1 && NO_ROOM.test(error?.message) && (await lockedRooms?.afterMiss(words[1], words[2]))) continue;
+        if (
+          tries === 1 &&
+          words[0] === "join" &&
+          error?.code === NO_ROOM &&
+          (await lockedRooms?.afterMiss(words[1], words[2]))
+        )
+          continue;
         const isHeld = mayHold && guard.owner.isInOutage && OUTAGE.test(error?.message);
         if (tries >= TRIES_MAX || !(isHeld ? await hold() : REFUSAL.test(error?.message))) throw error;
         await sleep(RETRY_MS);

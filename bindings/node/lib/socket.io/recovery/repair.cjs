@@ -158,7 +158,8 @@ class Repair {
         0,
       );
     } catch (/** @type {any} */ error) {
-      if (!/equal or smaller/.test(error.message)) throw error;
+      // With this code, another server has already used the index.
+      if (error.code !== "ERR") throw error;
     }
   }
 }
