@@ -22,8 +22,13 @@ const LOADING_MS = 3_000;
  */
 const NAP_MS = 200;
 const STEP_MAX_MS = 60_000;
-/** The error message for a temporary refusal. It does not mean that the room is unable to move. */
-const BUSY = "the next process cannot take it now";
+
+/** The error for a temporary refusal. It does not mean that the room is unable to move. */
+class Busy extends Error {
+  constructor() {
+    super("the next process cannot take it now");
+  }
+}
 
 /** @typedef {import("../room/match.cjs").Match} Match */
 
@@ -52,7 +57,7 @@ class Arrival {
   /** Runs the room's constructor and `onCreate`. @param {string} roomId @param {Partial<import("../save/format.cjs").Saved>} about */
   async create(roomId, about) {
     const { fleet } = this;
-    if (fleet.isLeaving || fleet.arrivals.has(roomId)) throw new Error(BUSY);
+    if (fleet.isLeaving || fleet.arrivals.has(roomId)) throw new Busy();
     fleet.types.check(about);
     fleet.arrivals.set((this.roomId = roomId), this);
     this.isSetBack = about.isPlanned === false;
@@ -125,9 +130,9 @@ class Arrival {
   /** Claims the room from an owner that has just released it, and opens it. */
   async claim() {
     const claim = await this.fleet.node.claim(PREFIX + this.roomId);
-    if (!claim) throw new Error(BUSY);
+    if (!claim) throw new Busy();
     try {
-      if (!this.#bytes || !claim.saved?.equals(this.#bytes)) throw new Error(BUSY);
+      if (!this.#bytes || !claim.saved?.equals(this.#bytes)) throw new Busy();
       await this.open(claim);
     } catch (error) {
       await this.fleet.release(claim, undefined);
@@ -196,4 +201,4 @@ class Arrival {
   }
 }
 
-module.exports = { Arrival, BUSY, RETURN_MS };
+module.exports = { Arrival, Busy, RETURN_MS };

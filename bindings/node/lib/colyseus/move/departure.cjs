@@ -7,7 +7,7 @@
 // Invariant: no player is disconnected before the successor has the whole room. After any earlier failure, the room goes on here.
 "use strict";
 
-const { Arrival, BUSY } = require("./arrival.cjs");
+const { Arrival, Busy } = require("./arrival.cjs");
 const { isMatching } = require("./built-in-rooms.cjs");
 const { CLOSED, MAY_RECONNECT } = require("../../internals/colyseus/player-socket.cjs");
 const { PREFIX, pack, unpack } = require("../save/format.cjs");
@@ -47,7 +47,7 @@ class Departure {
   /** @param {() => Promise<void>} move */
   async #attempt(move) {
     const { match, fleet } = this;
-    if (match.isAboutToMove) throw new Error(BUSY);
+    if (match.isAboutToMove) throw new Busy();
     // A trial save throws if the room cannot move, before joins are delayed or another process does any work.
     if (!match.hasHooks || match.saver.error) capture(match);
     match.isAboutToMove = true;
@@ -89,7 +89,7 @@ class Departure {
       this.isHurried ? HURRIED_MS : SETTLE_MS,
     );
     await wait(() => this.isHurried || performance.now() - match.joinedAt >= YOUNG_MS, 2 * YOUNG_MS);
-    if (!match.isOpen || match.isEnding || match.activity.isPaused) throw new Error(BUSY);
+    if (!match.isOpen || match.isEnding || match.activity.isPaused) throw new Busy();
     if ((workOf(match)?.ownMs ?? 0) >= SHORT_MS)
       throw new Obstacle(`${workOf(match)?.title} is still running. ${SPLIT}`);
   }
@@ -105,7 +105,7 @@ class Departure {
     const spareMs = Math.max(0, Math.min(UPLOAD_MS, this.fleet.deadline - performance.now() - 2 * SHORT_MS));
     await until(() => (!this.#isBusy && !workOf(match)) || activity.callClock.now >= end, SHORT_MS + spareMs, 5);
     if (workOf(match)) throw new Obstacle(`${workOf(match)?.title} is still running. ${SPLIT}`);
-    if (!match.isOpen || match.isEnding) throw new Error(BUSY);
+    if (!match.isOpen || match.isEnding) throw new Busy();
     room.broadcastPatch();
     const saved = capture(match, isOnlyState);
     const { bytes, receipts } = match.seats.standIns.copies.save();
@@ -115,7 +115,7 @@ class Departure {
   }
 
   #checkUndisturbed() {
-    if (this.match.isEnding) throw new Error(BUSY);
+    if (this.match.isEnding) throw new Busy();
     if (this.match.isDisturbed)
       throw new Error("code outside the room calls it while it is paused. Call it with matchMaker.remoteRoomCall");
   }
@@ -247,7 +247,7 @@ class Departure {
       checkOlder();
       // Check that the cluster accepts a save while the room can still stay. The final save is written only after the
       // room has stopped.
-      if (!(await match.saver.save())) throw match.saver.error ?? new Error(BUSY);
+      if (!(await match.saver.save())) throw match.saver.error ?? new Busy();
       const saved = await this.#freeze(isForOlder || undefined);
       checkOlder();
       // Serialize the room before the wait, in which code outside it could still change it.

@@ -7,11 +7,10 @@
 const { isOutage } = require("../../client/bookkeeping.cjs");
 const { isDeployed, runsTests } = require("../../process/context.cjs");
 const { readSign } = require("../../client/life-sign.cjs");
-const { BUSY, RETURN_MS } = require("./arrival.cjs");
+const { Busy, RETURN_MS } = require("./arrival.cjs");
 const { Departure } = require("./departure.cjs");
 const { Refusal, RemoteArrival, Timeout } = require("./rpc.cjs");
 const { Ring } = require("./takeover-order.cjs");
-const { MISFIT } = require("../save/migration.cjs");
 const { Obstacle, capture } = require("../save/snapshot.cjs");
 const { sleep, until, within } = require("../wait.cjs");
 const { messageOf, warn, warnOnce } = require("../../warnings.cjs");
@@ -23,8 +22,6 @@ const REFUSED_MS = 1_000;
 const REFUSED_MAX_MS = 60_000;
 /** A release that the room's data does not fit is asked once more this long before the deadline. */
 const LAST_CHANCE_MS = 5_000;
-/** Matches the misfits that end when a timer fires. They get the ordinary backoff. */
-const PENDING_CALLBACK = /has changed a callback|a timer calls|no longer starts a timer/;
 /**
  * How long a room may be unable to move before it is locked and its `onBeforeShutdown` runs. Many causes, such as a
  * pending timer, clear sooner.
@@ -142,7 +139,7 @@ async function tryToMove(match, attempts) {
       match.report("no other process has this type of room with the same 'version' and line of Colyseus");
     }
   } catch (error) {
-    const isPassing = messageOf(error) === BUSY || isOutage(error);
+    const isPassing = error instanceof Busy || isOutage(error);
     if (!isPassing) match.report(messageOf(error));
     if (!isPassing) attempts.isLate = error instanceof Timeout;
     attempts.isMisfit ||= error instanceof Refusal || (!heir && hasOlder && error instanceof Obstacle);
@@ -150,8 +147,8 @@ async function tryToMove(match, attempts) {
     const ms =
       error instanceof Obstacle || isPassing ? 2 * RETRY_MS : Math.min(REFUSED_MS * 2 ** count, REFUSED_MAX_MS);
     if (heir) refusals.set(heir, { count: count + Number(ms >= REFUSED_MS), until: performance.now() + ms });
-    if (heir && error instanceof Refusal && error.message.startsWith(MISFIT)) {
-      const askAt = PENDING_CALLBACK.test(error.message) ? performance.now() + ms : nextChance(fleet.deadline);
+    if (heir && error instanceof Refusal && error.kind !== "other") {
+      const askAt = error.kind === "timer-misfit" ? performance.now() + ms : nextChance(fleet.deadline);
       attempts.misfits.set(others.get(heir)?.release ?? heir, askAt);
     }
   }
@@ -173,7 +170,7 @@ async function leaveBehind(match) {
     );
   const error = fleet.outage.isHalted ? undefined : await within(release(), LAST_SAVE_MS);
   if (match.stage !== "playing" || match.isEnding) return;
-  if (error && !isOutage(error) && messageOf(error) !== BUSY) return;
+  if (error && !isOutage(error) && !(error instanceof Busy)) return;
   if (match.saver.isUnrestorable) return;
   warn(
     "QUORATE_ROOM_SET_BACK",
@@ -219,7 +216,7 @@ async function releaseAtOnce(match) {
   // A room that was just restored is paused while its players return, and cannot be saved until then.
   await until(() => !match.activity.isPaused, RETURN_MS);
   await new Departure(match, true).release(false).catch((error) => {
-    if (messageOf(error) !== BUSY) match.report(messageOf(error));
+    if (!(error instanceof Busy)) match.report(messageOf(error));
   });
 }
 

@@ -2,15 +2,17 @@
 // one byte stream.
 //
 // Each frame is a 4-byte length and a V8-serialized value. A request has the arguments of the next step in `STEPS_MS`.
-// A response is an error message, or null for success.
+// A response is null for success, or an error message. A second frame then has the error's kind, except from releases up
+// to 0.7.
 //
 // Invariant: when the stream ends, the new copy of the room resumes if it has opened, and is discarded otherwise.
 "use strict";
 
 const { deserialize, serialize } = require("node:v8");
-const { Arrival, BUSY } = require("./arrival.cjs");
+const { Arrival, Busy } = require("./arrival.cjs");
 const { frame, readFrame } = require("../../forwarding/frames.cjs");
 const { MOVES_SERVICE } = require("./process-table.cjs");
+const { Misfit } = require("../save/migration.cjs");
 const { timeSlice, within } = require("../wait.cjs");
 const { messageOf } = require("../../warnings.cjs");
 
@@ -20,12 +22,33 @@ const STEPS_MS = { create: 10_000, restore: 5_000, claim: 5_000, finish: 3_000 }
 const IDLE_MAX_MS = 12_000;
 
 /** @typedef {import("node:stream").Duplex} Duplex */
+/** Why a step has failed. A misfit of a timer may end when that fires. @typedef {"busy" | "misfit" | "timer-misfit" | "other"} Kind */
 
 /** Returns whether a step runs the game's code to build the copy. @param {keyof STEPS_MS} step */
 const buildsRoom = (step) => step === "create" || step === "restore";
 
 /** The error for a room that the next process has tried to build, and could not. */
-class Refusal extends Error {}
+class Refusal extends Error {
+  /** @param {string} message @param {Kind} kind */
+  constructor(message, kind) {
+    super(message);
+    this.kind = kind;
+  }
+}
+
+/** @param {unknown} error @returns {Kind} */
+function kindOf(error) {
+  if (error instanceof Busy) return "busy";
+  if (!(error instanceof Misfit)) return "other";
+  return error.differences.some(({ kind }) => kind === "timer") ? "timer-misfit" : "misfit";
+}
+
+/** Reads the kind from a message of release 0.7 or earlier. @param {string} message @returns {Kind} */
+function kindOfOldMessage(message) {
+  if (message === "the next process cannot take it now") return "busy";
+  if (!message.startsWith("its data does not fit the next release")) return "other";
+  return /has changed a callback|a timer calls|no longer starts a timer/.test(message) ? "timer-misfit" : "misfit";
+}
 
 /** The error for a process that has not answered in time. It says nothing about the room. */
 class Timeout extends Error {}
@@ -47,7 +70,12 @@ class RemoteArrival {
     const exchange = async () => {
       this.#stream ??= (await this.fleet.node.connect(this.node, MOVES_SERVICE)).on("error", () => {});
       this.#stream.write(frame(serialize(words)));
-      return readFrame(this.#stream, FRAME_MAX);
+      const response = await readFrame(this.#stream, FRAME_MAX);
+      if (!response) return null;
+      const message = deserialize(response);
+      if (message === null) return {};
+      const kind = await readFrame(this.#stream, FRAME_MAX).catch(() => null);
+      return { message, kind: kind ? deserialize(kind) : kindOfOldMessage(String(message)) };
     };
     const ms = Math.min(STEPS_MS[step], Math.max(STEPS_MS.finish / 2, this.fleet.deadline - performance.now()));
     const answer = await within(
@@ -55,8 +83,8 @@ class RemoteArrival {
       ms,
     );
     if (answer === undefined) throw new Timeout(`the next process did not ${step} it in time`);
-    const error = answer ? deserialize(answer) : BUSY;
-    if (error !== null) throw error !== BUSY && buildsRoom(step) ? new Refusal(error) : new Error(error);
+    if (answer === null || answer.kind === "busy") throw new Busy();
+    if (answer.kind) throw buildsRoom(step) ? new Refusal(answer.message, answer.kind) : new Error(answer.message);
   }
 
   close() {
@@ -74,12 +102,12 @@ async function answer(fleet, stream) {
       const words = deserialize(bytes);
       // Many rooms arrive at once. Building them all in one turn of the event loop would hold up the others.
       if (buildsRoom(step)) await timeSlice();
-      if (step === "create" && fleet.matches.has(words[0])) throw new Error(BUSY);
+      if (step === "create" && fleet.matches.has(words[0])) throw new Busy();
       await Reflect.apply(arrival[step], arrival, words);
       stream.write(frame(serialize(null)));
     }
   } catch (error) {
-    stream.write(frame(serialize(messageOf(error))));
+    stream.write(Buffer.concat([messageOf(error), kindOf(error)].map((part) => frame(serialize(part)))));
   }
   stream.end().resume();
   await arrival.close();

@@ -4,7 +4,7 @@
 
 const { QuorateError } = require("../../error.cjs");
 const { callingFile } = require("../../internals/node/stack.cjs");
-const { BUSY } = require("../move/arrival.cjs");
+const { Busy } = require("../move/arrival.cjs");
 const { Departure } = require("../move/departure.cjs");
 const { RemoteArrival } = require("../move/rpc.cjs");
 const { libraryOfFile } = require("../../graph/reflect/packages.cjs");
@@ -116,7 +116,7 @@ async function keepMoving(fleet, ms) {
       // Skip rooms with players that have not reconnected. Each move would restart their timeout, so they might never
       // be dropped.
       if (match.isOpen && !match.seats.standIns.isAwaiting)
-        fleet.track(move(match)).catch((error) => messageOf(error) === BUSY || match.report(messageOf(error)));
+        fleet.track(move(match)).catch((error) => error instanceof Busy || match.report(messageOf(error)));
     }
   }
 }

@@ -3,8 +3,6 @@
 "use strict";
 
 const SHOWN_MAX = 3;
-/** How the message of a `Misfit` begins. The room's owner gets only the message. */
-const MISFIT = "its data does not fit the next release";
 
 /** @typedef {import("../../../colyseus.js").Difference} Difference */
 /** @typedef {Omit<Difference, "objects">} Described */
@@ -15,7 +13,7 @@ class Misfit extends Error {
   constructor(differences, advice, options) {
     const shown = differences.slice(0, SHOWN_MAX).map(({ message }) => message);
     const more = differences.length > SHOWN_MAX ? `; and ${differences.length - SHOWN_MAX} more` : "";
-    super(`${MISFIT}: ${shown.join("; ")}${more}. ${advice}`, options);
+    super(`its data does not fit the next release: ${shown.join("; ")}${more}. ${advice}`, options);
     this.differences = differences.map(({ kind, name, message }) => ({ kind, name, message }));
   }
 }
@@ -62,4 +60,4 @@ async function migrate({ room, plan, activity, internals }, reader, differences)
       Reflect.deleteProperty(room, name);
 }
 
-module.exports = { MISFIT, Misfit, migrate, refuseMisfit };
+module.exports = { Misfit, migrate, refuseMisfit };
