@@ -20,7 +20,7 @@ use crate::raft::replica::wire::Durability;
 const WAIT_MAX: Duration = STORE_TIMEOUT.saturating_mul(2).saturating_add(timeouts::CALL_TIMEOUT);
 /// An upload that neither ends nor fails in this time counts as an outage.
 const UPLOAD_MAX: Duration = Duration::from_secs(120);
-const UPLOAD_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const UPLOAD_CHECK_INTERVAL: Duration = timeouts::RETRY_INTERVAL;
 /// With a store, a recovery that may lose writes skips at least this many epochs.
 const LOSSY_EPOCHS_MIN: u64 = 10;
 
@@ -62,8 +62,7 @@ fn keeps_writes(later: FormationId, earlier: FormationId) -> bool {
 impl Consensus {
     /// Returns the formation that answers this node's calls, in either role.
     pub(crate) fn serving_formation(&self) -> FormationId {
-        let replica = &self.shared.replica;
-        replica.with_mirror(|it| it.history.formation).unwrap_or_else(|| replica.links.formation())
+        self.shared.replica.serving_formation()
     }
 
     /// Returns `true` if [`Self::await_durable`] would depend on the store now.
@@ -112,26 +111,39 @@ impl Consensus {
         let store = &self.shared.store;
         let is_stalled = &self.durable_requests.is_stalled;
         // Each new request would also ask for later writes, which a slow store never has.
-        let target = if store.needs_upload() { self.committed_index().await } else { None };
+        let mut target = None;
+        let find_target = async {
+            if self.needs_upload() {
+                target = self.committed_index().await;
+            }
+            std::future::pending().await
+        };
         let deadline = Instant::now() + UPLOAD_MAX;
-        let outcome = self.await_durable(since).await;
+        let outcome = tokio::select! {
+            biased;
+            outcome = self.await_durable(since) => outcome,
+            never = find_target => never,
+        };
+        if target.is_none() && matches!(outcome, Err(DurableError::NotStored(_))) {
+            target = self.committed_index().await;
+        }
         let (Err(DurableError::NotStored(_)), Some(index)) = (&outcome, target) else {
             return outcome;
         };
-        while !store.is_failing() && !is_stalled.load(Ordering::Relaxed) {
+        loop {
             if self.serving_formation() != since {
                 return Err(DurableError::Unconfirmed);
             }
             match store.has_stored((since, index)).await {
-                Some(true) => return Ok(()),
-                Some(false) => sleep(UPLOAD_CHECK_INTERVAL).await,
-                None => break,
+                Ok(true) => return Ok(()),
+                Ok(false) if !store.is_failing() && !is_stalled.load(Ordering::Relaxed) => {}
+                Ok(false) | Err(_) => return outcome,
             }
+            sleep(UPLOAD_CHECK_INTERVAL).await;
             if Instant::now() > deadline && !is_stalled.swap(true, Ordering::Relaxed) {
                 tracing::error!("an upload has taken {UPLOAD_MAX:?}; rooms play on without it");
             }
         }
-        outcome
     }
 
     pub(crate) fn is_store_failing(&self) -> bool {
@@ -187,17 +199,19 @@ impl Consensus {
     /// does not upload on demand.
     async fn await_regular_upload(&self, formation: FormationId) -> Durability {
         let store = &self.shared.store;
-        let Some(address) = store.address() else { return Durability::NoStore };
-        if store.failure().is_some() && store.is_copy_old() {
+        if store.address().is_none() {
+            return Durability::NoStore;
+        }
+        if store.failure_kind().is_some() && store.is_copy_old() {
             return store.overdue();
         }
         let Some(index) = self.committed_index().await else { return Durability::NoLeader };
         let target = (formation, index);
         let stored = async {
             while self.serving_formation() == formation {
-                match async { store.remote(&address)?.read_head().await }.await {
-                    Ok(head) if store.restores(&head, target) => return Durability::Stored,
-                    Ok(_) => sleep(timeouts::RETRY_INTERVAL).await,
+                match store.has_stored(target).await {
+                    Ok(true) => return Durability::Stored,
+                    Ok(false) => sleep(timeouts::RETRY_INTERVAL).await,
                     Err(error) => return Durability::NotStored(error.to_string()),
                 }
             }

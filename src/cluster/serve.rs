@@ -122,6 +122,7 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
         Call::Bootstrap { initiator, formation, settings } => {
             answers::bootstrap(shared, initiator, formation, Some(*settings))
         }
+        Call::StoreState => Answer::StoreState(Box::new(shared.store.state())),
         Call::Describe { support } => shared.requests.describe(support),
         Call::Probe { about, call_back } => shared.answer_probe(&about, call_back).await,
         Call::Resume { founder, from, next } => answers::resume(shared, founder, from, next).await,
@@ -148,7 +149,8 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
             shared.observers.contact.set_quorum_lost(vote, is_lost);
             Answer::Done
         }
-        Call::Permit(request) => shared.store.answer_permit(*request),
+        Call::Permit(request) => shared.store.answer_permit(*request, false),
+        Call::PermitWithState(request) => shared.store.answer_permit(*request, true),
         Call::Secure { may_forward } => {
             Answer::Secured(shared.store.secure(formation, may_forward).boxed().await)
         }

@@ -99,6 +99,7 @@ pub(super) fn start(
     tasks.spawn(guard("role").wrap(roles::run(Arc::clone(light))));
     tasks.spawn(guard("feed").wrap(attach::run(Arc::clone(light))));
     tasks.spawn(guard("recovery").wrap(driver::run(Arc::clone(shared), inboxes.recovery)));
+    tasks.spawn(guard("store's state").wrap(super::store::state::run(Arc::clone(&shared.store))));
     let of_replica = [
         ("quorum", starter(shared, quorum::run)),
         ("moved nodes", starter(shared, moved_nodes::run)),

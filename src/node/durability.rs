@@ -21,6 +21,15 @@ impl Node {
         self.consensus().await_durable(self.consensus().serving_formation()).boxed().await
     }
 
+    /// Like [`Node::durable`], but goes on waiting for up to two minutes while the store is only slow.
+    ///
+    /// # Errors
+    /// Fails like [`Node::durable`] if the leader's uploads fail.
+    #[doc(hidden)]
+    pub async fn await_slow_upload(&self) -> Result<(), DurableError> {
+        self.consensus().await_slow_upload(self.consensus().serving_formation()).boxed().await
+    }
+
     /// Returns `true` if [`Node::durable`] would depend on the store now. On a light node, this is
     /// an estimate.
     #[doc(hidden)]

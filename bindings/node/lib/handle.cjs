@@ -241,6 +241,12 @@ class Handle {
     Promise.resolve().then(() => process.nextTick(end));
   }
 
+  /** Like `node.durable()`, but goes on waiting while the store is only slow. */
+  awaitSlowUpload() {
+    const { native } = this.shared;
+    return this.shared.ask((call) => (native.awaitSlowUpload ? native.awaitSlowUpload(call) : native.durable(call)));
+  }
+
   /** Returns whether `node.durable()` would wait for the store now. On a light node, this is an estimate. */
   needsUpload() {
     return this.shared.native.needsUpload();

@@ -97,6 +97,17 @@ impl NativeNode {
         })
     }
 
+    /// Like `durable`, but goes on waiting while the store is only slow.
+    #[napi]
+    pub fn await_slow_upload(&self, call: u32) -> Result<()> {
+        self.with_node(call, async move |node| {
+            node.ready().await;
+            node.await_slow_upload()
+                .await
+                .map_or_else(|error| error_value(&error), |()| Value::Null)
+        })
+    }
+
     /// Returns whether `durable` would depend on the store now.
     #[napi]
     pub fn needs_upload(&self) -> bool {

@@ -174,7 +174,7 @@ async fn bootstrap_with_store(
         }
         Ok(false) => {}
         Err(Failure::Store(error)) => {
-            shared.store.notes.lock().bootstrap_failure = Some(error.to_string());
+            shared.store.notes.lock().bootstrap_failure = Some((&error).into());
             tokio::time::sleep(timeouts::UPKEEP_INTERVAL).await;
         }
         Err(failure) => return Err(failure.into_error()),

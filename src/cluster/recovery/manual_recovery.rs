@@ -28,7 +28,7 @@ use crate::cluster::store::shared::NEWER_CHAIN;
 use crate::data::keyspace::Keyspace;
 use crate::disk::locks::Evidence;
 use crate::raft::error::Error;
-use crate::raft::replica::wire::{Answer, Call};
+use crate::raft::replica::wire::{Answer, Call, FailureKind};
 
 /// Long, because the other node may have to read a large journal. Its death ends the call at once.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(540);
@@ -242,7 +242,7 @@ async fn force_permit(shared: &Recovery, mode: RecoveryMode) -> Result<RecoveryR
     let replica = &shared.replica;
     let before = replica.links.formation();
     // This cluster can never renew that head, so it would serve and store nothing.
-    if shared.store.has_newer_chain() {
+    if shared.store.failure_kind() == Some(FailureKind::NewerCopy) {
         return Err(refusal(format!("the store cannot be used: {NEWER_CHAIN}")));
     }
     let sight = shared.store.look(&shared.store.address().unwrap_or_default()).await;

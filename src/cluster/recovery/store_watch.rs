@@ -95,7 +95,8 @@ async fn ask(shared: &Recovery) {
         }
         let is_draining = shared.replica.copy.is_draining.load(Ordering::SeqCst);
         let is_staying = !is_draining && !shared.voters.is_departing();
-        asker.step(&shared.store, is_staying && finds_no_fleet(shared)).await;
+        let may_take = is_staying && shared.replica.local.policy.may_vote;
+        asker.step(&shared.store, may_take && finds_no_fleet(shared)).await;
     }
 }
 
@@ -127,7 +128,7 @@ async fn watch(shared: &Recovery) {
                 Ok(Sight { found: Found::Absent, .. }) => {
                     store.notes.lock().bootstrap_failure.clone()
                 }
-                result => result.err().map(|it| it.to_string()),
+                result => result.as_ref().err().map(Into::into),
             };
             store.set_failure(failure);
         }

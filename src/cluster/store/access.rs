@@ -12,6 +12,7 @@ use crate::base::ids::NodeId;
 use crate::base::time::{beat, timeouts};
 use crate::cluster::voters::manager;
 use crate::disk::object_store::Error;
+use crate::raft::replica::copy::CopyMode;
 
 /// How often a voter checks that it may still write.
 const WRITE_CHECK_INTERVAL: Duration = timeouts::TOUCH_INTERVAL;
@@ -20,14 +21,23 @@ impl FleetStore {
     /// Returns `true` if the store fails for the leader at least as badly as for this node. An
     /// outage ends by itself, and a refusal does not.
     fn is_leader_no_better(&self, is_refused: bool) -> bool {
-        let is_failing = self.requests.observers.has_live_leader() && self.is_copy_old();
-        let Some(failure) = self.failure().filter(|_| is_failing) else { return false };
+        let is_led =
+            self.requests.observers.has_live_leader() || self.replica.light_leader().is_some();
+        if !is_led || self.failure_kind().is_none() || !self.is_copy_old() {
+            return false;
+        }
         if self.replica.is_leader() {
-            return !is_refused || self.notes.lock().ignores_refused_key;
+            return !is_refused || self.state().ignores_refused_key;
         }
         // Among containers, a leader whose key is refused may belong to this very deploy.
         let may_be_deploy = !self.names_hosts() && !self.is_one_machine();
-        !is_refused || Error::Failed(failure).is_access_refused() && !may_be_deploy
+        !is_refused || self.is_key_refused() && !may_be_deploy
+    }
+
+    /// Returns `true` if the cluster keeps its state in the store. A light node has no attachment.
+    fn is_in_use(&self) -> bool {
+        self.permit().is_attached()
+            || self.replica.state.is_light() && self.state().complete_at.is_some()
     }
 }
 
@@ -35,16 +45,18 @@ impl FleetStore {
 ///
 /// The platform ends the old containers once this one is ready, and nothing would be stored after.
 pub(crate) async fn await_access(store: &FleetStore) {
-    let Some(attachment) = store.permit().attachment().filter(|_| store.setting().is_some()) else {
+    let Some(address) = store.address().filter(|_| store.setting().is_some()) else { return };
+    if store.replica.local.policy.copy == CopyMode::Never {
         return;
-    };
-    if store.is_alone() {
-        // It replaces no other node, and serves only after a renewal.
+    }
+    store.ask_gateway().await;
+    if !store.is_in_use() || store.is_alone() {
+        // A node that is alone replaces no other, and serves only after a renewal.
         return;
     }
     let is_refused = AtomicBool::new(false);
     let has_access = async {
-        while let Err(error) = try_access(store, &attachment.address, true).await {
+        while let Err(error) = try_access(store, &address, true).await {
             is_refused.store(error.is_access_refused(), Ordering::Relaxed);
             store.notes.lock().admission_failure = Some(error.to_string());
             sleep(timeouts::REVIEW_INTERVAL).await;
@@ -53,8 +65,9 @@ pub(crate) async fn await_access(store: &FleetStore) {
     let is_no_worse = async {
         // A new leader reports its predecessor's failure at first.
         let mut doubted_at = Instant::now();
-        while store.permit().is_attached() && !store.voters.is_departing() {
+        while store.is_in_use() && !store.voters.is_departing() {
             sleep(timeouts::REVIEW_INTERVAL).await;
+            store.ask_gateway().await;
             if !store.is_leader_no_better(is_refused.load(Ordering::Relaxed)) {
                 doubted_at = Instant::now();
             } else if doubted_at.elapsed() >= timeouts::CALL_TIMEOUT {
@@ -100,10 +113,10 @@ pub(crate) async fn check_access(store: &FleetStore) {
 
 async fn try_access(store: &FleetStore, address: &str, writes: bool) -> Result<(), Error> {
     let remote = store.remote(address)?;
-    let expected = store.notes.lock().complete_at;
+    let expected = store.state().complete_at;
     let found = remote.read().await?;
     let is_same = found.head().is_some_and(|head| {
-        head.covers(store.replica.links.formation()) && Some(head.chain.complete_at) >= expected
+        head.covers(store.replica.serving_formation()) && Some(head.chain.complete_at) >= expected
     });
     if !is_same {
         let why = "it does not show what the leader has written. All machines need the same bucket or folder";
@@ -120,7 +133,7 @@ pub(super) async fn pass_lead_if_refused(store: &FleetStore) {
         beat::next(timeouts::IDLE_INTERVAL).await;
         // The failure alone may be that of the last leader.
         let is_own = store.notes.lock().key_refused_at.is_some();
-        if !is_own || !store.failure().is_some_and(|it| Error::Failed(it).is_access_refused()) {
+        if !is_own || !store.is_key_refused() {
             continue;
         }
         let mut nodes: Vec<_> =

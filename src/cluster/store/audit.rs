@@ -15,6 +15,7 @@ use super::shared::FleetStore;
 use super::term::Term;
 use crate::base::time::{Timestamp, beat, timeouts};
 use crate::disk::object_store::Error;
+use crate::raft::replica::wire::Stored;
 
 /// The highest average traffic for reading the copy back.
 const READ_BYTES_PER_SECOND: u64 = 1_000;
@@ -91,7 +92,7 @@ impl Remote {
             missing.remove(name);
             !missing.is_empty()
         };
-        self.list(&prefix, &mut visit).await.map_err(|it| Error::Failed(it.to_string()))?;
+        self.list(&prefix, &mut visit).await.map_err(|it| it.failed_with(""))?;
         // A listing may lag behind the writes.
         for name in missing {
             self.fetch(&key, name, super::chain::OBJECT_BYTES).await?;
@@ -128,7 +129,9 @@ impl FleetStore {
     pub(super) fn report_damage(&self, why: String, snapshot: Run) {
         let store = self.address();
         tracing::error!(store, why, "the stored copy is damaged; storing the state anew");
-        self.notes.lock().damage = Some(Damage { why, snapshot, mended_at: None });
+        let mut notes = self.notes.lock();
+        notes.damage = Some(Damage { why, snapshot, mended_at: None });
+        notes.state.stored = Stored::Unconfirmed;
     }
 
     pub(super) fn is_damaged(&self, chain: &Chain) -> bool {
@@ -181,7 +184,8 @@ pub(super) async fn run(term: &Term) {
                 term.wake_upload.notify_one();
             }
             Err(error) => {
-                *term.audit_failure.lock() = Some(format!("its copy cannot be checked: {error}"));
+                let error = error.failed_with("its copy cannot be checked: ");
+                *term.audit_failure.lock() = Some((&error).into());
                 sleep(timeouts::REVIEW_INTERVAL).await;
                 continue;
             }

@@ -3,20 +3,19 @@
 //! `cluster/durability.rs` has the caller's side. Invariant: only the spread of the votes, or a head
 //! that the store has confirmed, counts as proof.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::head::{Head, Hold};
-use super::remote::Remote;
+use super::head::Head;
 use super::shared::FleetStore;
+use super::state::Target;
 use super::term::Term;
 use crate::base::ids::{FormationId, NodeId, Placement};
 use crate::base::time::timeouts;
 use crate::net::transport;
-use crate::raft::replica::raft::StoredMembership;
+use crate::raft::replica::raft::{StoredMembership, Vote};
 use crate::raft::replica::wire::{Answer, Call, Durability};
 
 /// How long a caller waits for the store.
@@ -25,19 +24,11 @@ const ANSWER_TIMEOUT: Duration = STORE_TIMEOUT.saturating_add(timeouts::RESPONSE
 /// The least time between the starts of two uploads, which bounds the bucket's bill.
 const UPLOAD_SPACING: Duration = Duration::from_millis(50);
 
-/// The only reason for a store to be behind that is not a failed request.
-pub(super) const NO_SNAPSHOT_YET: &str = "its first snapshot is not stored yet";
-/// Begins the only failure that hinders no upload. Followers learn no more than its text.
-pub(super) const NOT_PRUNED: &str = "old objects cannot be removed";
-
-/// A formation, and an index of its log.
-type Target = (FormationId, u64);
-
 /// What callers need from this leader's uploads, and how far those are.
 #[derive(Debug, Default)]
 pub(super) struct Demand {
-    /// The last head that the store has confirmed, and when.
-    confirmed: Option<(Arc<Head>, Instant)>,
+    /// The leadership in which they have asked. A deadline from an earlier one does not count.
+    vote: Option<Vote>,
     /// The last entry that is wanted and not stored.
     newest: Option<Target>,
     /// The first such entry, and its deadline. From then on nobody waits until it is stored, so an
@@ -61,31 +52,13 @@ impl Demand {
 }
 
 impl FleetStore {
-    /// Returns `true` if a start from `head` has the entry `target`.
-    pub(crate) fn restores(&self, head: &Head, (formation, index): Target) -> bool {
-        head.hold != Hold::Retired
-            && head.chain.history.formation == formation
-            && head.chain.position.index >= index
-            && !self.is_damaged(&head.chain)
-    }
-
     /// Wakes the callers who wait for `head`, which the store has confirmed to this leader.
-    pub(super) fn meet_demand(&self, head: &Arc<Head>) {
-        let formation = head.history.formation;
-        let is_over = |target: Target| target.0 != formation || self.restores(head, target);
+    pub(super) fn meet_demand(&self, head: &Head) {
         let mut demand = self.demand.lock();
+        let stored = self.notes.lock().state.stored;
+        let is_over = |target: Target| target.0 != head.history.formation || stored.has(target);
         demand.newest.take_if(|it| is_over(*it));
         demand.oldest.take_if(|it| is_over(it.0));
-        demand.confirmed = Some((Arc::clone(head), Instant::now()));
-        self.demand_changed.send_replace(());
-    }
-
-    /// Forgets the head at the end of a term, because the store may have lost it.
-    pub(super) fn reset_demand(&self) {
-        if !self.replica.is_leader() {
-            *self.demand.lock() = Demand::default();
-        }
-        self.demand.lock().confirmed = None;
         self.demand_changed.send_replace(());
     }
 
@@ -194,29 +167,18 @@ impl FleetStore {
 
     /// Asks for an upload, and returns until when to wait. Returns `None` if `target` is stored.
     fn want(&self, target: Target) -> Option<Instant> {
+        let vote = self.replica.log.vote();
         let mut demand = self.demand.lock();
-        if demand.confirmed.as_ref().is_some_and(|(head, _)| self.restores(head, target)) {
+        if self.notes.lock().state.stored.has(target) {
             return None;
+        }
+        if demand.vote != vote {
+            *demand = Demand { vote, ..Demand::default() };
         }
         if !demand.is_pending() {
             self.demand_changed.send_replace(());
         }
         Some(demand.add(target))
-    }
-
-    /// Returns `true` if a request to the store has failed, as opposed to being slow.
-    pub(crate) fn is_failing(&self) -> bool {
-        self.failure().is_some_and(|why| why != NO_SNAPSHOT_YET && !why.starts_with(NOT_PRUNED))
-    }
-
-    /// Returns whether the store has `target`, or `None` if it cannot be read.
-    pub(crate) async fn has_stored(&self, target: Target) -> Option<bool> {
-        if self.replica.is_leader() {
-            return Some(self.want(target).is_none());
-        }
-        let remote = self.remote(&self.address()?).ok()?;
-        let head = remote.read_head().await.ok()?;
-        Some(self.restores(&head, target))
     }
 
     /// Returns the answer for a caller who waits no longer for the store.
@@ -226,28 +188,22 @@ impl FleetStore {
     }
 }
 
-/// Returns when the last head was confirmed, if a caller waits and no upload is on its way.
-fn ready_since(term: &Term) -> Option<Instant> {
+/// Returns `true` if a caller waits, and no upload is on its way.
+fn is_wanted(term: &Term) -> bool {
     let uploaded = term.uploaded.lock().as_ref().map(|it| it.position.index);
-    let demand = term.store.demand.lock();
-    let (head, confirmed_at) = demand.confirmed.as_ref()?;
-    let stored = head.chain.position.index;
-    (demand.newest?.1 > stored && uploaded.is_none_or(|it| it <= stored)).then_some(*confirmed_at)
+    let stored = term.written.borrow().as_ref().map(|it| it.chain.position.index);
+    let newest = term.store.demand.lock().newest.map(|(_, index)| index);
+    stored.is_some() && newest > stored && uploaded <= stored
 }
 
 /// Waits until an upload should start for a caller. The last one began at `last_start`.
-pub(super) async fn due(term: &Term, remote: &Remote, last_start: Instant) {
+pub(super) async fn due(term: &Term, last_start: Instant) {
     let mut changed = term.store.demand_changed.subscribe();
-    loop {
-        if let Some(confirmed_at) = ready_since(term) {
-            let allowed_at = confirmed_at + remote.bucket.rewrite_pause();
-            let start = allowed_at.max(last_start + UPLOAD_SPACING);
-            if start > Instant::now() {
-                sleep_until(start).await;
-            }
-            return;
-        }
+    while !is_wanted(term) {
         // Cannot fail: the store owns the sender.
         let _is_open = changed.changed().await.is_ok();
+    }
+    if last_start.elapsed() < UPLOAD_SPACING {
+        sleep_until(last_start + UPLOAD_SPACING).await;
     }
 }

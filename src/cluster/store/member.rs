@@ -12,7 +12,10 @@ use super::shared::FleetStore;
 use crate::base::time::{beat, timeouts};
 use crate::cluster::voters::leave;
 use crate::data::command::Level;
-use crate::raft::replica::wire::{Answer, Call, PermitReply, PermitRequest};
+use crate::net::transport;
+use crate::raft::replica::wire::{
+    Answer, Call, PermitReply, PermitRequest, StoreFailure, StoreState,
+};
 
 pub(super) const NEEDS_LEVEL: &str =
     "it needs feature level 5: upgrade all nodes, and run QUORATE.UPGRADE";
@@ -40,7 +43,8 @@ impl FleetStore {
         })
     }
 
-    pub(crate) fn answer_permit(&self, request: PermitRequest) -> Answer {
+    /// Gives a replica the rest of this leader's permit, and the store's state if it `reads_state`.
+    pub(crate) fn answer_permit(&self, request: PermitRequest, reads_state: bool) -> Answer {
         if !self.replica.is_leader() {
             return Answer::NotLeader { leader: self.requests.observers.leader() };
         }
@@ -52,8 +56,11 @@ impl FleetStore {
             permit.extend(id, Duration::ZERO);
         }
         let attachment = permit.attachment();
-        let unset = || "the leader does not have this setting yet".to_owned();
-        let complete_at = self.notes.lock().complete_at;
+        let mut state = self.state();
+        if self.address().is_none() {
+            state.failure =
+                Some(StoreFailure::unusable("the leader does not have this setting yet"));
+        }
         let is_other = request.ticket.node != self.replica.node;
         if is_other {
             self.record_shared_permit();
@@ -63,15 +70,40 @@ impl FleetStore {
             permit_id: attachment.as_ref().map(|it| it.permit_id),
             left: if is_withheld { Duration::ZERO } else { self.replica.permit_left() },
             is_listed: self.roll().iter().any(|it| it.process == request.ticket.process),
-            complete_at,
-            failure: if self.address().is_some() { self.failure() } else { Some(unset()) },
+            complete_at: state.complete_at,
+            failure: state.failure.as_ref().map(|it| it.text.clone()),
             is_attaching: permit.is_attaching(),
         };
         let mut notes = self.notes.lock();
         notes.is_forced |= request.is_forced;
         notes.members.retain(|_, it| it.1.elapsed() < REQUEST_TTL);
         notes.members.insert(request.ticket.node, (request, Instant::now()));
-        Answer::Permit(Box::new(reply))
+        match reads_state {
+            true => Answer::PermitWithState(Box::new((reply, state))),
+            false => Answer::Permit(Box::new(reply)),
+        }
+    }
+
+    async fn call_for_permit(&self, request: PermitRequest) -> Option<(PermitReply, StoreState)> {
+        let links = &self.replica.links;
+        let answer = if self.replica.is_leader() {
+            self.answer_permit(request, true)
+        } else {
+            let leader = self.requests.observers.leader();
+            let (leader, placement) = leader.filter(|(id, _)| *id != self.replica.node)?;
+            let peer = links.peer(leader, &placement);
+            let send = async |call| links.call(&peer, &call, timeouts::RESPONSE_TIMEOUT).await;
+            match send(Call::PermitWithState(Box::new(request.clone()))).await {
+                Err(transport::Error::NoAnswer) => send(Call::Permit(Box::new(request))).await,
+                answer => answer,
+            }
+            .ok()?
+        };
+        if let Answer::Permit(reply) = answer {
+            let state = StoreState::of_old_leader(&reply);
+            return Some((*reply, state));
+        }
+        if let Answer::PermitWithState(both) = answer { Some(*both) } else { None }
     }
 
     /// Asks the leader for the rest of its permit. `is_forced` passes on an operator's `recover`.
@@ -88,13 +120,7 @@ impl FleetStore {
         };
         let start = self.replica.clock.elapsed();
         let is_leader = self.replica.is_leader();
-        let answer = if is_leader {
-            self.answer_permit(request)
-        } else {
-            let call = Call::Permit(Box::new(request));
-            self.requests.call_leader(&call, timeouts::RESPONSE_TIMEOUT).await?
-        };
-        let Answer::Permit(reply) = answer else { return None };
+        let (reply, state) = Box::pin(self.call_for_permit(request)).await?;
         if !is_leader {
             self.record_shared_permit();
             // A fifth less, so that clocks of different rates cannot lengthen a permit.
@@ -103,15 +129,13 @@ impl FleetStore {
                 self.permit().extend(id, start + left);
             }
             self.permit().set_attaching(reply.is_attaching);
-            self.set_failure(reply.failure.clone());
-            let mut notes = self.notes.lock();
-            notes.complete_at = reply.complete_at;
-            notes.has_outlasted_lease &= reply.failure.is_some();
+            self.notes.lock().has_outlasted_lease &= state.failure.is_some();
+            self.adopt_state(state);
         }
         let mut notes = self.notes.lock();
         let since = notes.halted_since.unwrap_or_else(Instant::now);
         notes.halted_since = (reply.permit_id.is_some() && reply.left.is_zero()).then_some(since);
-        Some(*reply)
+        Some(reply)
     }
 
     /// Ends this node's part in the store, after its session has ended. Does nothing without one.
@@ -218,6 +242,9 @@ pub(crate) async fn run(store: &FleetStore) {
     let mut due = Instant::now();
     loop {
         beat::next(timeouts::POLL_INTERVAL).await;
+        // A node without the setting belongs to the store that its state names.
+        let own = store.setting().map(|it| it.address.clone());
+        replica.links.transport.set_store(own.or_else(|| store.address()));
         if !replica.is_member()
             || replica.state.is_light()
             || !store.requests.observers.has_live_leader()
@@ -227,7 +254,7 @@ pub(crate) async fn run(store: &FleetStore) {
         }
         store.notes.lock().journal_address = None;
         if replica.state.level() < Level::V0_5 {
-            store.set_failure(Some(NEEDS_LEVEL.to_owned()));
+            store.set_failure(Some(StoreFailure::unusable(NEEDS_LEVEL)));
             continue;
         }
         let id = store.permit().attachment().map(|it| it.permit_id);

@@ -17,6 +17,7 @@ pub(super) mod hand_over;
 pub(super) mod head;
 pub(super) mod lone_holder;
 pub(super) mod member;
+mod old_leader;
 pub(super) mod options;
 pub(super) mod owners;
 pub(super) mod remote;
@@ -26,6 +27,7 @@ pub(super) mod roll;
 pub(super) mod seam;
 pub(super) mod shared;
 mod space;
+pub(super) mod state;
 pub(super) mod successor;
 pub(super) mod term;
 #[cfg(test)]

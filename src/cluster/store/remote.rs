@@ -1,8 +1,13 @@
 //! Opens a store, and reads and writes its head.
+//!
+//! Invariant: each write of the head goes through [`Remote::write`], which keeps to the provider's
+//! limit on the rate of writes to one object.
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
+use tokio::time::{Instant, sleep_until};
 
 use super::format::decode_head;
 use super::head::{Head, Hold};
@@ -55,6 +60,7 @@ impl StoreAccess {
             bucket: bucket.with_timeout(timeouts::CATCH_UP_TIMEOUT).with_retries(0),
             access: self.clone(),
             checked: OnceCell::new(),
+            written_at: Mutex::default(),
             space: Space::default(),
         }))
     }
@@ -100,6 +106,8 @@ pub(crate) struct Remote {
     pub(crate) bucket: Bucket,
     pub(super) access: StoreAccess,
     checked: OnceCell<()>,
+    /// When the last write of the head ended.
+    written_at: Mutex<Option<Instant>>,
     pub(super) space: Space,
 }
 
@@ -177,11 +185,24 @@ impl Remote {
         Err(Error::Invalid(why.to_owned()))
     }
 
+    /// Waits until the provider accepts another write of the head. A caller that does this before
+    /// it composes the head writes newer contents.
+    pub(super) async fn await_write_slot(&self) {
+        let slot = || Some((*self.written_at.lock())? + self.bucket.rewrite_pause());
+        while let Some(at) = slot().filter(|at| *at > Instant::now()) {
+            sleep_until(at).await;
+        }
+    }
+
     /// Replaces the head, if it is still what `over` has found. Call [`Self::check`] first.
     pub(crate) async fn write(&self, head: &Head, over: &Found) -> Result<Version, Error> {
         debug_assert!(self.checked.initialized(), "a store that ignores conditions is no fence");
         let condition = over.version().cloned().map_or(Condition::Absent, Condition::Matches);
-        self.put(HEAD, self.seal(HEAD, &self.encode_head(head.clone())?)?, condition).await
+        let sealed = self.seal(HEAD, &self.encode_head(head.clone())?)?;
+        self.await_write_slot().await;
+        let result = self.put(HEAD, sealed, condition).await;
+        *self.written_at.lock() = Some(Instant::now());
+        result
     }
 
     /// Replaces the spare head, unless it is newer. An old leader's would name deleted objects.

@@ -20,11 +20,13 @@ use crate::base::time::{beat, timeouts};
 use crate::data::command::Level;
 use crate::disk::object_store::Error;
 use crate::raft::replica::record::Position;
+use crate::raft::replica::wire::{FailureKind, StoreFailure};
 
 /// How long a renewal that is due waits for the upload that would start it.
 const UPLOAD_GRACE: Duration = timeouts::RETRY_INTERVAL;
 /// How long the last node waits for a snapshot that only makes the next start quicker.
 const SNAPSHOT_GRACE: Duration = timeouts::SILENCE_TIMEOUT;
+pub(super) const NO_SNAPSHOT_YET: &str = "its first snapshot is not stored yet";
 const FOREIGN: &str = "its object `head` was written with another secret. Give each fleet its own prefix; if this one has, delete that object";
 
 struct Renewal<'a> {
@@ -36,6 +38,8 @@ struct Renewal<'a> {
     counted_at: Duration,
     /// When the last node has logged the end of its service.
     closed: Option<Duration>,
+    /// Whether the last step has failed because the chain is ahead of this leader's log.
+    has_newer_chain: bool,
 }
 
 fn refusal<T>(why: &str) -> Result<T, Error> {
@@ -54,8 +58,8 @@ fn report(store: &FleetStore, error: &Error) {
     if is_refusal {
         store.permit().set_attaching(false);
     }
-    if is_refusal || !store.has_newer_chain() {
-        store.set_failure(Some(error.to_string()));
+    if is_refusal || store.failure_kind() != Some(FailureKind::NewerCopy) {
+        store.set_failure(Some(error.into()));
     }
 }
 
@@ -68,9 +72,13 @@ pub(super) async fn run(term: &Term) {
         last_start: Duration::ZERO,
         counted_at: Duration::ZERO,
         closed: None,
+        has_newer_chain: false,
     };
     loop {
         if store.requests.observers.has_live_leader() && renewal.is_due() {
+            if let Ok(remote) = store.remote(&term.address) {
+                remote.await_write_slot().await;
+            }
             term.renewing_since.lock().get_or_insert(store.replica.clock.elapsed());
             match renewal.step().boxed().await {
                 Ok(ControlFlow::Break(())) => return,
@@ -80,7 +88,12 @@ pub(super) async fn run(term: &Term) {
                     store.set_failure(term.failure());
                 }
                 Err(error) => {
-                    report(store, &error);
+                    if std::mem::take(&mut renewal.has_newer_chain) {
+                        store.permit().set_attaching(false);
+                        store.set_failure(Some(StoreFailure::new(FailureKind::NewerCopy, &error)));
+                    } else {
+                        report(store, &error);
+                    }
                     // The store may come back without some objects.
                     *term.passed.lock() = None;
                     sleep(timeouts::IDLE_INTERVAL).await;
@@ -169,7 +182,7 @@ impl Renewal<'_> {
             }
         }
         store.permit().set_attaching(!is_attached);
-        store.set_failure(Some(super::demand::NO_SNAPSHOT_YET.to_owned()));
+        store.set_failure(Some(StoreFailure::new(FailureKind::NoSnapshot, NO_SNAPSHOT_YET)));
         if let Err(error) = self.create(&remote, &found).await {
             report(store, &error);
             sleep(timeouts::UPKEEP_INTERVAL).await;
@@ -208,7 +221,7 @@ impl Renewal<'_> {
 
     /// Fails if the chain has entries that this leader lacks, as after a start from an old image of
     /// a disk. `base` must have been read before a majority confirmed `committed`.
-    fn check_chain(&self, base: &Head, committed: u64) -> Result<(), Error> {
+    fn check_chain(&mut self, base: &Head, committed: u64) -> Result<(), Error> {
         let term = self.term;
         if term.written.borrow().is_some() {
             return Ok(());
@@ -223,6 +236,7 @@ impl Renewal<'_> {
             || base.chain.is_ahead_of(term.formation, committed, in_log.as_ref())
         {
             notes.newer_chain = id;
+            self.has_newer_chain = true;
             return refusal(NEWER_CHAIN);
         }
         Ok(())

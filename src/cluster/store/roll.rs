@@ -72,11 +72,11 @@ impl FleetStore {
     /// Returns for how long the store has refused this node's key, if it must stop for that. The
     /// deploy that brings a new key could neither tell this node, nor get its writes.
     pub(super) fn locked_out_for(&self) -> Option<Duration> {
-        let is_refused_now = self.failure().is_some_and(|it| Error::Failed(it).is_access_refused());
+        let is_refused_now = self.is_key_refused();
         let since = {
             let notes = self.notes.lock();
             notes.key_refused_at.filter(|_| {
-                (is_refused_now || notes.is_key_refused_again) && !notes.ignores_refused_key
+                (is_refused_now || notes.is_key_refused_again) && !notes.state.ignores_refused_key
             })?
         };
         // Off a platform, several processes are replaced on their machine, where they meet.
@@ -165,7 +165,7 @@ pub(super) async fn run(term: &Term) {
             store.permit().shorten(Duration::ZERO);
         }
         let left = store.replica.permit_left();
-        let is_failing = store.failure().is_some();
+        let is_failing = store.failure_kind().is_some();
         let lapses_at = inherited_until.max(*term.renewed_until.lock()) + LAPSE_TIME - PERMIT_TIME;
         if !left.is_zero() && term.is_renewal_late() && store.replica.clock.elapsed() > lapses_at {
             store.notes.lock().has_outlasted_lease = true;
@@ -205,7 +205,7 @@ async fn step(term: &Term, needs_round: bool) -> Result<(), Error> {
         term.dismiss_successor();
         let mut notes = store.notes.lock();
         notes.rival_at = None;
-        notes.ignores_refused_key = true;
+        notes.state.ignores_refused_key = true;
     }
     let answers = if needs_round { round(term).await? } else { Vec::new() };
     let mut void = store.roll();

@@ -29,7 +29,7 @@ use crate::disk::locks::KernelLocks;
 use crate::disk::object_store::{Counters, Error};
 use crate::raft::replica::permit::Permit;
 use crate::raft::replica::shared::Replica;
-use crate::raft::replica::wire::PermitRequest;
+use crate::raft::replica::wire::{PermitRequest, StoreFailure, StoreState, Stored};
 use crate::raft::requests::shared::Requests;
 
 /// A stored copy that is this much older than the time between renewals is reported as a problem.
@@ -76,10 +76,11 @@ pub(crate) struct Notes {
     pub(crate) sight: Option<Sight>,
     /// The read before the present failures.
     interrupted: Option<Sight>,
-    /// Why this node's or its leader's use of the store fails, and since when.
-    pub(crate) failure: Option<(String, Instant)>,
+    /// The leader's verdict on the store; see `state.rs`.
+    pub(super) state: StoreState,
+    pub(super) failing_since: Option<Instant>,
     /// Why this node could not create the head.
-    pub(crate) bootstrap_failure: Option<String>,
+    pub(crate) bootstrap_failure: Option<StoreFailure>,
     /// Why this voter could not take over from its leader.
     pub(super) access_failure: Option<String>,
     /// Why this newcomer is not ready.
@@ -88,8 +89,6 @@ pub(crate) struct Notes {
     pub(super) key_refused_at: Option<Instant>,
     /// A single refusal may be part of an outage.
     pub(super) is_key_refused_again: bool,
-    /// Whether an operator has let it serve nevertheless.
-    pub(super) ignores_refused_key: bool,
     /// Whether this leader has served on pledges after its lease could lapse, and not renewed since.
     pub(super) has_outlasted_lease: bool,
     /// When it then found that another tenure had begun.
@@ -101,7 +100,6 @@ pub(crate) struct Notes {
     pub(crate) restored_up_to: Option<Timestamp>,
     /// The sequence number of this node's last renewal.
     pub(super) sequence: u64,
-    pub(super) complete_at: Option<Timestamp>,
     /// Since when the copy has been too old.
     old_since: Option<Instant>,
     /// Since when the leader has had no permit.
@@ -129,6 +127,8 @@ pub(crate) struct Notes {
     /// Whether this process is a stranger to the store. `None` until that is known.
     pub(crate) is_stranger: Option<bool>,
     pub(super) waiting: Waiting,
+    /// Whether this node's last attempt to load the stored copy has failed.
+    pub(crate) has_load_failed: bool,
     /// The sequence number of the head when this node last asked for it, or was asked.
     pub(super) rival_at: Option<u64>,
     /// The hosts that held the head when this node last asked for it.
@@ -160,6 +160,8 @@ pub(crate) struct FleetStore {
     /// Locked before `notes`.
     pub(super) demand: Mutex<Demand>,
     pub(super) demand_changed: watch::Sender<()>,
+    /// When a light node has last fetched the state. Locked while it does.
+    pub(super) gateway_asked_at: tokio::sync::Mutex<Option<Instant>>,
 }
 
 impl FleetStore {
@@ -179,6 +181,7 @@ impl FleetStore {
             activity: Mutex::default(),
             demand: Mutex::default(),
             demand_changed: watch::Sender::default(),
+            gateway_asked_at: tokio::sync::Mutex::default(),
         }
     }
 
@@ -301,38 +304,23 @@ impl FleetStore {
     pub(super) fn record_renewal(&self, head: &Head, is_flushed: bool) {
         let mut notes = self.notes.lock();
         notes.sequence = head.sequence;
-        notes.complete_at = Some(head.chain.complete_at);
+        let is_damaged = notes.damage.as_ref().is_some_and(|it| it.snapshot == head.chain.snapshot);
+        notes.state.stored = if is_damaged { Stored::Unconfirmed } else { Stored::of(head) };
+        notes.state.complete_at = Some(head.chain.complete_at);
         notes.is_flushed = is_flushed;
         notes.has_outlasted_lease = false;
         notes.key_refused_at = None;
-        notes.ignores_refused_key = false;
+        notes.state.ignores_refused_key = false;
         if let Some(damage) = notes.damage.as_mut().filter(|it| it.snapshot != head.chain.snapshot)
         {
             damage.mended_at.get_or_insert_with(Instant::now);
         }
     }
 
-    pub(crate) fn set_failure(&self, failure: Option<String>) {
-        let mut notes = self.notes.lock();
-        if notes.failure.as_ref().map(|it| &it.0) != failure.as_ref() {
-            tracing::debug!(?failure, "the store's health has changed");
-        }
-        let since = notes.failure.take().map_or_else(Instant::now, |it| it.1);
-        notes.failure = failure.map(|text| (text, since));
-    }
-
-    pub(crate) fn failure(&self) -> Option<String> {
-        self.notes.lock().failure.clone().map(|it| it.0)
-    }
-
-    /// Returns `true` if the leader has found the stored copy to be ahead of its log.
-    pub(crate) fn has_newer_chain(&self) -> bool {
-        self.failure().is_some_and(|it| it.contains(NEWER_CHAIN))
-    }
-
     /// Returns the age of the stored copy, if this node is a replica that has heard of one.
     pub(crate) fn copy_age(&self) -> Option<Duration> {
-        let complete_at = self.notes.lock().complete_at.filter(|_| self.permit().is_attached());
+        let complete_at =
+            self.notes.lock().state.complete_at.filter(|_| self.permit().is_attached());
         complete_at.map(|at| self.replica.clock.now().since(at))
     }
 
@@ -352,7 +340,13 @@ impl FleetStore {
 
     /// Describes the most pressing problem of the store.
     pub(crate) fn problem(&self) -> Option<String> {
-        let address = self.address().filter(|_| self.replica.state.is_following())?;
+        let address = self.address()?;
+        if !self.replica.state.is_following() {
+            self.replica.light_leader()?;
+            let behind =
+                || Some(format!("the store {address} is behind: {}", self.lasting_failure()?));
+            return self.check_problem(&address).or_else(behind);
+        }
         let upload = self.upload_problem(&address).filter(|_| self.stance() == Stance::Serving);
         let overlap_at = self.notes.lock().overlap_at.filter(|at| at.elapsed() < DAMAGE_RETENTION);
         let overlap = overlap_at.map(|_| OVERLAP.to_owned());
@@ -400,10 +394,14 @@ impl FleetStore {
         }
     }
 
+    fn lasting_failure(&self) -> Option<String> {
+        self.notes.lock().failing_since.filter(|it| it.elapsed() >= timeouts::CALL_TIMEOUT)?;
+        self.failure()
+    }
+
     /// Describes a lasting failure, an old copy, or a setting that is not in effect.
     fn upload_problem(&self, address: &str) -> Option<String> {
-        let failure = self.notes.lock().failure.clone();
-        let failure = failure.filter(|it| it.1.elapsed() >= timeouts::CALL_TIMEOUT).map(|it| it.0);
+        let failure = self.lasting_failure();
         if let Some(why) = failure.as_ref().filter(|_| self.locked_out_for().is_some()) {
             return Some(format!(
                 "this node has stopped serving, because it cannot use the store {address}: {why}. Deploy with a valid key"

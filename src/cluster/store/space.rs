@@ -158,14 +158,13 @@ impl Remote {
             let rounds = self.space.rounds.load(Ordering::Relaxed);
             let error = match write(attempt).await {
                 Ok(value) => return Ok(value),
-                Err(error @ Error::OutcomeUnknown(_)) => error,
-                Err(error) if is_in_doubt => Error::OutcomeUnknown(error.to_string()),
+                Err(error) if is_in_doubt => error.in_doubt(),
                 Err(error) => error,
             };
             if !error.is_full() || attempt == ROUNDS_MAX || !self.make_room(rounds).boxed().await {
                 return Err(error);
             }
-            is_in_doubt = matches!(error, Error::OutcomeUnknown(_));
+            is_in_doubt = error.is_in_doubt();
             attempt += 1;
         }
     }

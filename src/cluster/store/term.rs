@@ -20,6 +20,7 @@ use crate::data::command::Action;
 use crate::data::command::entry::Attachment;
 use crate::disk::object_store::Error;
 use crate::raft::replica::raft::Vote;
+use crate::raft::replica::wire::{StoreFailure, Stored};
 
 /// A renewal that takes longer counts as late.
 const RENEWAL_TIME: Duration = Duration::from_millis(750);
@@ -48,9 +49,9 @@ pub(super) struct Term {
     pub(super) successor: Mutex<Option<Notice>>,
     pub(super) dismissed: Mutex<Option<NodeId>>,
     /// Why the last upload, check or pruning failed.
-    pub(super) upload_failure: Mutex<Option<String>>,
-    pub(super) audit_failure: Mutex<Option<String>>,
-    pub(super) prune_failure: Mutex<Option<String>>,
+    pub(super) upload_failure: Mutex<Option<StoreFailure>>,
+    pub(super) audit_failure: Mutex<Option<StoreFailure>>,
+    pub(super) prune_failure: Mutex<Option<StoreFailure>>,
     pub(super) wake_renewal: Notify,
     pub(super) wake_upload: Notify,
     edit_lock: tokio::sync::Mutex<()>,
@@ -123,7 +124,7 @@ impl Term {
     }
 
     /// Returns why an upload, a check or the pruning fails.
-    pub(super) fn failure(&self) -> Option<String> {
+    pub(super) fn failure(&self) -> Option<StoreFailure> {
         let failures = [&self.upload_failure, &self.audit_failure, &self.prune_failure];
         failures.iter().find_map(|it| it.lock().clone())
     }
@@ -191,6 +192,8 @@ pub(crate) async fn run(store: &Arc<FleetStore>) {
             () = addresses::share(&term).boxed() => {}
         }
         *store.permit().stored_index.lock() = None;
-        store.reset_demand();
+        // The store may have lost the head.
+        store.notes.lock().state.stored = Stored::Unconfirmed;
+        store.demand_changed.send_replace(());
     }
 }

@@ -20,6 +20,7 @@ use crate::base::time::{beat, timeouts};
 use crate::data::command::Entry;
 use crate::disk::object_store::Error;
 use crate::raft::replica::record::Position;
+use crate::raft::replica::wire::{FailureKind, StoreFailure};
 
 /// A snapshot is due after this many objects of entries, which bounds the requests of a start.
 const OBJECTS_MAX: u64 = 2_000;
@@ -149,7 +150,7 @@ impl Tail {
             *term.uploaded.lock() = Some(self.chain.clone());
             term.wake_renewal.notify_one();
         }
-        *term.upload_failure.lock() = result.as_ref().err().map(ToString::to_string);
+        *term.upload_failure.lock() = result.as_ref().err().map(StoreFailure::from);
         self.lacks_room = result.is_err_and(|it| it.is_full()) || self.fills_volume(remote).await;
     }
 
@@ -178,9 +179,11 @@ impl Tail {
         tokio::select! {
             biased;
             () = term.wake_upload.notified() => {}
-            () = demand::due(term, remote, self.extended_at), if can_hurry => {}
+            () = demand::due(term, self.extended_at), if can_hurry => {}
             () = due => {}
         }
+        // The head could not be written sooner, and can now carry the entries of that wait too.
+        remote.await_write_slot().await;
     }
 }
 
@@ -298,6 +301,13 @@ async fn replace(term: &Term, remote: &Remote, tail: &mut Tail, chain: Chain) ->
     Ok(())
 }
 
+pub(super) fn not_pruned(error: &Error) -> StoreFailure {
+    StoreFailure::new(
+        FailureKind::NotPruned,
+        format_args!("old objects cannot be removed: {error}"),
+    )
+}
+
 /// After each new snapshot, and once an hour, writes the spare head and deletes old objects.
 pub(super) async fn prune(term: &Term) {
     let mut pruned = None;
@@ -308,8 +318,7 @@ pub(super) async fn prune(term: &Term) {
         };
         let Some((head, remote)) = next else { return };
         let failure = remote.delete_garbage(&head).await.err();
-        *term.prune_failure.lock() =
-            failure.as_ref().map(|error| format!("{}: {error}", demand::NOT_PRUNED));
+        *term.prune_failure.lock() = failure.as_ref().map(not_pruned);
         match failure {
             None => pruned = Some(head.chain.snapshot),
             Some(_) => beat::next(timeouts::SILENCE_TIMEOUT).await,

@@ -174,14 +174,3 @@ async fn start_numbers_increase_even_if_the_clock_goes_back() {
         7
     );
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_follower_takes_no_failed_delete_for_an_outage() {
-    let follower = node(&MemoryNetwork::new(1), 1).await;
-    for (text_of_leader, is_outage) in
-        [("old objects cannot be removed: status 403", false), ("status 403", true)]
-    {
-        follower.consensus.shared.store.set_failure(Some(text_of_leader.to_owned()));
-        assert_eq!(follower.consensus.is_store_failing(), is_outage, "{text_of_leader}");
-    }
-}

@@ -1,6 +1,6 @@
 //! Checks that a store honours conditional writes. Some accept the headers and ignore them.
 
-use super::{Bucket, Condition, Error};
+use super::{Bucket, Cause, Condition, Error};
 
 impl Bucket {
     /// Tries both conditions, true and false, on an object under `check/`, and then deletes it.
@@ -24,7 +24,7 @@ impl Bucket {
                 Err(error @ Error::Invalid(_)) => refusal = refusal.or(Some(error)),
                 Err(error) => {
                     let first = refusal.map(|it| format!("{it}. In another form: "));
-                    return Err(Error::Failed(format!("{}{error}", first.unwrap_or_default())));
+                    return Err(error.failed_with(&first.unwrap_or_default()));
                 }
             }
         }
@@ -47,7 +47,7 @@ impl Bucket {
             match self.put(name, "3".into(), when).await {
                 Err(Error::ConditionFailed) => {}
                 // So has a repeated attempt. The read below shows that no other has landed.
-                Err(Error::OutcomeUnknown(why)) if why == Error::ConditionFailed.to_string() => {}
+                Err(error) if error.cause() == Some(Cause::Condition) => {}
                 Err(error) => return Err(error),
                 Ok(_) => return Err(unfit(&format!("ignored {header}"))),
             }

@@ -24,8 +24,9 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::error::is_volume_full;
 use super::{
-    Backend, Condition, Error, OBJECT_BYTES_MAX, PAGE_NAMES_MAX, Page, Pending, Version, full, hex,
+    Backend, Condition, Error, OBJECT_BYTES_MAX, PAGE_NAMES_MAX, Page, Pending, Version, hex,
     random, too_large,
 };
 use crate::base::task::spawn_blocking;
@@ -188,8 +189,8 @@ impl<'a> Writer<'a> {
         // A network file system can report an error for a rename that it has carried out.
         renamed.and_then(|()| sync(root)).map_err(|error| {
             let hint =
-                if error.kind() == ErrorKind::NotFound { "the lock was revoked: " } else { "" };
-            Error::OutcomeUnknown(format!("{}: {hint}{}", file.display(), full::describe(&error)))
+                if error.kind() == ErrorKind::NotFound { ": the lock was revoked" } else { "" };
+            Error::from_io(format_args!("{}{hint}", file.display()), &error).in_doubt()
         })
     }
 }
@@ -212,7 +213,7 @@ fn take_lock(own: &Path, lock: &Path) -> io::Result<()> {
         let _held_or_absent = fs::remove_dir(lock);
         match fs::rename(own, lock) {
             Ok(()) => return Ok(()),
-            Err(error) if full::is_full(&error) => return Err(error),
+            Err(error) if is_volume_full(&error) => return Err(error),
             Err(error) if start.elapsed() > SILENCE_TIMEOUT => {
                 return Err(io::Error::other(format!("cannot take .lock: {error}")));
             }
@@ -249,7 +250,7 @@ fn read(path: &Path) -> io::Result<Option<Bytes>> {
     };
     let mut bytes = Vec::new();
     if file.take(OBJECT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? > OBJECT_BYTES_MAX {
-        return Err(io::Error::other(too_large(&"the file")));
+        return Err(io::Error::new(ErrorKind::FileTooLarge, too_large(&"the file")));
     }
     Ok(Some(bytes.into()))
 }
@@ -260,5 +261,5 @@ fn sync(root: &Path) -> io::Result<()> {
 }
 
 fn failed(path: &Path) -> impl Fn(io::Error) -> Error {
-    move |error| Error::Failed(format!("{}: {}", path.display(), full::describe(&error)))
+    move |error| Error::from_io(path.display(), &error)
 }

@@ -19,7 +19,7 @@ use url::{Host, Url};
 
 use super::{Environment, Error, OBJECT_BYTES_MAX, too_large};
 use crate::base::time::timeouts::SILENCE_TIMEOUT;
-use crate::net::transport::tls_client::TlsClient;
+use crate::net::transport::tls_client::{TlsClient, is_untrusted};
 
 const HEAD_BYTES_MAX: usize = 64 << 10;
 const IDLE_CONNECTIONS_MAX: usize = 8;
@@ -82,9 +82,11 @@ impl Endpoint {
             Error::Failed(format!("a credential or version for {host} is not valid in HTTP"))
         })?;
         let mut stream = self.connect().await.map_err(|error| {
-            let untrusted = error.to_string().contains("UnknownIssuer");
-            let hint =
-                if untrusted { "; install ca-certificates or set AWS_CA_BUNDLE" } else { "" };
+            let hint = if is_untrusted(&error) {
+                "; install ca-certificates or set AWS_CA_BUNDLE"
+            } else {
+                ""
+            };
             Error::Failed(format!("cannot connect to {host}: {error}{hint}"))
         })?;
         let sending = async {
@@ -96,7 +98,7 @@ impl Endpoint {
         let sent = sending.await.is_ok();
         let (reply, reusable) = receive(&mut *stream, call)
             .await
-            .map_err(|error| Error::OutcomeUnknown(format!("{host}: {error}")))?;
+            .map_err(|error| Error::from_io(host, &error).in_doubt())?;
         let mut idle = self.idle.lock();
         if sent && reusable && idle.len() < IDLE_CONNECTIONS_MAX {
             idle.push((Instant::now(), stream));
@@ -200,7 +202,7 @@ async fn receive(
         let (used, made) = call.read(&input, &mut output).map_err(malformed)?;
         input.drain(..used);
         if reply.body().len() + made > OBJECT_BYTES_MAX {
-            return Err(io::Error::other(too_large(&"the reply")));
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, too_large(&"the reply")));
         }
         reply.body_mut().extend_from_slice(&output[..made]);
         if used == 0 && !call.can_proceed() {

@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep};
 
-use super::{Backend, Condition, Error, Page, Pending, REFUSED, Version};
+use super::{Backend, Cause, Condition, Error, Page, Pending, Version};
 
 /// How late a write of [`Fault::Flaky`] lands.
 const FLAKY_DELAY: Duration = Duration::from_secs(3);
@@ -47,11 +47,22 @@ struct State {
     objects: BTreeMap<String, Bytes>,
     /// Writes that are still on their way, in the order of arrival.
     late: Vec<(Instant, String, Option<Bytes>, Condition)>,
+    /// The least time between two writes of one object, if there is such a limit.
+    rewrite_pause: Option<Duration>,
+    written_at: BTreeMap<String, Instant>,
+    refused_rewrites: usize,
 }
 
 impl State {
     fn write(&mut self, name: &str, bytes: Option<Bytes>, when: &Condition) -> Result<(), Error> {
         when.check(self.objects.get(name).map(AsRef::as_ref))?;
+        if let Some(pause) = self.rewrite_pause {
+            if self.written_at.get(name).is_some_and(|at| at.elapsed() < pause) {
+                self.refused_rewrites += 1;
+                return Err(Error::rejected(Cause::Busy, "status 429"));
+            }
+            self.written_at.insert(name.to_owned(), Instant::now());
+        }
         match bytes {
             Some(bytes) => self.objects.insert(name.to_owned(), bytes),
             None => self.objects.remove(name),
@@ -77,6 +88,16 @@ impl Memory {
     /// Sets the fault of the requests that this handle begins from now on.
     pub fn set_fault(&self, fault: Option<Fault>) {
         *self.fault.lock() = fault;
+    }
+
+    /// Refuses a write within `pause` of the last one of its object, as R2 and GCS do.
+    pub fn limit_rewrites(&self, pause: Duration) {
+        self.state.lock().rewrite_pause = Some(pause);
+    }
+
+    /// Returns how many writes that limit has refused.
+    pub fn refused_rewrites(&self) -> usize {
+        self.state.lock().refused_rewrites
     }
 
     /// Flips a bit of an object for all handles. Returns false if it is absent or empty.
@@ -127,7 +148,7 @@ impl Memory {
     ) -> Result<T, Error> {
         match fault {
             Some(Fault::Down) => return Err(Error::Failed("the simulated store is down".into())),
-            Some(Fault::Refused) => return Err(Error::Failed(format!("status 403{REFUSED}"))),
+            Some(Fault::Refused) => return Err(Error::rejected(Cause::KeyRefused, "status 403")),
             Some(Fault::Slow(time)) => sleep(time / 2).await,
             _ => tokio::task::yield_now().await,
         }

@@ -6,8 +6,8 @@
 
 mod check;
 mod credentials;
+mod error;
 mod folder;
-mod full;
 mod http;
 mod location;
 mod memory;
@@ -29,6 +29,7 @@ use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::sync::OnceCell;
 
+pub use self::error::{Cause, Error};
 pub use self::location::Location;
 pub use self::memory::{Fault, Memory};
 pub(crate) use self::retry::LARGE_BYTES;
@@ -41,55 +42,11 @@ use crate::base::time::timeouts::TRANSFER_TIMEOUT;
 pub const OBJECT_BYTES_MAX: usize = 16 << 20;
 const NAME_BYTES_MAX: usize = 200;
 const PAGE_NAMES_MAX: usize = 1_000;
-/// The end of the message for a request that the store has turned away for the moment.
-const BUSY: &str = "; it asks to try again later";
-/// The end of the message for a request that the store has understood, and does not allow.
-const REFUSED: &str = "; it refuses this key";
 
 /// Looks up an environment variable.
 pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 /// A request in progress. A write that is dropped may still take effect.
 pub type Pending<'a, T> = BoxFuture<'a, Result<T, Error>>;
-
-/// Why a request failed. The text never contains a credential.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum Error {
-    /// The write's condition was false, so it had no effect.
-    #[error("the object is not in the expected version")]
-    ConditionFailed,
-    /// The write may have taken effect, or may do so at any later time.
-    #[error("{0}; the write may have taken effect")]
-    OutcomeUnknown(String),
-    /// The request had no effect, for a reason such as an outage or missing access.
-    #[error("{0}")]
-    Failed(String),
-    /// A setting, an argument or an object is unusable. Repeating the request does not help.
-    #[error("{0}")]
-    Invalid(String),
-}
-
-impl Error {
-    /// Returns `true` if the object exceeds [`OBJECT_BYTES_MAX`], so that no bucket has written it.
-    pub(crate) fn is_too_large(&self) -> bool {
-        self.to_string().contains(&too_large(&""))
-    }
-
-    /// Returns `true` if the store does not accept the credentials. Others may work meanwhile.
-    pub(crate) fn is_access_refused(&self) -> bool {
-        // Some stores answer 403 when a quota is used up.
-        self.to_string().contains(REFUSED) && !self.is_full()
-    }
-
-    fn is_busy(&self) -> bool {
-        matches!(self, Self::Failed(cause) if cause.ends_with(BUSY))
-    }
-
-    /// Returns the error for a request that cannot have changed an object.
-    fn without_effect(self) -> Self {
-        if let Self::OutcomeUnknown(cause) = self { Self::Failed(cause) } else { self }
-    }
-}
 
 /// Identifies the contents of an object.
 ///
@@ -186,6 +143,8 @@ pub struct Bucket {
     timeout: Duration,
     /// `None` if requests are not repeated. Otherwise the size to expect of an object that is read.
     repeats_for: Option<usize>,
+    /// Whether its errors may be [`Error::Rejected`].
+    tells_causes: bool,
 }
 
 #[derive(Debug, Default)]
@@ -200,7 +159,8 @@ struct Shared {
 impl Bucket {
     /// Uses `backend`, with a deadline of one minute for each request.
     pub fn new(backend: Arc<dyn Backend>) -> Self {
-        Self { backend, shared: Arc::default(), timeout: TRANSFER_TIMEOUT, repeats_for: None }
+        let shared = Arc::default();
+        Self { backend, shared, timeout: TRANSFER_TIMEOUT, repeats_for: None, tells_causes: false }
     }
 
     /// Reads the settings and root certificates for `location`. It sends no request.
@@ -229,13 +189,25 @@ impl Bucket {
     /// The contents of each conditional write must be unique, because they show whether it has landed.
     #[must_use]
     pub(crate) fn with_retries(&self, bytes: usize) -> Self {
-        Self { repeats_for: Some(bytes), ..self.clone() }
+        Self { repeats_for: Some(bytes), ..self.with_causes() }
+    }
+
+    /// Returns a clone whose errors have a [`Cause`] if the store gives one. Other handles report
+    /// those as [`Error::Failed`] or [`Error::OutcomeUnknown`], on which programs rely.
+    #[must_use]
+    pub(crate) fn with_causes(&self) -> Self {
+        Self { tells_causes: true, ..self.clone() }
     }
 
     /// Returns the time to leave between two writes of one object. It is zero unless the store has
     /// lately asked for a pause.
     pub(crate) fn rewrite_pause(&self) -> Duration {
         self.shared.upstream.lock().rewrite_pause()
+    }
+
+    /// Returns the room that is left, if the store tells it in time.
+    pub(crate) async fn free_bytes(&self) -> Option<u64> {
+        tokio::time::timeout(self.timeout, self.backend.free_bytes()).await.ok()?.ok()?
     }
 
     /// Returns the totals of this handle and its clones.
@@ -318,7 +290,8 @@ impl Bucket {
         let attempts = async {
             match self.repeats_for {
                 Some(_) => retry::repeat(speed, bytes, attempt).await,
-                None => Ok(attempt().await?),
+                None if self.tells_causes => Ok(attempt().await?),
+                None => Ok(attempt().await.map_err(Error::without_cause)?),
             }
         };
         tokio::time::timeout(self.timeout, attempts).await.map_err(|_| {

@@ -10,7 +10,7 @@ use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Error, Pending};
+use super::{Cause, Error, Pending};
 use crate::base::time::timeouts::RESPONSE_TIMEOUT;
 
 const ATTEMPTS_MAX: u32 = 6;
@@ -83,10 +83,7 @@ impl From<Error> for Failure {
 
 impl From<Failure> for Error {
     fn from(Failure { error, is_in_doubt }: Failure) -> Self {
-        if is_in_doubt && !matches!(error, Self::OutcomeUnknown(_)) {
-            return Self::OutcomeUnknown(error.to_string());
-        }
-        error
+        if is_in_doubt { error.in_doubt() } else { error }
     }
 }
 
@@ -120,16 +117,17 @@ pub(super) async fn repeat<'a, T>(
             }
             Err(error) => error,
         };
-        if error.is_busy() {
+        let is_busy = error.cause() == Some(Cause::Busy);
+        if is_busy {
             speed.lock().busy_at = Some(Instant::now());
         }
-        let is_unknown = matches!(error, Error::OutcomeUnknown(_));
-        let may_pass = error.is_busy() || is_unknown && !error.is_too_large() && !error.is_full();
+        let is_unknown = error.is_in_doubt();
+        let may_pass = is_busy || is_unknown && error.cause().is_none();
         if !may_pass || number == ATTEMPTS_MAX && running.is_empty() {
             return Err(Failure { error, is_in_doubt: is_in_doubt || !running.is_empty() });
         }
         is_in_doubt |= is_unknown;
         let pause = (BACKOFF_MIN * (1 << (number - 1))).min(BACKOFF_MAX);
-        next = Instant::now() + if error.is_busy() { pause.max(BUSY_PAUSE) } else { pause };
+        next = Instant::now() + if is_busy { pause.max(BUSY_PAUSE) } else { pause };
     }
 }

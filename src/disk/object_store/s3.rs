@@ -12,11 +12,14 @@ use rusty_s3::Method;
 use super::credentials::Provider;
 use super::http::{Endpoint, Reply, element, header, xml};
 use super::service::{self, Dialect, GENERATION_HEADER};
-use super::{BUSY, Backend, Condition, Environment, Error, Page, Pending, REFUSED, Version};
+use super::{Backend, Cause, Condition, Environment, Error, Page, Pending, Version};
 use crate::base::time::Clock;
 
 /// How long a signature is valid. It equals the clock skew that S3 tolerates.
 const SIGNATURE_SECONDS: u64 = 900;
+/// The error codes of a full bucket. S3 has no quotas, so each service has its own.
+const FULL_CODES: [&str; 4] =
+    ["QuotaExceeded", "ObjectQuotaExceeded", "XMinioAdminBucketQuotaExceeded", "XMinioStorageFull"];
 
 pub(super) struct S3 {
     /// Its URL is that of the bucket.
@@ -90,19 +93,20 @@ impl S3 {
     }
 
     fn error(&self, action: &str, name: &str, reply: &Reply) -> Error {
-        let cause =
-            format!("cannot {action} '{}{name}': {}", self.prefix, self.endpoint.describe(reply));
-        match reply.status().as_u16() {
-            501 => Error::Invalid(cause),
-            409 | 429 => Error::Failed(cause + BUSY),
-            400 | 403 if blames_clock(reply) => Error::Failed(format!(
-                "{cause}{REFUSED} at this time, so check this machine's clock"
-            )),
-            400..=403 if blames_key(reply) => Error::Failed(cause + REFUSED),
-            // A proxy may answer 408 or 499 after it has passed the request on.
-            300..=407 | 410..=498 => Error::Failed(cause),
-            _ => Error::OutcomeUnknown(cause),
-        }
+        let answer = self.endpoint.describe(reply);
+        let advice = if blames_clock(reply) { ", so check this machine's clock" } else { "" };
+        let text = format!("cannot {action} '{}{name}': {answer}{advice}", self.prefix);
+        let status = reply.status().as_u16();
+        let error = match status {
+            501 => return Error::Invalid(text),
+            // A busy store's quota is one of requests.
+            409 | 429 => Error::rejected(Cause::Busy, text),
+            _ if is_full(reply) => Error::rejected(Cause::Full, text),
+            400..=403 if blames_key(reply) => Error::rejected(Cause::KeyRefused, text),
+            _ => Error::Failed(text),
+        };
+        // A proxy may answer 408 or 499 after it has passed the request on.
+        if matches!(status, 300..=407 | 409..=498) { error } else { error.in_doubt() }
     }
 
     fn page(&self, reply: &Reply) -> Option<Page> {
@@ -205,12 +209,17 @@ fn is_unsupported(reply: &Reply) -> bool {
         || reply.status() == 400 && matches!(&*code(), "NotImplemented" | "InvalidArgument")
 }
 
+fn is_full(reply: &Reply) -> bool {
+    reply.status() == 507 || element(reply, "Code").is_some_and(|it| FULL_CODES.contains(&&*it))
+}
+
 /// A refusal without an error code may come from a proxy during an outage.
 fn blames_key(reply: &Reply) -> bool {
     element(reply, "Code").is_some_and(|code| reply.status() != 400 || code.contains("Token"))
 }
 
-/// S3 tells an expired signature from missing permissions only in its message.
+/// S3 tells an expired signature from missing permissions only in its message. This affects
+/// nothing but the advice.
 fn blames_clock(reply: &Reply) -> bool {
     let text = ["Code", "Message"].map(|it| element(reply, it).unwrap_or_default()).concat();
     let signs = ["Request has expired", "not valid yet", "not yet valid", "RequestTimeTooSkewed"];

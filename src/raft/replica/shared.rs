@@ -172,6 +172,11 @@ impl Replica {
         ));
     }
 
+    /// Returns the formation that answers this node's calls, in either role.
+    pub(crate) fn serving_formation(&self) -> FormationId {
+        self.with_mirror(|it| it.history.formation).unwrap_or_else(|| self.links.formation())
+    }
+
     pub(crate) fn lease_stamp(&self) -> LeaseStamp {
         LeaseStamp { at: self.clock.elapsed(), version: self.log.lease_version() }
     }

@@ -173,6 +173,54 @@ pub(crate) enum Call {
     Secure {
         may_forward: bool,
     },
+    /// Like `Permit`, but the answer also has the store's state. Releases up to 0.7 decline it.
+    PermitWithState(Box<PermitRequest>),
+    /// Asks a gateway for the store's state. Releases up to 0.7 decline it.
+    StoreState,
+}
+
+/// What the leader publishes about the store; see `cluster/store/state.rs`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoreState {
+    pub(crate) failure: Option<StoreFailure>,
+    pub(crate) stored: Stored,
+    /// Every write that was acknowledged before this time is stored.
+    pub(crate) complete_at: Option<Timestamp>,
+    /// Whether an operator has let the fleet serve although its key is refused.
+    pub(crate) ignores_refused_key: bool,
+}
+
+/// How far a start from the store would have the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Stored {
+    /// The leader has no confirmed head with an intact copy.
+    #[default]
+    Unconfirmed,
+    /// Up to this index of this formation.
+    UpTo(FormationId, u64),
+    /// The leader or the gateway is of a release that does not tell.
+    Untold,
+}
+
+/// Why the store cannot be used in full.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoreFailure {
+    pub(crate) kind: FailureKind,
+    pub(crate) text: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum FailureKind {
+    /// A request has failed, or the store cannot be used with these settings.
+    Unusable,
+    /// The store does not accept the credentials.
+    KeyRefused,
+    /// The stored copy has later writes than the leader's log.
+    NewerCopy,
+    /// The first snapshot is on its way.
+    NoSnapshot,
+    /// Old objects cannot be removed, which hinders no upload.
+    NotPruned,
 }
 
 /// The reply to [`Call::Secure`].
@@ -281,6 +329,7 @@ pub(crate) struct PermitReply {
     pub(crate) left: Duration,
     /// Whether the state's roll has a ticket of the caller.
     pub(crate) is_listed: bool,
+    /// This and `failure` repeat the [`StoreState`] for releases up to 0.7.
     pub(crate) complete_at: Option<Timestamp>,
     pub(crate) failure: Option<String>,
     /// Whether the leader is storing the cluster's first snapshot.
@@ -437,6 +486,8 @@ pub(crate) enum Answer {
     /// The process's present ticket, or `None` if it gives no pledge.
     Pledged(Option<Ticket>),
     Secured(Durability),
+    PermitWithState(Box<(PermitReply, StoreState)>),
+    StoreState(Box<StoreState>),
 }
 
 /// A batch of writes sent to the leader.

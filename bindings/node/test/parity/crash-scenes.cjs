@@ -66,17 +66,18 @@ async function crash(edit) {
   await awaitRestore(match);
 }
 
-/** Lets each request for an upload time out with the reason `why`. The store has all from before `completeAt`. */
+/** Keeps each wait for an upload open, until the store has all from before `completeAt` or has a `failure`. */
 function slowStore() {
-  const { node, presence } = machine.fleet;
-  const { durable } = node;
-  const mend = () => Object.assign(node, { durable }) && delete presence.handle.status;
-  const store = { why: "an upload takes more than 5 s", completeAt: performance.now() - 1, mend };
+  const { handle } = machine.fleet.presence;
+  const { awaitSlowUpload } = handle;
+  const mend = () => Object.assign(store, { completeAt: Infinity }) && Object.assign(handle, { awaitSlowUpload });
+  const store = { failure: undefined, completeAt: performance.now() - 1, mend };
   machine.hasStore = true;
-  presence.handle.status = async () => ({ store: { copy_age_ms: performance.now() - store.completeAt } });
-  node.durable = async () => {
-    await new Promise((resolve) => setTimeout(resolve, 5_000));
-    throw new QuorateError("NOTSTORED", store.why);
+  handle.awaitSlowUpload = async () => {
+    for (const since = performance.now(); store.completeAt < since; ) {
+      if (store.failure) throw new QuorateError("NOTSTORED", store.failure);
+      await new Promise((resolve) => setTimeout(resolve, 200));
+    }
   };
   return store;
 }
@@ -333,7 +334,7 @@ const SCENES = {
       store.completeAt = performance.now() - 14_000;
       await add(room, 7_000, input);
       assert.deepEqual([room.heard, warnings], [[1], []]);
-      store.why = "the store did not answer";
+      store.failure = "the store did not answer";
       await until(() => room.heard.length === 2);
       expectWarning(warning);
       store.mend();

@@ -49,6 +49,7 @@ class Machine {
       if (this.isStoreDown) throw Object.assign(new Error("the store is down"), { code: "NOTSTORED" });
       await this.#upload();
     };
+    fleet.presence.handle.awaitSlowUpload = () => fleet.node.durable();
     if (claim.isStandIn) return claim;
     this.#claim = Object.fromEntries(["save", "release", "finish"].map((name) => [name, claim[name].bind(claim)]));
     this.#committed = this.#safe = { bytes: claim.saved, number: this.saves };

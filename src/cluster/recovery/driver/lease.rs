@@ -46,7 +46,7 @@ async fn write_take(
     let result = loop {
         match remote.write(head, found).await {
             Ok(_) => break Ok(true),
-            Err(Error::OutcomeUnknown(_)) => is_in_doubt = true,
+            Err(error) if error.is_in_doubt() => is_in_doubt = true,
             Err(Error::ConditionFailed) if !is_in_doubt => break Ok(false),
             Err(error) if !is_in_doubt => break Err(error),
             Err(_) => {}

@@ -4,7 +4,7 @@ use bytesize::ByteSize;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::disk::object_store::{Backend, Page, Pending, Version};
+use crate::disk::object_store::{Backend, Cause, Page, Pending, Version};
 
 /// A store with a capacity.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl Backend for Volume {
 
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes, when: Condition) -> Pending<'a, Version> {
         if bytes.len() > self.free() {
-            return Box::pin(async { Err(Error::Failed("403 (QuotaExceeded)".to_owned())) });
+            return Box::pin(async { Err(Error::rejected(Cause::Full, 403)) });
         }
         self.memory.put(name, bytes, when)
     }
@@ -176,9 +176,8 @@ async fn neither_the_doctor_nor_another_fleet_makes_room() {
 async fn a_write_stays_in_doubt_after_room_was_made() {
     let (_, remote, _) = with_history().await;
     let write = |attempt| -> Pending<'static, ()> {
-        let full = Error::OutcomeUnknown("500 (XMinioStorageFull)".to_owned());
+        let full = Error::rejected(Cause::Full, 507).in_doubt();
         Box::pin(async move { Err(if attempt == 0 { full } else { Error::ConditionFailed }) })
     };
-    let expected = Error::OutcomeUnknown(Error::ConditionFailed.to_string());
-    assert_eq!(remote.with_room(&write).await, Err(expected));
+    assert!(remote.with_room(&write).await.unwrap_err().is_in_doubt());
 }

@@ -115,7 +115,7 @@ async fn a_folder_loses_only_what_killed_writers_have_left() {
 
     let large = std::fs::File::create(root.path().join("large")).unwrap();
     large.set_len(OBJECT_BYTES_MAX as u64 + 1).unwrap();
-    assert!(bucket.get("large").await.unwrap_err().is_too_large());
+    assert!(bucket.with_causes().get("large").await.unwrap_err().is_too_large());
 }
 
 async fn all_requests_fail(bucket: &Bucket, cause: &str) {
@@ -188,7 +188,7 @@ async fn a_repeated_write_is_reported_as_it_has_ended() {
                 assert_eq!(stored, Some((text, version)));
                 confirmed += 1;
             }
-            Err(Error::OutcomeUnknown(_)) => {}
+            Err(error) if error.is_in_doubt() => {}
             Err(error) => assert_eq!(stored, None, "{error}"),
         }
         assert!(flaky.put(&name, "other".into(), Matches(Version::of(b""))).await.is_err());

@@ -68,18 +68,22 @@ async fn real_server_conforms() {
 }
 
 #[tokio::test]
-async fn a_full_bucket_is_told_from_other_refusals() {
-    for (status, code, is_full) in [
-        (403, "QuotaExceeded", true),
-        (400, "XMinioAdminBucketQuotaExceeded", true),
-        (507, "", true),
-        (429, "QuotaExceeded", false),
-        (403, "AccessDenied", false),
+async fn the_status_and_the_code_give_the_cause_and_the_doubt() {
+    use crate::disk::object_store::Cause::{Busy, Full, KeyRefused};
+    for (status, code, cause, is_in_doubt) in [
+        (403, "QuotaExceeded", Some(Full), false),
+        (400, "XMinioAdminBucketQuotaExceeded", Some(Full), false),
+        (507, "", Some(Full), true),
+        (429, "QuotaExceeded", Some(Busy), false),
+        (403, "AccessDenied", Some(KeyRefused), false),
+        (400, "ExpiredToken", Some(KeyRefused), false),
+        (403, "", None, false),
+        (503, "SlowDown", None, true),
     ] {
         let body = format!("<Error><Code>{code}</Code></Error>");
-        let bucket = scripted(vec![reply(status, &body)]).await;
+        let bucket = scripted(vec![reply(status, &body)]).await.with_causes();
         let error = bucket.put("a", "x".into(), Always).await.unwrap_err();
-        assert_eq!(error.is_full(), is_full, "{error}");
+        assert_eq!((error.cause(), error.is_in_doubt()), (cause, is_in_doubt), "{error}");
     }
 }
 

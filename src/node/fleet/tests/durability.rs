@@ -14,7 +14,7 @@ use crate::node::{ClaimError, DurableError, Hosting};
 const ADDRESS: &str = "s3://simulated";
 
 #[derive(Debug)]
-struct WithStore(Arc<Memory>);
+struct WithStore(Arc<Memory>, &'static str);
 
 impl Machine for WithStore {
     fn attach(&self, _: &Node) {}
@@ -36,7 +36,7 @@ impl Machine for WithStore {
     }
 
     fn store(&self) -> (Option<Location>, Option<Bucket>) {
-        (Some(ADDRESS.parse().unwrap()), Some(Bucket::new(self.0.clone())))
+        (Some(self.1.parse().unwrap()), Some(Bucket::new(self.0.clone())))
     }
 
     fn store_options(&self) -> StoreOptions {
@@ -60,10 +60,10 @@ struct Setup {
 async fn setup(locations: &[MachinePort]) -> Setup {
     let memory = Memory::default().handle();
     let mut world = World::new(&[1]);
-    world.machine = Some(Arc::new(WithStore(Arc::clone(&memory))));
+    world.machine = Some(Arc::new(WithStore(Arc::clone(&memory), ADDRESS)));
     let mut nodes = Vec::new();
     for location in locations {
-        world.copy = if nodes.len() < 3 { CopyMode::Always } else { CopyMode::Never };
+        world.copy = if nodes.len() < 3 { CopyMode::Count(3) } else { CopyMode::Never };
         nodes.push(Box::pin(world.start(*location)).await);
         until_one_cluster(&nodes).await;
     }
@@ -212,4 +212,83 @@ async fn a_successor_in_the_holders_place_loses_nothing_that_another_node_has() 
         let expected = Reply::Integer(has_copy.into());
         assert_eq!(exec(&nodes[0], "EXISTS unstored").await, expected, "{tenths}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_node_waits_for_a_slow_store_and_none_for_one_that_is_down() {
+    let fleet = setup(&[(1, 0), (1, 1), (1, 2), (1, 3)]).await;
+    let reads = |node: &Node| node.consensus().store_status().unwrap().reads;
+    for (number, node) in fleet.nodes.iter().enumerate() {
+        let claim = node.claim(number.to_string().as_bytes()).await.unwrap().unwrap();
+        fleet.memory.set_fault(Some(Fault::Slow(Duration::from_secs(6))));
+        claim.save("slow".into()).await.unwrap();
+        assert!(matches!(node.durable().await, Err(DurableError::NotStored(_))));
+        let before = reads(node);
+        assert_eq!(node.await_slow_upload().await, Ok(()), "{number}");
+        assert_eq!(fleet.stored(&number.to_string()).await, Some("slow".into()));
+        assert!(node.has_copy() || reads(node) == before, "the light node has read the store");
+
+        fleet.memory.set_fault(Some(Fault::Down));
+        claim.save("down".into()).await.unwrap();
+        let outcome = tokio::time::timeout(Duration::from_secs(30), node.await_slow_upload()).await;
+        assert!(matches!(outcome, Ok(Err(DurableError::NotStored(_)))), "{number}: {outcome:?}");
+        wait_until("the report", || has_problem(node, "the simulated store is down")).await;
+        fleet.memory.set_fault(None);
+        wait_until("its end", || !has_problem(node, "the simulated store is down")).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_upload_leads_to_no_further_refusal_of_a_store_that_limits_rewrites() {
+    let fleet = setup(&[(1, 0)]).await;
+    fleet.memory.limit_rewrites(Duration::from_secs(1));
+    let claim = fleet.nodes[0].claim(b"room").await.unwrap().unwrap();
+    let mut refusals = Vec::new();
+    for number in 0..40 {
+        let millis = if number % 10 == 4 { 900 } else { 30 };
+        fleet.memory.set_fault(Some(Fault::Slow(Duration::from_millis(millis))));
+        claim.save_durable(number.to_string().into()).await.unwrap();
+        refusals.push(fleet.memory.refused_rewrites());
+    }
+    // The first refusal shows the limit.
+    assert_eq!((refusals[3], refusals[39]), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_with_different_stores_never_form_one_cluster() {
+    let mut fleet = setup(&[(1, 0), (2, 0)]).await;
+    exec(&fleet.nodes[0], "SET production 1").await;
+    let production = fleet.nodes.remove(0);
+    fleet.world.kill(&fleet.nodes[0]).await;
+    fleet.world.machine = Some(Arc::new(WithStore(Memory::default().handle(), "s3://preview")));
+
+    // Production keeps dialling the address at which the preview starts.
+    fleet.world.config.node.seeds.clear();
+    let preview = Box::pin(fleet.world.start((2, 0))).await;
+    wait_until("both serve", || is_ready(&preview) && is_ready(&production)).await;
+    assert_eq!(exec(&preview, "EXISTS production").await, Reply::Integer(0));
+    assert_eq!(exec(&production, "EXISTS production").await, Reply::Integer(1));
+
+    // A node whose seed has another store says so, and begins no empty cluster.
+    fleet.world.machine = Some(Arc::new(WithStore(Memory::default().handle(), "s3://typo")));
+    fleet.world.config.node.seeds = [1, 3].map(|it| address((it, 0)).to_string()).into();
+    let mistaken = Box::pin(fleet.world.start((3, 0))).await;
+    wait_until("the report", || has_problem(&mistaken, "has the store s3://typo/, and")).await;
+    assert_holds("it waits", 30, || !is_ready(&mistaken)).await;
+    assert_eq!(formations(&[production, preview]).len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_light_newcomer_whose_key_is_refused_is_not_ready() {
+    let mut fleet = setup(&[(1, 0), (2, 0), (3, 0)]).await;
+    let own = fleet.memory.handle();
+    own.set_fault(Some(Fault::Refused));
+    fleet.world.machine = Some(Arc::new(WithStore(Arc::clone(&own), ADDRESS)));
+    fleet.world.copy = CopyMode::Count(3);
+    let newcomer = Box::pin(fleet.world.start((1, 1))).await;
+    wait_until("the report", || has_problem(&newcomer, "so it is not ready")).await;
+    assert!(!newcomer.has_copy());
+    assert_holds("it waits", 20, || !is_ready(&newcomer)).await;
+    own.set_fault(None);
+    wait_until("it is ready", || is_ready(&newcomer)).await;
 }

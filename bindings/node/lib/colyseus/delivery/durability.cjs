@@ -1,27 +1,22 @@
 // Finds out when a committed save would survive the loss of this machine. In a fleet it does so at once. With one machine
 // and a store, that takes an upload, which costs money.
 //
-// Invariant: a store that is only slow does not count as down, unless the room has to leave or `SLOW_MAX_MS` have passed.
+// Invariant: only the node decides whether the store is down or merely slow.
 "use strict";
 
+const { QuorateError } = require("../../error.cjs");
 const { sleep, within } = require("../wait.cjs");
-const { messageOf } = require("../../warnings.cjs");
 
 /** How often a process asks for an upload for which no player waits. Clients only keep their inputs for longer. */
 const LAZY_MS = 10_000;
 /** The least time between two uploads for joins, and how long a join waits for one. */
 const SOON_MS = 1_000;
 const SOON_MAX_MS = 2_000;
-/** The reasons of `NOTSTORED` that mean no failed request. The node counts a request as failed after 10 s without an answer. */
-const ONLY_SLOW = /an upload takes more than|first snapshot is not stored yet/;
-/** The node does not report every failure to its callers, for example that of a snapshot. */
-const SLOW_MAX_MS = 120_000;
+/** How long a room that has to move waits for a slow store, and how often a longer wait looks for that. */
+const MOVE_WAIT_MS = 5_000;
 const LOOK_MS = 200;
 
 /** @typedef {import("../room/match.cjs").Match} Match */
-
-/** @param {unknown} error */
-const isOnlySlow = (error) => Object(error).code === "NOTSTORED" && ONLY_SLOW.test(messageOf(error));
 
 class Durability {
   /** The latest callback of each room. @type {Map<Match, () => void>} */
@@ -30,14 +25,6 @@ class Durability {
   /** @type {Promise<boolean> | undefined} */
   #soon;
   #soonAt = -Infinity;
-  /** The last failure. The store counts as down until it has all from before that. @type {{ at: number, error: unknown } | undefined} */
-  #failure;
-  /** The store is known to have all that was committed before this time. */
-  #storedUpTo = -Infinity;
-  /** @type {Promise<void> | undefined} */
-  #looking;
-  /** @type {Promise<unknown> | undefined} */
-  #asking;
 
   /** @param {import("../fleet.cjs").Fleet} fleet */
   constructor(fleet) {
@@ -54,43 +41,11 @@ class Durability {
    * @param {Match} [match] the room that waits. It stops when it has to move, because a deploy has a deadline.
    */
   async confirm(match) {
-    const since = performance.now();
-    const error = await this.#ask();
-    if (!error) return;
-    if (!isOnlySlow(error)) throw error;
-    while (!this.fleet.isLeaving && !match?.isAboutToMove) {
-      await (this.#looking ??= this.#look());
-      if (this.#storedUpTo > since) return;
-      if (performance.now() - since >= SLOW_MAX_MS) this.#failure = { at: performance.now(), error };
-      const failure = this.#failure;
-      if (failure && failure.at > this.#storedUpTo) throw failure.at >= since ? failure.error : error;
+    const stored = this.fleet.presence.handle.awaitSlowUpload().then(() => true);
+    for (let ms = MOVE_WAIT_MS; !(await within(stored, ms)); ms = LOOK_MS) {
+      if (this.fleet.isLeaving || match?.isAboutToMove)
+        throw new QuorateError("NOTSTORED", "NOTSTORED the room has to move before a slow upload has ended");
     }
-    throw error;
-  }
-
-  /** Asks the node for an upload, and resolves to its error, if any. */
-  async #ask() {
-    const askedAt = performance.now();
-    try {
-      await this.fleet.node.durable();
-      this.#storedUpTo = Math.max(this.#storedUpTo, askedAt);
-      return undefined;
-    } catch (error) {
-      if (!isOnlySlow(error)) this.#failure = { at: performance.now(), error };
-      return error;
-    }
-  }
-
-  /** Finds out how far a slow upload is, once for all who wait. */
-  async #look() {
-    if (!this.#asking) this.#asking = this.#ask().finally(() => (this.#asking = undefined));
-    await sleep(LOOK_MS);
-    // Each request is for the newest writes, so on a busy node none may succeed. The age of the stored copy is proof too.
-    const askedAt = performance.now();
-    const status = await this.fleet.presence.handle.status({ withMembers: false }).catch(() => undefined);
-    // The age is in whole milliseconds. A light node does not know it.
-    this.#storedUpTo = Math.max(this.#storedUpTo, askedAt - (status?.store?.copy_age_ms ?? Infinity) - 1);
-    this.#looking = undefined;
   }
 
   /** Resolves to whether all committed saves have become safe. @param {Match} [match] */

@@ -1,0 +1,68 @@
+//! Finds out the store's state under a leader of release 0.7 or earlier, which publishes only a text.
+//!
+//! Invariant: no other code reads the text of a store's failure.
+
+use super::shared::FleetStore;
+use crate::disk::object_store::Error;
+use crate::raft::replica::wire::{FailureKind, PermitReply, StoreFailure, StoreState, Stored};
+
+/// The words by which those releases tell their failures apart, in the order in which they count.
+const PHRASES: [(&str, FailureKind); 5] = [
+    ("old objects cannot be removed", FailureKind::NotPruned),
+    ("its first snapshot is not stored yet", FailureKind::NoSnapshot),
+    ("it has later writes than the data folders", FailureKind::NewerCopy),
+    // Some stores answer 403 when a quota is used up.
+    ("QuotaExceeded)", FailureKind::Unusable),
+    ("; it refuses this key", FailureKind::KeyRefused),
+];
+
+fn read_failure(text: &str) -> StoreFailure {
+    let known = PHRASES.iter().find(|(phrase, _)| text.contains(phrase));
+    StoreFailure::new(known.map_or(FailureKind::Unusable, |it| it.1), text)
+}
+
+impl StoreState {
+    pub(super) fn of_old_leader(reply: &PermitReply) -> Self {
+        Self {
+            failure: reply.failure.as_deref().map(read_failure),
+            stored: Stored::Untold,
+            complete_at: reply.complete_at,
+            ignores_refused_key: false,
+        }
+    }
+}
+
+impl FleetStore {
+    /// Reads from the head how far the store has the log.
+    pub(super) async fn read_stored(&self) -> Result<Stored, Error> {
+        let unset = || Error::Failed("this node does not have the store's setting".to_owned());
+        let remote = self.remote(&self.address().ok_or_else(unset)?)?;
+        Ok(Stored::of(&*remote.read_head().await?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::renewal::NO_SNAPSHOT_YET;
+    use super::super::shared::NEWER_CHAIN;
+    use super::super::upload::not_pruned;
+    use super::*;
+    use crate::disk::object_store::Cause;
+
+    /// Followers of 0.7 read this release's texts in the same way.
+    #[test]
+    fn each_text_is_read_as_its_kind() {
+        let refusal = Error::rejected(Cause::KeyRefused, "403 (AccessDenied)");
+        for failure in [
+            StoreFailure::from(&refusal),
+            StoreFailure::from(&refusal.clone().in_doubt()),
+            StoreFailure::from(&Error::rejected(Cause::Busy, 429)),
+            StoreFailure::unusable("403 (QuotaExceeded); it refuses this key"),
+            StoreFailure::new(FailureKind::NoSnapshot, NO_SNAPSHOT_YET),
+            StoreFailure::new(FailureKind::NewerCopy, NEWER_CHAIN),
+            not_pruned(&refusal),
+        ] {
+            assert_eq!(read_failure(&failure.text), failure);
+        }
+    }
+}

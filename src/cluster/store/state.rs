@@ -1,0 +1,135 @@
+//! The store's state: whether it is usable, and how far it has the log.
+//!
+//! Only the leader writes to the head, so only the leader can judge that. It publishes its verdict
+//! with each permit, and a gateway passes it on to light nodes. Readiness, the waits for an upload
+//! and the status all read this copy. A node without a leader records its own reads instead.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::head::{Head, Hold};
+use super::shared::FleetStore;
+use crate::base::ids::FormationId;
+use crate::base::time::{beat, timeouts};
+use crate::disk::object_store::Error;
+use crate::net::transport;
+use crate::raft::replica::wire::{Answer, Call, FailureKind, StoreFailure, StoreState, Stored};
+
+/// A formation, and an index of its log.
+pub(super) type Target = (FormationId, u64);
+
+impl StoreFailure {
+    pub(super) fn new(kind: FailureKind, text: impl Display) -> Self {
+        Self { kind, text: text.to_string() }
+    }
+
+    pub(super) fn unusable(text: impl Display) -> Self {
+        Self::new(FailureKind::Unusable, text)
+    }
+}
+
+impl From<&Error> for StoreFailure {
+    fn from(error: &Error) -> Self {
+        let is_refused = error.is_access_refused();
+        Self::new(if is_refused { FailureKind::KeyRefused } else { FailureKind::Unusable }, error)
+    }
+}
+
+impl Stored {
+    pub(super) fn of(head: &Head) -> Self {
+        match head.hold {
+            Hold::Retired => Self::Unconfirmed,
+            Hold::Held | Hold::Released => {
+                Self::UpTo(head.chain.history.formation, head.chain.position.index)
+            }
+        }
+    }
+
+    pub(super) fn has(self, (formation, index): Target) -> bool {
+        matches!(self, Self::UpTo(stored, end) if stored == formation && end >= index)
+    }
+}
+
+impl FleetStore {
+    pub(crate) fn state(&self) -> StoreState {
+        self.notes.lock().state.clone()
+    }
+
+    /// Replaces this node's copy by what its leader or its gateway has sent.
+    pub(super) fn adopt_state(&self, state: StoreState) {
+        self.set_failure(state.failure.clone());
+        self.notes.lock().state = state;
+    }
+
+    pub(crate) fn set_failure(&self, failure: Option<StoreFailure>) {
+        let mut notes = self.notes.lock();
+        if notes.state.failure != failure {
+            tracing::debug!(?failure, "the store's health has changed");
+        }
+        notes.failing_since =
+            failure.as_ref().map(|_| notes.failing_since.unwrap_or_else(Instant::now));
+        notes.state.failure = failure;
+    }
+
+    pub(crate) fn failure_kind(&self) -> Option<FailureKind> {
+        self.notes.lock().state.failure.as_ref().map(|it| it.kind)
+    }
+
+    /// Returns the text of the failure, for a message.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.state().failure.map(|it| it.text)
+    }
+
+    /// Returns `true` if uploads fail, as opposed to being slow.
+    pub(crate) fn is_failing(&self) -> bool {
+        use FailureKind::{KeyRefused, NewerCopy, Unusable};
+        matches!(self.failure_kind(), Some(Unusable | KeyRefused | NewerCopy))
+    }
+
+    pub(super) fn is_key_refused(&self) -> bool {
+        self.failure_kind() == Some(FailureKind::KeyRefused)
+    }
+
+    /// On a light node, fetches the state from the gateway. Concurrent callers share one request.
+    pub(super) async fn ask_gateway(&self) {
+        let replica = &self.replica;
+        let mut asked_at = self.gateway_asked_at.lock().await;
+        let Some(attachment) = replica.uplink.attachment().filter(|_| replica.state.is_light())
+        else {
+            return;
+        };
+        if asked_at.is_some_and(|at| at.elapsed() < timeouts::IDLE_INTERVAL) {
+            return;
+        }
+        let timeout = timeouts::RESPONSE_TIMEOUT;
+        match replica.links.call_unformed(&attachment.gateway, &Call::StoreState, timeout).await {
+            Ok(Answer::StoreState(state)) => self.adopt_state(*state),
+            Err(transport::Error::NoAnswer) => {
+                self.adopt_state(StoreState { stored: Stored::Untold, ..StoreState::default() });
+            }
+            Ok(_) | Err(_) => {}
+        }
+        *asked_at = Some(Instant::now());
+    }
+
+    /// Returns whether a start from the store would have `target`.
+    pub(crate) async fn has_stored(&self, target: Target) -> Result<bool, Error> {
+        self.ask_gateway().await;
+        let stored = self.notes.lock().state.stored;
+        if stored == Stored::Untold && !self.replica.is_leader() {
+            return Ok(self.read_stored().await?.has(target));
+        }
+        Ok(stored.has(target))
+    }
+}
+
+/// Keeps a light node's copy current, for its status. Sleeps for ever on a node without a store.
+pub(crate) async fn run(store: Arc<FleetStore>) {
+    let _is_known = store.permit().is_store_known.subscribe().wait_for(|it| *it).await.is_ok();
+    loop {
+        beat::next(timeouts::SILENCE_TIMEOUT).await;
+        store.ask_gateway().await;
+    }
+}
