@@ -34,7 +34,7 @@
 #ifndef HUNG /* the set of nodes whose servers do not listen */
 #define HUNG 0
 #endif
-#ifndef STUCK /* the set of nodes that ask, but never manage to take the head */
+#ifndef STUCK /* the set of nodes that cannot load the stored copy, and find that out in their first take */
 #define STUCK 0
 #endif
 #ifndef PLAYERS /* 0: there are none; it narrows a large search */
@@ -64,7 +64,7 @@
 #define NO_DEPLOY 11          /* a deploy waits until the holder has no player */
 #define ANY_DEPLOY 12         /* every new node counts as a deploy */
 #define ONLY_DEPLOY 13        /* a holder without players refuses a new node that is no deploy */
-#define ENDLESS_TRIES 14      /* a new node may fail any number of times */
+#define ENDLESS_TRIES 14      /* a node asks again although it cannot load the copy */
 #define NEEDS_MANY 15         /* one new player is not enough, even if the holder has none */
 #define NEEDS_EMPTY 16        /* one connected player keeps the lease from many new ones */
 #define HUNG_KEEPS 17         /* a holder that does not listen keeps the lease */
@@ -137,7 +137,7 @@ hidden byte k, put;
 /* Rule 3, for the holder i and the asker j. */
 #define GETS(i, number) (target == i && arrivals >= number)
 #define IS_EMPTY(i) (!GETS(i, ONE) && !HAS(occupied, i))
-#define IS_NEW(j) (!HAS(served, j) && (failures[j] < 2 || FAULT == ENDLESS_TRIES))
+#define IS_NEW(j) (!HAS(served, j) && (!(HAS(STUCK, j) && failures[j] > 0) || FAULT == ENDLESS_TRIES))
 #define IS_DEPLOY(j) (!HAS(REPEATS, j) && FAULT != NO_DEPLOY || FAULT == ANY_DEPLOY)
 #define ASKS(j) (WAITS(j) && !HAS(STRANGERS | revoked, j) && (!HAS(HUNG, j) || FAULT == ASKS_EARLY) && \
     (!HAS(served, j) || GETS(j, ONE) || HAS(HUNG, holder)))

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::turn::{Arrivals, Demand, Usage};
+use super::turn::{Arrivals, Demand, Need};
 
 /// How long a player or a report of the server counts.
 pub(super) const QUIET_TIME: Duration = Duration::from_secs(10);
-/// How long after a hand-over the server may take to listen, and the platform to send players there.
-pub(super) const SWITCH_TIME: Duration = Duration::from_secs(20);
-/// A player who arrives this long after a hand-over counts once [`SWITCH_TIME`] has passed.
-const LATE_ARRIVAL_TIME: Duration = Duration::from_secs(15);
+/// How long the holder's server may take to listen.
+const LISTEN_TIME: Duration = Duration::from_secs(20);
+/// How long after a hand-over the platform may take to send the players to the new holder.
+const SWITCH_TIME: Duration = Duration::from_secs(15);
 /// Arrivals that go on for this long are more than a stray request.
 const REPEAT_TIME: Duration = Duration::from_secs(3);
 
@@ -65,6 +65,9 @@ impl Activity {
     }
 
     pub(crate) fn record_arrival(&mut self, now: Instant) {
+        if self.serving_since.is_none() && is_within(SWITCH_TIME, self.handed_over_at, now) {
+            return;
+        }
         let first = self.recent_arrivals(now).map_or(now, |(first, _)| first);
         self.arrivals = Some((first, now));
     }
@@ -81,6 +84,7 @@ impl Activity {
 
     pub(super) const fn record_hand_over(&mut self, now: Instant) {
         self.handed_over_at = Some(now);
+        self.arrivals = None;
         self.serving_since = None;
         self.owes_players = false;
     }
@@ -91,12 +95,6 @@ impl Activity {
 
     fn recent_arrivals(&self, now: Instant) -> Option<(Instant, Instant)> {
         self.arrivals.filter(|(_, last)| now - *last < QUIET_TIME)
-    }
-
-    /// Returns `true` if a player may have come only because the platform had yet to switch.
-    fn may_precede_switch(&self, arrived_at: Instant, now: Instant) -> bool {
-        is_within(SWITCH_TIME, self.handed_over_at, now)
-            || is_within(LATE_ARRIVAL_TIME, self.handed_over_at, arrived_at)
     }
 
     /// Returns why this process wants the lease, if it does. `is_unused` says that the holder's
@@ -113,7 +111,6 @@ impl Activity {
             // Its lease has lapsed, so it fails the health check that would bring it new players.
             None if self.owes_players && self.listens(now) => Arrivals::One,
             None => Arrivals::None,
-            Some((_, last)) if self.may_precede_switch(last, now) => Arrivals::None,
             Some((first, last)) if last - first >= REPEAT_TIME => Arrivals::Repeated,
             Some(_) => Arrivals::One,
         };
@@ -123,16 +120,16 @@ impl Activity {
     }
 
     /// Returns the use that this process makes of the lease. One that has just got it gets time.
-    pub(super) fn usage(&self, now: Instant) -> Usage {
+    pub(super) fn usage(&self, now: Instant) -> Need {
         let since = self.serving_since.or(Some(now));
         if self.recent_arrivals(now).is_some() || is_within(QUIET_TIME, since, now) {
-            Usage::NewPlayers
+            Need::NewPlayers
         } else if self.server.is_none() || is_within(QUIET_TIME, self.played_at, now) {
-            Usage::Players
-        } else if is_within(SWITCH_TIME, self.listened_at.max(since), now) {
-            Usage::Listening
+            Need::Players
+        } else if is_within(LISTEN_TIME, self.listened_at.max(since), now) {
+            Need::Listening
         } else {
-            Usage::None
+            Need::None
         }
     }
 }
@@ -171,10 +168,9 @@ mod tests {
         activity.record_hand_over(at(0));
         let one = Some(Arrivals::One);
         activity.record_arrival(at(14));
-        assert_eq!(activity.demand(at(20), false), None);
+        assert_eq!(activity.demand(at(16), false), None);
         activity.record_arrival(at(16));
-        assert_eq!(activity.demand(at(19), false), None);
-        assert!(activity.demand(at(20), false).is_some());
+        assert!(activity.demand(at(16), false).is_some());
         for (time, expected) in [(60, one), (61, one), (63, Some(Arrivals::Repeated))] {
             activity.record_arrival(at(time));
             assert_eq!(activity.demand(at(time + 2), false).map(|it| it.arrivals), expected);
@@ -190,6 +186,6 @@ mod tests {
         activity.record_arrival(at(50));
         activity.record_server(at(55), ServerState::Playing);
         let usages = [59, 60, 65, 75].map(|time| activity.usage(at(time)));
-        assert_eq!(usages, [Usage::NewPlayers, Usage::Players, Usage::Listening, Usage::None]);
+        assert_eq!(usages, [Need::NewPlayers, Need::Players, Need::Listening, Need::None]);
     }
 }

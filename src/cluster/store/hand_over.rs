@@ -10,14 +10,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::request::{ASK_INTERVAL, Reader};
 use super::shared::FleetStore;
-use super::turn::{Demand, Holder, Usage};
+use super::turn::{Demand, Holder, Need};
 use crate::base::ids::NodeId;
 use crate::base::time::{beat, timeouts};
 
 /// How long the program may prepare without a sign of life.
-const PREPARE_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long the successor may take from the end of service to its take.
-const TAKE_TIMEOUT: Duration = timeouts::TRANSFER_TIMEOUT;
+pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A node's part in a hand-over through the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,10 +50,10 @@ impl FleetStore {
     /// Returns `true` shortly before this holder would yield to any server, so that one asks in time.
     pub(super) fn is_unused(&self) -> bool {
         let soon = Instant::now() + ASK_INTERVAL * 2;
-        self.activity.lock().usage(soon) == Usage::None
+        self.activity.lock().usage(soon) == Need::None
     }
 
-    fn usage(&self) -> Usage {
+    fn usage(&self) -> Need {
         self.activity.lock().usage(Instant::now())
     }
 
@@ -81,7 +79,7 @@ impl FleetStore {
 pub(crate) async fn run(store: &FleetStore) {
     let Some(instance) = store.options().instance else { return std::future::pending().await };
     let host = store.replica.placement.host.clone();
-    let mut holder = Holder::new(instance, host);
+    let mut holder = Holder { instance, host, predecessors: Vec::new() };
     let mut reader = Reader::default();
     loop {
         beat::next(timeouts::IDLE_INTERVAL).await;
@@ -142,12 +140,9 @@ async fn hand_over(store: &FleetStore, reader: &mut Reader, successor: NodeId) {
     }
     store.permit().set_paused(true);
     reader.read(store).await;
-    let deadline = Instant::now() + TAKE_TIMEOUT;
     // A node that is leaving releases the head in any case.
     while store.voters.is_departing()
-        || reader.askers().any(|it| it == successor)
-            && store.is_alone()
-            && Instant::now() < deadline
+        || reader.askers().any(|it| it == successor) && store.is_alone()
     {
         if store.notes.lock().is_flushed {
             store.set_stance(Stance::Aside);

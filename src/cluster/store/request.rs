@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::activity::{QUIET_TIME, SWITCH_TIME};
+use super::activity::QUIET_TIME;
+use super::chain::Extent;
+use super::hand_over::PREPARE_TIMEOUT;
 use super::head::{Head, Hold};
 use super::options::Instance;
 use super::shared::FleetStore;
@@ -16,14 +18,13 @@ use super::turn::{Demand, Request};
 use crate::base::codec;
 use crate::base::ids::NodeId;
 use crate::base::time::timeouts;
+use crate::disk::object_store::Error;
 
 const NAME: &str = "head.asking";
 /// The longest time between two writes of a request.
 pub(crate) const ASK_INTERVAL: Duration = timeouts::UPKEEP_INTERVAL;
 /// A node whose counter stands still for this long has stopped asking.
 const STALL_TIME: Duration = timeouts::SILENCE_TIMEOUT;
-/// A holder that is going to hand over has done so by then.
-const ANSWER_TIME: Duration = Duration::from_secs(40);
 const ASKERS_MAX: usize = 8;
 
 /// How a node without a leader waits for the lease.
@@ -31,8 +32,8 @@ const ASKERS_MAX: usize = 8;
 pub(crate) enum Waiting {
     #[default]
     Passive,
-    /// It asks for the lease. If `is_overdue`, the holder has probably refused.
-    Asks { is_overdue: bool },
+    /// It asks for the lease.
+    Asks,
     /// It has no use for the lease, and takes it only if no other node does.
     StandsBy { is_other_asking: bool },
     /// It does not take the lease, for this reason.
@@ -98,9 +99,7 @@ impl FleetStore {
         }
         // It asks as soon as it knows that it reaches no fleet.
         let demand = self.activity.lock().demand(Instant::now(), false);
-        demand.map_or(Waiting::StandsBy { is_other_asking: false }, |_| Waiting::Asks {
-            is_overdue: false,
-        })
+        demand.map_or(Waiting::StandsBy { is_other_asking: false }, |_| Waiting::Asks)
     }
 }
 
@@ -108,8 +107,8 @@ impl FleetStore {
 #[derive(Debug, Default)]
 pub(crate) struct Asker {
     counter: u64,
-    /// The epoch of the tenure that this node asks, and since when.
-    began: Option<(u64, Instant)>,
+    /// The epoch of the tenure that this node asks.
+    began: Option<u64>,
     /// When it last had a reason to ask.
     wanted_at: Option<Instant>,
     /// The epochs of its own last tenure and of the one after that.
@@ -132,7 +131,7 @@ impl Asker {
     }
 
     async fn ask(&mut self, store: &FleetStore, head: &Head, instance: Instance) -> Waiting {
-        self.began.take_if(|(asked, _)| *asked != head.tenure.epoch);
+        self.began.take_if(|asked| *asked != head.tenure.epoch);
         let Some(demand) = self.demand(store, head) else {
             self.began = None;
             if head.hold == Hold::Released {
@@ -142,11 +141,15 @@ impl Asker {
             }
             return Waiting::StandsBy { is_other_asking: self.others.askers().next().is_some() };
         };
-        let asked_for = self.asked_for(store, head, demand);
-        if asked_for.is_some() {
-            self.write(store, head, instance, demand).await;
+        if self.is_due(store, head, demand) {
+            let result = self.write(store, head, instance, demand).await;
+            if !std::mem::replace(&mut self.is_failing, result.is_err())
+                && let Err(error) = result
+            {
+                tracing::warn!(%error, "cannot ask for the store's lease");
+            }
         }
-        Waiting::Asks { is_overdue: asked_for >= Some(ANSWER_TIME) }
+        Waiting::Asks
     }
 
     /// Returns the reason to ask. When that has passed, the holder may have begun to hand over. So
@@ -156,8 +159,8 @@ impl Asker {
         let may_replace = self.may_replace_unused(store, head);
         let demand = store.activity.lock().demand(now, may_replace);
         self.wanted_at = demand.map(|_| now).or(self.wanted_at);
-        let may_be_granted =
-            head.hold == Hold::Released || self.wanted_at.is_some_and(|at| now - at < SWITCH_TIME);
+        let may_be_granted = head.hold == Hold::Released
+            || self.wanted_at.is_some_and(|at| now - at < PREPARE_TIMEOUT + STALL_TIME);
         demand.or_else(|| (self.began.is_some() && may_be_granted).then(Demand::default))
     }
 
@@ -172,20 +175,35 @@ impl Asker {
         self.unused_since.is_some_and(|since| is_predecessor || since.elapsed() >= QUIET_TIME)
     }
 
-    /// Returns for how long this node has asked the tenure of `head`, or `None` if there is no need.
-    fn asked_for(&mut self, store: &FleetStore, head: &Head, demand: Demand) -> Option<Duration> {
+    /// Returns `true` if the request should be written now.
+    fn is_due(&mut self, store: &FleetStore, head: &Head, demand: Demand) -> bool {
         let knows_holder =
             !store.shares_addresses() || store.notes.lock().addresses.tenure == head.tenure;
         if self.began.is_none() && head.hold == Hold::Held && knows_holder {
-            self.began = Some((head.tenure.epoch, Instant::now()));
+            self.began = Some(head.tenure.epoch);
             // Until the next step, a new node dials the holder's addresses, and may find its fleet.
-            return (!demand.is_new).then_some(Duration::ZERO);
+            return !demand.is_new;
         }
-        self.began.map(|(_, at)| at.elapsed())
+        self.began.is_some()
     }
 
-    async fn write(&mut self, store: &FleetStore, head: &Head, instance: Instance, demand: Demand) {
+    /// Writes the request, unless this node could not take the lease. The holder stops serving for
+    /// as long as the requests go on.
+    async fn write(
+        &mut self,
+        store: &FleetStore,
+        head: &Head,
+        instance: Instance,
+        demand: Demand,
+    ) -> Result<(), Error> {
         let replica = &store.replica;
+        let Some(address) = store.address() else { return Ok(()) };
+        let remote = store.remote(&address)?;
+        remote.check(replica.random_u64()).await?;
+        if store.notes.lock().has_load_failed {
+            Box::pin(remote.load(&head.chain, replica.state.limits(), Extent::Whole)).await?;
+            store.notes.lock().has_load_failed = false;
+        }
         {
             let mut notes = store.notes.lock();
             notes.rival_at = Some(head.sequence);
@@ -203,14 +221,8 @@ impl Asker {
             is_return: !demand.is_new,
             demand: Some(demand),
         };
-        let Some(Ok(remote)) = store.address().map(|it| store.remote(&it)) else { return };
         let encoded = [codec::encode(&request), codec::encode(&demand)].concat();
-        let result = remote.write_note(NAME, &encoded).await;
-        if !std::mem::replace(&mut self.is_failing, result.is_err())
-            && let Err(error) = result
-        {
-            tracing::warn!(%error, "cannot ask for the store's lease");
-        }
+        remote.write_note(NAME, &encoded).await
     }
 }
 

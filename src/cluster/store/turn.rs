@@ -8,10 +8,6 @@ use serde::{Deserialize, Serialize};
 use super::options::Instance;
 use crate::base::ids::{FormationId, NodeId};
 
-/// How often a deploy gets the lease from a holder with players, and one of its processes from any.
-const ATTEMPTS_MAX: usize = 2;
-const OFFERS_MAX: usize = 64;
-
 /// A request for the lease. The order of the fields is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Request {
@@ -47,65 +43,39 @@ pub(super) enum Arrivals {
     Repeated,
 }
 
-/// The use that the holder has lately made of the lease, from the least to the most.
+/// How much a process needs the lease, from the least to the most. The greater need gets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Usage {
+pub(super) enum Need {
     None,
     Listening,
     Players,
     NewPlayers,
-}
-
-/// What tells one deploy from another. The first two also outlast a restart of its process.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Deploy {
-    Named(u64),
-    Host(String),
-    Node(NodeId),
+    /// It is the new process of a deploy, which can pass its health check only with the lease.
+    Deploy,
 }
 
 #[derive(Debug)]
 pub(super) struct Holder {
-    instance: Instance,
-    host: String,
+    pub(super) instance: Instance,
+    pub(super) host: String,
     /// The hosts from which this process has got the lease.
     pub(super) predecessors: Vec<String>,
-    /// Each new process that it has offered the lease, the latest first.
-    offers: Vec<(Deploy, NodeId)>,
 }
 
 impl Holder {
-    pub(super) const fn new(instance: Instance, host: String) -> Self {
-        Self { instance, host, predecessors: Vec::new(), offers: Vec::new() }
-    }
-
-    /// Grants `request`, or returns why the lease stays here.
-    pub(super) fn judge(&mut self, request: &Request, usage: Usage) -> Result<(), &'static str> {
+    /// Grants `request` if its need is greater than `own`, or returns why the lease stays here.
+    pub(super) fn judge(&self, request: &Request, own: Need) -> Result<(), &'static str> {
         let demand = request.demand.map_or_else(|| self.legacy_demand(request), Ok)?;
-        let is_better_used = match usage {
-            Usage::NewPlayers => false,
-            Usage::Players => demand.arrivals == Arrivals::Repeated,
-            Usage::Listening | Usage::None if demand.arrivals != Arrivals::None => true,
-            Usage::Listening => demand.is_server && demand.is_new,
-            Usage::None => demand.is_server,
+        let need = match demand.arrivals {
+            _ if demand.is_new && self.is_other_deployment(request) => Need::Deploy,
+            Arrivals::Repeated => Need::NewPlayers,
+            Arrivals::One => Need::Players,
+            Arrivals::None if !demand.is_server => Need::None,
+            Arrivals::None if demand.is_new => Need::Players,
+            Arrivals::None => Need::Listening,
         };
-        if !demand.is_new {
-            return is_better_used.then_some(()).ok_or("players arrive at both");
-        }
-        let deploy = self.deploy_of(request);
-        if !is_better_used && self.is_second_instance(&deploy) {
-            return Err("it is no new deployment");
-        }
-        let is_earlier_offer = |(other, node): &&(Deploy, NodeId)| {
-            *node == request.node || *other == deploy && !is_better_used
-        };
-        let has_players = is_better_used && demand.arrivals != Arrivals::None;
-        if !has_players && self.offers.iter().filter(is_earlier_offer).count() >= ATTEMPTS_MAX {
-            return Err("it has been offered the lease twice before");
-        }
-        self.offers.insert(0, (deploy, request.node));
-        self.offers.truncate(OFFERS_MAX);
-        Ok(())
+        let why = if demand.is_new { "it is no new deployment" } else { "players arrive at both" };
+        (need > own).then_some(()).ok_or(why)
     }
 
     /// Interprets a request of release 0.6, which does not know who owns the store.
@@ -117,20 +87,12 @@ impl Holder {
         Ok(Demand { is_server: false, is_new: !request.is_return, arrivals })
     }
 
-    fn deploy_of(&self, request: &Request) -> Deploy {
+    /// Where a platform names no deployment, the host name stands for it.
+    fn is_other_deployment(&self, request: &Request) -> bool {
         match request.instance.deployment {
-            Some(deployment) => Deploy::Named(deployment),
+            Some(deployment) => self.instance.deployment != Some(deployment),
             // Some platforms give all containers the same host name.
-            None if request.host == self.host => Deploy::Node(request.node),
-            None => Deploy::Host(request.host.clone()),
-        }
-    }
-
-    fn is_second_instance(&self, deploy: &Deploy) -> bool {
-        match deploy {
-            Deploy::Named(name) => self.instance.deployment == Some(*name),
-            Deploy::Host(host) => self.predecessors.contains(host),
-            Deploy::Node(_) => false,
+            None => request.host == self.host || !self.predecessors.contains(&request.host),
         }
     }
 }
@@ -154,23 +116,23 @@ mod tests {
     }
 
     fn holder(deployment: Option<u64>) -> Holder {
-        let holder = Holder::new(Instance { service: None, deployment }, "own".to_owned());
-        Holder { predecessors: vec!["old".to_owned()], ..holder }
+        let instance = Instance { service: None, deployment };
+        Holder { instance, host: "own".to_owned(), predecessors: vec!["old".to_owned()] }
     }
 
     #[test]
     fn the_lease_goes_to_the_better_use() {
         let former = |arrivals| Demand { is_new: false, arrivals, ..NEW };
         for (deployment, demand, yields_up_to) in [
-            (2, NEW, Some(Usage::NewPlayers)),
-            (1, former(Arrivals::Repeated), Some(Usage::Players)),
-            (1, former(Arrivals::One), Some(Usage::Listening)),
-            (1, NEW, Some(Usage::Listening)),
-            (2, former(Arrivals::None), Some(Usage::None)),
+            (2, NEW, Some(Need::NewPlayers)),
+            (1, former(Arrivals::Repeated), Some(Need::Players)),
+            (1, former(Arrivals::One), Some(Need::Listening)),
+            (1, NEW, Some(Need::Listening)),
+            (2, former(Arrivals::None), Some(Need::None)),
             (1, Demand { is_server: false, ..NEW }, None),
             (2, Demand::default(), None),
         ] {
-            for usage in [Usage::None, Usage::Listening, Usage::Players, Usage::NewPlayers] {
+            for usage in [Need::None, Need::Listening, Need::Players, Need::NewPlayers] {
                 let answer = holder(Some(1)).judge(&request("b", Some(deployment), demand), usage);
                 assert_eq!(answer.is_ok(), Some(usage) <= yields_up_to, "{demand:?} {usage:?}");
             }
@@ -178,24 +140,16 @@ mod tests {
     }
 
     #[test]
-    fn restarts_do_not_keep_interrupting_a_match() {
-        let mut holder = holder(None);
-        let mut grants = |host, process, usage| {
-            let request =
-                Request { node: NodeId::from_random(process), ..request(host, None, NEW) };
-            holder.judge(&request, usage).is_ok()
-        };
-        assert!(!grants("old", 1, Usage::Players));
-        assert_eq!([2, 3, 4].map(|it| grants("broken", it, Usage::Players)), [true, true, false]);
-        assert_eq!([4, 4, 4].map(|it| grants("broken", it, Usage::Listening)), [true, true, false]);
-        assert!(grants("fixed", 5, Usage::Players));
+    fn without_names_a_predecessors_host_is_no_deploy() {
+        let grants = |host| holder(None).judge(&request(host, None, NEW), Need::Players).is_ok();
+        assert_eq!(["old", "new", "own"].map(grants), [false, true, true]);
     }
 
     #[test]
     fn the_last_release_gets_the_lease_only_within_its_service() {
         let mut legacy = Request { demand: None, ..request("new", None, NEW) };
-        assert_eq!(holder(None).judge(&legacy, Usage::NewPlayers), Ok(()));
+        assert_eq!(holder(None).judge(&legacy, Need::NewPlayers), Ok(()));
         legacy.instance.service = Some(7);
-        assert!(holder(None).judge(&legacy, Usage::None).is_err());
+        assert!(holder(None).judge(&legacy, Need::None).is_err());
     }
 }

@@ -146,7 +146,9 @@ impl Recovery {
 
     async fn load_chain(&self, address: &str, chain: &Chain) -> Result<Keyspace, Failure> {
         let remote = self.store.remote(address)?;
-        Ok(remote.load(chain, self.replica.state.limits(), Extent::Whole).boxed().await?.1)
+        let loaded = remote.load(chain, self.replica.state.limits(), Extent::Whole).boxed().await;
+        self.store.notes.lock().has_load_failed = loaded.is_err();
+        Ok(loaded?.1)
     }
 
     /// Loads the stored chain in place of a journal that ends with the same entry.

@@ -19,7 +19,7 @@ use crate::cluster::store::head::{Head, Hold};
 use crate::cluster::store::request::Waiting;
 use crate::raft::replica::record::{Kind, Record, newest};
 
-/// How much later than other nodes one that stands by, or was refused, takes the head. It has seen
+/// How much later than other nodes one that stands by takes the head. It has seen
 /// by then whether another node is asking.
 const STANDBY_DELAY: Duration = timeouts::SILENCE_TIMEOUT;
 const TWO_INSTANCES: &str =
@@ -160,11 +160,8 @@ fn await_lapse(view: &View, store: &StoreView<'_>, head: &Head) -> Option<Ruling
             })
         }
         Waiting::KeepsOut(why) if !view.is_forced => Some(why.clone()),
-        Waiting::Asks { is_overdue: false } => is_early.then(|| {
-            "its lease has not lapsed, and this node asks the instance that holds it to hand over".to_owned()
-        }),
-        Waiting::Asks { is_overdue: true } => is_others_turn.then(|| {
-            format!("its lease has not lapsed, and the instance that holds it does not hand over; its log says why. {TWO_INSTANCES}")
+        Waiting::Asks => is_early.then(|| {
+            format!("its lease has not lapsed, and this node asks the instance that holds it to hand over. {TWO_INSTANCES}")
         }),
         Waiting::StandsBy { .. } | Waiting::KeepsOut(_) | Waiting::Passive => is_early.then(|| {
             "its lease has not lapsed. If this lasts, another side of the fleet is serving: mend the network".to_owned()

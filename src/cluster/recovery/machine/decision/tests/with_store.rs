@@ -76,15 +76,13 @@ fn a_node_between_formations_waits_for_its_destination_after_an_outage() {
 #[test]
 fn a_node_that_stands_by_lets_others_take_the_head_first() {
     let alone = view(&[survivor(4, 10, &[1, 2, 3])]);
-    let asks = |is_overdue| Waiting::Asks { is_overdue };
     let stands_by = |is_other_asking| Waiting::StandsBy { is_other_asking };
     for (head, waiting, expected) in [
-        ((Hold::Released, 0), asks(false), true),
-        ((Hold::Released, 4), asks(true), false),
+        ((Hold::Released, 0), Waiting::Asks, true),
         ((Hold::Released, 4), stands_by(false), false),
         ((Hold::Released, 5), stands_by(false), true),
         ((Hold::Released, 30), stands_by(true), false),
-        ((Hold::Held, 8), asks(false), false),
+        ((Hold::Held, 8), Waiting::Asks, false),
         ((Hold::Held, 13), stands_by(false), false),
         ((Hold::Held, 14), stands_by(false), true),
         ((Hold::Released, 86_400), Waiting::KeepsOut(String::new()), false),
