@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 
 use crate::base::codec;
 pub use crate::base::signals::Signals;
+use crate::base::task;
 use crate::node::config::{self, File, Url};
 use crate::node::rendezvous;
 use crate::node::{Config, Node};
@@ -116,7 +117,7 @@ impl Discovery {
         ports: &'a Ports,
         cancel: Option<BoxFuture<'a, ()>>,
     ) -> BoxFuture<'a, Result<Node, rendezvous::Error>> {
-        Box::pin(async move {
+        let start = Box::pin(async move {
             let name = config.cluster.id.clone();
             match self {
                 Self::Configured => {
@@ -133,6 +134,15 @@ impl Discovery {
                     node = options.begin_in_fleet(&url, config, cancel) => node,
                     never = http::startup::serve(ports.http.as_ref(), &ports.http_access) => match never {},
                 },
+            }
+        });
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                error = task::lack_of_threads() => Err(rendezvous::Error::Stopped(format!(
+                    "it cannot create a thread: {error}. Raise the limit on this process's threads, such as the container's pids limit"
+                ))),
+                started = start => started,
             }
         })
     }

@@ -14,6 +14,7 @@ use std::any::Any;
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::task::{JoinError, JoinHandle};
@@ -37,6 +38,21 @@ pub(crate) fn spawn_blocking<T: Send + 'static>(
 ) -> Blocking<T> {
     let work: Box<dyn FnOnce() -> AnyOutput + Send> = Box::new(|| Box::new(work()));
     Blocking { handle: tokio::task::spawn_blocking(work), output: PhantomData }
+}
+
+/// Resolves if blocking work cannot run, because the process may create no further thread. Tokio
+/// would panic, or leave that work in its queue without an error.
+pub(crate) async fn lack_of_threads() -> std::io::Error {
+    const INTERVAL: Duration = Duration::from_secs(1);
+    loop {
+        // The thread of this test ends before any other work needs its place.
+        if let Err(error) = std::thread::Builder::new().spawn(|| ()).map(|thread| thread.join()) {
+            return error;
+        }
+        while tokio::time::timeout(INTERVAL, spawn_blocking(|| ())).await.is_ok() {
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
 }
 
 /// The result of [`spawn_blocking`]. The work goes on if this is dropped.
