@@ -12,11 +12,13 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::temp_file::{STALE_FILE_RETENTION, create_new, is_temporary};
 use super::watch::Watch;
 use super::{Claim, Error, Evidence, claims, is_own_file, is_own_text};
 use crate::base::ids::{FormationId, NodeId};
+use crate::base::time::timeouts::WARNING_INTERVAL;
 use crate::base::variables;
 
 const EXTENSION: &str = "lock";
@@ -210,15 +212,31 @@ pub(super) fn is_locked(file: &File) -> bool {
     matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock))
 }
 
+/// Reports a lock file that proves nothing. A node may wait for its process without end.
+fn unreadable(path: &Path, error: &io::Error) -> Evidence {
+    static WARNED_AT: Mutex<Option<Instant>> = Mutex::new(None);
+    let mut warned_at = WARNED_AT.lock();
+    if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+        *warned_at = Some(Instant::now());
+        tracing::warn!(
+            "cannot tell whether the process of the lock file {} has ended: {error}. Let this user read that file",
+            path.display()
+        );
+    }
+    Evidence::Unknown
+}
+
 /// Probes the lock at `path`. Any error yields [`Evidence::Unknown`].
 fn probe(path: &Path, boot: &str) -> Evidence {
-    let Ok(file) = File::open(path) else {
-        return Evidence::Unknown;
+    let file = match File::open(path) {
+        Ok(file) => file,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Evidence::Unknown,
+        Err(error) => return unreadable(path, &error),
     };
     // Probe with a shared lock, so that concurrent probes do not mistake each other for the owner.
     match file.try_lock_shared() {
         Err(TryLockError::WouldBlock) => Evidence::Alive,
-        Err(TryLockError::Error(_)) => Evidence::Unknown,
+        Err(TryLockError::Error(error)) => unreadable(path, &error),
         Ok(()) => {
             let parsed = read(&file).unwrap_or_default();
             match parsed.has_boot_id(boot) {
