@@ -25,6 +25,7 @@ test("the warning has each remedy that a deploy needs, and no other", () => {
     [{ ...RAILWAY, NODE_ENV: "development" }, NOTHING],
     [RAILWAY, SECRET],
     [{ ...RAILWAY, ...NPM, npm_lifecycle_script: "exec node server.js" }, SECRET],
+    [{ RAILWAY_REPLICA_ID: "1", QUORATE_GRACE_SECONDS: "30" }, NOTHING, "QUORATE_SECRET"],
     [{ RAILWAY_REPLICA_ID: "1", ...NPM }, NOTHING, "QUORATE_SECRET", "DRAINING_SECONDS", "Start it directly"],
     [{ ...RAILWAY, RAILWAY_VOLUME_MOUNT_PATH: "/data" }, SECRET, "QUORATE_STORE"],
     [

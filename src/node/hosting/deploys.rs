@@ -12,7 +12,7 @@ use crate::node::config::{Deploys, Error, Platform, seconds_in};
 const GRACE_VARIABLE: &str = "QUORATE_GRACE_SECONDS";
 const NO_SECRET: &str = "The new container cannot take over from the old one, so every match ends. Set QUORATE_SECRET to a random text of 32 characters or more, such as `openssl rand -hex 32` prints.";
 const SET_STORE: &str = "Set QUORATE_STORE to a bucket, such as s3://BUCKET/my-game.";
-const NO_NOTICE: &str = "The old container is killed without notice, so matches go back to their last save, and end if there is no health check. Set RAILWAY_DEPLOYMENT_DRAINING_SECONDS=30, and the health check's path to /__ready.";
+const NO_NOTICE: &str = "Without a draining time, the old container is killed without notice, so matches go back to their last save, and end if there is no health check. Set RAILWAY_DEPLOYMENT_DRAINING_SECONDS=30, and the health check's path to /__ready. If you have set the draining time in the dashboard or in railway.json, give it to the game in QUORATE_GRACE_SECONDS instead.";
 const BEHIND_SCRIPT: &str = "A package manager's script has started this process, and may not pass SIGTERM on, so matches go back to their last save. Start it directly, as in `node server.js`.";
 
 /// Returns the time between the platform's signal and its kill, if the variables tell it. With
@@ -67,7 +67,10 @@ impl DeploySetup {
         if let Some(host) = host {
             problems.extend((!self.is_shared && !host.stops_first).then(|| NO_SECRET.to_owned()));
             problems.extend(self.need_for_store(host).map(|need| format!("{need} {SET_STORE}")));
-            problems.extend(host.kills_at_once.then(|| NO_NOTICE.to_owned()));
+            problems.extend(
+                (host.kills_at_once && text(GRACE_VARIABLE).is_none())
+                    .then(|| NO_NOTICE.to_owned()),
+            );
         }
         problems.extend(is_behind_script().then(|| BEHIND_SCRIPT.to_owned()));
         let place = host.map(|it| format!(" on {}", it.host)).unwrap_or_default();
