@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::request::ASK_INTERVAL;
 use super::turn::{Arrivals, Demand, Need};
 
 /// How long a player or a report of the server counts.
@@ -12,8 +13,6 @@ pub(super) const QUIET_TIME: Duration = Duration::from_secs(10);
 const LISTEN_TIME: Duration = Duration::from_secs(20);
 /// How long after a hand-over the platform may take to send the players to the new holder.
 const SWITCH_TIME: Duration = Duration::from_secs(15);
-/// Arrivals that go on for this long are more than a stray request.
-const REPEAT_TIME: Duration = Duration::from_secs(3);
 
 /// The state of the server through which players reach a program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,7 +110,8 @@ impl Activity {
             // Its lease has lapsed, so it fails the health check that would bring it new players.
             None if self.owes_players && self.listens(now) => Arrivals::One,
             None => Arrivals::None,
-            Some((first, last)) if last - first >= REPEAT_TIME => Arrivals::Repeated,
+            // Arrivals that go on from one request to the next are more than a stray one.
+            Some((first, last)) if last - first >= ASK_INTERVAL => Arrivals::Repeated,
             Some(_) => Arrivals::One,
         };
         let is_wanted =

@@ -10,12 +10,16 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::request::{ASK_INTERVAL, Reader};
 use super::shared::FleetStore;
-use super::turn::{Demand, Holder, Need};
+use super::turn::{Arrivals, Demand, Holder, Need};
 use crate::base::ids::NodeId;
 use crate::base::time::{beat, timeouts};
 
 /// How long the program may prepare without a sign of life.
 pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long nobody may serve, from the end of this node's service to the successor's take.
+const TAKE_TIMEOUT: Duration = timeouts::TRANSFER_TIMEOUT;
+/// How long a process that has missed that deadline is refused, unless players arrive there.
+const RETRY_DELAY: Duration = Duration::from_secs(600);
 
 /// A node's part in a hand-over through the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -81,6 +85,7 @@ pub(crate) async fn run(store: &FleetStore) {
     let host = store.replica.placement.host.clone();
     let mut holder = Holder { instance, host, predecessors: Vec::new() };
     let mut reader = Reader::default();
+    let mut late: Vec<(NodeId, Instant)> = Vec::new();
     loop {
         beat::next(timeouts::IDLE_INTERVAL).await;
         let is_serving = store.is_serving();
@@ -109,9 +114,14 @@ pub(crate) async fn run(store: &FleetStore) {
             continue;
         }
         holder.predecessors.clone_from(&store.notes.lock().predecessors);
-        let answer = match store.is_alone() {
-            true => holder.judge(&request, store.usage()),
-            false => Err("only a single process can hand over through the store"),
+        late.retain(|(_, at)| at.elapsed() < RETRY_DELAY);
+        let has_players = request.demand.is_some_and(|it| it.arrivals != Arrivals::None);
+        let answer = if !store.is_alone() {
+            Err("only a single process can hand over through the store")
+        } else if !has_players && late.iter().any(|(node, _)| *node == request.node) {
+            Err("its last hand-over did not end within a minute")
+        } else {
+            holder.judge(&request, store.usage())
         };
         let last = store.notes.lock().refusal.take();
         if let Err(why) = answer {
@@ -119,12 +129,15 @@ pub(crate) async fn run(store: &FleetStore) {
             store.notes.lock().refusal = Some((request.host, why, since));
         } else {
             tracing::info!(successor = request.host, "handing the store's lease over");
-            hand_over(store, &mut reader, request.node).await;
+            if !hand_over(store, &mut reader, request.node).await {
+                late.push((request.node, Instant::now()));
+            }
         }
     }
 }
 
-async fn hand_over(store: &FleetStore, reader: &mut Reader, successor: NodeId) {
+/// Returns `false` if the successor was still asking at the deadline.
+async fn hand_over(store: &FleetStore, reader: &mut Reader, successor: NodeId) -> bool {
     let formation = store.replica.links.formation();
     let mut is_prepared = store.is_prepared.subscribe();
     store.is_prepared.send_modify(|it| *it = it.and(Some(false)));
@@ -140,9 +153,12 @@ async fn hand_over(store: &FleetStore, reader: &mut Reader, successor: NodeId) {
     }
     store.permit().set_paused(true);
     reader.read(store).await;
+    let deadline = Instant::now() + TAKE_TIMEOUT;
     // A node that is leaving releases the head in any case.
     while store.voters.is_departing()
-        || reader.askers().any(|it| it == successor) && store.is_alone()
+        || reader.askers().any(|it| it == successor)
+            && store.is_alone()
+            && Instant::now() < deadline
     {
         if store.notes.lock().is_flushed {
             store.set_stance(Stance::Aside);
@@ -162,4 +178,5 @@ async fn hand_over(store: &FleetStore, reader: &mut Reader, successor: NodeId) {
     }
     let mut notes = store.notes.lock();
     (notes.is_resume_due, notes.rival_at) = (true, Some(notes.sequence));
+    Instant::now() < deadline
 }
