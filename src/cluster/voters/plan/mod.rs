@@ -220,6 +220,10 @@ fn rebalance(view: &View, current: &Nodes, future_voters: &Nodes) -> Decision {
 /// Returns the next step towards `goal`: add learners, wait for them to catch up, then promote.
 fn step_towards(view: &View, current: &Nodes, goal: Nodes, reason: &str) -> Decision {
     let added: Nodes = goal.difference(current).copied().collect();
+    // A learner would get entries, which a lone holder keeps to itself at first.
+    if view.is_marked_alone && !added.is_empty() {
+        return decide(Step::Wait, format!("{reason}, once the store knows of it"));
+    }
     let missing: Nodes = added.difference(&view.learners).copied().collect();
     if !missing.is_empty() {
         return decide(Step::AddLearners(missing), reason);
@@ -229,9 +233,6 @@ fn step_towards(view: &View, current: &Nodes, goal: Nodes, reason: &str) -> Deci
     }
     if !view.has_quorum(&goal) {
         return decide(Step::Idle, format!("{reason}, but too few of them answer"));
-    }
-    if view.is_marked_alone && !added.is_empty() {
-        return decide(Step::Wait, format!("{reason}, once the store knows of it"));
     }
     // The crash of a second voter halts the cluster, and the nodes of a deploy may all end together.
     // So such a node, which may run a bad release, must first be listed in DNS or stay up a while.
