@@ -108,8 +108,23 @@ impl Consensus {
 
     /// Like [`Self::await_durable`], but keeps waiting for a store that is only slow.
     pub(crate) async fn await_slow_upload(&self, since: FormationId) -> Result<(), DurableError> {
+        let deadline = Instant::now() + UPLOAD_MAX;
+        loop {
+            if let Some(outcome) = self.await_slow_upload_once(since, deadline).await {
+                return outcome;
+            }
+        }
+    }
+
+    /// Returns `None` if the formation changes meanwhile, because its indexes then mean nothing.
+    async fn await_slow_upload_once(
+        &self,
+        since: FormationId,
+        deadline: Instant,
+    ) -> Option<Result<(), DurableError>> {
         let store = &self.shared.store;
         let is_stalled = &self.durable_requests.is_stalled;
+        let formation = self.serving_formation();
         // Each new request would also ask for later writes, which a slow store never has.
         let mut target = None;
         let find_target = async {
@@ -118,32 +133,32 @@ impl Consensus {
             }
             std::future::pending().await
         };
-        let deadline = Instant::now() + UPLOAD_MAX;
         let outcome = tokio::select! {
             biased;
             outcome = self.await_durable(since) => outcome,
             never = find_target => never,
         };
-        if target.is_none() && matches!(outcome, Err(DurableError::NotStored(_))) {
+        let Err(DurableError::NotStored(why)) = &outcome else { return Some(outcome) };
+        if target.is_none() {
             target = self.committed_index().await;
         }
-        let (Err(DurableError::NotStored(_)), Some(index)) = (&outcome, target) else {
-            return outcome;
-        };
-        loop {
-            if self.serving_formation() != since {
-                return Err(DurableError::Unconfirmed);
+        let Some(index) = target else { return Some(outcome) };
+        while self.serving_formation() == formation {
+            let is_slow = || {
+                !store.is_failing()
+                    && !store.is_old_failure(why)
+                    && !is_stalled.load(Ordering::Relaxed)
+            };
+            match store.has_stored((formation, index)).await {
+                Ok(true) => return Some(Ok(())),
+                Ok(false) if is_slow() => sleep(UPLOAD_CHECK_INTERVAL).await,
+                Ok(false) | Err(_) => return Some(outcome),
             }
-            match store.has_stored((since, index)).await {
-                Ok(true) => return Ok(()),
-                Ok(false) if !store.is_failing() && !is_stalled.load(Ordering::Relaxed) => {}
-                Ok(false) | Err(_) => return outcome,
-            }
-            sleep(UPLOAD_CHECK_INTERVAL).await;
             if Instant::now() > deadline && !is_stalled.swap(true, Ordering::Relaxed) {
                 tracing::error!("an upload has taken {UPLOAD_MAX:?}; rooms play on without it");
             }
         }
+        None
     }
 
     pub(crate) fn is_store_failing(&self) -> bool {

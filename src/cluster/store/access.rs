@@ -23,7 +23,12 @@ impl FleetStore {
     fn is_leader_no_better(&self, is_refused: bool) -> bool {
         let is_led =
             self.requests.observers.has_live_leader() || self.replica.light_leader().is_some();
-        if !is_led || self.failure_kind().is_none() || !self.is_copy_old() {
+        // A light node does not know the age of the copy.
+        let is_behind = match self.replica.state.is_light() {
+            true => self.is_failing(),
+            false => self.failure_kind().is_some() && self.is_copy_old(),
+        };
+        if !is_led || !is_behind {
             return false;
         }
         if self.replica.is_leader() {
@@ -32,12 +37,6 @@ impl FleetStore {
         // Among containers, a leader whose key is refused may belong to this very deploy.
         let may_be_deploy = !self.names_hosts() && !self.is_one_machine();
         !is_refused || self.is_key_refused() && !may_be_deploy
-    }
-
-    /// Returns `true` if the cluster keeps its state in the store. A light node has no attachment.
-    fn is_in_use(&self) -> bool {
-        self.permit().is_attached()
-            || self.replica.state.is_light() && self.state().complete_at.is_some()
     }
 }
 

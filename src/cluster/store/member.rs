@@ -242,9 +242,7 @@ pub(crate) async fn run(store: &FleetStore) {
     let mut due = Instant::now();
     loop {
         beat::next(timeouts::POLL_INTERVAL).await;
-        // A node without the setting belongs to the store that its state names.
-        let own = store.setting().map(|it| it.address.clone());
-        replica.links.transport.set_store(own.or_else(|| store.address()));
+        store.name_in_handshakes();
         if !replica.is_member()
             || replica.state.is_light()
             || !store.requests.observers.has_live_leader()

@@ -33,6 +33,13 @@ impl StoreState {
 }
 
 impl FleetStore {
+    /// Returns `true` if an old leader or gateway has given `why` for a store that is not just slow.
+    pub(crate) fn is_old_failure(&self, why: &str) -> bool {
+        self.state().stored == Stored::Untold
+            && !why.starts_with("an upload takes more than")
+            && !matches!(read_failure(why).kind, FailureKind::NoSnapshot | FailureKind::NotPruned)
+    }
+
     /// Reads from the head how far the store has the log.
     pub(super) async fn read_stored(&self) -> Result<Stored, Error> {
         let unset = || Error::Failed("this node does not have the store's setting".to_owned());

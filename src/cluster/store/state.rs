@@ -92,6 +92,31 @@ impl FleetStore {
         self.failure_kind() == Some(FailureKind::KeyRefused)
     }
 
+    /// Returns `true` if this node's cluster keeps its state in a store.
+    pub(super) fn is_in_use(&self) -> bool {
+        match self.replica.state.is_light() {
+            true => self.notes.lock().state.complete_at.is_some(),
+            false => self.permit().is_attached(),
+        }
+    }
+
+    /// Updates the store that this node names to its peers.
+    ///
+    /// A member names the store that its cluster uses, whatever its own setting says. If the cluster
+    /// uses none, as with a mistyped bucket, the deploy that corrects the setting must be able to join.
+    pub(super) fn name_in_handshakes(&self) {
+        let replica = &self.replica;
+        let is_member = replica.is_member() || replica.light_leader().is_some();
+        let store = if is_member && !self.is_in_use() {
+            None
+        } else if replica.state.is_light() {
+            self.setting().map(|it| it.address.clone())
+        } else {
+            self.address()
+        };
+        replica.links.transport.set_store(store);
+    }
+
     /// On a light node, fetches the state from the gateway. Concurrent callers share one request.
     pub(super) async fn ask_gateway(&self) {
         let replica = &self.replica;
@@ -131,5 +156,6 @@ pub(crate) async fn run(store: Arc<FleetStore>) {
     loop {
         beat::next(timeouts::SILENCE_TIMEOUT).await;
         store.ask_gateway().await;
+        store.name_in_handshakes();
     }
 }

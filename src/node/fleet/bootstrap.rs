@@ -337,6 +337,10 @@ impl JoinLoop<'_> {
         let may_resume = are_seeds_settled(&table, others, false)
             && (self.started.elapsed() >= timeouts::MEETING_TIME || expects_no_call)
             || self.leaves_it_to_the_store(&table);
+        // This node's store may have an old copy of the fleet that runs there.
+        let has_other_fleet = !self.has_joined
+            && table.seeds().any(|(.., outcome)| matches!(outcome, DialOutcome::OtherStore(_)));
+        let may_resume = may_resume && !has_other_fleet;
         let machine = node.0.fleet.machine.as_ref();
         consensus.set_surroundings(DiscoveryState {
             is_settled: may_resume

@@ -292,3 +292,32 @@ async fn a_light_newcomer_whose_key_is_refused_is_not_ready() {
     own.set_fault(None);
     wait_until("it is ready", || is_ready(&newcomer)).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_does_not_serve_an_old_copy_beside_a_seed_with_another_store() {
+    let mut fleet = setup(&[(1, 0)]).await;
+    let copy = Memory::default().handle();
+    copy.set_image(fleet.memory.image());
+    fleet.world.machine = Some(Arc::new(WithStore(copy, "s3://copy")));
+    let newcomer = Box::pin(fleet.world.start((2, 0))).await;
+    wait_until("the report", || has_problem(&newcomer, "has the store s3://copy/, and")).await;
+    assert_holds("it waits", 40, || !is_ready(&newcomer)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_was_never_used_does_not_keep_out_the_correct_one() {
+    let mut world = World::new(&[1]);
+    let mut nodes = world.fleet(&[1]).await;
+    let missing = Memory::default().handle();
+    missing.set_fault(Some(Fault::Down));
+    for (machine, store) in
+        [(2, WithStore(missing, "s3://typo")), (3, WithStore(Memory::default().handle(), ADDRESS))]
+    {
+        world.machine = Some(Arc::new(store));
+        nodes.push(Box::pin(world.start((machine, 0))).await);
+        until_one_cluster(&nodes).await;
+    }
+    wait_until("all vote", || nodes[0].status().voters.len() == 3).await;
+    world.kill(&nodes[0]).await;
+    assert_eq!(exec(&nodes[2], "INCR count").await, Reply::Integer(1));
+}
