@@ -8,6 +8,8 @@
 "use strict";
 
 const PORT_CHECK_INTERVAL_MS = 250;
+/** A program that has made no call and opened no port by then is taken for one without a server, such as a spare voter. */
+const IDLE_MAX_MS = 120_000;
 
 const hasOpenPort = () => process.getActiveResourcesInfo?.().includes("TCPServerWrap") ?? true;
 
@@ -60,10 +62,11 @@ class Start {
     // A signal must end the process at once, as it does while Colyseus waits for the node.
     this.#shared.hasBooted ??= false;
     // A game may open its port without Colyseus' `listen`, and then makes no call until a player comes.
+    const end = performance.now() + IDLE_MAX_MS;
     const timer = setInterval(() => {
       const isOver = this.#finishing || !this.endsWithCall || this.#shared.left || this.#shared.starting !== this;
       if (isOver) clearInterval(timer);
-      else if (hasOpenPort()) this.finish();
+      else if (hasOpenPort() || performance.now() >= end) this.finish();
     }, PORT_CHECK_INTERVAL_MS).unref();
     return true;
   }
