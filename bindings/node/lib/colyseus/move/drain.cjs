@@ -148,7 +148,7 @@ async function tryToMove(match, attempts) {
       error instanceof Obstacle || isPassing ? 2 * RETRY_MS : Math.min(REFUSED_MS * 2 ** count, REFUSED_MAX_MS);
     if (heir) refusals.set(heir, { count: count + Number(ms >= REFUSED_MS), until: performance.now() + ms });
     if (heir && error instanceof Refusal && error.kind !== "other") {
-      const askAt = error.kind === "timer-misfit" ? performance.now() + ms : nextChance(fleet.deadline);
+      const askAt = error.kind === "passing-misfit" ? performance.now() + ms : nextChance(fleet.deadline);
       attempts.misfits.set(others.get(heir)?.release ?? heir, askAt);
     }
   }

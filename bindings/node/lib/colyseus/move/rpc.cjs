@@ -22,7 +22,7 @@ const STEPS_MS = { create: 10_000, restore: 5_000, claim: 5_000, finish: 3_000 }
 const IDLE_MAX_MS = 12_000;
 
 /** @typedef {import("node:stream").Duplex} Duplex */
-/** Why a step has failed. A misfit of a timer may end when that fires. @typedef {"busy" | "misfit" | "timer-misfit" | "other"} Kind */
+/** Why a step has failed. A passing misfit may end when a timer fires. @typedef {"busy" | "misfit" | "passing-misfit" | "other"} Kind */
 
 /** Returns whether a step runs the game's code to build the copy. @param {keyof STEPS_MS} step */
 const buildsRoom = (step) => step === "create" || step === "restore";
@@ -40,14 +40,14 @@ class Refusal extends Error {
 function kindOf(error) {
   if (error instanceof Busy) return "busy";
   if (!(error instanceof Misfit)) return "other";
-  return error.differences.some(({ kind }) => kind === "timer") ? "timer-misfit" : "misfit";
+  return error.mayPass ? "passing-misfit" : "misfit";
 }
 
 /** Reads the kind from a message of release 0.7 or earlier. @param {string} message @returns {Kind} */
 function kindOfOldMessage(message) {
   if (message === "the next process cannot take it now") return "busy";
   if (!message.startsWith("its data does not fit the next release")) return "other";
-  return /has changed a callback|a timer calls|no longer starts a timer/.test(message) ? "timer-misfit" : "misfit";
+  return /has changed a callback|a timer calls|no longer starts a timer/.test(message) ? "passing-misfit" : "misfit";
 }
 
 /** The error for a process that has not answered in time. It says nothing about the room. */

@@ -2,6 +2,8 @@
 // or refuses the room if there is none.
 "use strict";
 
+const { IS_CALLBACK } = require("../../graph/serialize/missing-code.cjs");
+
 const SHOWN_MAX = 3;
 
 /** @typedef {import("../../../colyseus.js").Difference} Difference */
@@ -15,6 +17,8 @@ class Misfit extends Error {
     const more = differences.length > SHOWN_MAX ? `; and ${differences.length - SHOWN_MAX} more` : "";
     super(`its data does not fit the next release: ${shown.join("; ")}${more}. ${advice}`, options);
     this.differences = differences.map(({ kind, name, message }) => ({ kind, name, message }));
+    /** Whether the room may fit later, once a timer has fired or a callback was called. */
+    this.mayPass = differences.some((one) => one.kind === "timer" || IS_CALLBACK in one);
   }
 }
 

@@ -241,7 +241,7 @@ const TASK = {
     Object.assign(task, { seat, progress, isRestored: true }).advance(contentsOf(reader).idleMs);
     const { callback } = task;
     if (typeof callback === "string" && typeof reader.host.self[callback] !== "function")
-      task.callback = reader.losses.add(callback, `a timer calls ${callback}(), which this release lacks`);
+      task.callback = reader.losses.addCallback(callback, `a timer calls ${callback}(), which this release lacks`);
   },
   contents: (task) =>
     task.isActive ? [["", task.callback], [".progress", JSON.stringify(task.progress)], ...numbered(task.args)] : [],

@@ -344,7 +344,7 @@ function lose({ home = "a library", role }, reader) {
   const where = place && place !== home ? `${home}.${place.replace(/>+$/, "")}` : home;
   const name = holder || place?.replace(/>+$/, "") || home;
   const message = `this release has changed a callback in ${where}${holder ? ` ('${holder}')` : ""} that the room still holds`;
-  return reader.losses.add(name, message);
+  return reader.losses.addCallback(name, message);
 }
 
 /** @param {Saved} saved @param {unknown} _Class @param {Reader} reader @param {any} twin */

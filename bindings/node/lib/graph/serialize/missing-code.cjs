@@ -6,6 +6,9 @@
 
 /** @typedef {import("../../../colyseus.js").Difference} Difference */
 
+/** Marks the loss of a callback, which a room may hold only until it is called. */
+const IS_CALLBACK = Symbol("isCallback");
+
 /** Returns a new function that stands for a lost value or class. */
 const placeholder = () =>
   function () {
@@ -26,6 +29,13 @@ class Losses {
    */
   add(name, message, made = placeholder()) {
     this.#lost.set(made, { kind: "missing", name, message });
+    return made;
+  }
+
+  /** Like `add`, for a callback. @param {string} name @param {string} message */
+  addCallback(name, message) {
+    const made = this.add(name, message);
+    Object.assign(this.#lost.get(made) ?? {}, { [IS_CALLBACK]: true });
     return made;
   }
 
@@ -61,4 +71,4 @@ class Losses {
   }
 }
 
-module.exports = { Losses };
+module.exports = { IS_CALLBACK, Losses };
