@@ -39,7 +39,6 @@ mod notice;
 mod pace;
 mod peer;
 pub(crate) mod port_tls;
-#[cfg(feature = "redis")]
 pub(crate) mod provider;
 #[cfg(feature = "admin")]
 pub(crate) mod relay;

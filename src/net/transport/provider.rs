@@ -14,6 +14,7 @@ pub(super) fn ring() -> CryptoProvider {
 }
 
 /// Installs a default provider if there is none. Otherwise `rustls` panics if two are compiled in.
+#[cfg(feature = "redis")]
 pub(crate) fn install() {
     if CryptoProvider::get_default().is_none() {
         // Losing a race with another thread is fine: any provider will do.
@@ -21,7 +22,7 @@ pub(crate) fn install() {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "redis"))]
 pub(crate) fn is_installed() -> bool {
     CryptoProvider::get_default().is_some()
 }
