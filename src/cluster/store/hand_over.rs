@@ -18,7 +18,7 @@ use crate::base::time::{beat, timeouts};
 pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long nobody may serve, from the end of this node's service to the successor's take.
 const TAKE_TIMEOUT: Duration = timeouts::TRANSFER_TIMEOUT;
-/// How long a process that has missed that deadline is refused, unless players arrive there.
+/// How long a process that has missed that deadline is refused, unless players arrive only there.
 const RETRY_DELAY: Duration = Duration::from_secs(600);
 
 /// A node's part in a hand-over through the store.
@@ -115,7 +115,8 @@ pub(crate) async fn run(store: &FleetStore) {
         }
         holder.predecessors.clone_from(&store.notes.lock().predecessors);
         late.retain(|(_, at)| at.elapsed() < RETRY_DELAY);
-        let has_players = request.demand.is_some_and(|it| it.arrivals != Arrivals::None);
+        let has_players = request.demand.is_some_and(|it| it.arrivals != Arrivals::None)
+            && store.usage() < Need::NewPlayers;
         let answer = if !store.is_alone() {
             Err("only a single process can hand over through the store")
         } else if !has_players && late.iter().any(|(node, _)| *node == request.node) {
