@@ -122,7 +122,9 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
         Call::Bootstrap { initiator, formation, settings } => {
             answers::bootstrap(shared, initiator, formation, Some(*settings))
         }
-        Call::StoreState => Answer::StoreState(Box::new(shared.store.state())),
+        Call::StoreState => {
+            Answer::StoreState(Box::new((shared.store.used_address(), shared.store.state())))
+        }
         Call::Describe { support } => shared.requests.describe(support),
         Call::Probe { about, call_back } => shared.answer_probe(&about, call_back).await,
         Call::Resume { founder, from, next } => answers::resume(shared, founder, from, next).await,

@@ -49,7 +49,7 @@ pub(crate) async fn await_access(store: &FleetStore) {
         return;
     }
     store.ask_gateway().await;
-    if !store.is_in_use() || store.is_alone() {
+    if store.used_address().is_none() || store.is_alone() {
         // A node that is alone replaces no other, and serves only after a renewal.
         return;
     }
@@ -64,7 +64,7 @@ pub(crate) async fn await_access(store: &FleetStore) {
     let is_no_worse = async {
         // A new leader reports its predecessor's failure at first.
         let mut doubted_at = Instant::now();
-        while store.is_in_use() && !store.voters.is_departing() {
+        while store.used_address().is_some() && !store.voters.is_departing() {
             sleep(timeouts::REVIEW_INTERVAL).await;
             store.ask_gateway().await;
             if !store.is_leader_no_better(is_refused.load(Ordering::Relaxed)) {

@@ -110,6 +110,8 @@ pub(crate) struct Notes {
     pub(super) dead: BTreeSet<NodeId>,
     /// The address in a journal that this node was about to continue from.
     pub(super) journal_address: Option<String>,
+    /// On a light node, the address of the store that its gateway uses.
+    pub(super) gateways_address: Option<String>,
     /// The tenure and snapshot of a chain that was found to be ahead of this node's log.
     pub(super) newer_chain: Option<(FormationId, Run)>,
     /// The formation and index of the state that this node has brought along from another cluster.

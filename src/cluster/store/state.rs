@@ -92,29 +92,30 @@ impl FleetStore {
         self.failure_kind() == Some(FailureKind::KeyRefused)
     }
 
-    /// Returns `true` if this node's cluster keeps its state in a store.
-    pub(super) fn is_in_use(&self) -> bool {
+    /// Returns the address of the store in which this node's cluster keeps its state, if any.
+    pub(crate) fn used_address(&self) -> Option<String> {
         match self.replica.state.is_light() {
-            true => self.notes.lock().state.complete_at.is_some(),
-            false => self.permit().is_attached(),
+            true => self.notes.lock().gateways_address.clone(),
+            false => self.permit().attachment().map(|it| it.address.clone()),
         }
     }
 
     /// Updates the store that this node names to its peers.
     ///
-    /// A member names the store that its cluster uses, whatever its own setting says. If the cluster
-    /// uses none, as with a mistyped bucket, the deploy that corrects the setting must be able to join.
+    /// A member names the store that its cluster uses. If that is none, as with a mistyped bucket,
+    /// the deploy that corrects the setting can join. A node whose setting differs from its state
+    /// names neither, because either may be out of date.
     pub(super) fn name_in_handshakes(&self) {
         let replica = &self.replica;
-        let is_member = replica.is_member() || replica.light_leader().is_some();
-        let store = if is_member && !self.is_in_use() {
-            None
-        } else if replica.state.is_light() {
-            self.setting().map(|it| it.address.clone())
-        } else {
-            self.address()
+        let is_light = replica.state.is_light();
+        let is_member = replica.is_member() || is_light && replica.serving_formation().is_some();
+        let address = if is_member { self.used_address() } else { self.address() };
+        let agrees = |address: &String| match self.setting() {
+            Some(setting) => setting.address == *address,
+            // Such a light node does not keep its copy of the address current.
+            None => !is_light,
         };
-        replica.links.transport.set_store(store);
+        replica.links.transport.set_store(address.filter(agrees));
     }
 
     /// On a light node, fetches the state from the gateway. Concurrent callers share one request.
@@ -130,8 +131,13 @@ impl FleetStore {
         }
         let timeout = timeouts::RESPONSE_TIMEOUT;
         match replica.links.call_unformed(&attachment.gateway, &Call::StoreState, timeout).await {
-            Ok(Answer::StoreState(state)) => self.adopt_state(*state),
+            Ok(Answer::StoreState(answer)) => {
+                let (address, state) = *answer;
+                self.notes.lock().gateways_address = address;
+                self.adopt_state(state);
+            }
             Err(transport::Error::NoAnswer) => {
+                self.notes.lock().gateways_address = None;
                 self.adopt_state(StoreState { stored: Stored::Untold, ..StoreState::default() });
             }
             Ok(_) | Err(_) => {}

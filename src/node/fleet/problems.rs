@@ -140,6 +140,9 @@ fn contact_problem(
                 "the node at {address} answers, but does not reach this node at {local}: the advertised address is wrong, or a firewall drops UDP to it"
             ))
         }
+        (DialOutcome::OtherStore(reason), Origin::Seed(_)) if !is_member => Some(format!(
+            "seed {address} refuses this node: {reason}. If that seed has the wrong store, stop it, or run `quorate recover` here"
+        )),
         (DialOutcome::Refused(reason) | DialOutcome::OtherStore(reason), Origin::Seed(_)) => {
             Some(format!("seed {address} refuses this node: {reason}"))
         }

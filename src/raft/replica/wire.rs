@@ -487,7 +487,8 @@ pub(crate) enum Answer {
     Pledged(Option<Ticket>),
     Secured(Durability),
     PermitWithState(Box<(PermitReply, StoreState)>),
-    StoreState(Box<StoreState>),
+    /// The address of the store that the cluster uses, if any, and its state.
+    StoreState(Box<(Option<String>, StoreState)>),
 }
 
 /// A batch of writes sent to the leader.

@@ -321,3 +321,44 @@ async fn a_store_that_was_never_used_does_not_keep_out_the_correct_one() {
     world.kill(&nodes[0]).await;
     assert_eq!(exec(&nodes[2], "INCR count").await, Reply::Integer(1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_light_node_with_a_mistyped_store_stays_until_it_is_replaced() {
+    let mut world = World::new(&[1]);
+    let mut nodes = world.fleet(&[1]).await;
+    let store = Memory::default().handle();
+    for (machine, copy, setting) in [
+        (2, CopyMode::Never, WithStore(Memory::default().handle(), "s3://typo")),
+        (3, world.copy, WithStore(Arc::clone(&store), ADDRESS)),
+        (4, world.copy, WithStore(Arc::clone(&store), ADDRESS)),
+    ] {
+        world.copy = copy;
+        world.machine = Some(Arc::new(setting));
+        nodes.push(Box::pin(world.start((machine, 0))).await);
+        until_one_cluster(&nodes).await;
+    }
+    wait_until("all vote", || nodes[0].status().voters.len() == 3).await;
+    world.kill(&nodes[0]).await;
+    wait_until("the store is used", || store.image().contains_key("head") && is_ready(&nodes[1]))
+        .await;
+    for count in 1..=30 {
+        assert_eq!(exec(&nodes[1], "INCR count").await, Reply::Integer(count));
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_for_a_slow_store_outlasts_an_election() {
+    for survivor in 1..3 {
+        let fleet = setup(&[(1, 0), (1, 1), (1, 2)]).await;
+        let is_leader = |node: &Node| node.status().raft.role == Role::Leader;
+        let leader = fleet.nodes.iter().position(is_leader).unwrap();
+        let node = &fleet.nodes[(leader + survivor) % 3];
+        let claim = node.claim(b"room").await.unwrap().unwrap();
+        fleet.memory.set_fault(Some(Fault::Slow(Duration::from_secs(3))));
+        claim.save("prize".into()).await.unwrap();
+        fleet.world.kill(&fleet.nodes[leader]).await;
+        assert_eq!(node.await_slow_upload().await, Ok(()), "{survivor}");
+        assert_eq!(fleet.stored("room").await, Some("prize".into()));
+    }
+}
