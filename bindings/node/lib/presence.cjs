@@ -30,6 +30,9 @@ const JOIN_COUNTS = "ch:";
 /** How the topic of a process begins. Colyseus subscribes to it first when a server listens. */
 const PROCESS_TOPICS = "p:";
 
+/** The set in which Colyseus 0.15 and 0.16 list their processes, and the topic on which they announce changes. */
+const [NODES, NODES_TOPIC] = ["colyseus:nodes", "colyseus:nodes:discovery"];
+
 /** In a fleet of more processes than the first number, a new room goes to the least busy of a random sample. */
 const [EXACT_CHOICE_MAX, SAMPLE_SIZE] = [100, 32];
 
@@ -166,6 +169,7 @@ class ClusterPresence extends Leaderboard {
 
   async publish(topic, data) {
     if (topic === LOBBY) return this.lobby.publish(data);
+    if (topic === NODES_TOPIC && this.handle.shared.isAbandoned) return undefined;
     // The step lasts until its reply comes, or until Colyseus stops listening for it.
     if (isJoinStep(data) && this.subscriptions.listenerCount(`ipc:${data[1]}`) > 0) this.handle.shared.admission.begin(`ipc:${data[1]}`, data[0] === undefined);
     checkReply(topic, data);
@@ -197,6 +201,9 @@ class ClusterPresence extends Leaderboard {
 
   del(key) {
     if (key === ROOM_COUNTS) this.roomCounts.forget();
+    // Colyseus 0.15 resets a count in each `define`, and does not wait for that. The server may be far from listening.
+    const firstCall = this.handle.shared.servers?.firstCall;
+    if (firstCall && String(key).startsWith("c:") && isCalledByColyseus()) return firstCall.then(() => this.del(key));
     return settled(this.handle.command(["DEL", key]));
   }
 
@@ -213,6 +220,9 @@ class ClusterPresence extends Leaderboard {
   }
 
   srem(key, value) {
+    // Colyseus begins its shutdown with this call, and never exits if it fails. A process that has not booted is not listed.
+    if (key === NODES) this.handle.shared.abandonBoot?.();
+    if (key === NODES && this.handle.shared.isAbandoned) return Promise.resolve(0);
     return this.handle.command(["SREM", key, value]);
   }
 

@@ -73,6 +73,9 @@ class ServerReport {
   /** @type {Set<ServerState>} */
   #servers = new Set();
   #hasGameWaited = false;
+  #endWaitForCall = () => {};
+  /** Resolves with the game's first call, and is `undefined` from then on. @type {Promise<void> | undefined} */
+  firstCall = new Promise((resolve) => (this.#endWaitForCall = resolve));
   #isOwnCall = false;
   /** @type {string | undefined} */
   #reported;
@@ -109,6 +112,8 @@ class ServerReport {
     this.shared.starting?.noteCall();
     if (this.#hasGameWaited) return;
     this.#hasGameWaited = true;
+    this.firstCall = undefined;
+    this.#endWaitForCall();
     this.update();
   }
 

@@ -1,8 +1,10 @@
 // A Colyseus server with much code, which listens when its parent says so. It runs the functions that its parent sends,
 // and ends when its parent does. With a KIND other than `defineServer`, it uses only the presence and the driver: `loader`
-// looks as under tsx, and `bootless` as with Colyseus 0.16, which does not boot its driver.
+// looks as under tsx, and `bootless` as with Colyseus 0.15, which does not boot its driver, and calls the presence in
+// `define` and at the beginning of a shutdown.
 import { createRequire } from "node:module";
 import { pathToFileURL } from "node:url";
+import { runInThisContext } from "node:vm";
 
 const require = createRequire(new URL("../../examples/colyseus/package.json", import.meta.url));
 const { KIND = "defineServer" } = process.env;
@@ -41,7 +43,16 @@ class Zone extends Room {
 const options = JSON.parse(process.argv[2]);
 const presence = new ClusterPresence(options);
 const given = { greet: false, presence, driver: new ClusterDriver(presence), transport: new WebSocketTransport() };
-if (KIND === "bootless") given.driver.boot = undefined;
+if (KIND === "bootless") {
+  given.driver.boot = undefined;
+  runInThisContext("(presence) => presence.del('c:zone')", { filename: require.resolve("@colyseus/core") })(presence);
+  const { gracefullyShutdown } = Server.prototype;
+  Server.prototype.gracefullyShutdown = async function (...args) {
+    await presence.srem("colyseus:nodes", "own");
+    await presence.publish("colyseus:nodes:discovery", "remove,own");
+    return gracefullyShutdown.apply(this, args);
+  };
+}
 const rooms = Array.from({ length: 30 }, (_, map) => [`zone${map}`, { map }]);
 const server =
   KIND !== "defineServer"
