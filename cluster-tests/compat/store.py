@@ -319,6 +319,30 @@ def restore(fleet):
     return output.splitlines()[-1]
 
 
+def other_store(fleet):
+    """Restarts two processes with another store. The journal on their machine still names the first."""
+    [first] = fleet.start(1)
+    pods = [first, Pod(fleet, first.machine, 1)]
+    until(lambda: pods[1].get("/readyz") and pods[1].call("SET key 1"))
+    for pod in pods:
+        fleet.end([pod], True)
+    fleet.store += "/second"
+    fleet.file("second").mkdir()
+    pods = [Pod(fleet, first.machine, slot) for slot in (0, 1)]
+    until(lambda: all(pod.get("/readyz") and pod.call("GET key") == "1" for pod in pods))
+    return "both serve, and the key is kept"
+
+
+def stranger(fleet):
+    fleet.variables = {"RENDER": "true", "RENDER_SERVICE_ID": "srv-game"}
+    fleet.end(fleet.start(1), True)
+    assert "could not use it" not in fleet.command("doctor")
+    fleet.variables |= {"RENDER_SERVICE_ID": "srv-preview", "IS_PULL_REQUEST": "true"}
+    output = fleet.command("doctor")
+    assert "could not use it" in output and "srv-game" in output, output
+    return "`doctor` names the owner"
+
+
 def history(fleet):
     """Undoes a FLUSHALL two restarts later, and then that restore."""
     [pod] = fleet.start(1)
@@ -439,6 +463,7 @@ def main(kind="folder", *chosen):
     is_s3 = kind in SERVERS
     cases = [(recreate, 12), (recreate, 1), (kill_all,), (kill_twelve,), (large,)]
     cases += [(damage,), (prune,), (restore,), (history,), (cost, 3, "2s"), (overlap, "down")]
+    cases += [(other_store,), (stranger,)]
     cases += [(pair, role, fault) for role in ("leader", "follower") for fault in ("dies", "cut", "isolated")]
     cases += [(outage, fault) for fault in (["down", "slow", "mute"] if is_s3 else ["down"])]
     cases += [(flaky,), (overlap, "flaky"), (cost, 1, "2s"), (cost, 1, "5s")] if is_s3 else []
