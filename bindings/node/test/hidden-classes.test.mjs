@@ -4,7 +4,8 @@ import { execFile } from "node:child_process";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { Model, TESTED_V8, isBareArray } from "../lib/internals/node/hidden-classes.cjs";
+import { Model, isBareArray } from "../lib/internals/node/hidden-classes.cjs";
+import { TESTED_V8 } from "../lib/internals/node/v8-flags.cjs";
 import { OddData } from "./saves/odd-data.cjs";
 
 const FILE = fileURLToPath(new URL("../lib/internals/node/hidden-classes.cjs", import.meta.url));
@@ -83,4 +84,15 @@ test("the comparison survives the debugger and the loss of its code, and restore
   const run = (flag) => promisify(execFile)(process.execPath, ["--expose-gc", flag, "-e", script]);
   assert.deepEqual(await run("--stress-flush-code"), { stdout: "off\n", stderr: "" });
   assert.deepEqual(await run("--allow-natives-syntax"), { stdout: "", stderr: "" });
+});
+
+test("work without inlining restores V8's flags, even if it fails", { skip }, async () => {
+  const script = `
+    const flags = v8.cachedDataVersionTag();
+    const { withoutInlining } = require(${JSON.stringify(FILE.replace("hidden-classes", "v8-flags"))});
+    withoutInlining(async () => { throw v8.cachedDataVersionTag(); })
+      .catch((during) => console.log(during === flags, v8.cachedDataVersionTag() === flags));`;
+  const env = { ...process.env, FORCE_COLOR: "0" };
+  const output = await promisify(execFile)(process.execPath, ["-e", script], { env });
+  assert.deepEqual(output, { stdout: "false true\n", stderr: "" });
 });

@@ -25,6 +25,7 @@ const { StartValues } = require("../../graph/reflect/start-values.cjs");
 const { hasIdentity } = require("../../graph/reflect/values.cjs");
 const { within } = require("../wait.cjs");
 const { warnOnce } = require("../../warnings.cjs");
+const { withoutInlining } = require("../../internals/node/v8-flags.cjs");
 
 /** How long the analysis may block the event loop. */
 const SLICE_MS = 50;
@@ -101,7 +102,7 @@ class Analyses {
   /** Analyzes the types that are defined by now, while no player waits. It changes nothing of the game's. */
   async prepare() {
     const before = getHeapStatistics().used_heap_size;
-    await this.#analyze();
+    await withoutInlining(() => this.#analyze());
     // V8 would keep the enlarged heap for as long as the process is busy, and the first rooms would add to it.
     if (getHeapStatistics().used_heap_size > before * GROWTH_MAX) await within(collectGarbage(), COLLECTION_WAIT_MS);
   }

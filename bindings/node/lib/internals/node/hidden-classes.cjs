@@ -10,10 +10,8 @@
 const { types } = require("node:util");
 const v8 = require("node:v8");
 const { runInThisContext } = require("node:vm");
-const { isMainThread } = require("node:worker_threads");
+const { maySetFlags } = require("./v8-flags.cjs");
 
-/** Those of Node.js 20, 22, 24 and 26. An intrinsic aborts the process on an argument that its version does not expect. */
-const TESTED_V8 = /^(11\.3|12\.4|13\.6|14\.6)\./;
 /** Objects in dictionary mode share one hidden class, whatever their properties are. */
 const SOURCE = `({
   isDescribed: (object) => %HasFastProperties(object) && !%HasDictionaryElements(object),
@@ -55,10 +53,7 @@ function compile() {
 
 /** Returns the intrinsics if they work as expected. */
 function load() {
-  const { bun, deno, electron, v8: version } = process.versions;
-  // All threads share V8's flags, and changing a frozen one aborts the process.
-  const maySetFlags = isMainThread && !bun && !deno && !electron && !/freeze.flags/.test(process.execArgv.join());
-  if (!maySetFlags || !TESTED_V8.test(version)) return NONE;
+  if (!maySetFlags()) return NONE;
   try {
     intrinsics = compile();
     const [first, same, hidden, locked] = [1, 2, 3, 4].map((field) => ({ field }));
@@ -128,4 +123,4 @@ function isBareArray(value) {
   return false;
 }
 
-module.exports = { Model, TESTED_V8, isBareArray };
+module.exports = { Model, isBareArray };
