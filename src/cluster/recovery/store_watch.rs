@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 
 use super::machine::change::{Change, Move};
 use super::shared::Recovery;
@@ -110,6 +110,7 @@ async fn watch(shared: &Recovery) {
         if merging.is_some() && !shared.merges.is_merging() {
             store.notes.lock().yielded = merging;
         }
+        let mut last_read_at = None;
         if shared.has_leader() || replica.light_leader().is_some() {
             entitlement = Entitlement { was_member: true, known: None };
             store.notes.lock().is_stranger = Some(false);
@@ -124,6 +125,7 @@ async fn watch(shared: &Recovery) {
             } else if sight.is_ok() {
                 store.notes.lock().is_stranger = Some(false);
             }
+            last_read_at = sight.as_ref().ok().and_then(Sight::last_read_at);
             let failure = match sight {
                 Ok(Sight { found: Found::Absent, .. }) => {
                     store.notes.lock().bootstrap_failure.clone()
@@ -132,7 +134,8 @@ async fn watch(shared: &Recovery) {
             };
             store.set_failure(failure);
         }
-        beat::next(timeouts::IDLE_INTERVAL).await;
+        let beat = beat::next(timeouts::IDLE_INTERVAL).deadline();
+        sleep_until(last_read_at.map_or(beat, |at| at.min(beat))).await;
     }
 }
 

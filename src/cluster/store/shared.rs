@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::LAPSE_TIME;
 use super::activity::{Activity, QUIET_TIME};
 use super::addresses::Addresses;
 use super::audit::Damage;
@@ -67,6 +68,12 @@ impl Sight {
         let latency = latency.min(last.latency);
         let passed = (read_at - last.read_at).min(timeouts::RESPONSE_TIMEOUT + latency * 2);
         Self { found, read_at, latency, unchanged_for: last.unchanged_for + passed, ..last }
+    }
+
+    /// Returns when to begin a read that ends as the lease lapses, unless it has lapsed.
+    pub(crate) fn last_read_at(&self) -> Option<Instant> {
+        let left = LAPSE_TIME.checked_sub(self.unchanged_for).filter(|it| !it.is_zero())?;
+        Some(self.read_at + left.saturating_sub(self.latency))
     }
 }
 
