@@ -133,7 +133,11 @@ where
 /// Replaces the vague "expected ..." in a `bytesize` error with examples of valid sizes.
 fn explain_size(message: &str) -> String {
     const SIZE: &str = "a size such as \"512 KiB\", \"64 MiB\" or \"2 GB\", or a number of bytes";
-    let vague = ["parsable string", "integer overflow", "an integer or string"];
+    let vague = [
+        "a byte size string such as \"1 MiB\"",
+        "a non-negative integer",
+        "a non-negative integer or a byte size string",
+    ];
     let start = vague.iter().find_map(|end| message.strip_suffix(end));
     start.map_or_else(|| message.to_owned(), |start| format!("{start}{SIZE}"))
 }
