@@ -170,8 +170,15 @@ fn resume_if_due(store: &FleetStore) {
 
 /// Runs until the node is dropped.
 pub(crate) async fn run(store: &Arc<FleetStore>) {
+    let mut applied = store.replica.state.applied();
     loop {
-        beat::next(timeouts::POLL_INTERVAL).await;
+        // After a take, players wait for the first renewal, which needs the leader's first entry.
+        let may_lead = store.replica.is_leader() || !store.requests.observers.has_live_leader();
+        tokio::select! {
+            biased;
+            () = beat::next(timeouts::POLL_INTERVAL) => {}
+            Ok(()) = applied.changed(), if may_lead && store.address().is_some() => {}
+        }
         resume_if_due(store);
         let Some(term) = Term::begin(store) else { continue };
         let ended = async {
