@@ -52,10 +52,3 @@ pub fn borrow_node(ticket: String, wake: Function<'_, (), ()>) -> Result<Option<
     node.lender = Some(std::mem::replace(&mut node.port, port));
     Ok(Some(node))
 }
-
-/// Aborts the process. A worker thread has no other way to end the first process of a container,
-/// which ignores its own SIGKILL.
-#[napi]
-pub fn abort_process() {
-    std::process::abort();
-}

@@ -10,6 +10,8 @@ mod call_queue;
 mod claims;
 pub mod classes;
 pub mod command_line;
+#[cfg(unix)]
+pub mod crash;
 mod driver_call;
 pub mod follow;
 pub mod hosting;

@@ -1,13 +1,11 @@
 // The search for a faulty room. `cluster-tests/run compat faulty-rooms` plays it with 50 matches.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
-import { randomUUID } from "node:crypto";
 import { once } from "node:events";
-import { rmSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { CallLog, markLog, readTrace } from "../lib/colyseus/faults/call-log.cjs";
 import { judge } from "../lib/colyseus/faults/verdict.cjs";
 import { Fleet } from "../testing.cjs";
 import { place, until } from "./cluster.mjs";
@@ -24,90 +22,59 @@ function convictedAt(evidenceOf, stageAt = (stage) => stage) {
   return 0;
 }
 
-const during = (more) => () => ({ call: { label: "deal", share: 0, ...more } });
-const witnessed = (end, more) => () => ({ ...during(more)(), end });
 const unknown = () => ({});
-const inItsTurn = (stage) => (stage === "probation" ? stage : "alone");
 
-test("a room is set aside when the crashes follow it", () => {
+test("a room is set aside when its process accuses it, or when five processes end with it", () => {
   const accused = (needsRepeat) => () => ({ accusation: { cause: "it hangs", needsRepeat } });
   assert.equal(convictedAt(accused(false)), 1);
   assert.equal(convictedAt(accused(true)), 2);
-  assert.equal(convictedAt(during()), 2);
-  assert.equal(convictedAt(during({ share: 0.01 })), 3);
-  assert.equal(convictedAt(during({ share: 0.8 }), inItsTurn), 5);
-  assert.equal(convictedAt(unknown, inItsTurn), 5);
-  assert.equal(convictedAt(witnessed({ crash: "SIGSEGV" }, { share: 0.8, isLong: true })), 1);
-  assert.equal(convictedAt(witnessed({ crash: "SIGSEGV" }, { share: 0.8, mayBeForeign: true })), 2);
+  assert.equal(convictedAt(unknown), 5);
 });
 
-test("no number of other crashes sets a room aside", () => {
-  const inAnotherCall = (crash) => ({ call: { label: `call ${crash % 2}`, share: 0 } });
-  for (const evidenceOf of [unknown, during({ share: 0.8 }), during({ isLong: true }), inAnotherCall])
-    assert.equal(convictedAt(evidenceOf), 0);
-  for (const evidenceOf of [() => ({ call: null }), () => ({ isExplained: true })])
-    assert.equal(convictedAt(evidenceOf, inItsTurn), 0);
-  assert.equal(convictedAt(witnessed({ wasKilled: true })), 0);
+test("no number of other ends sets a room aside", () => {
   assert.equal(
-    convictedAt(() => ({ call: null, end: { crash: "SIGSEGV" } })),
+    convictedAt(() => ({ isExplained: true })),
     0,
   );
-  for (const stageAt of [() => "turn", (_, crash) => (crash % 3 ? "alone" : "waiting")])
+  for (const stageAt of [() => undefined, (stage, crash) => (crash % 4 ? stage : "waiting")])
     assert.equal(convictedAt(unknown, stageAt), 0);
 });
 
-test("the call log has rare calls, and all calls of a watched room", (t) => {
-  const node = randomUUID();
-  const log = CallLog.open(node);
-  t.after(() => log.remove());
-  const isLogged = (activity) => {
-    const entry = log.begin(activity, "step", true);
-    const { call } = readTrace(node);
-    if (entry) log.end(entry);
-    assert.equal(readTrace(node).call, null);
-    return call?.roomId === activity.room.roomId;
-  };
-  const rooms = Array.from({ length: 100 }, (_, number) => ({ room: { roomId: `r${number}` } }));
-  const oneRoom = rooms.map(() => rooms[0]);
-  assert.equal(oneRoom.filter(isLogged).length, 3);
-  assert.equal(rooms.filter(isLogged).length, 47);
-  log.watch("r0", 60_000);
-  assert.ok(oneRoom.every(isLogged));
-  markLog(log.descriptor, "isMemoryLow", 1);
-  assert.equal(readTrace(node), undefined);
-});
-
+/** A module whose function `f` reads beyond its memory. V8 turns that SIGSEGV into an exception. */
+const TRAPPING = "0061736d010000000105016000017f030201000503010000070501016600000a0901070041002802000b";
+const TRAP = `
+  const { f } = new WebAssembly.Instance(new WebAssembly.Module(Buffer.from("${TRAPPING}", "hex"))).exports;
+  assert.throws(f, WebAssembly.RuntimeError);`;
+/** What a program does, the signal that it ends with, and whether a monitor sees that. */
 const ENDS = [
-  ["process.abort()", { crash: "SIGABRT" }],
-  ["process.kill(process.pid, 'SIGSEGV')", { crash: "SIGSEGV" }],
-  ["process.kill(process.pid, 'SIGKILL')", { wasKilled: true }],
-  ["process.exit(11)", {}],
-  ["new worker_threads.Worker(`require('../lib/native.cjs').abortProcess()`, { eval: true })", {}],
+  ["process.abort()", "SIGABRT", true],
+  ["process.kill(process.pid, 'SIGBUS')", "SIGBUS", true],
+  [`${TRAP}; process.kill(process.pid, 'SIGSEGV')`, "SIGSEGV", true],
+  ["(function overflow() { overflow(); })()", "SIGSEGV", true],
+  [TRAP, null, false],
+  ["child_process.execSync(`kill -SEGV ${process.pid}`)", "SIGSEGV", false],
+  ["process.on('SIGABRT', () => {}); process.kill(process.pid, 'SIGABRT')", null, false],
+  ["addon.releaseCrashes(); process.abort()", "SIGABRT", false],
 ];
 
-test(
-  "the witness tells a crash of the game's thread from other ends",
-  { skip: process.platform !== "linux" },
-  async (t) => {
-    for (const [code, end] of ENDS) {
-      const node = randomUUID();
-      const program = `
-      process.title = "a) 1 (b";
-      const log = require("../lib/colyseus/faults/call-log.cjs").CallLog.open("${node}");
-      log.begin({ room: { roomId: "r" } }, "step", true);
-      fs.writeSync(1, log.path);
+test("a crash waits for the monitor, and keeps its signal", { skip: process.platform === "win32" }, async () => {
+  const monitor = `
+    const addon = require("../lib/native.cjs");
+    setInterval(() => addon.heldCrash() && addon.releaseCrashes(require("node:fs").writeSync(1, "seen")), 5);`;
+  for (const [code, signal, isSeen] of ENDS) {
+    const program = `
+      const addon = require("../lib/native.cjs");
+      new worker_threads.Worker(${JSON.stringify(monitor)}, { eval: true }).unref();
+      addon.holdCrashes();
       ${code}`;
-      // This parent never collects the process, so the witness cannot come too late.
-      const words = ["-c", 'ulimit -c 0; "$0" -e "$1" & exec cat', process.execPath, program];
-      const parent = spawn("/bin/sh", words, { cwd: new URL(".", import.meta.url) });
-      t.after(() => parent.kill());
-      const [path] = await once(parent.stdout, "data");
-      t.after(() => rmSync(path));
-      assert.deepEqual(await until("the witness writes", () => readTrace(node).end, 30_000), end, code);
-      assert.equal(readTrace(node).call.label, "step");
-    }
-  },
-);
+    // V8 is told of a larger stack than the thread has, so that a recursion overflows it as native code would.
+    const script = 'ulimit -c 0; ulimit -s 4096; exec "$0" --stack-size=60000 -e "$1"';
+    const options = { cwd: new URL(".", import.meta.url), stdio: ["ignore", "pipe", "ignore"] };
+    const child = spawn("/bin/sh", ["-c", script, process.execPath, program], options);
+    const [output, end] = await Promise.all([child.stdout.toArray(), once(child, "exit")]);
+    assert.deepEqual([output.length > 0, ...end], [isSeen, signal ? null : 0, signal], code);
+  }
+});
 
 const SLOW = { skip: COLYSEUS.skip || (Boolean(process.env.QUICK_TESTS) && "takes too long") };
 

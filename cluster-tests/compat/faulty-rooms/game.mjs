@@ -20,6 +20,8 @@ function strike(bug) {
   if (bug === "abort") process.abort();
   // Unlike `process.kill`, this gives JavaScript no notice, like a crash in an addon.
   if (bug === "native crash") process._kill(process.pid, constants.signals.SIGSEGV);
+  // Like the kernel, when a container takes its memory faster than the monitor looks.
+  if (bug === "unseen kill") process._kill(process.pid, constants.signals.SIGKILL);
   if (bug === "native hang") execFileSync("tail", [`--pid=${process.pid}`, "-f", "/dev/null"]);
   if (bug === "full heap") for (const all = []; ; ) all.push({ cards: numbers(20) });
   if (bug === "fatal error") throw new Error("a mistake in the game");

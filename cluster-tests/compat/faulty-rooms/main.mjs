@@ -51,12 +51,12 @@ function playIn(room, site) {
   return { room, player };
 }
 
-async function expectPlay(matches) {
+async function expectPlay(matches, endedMax = 0) {
   const since = performance.now();
   const isDecided = ({ player }) => player.endedBy || player.hasPlayedSince(since);
   await expect("the matches play", () => matches.every(isDecided), STEP_LIMIT_MS);
   const ended = matches.filter(({ player }) => player.endedBy);
-  assert.equal(ended.length, 0, `${ended.length} innocent matches have ended`);
+  assert.ok(ended.length <= endedMax, `${ended.length} innocent matches have ended`);
 }
 
 /** Waits until a player's join and messages are saved, and have reached the store if there is one. */
@@ -89,7 +89,7 @@ async function joinAndVanish(client, roomId) {
 }
 
 async function playBug(
-  { bug, source, lostMax, isReplayed, options, delaysMs },
+  { bug, source, lostMax, endedMax = 0, isReplayed, options, delaysMs },
   site,
   [{ room, player }, ...others],
   client,
@@ -111,10 +111,11 @@ async function playBug(
   }
   await expect("the faulty match ends", () => player.endedBy || site.ends > lostMax, SEARCH_LIMIT_MS);
   assert.ok(site.ends <= lostMax, `more than ${lostMax} processes are lost`);
-  await expectPlay(others);
+  await expectPlay(others, endedMax);
   assert.equal(player.endedBy, WITH_ERROR);
   const setAside = [...site.log.matchAll(/the room (\S+) \('game'\) is set aside/g)].map(([, roomId]) => roomId);
-  assert.deepEqual(setAside, [room.roomId]);
+  const ended = others.filter((other) => other.player.endedBy).map((other) => other.room.roomId);
+  assert.deepEqual(setAside.sort(), [room.roomId, ...ended].sort());
   if (bug === "loop") assert.match(site.log, /has not returned for \d+ s\n +at strike /);
   if (isReplayed) await checkReplay(site, room.roomId);
 }

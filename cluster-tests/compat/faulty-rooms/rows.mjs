@@ -15,24 +15,24 @@ const BUGS = [
   ...[THREE, MACHINES, ONE].flatMap((place) =>
     ["slow timer", "busy loop"].map((source) => ({ ...place, bug: "native crash", source })),
   ),
-  // A stock client outlasts one of these restarts, but not both.
-  { ...CONTAINER, place: "a slow container", bug: "native crash", source: "message", delaysMs: [25_000, 25_000] },
+  { ...CONTAINER, place: "a slow container", bug: "native crash", source: "message", delaysMs: [25_000] },
   { ...ONE, bug: "exit", source: "message", isReplayed: true },
   { ...ONE, bug: "loop", source: "timer", isReplayed: true },
   { ...ONE, bug: "fatal error", source: "timer", lostMax: 3 },
   { ...CONTAINER, bug: "full heap", source: "leak" },
-  // The first restore may give the absent player its whole time again, so the second crash comes too late to count.
-  { ...CONTAINER, bug: "native crash", source: "leave", lostMax: 6 },
+  { ...CONTAINER, bug: "native crash", source: "leave" },
   // These counts include the kill that causes the first restore.
-  { ...ONE, bug: "native crash", source: "restore", lostMax: 3 },
-  { ...CONTAINER, bug: "native crash", source: "restore", lostMax: 6 },
+  { ...ONE, bug: "native crash", source: "restore", lostMax: 2 },
+  { ...CONTAINER, bug: "native crash", source: "restore", lostMax: 2 },
+  // Nothing sees these ends, so they can also end the few matches that have gone on at the same moments.
+  ...["timer", "message"].map((source) => ({ ...CONTAINER, bug: "unseen kill", source, lostMax: 6, endedMax: 10 })),
   { ...THREE, bug: "loop", source: "timer", options: { exitOnHang: false } },
 ];
 
 export const ROWS = [
   ...BUGS.map((row) => ({
     name: `${row.bug}, ${row.source}, ${row.place}${row.options ? ", exitOnHang off" : ""}`,
-    lostMax: row.bug !== "native crash" ? 1 : row.isContainer ? 5 : 2,
+    lostMax: 1,
     ...row,
   })),
   ...[THREE, MACHINES, ONE, CONTAINER].map((row) => ({ ...row, name: `20 kills, ${row.place}`, kills: 20 })),

@@ -1,7 +1,7 @@
 // The parts of a process that only movable rooms need: the tracking of their timers and errors, the analysis of their
 // code, their restoration, and the monitor of faults. `fleet.cjs` loads this when a game first has such a room.
 //
-// Invariant: nothing else replaces a timer function, or starts a thread or a process.
+// Invariant: nothing else replaces a timer function, or starts a thread.
 "use strict";
 
 const { setOwners } = require("../graph/reflect/packages.cjs");
@@ -15,7 +15,6 @@ const { OptionsLimit } = require("./matchmaker/options-limit.cjs");
 const { Singletons } = require("./matchmaker/singletons.cjs");
 const { injectFaults } = require("./faults/injected.cjs");
 const { Monitor } = require("./faults/monitor.cjs");
-const { offerTraces } = require("./faults/traces.cjs");
 const { Delivery } = require("./delivery/delivery.cjs");
 const { Durability } = require("./delivery/durability.cjs");
 const { keepCrashing } = require("./rehearse/imitate-crashes.cjs");
@@ -88,9 +87,7 @@ class Machinery {
       if (fleet.hasCluster) await fleet.begin(() => offerSamples(fleet));
     });
     if (fleet.takesRooms && fleet.hostsMovable) await this.#once("hosting", () => this.#prepareToHost());
-    await this.#once("listeners", () =>
-      Promise.all([fleet.begin(() => this.lockedRooms.listen()), fleet.begin(() => offerTraces(fleet))]),
-    );
+    await this.#once("listeners", () => fleet.begin(() => this.lockedRooms.listen()));
   }
 
   async #prepareToHost() {

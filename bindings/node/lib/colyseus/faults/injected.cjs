@@ -5,7 +5,6 @@
 "use strict";
 
 const { existsSync, readFileSync } = require("node:fs");
-const { raiseUnseen } = require("../../internals/node/process.cjs");
 const { running } = require("../tasks/running.cjs");
 
 const VARIABLE = "QUORATE_TEST_FAULTS";
@@ -16,7 +15,7 @@ const FAULTS = {
     for (;;) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);
   },
   exit: () => process.exit(1),
-  crash: () => raiseUnseen("SIGSEGV"),
+  crash: () => process.kill(process.pid, "SIGSEGV"),
   heap() {
     for (const all = []; ; ) all.push(Array.from({ length: 10_000 }, Math.random));
   },

@@ -1,13 +1,13 @@
-// The monitor's worker thread. It reads which room is running, and acts when one call hangs or fills the memory.
-// `monitor.cjs` is its other half.
+// The monitor's worker thread. It reads which room is running, and acts when one call hangs, crashes or fills the
+// memory. `monitor.cjs` is its other half.
 //
 // Invariant: it interrupts the game's thread only during such a call.
 "use strict";
 
-const { parentPort, workerData } = require("node:worker_threads");
+const { constants } = require("node:os");
+const { parentPort, receiveMessageOnPort, workerData } = require("node:worker_threads");
 const addon = require("../../native.cjs");
 const { SLOT } = require("../tasks/running.cjs");
-const { markLog } = require("./call-log.cjs");
 const { Reporter, warn } = require("./reporter.cjs");
 const { within } = require("../wait.cjs");
 
@@ -24,17 +24,19 @@ const INTERRUPT_MS = 2_000;
 /** An interrupt can fall between two steps of an async function, where the stack shows no owner. */
 const INTERRUPTS_MAX = 20;
 const REPORT_MAX_MS = 8_000;
-/** How often the call log is written at least, so that it does not look abandoned. */
-const TOUCH_MS = 600_000;
 const MEMORY_LOW = 0.9;
+
+/** @typedef {import("./set-aside.cjs").Fault} Fault */
 
 /** @type {import("./monitor.cjs").ThreadSettings} */
 const settings = workerData;
-const { slots, descriptor } = settings;
+const { slots } = settings;
 const reporter = new Reporter(settings.ticket, settings.node);
 /** The rooms by their numbers. @type {Map<number, { roomId: string, name: string }>} */
 const rooms = new Map();
 let isHeapLow = false;
+/** The room that is accused of filling the heap. @type {{ number: number, roomId: string, fault: Fault } | undefined} */
+let leak;
 
 /**
  * A call that the checks have seen.
@@ -55,6 +57,9 @@ let calls = [];
 const isRunning = ({ level, serial }) =>
   level <= Atomics.load(slots, SLOT.depth) && Atomics.load(slots, SLOT.serials + level) === serial;
 
+/** Returns whether a call cannot be a library's callback that has only inherited the room's context. @param {Seen} call */
+const isOwn = ({ level }) => level > 0 || Atomics.load(slots, SLOT.isPromise) === 1;
+
 /** Interrupts the game's thread, and calls a function of `Monitor.interrupts` there. @param {string} call @returns {Promise<any>} */
 function interrupt(call) {
   if (!process.features.inspector) return Promise.resolve();
@@ -73,26 +78,25 @@ async function examine(call) {
     /** @type {import("./monitor.cjs").Details | null | undefined} */
     const details = await interrupt(`examine(${call.level})`);
     if (details === null) continue;
-    const isOfRoom = details || call.level > 0 || Atomics.load(slots, SLOT.isPromise);
-    return isOfRoom && isRunning(call) ? (details ?? { stack: "    in native code" }) : undefined;
+    return (details || isOwn(call)) && isRunning(call) ? (details ?? { stack: "    in native code" }) : undefined;
   }
   return undefined;
 }
 
-/** @param {number} number @param {import("./set-aside.cjs").Fault} fault @param {string} effect */
+/** @param {number} number @param {Fault} fault @param {string} effect */
 function log(number, { cause, stack, room = rooms.get(number) }, effect) {
   const which = room ? `the room ${room.roomId} ('${room.name}')` : "a room that is starting or has ended";
   warn("QUORATE_ROOM_FAULT", `${which} ${effect}: ${cause}${stack ? `\n${stack}` : ""}`);
 }
 
-/** @param {number} number @param {import("./set-aside.cjs").Fault} fault */
+/** @param {number} number @param {Fault} fault */
 async function convict(number, fault) {
   log(number, fault, "ends this process, which must be started again");
   const room = rooms.get(number);
   if (room) await within(reporter.convict(room.roomId, fault), REPORT_MAX_MS);
 }
 
-/** @param {Seen} call @param {import("./set-aside.cjs").Fault} fault */
+/** @param {Seen} call @param {Fault} fault */
 async function accuse(call, fault) {
   call.accused = rooms.get(call.room)?.roomId;
   if (call.accused) await within(reporter.accuse(call.accused, fault), REPORT_MAX_MS);
@@ -119,7 +123,23 @@ async function handleBlock(call, isHung) {
   await convict(call.room, fault);
   if (settings.leavesAtExit) reporter.native.leaveNow(true);
   process.kill(process.pid, "SIGKILL");
-  addon.abortProcess();
+  addon.exitAsKilled?.();
+}
+
+/** Reports the cause of a crash of the game's thread, which waits for that in the addon. @param {number} signal @param {number} memory */
+async function handleCrash(signal, memory) {
+  for (let next; parentPort && (next = receiveMessageOnPort(parentPort)); ) serve(next.message);
+  const [call] = calls;
+  const name = Object.entries(constants.signals).find(([, number]) => number === signal)?.[0];
+  // When memory runs out, V8 and the allocator abort in whichever call asks for more.
+  const mayLackMemory = name !== "SIGSEGV" && (isHeapLow || memory > settings.memoryMax * MEMORY_LOW);
+  if (mayLackMemory && leak) return convict(leak.number, leak.fault);
+  // A call that has filled the memory is accused already, with its stack.
+  if (!call || mayLackMemory || call.accused) return;
+  const fault = { cause: `its code has crashed the process with ${name}` };
+  if (isOwn(call)) return convict(call.room, fault);
+  log(call.room, fault, "may have ended this process");
+  return accuse(call, { ...fault, needsRepeat: true });
 }
 
 /** @param {Seen} call @param {number} bytes @param {boolean} isFatal */
@@ -180,24 +200,15 @@ function readMemory(last) {
 /** Checks for as long as the thread lives. Most checks find no call, and need neither a promise nor a new timer. */
 function run() {
   let last = { at: performance.now(), memory: readMemory(Infinity) };
-  let logged = { serial: 0, since: 0 };
-  let marked = { isLow: false, at: last.at };
   const timer = setTimeout(look, CHECK_MS);
   function look() {
     const at = performance.now();
     const memory = readMemory(last.memory);
-    Atomics.store(slots, SLOT.seconds, at / 1000);
-    const serial = Atomics.load(slots, SLOT.logged);
-    if (serial !== logged.serial) logged = { serial, since: at };
-    else if (serial && at - logged.since >= CHECK_MS / 2) markLog(descriptor, "long", serial);
-    const isLow = isHeapLow || memory > settings.memoryMax * MEMORY_LOW;
-    if (isLow !== marked.isLow || at - marked.at > TOUCH_MS) {
-      markLog(descriptor, "isMemoryLow", Number(isLow));
-      marked = { isLow, at };
-    }
+    const signal = addon.heldCrash?.();
     const hadCalls = calls.length > 0;
     follow(Math.min(at - last.at, INTERRUPT_MS), last.memory);
     last = { at, memory };
+    if (signal) return void handleCrash(signal, memory).finally(addon.releaseCrashes);
     if (!hadCalls && calls.length === 0) return void timer.refresh();
     check(memory).then(() => {
       if (calls.some((call) => memory - call.memory > GROWING_BYTES)) setTimeout(look, CLOSE_CHECK_MS);
@@ -214,16 +225,27 @@ const requests = {
   setClaim: (roomId, claim) => (claim ? reporter.claims.set(roomId, claim) : reporter.claims.delete(roomId)),
   /** @param {boolean} isLow */
   setHeapLow: (isLow) => (isHeapLow = isLow),
-  /** @param {number} number @param {import("./set-aside.cjs").Fault} fault */
+  /** @param {number} number @param {Fault} fault */
   convict: (number, fault) => convict(number, fault).finally(answer),
-  /** @param {number} number @param {string} roomId @param {import("./set-aside.cjs").Fault} fault */
+  /** @param {number} number @param {string} roomId @param {Fault} fault */
   accuse(number, roomId, fault) {
     log(number, fault, "may end this process");
     reporter.accuse(roomId, fault).finally(answer);
   },
+  /** A kill may have another cause, so only a crash makes this count at once. @param {number} number @param {string} roomId @param {Fault} fault */
+  accuseOfLeak(number, roomId, fault) {
+    leak = { number, roomId, fault };
+    requests.accuse(number, roomId, { ...fault, needsRepeat: true });
+  },
   /** @param {string} roomId */
-  withdraw: (roomId) => reporter.withdraw(roomId),
+  withdraw(roomId) {
+    if (leak?.roomId === roomId) leak = undefined;
+    reporter.withdraw(roomId);
+  },
 };
 
-parentPort?.on("message", ([name, ...words]) => Reflect.get(requests, name)(...words));
+/** @param {[string, ...unknown[]]} request */
+const serve = ([name, ...words]) => Reflect.get(requests, name)(...words);
+
+parentPort?.on("message", serve);
 run();

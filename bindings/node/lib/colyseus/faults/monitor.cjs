@@ -1,4 +1,4 @@
-// Catches the room whose code hangs, ends the process or fills its memory, while the process can still say so.
+// Catches the room whose code hangs, crashes, ends the process or fills its memory, while the process can still say so.
 // This is the half on the game's thread. `monitor-thread.cjs` runs when this one cannot, and does the writing.
 //
 // Invariant: code that has only inherited a room's async context, such as a library's timer, is not held against it.
@@ -6,13 +6,12 @@
 
 const { createHook, executionAsyncResource } = require("node:async_hooks");
 const { randomUUID } = require("node:crypto");
-const { closeSync } = require("node:fs");
 const { constants } = require("node:os");
 const { join } = require("node:path");
 const { Worker, isMainThread } = require("node:worker_threads");
 const { numberOfClaim } = require("../../client/claim.cjs");
 const { libraryOfFile } = require("../../graph/reflect/packages.cjs");
-const { interceptAbort, interceptEvents, interceptKill } = require("../../internals/node/process.cjs");
+const { interceptEvents, interceptKill } = require("../../internals/node/process.cjs");
 const { closePorts } = require("../../internals/node/sockets.cjs");
 const { currentFrames } = require("../../internals/node/stack.cjs");
 const { IS_BUNDLED, LIB_FOLDER } = require("../../location.cjs");
@@ -21,7 +20,7 @@ const { scopes } = require("../tasks/scopes.cjs");
 const { SLOT, running } = require("../tasks/running.cjs");
 const { isEntry } = require("../tasks/shortcuts.cjs");
 const { lastUncaught } = require("../tasks/uncaught-errors.cjs");
-const { CallLog, markLog } = require("./call-log.cjs");
+const addon = require("../../native.cjs");
 const { heapMax, memoryMax, watchHeap } = require("./heap-owners.cjs");
 const { encodeMessage } = require("./set-aside.cjs");
 const { messageOf, warn } = require("../../warnings.cjs");
@@ -37,7 +36,6 @@ const FRAMES_SHOWN = 12;
 const MESSAGE_LENGTH_MAX = 64 * 1024;
 /** How long a listener for uncaught errors may take to exit, as when it flushes a log first. */
 const UNCAUGHT_MS = 5_000;
-const FATAL_SIGNALS = /** @type {const} */ (["SIGKILL", "SIGABRT", "SIGSEGV", "SIGBUS", "SIGILL", "SIGFPE"]);
 
 /** @typedef {import("../tasks/activity.cjs").Activity} Activity */
 /** @typedef {{ stack: string, room?: { roomId: string, name: string }, message?: string, isDebugged?: boolean }} Details */
@@ -46,7 +44,6 @@ const FATAL_SIGNALS = /** @type {const} */ (["SIGKILL", "SIGABRT", "SIGSEGV", "S
  * @property {Int32Array} slots
  * @property {string} ticket names both the lent node and the global with the interrupts
  * @property {string} node
- * @property {number | undefined} descriptor that of the call log
  * @property {number} hangMs
  * @property {boolean} exitsOnHang
  * @property {boolean} leavesAtExit
@@ -94,23 +91,13 @@ function examine(level) {
 
 /** Records the room of each callback that the event loop runs. Returns the function that stops this. */
 function followCallbacks() {
-  /** @type {import("./call-log.cjs").Entry | undefined} */
-  let entry;
-  const after = () => {
-    if (!entry || running.depth > 0) return;
-    running.log?.end(entry);
-    entry = undefined;
-  };
   const before = () => {
     if (running.depth > 0) return;
-    after();
     const inherited = scopes.getStore()?.activity;
     const activity = inherited && !inherited.isOver && !inherited.isStopped ? inherited : undefined;
-    const isPromise = activity !== undefined && executionAsyncResource() instanceof Promise;
-    running.inherit(activity, isPromise);
-    if (activity) entry = running.log?.begin(activity, isPromise ? "code after an await" : undefined, true);
+    running.inherit(activity, activity !== undefined && executionAsyncResource() instanceof Promise);
   };
-  const hook = createHook({ before, after }).enable();
+  const hook = createHook({ before }).enable();
   return () => {
     hook.disable();
     running.inherit(undefined, false);
@@ -143,7 +130,6 @@ class Monitor {
     if (!native.lend || IS_BUNDLED || !isNode || !isOwnProcess) return () => {};
     const node = await fleet.id;
     const ticket = `quorate.monitor.${randomUUID()}`;
-    const log = (running.log = isReplay ? undefined : CallLog.open(node));
     // The monitor's thread calls these through the inspector, in the middle of the game's code.
     const interrupts = { examine, wait: this.#wait, stop: () => this.#stopForGood() };
     Object.defineProperty(globalThis, Symbol.for(ticket), { value: interrupts, configurable: true });
@@ -152,7 +138,6 @@ class Monitor {
       slots: running.slots,
       ticket,
       node,
-      descriptor: log?.descriptor,
       hangMs: JSON.parse(options).hangTimeoutMs ?? HANG_TIMEOUT_MS,
       exitsOnHang: isReplay || fleet.settings.exitsOnHang,
       leavesAtExit: native.isShared,
@@ -165,17 +150,17 @@ class Monitor {
     return () => {
       for (const stop of stops) stop();
       Reflect.deleteProperty(globalThis, Symbol.for(ticket));
-      log?.remove();
-      Promise.resolve(this.#thread?.terminate()).then(() => log && closeSync(log.descriptor));
-      this.#thread = running.log = undefined;
+      addon.releaseCrashes?.();
+      this.#thread?.terminate();
+      this.#thread = undefined;
     };
   }
 
   /** @param {ThreadSettings} workerData */
   #startThread(workerData) {
     const fail = (/** @type {unknown} */ error) => {
-      running.log?.remove();
-      this.#thread = running.log = undefined;
+      addon.releaseCrashes?.();
+      this.#thread = undefined;
       warn("QUORATE_NO_MONITOR", `this process cannot tell which room hangs or ends it: ${messageOf(error)}`);
     };
     // Without the game's flags and variables, the thread does not load its loaders and agents again.
@@ -183,6 +168,7 @@ class Monitor {
     try {
       this.#thread = new Worker(join(__dirname, "monitor-thread.cjs"), { workerData, env, execArgv: [] });
       this.#thread.on("error", fail).unref();
+      addon.holdCrashes?.();
     } catch (error) {
       fail(error);
     }
@@ -239,14 +225,13 @@ class Monitor {
 
   /** @param {boolean} isLow @param {import("./heap-owners.cjs").Owner} [owner] */
   #noteHeap(isLow, owner) {
-    if (isLow) markLog(running.log?.descriptor, "isMemoryLow", 1);
     this.#tell("setHeapLow", isLow);
     if (this.#heapOwner && this.#heapOwner.number !== owner?.number) this.#tell("withdraw", this.#heapOwner.roomId);
     const room = owner && this.#rooms.get(owner.number);
     this.#heapOwner = room && { number: owner.number, roomId: room.roomId };
     if (!room) return;
     const cause = `its code has filled the heap, where it holds at least ${Math.round(owner.bytes / 2 ** 20)} MiB`;
-    this.#tellAndWait("accuse", owner.number, room.roomId, { cause });
+    this.#tellAndWait("accuseOfLeak", owner.number, room.roomId, { cause });
   }
 
   /** Intercepts the calls that end the process. Returns the functions that stop this. */
@@ -256,17 +241,12 @@ class Monitor {
       interceptEvents((words, emit) => {
         const [name, code] = words;
         if (name === "exit") this.#noteEnd(`process.exit(${code})`, code !== 0);
-        if (name === "exit" && this.#claims.size === 0) running.log?.remove();
+        if (name === "exit") addon.releaseCrashes?.();
         return emit(...words);
       }),
-      interceptAbort((_, abort) => {
-        this.#noteEnd("process.abort()", true);
-        return abort();
-      }),
       interceptKill(([pid, signal], kill) => {
-        const name = FATAL_SIGNALS.find((one) => one === signal || constants.signals[one] === signal);
-        if (name && pid === process.pid && process.listenerCount(name) === 0)
-          this.#noteEnd(`process.kill() with ${name}`, true);
+        if (pid === process.pid && (signal === "SIGKILL" || signal === constants.signals.SIGKILL))
+          this.#noteEnd("process.kill() with SIGKILL", true);
         return kill(pid, signal);
       }),
     ];

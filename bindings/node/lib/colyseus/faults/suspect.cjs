@@ -1,39 +1,35 @@
 // Follows one room through its restore after a crash, which it may have caused. It reads the evidence for `verdict.cjs`,
-// and keeps in the cluster what the room is doing, as evidence for the next crash.
+// and keeps in the cluster whether the room's code is running, as evidence for the next crash.
 //
-// Invariant: that record would survive the machine before the room's code runs, unless the store is slow or down.
+// A room on trial waits for a random time before it is restored, and again before it plays. A process that ends
+// meanwhile clears it. So kills from outside, and the faults of other rooms, rarely count against it twice.
+//
+// Invariant: the record would survive the machine before the room's code runs, unless the store is slow or down.
 "use strict";
 
+const { randomInt } = require("node:crypto");
 const { digestOf } = require("../../graph/reflect/source.cjs");
 const { GRACE_MS } = require("../players/reconnect-timeout.cjs");
-const { running } = require("../tasks/running.cjs");
 const { EVIDENCE_MS, accusationKey, explanationKey } = require("./set-aside.cjs");
-const { findTrace } = require("./traces.cjs");
-const { judge } = require("./verdict.cjs");
+const { isOnTrial, judge } = require("./verdict.cjs");
 const { signal, sleep, until, within } = require("../wait.cjs");
 const { messageOf, warnOnce } = require("../../warnings.cjs");
 
-/** How long all calls of a restored room are logged, and how long if the process has ended during one of them. */
-const WATCH_MS = 60_000;
-const WATCH_RUNNING_MS = 600_000;
 /** Longer than all waits of `delivery/replay.cjs` together. */
 const REPLAY_MS = 30_000;
-/** A stock client tries to reconnect for 56 s. After an outage this long, it might not outlast a second one. */
-const LONG_OUTAGE_MS = 15_000;
-/** It tries at least every 5 s. */
-const RETURN_MS = 6_000;
-/** How long a room waits for the players of other rooms, whose restores may be slow. */
-const ALL_RETURN_MAX_MS = 30_000;
 const LOOK_MS = 100;
-/** A turn lasts for the room's `saveEveryMs` and this margin, in which the room reaches the moment of the crash again. */
+/** The longest waits of a room on trial: before its restore, and before its play. */
+const RESTORE_WAIT_MAX_MS = 4_000;
+const PLAY_WAIT_MAX_MS = 20_000;
+/** A room reaches the moment of the crash again within its `saveEveryMs` and this margin. */
 const MARGIN_MS = 1_000;
-const TURN_MAX_MS = 4_000;
-/** The probation is longer, because the first crash has also lost what the store did not have yet. */
+const CATCH_UP_MAX_MS = 4_000;
+/** The first crash has also lost what the store did not have yet. */
 const STORE_LOSS_MS = 3_000;
 const STORE_EVERY_MS = 500;
-/** How long a room waits for its record to be stored. A turn is worthless without that, so it waits longer. */
+/** How long a room waits for its record to be stored. A trial is worthless without that, so it waits longer. */
 const STORE_MAX_MS = 2_000;
-const TURN_STORE_MAX_MS = 10_000;
+const TRIAL_STORE_MAX_MS = 10_000;
 
 /** @typedef {import("../fleet.cjs").Fleet} Fleet */
 /** @typedef {import("../room/match.cjs").Match} Match */
@@ -43,7 +39,7 @@ const TURN_STORE_MAX_MS = 10_000;
 const keyOf = (roomId) => `colyseus:suspect:${roomId}`;
 
 /** @param {Match} match */
-const turnMsOf = ({ saveEveryMs }) => Math.min((saveEveryMs || Infinity) + MARGIN_MS, TURN_MAX_MS);
+const catchUpMsOf = ({ saveEveryMs }) => Math.min((saveEveryMs || Infinity) + MARGIN_MS, CATCH_UP_MAX_MS);
 
 /** Reads a key that any client of the cluster may have written. @param {Fleet} fleet @param {string} key */
 async function readRecord({ node }, key) {
@@ -66,17 +62,17 @@ class Suspect {
   /** @type {Suspicion} */
   #suspicion = {};
   #save = "";
-  #watchMs = WATCH_MS;
-  /** The Unix time at which the room is last known to have run. */
-  #ranAt = Infinity;
-  #isUnsettled = false;
   #start = signal();
 
-  /** @param {Fleet} fleet @param {import("./turns.cjs").Turns} turns @param {string} roomId */
-  constructor(fleet, turns, roomId) {
+  /**
+   * @param {Fleet} fleet
+   * @param {string} roomId
+   * @param {Map<string, Promise<void>>} starts for each room on trial, the promise that it may play
+   */
+  constructor(fleet, roomId, starts) {
     this.fleet = fleet;
-    this.turns = turns;
     this.roomId = roomId;
+    this.starts = starts;
   }
 
   /**
@@ -84,139 +80,95 @@ class Suspect {
    *
    * @param {Buffer} bytes
    * @param {import("../save/format.cjs").Saved} saved
-   * @param {number} idleMs for how long the room went on unchanged after the save
    */
-  async examine(bytes, saved, idleMs) {
+  async examine(bytes, saved) {
     const { fleet, roomId } = this;
     const keys = [keyOf(roomId), accusationKey(roomId)];
     const [record, accusation] = await Promise.all(keys.map((key) => readRecord(fleet, key)));
     this.#save = digestOf(bytes);
-    this.#ranAt = (saved.clocks?.at ?? Infinity) + idleMs;
     this.isRetaken = record?.save === this.#save;
     const hasOwner = !saved.isPlanned && !saved.failedIn;
     const writer = hasOwner ? (saved.owner?.sign?.node ?? accusation?.node ?? record?.node) : accusation?.node;
     const node = this.isRetaken ? record.node : writer;
     // No process has ended if the room was released in order, or was last in this one.
     if (node ? node === (await fleet.id) : !hasOwner) return;
-    const before = record && record.node === node ? record : {};
-    const isExplained = Boolean(node) && (await fleet.node.exists(explanationKey(node)));
-    // Without a trace, a second crash leads to turns, which take longer than a restart.
-    const awaitsRestart = before.stage === "probation";
-    const about = { roomId, saved, sign: before.sign ?? saved.owner?.sign, awaitsRestart };
-    const trace = node && !isExplained ? await findTrace(fleet, node, about) : undefined;
-    const verdict = judge(before, {
+    const verdict = judge(record && record.node === node ? record : {}, {
       accusation: accusation?.node === node ? accusation : undefined,
-      isExplained,
-      call: trace && (trace.call?.roomId === roomId ? trace.call : null),
-      end: trace?.end,
+      isExplained: Boolean(node) && (await fleet.node.exists(explanationKey(node))),
     });
     [this.fault, this.#suspicion] = [verdict.fault, verdict.suspicion];
-    if (verdict.suspicion.wasRunning) this.#watchMs = WATCH_RUNNING_MS;
-    // This crash has no culprit yet, and may take long to come again.
-    if (trace?.end?.crash && !trace.call) this.#watchMs = EVIDENCE_MS;
   }
 
   /** Never rejects, because the match is worth more than the evidence. @param {Suspicion | undefined} suspicion */
   async #store(suspicion) {
     const { fleet, roomId } = this;
-    const isTurn = [suspicion?.stage, this.#suspicion.stage].some((stage) => stage === "turn" || stage === "alone");
-    this.#suspicion = suspicion ?? {};
     const write = async () => {
-      const text = JSON.stringify({ ...suspicion, node: await fleet.id, sign: fleet.peers.own, save: this.#save });
+      const text = JSON.stringify({ ...suspicion, node: await fleet.id, save: this.#save });
       await (suspicion ? fleet.node.set(keyOf(roomId), text, { ttlMs: EVIDENCE_MS }) : fleet.node.del(keyOf(roomId)));
       await fleet.node.durable();
     };
-    await within(write(), isTurn ? TURN_STORE_MAX_MS : STORE_MAX_MS).catch((error) => {
+    await within(write(), isOnTrial(this.#suspicion) ? TRIAL_STORE_MAX_MS : STORE_MAX_MS).catch((error) => {
       if (fleet.isLeaving || error.code === "STOPPED") return;
       warnOnce("QUORATE_FAULT_NOT_RECORDED", `the progress of a restored room may be lost: ${messageOf(error)}`);
     });
   }
 
-  /** @param {import("./verdict.cjs").Stage} stage */
-  #enter(stage) {
-    return this.#store({ ...this.#suspicion, stage });
-  }
-
-  /** @param {boolean} isUnsettled */
-  #setUnsettled(isUnsettled) {
-    this.turns.unsettled += Number(isUnsettled) - Number(this.#isUnsettled);
-    this.#isUnsettled = isUnsettled;
-  }
-
-  /** @param {boolean} isBrief @param {(isAlone: boolean) => Promise<void>} play */
-  #inTurn(isBrief, play) {
-    warnOnce(
-      "QUORATE_ROOMS_TAKE_TURNS",
-      "processes have crashed soon after they restored the same rooms. Those go on in turns now, to find the cause",
-    );
-    this.#setUnsettled(false);
-    return this.turns.take({ isBrief, needsControl: Boolean(this.#suspicion.strikesAlone), play });
+  /** @param {number} maxMs */
+  #waitAtRandom(maxMs) {
+    return until(() => this.fleet.isLeaving, randomInt(MARGIN_MS, maxMs), LOOK_MS);
   }
 
   /** Calls `build`, which restores the room without opening it. @param {() => Promise<void>} build */
   async restore(build) {
-    const { stage, hit, wasRunning, restoresInTurn } = this.#suspicion;
-    if (stage) running.log?.watch(this.roomId, this.#watchMs);
-    if (stage === "restoring" || stage === "waiting") this.turns.starts.set(this.roomId, this.#start);
-    if (stage && !restoresInTurn) this.turns.returning.add(this);
-    this.#setUnsettled(true);
+    if (!isOnTrial(this.#suspicion)) return this.#store(this.#suspicion).then(build);
+    warnOnce(
+      "QUORATE_ROOMS_TAKE_TURNS",
+      "processes keep ending just after they have restored the same rooms, so those now go on at different times",
+    );
+    this.starts.set(this.roomId, this.#start.promise);
+    await this.#store({ stage: "waiting" });
+    await this.#waitAtRandom(RESTORE_WAIT_MAX_MS);
     await this.#store(this.#suspicion);
-    if (!restoresInTurn) {
-      await build();
-      return stage === "restoring" ? this.#enter("waiting") : undefined;
-    }
-    return this.#inTurn(true, async (isAlone) => {
-      await this.#enter(isAlone ? "alone" : "turn");
-      await build().finally(() => this.#store({ stage: "waiting", hit, wasRunning }));
-    });
+    await build();
+    await this.#store({ stage: "waiting" });
   }
 
-  /** Lets an open room go on, at once or in its turn. @param {Match} match @param {() => void} resume */
+  /** Lets an open room go on, and ends its probation. @param {Match} match @param {() => void} resume */
   async play(match, resume) {
-    const { stage } = this.#suspicion;
-    this.#setUnsettled(true);
-    until(() => !match.seats.standIns.isAwaiting, RETURN_MS, LOOK_MS).then(() => this.turns.returning.delete(this));
-    const isAfterSlowRestart = this.#ranAt < performance.timeOrigin && Date.now() - this.#ranAt > LONG_OUTAGE_MS;
-    if (stage === "probation" && isAfterSlowRestart) await this.#awaitAllPlayers(match);
-    if (stage !== "waiting") resume();
-    // A player may return and send the fatal message again, or stay away and cause the fatal leave.
-    if (stage) await this.#pass(match, GRACE_MS, () => match.seats.standIns.absent.size === 0);
-    if (stage === "waiting") return this.#inTurn(false, (isAlone) => this.#playTurn(match, resume, isAlone));
-    if (stage) await this.#awaitInputs(match);
-    if (stage) await this.#pass(match, turnMsOf(match) + STORE_LOSS_MS);
+    if (isOnTrial(this.#suspicion)) return this.#playOnTrial(match, resume);
+    resume();
+    if (this.#suspicion.stage) {
+      await this.#awaitPlayers(match);
+      await this.#awaitInputs(match);
+      await this.#pass(match, catchUpMsOf(match) + STORE_LOSS_MS);
+    }
     return this.#clear(match);
   }
 
-  /**
-   * Keeps the room from crashing this process before the players of all rooms are back. Only a reconnection gives a client
-   * its attempts again.
-   *
-   * @param {Match} match
-   */
-  async #awaitAllPlayers(match) {
-    this.turns.starts.set(this.roomId, this.#start);
-    await until(() => this.turns.returning.size === 0 || !this.#isHere(match), ALL_RETURN_MAX_MS, LOOK_MS);
-    this.#endWait();
-  }
-
-  /** @param {Match} match @param {() => void} resume @param {boolean} isAlone */
-  async #playTurn(match, resume, isAlone) {
-    if (this.#isHere(match)) await this.#enter(isAlone ? "alone" : "turn");
-    // Nobody may see a deciding turn begin. A script that kills each process once its rooms answer would frame the room.
-    const clients = this.#suspicion.strikesAlone ? match.room.clients : [];
-    const sockets = clients.map((client) => match.internals.socketOf(client));
+  /** @param {Match} match @param {() => void} resume */
+  async #playOnTrial(match, resume) {
+    await this.#awaitPlayers(match);
+    await this.#waitAtRandom(PLAY_WAIT_MAX_MS);
+    if (this.#isHere(match)) await this.#store(this.#suspicion);
+    // Nobody may see the trial begin. A script that kills each process once its rooms answer would end the room.
+    const sockets = match.room.clients.map((client) => match.internals.socketOf(client));
     for (const socket of sockets) socket?.cork();
     resume();
     this.#endWait();
     await this.#awaitInputs(match);
-    await this.#pass(match, turnMsOf(match));
+    await this.#pass(match, catchUpMsOf(match));
     await this.#clear(match);
     for (const socket of sockets) socket?.uncork();
   }
 
   #endWait() {
-    if (this.turns.starts.get(this.roomId) === this.#start) this.turns.starts.delete(this.roomId);
+    if (this.starts.get(this.roomId) === this.#start.promise) this.starts.delete(this.roomId);
     this.#start.resolve();
+  }
+
+  /** A player may return and send the fatal message again, or stay away and cause the fatal leave. @param {Match} match */
+  #awaitPlayers(match) {
+    return this.#pass(match, GRACE_MS, () => match.seats.standIns.absent.size === 0);
   }
 
   /** Waits until the room runs, and has handled the inputs that reliable clients repeat. @param {Match} match */
@@ -246,19 +198,16 @@ class Suspect {
       await (storing ??= sleep(STORE_EVERY_MS, undefined, { ref: false }).then(store));
   }
 
-  /** Ends the room's probation or turn. @param {Match} match */
+  /** Ends the room's probation. @param {Match} match */
   async #clear(match) {
-    const { hit, wasAccused } = this.#suspicion;
+    const { wasAccused } = this.#suspicion;
     // The record of a room that was taken away is its next owner's.
-    if (!match.claim?.lost.aborted) await this.#store(hit || wasAccused ? { hit, wasAccused } : undefined);
-    this.#setUnsettled(false);
+    if (!match.claim?.lost.aborted) await this.#store(wasAccused ? { wasAccused } : undefined);
   }
 
   /** Drops the record of a room that is not restored here. */
   dismiss() {
-    this.turns.returning.delete(this);
     this.#endWait();
-    this.#setUnsettled(false);
     return this.#store(undefined);
   }
 }

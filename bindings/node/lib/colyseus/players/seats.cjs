@@ -261,7 +261,7 @@ class Seats {
   /** Resolves to whether the game may be told that a player has not come back. Its hook could be what crashes it. */
   #mayDrop() {
     const { fleet, ownership } = this.match;
-    return fleet.vacantRooms.turnOf(this.room.roomId)?.then(() => ownership.prove()) ?? ownership.prove();
+    return fleet.vacantRooms.startOf(this.room.roomId)?.then(() => ownership.prove()) ?? ownership.prove();
   }
 
   /** Ends the wait for a reconnection, which lets the game's `onLeave` run. @param {any} reconnection */

@@ -10,7 +10,6 @@
 const { Arrival } = require("../move/arrival.cjs");
 const { KEEP_HOURS, setAside } = require("../faults/set-aside.cjs");
 const { Suspect } = require("../faults/suspect.cjs");
-const { Turns } = require("../faults/turns.cjs");
 const { tellOfSetAside } = require("../players/last-messages.cjs");
 const { Ring, drawPlace } = require("../move/takeover-order.cjs");
 const { PREFIX, markOf, pack, unpack } = require("../save/format.cjs");
@@ -66,7 +65,8 @@ class VacantRooms {
    */
   #vacant = new Map();
   #stopWatching = () => {};
-  #turns = new Turns(() => !this.#mayTake);
+  /** For each room on trial, the promise that it may play. @type {Map<string, Promise<void>>} */
+  #starts = new Map();
 
   /** @param {import("../fleet.cjs").Fleet} fleet */
   constructor(fleet) {
@@ -88,9 +88,9 @@ class VacantRooms {
     return stop;
   }
 
-  /** If a restored room waits for its turn, returns a promise of that. @param {string} roomId */
-  turnOf(roomId) {
-    return this.#turns.starts.get(roomId)?.promise;
+  /** If a restored room must wait before it plays, returns a promise of its start. @param {string} roomId */
+  startOf(roomId) {
+    return this.#starts.get(roomId);
   }
 
   /** Returns whether a process that runs now can restore a save. @param {Saved | undefined} saved */
@@ -217,8 +217,8 @@ class VacantRooms {
       RETRY_MS,
     );
     const idleMs = await idleMsAfter(fleet.node, roomId, saved);
-    const suspect = new Suspect(fleet, this.#turns, roomId);
-    if (saved) await suspect.examine(bytes, saved, idleMs);
+    const suspect = new Suspect(fleet, roomId, this.#starts);
+    if (saved) await suspect.examine(bytes, saved);
     if (this.#mayTake && !attempt.isStale) await fleet.track(this.#take(name, suspect, bytes, idleMs));
   }
 

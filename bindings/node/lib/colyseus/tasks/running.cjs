@@ -8,8 +8,8 @@
 "use strict";
 
 const LEVELS = 8;
-/** The indexes in `slots`. The monitor's thread writes only `seconds` and `answered`. */
-const SLOT = { depth: 0, isPromise: 1, logged: 2, seconds: 3, answered: 4, rooms: 5, serials: 5 + LEVELS };
+/** The indexes in `slots`. The monitor's thread writes only `answered`. */
+const SLOT = { depth: 0, isPromise: 1, answered: 2, rooms: 3, serials: 3 + LEVELS };
 
 /** @typedef {import("./activity.cjs").Activity} Activity */
 /** @typedef {string | import("./tasks.cjs").Task} Callee the name of a method or hook, or a task */
@@ -23,8 +23,6 @@ class Running {
   callees = Array.from({ length: LEVELS });
   /** The handler that is running, with its arguments. @type {{ task: import("./tasks.cjs").Task, words: any[] } | undefined} */
   message;
-  /** @type {import("../faults/call-log.cjs").CallLog | undefined} */
-  log;
   /** If set, runs the outermost call of each room. @type {((activity: Activity, code: () => any) => any) | undefined} */
   around;
   /** Set in a test fleet. @type {((type: string | number, roomId: string) => void) | undefined} */
@@ -58,23 +56,16 @@ class Running {
 
   /** Runs a room's code. @param {Activity} activity @param {Callee | undefined} callee @param {() => any} code */
   call(activity, callee, code) {
-    const { depth, log } = this;
-    const isOutermost = depth === 0 || (this.activities[depth] !== activity && depth < LEVELS - 1);
-    if (isOutermost) {
-      this.#set(depth + 1, activity);
-      this.callees[depth + 1] = callee;
-      this.slots[SLOT.depth] = this.depth = depth + 1;
-    }
-    let entry;
+    const { depth } = this;
+    if (depth > 0 && (this.activities[depth] === activity || depth === LEVELS - 1)) return code();
+    this.#set(depth + 1, activity);
+    this.callees[depth + 1] = callee;
+    this.slots[SLOT.depth] = this.depth = depth + 1;
     try {
-      entry = log?.begin(activity, callee, isOutermost);
-      return isOutermost && this.around ? this.around(activity, code) : code();
+      return this.around ? this.around(activity, code) : code();
     } finally {
-      if (isOutermost) {
-        this.slots[SLOT.depth] = this.depth = depth;
-        this.activities[depth + 1] = this.callees[depth + 1] = undefined;
-      }
-      if (entry) log?.end(entry);
+      this.slots[SLOT.depth] = this.depth = depth;
+      this.activities[depth + 1] = this.callees[depth + 1] = undefined;
     }
   }
 }

@@ -42,8 +42,6 @@ class Task {
    * saved.
    */
   isFixed = false;
-  /** @type {string | undefined} */
-  #label;
 
   /**
    * @param {import("./activity.cjs").Activity} activity
@@ -75,11 +73,6 @@ class Task {
 
   get title() {
     return `the ${this.type} ${typeof this.callback === "function" ? excerpt(this.callback) : this.callback}`;
-  }
-
-  /** A name that the same task has in each process, and that is cheap to read again. */
-  get label() {
-    return (this.#label ??= this.type === "handler" ? `the handler of '${String(this.settings[0])}'` : this.title);
   }
 
   /**

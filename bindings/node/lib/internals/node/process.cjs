@@ -16,12 +16,6 @@ const interceptEvents = (handler) => intercept(process, "emit", handler);
 /** Intercepts the signals that this process sends. @param {Handler} handler */
 const interceptKill = (handler) => intercept(process, "kill", handler);
 
-/** @param {Handler} handler */
-const interceptAbort = (handler) => intercept(process, "abort", handler);
-
-/** Sends this process a signal that no wrapper of `process.kill` sees, as native code would. @param {NodeJS.Signals} signal */
-const raiseUnseen = (signal) => /** @type {any} */ (process)._kill(process.pid, constants.signals[signal]);
-
 /** Returns the hooks that restore a signal's default action when its last listener goes. @returns {any[]} */
 const signalHooks = () => events.listeners("removeListener").filter(({ name }) => name === "stopListeningIfSignal");
 
@@ -46,11 +40,9 @@ function loadedModules() {
 }
 
 module.exports = {
-  interceptAbort,
   interceptEvents,
   interceptKill,
   loadedModules,
-  raiseUnseen,
   signalHooks,
   suspendSignalHooks,
 };
