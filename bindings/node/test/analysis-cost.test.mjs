@@ -23,8 +23,8 @@ function newProcess() {
   const analyze = (Game) => {
     const { program, facts, outside } = new Classes(new Program([["Game", Game]]));
     assert.equal(program.unreadable, undefined);
-    const variables = outside.code.all().map(({ name, uses }) => [name, outside.code.purposeOf(uses)]);
-    return { saved: facts.saved, reads: facts.reads, needs: facts.needs, counters: outside.counters, variables };
+    const variables = outside.variables.map(({ name, uses }) => [name, uses]);
+    return { saved: facts.saved, reads: facts.reads, needs: facts.needs, variables };
   };
   return { analyze, parsed, Program, ...require("../lib/graph/reflect/memo.cjs") };
 }

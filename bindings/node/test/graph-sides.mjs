@@ -11,11 +11,16 @@ import { assertSameSave } from "./saves/cross-check.cjs";
 
 const indexes = new Map();
 
+export function classesOf(Game) {
+  if (!indexes.has(Game)) indexes.set(Game, new Classes(new Program([["Game", Game]])));
+  return indexes.get(Game);
+}
+
 /** Creates a room as a process would. */
 export function create(Game, leaveOut = []) {
-  if (!indexes.has(Game)) indexes.set(Game, new Classes(new Program([["Game", Game]])));
-  const classes = indexes.get(Game);
-  const { outside } = classes;
+  const classes = classesOf(Game);
+  const changes = classes.outside.changesFor(new Set(leaveOut));
+  changes.noteCreation(false);
   const self = new Game();
   const side = {
     self,
@@ -25,14 +30,14 @@ export function create(Game, leaveOut = []) {
     host: { self, anchors: new Map(), leaveOut: new Set(leaveOut) },
   };
   new Writer(classes, side.origin, side.host).writeFirst(side.roots);
-  outside.noteBirth();
+  changes.noteCreation(true);
   return side;
 }
 
 export function save({ classes, origin, host, roots }) {
   const writer = new Writer(classes, origin, host);
   const { bytes } = classes.closures.atOnce(() => writer.encode(roots, {}));
-  const obstacle = writer.obstacle ?? classes.outside.obstacle(host.leaveOut, writer.values, true);
+  const obstacle = writer.obstacle ?? classes.outside.changesFor(host.leaveOut).obstacle(writer.values, true);
   if (obstacle) throw new Error(obstacle);
   return bytes;
 }

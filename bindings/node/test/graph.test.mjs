@@ -426,6 +426,7 @@ test("a service that is made at its first use stays with the process", () => {
         class {
           deep = { pool: poolOf() };
         },
+        ["pool"],
       ),
     ).self.deep.pool,
     pool,

@@ -7,7 +7,7 @@ import { Identities } from "../lib/graph/analyze/identity.cjs";
 import { Program } from "../lib/graph/analyze/program.cjs";
 import { listAt } from "../lib/graph/reflect/values.cjs";
 import { textOf } from "../lib/graph/reflect/source.cjs";
-import { create, move, save } from "./graph-sides.mjs";
+import { classesOf, create, move, save } from "./graph-sides.mjs";
 import { randomOf } from "./parity/generate.cjs";
 
 let copies = 0;
@@ -382,10 +382,6 @@ const fitting = {
     `const counts = {}; function inc(k) { counts[k] = (counts[k] ?? 0) + 1; }`,
     `play() { inc("plays"); } ask() { return 1; }`,
   ],
-  "a cache behind two functions": [
-    `const cache = new Map(); const getCached = (k) => cache.get(k); const setCached = (k, v) => cache.set(k, v)`,
-    `play() { let v = getCached("a"); if (!v) setCached("a", (v = 5)); this.v = v; } ask() { return this.v; }`,
-  ],
   "gauge logged": [
     `let active = 0`,
     `onJoin() { active++; console.assert(true, \`players: \${active}\`); } play() {} ask() { return 1; }`,
@@ -398,12 +394,7 @@ moves(
   `class Logger { child(bindings) { return Object.assign(Object.create(this), { bindings: () => bindings }); } info() {} warn() {} error() {} } const logger = new Logger()`,
   `play(id) { this.log ??= logger.child({ id }); } ask() { return this.log.bindings(); }`,
 );
-moves(
-  "a constant that the room has changed",
-  `const CARDS = [{ rank: 1, flips: 0 }, { rank: 2, flips: 0 }]`,
-  `deck = [...CARDS]; play() { this.deck[0].flips++; } ask() { return this.deck; }`,
-);
-const lost = /has changed, and belongs to a module.*'leaveOut'/;
+const lost = /data of modules, which has changed.*'leaveOut'/;
 const outside = {
   "a typed array": [`const HP = new Float32Array(9)`, `play() { HP[1] += 1; } ask() { return HP[1]; }`],
   "a variable": [`let turn = 0`, `play() { turn = turn + 1; } ask() { return turn; }`],
@@ -518,43 +509,29 @@ const outside = {
     `play() { store.add(); } ask() { return store.get(); }`,
   ],
   "a callback that a service has got": [`const jobs = []`, `play() { jobs.push(() => this.ask()); } ask() {}`],
-};
-for (const [title, source] of Object.entries(outside)) stays(`in a module, ${title}`, lost, ...source);
-
-test("one warning names all variables of modules that a move would lose", async () => {
-  const source = game(
-    `let day = 0, wind = 0, tide = 0`,
-    `play() { day += 1; wind += 2; tide += 3; } ask() { return [day, wind, tide]; }`,
-  );
-  await assert.rejects(deploy(source, ["wind"]), /name 'day', 'tide' in 'leaveOut'/);
-});
-
-test("a warning still names the variables that have their first value again", async () => {
-  const names = ["day", "wind", "tide", "fog"];
-  const source = game(
-    `let ${names.map((name) => `${name} = 0`)}`,
-    `${names.map((name) => `${name}() { ${name} ^= 1; }`).join(" ")} ask() { return [${names}]; }`,
-  );
-  for (let seed = 1; seed <= 5; seed++) {
-    const { pick } = randomOf(seed);
-    const side = create(await load(source, 0));
-    const touched = new Set();
-    for (let step = 0; step < 30; step++) {
-      const name = pick(names);
-      side.self[name]();
-      touched.add(name);
-      const isComplete = ({ message }) => names.every((one) => message.includes(`'${one}'`) === touched.has(one));
-      if (side.self.ask().some(Boolean)) assert.throws(() => save(side), isComplete, `seed ${seed}, step ${step}`);
-      else save(side);
-    }
-  }
-});
-
-test("leaveOut accepts the loss of a module's data", async () => {
-  assert.deepEqual(await deploy(game(...outside["a variable"]), ["turn"]), [1, 2]);
-});
-
-const harmless = {
+  "an id counter": [`let nextId = 1`, `play() { this.id = nextId++; } ask() { return this.id; }`],
+  "a constant that the room holds": [
+    `const CARDS = [{ rank: 1, flips: 0 }, { rank: 2, flips: 0 }]`,
+    `deck = [...CARDS]; play() { this.deck[0].flips++; } ask() { return this.deck; }`,
+  ],
+  "a static field that its class names as this": [
+    `class Ids { static count = 0; static take() { return ++this.count; } }`,
+    `play() { this.id = Ids.take(); } ask() { return this.id; }`,
+  ],
+  "a private static field": [
+    `class Ids { static #count = 0; static take() { return ++Ids.#count; } }`,
+    `play() { this.id = Ids.take(); } ask() { return this.id; }`,
+  ],
+  "a static field behind an instance": [
+    `class Unit { static count = 0; id = ++this.constructor.count; }`,
+    `play() { this.id = new Unit().id; } ask() { return this.id; }`,
+  ],
+  "an object whose method is named like that of a list": [
+    `const dealer = { cards: [1, 2, 3], add(room) { room.card = this.cards.pop(); } }`,
+    `play() { dealer.add(this); } ask() { return this.card; }`,
+  ],
+  "a function that is replaced": [`let rule = () => 1`, `play() { rule = Math.abs; } ask() { return rule(2); }`],
+  "a date": [`const due = new Date(0)`, `play() { due.setTime(5); } ask() { return due.getTime(); }`],
   "a cache": [
     `const levels = new Map(); function level(name) { let found = levels.get(name); if (!found) levels.set(name, (found = { name: name.trim() })); return found; }`,
     `play() { level("cave"); } ask() { return level("cave").name; }`,
@@ -591,13 +568,145 @@ const harmless = {
     `let peak = 0; const counts = new Map(); function record(name, ms) { const count = counts.get(name) ?? 0; counts.set(name, count + 1); if (ms > peak) peak = ms; }`,
     `play() { record("play", 1); } ask() { return 1; }`,
   ],
-  "a database client": [
+  "a store with async methods": [
     `class Client { rows = new Map(); async put(key, row) { this.rows.set(key, row); } async find(key) { return this.rows.get(key); } } const database = new Client()`,
     `play(id) { database.put(id, {}); } ask() { return 1; } async load(id) { return (await database.find(id)).gold; }`,
   ],
   "a scratch vector": [
     `const step = { x: 0 }`,
     `at = 0; play() { step.x = this.at + 1; this.at += step.x; } ask() { return this.at; }`,
+  ],
+};
+for (const [title, source] of Object.entries(outside)) stays(`in a module, ${title}`, lost, ...source);
+
+test("one warning names all variables of modules that a move would lose", async () => {
+  const source = game(
+    `let day = 0, wind = 0, tide = 0`,
+    `play() { day += 1; wind += 2; tide += 3; } ask() { return [day, wind, tide]; }`,
+  );
+  await assert.rejects(deploy(source, ["wind"]), /name 'day', 'tide' in 'leaveOut'/);
+});
+
+test("a warning still names the variables that have their first value again", async () => {
+  const names = ["day", "wind", "tide", "fog"];
+  const source = game(
+    `let ${names.map((name) => `${name} = 0`)}`,
+    `${names.map((name) => `${name}() { ${name} ^= 1; }`).join(" ")} ask() { return [${names}]; }`,
+  );
+  for (let seed = 1; seed <= 5; seed++) {
+    const { pick } = randomOf(seed);
+    const side = create(await load(source, 0));
+    const touched = new Set();
+    for (let step = 0; step < 30; step++) {
+      const name = pick(names);
+      side.self[name]();
+      touched.add(name);
+      const isComplete = ({ message }) => names.every((one) => message.includes(`'${one}'`) === touched.has(one));
+      if (side.self.ask().some(Boolean)) assert.throws(() => save(side), isComplete, `seed ${seed}, step ${step}`);
+      else save(side);
+    }
+  }
+});
+
+test("leaveOut accepts the loss of a module's data", async () => {
+  assert.deepEqual(await deploy(game(...outside["a variable"]), ["turn"]), [1, 2]);
+});
+
+test("a constant that the room has changed moves as a copy, if leaveOut names its list", async () => {
+  const source = game(...outside["a constant that the room holds"]);
+  assert.deepEqual(...(await deploy(source, ["CARDS"])));
+});
+
+test("a refusal has a remedy for each kind of data", async () => {
+  const source = game(
+    `let nextId = 1; const names = new Set(), rules = { mode: "day" }, jobs = []`,
+    `play() { names.add(nextId++); rules.mode = "night"; jobs.push(() => this.ask()); } ask() { return [names.size, rules.mode]; }`,
+  );
+  const causes =
+    /nextId\. Keep such a number.*names\[…\]\. Keep such entries.*rules\.mode\. Give each.*jobs\[…\]\. Register/;
+  await assert.rejects(deploy(source), causes);
+});
+
+test("leaveOut can name a part of a variable, and hides no other", async () => {
+  const source = (change) =>
+    game(`const world = { hits: 0, day: 0 }`, `play() { world.hits++; ${change} } ask() { return world.day; }`);
+  assert.deepEqual(await deploy(source(""), ["world.hits"]), [0, 0]);
+  await assert.rejects(deploy(source("world.day++"), ["world.hits"]), /world\.day/);
+});
+
+test("what the game loads before its first room is no change", async () => {
+  const Game = await load(game(`const cards = []`, `static load() { cards.push(1); } ask() { return cards; }`), 0);
+  classesOf(Game).outside.changesFor(new Set());
+  Game.load();
+  const side = create(Game);
+  save(side);
+  Game.load();
+  assert.throws(() => save(side), lost);
+});
+
+/** Where a number can be in a module: its declaration, and the expression that names it. */
+const PLACES = [
+  ["let NAME = 1", "NAME"],
+  ["const NAME = { n: 1, info() {}, warn() {} }", "NAME.n"],
+  ["const NAME = [[1]]", "NAME[0][0]"],
+  ["const NAME = new Map([['a', { n: 1 }]])", "NAME.get('a').n"],
+  ["const NAME = new Int32Array([1])", "NAME[0]"],
+  ["class NAME { static n = 1; }", "NAME.n"],
+  ["class Holder { static NAME = 1; }", "Holder.NAME"],
+  ["const ids = { NAME: 1 }", "ids.NAME"],
+  ["const NAME = new (class { n = 1; })()", "NAME.n"],
+  ["let NAME; const get = () => (NAME ??= { n: 1 })", "get().n"],
+  [
+    "const NAME = {}; const get = (key) => { if (!NAME[key]) NAME[key] = { n: Number('1') }; return NAME[key]; }",
+    "get('a').n",
+  ],
+];
+const NAMES = ["nextId", "lastWinnerId", "cache", "memo", "metrics", "logger", "scratch", "gold"];
+const CHANGES = [
+  "$++",
+  "$ += 2",
+  "$--",
+  "$ = 7",
+  "[$] = [$ + 1]",
+  "this.seen = Array.from([0], () => $++)",
+  "this.seen = ++$",
+];
+const READS = ["return $", "return [this.seen, $]", "return Math.log($)", "return (async () => await $)()"];
+
+test("whatever play does to a module's data, the room stays or answers as if it had", async () => {
+  for (let seed = 1; seed <= (process.env.QUICK_TESTS ? 40 : 300); seed++) {
+    const { pick } = randomOf(seed);
+    const [declaration, place] = pick(PLACES);
+    const members = `play() { ${pick(CHANGES)}; } ask() { ${pick(READS)}; }`.replaceAll("$", place);
+    const source = game(declaration, members).replaceAll("NAME", pick(NAMES));
+    const answers = await deploy(source).catch((error) => assert.match(error.message, lost, source));
+    if (answers) assert.deepEqual(await answers[0], await answers[1], source);
+  }
+});
+
+const harmless = {
+  "a counter that nothing reads": [`let plays = 0`, `play() { plays++; } ask() { return 1; }`],
+  "a counter for the console": [`let plays = 0`, "play() { console.assert(true, `play ${++plays}`); } ask() {}"],
+  "a list that nothing reads": [`const times = []`, `play() { times.push({ ms: 1 }); } ask() { return 1; }`],
+  "sums that nothing reads": [
+    `const counts = new Map(), totals = {}`,
+    `play(id) { counts.set(id, (counts.get(id) ?? 0) + 1); totals[id] = (totals[id] || 0) + 2; } ask() { return 1; }`,
+  ],
+  "a connection that is opened at its first use": [
+    `import { Socket } from "node:net"; let socket`,
+    `play() { socket ??= new Socket(); } ask() { return socket.destroyed; }`,
+  ],
+  "an id counter in a field": [
+    `const ids = { nextId: 1 }`,
+    `play() { this.id = ids.nextId++; } ask() { return this.id; }`,
+  ],
+  "a callback that the constructor registers": [
+    `const jobs = { tick: [] }`,
+    `constructor() { jobs.tick.push(() => this.play()); } play() {} ask() { return jobs.tick.length; }`,
+  ],
+  "a constant": [
+    `const RULES = { get lives() { return 3; }, at: new Date(0) }`,
+    `play() {} ask() { return RULES.lives; }`,
   ],
 };
 for (const [title, source] of Object.entries(harmless)) moves(`${title} of a module`, ...source);

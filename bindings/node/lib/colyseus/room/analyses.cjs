@@ -24,7 +24,6 @@ const { digestOf, methodsOf } = require("../../graph/reflect/source.cjs");
 const { StartValues } = require("../../graph/reflect/start-values.cjs");
 const { hasIdentity } = require("../../graph/reflect/values.cjs");
 const { within } = require("../wait.cjs");
-const { warnOnce } = require("../../warnings.cjs");
 const { withoutInlining } = require("../../internals/node/v8-flags.cjs");
 
 /** How long the analysis may block the event loop. */
@@ -179,7 +178,7 @@ class Analyses {
     const classes = early ?? new Classes(this.#index(group.type, startValues), roomKinds(this.fleet.internals));
     for (const value of classes.program.names.keys())
       if (value !== process && !types.isProxy(value) && value instanceof EventEmitter) watchEmitter(value);
-    if (!usesHooks(type.Class)) this.#watchModules(type, classes, early !== undefined);
+    if (!usesHooks(type.Class)) this.#watchModules(type, classes);
     group.early = undefined;
     group.classes.set(group.type.Class, classes);
     return classes;
@@ -197,19 +196,16 @@ class Analyses {
     return /** @type {Classes} */ (classes.get(type.Class));
   }
 
-  /** @param {Type} type @param {Classes} classes @param {boolean} isEarly */
-  #watchModules({ name, plan }, { program, outside }, isEarly) {
-    watchReceivers(program, this.fleet.internals.core.Room);
-    if (isEarly) outside.restart();
+  /** @param {Type} type @param {Classes} classes */
+  #watchModules({ plan }, { program, outside }) {
+    const { internals, matches, matchMaker } = this.fleet;
+    watchReceivers(program, internals.core.Room);
     outside.isOwnId = (key) =>
-      [...this.fleet.matches.values()].some(
-        ({ hasHooks, room, seats }) => !hasHooks && (room.roomId === key || seats.all.has(key)),
-      );
-    for (const counter of [...outside.counters].filter((one) => !plan.leaveOut.has(one)))
-      warnOnce(
-        "QUORATE_MODULE_COUNTER",
-        `the room '${name}' takes numbers from '${counter}', a variable of a module. Each process counts for itself, so they can repeat after a move. Count in a field of the room, or name the variable in 'leaveOut'`,
-      );
+      typeof key === "string" &&
+      (matches.has(key) ||
+        matchMaker.getLocalRoomById(key) instanceof internals.core.Room ||
+        [...matches.values()].some(({ seats }) => seats.all.has(key)));
+    outside.changesFor(plan.leaveOut);
   }
 
   /** @param {Type} type @param {StartValues | undefined} startValues */

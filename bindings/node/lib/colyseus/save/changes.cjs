@@ -76,9 +76,7 @@ class Changes {
     if (match.activity.isPaused || Math.abs(leadOf(match) - this.#lead) > DRIFT_MAX_MS) return true;
     try {
       if (workOf(match) || !this.#baseline?.matches((baseline) => this.#scan(baseline))) return true;
-      return Boolean(
-        this.#written && (match.seats.obstacle ?? match.contents.obstacleBeside(this.#written.values, true)),
-      );
+      return Boolean(this.#written && match.contents.obstaclesBeside(this.#written.values, true).length > 0);
     } catch {
       // The save meets the same error, and reports it.
       return true;

@@ -70,6 +70,8 @@ class Contents {
   gone = new Set();
   /** Whether the save was written by a different release of the game. */
   isOtherRelease = false;
+  /** Whether the last look has found changes to module-level data. Earlier saves may depend on them too. */
+  hasChangedModules = false;
   /** Set during a restore. @type {SchemaChanges | undefined} */
   schemaChanges;
   #origin = new Origin();
@@ -105,6 +107,9 @@ class Contents {
     this.seats = match.seats;
     this.leaveOut = match.plan.leaveOut;
     this.hasMigrate = match.plan.migrate !== undefined;
+    /** @type {import("../../graph/analyze/module-changes.cjs").ModuleChanges | undefined} */
+    this.moduleChanges = match.hasHooks ? undefined : classes.outside.changesFor(this.leaveOut);
+    this.moduleChanges?.noteCreation(false);
   }
 
   /** @param {Function} callback */
@@ -204,7 +209,7 @@ class Contents {
       const found = keys.filter(
         (key) => !first.has(key) && (registry instanceof Map ? registry.has(key) : Object.hasOwn(registry, key)),
       );
-      if (found.length > 0) outside.noteRegistry(registry);
+      for (const key of found) outside.noteEntry(registry, key);
       if (this.leaveOut.has(name) || this.leaveOut.has(name.split(".")[0])) return [];
       return found.map((key) => ({
         name: `entry ${key} of ${name}`,
@@ -270,7 +275,7 @@ class Contents {
       this.leaveOut = new Set([...this.leaveOut, ...saved.leftOut]);
       this.#updateAnchors();
     }
-    classes.outside.noteBirth();
+    this.moduleChanges?.noteCreation(true);
     const hashes = first.writer.isTooLarge ? new Map() : this.#hashData();
     this.#firsts = [...hashes.values()];
     // The restore replaces what was measured.
@@ -365,7 +370,8 @@ class Contents {
     if (isDirect) {
       keepWarm(this.classes);
       const { graph, bytes } = writer.encode(roots, others);
-      return bytes || writer.obstacle ? { bytes, graph, writer } : this.save(false);
+      // The general writer goes on after an obstacle, and so finds all of them.
+      return bytes || writer.isTooLarge || writer.isObstaclePending ? { bytes, graph, writer } : this.save(false);
     }
     const graph = writer.write(roots);
     return { bytes: writer.obstacle ? undefined : serialize({ graph, ...others }), graph, writer };
@@ -394,18 +400,16 @@ class Contents {
   }
 
   /**
-   * Returns a message if a move would lose something outside the graph: a rewind attachment, a library's or service's
-   * timer, or module-level data.
+   * Returns a message for each way in which a move would lose something outside the graph: a rewind attachment, a
+   * library's or service's timer, module-level data, or a seat.
    *
    * @param {any[]} objects all objects in the save
    * @param {boolean} isUnchanged whether a scan has found the saved fields as they were
    */
-  obstacleBeside(objects, isUnchanged = false) {
+  obstaclesBeside(objects, isUnchanged = false) {
     const { activity, internals } = this.match;
     if (!isUnchanged || this.#lastRewound !== undefined || this.leaveOut.size > 0)
       this.#lastRewound = internals.rewoundCount(this.self);
-    if ((this.#lastRewound ?? 0) > this.#rewound)
-      return "its rewind was attached to something after onCreate. Call attachAll there";
     const ofServices = activity
       .active()
       .filter((task) => task.type === "timer" && task.sleepMs === undefined && !activity.concerns(task));
@@ -419,10 +423,15 @@ class Contents {
           (value) => this.classes.program.isRoomData(value) || this.classes.infoOf(value).kind.name === "client",
         ),
       ]);
-    return (
-      activity.foreignTimers.obstacle(this, ofServices, partsOf) ??
-      this.classes.outside.obstacle(this.leaveOut, objects, this.match.isAboutToMove)
-    );
+    const ofModules = this.moduleChanges?.obstacle(objects, this.match.isAboutToMove);
+    this.hasChangedModules = ofModules !== undefined;
+    return [
+      (this.#lastRewound ?? 0) > this.#rewound &&
+        "its rewind was attached to something after onCreate. Call attachAll there",
+      activity.foreignTimers.obstacle(this, ofServices, partsOf),
+      ofModules,
+      this.seats.obstacle,
+    ].filter((text) => typeof text === "string");
   }
 
   /**
@@ -472,7 +481,7 @@ class Contents {
         const container = /** @type {object} */ (reader.require(registry));
         register(container, key, value);
         // Until this room opens, the save of another would take the entry for data that no room carries.
-        this.classes.outside.noteRegistry(container);
+        this.classes.outside.noteEntry(container, key);
       }
       return roots;
     };

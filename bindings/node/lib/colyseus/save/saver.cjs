@@ -18,7 +18,7 @@ const RETRY_MS = 1_000;
 const CALLS_MS = 2;
 /**
  * How long the last good save is kept while the room cannot be saved. A note replaces it after this time, or as soon as
- * the players change.
+ * the players or module-level data change.
  */
 const STALE_MS = 10_000;
 /** Once the cluster has only a note, a failed save is repeated after this many times its duration at the earliest. */
@@ -213,8 +213,11 @@ class Saver {
       if (!mayPass) match.report(messageOf(error));
       // The cluster has refused the save, so it still has the note.
       if (this.#players === null && wasUnrestorable) this.isUnrestorable = true;
-      if (this.#players === null || (this.#players === players && performance.now() - this.#blockedAt < STALE_MS))
-        return;
+      const keepsLastSave =
+        this.#players === players &&
+        performance.now() - this.#blockedAt < STALE_MS &&
+        !match.contents.hasChangedModules;
+      if (this.#players === null || keepsLastSave) return;
       await match.claim?.save(match.note(messageOf(error), match.ownership.owner));
       this.#players = null;
       this.isUnrestorable = true;

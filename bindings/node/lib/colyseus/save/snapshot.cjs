@@ -71,8 +71,9 @@ function captureContents(match, inspections) {
   if (work && work.ownMs > LONG_MS) throw new Obstacle(`${work.title} is still running. ${SPLIT}`);
   const { bytes, graph, writer } = match.contents.save();
   const writtenAt = performance.now();
-  const obstacle = writer.obstacle ?? match.contents.obstacleBeside(writer.values) ?? match.seats.obstacle;
-  if (obstacle) throw new Obstacle(obstacle, writer.isObstaclePending);
+  const obstacles = [...writer.obstacles.values(), ...match.contents.obstaclesBeside(writer.values)];
+  if (obstacles.length > 0)
+    throw new Obstacle(obstacles.join(". Also, "), writer.isObstaclePending && obstacles.length === 1);
   match.activity.clocks.noteClasses(graph.classes);
   noteDuration(match, { writer, inspections, besideMs: performance.now() - writtenAt });
   return { saved: { contents: bytes, underWay: work?.title }, writer };

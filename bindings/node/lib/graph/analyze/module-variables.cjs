@@ -1,75 +1,91 @@
-// Collects how a room type's code uses each module variable, static field and property name. `variable-uses.cjs` reads
-// that from syntax trees. This file remembers the results for each function, so that a later start needs no tree.
+// Lists the module variables and static fields that a room type's code mentions, and whether it reads them.
+//
+// Invariant: a mention counts as a read unless its own syntax shows that the value goes nowhere. The results are
+// remembered for each function, so that a later start needs no syntax tree.
 "use strict";
 
-const { isDiscarded, keyOf } = require("../reflect/expressions.cjs");
+const { scopeWith } = require("../../internals/node/inspector.cjs");
+const { calleeOf, keyOf, outer } = require("../reflect/expressions.cjs");
 const { pathOf } = require("../reflect/function-source.cjs");
 const { remember } = require("../reflect/memo.cjs");
-const { digestOf } = require("../reflect/source.cjs");
-const { onlyRecords, purposeOf, sparesArguments, useOf } = require("./variable-uses.cjs");
+const { enclosing, isFunction } = require("../reflect/syntax.cjs");
+
+/** The flags for what the code does with a variable. */
+const USE = {
+  READS: 1,
+  /** It uses a result without awaiting it. A library's object that is only called or awaited keeps its data elsewhere. */
+  READS_AT_ONCE: 2,
+  /** It gives the variable another value. */
+  ASSIGNS: 4,
+  /** It calls a method, which only a built-in collection is known to answer with a mere write. */
+  CALLS: 8,
+};
+const WRITING_METHODS = new Set(["push", "unshift", "add", "set", "delete", "clear"]);
 
 /** @typedef {import("./game-code.cjs").GameCode} GameCode */
 /** @typedef {import("../reflect/home.cjs").Home} Home */
 /** @typedef {import("../reflect/syntax.cjs").Node} Node */
-/** @typedef {[node: number, flags: number, field: string]} PackedMention */
 /**
- * @typedef {object} FunctionUses
- * @property {string[]} keys the property names that the function mentions
- * @property {string[]} destructured those that it takes apart in a pattern
- * @property {Array<[path: string, name: string, words: string[], mentions: PackedMention[]]>} variables `words` are the
- *   identifiers in the expression
- * @property {boolean} onlyRecords
+ * @typedef {object} Variable
+ * @property {string} name
+ * @property {any} first its value at the start
+ * @property {number} uses flags of `USE`
+ * @property {Home} [home] a function that mentions it. An option of `define` has none, nor has a whole class.
+ * @property {string[]} path leads from a variable of `home` to the value
  */
-/** @typedef {{ name: string, first: any, home: Home, path: string[], uses: Mention[] }} Variable `path` leads from a variable of `home` to the value. */
 
-const FLAGS = /** @type {const} */ ([
-  "isRead",
-  "isOwn",
-  "isWrite",
-  "isReplacement",
-  "isPassed",
-  "isMethodCall",
-  "isChecked",
-  "isReturned",
-  "isWhole",
-  "isCounted",
-]);
-
-/** @param {Home} home @param {Node} start @returns {PackedMention} */
-function packMention(home, start) {
-  const use = useOf(home, start);
-  const { parent, type } = use.node;
-  const all = {
-    ...use,
-    isReturned: parent?.type === "ReturnStatement",
-    isWhole: type === "Identifier",
-    isCounted: parent?.operator === "++" && !isDiscarded(parent) && !/^[^+=]|==/.test(parent.parent.operator ?? ""),
-  };
-  return [start.index, FLAGS.reduce((flags, name, at) => flags | (all[name] ? 1 << at : 0), 0), use.field ?? ""];
+/** Returns whether nothing gets the value of an expression. @param {Node} expression @returns {boolean} */
+function isUnused(expression) {
+  const { parent, role } = outer(expression);
+  if (parent.type === "LogicalExpression" || parent.type === "ConditionalExpression")
+    return role !== "left" && role !== "test" && isUnused(parent);
+  return /^(ExpressionStatement|SequenceExpression)$/.test(parent.type) || parent.operator === "void";
 }
 
-/** The flags of a `Use` of `variable-uses.cjs`, without its nodes. */
-class Mention {
-  isRead = false;
-  isOwn = false;
-  isWrite = false;
-  isReplacement = false;
-  isPassed = false;
-  isMethodCall = false;
-  isChecked = false;
-  isReturned = false;
-  /** Whether it is the variable itself, and no member. */
-  isWhole = false;
-  /** Whether it hands out the number that it increments. */
-  isCounted = false;
+/** Returns the largest expression that only computes a number or a text from a value. @param {Node} node @returns {Node} */
+function formulaAround(node) {
+  const { parent, role } = outer(node);
+  const hasDefault = role === "left" && parent.type === "LogicalExpression" && parent.right.type === "Literal";
+  return hasDefault || /^(Binary|Update|TemplateLiteral)/.test(parent.type) ? formulaAround(parent) : outer(node);
+}
 
-  /** @param {Home} home @param {PackedMention} packed */
-  constructor(home, [node, flags, field]) {
-    this.home = home;
-    this.node = node;
-    this.field = field;
-    for (let at = 0; flags >> at > 0; at++) if (flags & (1 << at)) this[FLAGS[at]] = true;
+/** Returns whether a value goes only to the console or back into its variable. @param {Home} home @param {Node} node @param {string} path */
+function staysOutOfPlay({ syntax }, node, path) {
+  const { parent, role } = formulaAround(node);
+  let holder = role === "arguments" ? parent.callee.object : role === "right" && parent.operator === "=" && parent.left;
+  if (!holder || !isUnused(parent)) return false;
+  if (role === "arguments" && calleeOf(parent) !== "set") return pathOf(syntax, holder) === "console";
+  while (holder && pathOf(syntax, holder) !== path) holder = holder.object;
+  return Boolean(holder);
+}
+
+/** Returns the flags of one mention, with the accesses and calls that follow it. @param {Home} home @param {Node} start @param {string} path */
+function useOf(home, start, path) {
+  let node = outer(start);
+  /** @type {string[]} */
+  const methods = [];
+  while (node.role === "object" || (node.role === "callee" && node.parent.type === "CallExpression")) {
+    if (node.role === "callee") methods.push(calleeOf(node.parent));
+    node = outer(node.parent);
   }
+  const { parent, role } = node;
+  const isTarget =
+    (role === "left" && parent.type === "AssignmentExpression") || /^(\+\+|--|delete)$/.test(parent.operator ?? "");
+  const isDropped = isUnused(isTarget ? parent : node);
+  const isRead = isDropped
+    ? !methods.every((name) => WRITING_METHODS.has(name))
+    : !(methods.every((name) => name === "get") && staysOutOfPlay(home, node, path));
+  const isReturned = role === "body" || parent.type === "ReturnStatement";
+  const isAwaited =
+    parent.type === "AwaitExpression" ||
+    methods.some((name) => name === "then" || name === "catch") ||
+    (isReturned && methods.length > 0 && enclosing(node, isFunction)?.async);
+  return (
+    (isRead ? USE.READS : 0) |
+    (isRead && !isDropped && !isAwaited ? USE.READS_AT_ONCE : 0) |
+    (home.syntax.assigned.has(start) || (isTarget && node === outer(start)) ? USE.ASSIGNS : 0) |
+    (methods.length > 0 ? USE.CALLS : 0)
+  );
 }
 
 /** Returns the name of the module variable or static field that a node is, if any. @param {Home} home @param {Node} node @param {GameCode} game */
@@ -81,131 +97,53 @@ function variableAt(home, node, game) {
   if (key !== undefined && !holder?.isModule && !isStatic) return undefined;
   const found = home.resolve(node);
   if (!found) return isStatic ? `${holder.name}.${key}` : undefined;
-  return found.isModule || typeof found.value === "function" ? undefined : found.name;
+  const isCode = typeof found.value === "function" && !home.syntax.assigned.has(node);
+  return found.isModule || isCode ? undefined : found.name;
 }
 
-/** @param {Home} home @param {GameCode} game @returns {FunctionUses} */
-function collectUses(home, game) {
-  const { syntax } = home;
-  const [keys, destructured] = [new Set(), new Set()];
-  /** @type {FunctionUses["variables"]} */
-  const variables = [];
-  for (const node of syntax.nodes.slice(1)) {
-    if (node.type === "MemberExpression" && keyOf(node) !== undefined) keys.add(keyOf(node));
-    if (node.parent.type === "ObjectPattern") destructured.add(String(keyOf(node)));
-    const name = variableAt(home, node, game);
-    const path = name && pathOf(syntax, node);
-    if (!name || !path) continue;
-    if (variables.at(-1)?.[0] !== path) {
-      const words = syntax.within(node).flatMap((one) => (one.type === "Identifier" ? [one.name] : []));
-      variables.push([path, name, words, []]);
+/** Returns whether a node may reach a static field in a way that `variableAt` cannot follow. @param {Node} node */
+function hidesStatic(node) {
+  if (node.type === "MemberExpression") return keyOf(node) === "constructor" && node.role === "object";
+  if (node.type === "ThisExpression") return Boolean(enclosing(node, (outside) => outside.static));
+  return Boolean(node.static && keyOf(node)?.startsWith("#"));
+}
+
+/** Returns the variables that one function mentions. @param {Home} home @param {GameCode} game */
+const usesOf = (home, game) =>
+  remember(`uses ${game.keyOf(home)}`, () => {
+    /** @type {Map<string, [path: string, name: string, uses: number]>} */
+    const found = new Map();
+    for (const node of home.syntax.nodes.slice(1)) {
+      const name = variableAt(home, node, game);
+      const path = name && pathOf(home.syntax, node);
+      if (name && path) found.set(path, [path, name, (found.get(path)?.[2] ?? 0) | useOf(home, node, path)]);
     }
-    variables[variables.length - 1][3].push(packMention(home, node));
-  }
-  const isRecorder = variables.length > 0 && onlyRecords(home, game);
-  return { keys: [...keys], destructured: [...destructured], variables, onlyRecords: isRecorder };
-}
+    return { mentions: [...found.values()], hidesStatics: home.syntax.nodes.some(hidesStatic) };
+  });
 
-/** @param {Home} home @param {GameCode} game */
-const usesOf = (home, game) => remember(`uses ${game.keyOf(home)}`, () => collectUses(home, game));
-
-/**
- * Stops counting the reads of the functions that only record, unless other code reads what they write.
- *
- * @param {Mention[][]} variables the uses of each variable
- * @param {Set<Home>} recorders
- */
-function ignoreRecorders(variables, recorders) {
-  for (let count = Infinity; recorders.size < count && recorders.size > 0; ) {
-    count = recorders.size;
-    for (const uses of variables.filter((all) => all.some(({ isRead, home }) => isRead && !recorders.has(home))))
-      for (const { home, isWrite } of uses) if (isWrite) recorders.delete(home);
-  }
-  for (const uses of recorders.size > 0 ? variables : [])
-    for (const use of uses) if (recorders.has(use.home)) use.isRead = false;
-}
-
-class ModuleVariables {
-  #game;
-  /** @type {Array<[Home, FunctionUses]>} */
-  #functions;
-  /** The uses of each property name. They are analyzed on demand, because module data has few of a game's names. @type {Map<string, Mention[] | undefined>} */
-  #fields = new Map();
-  /** @type {Set<unknown> | undefined} */
-  #keys;
-
-  /** @param {GameCode} game */
-  constructor(game) {
-    this.#game = game;
-    this.#functions = game.homes.map((home) => [home, usesOf(home, game)]);
-  }
-
-  /** Returns the module variables and static fields. */
-  all() {
-    /** @type {Map<unknown, Variable>} */
-    const all = new Map();
-    for (const [home, { variables }] of this.#functions) {
-      for (const [path, name, words, mentions] of variables) {
-        const first = home.lookUp(path)?.value;
-        const place = path.includes("\n") ? "" : home.script.url;
-        const identity = typeof first === "object" && first ? first : `${name} in ${place}`;
-        if (!all.has(identity)) all.set(identity, { name, first, home, path: words, uses: [] });
-        for (const packed of mentions) all.get(identity)?.uses.push(new Mention(home, packed));
-      }
+/** @param {GameCode} game @returns {Variable[]} */
+function variablesOf(game) {
+  /** The variables by the scope or class that has them. @type {Map<unknown, Map<string, Variable>>} */
+  const owners = new Map();
+  /** @type {Variable[]} */
+  const classes = [];
+  for (const home of game.homes) {
+    const { mentions, hidesStatics } = usesOf(home, game);
+    // A compiler may also hide a static field, in a weak map.
+    if (hidesStatics || home.tables.some((table) => table.has(home.code)))
+      classes.push({ name: home.name, first: home.code, uses: USE.READS | USE.READS_AT_ONCE, path: [] });
+    for (const [text, name, uses] of mentions) {
+      const path = text.split("\n");
+      const owner = path.length > 1 ? home.lookUp(path.slice(0, -1).join("\n"))?.value : scopeWith(home.scopes, text);
+      const own = owners.get(owner) ?? new Map();
+      const key = path[path.length - 1];
+      if (!own.has(key)) own.set(key, { name, first: home.lookUp(text)?.value, uses, home, path });
+      // The calls of a function are not among the mentions.
+      own.get(key).uses |= uses | (typeof own.get(key).first === "function" ? USE.READS : 0);
+      owners.set(owner, own);
     }
-    const recorders = new Set(this.#functions.flatMap(([home, uses]) => (uses.onlyRecords ? [home] : [])));
-    ignoreRecorders(
-      Array.from(all.values(), ({ uses }) => uses),
-      recorders,
-    );
-    return [...all.values()];
   }
-
-  /** Returns whether the code mentions a property name. @param {unknown} name */
-  hasField(name) {
-    return (this.#keys ??= new Set(this.#functions.flatMap(([, { keys }]) => keys))).has(name);
-  }
-
-  /** Returns the uses of a property name on any object, or undefined if it has none. @param {string} name */
-  field(name) {
-    if (!this.hasField(name) || this.#fields.has(name)) return this.#fields.get(name);
-    const isUse = (/** @type {Node} */ node) => node.type === "MemberExpression" && keyOf(node) === name;
-    const uses = this.#functions.flatMap(([home, { keys }]) => {
-      if (!keys.includes(name)) return [];
-      const find = () => home.syntax.nodes.filter(isUse).map((node) => packMention(home, node));
-      return remember(`field ${home.source.digest} ${name}`, find).map((packed) => new Mention(home, packed));
-    });
-    this.#fields.set(name, uses);
-    return uses;
-  }
-
-  /** Classifies a variable or field from all its uses, as `purposeOf` of `variable-uses.cjs` does. @param {Mention[]} mentions */
-  purposeOf(mentions) {
-    const homes = [...new Set(mentions.map(({ home }) => home))];
-    const inputs = mentions.map(({ home, node, isRead }) => [homes.indexOf(home), node, isRead]);
-    const key = digestOf(JSON.stringify([homes.map((home) => this.#game.keyOf(home)), inputs]));
-    return remember(`purpose ${key}`, () => {
-      const uses = mentions.map(({ home, node, isRead }) => ({ ...useOf(home, home.syntax.nodes[node]), isRead }));
-      return purposeOf(uses, this.#game);
-    });
-  }
-
-  /**
-   * Returns whether other code only writes to the instances of a class: it uses no result of their methods, and reads
-   * none of their fields.
-   *
-   * @param {Home} home that of the class
-   * @param {string[]} members the names of its fields and methods
-   */
-  isWriteOnly(home, members) {
-    const isReadOutside = (/** @type {Mention} */ use) => use.home !== home && !use.isOwn && (use.isRead || use.field);
-    const isMember = (/** @type {string} */ name) => members.includes(name);
-    return (
-      remember(`spares ${home.source.digest}`, () => sparesArguments(home)) &&
-      !members.some((name) => this.field(name)?.some(isReadOutside)) &&
-      !this.#functions.some(([other, { destructured }]) => other !== home && destructured.some(isMember))
-    );
-  }
+  return [...[...owners.values()].flatMap((own) => [...own.values()]), ...classes];
 }
 
-module.exports = { Mention, ModuleVariables, usesOf };
+module.exports = { USE, usesOf, variablesOf };

@@ -361,4 +361,4 @@ class Program {
   }
 }
 
-module.exports = { ID_FIELD, Program };
+module.exports = { Program };

@@ -45,6 +45,9 @@ function kindOf(value) {
   return isRecord(value) ? "record" : "class instance";
 }
 
+/** @param {unknown} value */
+const isCollection = (value) => ["array", "Map", "Set"].includes(kindOf(value));
+
 /** Like `kindOf` for a saved value, which is still a record if its prototype is data. @param {any} value */
 function savedKindOf(value) {
   const kind = kindOf(value);
@@ -66,4 +69,4 @@ function isStartOf(list, names, count) {
   return true;
 }
 
-module.exports = { dataOf, entriesOf, hasIdentity, isRecord, isStartOf, kindOf, listAt, savedKindOf };
+module.exports = { dataOf, entriesOf, hasIdentity, isCollection, isRecord, isStartOf, kindOf, listAt, savedKindOf };

@@ -30,6 +30,7 @@ const ROW_BYTES = 16;
 const SPARE_VALUES = 50_000;
 const SPARE_LIST_MAX = 500;
 const PATH_MAX = 12;
+const OBSTACLES_MAX = 10;
 /** The number of elements in a `Row` before the field values. */
 const HEAD = 4;
 const LEAVE_OUT =
@@ -113,9 +114,9 @@ class Writer {
   functions = [];
   /** The unmodified module-level data that is saved by name, each with the key that holds it. @type {Array<[any, unknown]>} */
   constants = [];
-  /** The first thing that cannot move, with its path and a remedy. @type {string | undefined} */
-  obstacle;
-  /** Whether `obstacle` is a promise that may still be fulfilled. */
+  /** What cannot move, each with its path and a remedy. Like things have one entry. @type {Map<string, string>} */
+  obstacles = new Map();
+  /** Whether the first obstacle is a promise that may still be fulfilled. */
   isObstaclePending = false;
   /** Whether the check of `checkAbove` has refused the graph. */
   isTooLarge = false;
@@ -187,7 +188,8 @@ class Writer {
     for (const [holder] of program.idFields.values()) this.nameOf(holder);
     const code = { ...this.#editions[0].edition, whole: this.#editions[1]?.edition ?? {} };
     this.#graph = { release: program.digest, code, ids, classes: [], layouts: [], rows: [], roots: [] };
-    if (program.unreadable) this.obstacle = `the room ${program.unreadable}. Give it onCacheRoom and onRestoreRoom`;
+    if (program.unreadable)
+      this.obstacles.set("code", `the room ${program.unreadable}. Give it onCacheRoom and onRestoreRoom`);
     for (const [name, value] of host.anchors) if (hasIdentity(value)) this.#references.set(value, ["anchor", name]);
   }
 
@@ -220,7 +222,7 @@ class Writer {
       this.#bytesLeft = Infinity;
       const obstacle = this.#check();
       this.isTooLarge = obstacle !== undefined;
-      this.obstacle ??= obstacle;
+      if (obstacle) this.obstacles.set("size", obstacle);
     }
     return !this.isTooLarge || (this.#isFirst && count <= SPARE_LIST_MAX && (this.#spareValues -= count) > 0);
   }
@@ -277,7 +279,7 @@ class Writer {
     } catch (error) {
       this.#refuseUnreadable(error);
     }
-    const goesOn = this.admits(1) && (!this.obstacle || this.#isFirst);
+    const goesOn = this.admits(1) && !(this.#table && this.obstacles.size > 0);
     if (this.#table && this.#later.length === waiting) {
       if (goesOn) this.#table.set(this.#at, this.#parts, length);
     } else {
@@ -316,7 +318,7 @@ class Writer {
     } catch (error) {
       this.#refuseUnreadable(error);
     }
-    return this.admits(1) && !this.obstacle;
+    return this.admits(1) && this.obstacles.size === 0;
   }
 
   /** @param {any} error */
@@ -655,7 +657,15 @@ class Writer {
 
   /** Notes that the current object cannot move. @param {string} why @returns {undefined} */
   refuse(why, remedy = LEAVE_OUT) {
-    this.obstacle ??= `${this.#path()} ${why}. ${remedy}`;
+    if (this.obstacles.size >= OBSTACLES_MAX || (this.isTooLarge && this.obstacles.size > 0)) return;
+    const text = `${this.#path()} ${why}. ${remedy}`;
+    const kind = text.replace(/\d+/g, "");
+    if (!this.obstacles.has(kind)) this.obstacles.set(kind, text);
+  }
+
+  /** The first of `obstacles`. @returns {string | undefined} */
+  get obstacle() {
+    return this.obstacles.values().next().value;
   }
 
   /** Returns the number of an object's row after `encode`. @param {object} value */

@@ -1,0 +1,306 @@
+// Finds the changes to a game's module-level data that a move would lose, by comparing it with a copy from before play.
+//
+// A change is lost if the room's code reads the data, or if it has given the process a way to call the room. Three kinds
+// of change reach the next process, and so are no loss: an entry under the id of a room or a player, an id counter in a
+// field that has only risen, and a room or callback that `onCreate` has registered, because it does so again.
+//
+// Invariant: no game code runs here.
+"use strict";
+
+const { EventEmitter } = require("node:events");
+const { types } = require("node:util");
+const { hiddenOf, scopeWith, scopesOf } = require("../../internals/node/inspector.cjs");
+const { libraryOf } = require("../reflect/home.cjs");
+const { isService } = require("../reflect/services.cjs");
+const { textOf } = require("../reflect/source.cjs");
+const { entriesOf, isCollection, isRecord, kindOf } = require("../reflect/values.cjs");
+const { USE } = require("./module-variables.cjs");
+const { Registrations } = require("./registrations.cjs");
+const { ShallowCopy, isBinary } = require("./shallow-copy.cjs");
+
+const OBJECTS_MAX = 300_000;
+/** The pause between two comparisons, as a multiple of their duration. A room that is about to move always compares. */
+const REST_FACTOR = 100;
+/** Variables with more values than this have their own pauses, so that they do not delay the others. */
+const SMALL_VALUES_MAX = 2_000;
+/** The listeners of an emitter move as tasks of their rooms. */
+const OF_EMITTER = ["_events", "_eventsCount"];
+const STATIC_PRIVATE = /(?<=\bstatic\s+)#[\w$]+/g;
+
+/** @typedef {import("./module-variables.cjs").Variable} Variable */
+/** @typedef {{ variable: string, path: string, remedy: keyof typeof REMEDIES }} Loss */
+/**
+ * An object under a module variable.
+ *
+ * @typedef {object} Place
+ * @property {ShallowCopy} copy
+ * @property {string} variable
+ * @property {string} path
+ * @property {boolean} isRead
+ * @property {boolean} isInLibrary
+ */
+/** What is compared at one time. @typedef {{ variables: Variable[], places: Place[], losses: Loss[], nextAt: number }} Batch */
+
+const REMEDIES = {
+  number: "Keep such a number in a field of the room",
+  collection: "Keep such entries in a field of the room, or in a map under the id of the room or of a player",
+  object: "Give each room its own object, as with structuredClone, or set it up before the server listens",
+  link: "Register the room or its callback in onCreate, or use the room's clock",
+  size: "That is more data than quorate compares. If play changes it, keep it in the room",
+};
+
+/** @param {string} path @param {object} holder @param {unknown} key */
+const pathTo = (path, holder, key) =>
+  typeof key !== "string" || types.isMap(holder) || /^\d/.test(key) ? `${path}[…]` : `${path}.${key}`;
+
+/**
+ * Returns whose data a value is, or undefined if it is none. Connections, loggers and the objects of Node.js are not.
+ *
+ * @param {any} value
+ * @param {import("./program.cjs").Program} program
+ */
+function ownerOf(value, program) {
+  if (typeof value !== "object" || value === null || types.isProxy(value)) return undefined;
+  if (program.isClosed(value) || program.isRoomData(value) || types.isModuleNamespaceObject(value)) return undefined;
+  if (kindOf(value) !== "class instance" || isBinary(value)) return "game";
+  const Class = Object.getPrototypeOf(value).constructor;
+  const library = typeof Class === "function" ? libraryOf(Class) : undefined;
+  if (library?.name === "node" || isService(value, () => true)) return undefined;
+  return library ? "library" : "game";
+}
+
+/** Returns the present value of each variable. One call of the inspector serves a whole module. @param {Variable[]} variables */
+function valuesOf(variables) {
+  /** @type {Map<unknown, any>} */
+  const scopes = new Map();
+  return variables.map(({ home, path: [name, ...keys], first }) => {
+    const scope = home && scopeWith(home.scopes, name);
+    if (!home) return first;
+    if (scope && keys.length === 0 && !scopes.has(scope))
+      scopes.set(scope, scopeWith(scopesOf(home.code).scopes, name));
+    const root = scope ? (scopes.get(scope) ?? scope).object[name] : home.code;
+    return keys.reduce((holder, key) => holder?.[key], root);
+  });
+}
+
+class ModuleChanges {
+  /** The value of each variable before play. @type {Map<Variable, any>} */
+  #before = new Map();
+  /** @type {Batch[]} */
+  #batches = [];
+  /** The places in which `onCreate` may register something. @type {Place[]} */
+  #lists = [];
+  /** @type {Loss[]} */
+  #tooLarge = [];
+  /** Every loss so far by its path. A map may be empty again for a while, but a refusal must still name it. @type {Map<string, Loss>} */
+  #known = new Map();
+  /** The variables whose value is a weak collection that the code reads. @type {Variable[]} */
+  #weak = [];
+  #hasBegun = false;
+
+  /** @param {import("./module-data.cjs").Outside} outside @param {Set<string>} leaveOut */
+  constructor(outside, leaveOut) {
+    this.outside = outside;
+    this.classes = outside.classes;
+    this.program = outside.program;
+    this.leaveOut = leaveOut;
+    this.registrations = new Registrations(outside.classes);
+    this.#copyAll();
+  }
+
+  /** @param {string} path */
+  #isLeftOut(path) {
+    for (const name of this.leaveOut)
+      if (path.startsWith(name) && /^($|[.[])/.test(path.slice(name.length))) return true;
+    return false;
+  }
+
+  #copyAll() {
+    const { variables } = this.outside;
+    // Another module may read a variable under another name, but it has seen the same value there.
+    const assigned = new Set(variables.flatMap(({ uses, first }) => (uses & USE.ASSIGNS ? [first] : [])));
+    const changing = variables.filter(({ path, first }) => path.length > 1 || assigned.has(first));
+    this.#before = new Map(valuesOf(changing).map((value, at) => [changing[at], value]));
+    const kept = changing.filter(({ name }) => !this.#isLeftOut(name));
+    const [small, large] = [kept, []].map(
+      (own) => /** @type {Batch} */ ({ variables: own, places: [], losses: [], nextAt: 0 }),
+    );
+    [this.#batches, this.#lists, this.#tooLarge, this.#weak] = [[small, large], [], [], []];
+    const seen = new Set();
+    // An object that several variables lead to counts for the one that the code uses most.
+    const rankOf = (/** @type {Variable} */ { uses }) =>
+      [USE.CALLS, USE.READS, USE.READS_AT_ONCE].findLastIndex((use) => uses & use);
+    for (const variable of [...variables].sort((one, other) => rankOf(other) - rankOf(one))) {
+      const places = this.#copy(variable, seen, OBJECTS_MAX - small.places.length - large.places.length);
+      const size = places.reduce((sum, { copy }) => sum + 1 + copy.values.length, 0);
+      for (const place of places) (size > SMALL_VALUES_MAX ? large : small).places.push(place);
+    }
+  }
+
+  /** Copies the objects under a variable. @param {Variable} variable @param {Set<unknown>} seen @param {number} countMax */
+  #copy(variable, seen, countMax) {
+    const { name, uses } = variable;
+    const root = this.#before.has(variable) ? this.#before.get(variable) : variable.first;
+    if ((types.isWeakMap(root) || types.isWeakSet(root)) && uses & USE.READS && !this.#isLeftOut(name))
+      this.#weak.push(variable);
+    /** @type {Place[]} */
+    const places = [];
+    const queue = [{ object: root, path: name, isRead: Boolean(uses & USE.READS), isInLibrary: false }];
+    for (const { object, path, ...holder } of queue) {
+      const isClass = variable.path.length === 0 && typeof object === "function";
+      const owner = !seen.has(object) && (isClass ? "game" : ownerOf(object, this.program));
+      if (!owner) continue;
+      seen.add(object);
+      const isInLibrary = holder.isInLibrary || owner === "library";
+      if (isInLibrary && !(uses & USE.READS_AT_ONCE)) continue;
+      const copy = new ShallowCopy(object, this.#readerOf(object));
+      const hasMethods = kindOf(object) === "class instance" || copy.values.some((part) => typeof part === "function");
+      const isRead = holder.isRead || Boolean(uses & USE.CALLS && hasMethods);
+      const place = { copy, variable: name, path, isRead, isInLibrary };
+      if (!this.#isLeftOut(path) && places.push(place) > countMax) {
+        this.#tooLarge.push({ variable: name, path: name, remedy: "size" });
+        return [];
+      }
+      if (places.at(-1) === place && (object === root || copy.values.length === 0)) this.#lists.push(place);
+      copy.values.forEach((part, at) => {
+        if (typeof part === "object" && part !== null && !this.outside.isEntryOfRoom(object, copy.keyAt(at)))
+          queue.push({ object: part, path: pathTo(path, object, copy.keyAt(at)), isRead, isInLibrary });
+      });
+    }
+    return places;
+  }
+
+  /** Returns the function that lists an object's data, if that is more than its entries. @param {any} object */
+  #readerOf(object) {
+    if (types.isDate(object))
+      return () => /** @type {Array<[any, any]>} */ ([[0, Date.prototype.getTime.call(object)]]);
+    if (typeof object === "function") return () => this.#staticsOf(object);
+    if (isCollection(object) || isBinary(object)) return undefined;
+    const info = isRecord(object) ? undefined : this.classes.infoOf(object);
+    const isEmitter = object instanceof EventEmitter;
+    const symbols = isEmitter ? [] : Object.getOwnPropertySymbols(object);
+    if (!isEmitter && symbols.length === 0 && !info?.privateFields.length && !info?.tables.length) return undefined;
+    return () =>
+      /** @type {Array<[any, any]>} */ ([
+        ...entriesOf(object).filter(([key]) => !(isEmitter && OF_EMITTER.includes(key))),
+        ...symbols.map((key) => [String(key), Object.getOwnPropertyDescriptor(object, key)?.value]),
+        ...(info ? this.classes.hiddenFields(object, info) : []),
+      ]);
+  }
+
+  /** Returns the static fields of a class, also the private ones. @param {Function} Class @returns {Array<[any, any]>} */
+  #staticsOf(Class) {
+    const names = textOf(Class).match(STATIC_PRIVATE);
+    // A compiler keeps private fields in weak maps.
+    const tables = this.program.homes.get(Class)?.tables.filter(types.isWeakMap) ?? [];
+    return [
+      ...entriesOf(Class),
+      ...Object.entries(names ? hiddenOf(Class, names) : {}),
+      ...tables.map((table) => /** @type {[any, any]} */ ([this.program.names.get(table), table.get(Class)])),
+    ];
+  }
+
+  /**
+   * Must be called before and after each `onCreate`. The data as the first room finds it is what the game starts with.
+   *
+   * @param {boolean} isAfter
+   */
+  noteCreation(isAfter) {
+    if (!this.#hasBegun && this.#batches.some((batch) => this.#compare(batch).length > 0)) this.#copyAll();
+    this.#hasBegun = true;
+    for (const { copy } of this.#lists)
+      if (!copy.isCurrent) for (const { after } of copy.changes()) this.registrations.note(after, isAfter);
+  }
+
+  /** Returns the remedy if a move would lose a change. @param {boolean} isRead @param {{ before: any, after: any }} change @returns {Loss["remedy"] | undefined} */
+  #judge(isRead, { before, after }) {
+    const { registrations } = this;
+    if (registrations.isByOnCreate(after) || (after === undefined && registrations.isLink(before))) return undefined;
+    // The process opens its own connections when it needs them.
+    if (
+      kindOf(after) === "class instance" &&
+      !types.isProxy(after) &&
+      !this.program.isRoomData(after) &&
+      !ownerOf(after, this.program)
+    )
+      return undefined;
+    if (registrations.leadsToRoom(after)) return "link";
+    if (!isRead) return undefined;
+    return typeof after === "number" ? "number" : "object";
+  }
+
+  /** @param {Place} place @returns {Loss | undefined} */
+  #lossIn({ copy, variable, path: holderPath, isRead, isInLibrary }) {
+    const { object } = copy;
+    const changes = copy.changes();
+    const isCarried = (/** @type {typeof changes[0]} */ { key, before, after }) =>
+      this.outside.isEntryOfRoom(object, key) || (this.outside.isIdCounter(object, key) && after >= before);
+    // From here on, a lower id counts as a change.
+    if (changes.every(isCarried) && !isCollection(object)) return void copy.update();
+    for (const change of changes) {
+      // A library fills fields when it first needs them, and does so again in the next process.
+      if (isCarried(change) || (isInLibrary && !isCollection(object) && typeof change.before !== "number")) continue;
+      const path = pathTo(holderPath, object, change.key);
+      const remedy = this.#isLeftOut(path) ? undefined : this.#judge(isRead, change);
+      if (remedy) return { variable, path, remedy: remedy !== "link" && isCollection(object) ? "collection" : remedy };
+    }
+    return undefined;
+  }
+
+  /** @param {Batch} batch @returns {Loss[]} */
+  #compare({ variables, places }) {
+    /** @type {Loss[]} */
+    const losses = [];
+    for (const [at, after] of valuesOf(variables).entries()) {
+      const { name, uses, path, home } = variables[at];
+      const before = this.#before.get(variables[at]);
+      if (Object.is(before, after)) continue;
+      const holder = path.length > 1 && home?.lookUp(path.slice(0, -1).join("\n"))?.value;
+      if (this.outside.isIdCounter(holder, path.at(-1)) && after > before) {
+        this.#before.set(variables[at], after);
+        continue;
+      }
+      const remedy = this.#judge(Boolean(uses & (USE.READS | USE.CALLS)), { before, after });
+      if (remedy) losses.push({ variable: name, path: name, remedy });
+    }
+    for (const place of places) {
+      const loss = place.copy.isCurrent ? undefined : this.#lossIn(place);
+      if (loss) losses.push(loss);
+    }
+    return losses;
+  }
+
+  /**
+   * Returns the text of a refusal if a move would lose data. It names all the causes.
+   *
+   * @param {any[]} objects all objects in the room's save
+   * @param {boolean} isFinal whether the room is about to move
+   */
+  obstacle(objects, isFinal) {
+    for (const batch of this.#batches) {
+      const begin = performance.now();
+      if (!isFinal && begin < batch.nextAt) continue;
+      batch.losses = this.#compare(batch);
+      batch.nextAt = begin + (REST_FACTOR + 1) * (performance.now() - begin);
+    }
+    const losses = [...this.#batches.flatMap((batch) => batch.losses), ...this.#tooLarge];
+    for (const { name, first } of this.#weak)
+      if (objects.some((one) => first.has(one) && !this.classes.infoOf(one).tables.includes(first)))
+        losses.push({ variable: name, path: name, remedy: "collection" });
+    if (losses.length === 0) return undefined;
+    for (const loss of losses) if (!this.#known.has(loss.variable)) this.#known.set(loss.variable, loss);
+    return describe([...this.#known.values()]);
+  }
+}
+
+/** @param {Loss[]} losses */
+function describe(losses) {
+  const groups = Object.entries(REMEDIES).flatMap(([kind, text]) => {
+    const paths = losses.filter(({ remedy }) => remedy === kind).map(({ path }) => path);
+    return paths.length > 0 ? [`${paths.join(", ")}. ${text}`] : [];
+  });
+  const names = losses.map(({ variable }) => `'${variable}'`).join(", ");
+  return `the next process would not have this data of modules, which has changed: ${groups.join(". And ")}. Only if a match is right without the changes, as with a cache, accept their loss: name ${names} in 'leaveOut'`;
+}
+
+module.exports = { ModuleChanges, ownerOf };
