@@ -26,6 +26,8 @@ for (const [cause, begin] of Object.entries(CAUSES)) {
       return voters.join() === node.id;
     });
     assert.equal(await old.call("node.incr", "n"), 1);
+    // A signal during the hand-over would abort it, and the other process may learn of its end first.
+    await old.call("node.drain");
     // An early signal counts as a duplicate of the first.
     await until("a signal ends it", () => !old.child.kill("SIGTERM"));
     assert.equal(await old.ended, "SIGTERM");
