@@ -22,7 +22,7 @@ const LATER = "later";
 /** @typedef {import("../../internals/colyseus/core.cjs").Client} Client */
 /** @typedef {import("../room/match.cjs").Match} Match */
 
-/** @type {WeakMap<object, { keepsSeats: boolean, unlocks: boolean, sendsMessages: boolean, sendsAfterPatch: boolean }>} */
+/** @type {WeakMap<object, { keepsSeats: boolean, unlocks: boolean, sendsAfterPatch: boolean }>} */
 const habits = new WeakMap();
 
 /** Returns whether source text has `word` outside its comments. @param {string} text @param {string} word */
@@ -47,7 +47,6 @@ function habitsOf({ plan, internals, contents }) {
   known = {
     keepsSeats: calls("allowReconnection"),
     unlocks: calls("unlock") || calls("setMatchmaking"),
-    sendsMessages: ["send", "sendBytes", "broadcast", "broadcastBytes"].some(calls),
     sendsAfterPatch: calls("afterNextPatch"),
   };
   habits.set(program, known);

@@ -22,7 +22,7 @@ const { Writer } = require("../../graph/serialize/writer.cjs");
 const { Misfit, migrate, refuseMisfit } = require("./migration.cjs");
 const { outlineOf } = require("./legacy-outline.cjs");
 const { SchemaChanges } = require("../state/schema-changes.cjs");
-const { findStale, hashesOf } = require("./stale-data.cjs");
+const { findStale, hashesOf, withoutVarying } = require("./stale-data.cjs");
 const { Task, cancelTask, taskOf } = require("../tasks/tasks.cjs");
 const { warnOnce } = require("../../warnings.cjs");
 
@@ -276,7 +276,7 @@ class Contents {
       this.#updateAnchors();
     }
     this.moduleChanges?.noteCreation(true);
-    const hashes = first.writer.isTooLarge ? new Map() : this.#hashData();
+    const hashes = first.writer.isTooLarge ? new Map() : withoutVarying(this.#hashData(), classes);
     this.#firsts = [...hashes.values()];
     // The restore replaces what was measured.
     if (saved) this.match.size.reset();
@@ -305,10 +305,11 @@ class Contents {
 
   /** Warns of saved data that hides what `onCreate` makes now. @param {string[] | undefined} firsts those of the save */
   #reportStale(firsts = []) {
-    const { paths, unchanged } = findStale(firsts, this.#hashes, () => this.#hashData(), this.classes);
+    const { paths, unchanged } = findStale(firsts, this.#hashes, () => this.#hashData());
     this.#firsts = unchanged;
     this.#hashes = new Map();
-    if (paths.length === 0) return;
+    // The same release makes other data mostly by chance, but a singleton would keep old data for good.
+    if (paths.length === 0 || !(this.isOtherRelease || this.match.plan.isSingleton)) return;
     const more = paths.length > STALE_SHOWN_MAX ? ` and ${paths.length - STALE_SHOWN_MAX} more` : "";
     warnOnce(
       "QUORATE_STALE_ROOM_DATA",

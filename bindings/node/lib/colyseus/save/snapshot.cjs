@@ -7,7 +7,6 @@
 const { deserialize } = require("node:v8");
 const { ADVICE } = require("../../process/bundle.cjs");
 const { IS_BUNDLED } = require("../../location.cjs");
-const { READS_CLOCK } = require("../tasks/clocks.cjs");
 const { refuseMisfit } = require("./migration.cjs");
 const { Obstacle } = require("./obstacle.cjs");
 const { fittingReservations, prepare, prepareAndPack } = require("./plain-parts.cjs");
@@ -280,10 +279,10 @@ async function restore(match, saved, idleMs) {
   const tickedAt = saved.tickedAt ?? saved.clocks?.at;
   if (tickedAt && internals.sendsTime(room)) room.clock.currentTime = tickedAt + idleMs;
   match.activity.clocks.restore(saved.clocks, idleMs, contents?.graph.classes);
-  if (!saved.clocks && match.contents.classes.program.gameHomes.some(({ text }) => READS_CLOCK.test(text)))
+  if (!saved.clocks)
     warnOnce(
       "QUORATE_OLD_SAVE",
-      `rooms '${saved.name}' come from quorate 0.5 or older. Times from performance.now(), hrtime() or uptime() that they have stored are wrong after this move`,
+      `rooms '${saved.name}' come from quorate 0.5 or older. If they have stored times from performance.now(), hrtime() or uptime(), those are wrong after this move`,
     );
   await room.setMatchmaking({ locked: false, maxClients: Infinity });
   if (contents || !match.hasHooks) match.contents.noteOrigin(contents);

@@ -1,6 +1,7 @@
 // Finds data that `onCreate` has made and play has never changed, but that `onCreate` makes differently in the process
 // that restores the room. That may be a correction, which the saved value hides. It may also be a shuffled deck or the
-// answer of a database, on which the match relies. Nothing proves which, so the saved value stays and is reported.
+// answer of a database, on which the match relies. Nothing proves which, so the saved value stays. It is reported,
+// unless it has been seen to differ between two rooms of one process.
 //
 // Invariant: a save has only hashes of the data, at most `PATHS_MAX` of them.
 "use strict";
@@ -8,7 +9,6 @@
 const { types } = require("node:util");
 const { partsOf } = require("../../graph/serialize/compare.cjs");
 const { hash } = require("../../graph/analyze/identity.cjs");
-const { Randomness } = require("../../graph/analyze/randomness.cjs");
 const { digestOf } = require("../../graph/reflect/source.cjs");
 const { hasIdentity } = require("../../graph/reflect/values.cjs");
 const { isTimerNumber } = require("../tasks/timer-ids.cjs");
@@ -77,13 +77,23 @@ function hashesOf({ classes, host, origin }, roots) {
   return hashes;
 }
 
-/** @type {WeakMap<object, Randomness>} */
-const analyses = new WeakMap();
+/** For each room type, the hash at each path, or null if that has varied. @type {WeakMap<object, Map<string, string | null>>} */
+const usualHashes = new WeakMap();
 
-/** @param {string} path @param {Side["classes"]} classes */
-function isRandom(path, classes) {
-  if (!analyses.has(classes)) analyses.set(classes, new Randomness(classes));
-  return analyses.get(classes)?.decides(path);
+/**
+ * Returns the hashes of a new room, without those that earlier rooms of this process have had differently.
+ *
+ * @param {Map<string, string>} hashes
+ * @param {Side["classes"]} classes
+ */
+function withoutVarying(hashes, classes) {
+  const usual = usualHashes.get(classes) ?? new Map();
+  usualHashes.set(classes, usual);
+  for (const [path, one] of hashes) {
+    if (usual.has(path)) usual.set(path, usual.get(path) === one ? one : null);
+    else if (usual.size < 2 * PATHS_MAX) usual.set(path, one);
+  }
+  return new Map([...hashes].filter(([path]) => usual.get(path) !== null));
 }
 
 /**
@@ -93,18 +103,14 @@ function isRandom(path, classes) {
  * @param {string[]} saved the hashes after the room's first `onCreate`
  * @param {Map<string, string>} own those after `onCreate` in this process
  * @param {() => Map<string, string>} restored computes those after the restore
- * @param {Side["classes"]} classes
  */
-function findStale(saved, own, restored, classes) {
+function findStale(saved, own, restored) {
   const firsts = new Set(saved);
   if ([...own.values()].every((one) => firsts.has(one))) return { paths: [], unchanged: saved };
   const unchanged = [...restored()].filter(([path, one]) => firsts.has(one) || own.get(path) === one);
   const stale = unchanged.filter(([path, one]) => (own.get(path) ?? one) !== one).map(([path]) => path);
   const isLeaf = (/** @type {string} */ path) => !stale.some((other) => other.startsWith(`${path}.`));
-  return {
-    paths: stale.filter((path) => isLeaf(path) && !isRandom(path, classes)),
-    unchanged: unchanged.map(([, one]) => one),
-  };
+  return { paths: stale.filter(isLeaf), unchanged: unchanged.map(([, one]) => one) };
 }
 
-module.exports = { findStale, hashesOf };
+module.exports = { findStale, hashesOf, withoutVarying };

@@ -203,4 +203,4 @@ function withClocks(readings, program, create) {
   }
 }
 
-module.exports = { Clocks, READS_CLOCK, readsClocks, withClocks };
+module.exports = { Clocks, readsClocks, withClocks };
