@@ -5,14 +5,11 @@
 // has never moved. Only the end of the process, by Node.js, Colyseus or a tracker, becomes the end of the room.
 "use strict";
 
-const { interceptEvents } = require("../../internals/node/process.cjs");
+const { interceptEvents, watchListenerCount } = require("../../internals/node/process.cjs");
 const { shutdown } = require("../../process/shutdown.cjs");
 const { outside, scopes } = require("./scopes.cjs");
-const { boundOf } = require("../../graph/serialize/functions.cjs");
-const { textOf } = require("../../graph/reflect/source.cjs");
 
 const EVENTS = ["uncaughtException", "uncaughtExceptionMonitor", "unhandledRejection"];
-const COUNTS_LISTENERS = /\.(listeners|listenerCount)\(/;
 /** How long an error is remembered. Colyseus may await the driver before it lets the error of a hook escape. */
 const REMEMBER_MS = 10_000;
 const REMEMBERED_MAX = 1_000;
@@ -74,27 +71,26 @@ function endsOnlyItsRoom(error) {
   return true;
 }
 
-/**
- * Returns whether the only listener is an error tracker, such as Sentry's or PM2's. Those count the listeners, and exit
- * if they are alone, as Node.js would without them.
- */
-function hasOnlyTracker() {
-  const [first, ...others] = process.listeners("uncaughtException");
-  return Boolean(first) && others.length === 0 && COUNTS_LISTENERS.test(textOf(boundOf(first)?.[0] ?? first));
-}
-
 /** @param {Activity} activity @param {unknown} error @param {() => boolean} tellListeners */
 function handleException(activity, error, tellListeners) {
   const outer = current;
   const heard = { error, isFatal: false };
   current = heard;
-  const noteFatal = () => (heard.isFatal = true);
-  if (hasOnlyTracker()) process.on("uncaughtException", noteFatal);
+  // An error tracker, such as Sentry's or PM2's, counts the listeners and exits if it is alone, as Node.js would without
+  // it. So a listener that counts is given company, and only the room ends.
+  const company = () => {};
+  const isAlone = process.listenerCount("uncaughtException") === 1;
+  const stopWatching = watchListenerCount("uncaughtException", () => {
+    if (!isAlone || heard.isFatal) return;
+    heard.isFatal = true;
+    process.on("uncaughtException", company);
+  });
   try {
     if (tellListeners() && !heard.isFatal) return;
   } finally {
     current = outer;
-    process.off("uncaughtException", noteFatal);
+    stopWatching();
+    process.off("uncaughtException", company);
   }
   shutdown.noteContained();
   activity.onError?.(error);

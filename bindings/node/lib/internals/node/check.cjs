@@ -6,6 +6,7 @@
 //                performance.now, timeOrigin, hrtime, uptime   continue a room's clocks after a move
 // process.cjs    process.emit                                  contain errors without counting as their handler
 //                process.kill, stopListeningIfSignal           leave before a fatal signal; ignore a duplicate
+//                process.listeners, listenerCount              see an error tracker, once a restored room has thrown
 //                process.moduleLoadList                        keep Node.js' own objects out of saves
 // sockets.cjs    a socket's _handle                            hand a player's socket to the addon
 //                process._getActiveHandles                     close the ports before a leave that blocks

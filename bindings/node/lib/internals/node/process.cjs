@@ -16,6 +16,22 @@ const interceptEvents = (handler) => intercept(process, "emit", handler);
 /** Intercepts the signals that this process sends. @param {Handler} handler */
 const interceptKill = (handler) => intercept(process, "kill", handler);
 
+/**
+ * Calls `notify` before any code learns how many listeners an event has. Returns the function that ends this.
+ *
+ * @param {string} event
+ * @param {() => void} notify
+ */
+function watchListenerCount(event, notify) {
+  const stops = ["listeners", "listenerCount"].map((method) =>
+    intercept(process, method, (words, ask) => {
+      if (words[0] === event) notify();
+      return ask(...words);
+    }),
+  );
+  return () => stops.forEach((stop) => stop());
+}
+
 /** Returns the hooks that restore a signal's default action when its last listener goes. @returns {any[]} */
 const signalHooks = () => events.listeners("removeListener").filter(({ name }) => name === "stopListeningIfSignal");
 
@@ -45,4 +61,5 @@ module.exports = {
   loadedModules,
   signalHooks,
   suspendSignalHooks,
+  watchListenerCount,
 };
