@@ -7,7 +7,7 @@
 const { EventEmitter } = require("node:events");
 const { isOutage, warnOfWrite } = require("./client/bookkeeping.cjs");
 const { QuorateError } = require("./error.cjs");
-const { BACKGROUND, PATIENT } = require("./handle.cjs");
+const { PATIENT } = require("./handle.cjs");
 const { Leaderboard } = require("./leaderboard.cjs");
 const { Lobby, LOBBY } = require("./lobby.cjs");
 const { LostMessages } = require("./matchmaking/lost-messages.cjs");
@@ -15,7 +15,7 @@ const { Calls } = require("./matchmaking/calls.cjs");
 const { Seating } = require("./matchmaking/seating.cjs");
 const { JoinInternals } = require("./internals/colyseus/joins.cjs");
 const { isCallListener, isJoinStep } = require("./internals/colyseus/ipc.cjs");
-const { isCalledByColyseus, isChoosingProcess, isUnlockOfJoin, lineInUse, loadColyseus, meetColyseus, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
+const { isCalledByColyseus, isChoosingProcess, lineInUse, loadColyseus, meetColyseus, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
 const { Phases } = require("./matchmaking/outage-retries.cjs");
 const { Ports } = require("./client/ports.cjs");
 const { checkReply } = require("./process/projects.cjs");
@@ -249,15 +249,13 @@ class ClusterPresence extends Leaderboard {
 
   async hincrbyex(key, field, value, expireInSeconds) {
     this.roomCounts.flush();
-    // Colyseus calls the new room next. That call does not depend on the unlock, so it need not wait for it.
-    const isUnlock = value === -1 && String(key).startsWith(JOIN_COUNTS) && isUnlockOfJoin();
     const commands = [
       ["HINCRBY", key, field, value],
       ["EXPIRE", key, expireInSeconds],
     ];
     // An array among the arguments is spread. Redis runs neither command if one then has a wrong number of them.
     if (commands[0].flat().length !== 4 || commands[1].flat().length < 3) throw new QuorateError("EXECABORT", "EXECABORT Transaction discarded because of previous errors.");
-    const written = this.handle.transaction(commands, isUnlock ? PATIENT | BACKGROUND : PATIENT);
+    const written = this.handle.transaction(commands, PATIENT);
     if (String(key).startsWith(JOIN_COUNTS)) this.handle.shared.admission.track(written);
     // Colyseus would not catch the error. Its next step fails too, and refuses the join.
     const [sum] = await written.catch((error) => (isOutage(error) && String(key).startsWith(JOIN_COUNTS) ? [] : Promise.reject(error)));

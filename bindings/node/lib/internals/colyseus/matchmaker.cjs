@@ -67,9 +67,6 @@ function matchmakerCallers() {
   return { sites, isWrapped };
 }
 
-/** @param {NodeJS.CallSite | undefined} site */
-const nameAt = (site) => site && (site.getFunctionName() ?? "");
-
 /**
  * Returns the place in Colyseus that is looking for the room of a join, if any. From 0.17 on, it shows that listing to
  * nobody, and does not read its `clients`. A game that calls `findOneRoomAvailable` itself may do so. Source:
@@ -77,9 +74,10 @@ const nameAt = (site) => site && (site.getFunctionName() ?? "");
  */
 function searchOfJoin() {
   const { sites, isWrapped } = matchmakerCallers();
-  const [caller, outer] = [nameAt(sites[0]), nameAt(sites[1])];
+  const caller = sites[0]?.getFunctionName();
   if (caller === "findOneRoomAvailable") return sites[1] && { site: sites[1], isWrapped };
-  const isOfJoin = caller === "joinById" || caller === "reconnect" || (caller === "" && outer === "fulfill");
+  // The only search in a nameless function is that of `joinOrCreate`, for the room that another join has created.
+  const isOfJoin = caller === "joinById" || caller === "reconnect" || caller === null;
   return isOfJoin ? { site: sites[0], isWrapped } : undefined;
 }
 
@@ -96,9 +94,6 @@ const isInJoinById = (callee) => framesBelow(callee).some((frame) => frame.getFu
 
 /** Returns whether `remoteRoomCall` has made the running call of `callee`. @param {Function} callee */
 const isRemoteRoomCall = (callee) => framesBelow(callee)[0]?.getFunctionName() === "remoteRoomCall";
-
-/** Returns whether Colyseus is releasing the lock of `joinOrCreate`. */
-const isUnlockOfJoin = () => nameAt(matchmakerCallers().sites[0]) === "fulfill";
 
 /** Returns the version of the package that a file belongs to. Some lines do not export their `package.json`. @param {string} file */
 function versionOf(file) {
@@ -300,7 +295,6 @@ module.exports = {
   isChoosingProcess,
   isInJoinById,
   isRemoteRoomCall,
-  isUnlockOfJoin,
   lineInUse,
   loadColyseus,
   meetColyseus,
