@@ -27,6 +27,34 @@ for (const [method, options] of [["joinById"], ["join"], ["joinOrCreate", { code
     assert.deepEqual(it.room.left, [1006]);
   });
 
+class Dealing extends Duel {
+  onJoin(client) {
+    client.send("hand", 1);
+  }
+}
+class Repeating extends Dealing {
+  onReconnect(client) {
+    this.onJoin(client);
+  }
+}
+
+/** A warning comes only once, so these come before all other crashes, and the one that warns is their last. */
+for (const [what, Game, options, count] of [
+  ["onReconnect", Repeating, {}, 0],
+  ["holdOutput", Dealing, { holdOutput: true }, 0],
+  ["holdOutput turned off", Dealing, { holdOutput: false }, 0],
+  ["neither", Dealing, {}, 1],
+]) {
+  const check = async (it) => {
+    const reports = [];
+    world.on("report", (_, text) => reports.push(text));
+    await it.crash();
+    await world.pass(10_000);
+    assert.equal(reports.filter((text) => /learned from messages/.test(text)).length, count);
+  };
+  scene(`a crash of a room with ${what} causes ${count} warnings about its messages`, Game, check, options);
+}
+
 scene("a held seat stays if the newcomer may go elsewhere", Duel, async (it) => {
   await it.cut();
   await it.enter("create", { code: "a" }).then(() => it.enter("join", { code: "a" }));
@@ -369,34 +397,6 @@ scene(
     assert.equal(saver.isUnrestorable, false);
   },
 );
-
-class Dealing extends Duel {
-  onJoin(client) {
-    client.send("hand", 1);
-  }
-}
-class Repeating extends Dealing {
-  onReconnect(client) {
-    this.onJoin(client);
-  }
-}
-
-/** The last case must be the one that warns, because a warning comes only once. */
-for (const [what, Game, options, count] of [
-  ["onReconnect", Repeating, {}, 0],
-  ["holdOutput", Dealing, { holdOutput: true }, 0],
-  ["holdOutput turned off", Dealing, { holdOutput: false }, 0],
-  ["neither", Dealing, {}, 1],
-]) {
-  const check = async (it) => {
-    const reports = [];
-    world.on("report", (_, text) => reports.push(text));
-    await it.crash();
-    await world.pass(10_000);
-    assert.equal(reports.filter((text) => /learned from messages/.test(text)).length, count);
-  };
-  scene(`a crash of a room with ${what} causes ${count} warnings about its messages`, Game, check, options);
-}
 
 scene("a state and its patches stay intact while they wait in a socket", Hall, async (it) => {
   const { room, stays } = it;

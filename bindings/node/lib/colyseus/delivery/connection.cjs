@@ -119,7 +119,6 @@ class Connection {
   #put(bytes, options, done) {
     const { ledger, delivery } = this;
     if (isMessage(bytes)) delivery.replay.noteMessage();
-    delivery.hasSent ||= isMessage(bytes);
     // A message with `afterNextPatch` goes past Colyseus' queue for a joining client.
     const queue = !this.isConfirmed && isMessage(bytes) && delivery.queueOf(this.sessionId);
     if (queue) {

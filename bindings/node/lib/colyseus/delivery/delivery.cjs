@@ -37,7 +37,6 @@ const HELLO_MS = 5_000;
  *   whether earlier ones are left out
  * @property {Array<[string, number]>} [uncounted]
  * @property {string[]} [setBack]
- * @property {boolean} [hasSent] missing up to quorate 0.7
  */
 
 /** What the URL of each reliable client's reconnection says. @type {WeakMap<object, { page: number, seen: number }>} */
@@ -52,8 +51,6 @@ class Delivery {
   hasChanged = false;
   /** Whether this copy of the room was restored after a crash. */
   isSetBack = false;
-  /** Whether the room has ever sent a message to a player. */
-  hasSent = false;
   /** The players who have not been back since a crash. @type {Set<string>} */
   #setBack = new Set();
   /** The players whose inputs a release without ledgers may have handled, each with the copy that found that. @type {Map<string, number>} */
@@ -172,13 +169,13 @@ class Delivery {
     ref.ping?.();
   }
 
-  /** Warns after a crash if a room has sent messages, but uses none of the ways to repeat or to hold them. */
+  /** Warns after a crash if a game uses none of the ways to repeat or to hold its messages. */
   #warnOfStaleMessages() {
     const { room, plan } = this.match;
-    if (plan.choosesOutput || this.#isExpected || room.onReconnect || !this.hasSent) return;
+    if (plan.choosesOutput || this.#isExpected || room.onReconnect) return;
     warnOnce(
       "QUORATE_MESSAGES_NOT_UNDONE",
-      `a crash has set a room '${room.roomName}' back. What its players have learned from messages, such as a hand or a prompt, may now be wrong, and the match may hang. Prevent that with the option 'holdOutput' of movable, or send it again in onReconnect`,
+      `a crash has set a room '${room.roomName}' back. If its players have learned from messages, as with a hand or a prompt, that may now be wrong, and the match may hang. Prevent that with the option 'holdOutput' of movable, or send it again in onReconnect`,
     );
   }
 
@@ -309,7 +306,6 @@ class Delivery {
     return {
       ...(this.#uncounted.size > 0 && { uncounted: [...this.#uncounted] }),
       ...(this.#setBack.size > 0 && { setBack: [...this.#setBack] }),
-      ...(this.hasSent && { hasSent: true }),
       ...(this.#isExpected && this.#saveMessages()),
     };
   }
@@ -366,8 +362,7 @@ class Delivery {
   /** Call this once the restored players have their queues. @param {import("../save/format.cjs").Saved} saved @param {number} idleMs */
   restore({ delivery, isPlanned }, idleMs) {
     const players = [...this.match.seats.all.keys()];
-    const { time = 0, ledgers = [], queues = [], uncounted, setBack, hasSent = false } = delivery ?? {};
-    this.hasSent = hasSent;
+    const { time = 0, ledgers = [], queues = [], uncounted, setBack } = delivery ?? {};
     this.#uncounted = new Map(delivery ? uncounted : players.map((sessionId) => [sessionId, this.#copy]));
     this.#setBack = new Set(isPlanned ? setBack : players);
     this.ledgers = new Map(ledgers.map(([sessionId, saved]) => [sessionId, new Ledger(saved, true)]));
