@@ -394,7 +394,7 @@ moves(
   `class Logger { child(bindings) { return Object.assign(Object.create(this), { bindings: () => bindings }); } info() {} warn() {} error() {} } const logger = new Logger()`,
   `play(id) { this.log ??= logger.child({ id }); } ask() { return this.log.bindings(); }`,
 );
-const lost = /data of modules, which has changed.*'leaveOut'/;
+const lost = /has changed, and belongs to a module.*'leaveOut'/;
 const outside = {
   "a typed array": [`const HP = new Float32Array(9)`, `play() { HP[1] += 1; } ask() { return HP[1]; }`],
   "a variable": [`let turn = 0`, `play() { turn = turn + 1; } ask() { return turn; }`],
@@ -623,7 +623,7 @@ test("a refusal has a remedy for each kind of data", async () => {
     `play() { names.add(nextId++); rules.mode = "night"; jobs.push(() => this.ask()); } ask() { return [names.size, rules.mode]; }`,
   );
   const causes =
-    /nextId\. Keep such a number.*names\[…\]\. Keep such entries.*rules\.mode\. Give each.*jobs\[…\]\. Register/;
+    /nextId has.*such a number.*names\[…\] has.*such entries.*rules\.mode has.*Give each.*jobs\[…\] has.*Register/;
   await assert.rejects(deploy(source), causes);
 });
 

@@ -214,7 +214,7 @@ await play(
     }
     begin(word) {
       clearTimeout(this.never);
-      setTimeout(() => journal.push(word) && this.note(word), 1200);
+      setTimeout(() => (journal.push(word), this.note(word)), 1200);
       after(this, 1200, "note", "named");
       this.beat = every(this, 600_000, "note", "beat");
       this.beat.elapsedTime = 500_000;

@@ -23,8 +23,7 @@ const OBJECTS_MAX = 300_000;
 const REST_FACTOR = 100;
 /** Variables with more values than this have their own pauses, so that they do not delay the others. */
 const SMALL_VALUES_MAX = 2_000;
-/** The listeners of an emitter move as tasks of their rooms. */
-const OF_EMITTER = ["_events", "_eventsCount"];
+const OF_EMITTER = Object.keys(new EventEmitter());
 const STATIC_PRIVATE = /(?<=\bstatic\s+)#[\w$]+/g;
 
 /** @typedef {import("./module-variables.cjs").Variable} Variable */
@@ -46,7 +45,7 @@ const REMEDIES = {
   collection: "Keep such entries in a field of the room, or in a map under the id of the room or of a player",
   object: "Give each room its own object, as with structuredClone, or set it up before the server listens",
   link: "Register the room or its callback in onCreate, or use the room's clock",
-  size: "That is more data than quorate compares. If play changes it, keep it in the room",
+  size: "If play changes it, keep it in the room",
 };
 
 /** @param {string} path @param {object} holder @param {unknown} key */
@@ -128,9 +127,7 @@ class ModuleChanges {
     [this.#batches, this.#lists, this.#tooLarge, this.#weak] = [[small, large], [], [], []];
     const seen = new Set();
     // An object that several variables lead to counts for the one that the code uses most.
-    const rankOf = (/** @type {Variable} */ { uses }) =>
-      [USE.CALLS, USE.READS, USE.READS_AT_ONCE].findLastIndex((use) => uses & use);
-    for (const variable of [...variables].sort((one, other) => rankOf(other) - rankOf(one))) {
+    for (const variable of [...variables].sort((one, other) => other.uses - one.uses)) {
       const places = this.#copy(variable, seen, OBJECTS_MAX - small.places.length - large.places.length);
       const size = places.reduce((sum, { copy }) => sum + 1 + copy.values.length, 0);
       for (const place of places) (size > SMALL_VALUES_MAX ? large : small).places.push(place);
@@ -182,6 +179,7 @@ class ModuleChanges {
     if (!isEmitter && symbols.length === 0 && !info?.privateFields.length && !info?.tables.length) return undefined;
     return () =>
       /** @type {Array<[any, any]>} */ ([
+        // The listeners of an emitter move as tasks of their rooms.
         ...entriesOf(object).filter(([key]) => !(isEmitter && OF_EMITTER.includes(key))),
         ...symbols.map((key) => [String(key), Object.getOwnPropertyDescriptor(object, key)?.value]),
         ...(info ? this.classes.hiddenFields(object, info) : []),
@@ -295,12 +293,17 @@ class ModuleChanges {
 
 /** @param {Loss[]} losses */
 function describe(losses) {
-  const groups = Object.entries(REMEDIES).flatMap(([kind, text]) => {
-    const paths = losses.filter(({ remedy }) => remedy === kind).map(({ path }) => path);
-    return paths.length > 0 ? [`${paths.join(", ")}. ${text}`] : [];
+  const groups = Object.entries(REMEDIES)
+    .map(([kind, text]) => ({ text, paths: losses.filter(({ remedy }) => remedy === kind).map(({ path }) => path) }))
+    .filter(({ paths }) => paths.length > 0);
+  const causes = groups.map(({ text, paths: [path, ...others] }, at) => {
+    if (text === REMEDIES.size) return `${[path, ...others].join(", ")} is more data than quorate compares. ${text}`;
+    const rest = others.length > 0 ? ` The same goes for ${others.join(", ")}.` : "";
+    const reason = at === 0 ? ", and belongs to a module, so the next process would not have it" : " too";
+    return `${path} has changed${reason}.${rest} ${text}`;
   });
   const names = losses.map(({ variable }) => `'${variable}'`).join(", ");
-  return `the next process would not have this data of modules, which has changed: ${groups.join(". And ")}. Only if a match is right without the changes, as with a cache, accept their loss: name ${names} in 'leaveOut'`;
+  return `${causes.join(". ")}. Only if a match is right without such changes, as with a cache, name ${names} in 'leaveOut'`;
 }
 
 module.exports = { ModuleChanges, ownerOf };

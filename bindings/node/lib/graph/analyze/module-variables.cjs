@@ -10,15 +10,15 @@ const { pathOf } = require("../reflect/function-source.cjs");
 const { remember } = require("../reflect/memo.cjs");
 const { enclosing, isFunction } = require("../reflect/syntax.cjs");
 
-/** The flags for what the code does with a variable. */
+/** The flags for what the code does with a variable. The higher a flag, the more of its data matters. */
 const USE = {
-  READS: 1,
-  /** It uses a result without awaiting it. A library's object that is only called or awaited keeps its data elsewhere. */
-  READS_AT_ONCE: 2,
   /** It gives the variable another value. */
-  ASSIGNS: 4,
+  ASSIGNS: 1,
   /** It calls a method, which only a built-in collection is known to answer with a mere write. */
-  CALLS: 8,
+  CALLS: 2,
+  READS: 4,
+  /** It uses a result without awaiting it. A library's object that is only called or awaited keeps its data elsewhere. */
+  READS_AT_ONCE: 8,
 };
 const WRITING_METHODS = new Set(["push", "unshift", "add", "set", "delete", "clear"]);
 
