@@ -45,5 +45,13 @@ module.exports = ({ save, wasSetBack }) => {
     }
   }
 
-  return { Cached, Counter, Plain };
+  class Walking extends Room {
+    place = 0;
+
+    onCreate() {
+      this.onMessage("walk", (_, place) => Math.abs(place - this.place) <= 6 && (this.place = place));
+    }
+  }
+
+  return { Cached, Counter, Plain, Walking };
 };

@@ -20,7 +20,7 @@ const { matchMaker } = require("./pieces.cjs");
 const world = new World(join(__dirname, "../.."));
 const machine = new Machine(world);
 const { movable, wasSetBack } = world.quorate;
-const { Cached, Counter, Plain } = require("./counter.cjs")(world.quorate);
+const { Cached, Counter, Plain, Walking } = require("./counter.cjs")(world.quorate);
 const { REPEAT, SEEN, encode } = world.part("delivery/frames");
 let [links, warnings, rooms] = [[], [], []];
 
@@ -171,19 +171,39 @@ const SCENES = {
     assert.deepEqual(room.heard, [1, 2]);
   },
 
-  async "a room that has to wait for its turn loses nothing"() {
+  async "a room on trial loses nothing"() {
     machine.keepsEvidence = true;
     const room = await enter("held");
     for (let crashes = 0; crashes < 2; crashes++) {
-      // As if the room had just been restored on another machine, whose call log cannot be read.
-      const record = JSON.stringify({ stage: "probation", node: "elsewhere" });
+      // As if the room had just been restored by two processes, which have ended unseen.
+      const record = JSON.stringify({ stage: "probation", strikes: 1, node: "elsewhere" });
       await world.finish(machine.fleet.node.set(`colyseus:suspect:${room.roomId}`, record));
       room.send("add");
-      await crash();
+      const { match } = machine;
+      await world.finish(machine.kill()());
+      // The restore itself waits, so time must pass.
+      await until(() => machine.match !== match);
+      await awaitRestore(match);
     }
     await until(() => room.heard.length >= 2);
-    expectWarning(/in turns now/);
+    expectWarning(/go on at different times/);
     assert.deepEqual(room.heard, [1, 2]);
+  },
+
+  async "a room that ignores large steps follows its player through a broken connection and a crash"() {
+    const room = await enter("walking");
+    let place = 0;
+    const walking = setInterval(() => room.send("walk", ++place), 100);
+    await world.pass(1_000);
+    links.at(-1).break();
+    await world.pass(3_000);
+    const { match } = machine;
+    const restart = machine.kill();
+    await world.pass(10_000);
+    await world.finish(restart());
+    await awaitRestore(match);
+    clearInterval(walking);
+    await until(() => machine.match.room.place === place);
   },
 
   async "the largest input still fits"() {
@@ -429,6 +449,7 @@ async function playAll() {
   // A type of room gives each warning only once.
   world.server.define("slow", movable(Counter, { holdOutput: true }));
   world.server.define("cached", movable(Cached, { holdOutput: true }));
+  world.server.define("walking", movable(Walking));
   await world.start();
   // The node warns that it has no addon.
   warnings = [];
