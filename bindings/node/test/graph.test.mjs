@@ -456,6 +456,7 @@ test("what cannot move is named with its path", () => {
     [new Set().values(), /cannot be read/],
     [(function* () {})(), /cannot be read/],
     [new WebAssembly.Memory({ initial: 0 }), /is a Memory/],
+    [new WebAssembly.Memory({ initial: 1 }).buffer, /memory of a WebAssembly module/],
     [new (class Stranger {})(), /is a Stranger.*'classes'/],
     [() => 1, /not written in the room's code/],
     [{ mark: Symbol("own") }, /holds Symbol\(own\)/],

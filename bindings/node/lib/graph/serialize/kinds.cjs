@@ -2,6 +2,7 @@
 "use strict";
 
 const { inspect, types } = require("node:util");
+const { isMarkedAsUntransferable } = /** @type {any} */ (require("node:worker_threads"));
 const { isBareArray } = require("../../internals/node/hidden-classes.cjs");
 const { hiddenOf } = require("../../internals/node/inspector.cjs");
 const { hasIdentity } = require("../reflect/values.cjs");
@@ -27,6 +28,8 @@ const { hasIdentity } = require("../reflect/values.cjs");
  *   fields to save; by default all. It may get what `write` has returned, and a cache that lasts for one save.
  * @property {(value: any) => Array<[string, any]>} [contents] returns what `write` saves, for a comparison
  * @property {(value: any) => Array<Iterable<unknown>>} [elements] returns what a collection holds, without a copy
+ * @property {string[]} [classNames] the built-in classes that `make` can make. Their subclasses are refused, as are
+ *   the classes that a later runtime adds, because `test` cannot tell what else those hold.
  * @property {Kind} [plain] the kind that the object had before it got data as its prototype
  * @property {boolean} [isFinal] whether `make` needs no class, and decides itself whether to reuse the twin
  * @property {Function} [Base] the library's base class, at which the analysis of parent classes stops
@@ -53,6 +56,7 @@ const [sizeOfMap, sizeOfSet] = [Map, Set].map(
 );
 
 const LONG_ARRAY = 128;
+const WASM_PAGE_BYTES = 65_536;
 const ONLY_FIELDS = {
   showHidden: true,
   maxArrayLength: 0,
@@ -63,6 +67,13 @@ const ONLY_FIELDS = {
 };
 
 const noKeys = () => [];
+
+/** Returns an object's keys without the symbols under which Node.js keeps its own data. @param {object} object */
+const publicKeys = (object) =>
+  ownKeys(object).filter((key) => typeof key === "string" || Symbol.keyFor(key) !== undefined);
+
+/** @type {WeakMap<object, boolean>} */
+const areWasm = new WeakMap();
 
 /** Makes an instance of a subclass without running its constructor. @param {Function} Base @returns {Kind["make"]} */
 const blank = (Base) => (_, Class) => Reflect.construct(Base, [], Class ?? Base);
@@ -87,7 +98,28 @@ function isDense(array) {
 }
 
 /** Returns whether a view is a slice of Node.js' shared pool, whose rest is unrelated data. @param {ArrayBufferView} view */
-const isPooled = (view) => Buffer.isBuffer(view) && view.buffer.byteLength === Buffer.poolSize;
+const isPooled = (view) =>
+  Buffer.isBuffer(view) &&
+  view.buffer.byteLength === Buffer.poolSize &&
+  (isMarkedAsUntransferable?.(view.buffer) ?? types.isArrayBuffer(view.buffer));
+
+/** Returns the fields that a view has beside its elements. @param {any} view */
+function fieldsOfView(view) {
+  const count = types.isDataView(view) ? 0 : view.length;
+  // A long list of keys is slow. `inspect` shows a field after the count of the elements.
+  const isBare = count >= LONG_ARRAY && /more items\s+\]$/.test(inspect(view, { ...ONLY_FIELDS, showHidden: false }));
+  return isBare ? [] : Reflect.ownKeys(view).slice(count);
+}
+
+/** Returns why a copy of some memory would differ from it, if it would. @param {any} memory */
+function specialtyOf(memory) {
+  if (memory.resizable) return "is resizable memory";
+  if (memory.immutable) return "is immutable memory";
+  const mayBeWasm = memory.byteLength > 0 && memory.byteLength % WASM_PAGE_BYTES === 0;
+  if (mayBeWasm && !areWasm.has(memory))
+    areWasm.set(memory, "[[WebAssemblyMemory]]" in hiddenOf(memory, ["[[WebAssemblyMemory]]"]));
+  return mayBeWasm && areWasm.get(memory) ? "is the memory of a WebAssembly module" : undefined;
+}
 
 /**
  * A faster `Reflect.ownKeys`: V8 serves the two calls used here from a cache.
@@ -180,6 +212,7 @@ const KINDS = [
   {
     name: "pattern",
     test: types.isRegExp,
+    classNames: ["RegExp"],
     isFinal: true,
     write: ({ source, flags }) => [source, flags],
     make: ([source, flags]) => new RegExp(source, flags),
@@ -188,8 +221,9 @@ const KINDS = [
   {
     name: "url",
     test: (value) => value instanceof URL,
+    classNames: ["URL"],
     isFinal: true,
-    keys: noKeys,
+    keys: publicKeys,
     write: String,
     make: (text) => new URL(text),
     contents: (url) => [[".href", url.href]],
@@ -197,7 +231,8 @@ const KINDS = [
   {
     name: "error",
     test: types.isNativeError,
-    write: (error) => String(error.stack),
+    write: (error, writer) =>
+      error instanceof DOMException ? writer.refuse("is a DOMException", "Keep its message") : String(error.stack),
     keys: (error) => Reflect.ownKeys(error).filter((key) => key !== "stack"),
     make: blank(Error),
     fill: (error, stack) => (error.stack = stack),
@@ -205,8 +240,12 @@ const KINDS = [
   {
     name: "memory",
     test: types.isArrayBuffer,
+    classNames: ["ArrayBuffer"],
     isFinal: true,
-    write: (memory, writer) => writer.putBytes(new Uint8Array(memory)),
+    write(memory, writer) {
+      const specialty = specialtyOf(memory);
+      return specialty ? writer.refuse(specialty) : writer.putBytes(new Uint8Array(memory));
+    },
     make: (bytes) => new ArrayBuffer(bytes.length),
     fill: (memory, bytes) => new Uint8Array(memory).set(bytes),
     contents: (memory) => [["", Buffer.from(memory).toString("hex")]],
@@ -214,12 +253,12 @@ const KINDS = [
   {
     name: "bytes",
     test: ArrayBuffer.isView,
+    classNames: [...VIEWS, Buffer].map(({ name }) => name),
     isFinal: true,
-    keys: noKeys,
+    keys: fieldsOfView,
     write(view, writer) {
-      if (isPooled(view)) return writer.putBytes(view);
+      if (isPooled(view)) return writer.putBytes(view.subarray());
       const type = VIEWS.findIndex(({ name }) => name === view.constructor.name);
-      if (type < 0 && !Buffer.isBuffer(view)) writer.refuse(`is a ${view.constructor.name}`);
       return [type, writer.put(view.buffer, "buffer"), view.byteOffset, view.length ?? view.byteLength];
     },
     make(data, _, reader) {
@@ -234,8 +273,9 @@ const KINDS = [
   {
     name: "promise",
     test: types.isPromise,
+    classNames: ["Promise"],
     isFinal: true,
-    keys: noKeys,
+    keys: publicKeys,
     write(promise, writer) {
       const hidden = hiddenOf(promise, ["[[PromiseState]]", "[[PromiseResult]]"]);
       if (hidden["[[PromiseState]]"] === "pending" && !writer.obstacle) writer.isObstaclePending = true;
