@@ -87,6 +87,13 @@ test("with a schema library that is too old, rooms stay plain, and a warning nam
   }
 });
 
+test("a schema library of an unknown major version is refused", COLYSEUS, () => {
+  const core = createRequire(EXAMPLE)("@colyseus/core");
+  const { movable } = make(core, {}, "0.18.1", "6.0.0");
+  const message = /it knows @colyseus\/schema 5 there, but 6\.0\.0 is installed/;
+  assert.throws(() => movable(class extends core.Room {}), { code: "CONFIG", message });
+});
+
 test("the search for a field includes base classes, and needs their source", () => {
   class Base {
     inherited = 1;

@@ -135,6 +135,8 @@ class Internals {
     const refuse = (/** @type {string} */ why) =>
       new QuorateError("CONFIG", `quorate/colyseus cannot work with @colyseus/core ${this.version}: ${why}`);
     if (!LINES.includes(this.line)) throw refuse(`it knows ${LINES.join(" and ")}`);
+    if (parseInt(this.schemaVersion) > SCHEMAS[this.line])
+      throw refuse(`it knows @colyseus/schema ${SCHEMAS[this.line]} there, but ${this.schemaVersion} is installed`);
     const missing = missingOfColyseus(this.core, this.schemaMismatch ? [] : this.trees.needs());
     if (missing.length > 0) throw refuse(`it lacks ${missing.join(", ")}`);
     if (!this.schemaMismatch) {
