@@ -54,7 +54,8 @@ function load() {
   try {
     return require(found);
   } catch (cause) {
-    throw new Error(`the addon of quorate for ${platform}, ${found}, cannot be loaded: ${cause.message}`, { cause });
+    const remedy = cause.code === "ERR_DLOPEN_DISABLED" && process.permission ? " Start Node.js with --allow-addons" : "";
+    throw new Error(`the addon of quorate for ${platform}, ${found}, cannot be loaded: ${cause.message}${remedy}`, { cause });
   }
 }
 

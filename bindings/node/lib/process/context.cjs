@@ -8,6 +8,7 @@ const { existsSync, realpathSync, rmSync } = require("node:fs");
 const { dirname, join } = require("node:path");
 const { runInThisContext } = require("node:vm");
 const { isMainThread } = require("node:worker_threads");
+const { runsTests } = require("../internals/node/test-runner.cjs");
 const { entriesOf, namesFromEnvFiles } = require("./variables.cjs");
 const { warn } = require("../warnings.cjs");
 
@@ -28,19 +29,6 @@ const globals = globalThis;
  * @returns {NodeJS.Process}
  */
 const realProcess = () => runInThisContext("process");
-
-/** Whether a test framework runs in this very process. */
-function runsTests() {
-  const has = (/** @type {string[]} */ ...names) => names.every((name) => typeof globals[name] === "function");
-  return (
-    has("describe", "it") ||
-    has("suite", "test") ||
-    "__vitest_worker__" in globals ||
-    Symbol.for("$$jest-matchers-object") in globals ||
-    globals.process.moduleLoadList?.includes("NativeModule internal/test_runner/harness") ||
-    /\.(test|spec)\.[cm]?[jt]sx?$|node_modules[\\/](\.bin[\\/])?(ava|uvu)\b/.test(process.argv[1] ?? "")
-  );
-}
 
 /**
  * The id of the run of tests that this process is part of.
@@ -152,4 +140,4 @@ function removeAtExit(folder) {
 // Set the id at load time. A test may spawn its servers before it creates a presence, and they must inherit the id.
 testRun();
 
-module.exports = { context, isDeployed, removeAtExit, runsTests, testRun };
+module.exports = { context, isDeployed, removeAtExit, testRun };

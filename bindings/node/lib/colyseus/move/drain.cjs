@@ -5,7 +5,8 @@
 "use strict";
 
 const { isOutage } = require("../../client/bookkeeping.cjs");
-const { isDeployed, runsTests } = require("../../process/context.cjs");
+const { runsTests } = require("../../internals/node/test-runner.cjs");
+const { isDeployed } = require("../../process/context.cjs");
 const { readSign } = require("../../client/life-sign.cjs");
 const { Busy, RETURN_MS } = require("./arrival.cjs");
 const { Departure } = require("./departure.cjs");

@@ -152,11 +152,7 @@ function write(callback, writer) {
   const { closures } = writer.classes;
   const isBorn = writer.origin.labels.has(callback);
   const bound = boundOf(callback);
-  if (!canInspect())
-    return writer.refuse(
-      "is a function, and this runtime has no node:inspector",
-      "Give the room onCacheRoom and onRestoreRoom",
-    );
+  if (!canInspect()) return writer.refuseWithoutInspector("is a function");
   if (bound?.length === 0) return writer.refuse("is a native function", REMEDY);
   if (bound) return { bound: bound.map((part, at) => writer.put(part, `bound[${at}]`, true)), variables: [] };
   const closure = closures.describe(callback);

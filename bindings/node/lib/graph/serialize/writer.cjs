@@ -9,7 +9,7 @@
 
 const { types } = require("node:util");
 const { editionsOf } = require("./package-owners.cjs");
-const { canInspect } = require("../../internals/node/inspector.cjs");
+const { canInspect, lackOfInspector } = require("../../internals/node/inspector.cjs");
 const { inspectAll } = require("./functions.cjs");
 const { OBJECT, ownKeys } = require("./kinds.cjs");
 const { labelOf } = require("../analyze/origin.cjs");
@@ -89,6 +89,12 @@ const nothing = () => false;
 
 /** @param {object} object @param {string[] | undefined} keys */
 const hasAll = (object, keys) => keys?.every((key) => Object.hasOwn(object, key));
+
+/** Returns what has closed an object. V8 overlooks the length of an array, and the elements of a view. @param {object} object */
+function lockOf(object) {
+  if (ArrayBuffer.isView(object) || !Object.isSealed(object)) return "preventExtensions";
+  return Object.isFrozen(object) && !Object.getOwnPropertyDescriptor(object, "length")?.writable ? "freeze" : "seal";
+}
 
 /** @param {Host} host @param {any} object @param {Info} info @returns {(key: string | symbol) => boolean} */
 function leftOutOf({ leaveOut, self }, object, { chain }) {
@@ -542,8 +548,7 @@ class Writer {
       }
     }
     if (info.privates.length + info.tables.length > 0) (extras ??= {}).hidden = this.#hidden(value, info, isLeftOut);
-    if (!Object.isExtensible(value))
-      (extras ??= {}).lock = Object.isFrozen(value) ? "freeze" : Object.isSealed(value) ? "seal" : "preventExtensions";
+    if (!Object.isExtensible(value)) (extras ??= {}).lock = lockOf(value);
     const label = this.#table ? this.#table.labelOf(this.#at) : (origin.labels.get(value) ?? 0);
     if (label && !kind.Base && hasAll(value, origin.records.get(value))) (extras ??= {}).isRecord = true;
     row[0] = this.#layout(info, count);
@@ -565,11 +570,11 @@ class Writer {
   /** @param {object} value @param {Info} info @param {(key: string) => boolean} isLeftOut */
   #hidden(value, info, isLeftOut) {
     const { privates, Class } = info;
-    if (
+    if (privates.length > 0 && !canInspect()) {
+      this.refuseWithoutInspector("has private members");
+    } else if (
       privates.length > 0 &&
-      (!canInspect() ||
-        new Set(privates).size < privates.length ||
-        (Class.length > 0 && !this.origin.labels.has(value)))
+      (new Set(privates).size < privates.length || (Class.length > 0 && !this.origin.labels.has(value)))
     ) {
       this.refuse(
         `is a ${Class.name} with the private member${privates.length > 1 ? "s" : ""} ${privates.join(", ")}`,
@@ -661,6 +666,12 @@ class Writer {
     const text = `${this.#path()} ${why}. ${remedy}`;
     const kind = text.replace(/\d+/g, "");
     if (!this.obstacles.has(kind)) this.obstacles.set(kind, text);
+  }
+
+  /** Like `refuse`, for what only the inspector can read. One such object stands for all. @param {string} what @returns {undefined} */
+  refuseWithoutInspector(what) {
+    const [cause, remedy] = lackOfInspector();
+    if (!this.obstacles.has(cause)) this.obstacles.set(cause, `${this.#path()} ${what}, and ${cause}. ${remedy}`);
   }
 
   /** The first of `obstacles`. @returns {string | undefined} */

@@ -5,6 +5,7 @@
 
 const { promiseHooks } = require("node:v8");
 const { runInThisContext } = require("node:vm");
+const { runsTests } = require("./test-runner.cjs");
 
 const GROUP = "quorate";
 const BOX = 'globalThis[Symbol.for("quorate.inspected")]';
@@ -47,6 +48,16 @@ function canInspect() {
     session = undefined;
   }
   return boxId !== "";
+}
+
+/** Returns why there is no inspector, and the remedy. @returns {[string, string]} */
+function lackOfInspector() {
+  const hooks = "onCacheRoom and onRestoreRoom";
+  if (!Reflect.get(process, "permission")) return ["this runtime has no node:inspector", `Give the room ${hooks}`];
+  const remedy = process.allowedNodeEnvironmentFlags.has("--allow-inspector")
+    ? "Start Node.js with --allow-inspector"
+    : "Use a later Node.js with --allow-inspector";
+  return ["--permission forbids node:inspector", `${remedy}, or give the room ${hooks}`];
 }
 
 /** Returns the inspector's id for each object. @param {object[]} objects @returns {string[]} */
@@ -212,22 +223,27 @@ const scopeWith = (scopes, name) => scopes.find(({ object }) => Object.hasOwn(ob
 
 /** The scripts that this process had loaded when the debugger was last asked, by their ids. @type {Map<string, Script>} */
 const loadedScripts = new Map();
+let staysEnabled = false;
 
 /**
  * Runs `work` with the debugger enabled. Enabling it reports all scripts, which updates `loadedScripts`. It is disabled
- * again before any game code can run.
+ * again before any game code can run, except in tests: V8 would discard the counters of their coverage.
  *
  * @template T
  * @param {() => T} work
  */
 function withDebugger(work) {
+  if (staysEnabled) return work();
   session?.on("Debugger.scriptParsed", ({ params: { scriptId, url, hash, length = 0 } }) => {
+    // Each call of the inspector compiles a script without a name.
+    if (staysEnabled && !url) return;
     if (!loadedScripts.get(scriptId)?.hash) loadedScripts.set(scriptId, { url, hash, length });
   });
-  post("Debugger.enable", {});
+  post("Debugger.enable", { maxScriptsCacheSize: 0 });
   const result = work();
-  post("Debugger.disable", {});
-  session?.removeAllListeners("Debugger.scriptParsed");
+  staysEnabled = Boolean(process.env.NODE_V8_COVERAGE) || runsTests();
+  post(staysEnabled ? "Debugger.setSkipAllPauses" : "Debugger.disable", { skip: true });
+  if (!staysEnabled) session?.removeAllListeners("Debugger.scriptParsed");
   return result;
 }
 
@@ -340,6 +356,7 @@ module.exports = {
   hiddenOf,
   inspectEach,
   isInspected,
+  lackOfInspector,
   listScripts,
   loadedScripts,
   partsOfBound,
