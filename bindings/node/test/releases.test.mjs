@@ -531,6 +531,11 @@ const outside = {
     `play() { dealer.add(this); } ask() { return this.card; }`,
   ],
   "a function that is replaced": [`let rule = () => 1`, `play() { rule = Math.abs; } ask() { return rule(2); }`],
+  "a sparse list": [`const seen = []`, `play() { seen[2 ** 31] = 1; } ask() { return seen.length; }`],
+  "an object of Node.js": [
+    `let abort`,
+    `play() { abort ??= new AbortController(); } ask() { return abort.signal.aborted; }`,
+  ],
   "a date": [`const due = new Date(0)`, `play() { due.setTime(5); } ask() { return due.getTime(); }`],
   "a cache": [
     `const levels = new Map(); function level(name) { let found = levels.get(name); if (!found) levels.set(name, (found = { name: name.trim() })); return found; }`,

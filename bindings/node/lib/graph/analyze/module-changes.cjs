@@ -37,6 +37,7 @@ const STATIC_PRIVATE = /(?<=\bstatic\s+)#[\w$]+/g;
  * @property {string} path
  * @property {boolean} isRead
  * @property {boolean} isInLibrary
+ * @property {Set<unknown>} [firstIds] the keys in the copy that belong to rooms of other types
  */
 /** What is compared at one time. @typedef {{ variables: Variable[], places: Place[], losses: Loss[], nextAt: number }} Batch */
 
@@ -104,7 +105,16 @@ class ModuleChanges {
     this.program = outside.program;
     this.leaveOut = leaveOut;
     this.registrations = new Registrations(outside.classes);
-    this.#copyAll();
+    this.#attempt(() => this.#copyAll());
+  }
+
+  /** Lets an error keep the rooms from moving, but not from being created. @param {() => void} work */
+  #attempt(work) {
+    try {
+      work();
+    } catch (error) {
+      this.program.unreadable ??= `uses module-level data that cannot be read: ${error}`;
+    }
   }
 
   /** @param {string} path */
@@ -153,6 +163,7 @@ class ModuleChanges {
       const copy = new ShallowCopy(object, this.#readerOf(object));
       const hasMethods = kindOf(object) === "class instance" || copy.values.some((part) => typeof part === "function");
       const isRead = holder.isRead || Boolean(uses & USE.CALLS && hasMethods);
+      /** @type {Place} */
       const place = { copy, variable: name, path, isRead, isInLibrary };
       if (!this.#isLeftOut(path) && places.push(place) > countMax) {
         this.#tooLarge.push({ variable: name, path: name, remedy: "size" });
@@ -160,8 +171,10 @@ class ModuleChanges {
       }
       if (places.at(-1) === place && (object === root || copy.values.length === 0)) this.#lists.push(place);
       copy.values.forEach((part, at) => {
-        if (typeof part === "object" && part !== null && !this.outside.isEntryOfRoom(object, copy.keyAt(at)))
-          queue.push({ object: part, path: pathTo(path, object, copy.keyAt(at)), isRead, isInLibrary });
+        const key = copy.keyAt(at);
+        if (this.outside.isEntryOfRoom(object, key)) (place.firstIds ??= new Set()).add(key);
+        else if (typeof part === "object" && part !== null)
+          queue.push({ object: part, path: pathTo(path, object, key), isRead, isInLibrary });
       });
     }
     return places;
@@ -204,10 +217,18 @@ class ModuleChanges {
    * @param {boolean} isAfter
    */
   noteCreation(isAfter) {
-    if (!this.#hasBegun && this.#batches.some((batch) => this.#compare(batch).length > 0)) this.#copyAll();
-    this.#hasBegun = true;
-    for (const { copy } of this.#lists)
-      if (!copy.isCurrent) for (const { after } of copy.changes()) this.registrations.note(after, isAfter);
+    this.#attempt(() => {
+      if (!this.#hasBegun && this.#batches.some((batch) => this.#compare(batch).length > 0)) this.#copyAll();
+      this.#hasBegun = true;
+      for (const place of this.#lists)
+        for (const { after } of this.#changesIn(place)) this.registrations.note(after, isAfter);
+    });
+  }
+
+  /** Returns how an object has changed, apart from the entries of rooms and players. @param {Place} place */
+  #changesIn({ copy, firstIds }) {
+    if (copy.isCurrent) return [];
+    return copy.changes().filter(({ key }) => !firstIds?.has(key) && !this.outside.isEntryOfRoom(copy.object, key));
   }
 
   /** Returns the remedy if a move would lose a change. @param {boolean} isRead @param {{ before: any, after: any }} change @returns {Loss["remedy"] | undefined} */
@@ -215,29 +236,24 @@ class ModuleChanges {
     const { registrations } = this;
     if (registrations.isByOnCreate(after) || (after === undefined && registrations.isLink(before))) return undefined;
     // The process opens its own connections when it needs them.
-    if (
-      kindOf(after) === "class instance" &&
-      !types.isProxy(after) &&
-      !this.program.isRoomData(after) &&
-      !ownerOf(after, this.program)
-    )
-      return undefined;
+    if (kindOf(after) === "class instance" && !types.isProxy(after) && isService(after, () => true)) return undefined;
     if (registrations.leadsToRoom(after)) return "link";
     if (!isRead) return undefined;
     return typeof after === "number" ? "number" : "object";
   }
 
   /** @param {Place} place @returns {Loss | undefined} */
-  #lossIn({ copy, variable, path: holderPath, isRead, isInLibrary }) {
+  #lossIn(place) {
+    const { copy, variable, path: holderPath, isRead, isInLibrary } = place;
     const { object } = copy;
-    const changes = copy.changes();
-    const isCarried = (/** @type {typeof changes[0]} */ { key, before, after }) =>
-      this.outside.isEntryOfRoom(object, key) || (this.outside.isIdCounter(object, key) && after >= before);
-    // From here on, a lower id counts as a change.
-    if (changes.every(isCarried) && !isCollection(object)) return void copy.update();
-    for (const change of changes) {
+    for (const change of this.#changesIn(place)) {
+      if (this.outside.isIdCounter(object, change.key) && change.after > change.before) {
+        // From here on, a lower id counts as a change.
+        copy.set(change.key, change.after);
+        continue;
+      }
       // A library fills fields when it first needs them, and does so again in the next process.
-      if (isCarried(change) || (isInLibrary && !isCollection(object) && typeof change.before !== "number")) continue;
+      if (isInLibrary && !isCollection(object) && typeof change.before !== "number") continue;
       const path = pathTo(holderPath, object, change.key);
       const remedy = this.#isLeftOut(path) ? undefined : this.#judge(isRead, change);
       if (remedy) return { variable, path, remedy: remedy !== "link" && isCollection(object) ? "collection" : remedy };
@@ -262,7 +278,7 @@ class ModuleChanges {
       if (remedy) losses.push({ variable: name, path: name, remedy });
     }
     for (const place of places) {
-      const loss = place.copy.isCurrent ? undefined : this.#lossIn(place);
+      const loss = this.#lossIn(place);
       if (loss) losses.push(loss);
     }
     return losses;

@@ -81,8 +81,11 @@ class Outside {
 
   /** Returns whether an entry moves with its room, if that moves at all. @param {any} registry @param {unknown} key */
   isEntryOfRoom(registry, key) {
-    if (this.registries.has(registry) && this.isOwnId(key)) this.noteEntry(registry, key);
-    return idsIn.get(registry)?.has(key) ?? false;
+    if (this.registries.get(registry)?.has(key) !== false) return false;
+    if (idsIn.get(registry)?.has(key)) return true;
+    const isOwn = this.isOwnId(key);
+    if (isOwn) this.noteEntry(registry, key);
+    return isOwn;
   }
 
   /** Returns whether a restore raises a field to its saved value. @param {unknown} holder @param {unknown} key */

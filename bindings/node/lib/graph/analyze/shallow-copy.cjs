@@ -2,7 +2,7 @@
 "use strict";
 
 const { types } = require("node:util");
-const { entriesOf } = require("../reflect/values.cjs");
+const { entriesOf, isCollection } = require("../reflect/values.cjs");
 
 /** @typedef {Array<[any, any]>} Entries */
 
@@ -40,7 +40,7 @@ function isSameList(list, other) {
 class ShallowCopy {
   /** @type {any[]} */
   values = [];
-  /** Missing for an array, whose keys are its indexes. @type {any[] | undefined} */
+  /** Missing for a dense array, whose keys are its indexes. @type {any[] | undefined} */
   #keys;
   /** @type {Buffer | undefined} */
   #bytes;
@@ -51,24 +51,29 @@ class ShallowCopy {
   constructor(object, read) {
     this.object = object;
     this.#read = read ?? entriesOf;
-    this.update();
+    this.#take();
   }
 
-  /** Takes the object as it is now. */
-  update() {
+  #take() {
     const { object } = this;
     if (isBinary(object)) return void (this.#bytes = Buffer.from(bytesOf(object)));
-    if (Array.isArray(object)) return void (this.values = Array.from(object));
+    // The length of a sparse array says nothing about its size.
+    if (Array.isArray(object) && object.length >>> 1 in object) return void (this.values = Array.from(object));
     const entries = this.#read(object);
     [this.#keys, this.values] = [entries.map(([key]) => key), entries.map(([, value]) => value)];
     const isGetter = (/** @type {[any, any]} */ [key, value]) =>
       value === undefined && Object.getOwnPropertyDescriptor(object, key)?.get;
-    this.#isPlain = this.#read === entriesOf && !types.isMap(object) && !types.isSet(object) && !entries.some(isGetter);
+    this.#isPlain = this.#read === entriesOf && !isCollection(object) && !entries.some(isGetter);
   }
 
   /** @param {number} index one of `values` */
   keyAt(index) {
     return this.#keys ? this.#keys[index] : index;
+  }
+
+  /** Changes one field in the copy. @param {unknown} key @param {unknown} value */
+  set(key, value) {
+    this.values[Number(this.#keys?.indexOf(key))] = value;
   }
 
   get isCurrent() {
@@ -85,11 +90,8 @@ class ShallowCopy {
   /** Returns how the object differs now. Binary data counts as one number. */
   changes() {
     if (this.#bytes) return [{ key: 0, before: 0, after: 1 }];
-    const now = this.#keys ? this.#read(this.object) : Array.from(Array.prototype.entries.call(this.object));
-    return changesBetween(
-      this.values.map((value, at) => [this.keyAt(at), value]),
-      now,
-    );
+    const first = this.values.map((value, at) => /** @type {[any, any]} */ ([this.keyAt(at), value]));
+    return changesBetween(first, this.#read(this.object));
   }
 }
 
