@@ -72,7 +72,7 @@ async function checkReplay(site, roomId) {
   assert.ok((await site.command(["status", ...CLUSTER])).text.includes(`set aside ${roomId}: a room 'game'`));
   const replay = ["rehearse", `--room=${roomId}`, GAME];
   const faulty = await site.command(replay);
-  assert.match(faulty.text, /has ended its process too[^]*at strike /);
+  assert.match(faulty.text, /has ended its process too[^]*at (Object\.)?strike /);
   assert.equal(faulty.code, 1);
   const backup = site.file("backup");
   await site.command(["backup", ...CLUSTER, backup]);
