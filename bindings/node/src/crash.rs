@@ -17,14 +17,8 @@ use std::{io, mem, ptr};
 use libc::{SA_ONSTACK, SA_RESETHAND, SA_SIGINFO, SIG_DFL, SIG_IGN, sigaction, siginfo_t};
 use napi_derive::napi;
 
-const SIGNALS: [c_int; 6] = [
-    libc::SIGSEGV,
-    libc::SIGBUS,
-    libc::SIGILL,
-    libc::SIGFPE,
-    libc::SIGABRT,
-    libc::SIGTRAP,
-];
+const SIGNALS: [c_int; 6] =
+    [libc::SIGSEGV, libc::SIGBUS, libc::SIGILL, libc::SIGFPE, libc::SIGABRT, libc::SIGTRAP];
 /// The crash may have left a lock held that the monitor needs, so the wait for it has a limit.
 const HOLD_MAX_MS: c_int = 10_000;
 const LOOK_MS: c_int = 5;
@@ -84,12 +78,12 @@ extern "C" fn handle(signal: c_int, info: *mut siginfo_t, context: *mut c_void) 
     let index = SIGNALS.iter().position(|&one| one == signal);
     let (Some(earlier), Some(index)) = (EARLIER.get(), index) else { return };
     // SAFETY: the kernel passes a valid `info` to a handler with `SA_SIGINFO`.
-    let is_own = !is_sent_from_outside(unsafe { &*info });
+    let details = unsafe { &*info };
     run_earlier(&earlier.actions[index], signal, info, context);
 
     // A handler that gives up restores the default action. The signal is blocked until this one returns.
-    let is_fatal = action_of(signal).sa_sigaction == SIG_DFL;
-    if is_fatal && is_own && current_thread() == earlier.thread {
+    let is_fatal = action_of(signal).sa_sigaction == SIG_DFL || is_abort(details);
+    if is_fatal && !is_sent_from_outside(details) && current_thread() == earlier.thread {
         CRASH.store(signal, Ordering::SeqCst);
         for _ in (0..HOLD_MAX_MS / LOOK_MS).take_while(|_| IS_WATCHED.load(Ordering::SeqCst)) {
             // SAFETY: without descriptors, `poll` only sleeps.
@@ -116,6 +110,13 @@ fn run_earlier(action: &sigaction, signal: c_int, info: *mut siginfo_t, context:
             mem::transmute::<usize, Handler>(handler)(signal, info, context);
         }
     }
+}
+
+/// Returns whether the signal comes from `abort`, which ends the process even after a handler has returned.
+fn is_abort(info: &siginfo_t) -> bool {
+    /// The code of a signal that is sent to one thread, on Linux.
+    const SI_TKILL: c_int = -6;
+    cfg!(target_os = "linux") && info.si_signo == libc::SIGABRT && info.si_code == SI_TKILL
 }
 
 fn is_sent_from_outside(info: &siginfo_t) -> bool {

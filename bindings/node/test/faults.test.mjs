@@ -8,6 +8,7 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { judge } from "../lib/colyseus/faults/verdict.cjs";
 import { Fleet } from "../testing.cjs";
+import { randomOf } from "./parity/generate.cjs";
 import { place, until } from "./cluster.mjs";
 import { COLYSEUS, play, startGame } from "./colyseus/games.mjs";
 
@@ -36,8 +37,16 @@ test("no number of other ends sets a room aside", () => {
     convictedAt(() => ({ isExplained: true })),
     0,
   );
-  for (const stageAt of [() => undefined, (stage, crash) => (crash % 4 ? stage : "waiting")])
+  for (const stageAt of [() => undefined, (stage, crash) => (crash % 4 ? stage : undefined)])
     assert.equal(convictedAt(unknown, stageAt), 0);
+});
+
+test("rooms that take turns in ending their process cost at most seven", () => {
+  for (let seed = 1; seed <= 200; seed++) {
+    const { pick } = randomOf(seed);
+    const ends = convictedAt(unknown, () => pick(["probation", "waiting"]));
+    assert.ok(ends >= 5 && ends <= 7, `seed ${seed}: ${ends}`);
+  }
 });
 
 /** A module whose function `f` reads beyond its memory. V8 turns that SIGSEGV into an exception. */
@@ -45,7 +54,7 @@ const TRAPPING = "0061736d010000000105016000017f03020100050301000007050101660000
 const TRAP = `
   const { f } = new WebAssembly.Instance(new WebAssembly.Module(Buffer.from("${TRAPPING}", "hex"))).exports;
   assert.throws(f, WebAssembly.RuntimeError);`;
-/** What a program does, the signal that it ends with, and whether a monitor sees that. */
+/** What a program does, the signal that it ends with, whether a monitor sees that, and what it does first. */
 const ENDS = [
   ["process.abort()", "SIGABRT", true],
   ["process.kill(process.pid, 'SIGBUS')", "SIGBUS", true],
@@ -54,6 +63,7 @@ const ENDS = [
   [TRAP, null, false],
   ["child_process.execSync(`kill -SEGV ${process.pid}`)", "SIGSEGV", false],
   ["process.on('SIGABRT', () => {}); process.kill(process.pid, 'SIGABRT')", null, false],
+  ["process.abort()", "SIGABRT", process.platform === "linux", "process.on('SIGABRT', () => {})"],
   ["addon.releaseCrashes(); process.abort()", "SIGABRT", false],
 ];
 
@@ -61,10 +71,11 @@ test("a crash waits for the monitor, and keeps its signal", { skip: process.plat
   const monitor = `
     const addon = require("../lib/native.cjs");
     setInterval(() => addon.heldCrash() && addon.releaseCrashes(require("node:fs").writeSync(1, "seen")), 5);`;
-  for (const [code, signal, isSeen] of ENDS) {
+  for (const [code, signal, isSeen, first = ""] of ENDS) {
     const program = `
       const addon = require("../lib/native.cjs");
       new worker_threads.Worker(${JSON.stringify(monitor)}, { eval: true }).unref();
+      ${first};
       addon.holdCrashes();
       ${code}`;
     // V8 is told of a larger stack than the thread has, so that a recursion overflows it as native code would.

@@ -11,7 +11,8 @@ const BUGS = [
       ["timer", "message"].map((source) => ({ ...place, bug, source })),
     ),
   ),
-  ...["async loop", "native hang", "abort", "native crash"].map((bug) => ({ ...ONE, bug, source: "await" })),
+  ...["async loop", "native hang"].map((bug) => ({ ...ONE, bug, source: "await" })),
+  ...["abort", "native crash"].map((bug) => ({ ...ONE, bug, source: "await", lostMax: 2 })),
   ...[THREE, MACHINES, ONE].flatMap((place) =>
     ["slow timer", "busy loop"].map((source) => ({ ...place, bug: "native crash", source })),
   ),

@@ -137,7 +137,8 @@ async function handleCrash(signal, memory) {
   // A call that has filled the memory is accused already, with its stack.
   if (!call || mayLackMemory || call.accused) return;
   const fault = { cause: `its code has crashed the process with ${name}` };
-  if (isOwn(call)) return convict(call.room, fault);
+  // After an `await`, the code may be that of a library which serves all rooms.
+  if (call.level > 0) return convict(call.room, fault);
   log(call.room, fault, "may have ended this process");
   return accuse(call, { ...fault, needsRepeat: true });
 }

@@ -2,7 +2,8 @@
 // and keeps in the cluster whether the room's code is running, as evidence for the next crash.
 //
 // A room on trial waits for a random time before it is restored, and again before it plays. A process that ends
-// meanwhile clears it. So kills from outside, and the faults of other rooms, rarely count against it twice.
+// meanwhile is no strike against it, and one probation that it outlives clears it. So kills from outside, and the faults
+// of other rooms, rarely end it.
 //
 // Invariant: the record would survive the machine before the room's code runs, unless the store is slow or down.
 "use strict";
@@ -126,11 +127,11 @@ class Suspect {
       "processes keep ending just after they have restored the same rooms, so those now go on at different times",
     );
     this.starts.set(this.roomId, this.#start.promise);
-    await this.#store({ stage: "waiting" });
+    await this.#store({ ...this.#suspicion, stage: "waiting" });
     await this.#waitAtRandom(RESTORE_WAIT_MAX_MS);
     await this.#store(this.#suspicion);
     await build();
-    await this.#store({ stage: "waiting" });
+    await this.#store({ ...this.#suspicion, stage: "waiting" });
   }
 
   /** Lets an open room go on, and ends its probation. @param {Match} match @param {() => void} resume */
