@@ -6,10 +6,7 @@
 
 const { compileFunction } = require("node:vm");
 
-/**
- * How often a method goes through its wrapper within one callback. The call log needs that many calls to tell a frequent
- * method from a rare one.
- */
+/** How often a method goes through its wrapper within one callback. Opening a shortcut does not pay for fewer calls. */
 const WRAPPED_CALLS = 4;
 /** The file name that the entries have in a stack. */
 const ENTRIES_FILE = `${__filename}#entries`;

@@ -218,12 +218,6 @@ class Facts {
     return (this.#variables ??= new Set(this.#packed.flatMap(([{ source }]) => source.outline.variables)));
   }
 
-  /** Returns the homes that have a function with one of these names. @param {Set<string>} places */
-  homesWith(places) {
-    const hasOne = (/** @type {[string, string[]]} */ [place]) => places.has(place);
-    return this.#collect(([home, { mentions }]) => (mentions.some(hasOne) ? [home] : []));
-  }
-
   /**
    * Returns the names of all functions reachable from `places`. Mentioning a name counts as calling every function with
    * that name.

@@ -245,8 +245,6 @@ function targetOf(syntax, expression) {
 
 module.exports = {
   EQUALITY,
-  TAKES,
-  VISITS,
   calleeOf,
   hasDefault,
   inner,
