@@ -89,7 +89,7 @@ function interceptArrivals(match) {
     };
   if (onReconnect)
     room.onReconnect = (...words) =>
-      words[0]?.state === internals.core.ClientState.RECONNECTING
+      words[0]?.state === internals.returningState
         ? activity.runHook("onReconnect", () => onReconnect.apply(room, words))
         : onReconnect.apply(room, words);
   room.checkReconnectionToken = (token) => {

@@ -94,6 +94,7 @@ function checkFeatures(core, missingOfSchema) {
     ...missingMembers(
       [Room.prototype, ["_reserveMultipleSeats", "checkReconnectionToken"]],
       [SchemaSerializer?.prototype, ["getFullState", "applyPatches"]],
+      [core.ClientState, ["RECONNECTING"]],
       [matchMaker.stats, ["local", "persist"]],
     ),
     ...missingInSource(Room, "defineInput" in Room.prototype ? ["_inputController"] : []),

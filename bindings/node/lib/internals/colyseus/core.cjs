@@ -117,6 +117,11 @@ class Internals {
     this.isChecked = false;
   }
 
+  /** The state of a client during its `onReconnect`. Early versions of 0.17 have none for that. */
+  get returningState() {
+    return this.core.ClientState.RECONNECTING ?? this.core.ClientState.JOINING;
+  }
+
   /**
    * Why the schema library is too old for rooms to move, if it is. pnpm and Yarn only warn of such a pair, and plain
    * Colyseus may run with it.
@@ -694,7 +699,7 @@ class Internals {
     const resolve = () => {
       room.clients.length -= 1;
       client.reconnectionToken = reconnectionToken;
-      client.state = this.core.ClientState.RECONNECTING;
+      client.state = this.returningState;
       delete room["_reservedSeats"][sessionId];
       delete room["_reconnections"][reconnectionToken];
     };
