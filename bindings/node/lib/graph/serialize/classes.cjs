@@ -177,7 +177,8 @@ class Classes {
       traits.chain.length > 0 &&
       ("__destroy_into_raw" in prototype || "__destroy__" in prototype || ("$$" in value && "delete" in prototype));
     const isOpaque = kind.isFinal
-      ? kind.classNames?.includes(Class?.name) === false
+      ? kind.classNames !== undefined &&
+        (!kind.classNames.includes(Class?.name) || Object.getPrototypeOf(Class).name === Class.name)
       : prototype !== null && (!isClass || hasSlots || isAddress || traits.isUnreadable);
     info = { ...traits, kind, Class, isOpaque, isBuiltIn: !prototype || (isClass && isNative(textOf(Class))) };
     // Do not cache an unreadable object's result. A proxy of a `Map` shares its prototype with real maps, which would

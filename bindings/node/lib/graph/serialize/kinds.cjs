@@ -103,6 +103,16 @@ const isPooled = (view) =>
   view.buffer.byteLength === Buffer.poolSize &&
   (isMarkedAsUntransferable?.(view.buffer) ?? types.isArrayBuffer(view.buffer));
 
+/** Saves such a slice as a copy, unless the room has another view of the same bytes. @param {Buffer} view @param {import("./writer.cjs").Writer} writer */
+function writePooled(view, writer) {
+  // A scan has no memos. It needs none, because a view never changes its place.
+  const taken = writer.memo?.(view.buffer, () => new Uint8Array(Buffer.poolSize));
+  const own = taken?.subarray(view.byteOffset, view.byteOffset + view.length);
+  if (own?.includes(1)) writer.refuse("is a small Buffer that overlaps another", "Copy it with Buffer.from");
+  own?.fill(1);
+  return writer.putBytes(view.subarray());
+}
+
 /** Returns the fields that a view has beside its elements. @param {any} view */
 function fieldsOfView(view) {
   const count = types.isDataView(view) ? 0 : view.length;
@@ -257,7 +267,7 @@ const KINDS = [
     isFinal: true,
     keys: fieldsOfView,
     write(view, writer) {
-      if (isPooled(view)) return writer.putBytes(view.subarray());
+      if (isPooled(view)) return writePooled(view, writer);
       const type = VIEWS.findIndex(({ name }) => name === view.constructor.name);
       return [type, writer.put(view.buffer, "buffer"), view.byteOffset, view.length ?? view.byteLength];
     },
