@@ -153,7 +153,7 @@ test("each built-in value moves exactly or is refused", () => {
       // A restore reuses the objects that the constructor of the room makes.
       for (const first of [undefined, build]) {
         given.first = first;
-        const side = create(gameWith(Own));
+        const side = create(gameWith(Own), ["globalThis.given"]);
         side.self.value ??= build();
         apply(side.self.value);
         // An object that `onCreate` makes may be a service, such as a formatter, which each process has for itself.
@@ -180,4 +180,17 @@ test("each built-in value moves exactly or is refused", () => {
     expected.filter((name) => !moved.has(name)),
     [],
   );
+});
+
+test("a pooled Buffer is refused beside a view of its bytes, and so is a subclass with the name of its base", () => {
+  const holding = (value) => {
+    const side = create(gameWith(undefined), ["globalThis.given"]);
+    side.self.value = value;
+    return side;
+  };
+  const bytes = Buffer.from("abc");
+  const parts = [bytes.subarray(0, 1), bytes.subarray(1)];
+  assert.deepEqual(move(holding(parts)).self.value, parts);
+  assert.throws(() => save(holding([bytes, parts[1]])), /overlaps/);
+  assert.throws(() => save(holding(new (class RegExp extends globalThis.RegExp {})("a"))), /leaveOut/);
 });

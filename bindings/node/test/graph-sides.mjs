@@ -20,7 +20,7 @@ export function classesOf(Game) {
 export function create(Game, leaveOut = []) {
   const classes = classesOf(Game);
   const changes = classes.outside.changesFor(new Set(leaveOut));
-  changes.noteCreation(false);
+  const endCreation = changes.beginCreation();
   const self = new Game();
   const side = {
     self,
@@ -30,7 +30,7 @@ export function create(Game, leaveOut = []) {
     host: { self, anchors: new Map(), leaveOut: new Set(leaveOut) },
   };
   new Writer(classes, side.origin, side.host).writeFirst(side.roots);
-  changes.noteCreation(true);
+  endCreation();
   return side;
 }
 

@@ -7,6 +7,7 @@ import { Identities } from "../lib/graph/analyze/identity.cjs";
 import { Program } from "../lib/graph/analyze/program.cjs";
 import { listAt } from "../lib/graph/reflect/values.cjs";
 import { textOf } from "../lib/graph/reflect/source.cjs";
+import { Writer } from "../lib/graph/serialize/writer.cjs";
 import { classesOf, create, move, save } from "./graph-sides.mjs";
 import { randomOf } from "./parity/generate.cjs";
 
@@ -536,6 +537,19 @@ const outside = {
     `let abort`,
     `play() { abort ??= new AbortController(); } ask() { return abort.signal.aborted; }`,
   ],
+  "a variable that a listener assigns": [
+    `import { EventEmitter } from "node:events"; let pot = 0; const bus = new EventEmitter().on("bet", () => pot++)`,
+    `play() { bus.emit("bet"); } ask() { return pot; }`,
+  ],
+  "a global": [`globalThis.turns ??= 0`, `play() { this.turn = ++global.turns; } ask() { return this.turn; }`],
+  "memory that is detached": [
+    `const bytes = new Uint8Array(8)`,
+    `play() { if (bytes.length) structuredClone(bytes.buffer, { transfer: [bytes.buffer] }); } ask() {}`,
+  ],
+  "a weak map in an object": [
+    `const all = { turns: new WeakMap() }`,
+    `play() { all.turns.set(this, 1); } ask() { return all.turns.get(this); }`,
+  ],
   "a date": [`const due = new Date(0)`, `play() { due.setTime(5); } ask() { return due.getTime(); }`],
   "a cache": [
     `const levels = new Map(); function level(name) { let found = levels.get(name); if (!found) levels.set(name, (found = { name: name.trim() })); return found; }`,
@@ -584,6 +598,13 @@ const outside = {
 };
 for (const [title, source] of Object.entries(outside)) stays(`in a module, ${title}`, lost, ...source);
 
+stays(
+  "a generator of a module",
+  /ids is an iterator.*'leaveOut'/,
+  `const ids = (function* () { for (let id = 1; ; id++) yield id; })()`,
+  `play() { this.id = ids.next().value; } ask() { return this.id; }`,
+);
+
 test("one warning names all variables of modules that a move would lose", async () => {
   const source = game(
     `let day = 0, wind = 0, tide = 0`,
@@ -611,6 +632,18 @@ test("a warning still names the variables that have their first value again", as
       else save(side);
     }
   }
+});
+
+test("a refusal names an object of an unknown class, and not its parts", async () => {
+  const side = create(await load(game("", "play() {}"), 0));
+  class Repository {
+    connection = new (class Connection {})();
+  }
+  Object.assign(side.self, { users: new Repository(), turns: new WeakMap() });
+  const writer = new Writer(side.classes, side.origin, side.host);
+  writer.write(side.roots);
+  const paths = [...writer.obstacles.values()].map((text) => text.split(" ")[0]);
+  assert.deepEqual(paths.sort(), ["this.turns", "this.users"]);
 });
 
 test("leaveOut accepts the loss of a module's data", async () => {
@@ -649,6 +682,33 @@ test("what the game loads before its first room is no change", async () => {
   assert.throws(() => save(side), lost);
 });
 
+test("the start ends with the first room of any type", async () => {
+  const source = game(`const cards = []`, `static deal() { cards.push(1); } ask() { return cards; }`);
+  const [Game, Lobby] = [await load(source, 0), await load(game("", "play() {}"), 0)];
+  classesOf(Game).outside.changesFor(new Set());
+  create(Lobby);
+  Game.deal();
+  assert.throws(() => save(create(Game)), lost);
+});
+
+test("overlapping creations register their callbacks, and play does not", async () => {
+  const members = `join() { jobs.add(() => this.play()); } play() {} static drop() { jobs.delete([...jobs][0]); }`;
+  const Game = await load(game(`const jobs = new Set()`, members), 0);
+  const changes = classesOf(Game).outside.changesFor(new Set());
+  const side = create(Game);
+  const begin = () => [changes.beginCreation(), new Game().join()][0];
+  for (const end of [begin(), begin(), begin()]) {
+    save(side);
+    end();
+  }
+  save(side);
+  side.self.join();
+  const end = begin();
+  Game.drop();
+  end();
+  assert.throws(() => save(side), /Register only/);
+});
+
 /** Where a number can be in a module: its declaration, and the expression that names it. */
 const PLACES = [
   ["let NAME = 1", "NAME"],
@@ -660,6 +720,12 @@ const PLACES = [
   ["class Holder { static NAME = 1; }", "Holder.NAME"],
   ["const ids = { NAME: 1 }", "ids.NAME"],
   ["const NAME = new (class { n = 1; })()", "NAME.n"],
+  ["class Base { static n = 1; } class NAME extends Base {}", "NAME.n"],
+  ["class NAME { static n = 1; } const get = () => NAME", "get().n"],
+  ["const NAME = new Proxy({ n: 1 }, {})", "NAME.n"],
+  ["const NAME = Object.assign([1, 2], { n: 1 })", "NAME.n"],
+  ["const NAME = new (class extends Map { n = 1; })()", "NAME.n"],
+  ["const NAME = new Map([[{ n: 1 }, 0]])", "[...NAME.keys()][0].n"],
   ["let NAME; const get = () => (NAME ??= { n: 1 })", "get().n"],
   [
     "const NAME = {}; const get = (key) => { if (!NAME[key]) NAME[key] = { n: Number('1') }; return NAME[key]; }",
@@ -690,6 +756,7 @@ test("whatever play does to a module's data, the room stays or answers as if it 
 });
 
 const harmless = {
+  "a static field that nothing reads": [`class Stats { static plays = 0; }`, `play() { Stats.plays++; } ask() {}`],
   "a counter that nothing reads": [`let plays = 0`, `play() { plays++; } ask() { return 1; }`],
   "a counter for the console": [`let plays = 0`, "play() { console.assert(true, `play ${++plays}`); } ask() {}"],
   "a list that nothing reads": [`const times = []`, `play() { times.push({ ms: 1 }); } ask() { return 1; }`],

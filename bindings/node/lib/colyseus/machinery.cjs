@@ -21,12 +21,13 @@ const { keepCrashing } = require("./rehearse/imitate-crashes.cjs");
 const { keepMoving } = require("./rehearse/test-move.cjs");
 const { offerSamples } = require("./rehearse/samples.cjs");
 const { matches } = require("./room/movable-class.cjs");
+const { ModuleChanges } = require("../graph/analyze/module-changes.cjs");
 const { RoomTypes } = require("./room/room-types.cjs");
 const { ClusterLimits } = require("./save/cluster-limits.cjs");
 const { Schedule } = require("./save/schedule.cjs");
 const { VacantRooms } = require("./recovery/vacant-rooms.cjs");
 
-/** The copies of Colyseus whose rooms leave their creator's async context. @type {WeakSet<object>} */
+/** The copies of Colyseus that report the creation of each room. @type {WeakSet<object>} */
 const patched = new WeakSet();
 
 class Machinery {
@@ -47,6 +48,7 @@ class Machinery {
     // If one room's code creates another room, leave the creator's async context, so that the new room's timers are not
     // attributed to the creator.
     if (!patched.has(internals)) internals.beforeEachRoom(leaveScope);
+    if (!patched.has(internals)) internals.beforeEachRoom(ModuleChanges.beginPlay);
     patched.add(internals);
     setOwners(fleet.settings.packages);
     watchProcess();

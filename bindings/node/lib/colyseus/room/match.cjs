@@ -188,6 +188,7 @@ class Match {
     } finally {
       // Colyseus calls `onDispose` even for a room whose `onCreate` has failed or was skipped.
       if (!isIntercepted) intercept();
+      this.contents.endCreation();
       if (this.stage !== "playing") fleet.optionsLimit.forget(this);
       if (!this.claim) fleet.monitor.forget(this.activity);
     }

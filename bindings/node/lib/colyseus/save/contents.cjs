@@ -98,6 +98,8 @@ class Contents {
   #hashes = new Map();
   /** @type {string[]} */
   #firsts = [];
+  /** @type {(() => void) | undefined} */
+  #endCreation;
 
   /** @param {import("../room/match.cjs").Match} match @param {import("../../graph/serialize/classes.cjs").Classes} classes */
   constructor(match, classes) {
@@ -109,7 +111,13 @@ class Contents {
     this.hasMigrate = match.plan.migrate !== undefined;
     /** @type {import("../../graph/analyze/module-changes.cjs").ModuleChanges | undefined} */
     this.moduleChanges = match.hasHooks ? undefined : classes.outside.changesFor(this.leaveOut);
-    this.moduleChanges?.noteCreation(false);
+    this.#endCreation = this.moduleChanges?.beginCreation(this.self);
+  }
+
+  /** Must be called when `onCreate` has ended, also if it has failed. */
+  endCreation() {
+    this.#endCreation?.();
+    this.#endCreation = undefined;
   }
 
   /** @param {Function} callback */
@@ -275,7 +283,7 @@ class Contents {
       this.leaveOut = new Set([...this.leaveOut, ...saved.leftOut]);
       this.#updateAnchors();
     }
-    this.moduleChanges?.noteCreation(true);
+    this.endCreation();
     const hashes = first.writer.isTooLarge ? new Map() : withoutVarying(this.#hashData(), classes);
     this.#firsts = [...hashes.values()];
     // The restore replaces what was measured.

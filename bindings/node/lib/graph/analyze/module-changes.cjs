@@ -13,14 +13,16 @@ const { hiddenOf, scopeWith, scopesOf } = require("../../internals/node/inspecto
 const { libraryOf } = require("../reflect/home.cjs");
 const { isService } = require("../reflect/services.cjs");
 const { textOf } = require("../reflect/source.cjs");
-const { entriesOf, isCollection, isRecord, kindOf } = require("../reflect/values.cjs");
+const { dataOf, entriesOf, isCollection, isRecord, kindOf } = require("../reflect/values.cjs");
 const { USE } = require("./module-variables.cjs");
 const { Registrations } = require("./registrations.cjs");
 const { ShallowCopy, isBinary } = require("./shallow-copy.cjs");
 
 const OBJECTS_MAX = 300_000;
-/** The pause between two comparisons, as a multiple of their duration. A room that is about to move always compares. */
+/** The pause between two comparisons, as a multiple of their duration. No room moves without a comparison. */
 const REST_FACTOR = 100;
+/** A comparison whose pause is longer than this is too slow to repeat for each attempt to move a refused room. */
+const LONG_REST_MS = 5_000;
 /** Variables with more values than this have their own pauses, so that they do not delay the others. */
 const SMALL_VALUES_MAX = 2_000;
 const OF_EMITTER = Object.keys(new EventEmitter());
@@ -45,8 +47,8 @@ const REMEDIES = {
   number: "Keep such a number in a field of the room",
   collection: "Keep such entries in a field of the room, or in a map under the id of the room or of a player",
   object: "Give each room its own object, as with structuredClone, or set it up before the server listens",
-  link: "Register the room or its callback in onCreate, or use the room's clock",
-  size: "If play changes it, keep it in the room",
+  link: "Register only the room or its callback there, and do so in onCreate. Or use the room's clock",
+  unknown: "If play changes it, keep it in the room",
 };
 
 /** @param {string} path @param {object} holder @param {unknown} key */
@@ -74,29 +76,46 @@ function valuesOf(variables) {
   /** @type {Map<unknown, any>} */
   const scopes = new Map();
   return variables.map(({ home, path: [name, ...keys], first }) => {
-    const scope = home && scopeWith(home.scopes, name);
     if (!home) return first;
+    const scope = scopeWith(home.scopes, name);
     if (scope && keys.length === 0 && !scopes.has(scope))
       scopes.set(scope, scopeWith(scopesOf(home.code).scopes, name));
-    const root = scope ? (scopes.get(scope) ?? scope).object[name] : home.code;
-    return keys.reduce((holder, key) => holder?.[key], root);
+    try {
+      const root = scope ? (scopes.get(scope) ?? scope).object[name] : name[0] === "=" ? home.code : globalThis;
+      return keys.reduce((holder, key) => holder?.[key], root);
+    } catch {
+      // The declaration has not run yet.
+      return undefined;
+    }
   });
 }
+
+/** Returns the object behind a proxy or a fulfilled promise, and any other value as it is. @param {any} value @returns {any} */
+function unwrap(value) {
+  const slot = types.isProxy(value) ? "[[Target]]" : types.isPromise(value) ? "[[PromiseResult]]" : undefined;
+  return slot ? unwrap(hiddenOf(value, [slot])[slot]) : value;
+}
+
+/** Returns whether an object has a position that nothing can read without advancing it. @param {object} object */
+const isIterator = (object) =>
+  types.isGeneratorObject(object) || types.isMapIterator(object) || types.isSetIterator(object);
+
+/** The searches whose data the game may still be loading. @type {Set<ModuleChanges>} */
+const starting = new Set();
 
 class ModuleChanges {
   /** The value of each variable before play. @type {Map<Variable, any>} */
   #before = new Map();
   /** @type {Batch[]} */
   #batches = [];
-  /** The places in which `onCreate` may register something. @type {Place[]} */
+  /** The places in which `onCreate` may register something. @type {ShallowCopy[]} */
   #lists = [];
   /** @type {Loss[]} */
-  #tooLarge = [];
+  #incomparable = [];
   /** Every loss so far by its path. A map may be empty again for a while, but a refusal must still name it. @type {Map<string, Loss>} */
   #known = new Map();
-  /** The variables whose value is a weak collection that the code reads. @type {Variable[]} */
+  /** The weak collections that the code reads. @type {Array<{ table: WeakMap<object, unknown>, loss: Loss }>} */
   #weak = [];
-  #hasBegun = false;
 
   /** @param {import("./module-data.cjs").Outside} outside @param {Set<string>} leaveOut */
   constructor(outside, leaveOut) {
@@ -106,6 +125,14 @@ class ModuleChanges {
     this.leaveOut = leaveOut;
     this.registrations = new Registrations(outside.classes);
     this.#attempt(() => this.#copyAll());
+    starting.add(this);
+  }
+
+  /** Must be called before any room is created. The data as the first room finds it is what the game starts with. */
+  static beginPlay() {
+    for (const one of starting)
+      one.#attempt(() => one.#batches.some((batch) => one.#compare(batch).length > 0) && one.#copyAll());
+    starting.clear();
   }
 
   /** Lets an error keep the rooms from moving, but not from being created. @param {() => void} work */
@@ -126,15 +153,12 @@ class ModuleChanges {
 
   #copyAll() {
     const { variables } = this.outside;
-    // Another module may read a variable under another name, but it has seen the same value there.
-    const assigned = new Set(variables.flatMap(({ uses, first }) => (uses & USE.ASSIGNS ? [first] : [])));
-    const changing = variables.filter(({ path, first }) => path.length > 1 || assigned.has(first));
-    this.#before = new Map(valuesOf(changing).map((value, at) => [changing[at], value]));
-    const kept = changing.filter(({ name }) => !this.#isLeftOut(name));
+    this.#before = new Map(valuesOf(variables).map((value, at) => [variables[at], value]));
+    const kept = variables.filter(({ name, home }) => home && !this.#isLeftOut(name));
     const [small, large] = [kept, []].map(
       (own) => /** @type {Batch} */ ({ variables: own, places: [], losses: [], nextAt: 0 }),
     );
-    [this.#batches, this.#lists, this.#tooLarge, this.#weak] = [[small, large], [], [], []];
+    [this.#batches, this.#lists, this.#incomparable, this.#weak] = [[small, large], [], [], []];
     const seen = new Set();
     // An object that several variables lead to counts for the one that the code uses most.
     for (const variable of [...variables].sort((one, other) => other.uses - one.uses)) {
@@ -147,34 +171,41 @@ class ModuleChanges {
   /** Copies the objects under a variable. @param {Variable} variable @param {Set<unknown>} seen @param {number} countMax */
   #copy(variable, seen, countMax) {
     const { name, uses } = variable;
-    const root = this.#before.has(variable) ? this.#before.get(variable) : variable.first;
-    if ((types.isWeakMap(root) || types.isWeakSet(root)) && uses & USE.READS && !this.#isLeftOut(name))
-      this.#weak.push(variable);
     /** @type {Place[]} */
     const places = [];
-    const queue = [{ object: root, path: name, isRead: Boolean(uses & USE.READS), isInLibrary: false }];
-    for (const { object, path, ...holder } of queue) {
+    const queue = [
+      { value: this.#before.get(variable), path: name, isRead: Boolean(uses & USE.READS), isInLibrary: false },
+    ];
+    for (const { value, path, ...holder } of queue) {
+      // A proxy that the code only awaits is the client of a service.
+      const object = types.isProxy(value) && !(uses & USE.READS_AT_ONCE) ? undefined : unwrap(value);
       const isClass = variable.path.length === 0 && typeof object === "function";
       const owner = !seen.has(object) && (isClass ? "game" : ownerOf(object, this.program));
       if (!owner) continue;
       seen.add(object);
       const isInLibrary = holder.isInLibrary || owner === "library";
       if (isInLibrary && !(uses & USE.READS_AT_ONCE)) continue;
-      const copy = new ShallowCopy(object, this.#readerOf(object));
+      if (holder.isRead && !isInLibrary && !this.#isLeftOut(path)) {
+        if (isIterator(object)) this.#incomparable.push({ variable: name, path, remedy: "unknown" });
+        if (types.isWeakMap(object) || types.isWeakSet(object))
+          this.#weak.push({ table: /** @type {any} */ (object), loss: { variable: name, path, remedy: "collection" } });
+      }
+      const copy = new ShallowCopy(object, isClass ? this.#staticsOf(object, variable.named) : this.#readerOf(object));
       const hasMethods = kindOf(object) === "class instance" || copy.values.some((part) => typeof part === "function");
       const isRead = holder.isRead || Boolean(uses & USE.CALLS && hasMethods);
       /** @type {Place} */
       const place = { copy, variable: name, path, isRead, isInLibrary };
       if (!this.#isLeftOut(path) && places.push(place) > countMax) {
-        this.#tooLarge.push({ variable: name, path: name, remedy: "size" });
+        this.#incomparable.push({ variable: name, path: name, remedy: "unknown" });
         return [];
       }
-      if (places.at(-1) === place && (object === root || copy.values.length === 0)) this.#lists.push(place);
+      if (places.at(-1) === place && (path === name || copy.values.length === 0)) this.#lists.push(copy);
       copy.values.forEach((part, at) => {
         const key = copy.keyAt(at);
-        if (this.outside.isEntryOfRoom(object, key)) (place.firstIds ??= new Set()).add(key);
-        else if (typeof part === "object" && part !== null)
-          queue.push({ object: part, path: pathTo(path, object, key), isRead, isInLibrary });
+        if (this.outside.isEntryOfRoom(object, key)) return void (place.firstIds ??= new Set()).add(key);
+        for (const one of typeof key === "object" ? [key, part] : [part])
+          if (typeof one === "object" && one !== null)
+            queue.push({ value: one, path: pathTo(path, object, key), isRead, isInLibrary });
       });
     }
     return places;
@@ -184,8 +215,12 @@ class ModuleChanges {
   #readerOf(object) {
     if (types.isDate(object))
       return () => /** @type {Array<[any, any]>} */ ([[0, Date.prototype.getTime.call(object)]]);
-    if (typeof object === "function") return () => this.#staticsOf(object);
-    if (isCollection(object) || isBinary(object)) return undefined;
+    if (isBinary(object)) return undefined;
+    if (isCollection(object)) {
+      const fields = Object.keys(object);
+      if (Array.isArray(object)) return /^\D/.test(fields.at(-1) ?? "") ? dataOf : undefined;
+      return fields.length > 0 ? () => [...entriesOf(object), ...dataOf(object)] : undefined;
+    }
     const info = isRecord(object) ? undefined : this.classes.infoOf(object);
     const isEmitter = object instanceof EventEmitter;
     const symbols = isEmitter ? [] : Object.getOwnPropertySymbols(object);
@@ -199,36 +234,30 @@ class ModuleChanges {
       ]);
   }
 
-  /** Returns the static fields of a class, also the private ones. @param {Function} Class @returns {Array<[any, any]>} */
-  #staticsOf(Class) {
+  /**
+   * Returns the function that lists the static fields of a class, also the private ones.
+   *
+   * @param {Function} Class
+   * @param {Set<string>} [skipped]
+   * @returns {() => Array<[any, any]>}
+   */
+  #staticsOf(Class, skipped) {
     const names = textOf(Class).match(STATIC_PRIVATE);
     // A compiler keeps private fields in weak maps.
     const tables = this.program.homes.get(Class)?.tables.filter(types.isWeakMap) ?? [];
-    return [
-      ...entriesOf(Class),
+    return () => [
+      ...entriesOf(Class).filter(([key]) => !skipped?.has(key) && key[0] !== "~"),
       ...Object.entries(names ? hiddenOf(Class, names) : {}),
       ...tables.map((table) => /** @type {[any, any]} */ ([this.program.names.get(table), table.get(Class)])),
     ];
   }
 
-  /**
-   * Must be called before and after each `onCreate`. The data as the first room finds it is what the game starts with.
-   *
-   * @param {boolean} isAfter
-   */
-  noteCreation(isAfter) {
-    this.#attempt(() => {
-      if (!this.#hasBegun && this.#batches.some((batch) => this.#compare(batch).length > 0)) this.#copyAll();
-      this.#hasBegun = true;
-      for (const place of this.#lists)
-        for (const { after } of this.#changesIn(place)) this.registrations.note(after, isAfter);
-    });
-  }
-
-  /** Returns how an object has changed, apart from the entries of rooms and players. @param {Place} place */
-  #changesIn({ copy, firstIds }) {
-    if (copy.isCurrent) return [];
-    return copy.changes().filter(({ key }) => !firstIds?.has(key) && !this.outside.isEntryOfRoom(copy.object, key));
+  /** Must be called before a room's `onCreate`. Returns the function to call after it. @param {object} [room] */
+  beginCreation(room) {
+    ModuleChanges.beginPlay();
+    let end = () => {};
+    this.#attempt(() => (end = this.registrations.watch(room, this.#lists)));
+    return () => this.#attempt(end);
   }
 
   /** Returns the remedy if a move would lose a change. @param {boolean} isRead @param {{ before: any, after: any }} change @returns {Loss["remedy"] | undefined} */
@@ -244,9 +273,14 @@ class ModuleChanges {
 
   /** @param {Place} place @returns {Loss | undefined} */
   #lossIn(place) {
-    const { copy, variable, path: holderPath, isRead, isInLibrary } = place;
+    const { copy, variable, path: holderPath, isRead, isInLibrary, firstIds } = place;
     const { object } = copy;
-    for (const change of this.#changesIn(place)) {
+    const changes = copy.changes();
+    // A list that the code only writes may grow for good, so its harmless entries are looked at once.
+    if (!isRead && changes.length > 0 && !changes.some(({ after }) => this.registrations.leadsToRoom(after)))
+      return void copy.renew();
+    for (const change of changes) {
+      if (firstIds?.has(change.key) || this.outside.isEntryOfRoom(object, change.key)) continue;
       if (this.outside.isIdCounter(object, change.key) && change.after > change.before) {
         // From here on, a lower id counts as a change.
         copy.set(change.key, change.after);
@@ -278,8 +312,13 @@ class ModuleChanges {
       if (remedy) losses.push({ variable: name, path: name, remedy });
     }
     for (const place of places) {
-      const loss = this.#lossIn(place);
-      if (loss) losses.push(loss);
+      try {
+        const loss = this.#lossIn(place);
+        if (loss) losses.push(loss);
+      } catch {
+        // It could be read before, so its memory has been detached or a proxy revoked.
+        losses.push({ variable: place.variable, path: place.path, remedy: "object" });
+      }
     }
     return losses;
   }
@@ -293,14 +332,15 @@ class ModuleChanges {
   obstacle(objects, isFinal) {
     for (const batch of this.#batches) {
       const begin = performance.now();
-      if (!isFinal && begin < batch.nextAt) continue;
+      const isHopeless = batch.losses.length > 0 && batch.nextAt - begin > LONG_REST_MS;
+      if (isFinal ? isHopeless : begin < batch.nextAt) continue;
+      this.#attempt(() => this.registrations.update());
       batch.losses = this.#compare(batch);
       batch.nextAt = begin + (REST_FACTOR + 1) * (performance.now() - begin);
     }
-    const losses = [...this.#batches.flatMap((batch) => batch.losses), ...this.#tooLarge];
-    for (const { name, first } of this.#weak)
-      if (objects.some((one) => first.has(one) && !this.classes.infoOf(one).tables.includes(first)))
-        losses.push({ variable: name, path: name, remedy: "collection" });
+    const losses = [...this.#batches.flatMap((batch) => batch.losses), ...this.#incomparable];
+    for (const { table, loss } of this.#weak)
+      if (objects.some((one) => table.has(one) && !this.classes.infoOf(one).tables.includes(table))) losses.push(loss);
     if (losses.length === 0) return undefined;
     for (const loss of losses) if (!this.#known.has(loss.variable)) this.#known.set(loss.variable, loss);
     return describe([...this.#known.values()]);
@@ -313,7 +353,8 @@ function describe(losses) {
     .map(([kind, text]) => ({ text, paths: losses.filter(({ remedy }) => remedy === kind).map(({ path }) => path) }))
     .filter(({ paths }) => paths.length > 0);
   const causes = groups.map(({ text, paths: [path, ...others] }, at) => {
-    if (text === REMEDIES.size) return `${[path, ...others].join(", ")} is more data than quorate compares. ${text}`;
+    if (text === REMEDIES.unknown)
+      return `${[path, ...others].join(", ")} is an iterator, or more data than quorate compares. ${text}`;
     const rest = others.length > 0 ? ` The same goes for ${others.join(", ")}.` : "";
     const reason = at === 0 ? ", and belongs to a module, so the next process would not have it" : " too";
     return `${path} has changed${reason}.${rest} ${text}`;

@@ -12,14 +12,13 @@ const { enclosing, isFunction } = require("../reflect/syntax.cjs");
 
 /** The flags for what the code does with a variable. The higher a flag, the more of its data matters. */
 const USE = {
-  /** It gives the variable another value. */
-  ASSIGNS: 1,
   /** It calls a method, which only a built-in collection is known to answer with a mere write. */
-  CALLS: 2,
-  READS: 4,
+  CALLS: 1,
+  READS: 2,
   /** It uses a result without awaiting it. A library's object that is only called or awaited keeps its data elsewhere. */
-  READS_AT_ONCE: 8,
+  READS_AT_ONCE: 4,
 };
+const GLOBAL = /^global(This)?$/;
 const WRITING_METHODS = new Set(["push", "unshift", "add", "set", "delete", "clear"]);
 
 /** @typedef {import("./game-code.cjs").GameCode} GameCode */
@@ -32,6 +31,7 @@ const WRITING_METHODS = new Set(["push", "unshift", "add", "set", "delete", "cle
  * @property {number} uses flags of `USE`
  * @property {Home} [home] a function that mentions it. An option of `define` has none, nor has a whole class.
  * @property {string[]} path leads from a variable of `home` to the value
+ * @property {Set<string>} [named] the static fields of a class that are variables of their own
  */
 
 /** Returns whether nothing gets the value of an expression. @param {Node} expression @returns {boolean} */
@@ -83,7 +83,6 @@ function useOf(home, start, path) {
   return (
     (isRead ? USE.READS : 0) |
     (isRead && !isDropped && !isAwaited ? USE.READS_AT_ONCE : 0) |
-    (home.syntax.assigned.has(start) || (isTarget && node === outer(start)) ? USE.ASSIGNS : 0) |
     (methods.length > 0 ? USE.CALLS : 0)
   );
 }
@@ -93,6 +92,7 @@ function variableAt(home, node, game) {
   const key = node.type === "MemberExpression" ? keyOf(node) : undefined;
   if (key === undefined && !(home.syntax.bindings.has(node) && !home.syntax.bindings.get(node))) return undefined;
   const holder = key === undefined ? undefined : home.resolve(node.object);
+  if (key && !holder && GLOBAL.test(pathOf(home.syntax, node.object) ?? "")) return `globalThis.${key}`;
   const isStatic = holder !== undefined && game.homeOf(holder.value) && key !== "prototype";
   if (key !== undefined && !holder?.isModule && !isStatic) return undefined;
   const found = home.resolve(node);
@@ -125,24 +125,28 @@ const usesOf = (home, game) =>
 function variablesOf(game) {
   /** The variables by the scope or class that has them. @type {Map<unknown, Map<string, Variable>>} */
   const owners = new Map();
-  /** @type {Variable[]} */
-  const classes = [];
   for (const home of game.homes) {
-    const { mentions, hidesStatics } = usesOf(home, game);
-    // A compiler may also hide a static field, in a weak map.
-    if (hidesStatics || home.tables.some((table) => table.has(home.code)))
-      classes.push({ name: home.name, first: home.code, uses: USE.READS | USE.READS_AT_ONCE, path: [] });
-    for (const [text, name, uses] of mentions) {
+    for (const [text, name, uses] of usesOf(home, game).mentions) {
       const path = text.split("\n");
       const owner = path.length > 1 ? home.lookUp(path.slice(0, -1).join("\n"))?.value : scopeWith(home.scopes, text);
       const own = owners.get(owner) ?? new Map();
       const key = path[path.length - 1];
-      if (!own.has(key)) own.set(key, { name, first: home.lookUp(text)?.value, uses, home, path });
+      const first = owner ? home.lookUp(text)?.value : Reflect.get(globalThis, key);
+      if (!own.has(key)) own.set(key, { name, first, uses, home, path });
       // The calls of a function are not among the mentions.
       own.get(key).uses |= uses | (typeof own.get(key).first === "function" ? USE.READS : 0);
       owners.set(owner, own);
     }
   }
+  // The code can reach any other static field through another name for its class, or through a subclass.
+  const classes = game.homes.flatMap((home) => {
+    const { code, name, tables, text } = home;
+    // A compiler may also hide a static field, in a weak map.
+    if (usesOf(home, game).hidesStatics || tables.some((table) => table.has(code)))
+      return { name, first: code, uses: USE.READS | USE.READS_AT_ONCE, path: [] };
+    if (!text.startsWith("class") && Object.keys(code).length === 0) return [];
+    return { name, first: code, uses: USE.READS, path: [], named: new Set(owners.get(code)?.keys()) };
+  });
   return [...[...owners.values()].flatMap((own) => [...own.values()]), ...classes];
 }
 

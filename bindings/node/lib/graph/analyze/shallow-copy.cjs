@@ -40,7 +40,7 @@ function isSameList(list, other) {
 class ShallowCopy {
   /** @type {any[]} */
   values = [];
-  /** Missing for a dense array, whose keys are its indexes. @type {any[] | undefined} */
+  /** Missing for a set or a dense array, whose keys are its positions. @type {any[] | undefined} */
   #keys;
   /** @type {Buffer | undefined} */
   #bytes;
@@ -50,20 +50,32 @@ class ShallowCopy {
   /** @param {any} object @param {(object: any) => Entries} [read] lists more than its ordinary entries */
   constructor(object, read) {
     this.object = object;
-    this.#read = read ?? entriesOf;
-    this.#take();
+    this.#read = read;
+    this.renew();
   }
 
-  #take() {
+  /** Copies what the object holds now. */
+  renew() {
     const { object } = this;
     if (isBinary(object)) return void (this.#bytes = Buffer.from(bytesOf(object)));
-    // The length of a sparse array says nothing about its size.
-    if (Array.isArray(object) && object.length >>> 1 in object) return void (this.values = Array.from(object));
-    const entries = this.#read(object);
-    [this.#keys, this.values] = [entries.map(([key]) => key), entries.map(([, value]) => value)];
-    const isGetter = (/** @type {[any, any]} */ [key, value]) =>
-      value === undefined && Object.getOwnPropertyDescriptor(object, key)?.get;
-    this.#isPlain = this.#read === entriesOf && !isCollection(object) && !entries.some(isGetter);
+    const isGetter = (/** @type {string} */ key) => Object.getOwnPropertyDescriptor(object, key)?.get;
+    this.#isPlain = !this.#read && !isCollection(object) && !Object.keys(object).some(isGetter);
+    const [keys, values] = this.#list();
+    [this.#keys, this.values] = [keys, Array.from(values)];
+  }
+
+  /** Returns the object's keys and values, in the quickest way for its type. @returns {[any[] | undefined, any[]]} */
+  #list() {
+    const { object } = this;
+    if (this.#isPlain) return [Object.keys(object), Object.values(object)];
+    if (!this.#read) {
+      // The length of a sparse array says nothing about its size.
+      if (Array.isArray(object) && object.length >>> 1 in object) return [undefined, object];
+      if (types.isSet(object)) return [undefined, [...Set.prototype.values.call(object)]];
+      if (types.isMap(object)) return [[...Map.prototype.keys.call(object)], [...Map.prototype.values.call(object)]];
+    }
+    const entries = (this.#read ?? entriesOf)(object);
+    return [entries.map(([key]) => key), entries.map(([, value]) => value)];
   }
 
   /** @param {number} index one of `values` */
@@ -77,21 +89,27 @@ class ShallowCopy {
   }
 
   get isCurrent() {
-    const { object, values } = this;
-    const keys = this.#keys;
-    if (this.#bytes) return bytesOf(object).equals(this.#bytes);
-    if (!keys) return isSameList(object, values);
-    if (this.#isPlain) return isSameList(Object.keys(object), keys) && isSameList(Object.values(object), values);
-    if (types.isMap(object) && isSameList([...Map.prototype.keys.call(object)], keys))
-      return isSameList([...Map.prototype.values.call(object)], values);
-    return this.changes().length === 0;
+    if (this.#bytes) return bytesOf(this.object).equals(this.#bytes);
+    const [keys, values] = this.#list();
+    return isSameList(values, this.values) && isSameList(keys ?? [], this.#keys ?? []);
   }
 
   /** Returns how the object differs now. Binary data counts as one number. */
   changes() {
+    if (this.isCurrent) return [];
     if (this.#bytes) return [{ key: 0, before: 0, after: 1 }];
-    const first = this.values.map((value, at) => /** @type {[any, any]} */ ([this.keyAt(at), value]));
-    return changesBetween(first, this.#read(this.object));
+    const [keys, values] = this.#list();
+    /** @type {[Entries, Entries]} */
+    const [first, now] = [[], []];
+    // Most entries of a large collection are still in their places.
+    for (let at = 0; at < Math.max(values.length, this.values.length); at++) {
+      const key = keys ? keys[at] : at;
+      const isInBoth = at < values.length && at < this.values.length;
+      if (isInBoth && Object.is(values[at], this.values[at]) && Object.is(key, this.keyAt(at))) continue;
+      if (at < this.values.length) first.push([this.keyAt(at), this.values[at]]);
+      if (at < values.length) now.push([key, values[at]]);
+    }
+    return changesBetween(first, now);
   }
 }
 

@@ -168,6 +168,8 @@ class Writer {
   /** @type {Map<unknown, number>} */
   #numbers = new Map();
   #isFirst = false;
+  /** @type {string[]} */
+  #refusedPaths = [];
   /**
    * A scratch array for the current row's field names, as `#parts` is for its values. Growing new arrays for each row
    * would double the garbage.
@@ -638,7 +640,7 @@ class Writer {
       return ["origin", Class.name, this.classes.identities.contentOf(Class)];
     return this.refuse(
       `is a ${Class.name || "nameless class"}, which the room's code does not name`,
-      "Add the class to 'classes', or name the field in 'leaveOut'",
+      "If it is a service, name the field in 'leaveOut'. If it is the room's data, add the class to 'classes'",
     );
   }
 
@@ -663,9 +665,14 @@ class Writer {
   /** Notes that the current object cannot move. @param {string} why @returns {undefined} */
   refuse(why, remedy = LEAVE_OUT) {
     if (this.obstacles.size >= OBSTACLES_MAX || (this.isTooLarge && this.obstacles.size > 0)) return;
-    const text = `${this.#path()} ${why}. ${remedy}`;
+    const path = this.#path();
+    // The parts of a refused object would crowd out the other causes.
+    if (this.#refusedPaths.some((holder) => path.startsWith(`${holder}.`))) return;
+    const text = `${path} ${why}. ${remedy}`;
     const kind = text.replace(/\d+/g, "");
-    if (!this.obstacles.has(kind)) this.obstacles.set(kind, text);
+    if (this.obstacles.has(kind)) return;
+    this.obstacles.set(kind, text);
+    if (this.values[this.#at] !== this.host.self) this.#refusedPaths.push(path);
   }
 
   /** Like `refuse`, for what only the inspector can read. One such object stands for all. @param {string} what @returns {undefined} */
