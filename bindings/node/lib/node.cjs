@@ -209,6 +209,8 @@ class Node extends Commands {
     const { shared } = this.handle;
     shared.isDrainExplicit = true;
     await shared.ask((call) => shared.native.drain(call));
+    // A drain that a signal has begun is over too, but its own answer may come later.
+    shared.drain?.end();
   }
 
   /** Ends a drain, so that this process is a full member again. @returns {void} */
