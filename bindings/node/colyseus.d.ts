@@ -130,6 +130,7 @@ export interface MovableOptions<Room = any> {
   /**
    * Fields that are not saved: `"field"` of the room, or `"Class.field"`. They keep what `onCreate` gives them. You can
    * also name a module-level variable, or a library that starts timers, to accept that a move loses its data or timers.
+   * `"module.name"` names only the variable, and not a field of the same name.
    */
   leaveOut?: string[];
   /** Classes whose instances the room holds, though its code does not name them. */

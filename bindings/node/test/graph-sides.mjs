@@ -37,7 +37,8 @@ export function create(Game, leaveOut = []) {
 export function save({ classes, origin, host, roots }) {
   const writer = new Writer(classes, origin, host);
   const { bytes } = classes.closures.atOnce(() => writer.encode(roots, {}));
-  const obstacle = writer.obstacle ?? classes.outside.changesFor(host.leaveOut).obstacle(writer.values, true);
+  const obstacle =
+    writer.obstacle ?? classes.outside.changesFor(host.leaveOut).obstacle(writer.values, host.self, true);
   if (obstacle) throw new Error(obstacle);
   return bytes;
 }

@@ -627,7 +627,7 @@ test("a warning still names the variables that have their first value again", as
       const name = pick(names);
       side.self[name]();
       touched.add(name);
-      const isComplete = ({ message }) => names.every((one) => message.includes(`'${one}'`) === touched.has(one));
+      const isComplete = ({ message }) => names.every((one) => message.includes(`${one}'`) === touched.has(one));
       if (side.self.ask().some(Boolean)) assert.throws(() => save(side), isComplete, `seed ${seed}, step ${step}`);
       else save(side);
     }
@@ -644,6 +644,18 @@ test("a refusal names an object of an unknown class, and not its parts", async (
   writer.write(side.roots);
   const paths = [...writer.obstacles.values()].map((text) => text.split(" ")[0]);
   assert.deepEqual(paths.sort(), ["this.turns", "this.users"]);
+});
+
+test("a refusal names the variables that play has yet to change", async () => {
+  const members = `play() { this.id = nextUnit++; } build() { return nextWall++; } ask() { return LIMIT; }`;
+  const source = game(`let nextUnit = 1, nextWall = 1; const LIMIT = 9`, members);
+  await assert.rejects(deploy(source), /nextUnit has changed.*may also change nextWall\. Only/);
+});
+
+test("the advice for a variable spares a field of the same name", async () => {
+  const source = game(`let turns = 0`, `turns = 0; play() { this.turns += turns++ < 9; } ask() { return this.turns; }`);
+  await assert.rejects(deploy(source), /name 'module\.turns' in/);
+  assert.deepEqual(await deploy(source, ["module.turns"]), [2, 2]);
 });
 
 test("leaveOut accepts the loss of a module's data", async () => {

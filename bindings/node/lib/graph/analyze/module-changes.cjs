@@ -26,6 +26,8 @@ const LONG_REST_MS = 5_000;
 /** Variables with more values than this have their own pauses, so that they do not delay the others. */
 const SMALL_VALUES_MAX = 2_000;
 const OF_EMITTER = Object.keys(new EventEmitter());
+/** In `leaveOut`, this tells a module's variable from a field of the room with the same name. */
+const PREFIX = "module.";
 const STATIC_PRIVATE = /(?<=\bstatic\s+)#[\w$]+/g;
 
 /** @typedef {import("./module-variables.cjs").Variable} Variable */
@@ -48,6 +50,7 @@ const REMEDIES = {
   collection: "Keep such entries in a field of the room, or in a map under the id of the room or of a player",
   object: "Give each room its own object, as with structuredClone, or set it up before the server listens",
   link: "Register only the room or its callback there, and do so in onCreate. Or use the room's clock",
+  library: "A library holds that data, so keep what a match needs in plain fields of the room",
   unknown: "If play changes it, keep it in the room",
 };
 
@@ -122,7 +125,7 @@ class ModuleChanges {
     this.outside = outside;
     this.classes = outside.classes;
     this.program = outside.program;
-    this.leaveOut = leaveOut;
+    this.leaveOut = [...leaveOut].map((name) => (name.startsWith(PREFIX) ? name.slice(PREFIX.length) : name));
     this.registrations = new Registrations(outside.classes);
     this.#attempt(() => this.#copyAll());
     starting.add(this);
@@ -290,6 +293,7 @@ class ModuleChanges {
       if (isInLibrary && !isCollection(object) && typeof change.before !== "number") continue;
       const path = pathTo(holderPath, object, change.key);
       const remedy = this.#isLeftOut(path) ? undefined : this.#judge(isRead, change);
+      if (remedy && isInLibrary && remedy !== "link") return { variable, path: variable, remedy: "library" };
       if (remedy) return { variable, path, remedy: remedy !== "link" && isCollection(object) ? "collection" : remedy };
     }
     return undefined;
@@ -327,9 +331,10 @@ class ModuleChanges {
    * Returns the text of a refusal if a move would lose data. It names all the causes.
    *
    * @param {any[]} objects all objects in the room's save
+   * @param {object} room
    * @param {boolean} isFinal whether the room is about to move
    */
-  obstacle(objects, isFinal) {
+  obstacle(objects, room, isFinal) {
     for (const batch of this.#batches) {
       const begin = performance.now();
       const isHopeless = batch.losses.length > 0 && batch.nextAt - begin > LONG_REST_MS;
@@ -343,12 +348,23 @@ class ModuleChanges {
       if (objects.some((one) => table.has(one) && !this.classes.infoOf(one).tables.includes(table))) losses.push(loss);
     if (losses.length === 0) return undefined;
     for (const loss of losses) if (!this.#known.has(loss.variable)) this.#known.set(loss.variable, loss);
-    return describe([...this.#known.values()]);
+    return describe([...this.#known.values()], this.#yetUnchanged(), room);
+  }
+
+  /** Returns the variables that the room's code assigns and reads, but has not changed so far. */
+  #yetUnchanged() {
+    const isNamed = (/** @type {Variable} */ { name, uses }) =>
+      uses & USE.ASSIGNS &&
+      uses & USE.READS &&
+      !this.#known.has(name) &&
+      !this.#isLeftOut(name) &&
+      !this.program.idFields.has(name);
+    return [...new Set(this.outside.variables.filter(isNamed).map(({ name }) => name))];
   }
 }
 
-/** @param {Loss[]} losses */
-function describe(losses) {
+/** @param {Loss[]} losses @param {string[]} unchanged @param {object} room */
+function describe(losses, unchanged, room) {
   const groups = Object.entries(REMEDIES)
     .map(([kind, text]) => ({ text, paths: losses.filter(({ remedy }) => remedy === kind).map(({ path }) => path) }))
     .filter(({ paths }) => paths.length > 0);
@@ -359,7 +375,8 @@ function describe(losses) {
     const reason = at === 0 ? ", and belongs to a module, so the next process would not have it" : " too";
     return `${path} has changed${reason}.${rest} ${text}`;
   });
-  const names = losses.map(({ variable }) => `'${variable}'`).join(", ");
+  if (unchanged.length > 0) causes.push(`Later in a match, the room's code may also change ${unchanged.join(", ")}`);
+  const names = losses.map(({ variable }) => `'${variable in room ? PREFIX : ""}${variable}'`).join(", ");
   return `${causes.join(". ")}. Only if a match is right without such changes, as with a cache, name ${names} in 'leaveOut'`;
 }
 

@@ -12,11 +12,13 @@ const { enclosing, isFunction } = require("../reflect/syntax.cjs");
 
 /** The flags for what the code does with a variable. The higher a flag, the more of its data matters. */
 const USE = {
+  /** It gives the variable another value. */
+  ASSIGNS: 1,
   /** It calls a method, which only a built-in collection is known to answer with a mere write. */
-  CALLS: 1,
-  READS: 2,
+  CALLS: 2,
+  READS: 4,
   /** It uses a result without awaiting it. A library's object that is only called or awaited keeps its data elsewhere. */
-  READS_AT_ONCE: 4,
+  READS_AT_ONCE: 8,
 };
 const GLOBAL = /^global(This)?$/;
 const WRITING_METHODS = new Set(["push", "unshift", "add", "set", "delete", "clear"]);
@@ -83,6 +85,7 @@ function useOf(home, start, path) {
   return (
     (isRead ? USE.READS : 0) |
     (isRead && !isDropped && !isAwaited ? USE.READS_AT_ONCE : 0) |
+    (home.syntax.assigned.has(start) || (isTarget && node === outer(start)) ? USE.ASSIGNS : 0) |
     (methods.length > 0 ? USE.CALLS : 0)
   );
 }

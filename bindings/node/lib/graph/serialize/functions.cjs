@@ -30,7 +30,8 @@ const { isNative, textOf } = require("../reflect/source.cjs");
  * @property {any[]} [candidates] the objects that `this` may be, if that is not known
  */
 
-const REMEDY = "Use a method, and for a timer after() or every()";
+const REMEDY =
+  "Use a method, and for a timer after() or every(). If a library has made it, name its field in 'leaveOut', or use onCacheRoom and onRestoreRoom";
 /** A batch holds copies of all scopes of its closures, and those of a bundle are large. */
 const BATCH_MAX = 64;
 
