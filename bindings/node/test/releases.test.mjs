@@ -541,6 +541,10 @@ const outside = {
     `import { EventEmitter } from "node:events"; let pot = 0; const bus = new EventEmitter().on("bet", () => pot++)`,
     `play() { bus.emit("bet"); } ask() { return pot; }`,
   ],
+  "the object of a bound function": [
+    `const dealer = { dealt: 0, deal() { return ++this.dealt; } }, deal = dealer.deal.bind(dealer)`,
+    `play() { this.card = deal(); } ask() { return this.card; }`,
+  ],
   "a global": [`globalThis.turns ??= 0`, `play() { this.turn = ++global.turns; } ask() { return this.turn; }`],
   "memory that is detached": [
     `const bytes = new Uint8Array(8)`,

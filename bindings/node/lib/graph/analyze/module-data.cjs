@@ -4,10 +4,13 @@
 // `leaveOut` names the data. `module-changes.cjs` looks for that. This file knows the parts that a save carries.
 "use strict";
 
+const { types } = require("node:util");
+const { partsOfBound } = require("../../internals/node/inspector.cjs");
 const { GameCode } = require("./game-code.cjs");
 const { ModuleChanges, ownerOf } = require("./module-changes.cjs");
 const { USE, variablesOf } = require("./module-variables.cjs");
 const { changesBetween } = require("./shallow-copy.cjs");
+const { isNative, textOf } = require("../reflect/source.cjs");
 const { entriesOf, hasIdentity, kindOf } = require("../reflect/values.cjs");
 
 const REGISTRY_DEPTH = 3;
@@ -42,7 +45,7 @@ class Outside {
     this.classes = classes;
     this.program = classes.program;
     this.variables = variablesOf(GameCode.of(this.program));
-    for (const [first, [{ role = "" }]] of this.program.routes)
+    for (const [first, [{ role = "", variable, user }]] of this.program.routes) {
       if (role.startsWith("option ") && typeof first === "object")
         this.variables.push({
           name: role.slice("option ".length),
@@ -50,6 +53,10 @@ class Outside {
           uses: USE.READS | USE.READS_AT_ONCE,
           path: [],
         });
+      // A bound function stands for the object that it is bound to.
+      if (variable && !user?.library && typeof first === "function" && !types.isProxy(first) && isNative(textOf(first)))
+        this.variables.push({ name: variable, first: partsOfBound(first)?.[1], uses: USE.READS, path: [] });
+    }
     for (const { first } of this.variables) this.#findRegistries(first, 0);
   }
 
