@@ -313,6 +313,8 @@ class Play {
           room._simulationInterval = undefined;
           if (room.clock.running) room.clock.clear();
         });
+      // Allowed: an `unlock` that ends after the disposal does not put the room back into the matchmaker's table.
+      if (this.mode === "plain") room._events.once("dispose", () => room._events.removeAllListeners("unlock"));
       for (const event of [...this.script, ...Array(4).fill({})]) {
         await this.#act(event);
         await world.pass(STEP_MS);
