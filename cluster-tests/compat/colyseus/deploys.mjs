@@ -14,6 +14,7 @@ const RELEASED = { package: "quorate-released" };
 const RELEASE_0_4 = { package: "quorate-0.4.0" };
 const RELEASE_0_5 = { package: "quorate-0.5.0" };
 const RELEASE_0_6 = { package: "quorate-0.6.0" };
+const RELEASE_0_7 = { package: "quorate-0.7.0" };
 const rooms = [];
 
 async function play(name, count, place, check) {
@@ -497,6 +498,8 @@ for (const [release, signal, how] of [
   [RELEASE_0_5, "SIGKILL", "crashes"],
   [RELEASE_0_6, "SIGTERM", "deploys"],
   [RELEASE_0_6, "SIGKILL", "crashes"],
+  [RELEASE_0_7, "SIGTERM", "deploys"],
+  [RELEASE_0_7, "SIGKILL", "crashes"],
 ])
   await play(`a room goes from ${release.package} and back to it by ${how}`, 1, release, async (fleet, first) => {
     const player = await enter(fleet, first, "quest");
