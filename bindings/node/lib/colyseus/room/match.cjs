@@ -147,6 +147,7 @@ class Match {
     // A client keeps the address from its reservation, and would retry it after this process has ended.
     if (!fleet.settings.keepsPublicAddress) delete internals.listing(room).publicAddress;
     internals.postponeWaitForFirstPlayer(room);
+    internals.keepDisposed(room);
     const givenId = room.roomId;
     let isIntercepted = false;
     const build = async () => {

@@ -449,6 +449,11 @@ class Internals {
     restart(room["_autoDisposeTimeout"]);
   }
 
+  /** Keeps a late `unlock` from putting a disposed room back into the matchmaker's table. @param {Room} room */
+  keepDisposed(room) {
+    room["_events"].once("dispose", () => room["_events"].removeAllListeners("unlock"));
+  }
+
   /** Does what Colyseus does when a connection ends. @param {Room} room @param {Client} client @param {number} code @returns {Promise<void>} */
   drop(room, client, code) {
     return room["_onLeave"](client, code);
