@@ -250,6 +250,7 @@ class Play {
     if (!player || (type === "drop" && isHolding(this.game) && isNapping() && player.hasAsked)) return;
     player.hasAsked ||= type === "request";
     this.log("script", type, player.name);
+    if (type === "drop") await this.#confirmPatches(player);
     if (type === "join" || type === "reopen") this.#join(player);
     else if (type === "return" || type === "reload") await this.#return(player, type === "reload");
     else if (type === "close") player.closePage();
@@ -262,6 +263,16 @@ class Play {
       player.status = "leaving";
       player.room.leave();
     }
+  }
+
+  /**
+   * Pings a player as the transport would, if the game shifts its array of primitives. The server can send exactly that
+   * difference only if it knows the client's array. See docs/reference/returning-clients.md.
+   */
+  async #confirmPatches(player) {
+    if (player.status !== "in" || !JSON.stringify(this.game).includes("pile.shift")) return;
+    this.room.clients.getById(player.sessionId)?.ref.ping();
+    await this.world.pass();
   }
 
   /** Allowed: a player who has missed patches gets exactly what differs, which plain Colyseus does not achieve. */
