@@ -206,7 +206,8 @@ class Seats {
    */
   keep(client, seconds, reconnection, isByHook) {
     const seat = this.#of(client);
-    if (!seat || !this.internals.awaitsToken(this.room, client.reconnectionToken)) return;
+    // Colyseus refuses with a plain promise, as for a player whose `onReconnect` has just failed.
+    if (!seat || !reconnection?.promise || !this.internals.awaitsToken(this.room, client.reconnectionToken)) return;
     seat.isReplayed ||= isByHook;
     if (this.reconnections.has(reconnection)) return;
     this.reconnections.add(reconnection);
