@@ -204,6 +204,8 @@ class Play {
     if (room.clock.delayed.some(({ active, elapsedTime, time }) => active && elapsedTime >= time)) return;
     // Allowed: after some errors, Colyseus goes on counting a player who has left, but only until a move.
     if (room._listing.clients !== room.clients.length + Object.keys(room._reservedSeats).length) return;
+    // Allowed: so does a lock for a player that it has counted twice during `onReconnect`.
+    if (room.locked && !room._lockedExplicitly && !room.hasReachedMaxClients()) return;
     let failure;
     if (mode === "moved") {
       const { matches } = world.part("room/movable-class");
