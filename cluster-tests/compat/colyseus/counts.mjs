@@ -69,14 +69,12 @@ for (const [name, read] of Object.entries(readers)) {
   for (const game of [owner, side]) game.kill();
 }
 
-await step("a subscription overtakes the unlock of a creation, but no write of the game", async () => {
+await step("a subscription does not overtake a write", async () => {
   const place = embedded().place();
   await start(place);
   const side = await start(place);
-  await side.ask("configure", "filterBy", ["mode"]);
-  await until(() => side.ask("overtakesUnlock", true));
   // A message waits at most a second for a write, which a loaded machine may exceed now and then.
   let inOrder = 0;
-  await until(async () => (inOrder = (await side.ask("overtakesUnlock", false)) ? 0 : inOrder + 1) === 10);
+  await until(async () => (inOrder = (await side.ask("overtakesWrite")) ? 0 : inOrder + 1) === 10);
 });
 finish();

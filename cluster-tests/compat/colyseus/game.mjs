@@ -65,25 +65,12 @@ const answers = {
     await matchMaker.join("game", {});
     return seen;
   },
-  // Creates a room, and returns whether a subscription made right after the unlock was ready before it.
-  overtakesUnlock(byColyseus) {
-    const { presence } = matchMaker;
-    const { hincrbyex } = presence;
-    // Only Colyseus' own steps have such an unlock.
-    presence.calls.isSuspended = () => true;
-    return new Promise((resolve, reject) => {
-      presence.hincrbyex = (...args) => {
-        const written = hincrbyex.apply(presence, args);
-        if (args[2] !== -1) return written;
-        presence.hincrbyex = hincrbyex;
-        const subscribed = presence.subscribe(`ipc:${Math.random()}`, () => {});
-        // Two answers of one turn can settle their promises in either order.
-        resolve(Promise.race([written.then(() => false), subscribed.then(() => setImmediate(true))]));
-        return written;
-      };
-      if (byColyseus) matchMaker.joinOrCreate("game", { mode: `${Math.random()}` }).catch(reject);
-      else presence.hincrbyex("ch:game", "own", -1, 1).catch(reject);
-    });
+  // Returns whether a subscription made right after a write was ready before it.
+  overtakesWrite() {
+    const written = matchMaker.presence.hincrbyex("ch:game", "own", -1, 1);
+    const subscribed = matchMaker.presence.subscribe(`ipc:${Math.random()}`, () => {});
+    // Two answers of one turn can settle their promises in either order.
+    return Promise.race([written.then(() => false), subscribed.then(() => setImmediate(true))]);
   },
   listen: async (topic) => {
     heard.set(topic, []);

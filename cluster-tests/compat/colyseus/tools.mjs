@@ -392,7 +392,7 @@ await inProject("a release changes the schema, callbacks, timers and loaded data
   assert.equal(await add(rooms.shop), 2);
   assert.deepEqual(await add(rooms.lobby), [1, ["timer ", "timer "]]);
   assert.deepEqual(await add(rooms.hooked), [2, 60, 1, true]);
-  assert.match(warnings(next).join("\n"), /'shop' keeps its saved this.prices.sword, although/);
+  assert.match(warnings(next).join("\n"), /'shop' keeps its saved this.seed, this.prices.sword, although/);
 });
 
 await inProject("a rehearsal lists all differences, but no removed field without a successor", async (project) => {

@@ -75,7 +75,8 @@ async function playRound() {
   for (const { player } of all) Object.assign(player.reconnection, { enabled: false, maxRetries: 0 });
   await fleet.add();
   await fleet.whole();
-  assert.doesNotMatch(fleet.output(), /QuorateWarning/);
+  // Each crash of a room without `holdOutput` gets that one warning.
+  assert.doesNotMatch(fleet.output(), /(?<!MESSAGES_NOT_UNDONE\] )QuorateWarning/);
   return `${rooms.length} changes`;
 }
 
