@@ -2,7 +2,11 @@
 // The game gets `onJoin` and `play` before the move, and `play` and `ask` after it. If it moves, it must answer as the new
 // release does without a move. `compat colyseus edits` does the same with real rooms, compilers and processes.
 import assert from "node:assert/strict";
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { test } from "node:test";
+import { pathToFileURL } from "node:url";
 import { Identities } from "../lib/graph/analyze/identity.cjs";
 import { Program } from "../lib/graph/analyze/program.cjs";
 import { listAt } from "../lib/graph/reflect/values.cjs";
@@ -660,6 +664,24 @@ test("the advice for a variable spares a field of the same name", async () => {
   const source = game(`let turns = 0`, `turns = 0; play() { this.turns += turns++ < 9; } ask() { return this.turns; }`);
   await assert.rejects(deploy(source), /name 'module\.turns' in/);
   assert.deepEqual(await deploy(source, ["module.turns"]), [2, 2]);
+});
+
+test("the objects that a library exports are its own, but not one of the game that holds its function", async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), "quorate-library-"));
+  t.after(() => rmSync(folder, { recursive: true }));
+  const library = join(folder, "node_modules/engine");
+  mkdirSync(library, { recursive: true });
+  writeFileSync(join(library, "package.json"), '{ "name": "engine", "version": "1.0.0" }');
+  writeFileSync(
+    join(library, "index.js"),
+    "const Common = { seed: 0, roll: () => ++Common.seed }; module.exports = { Common };",
+  );
+  const header = `import Engine from ${JSON.stringify(pathToFileURL(join(library, "index.js")))}`;
+  const source = (module, play) =>
+    game(`${header}; ${module}`, `play() { this.n = ${play} > 0; } ask() { return this.n; }`);
+  assert.deepEqual(await deploy(source("", "Engine.Common.roll()")), [true, true]);
+  assert.deepEqual(await deploy(source("const { Common } = Engine", "Common.roll()")), [true, true]);
+  await assert.rejects(deploy(source("const dice = { roll: Engine.Common.roll, rolls: 0 }", "++dice.rolls")), lost);
 });
 
 test("leaveOut accepts the loss of a module's data", async () => {

@@ -14,6 +14,7 @@ const { libraryOf } = require("../reflect/home.cjs");
 const { isService } = require("../reflect/services.cjs");
 const { textOf } = require("../reflect/source.cjs");
 const { dataOf, entriesOf, isCollection, isRecord, kindOf } = require("../reflect/values.cjs");
+const { isExportOfLibrary } = require("./library-exports.cjs");
 const { USE } = require("./module-variables.cjs");
 const { Registrations } = require("./registrations.cjs");
 const { ShallowCopy, isBinary } = require("./shallow-copy.cjs");
@@ -38,6 +39,7 @@ const STATIC_PRIVATE = /(?<=\bstatic\s+)#[\w$]+/g;
  * @typedef {object} Place
  * @property {ShallowCopy} copy
  * @property {string} variable
+ * @property {unknown} root the value of that variable
  * @property {string} path
  * @property {boolean} isRead
  * @property {boolean} isInLibrary
@@ -197,7 +199,7 @@ class ModuleChanges {
       const hasMethods = kindOf(object) === "class instance" || copy.values.some((part) => typeof part === "function");
       const isRead = holder.isRead || Boolean(uses & USE.CALLS && hasMethods);
       /** @type {Place} */
-      const place = { copy, variable: name, path, isRead, isInLibrary };
+      const place = { copy, variable: name, root: queue[0].value, path, isRead, isInLibrary };
       if (!this.#isLeftOut(path) && places.push(place) > countMax) {
         this.#incomparable.push({ variable: name, path: name, remedy: "unknown" });
         return [];
@@ -279,6 +281,7 @@ class ModuleChanges {
     const { copy, variable, path: holderPath, isRead, isInLibrary, firstIds } = place;
     const { object } = copy;
     const changes = copy.changes();
+    if (changes.length > 0 && [place.root, object].some(isExportOfLibrary)) return undefined;
     // A list that the code only writes may grow for good, so its harmless entries are looked at once.
     if (!isRead && changes.length > 0 && !changes.some(({ after }) => this.registrations.leadsToRoom(after)))
       return void copy.renew();
