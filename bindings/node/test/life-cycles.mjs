@@ -108,8 +108,8 @@ if (isMainThread) {
   for (let at = 0; at < warmUp; at++) await CYCLES[cycle]();
   const before = await resources();
   for (let at = warmUp; at < count; at++) await CYCLES[cycle]();
-  // Threads and files may end a moment after their node.
-  const deadline = Date.now() + 10_000;
+  // Files may close a moment after their node, and Tokio keeps an idle thread of its blocking pool for 10 s.
+  const deadline = Date.now() + 40_000;
   let after = await resources();
   while ((after.descriptors > before.descriptors || after.threads > before.threads) && Date.now() < deadline)
     after = await resources();
