@@ -16,7 +16,7 @@ use super::{Arg, Db, Error, ErrorKind, FromValue, Result, Value, job};
 use crate::data::command::{self, Command};
 use crate::data::keyspace::follow::FieldChange;
 use crate::node::Node;
-use crate::node::follow::{Page, PageKind, PageReceiver};
+use crate::node::follow::{Page, PageKind, PageReceiver, follow_key};
 
 /// How many bytes of a field's name an error shows.
 const SHOWN_NAME_MAX: usize = 64;
@@ -104,7 +104,7 @@ impl Db {
         self.check_database()?;
         job::ready(&self.node).await?;
         Command::check_keys(&["TYPE".into(), key.clone()], self.node.key_max())?;
-        let (kind, pages) = self.node.follow_key((self.database, key)).await?;
+        let (kind, pages) = follow_key(&self.node, (self.database, key)).await?;
         if kind == PageKind::WrongType {
             return Err(Error::new(ErrorKind::Refused, command::Error::WrongType));
         }

@@ -56,7 +56,7 @@ pub(super) fn prepare(node: &Node, name: &str, start: Start) -> Result<BoxFuture
     }
     let work = compete(node.clone(), name.to_owned(), start).boxed();
     let owner = node.clone();
-    Ok(Box::pin(async move { owner.run_until_end(work).await }))
+    Ok(Box::pin(async move { owner.life().run_until_end(work).await }))
 }
 
 async fn compete(node: Node, name: String, mut start: Start) {

@@ -13,35 +13,50 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU16;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng, TryRng};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::bind::Patterns;
+use super::cache::Caching;
+use super::client_queries::ClientQueries;
+use super::deferred::DeferredCounts;
+use super::drain::Drain;
 use super::dumps::{Dumps, dump_path};
-use super::fleet::{BootstrapMode, Fleet, Machine, deployment_fact, fnv1a, initial_facts};
-use super::hosting::{Start, StartStage};
-use super::life::Life;
-use super::meter::Meter;
-use super::overview::History;
-use super::store::StoreSetup;
-use super::{
-    Config, Inner, Node, StartError, events, features, gossip, lifecycle, messages, overview,
+use super::events::EventBus;
+use super::fleet::{
+    BootstrapMode, Fleet, FleetSetup, Machine, deployment_fact, fnv1a, initial_facts,
 };
+use super::handles::Handles;
+use super::hosting::{Readiness, Service, Start, StartStage};
+use super::idle_time::IdleTimeService;
+use super::local_claims::LocalClaims;
+use super::meter::Meter;
+use super::notify::Notifier;
+use super::overview::{Overview, Recorder};
+use super::port_locks::PortLocks;
+use super::ports::Ports;
+use super::reads::LocalCopy;
+use super::redis_endpoints::RedisEndpoints;
+use super::rooms::RoomIndex;
+use super::shutdown::Shutdown;
+use super::stall::Stalls;
+use super::store::StoreSetup;
+use super::tunnels::ByteStreams;
+use super::users::Acl;
+use super::vacant::VacancyReader;
+use super::{Config, Inner, Node, StartError, features, gossip, lifecycle, messages, overview};
 use crate::base::ids::{NodeId, Placement};
-use crate::base::task;
 use crate::base::time::Clock;
-use crate::base::variables;
+use crate::base::{task, variables};
 use crate::cluster::witness::Witness;
 use crate::cluster::{self, Backup, CopyMode, Store, Timing, Voting};
 use crate::data::command::Level;
+use crate::data::command::users::UsersFile;
 use crate::data::keyspace::Limits;
 use crate::disk::locks::{self, Host, Place};
 use crate::disk::log::{self, Disk, RealDisk};
@@ -152,9 +167,9 @@ impl Node {
         let is_simulated = matches!(socket, Socket::Simulated(_));
         let offer =
             features::local_offer(&config, is_simulated, check_copy(&config, is_durable, copy)?);
-        let start = Start::of_this_task();
+        let stage = StartStage::of_this_task();
         let (fleet, others) =
-            init_fleet(&mut config, &locks, (machine, &start), (is_durable, is_simulated));
+            init_fleet(&mut config, &locks, (machine, stage), (is_durable, is_simulated));
         let parts = crate::net::transport::Parts { socket, rng_seed: next_seed() };
         let (transport, incoming) =
             Transport::start(config.transport.clone(), credentials, identity, parts).await?;
@@ -180,43 +195,69 @@ impl Node {
         let consensus = setup.start_consensus(parts, offer).await?;
         let positions = Arc::new(messages::LogPositions::new(&consensus));
         let pubsub = PubSub::start(config.pubsub.clone(), transport.clone(), generation, positions);
-        let node = Self(Arc::new(Inner {
-            id,
-            notify_bits: AtomicU16::new(config.node.notify_keyspace_events.bits()),
-            notify_lock: Mutex::new(()),
-            patterns: Patterns::new(&config.bind),
-            tunnels: crate::net::tunnel::Tunnels::new(transport.clone()),
-            local_claims: super::local_claims::LocalClaims::default(),
-            dumps: Dumps::new(dump_path(&config, fleet.folder.as_deref(), id), wall.clone()),
-            rooms: tokio::sync::Mutex::default(),
-            deferred: super::deferred::Table::default(),
-            count_readers: super::deferred::Readers::default(),
-            ports: super::ports::Addresses::default(),
-            users_file: Mutex::new(users.map(Arc::new)),
-            config,
-            transport,
-            membership,
-            consensus,
-            pubsub,
-            fleet,
-            events: events::channel(),
-            meter: Meter::default(),
-            started: wall.now(),
-            history: History::new(wall),
-            life: watch::Sender::new(Life::FIRST),
-            drains: watch::Sender::default(),
-            abrupt_stop: tokio::sync::OnceCell::new(),
-            leave_hook: OnceLock::new(),
-            leave_steps: Default::default(),
-            readiness: super::hosting::Readiness::default(),
-            service: super::hosting::Service::default(),
-            start,
-            room_turns: Arc::default(),
-            room_paths: OnceLock::new(),
-            stalled_since: Mutex::new(None),
-        }));
+        let handles = Handles::new(config, transport, membership, consensus, pubsub);
+        let node = Self(Arc::new(Inner::new(handles, fleet, stage, users, wall)));
         spawn_tasks(&node, incoming, backup);
         Ok(node)
+    }
+}
+
+impl Inner {
+    /// Builds the parts. Each gets only parts that were built before it, so they form no cycle.
+    fn new(
+        handles: Handles,
+        fleet: FleetSetup,
+        stage: StartStage,
+        users: Option<UsersFile>,
+        clock: Clock,
+    ) -> Self {
+        let started = clock.now();
+        let recorder = Arc::new(Recorder::new(&handles, clock.clone()));
+        let readiness = Arc::new(Readiness::default());
+        let events = Arc::new(EventBus::new(&handles, &recorder, &readiness));
+        let notifier = Arc::new(Notifier::new(&handles, &events));
+        let counts = Arc::new(DeferredCounts::new(&handles, &notifier));
+        let copy = LocalCopy::new(&handles, &counts);
+        let acl = Arc::new(Acl::new(&handles, &recorder, users, fleet.machine.is_some()));
+        let streams = Arc::new(ByteStreams::new(&handles));
+        let ports = Arc::new(Ports::new(&handles));
+        let start = Arc::new(Start::new(&handles, stage));
+        let stalls = Arc::new(Stalls::new(&handles, &counts, &events, &recorder));
+        let service = Arc::new(Service::new(&handles, &start, &stalls));
+        let dump_path = dump_path(&handles.config, fleet.folder.as_deref(), handles.id);
+        Self {
+            patterns: Patterns::new(&handles.config.bind),
+            caching: Caching::new(&handles, &counts),
+            idle_times: Arc::new(IdleTimeService::new(&handles, &copy, &streams)),
+            dumps: Dumps::new(dump_path, clock),
+            local_claims: LocalClaims::new(&handles, &events, &recorder),
+            vacancies: VacancyReader::new(&handles, started),
+            rooms: Arc::new(RoomIndex::new(&handles, &copy, &counts)),
+            room_turns: Arc::default(),
+            room_paths: OnceLock::new(),
+            port_locks: PortLocks::new(&acl),
+            redis_endpoints: RedisEndpoints::new(&handles, &ports),
+            client_queries: Arc::new(ClientQueries::new(&handles, &streams, &ports)),
+            meter: Meter::default(),
+            overview: Arc::new(Overview::new(&handles, &recorder)),
+            fleet: Fleet::new(&handles, &start, fleet),
+            drain: Arc::new(Drain::new(&handles)),
+            shutdown: Shutdown::new(&handles, &service),
+            handles,
+            started,
+            copy,
+            acl,
+            notifier,
+            streams,
+            counts,
+            ports,
+            events,
+            recorder,
+            readiness,
+            start,
+            service,
+            stalls,
+        }
     }
 }
 
@@ -285,15 +326,15 @@ async fn start_gossip(
 fn init_fleet(
     config: &mut Config,
     locks: &Place,
-    (machine, start): (Option<Arc<dyn Machine>>, &Start),
+    (machine, stage): (Option<Arc<dyn Machine>>, StartStage),
     (is_durable, is_simulated): (bool, bool),
-) -> (Fleet, BTreeMap<String, String>) {
+) -> (FleetSetup, BTreeMap<String, String>) {
     let stored_index = (BootstrapMode::from_config(config) == BootstrapMode::Any).then_some(0);
     let boot = locks.boot_id();
     let kernel = boot.as_deref().filter(|_| config.node.host.is_none()).map(fnv1a);
     let mut facts = initial_facts(config, is_durable, boot.as_deref(), kernel, stored_index);
     facts.extend(machine.as_ref().and_then(|it| deployment_fact(it.hosting())));
-    facts.extend(super::fleet::start_fact(start.stage()));
+    facts.extend(super::fleet::start_fact(stage));
     if !is_simulated {
         config.node.host = config.node.host.take().or_else(machine_name);
         facts.extend(overview::process_facts());
@@ -304,7 +345,7 @@ fn init_fleet(
         Place::Memory(_) if machine.is_some() => config.node.lock_dir.clone(),
         Place::Memory(_) | Place::Nowhere => (!is_simulated).then(variables::temp_dir),
     };
-    (Fleet::new(machine, folder, kernel, is_simulated), facts)
+    (FleetSetup { machine, folder, kernel, is_simulated, started: Instant::now() }, facts)
 }
 
 fn identity(config: &Config, node: NodeId, name: &str) -> Identity {
@@ -314,15 +355,15 @@ fn identity(config: &Config, node: NodeId, name: &str) -> Identity {
 }
 
 fn spawn_tasks(node: &Node, incoming: Incoming, backup: Option<Backup>) {
-    node.0.consensus.hold_requests_for_lease(node.0.start.stage() == StartStage::Held);
+    node.consensus().hold_requests_for_lease(node.0.start.stage() == StartStage::Held);
     let asks_first = matches!(
-        BootstrapMode::from_config(&node.0.config),
+        BootstrapMode::from_config(node.config()),
         BootstrapMode::Any | BootstrapMode::Join
     );
-    if !asks_first || backup.is_some() || node.0.config.node.seeds.is_empty() {
-        node.0.consensus.follow();
+    if !asks_first || backup.is_some() || node.config().node.seeds.is_empty() {
+        node.consensus().follow();
     }
-    if let Some(machine) = &node.0.fleet.machine {
+    if let Some(machine) = node.fleet().machine() {
         machine.attach(node);
     }
     super::queries::serve(node);
@@ -458,11 +499,11 @@ pub(super) async fn accept(node: Node, mut incoming: Incoming) {
 
 async fn serve(node: Node, inbound: Inbound) {
     match inbound.purpose.class {
-        Class::Gossip => gossip::serve(node, inbound).await,
-        Class::Tunnel => node.0.tunnels.serve(inbound).await,
-        Class::Publish => node.0.pubsub.handle(inbound),
+        Class::Gossip => gossip::serve(&node.0.handles.membership, inbound).await,
+        Class::Tunnel => node.0.streams.serve(inbound).await,
+        Class::Publish => node.pubsub().handle(inbound),
         Class::Control | Class::Append | Class::Snapshot | Class::Forward | Class::Follow => {
-            node.0.consensus.serve(inbound).await;
+            node.consensus().serve(inbound).await;
         }
     }
 }

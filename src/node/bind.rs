@@ -7,7 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::data::command::{Command, made};
+use crate::data::command::entry::Binding;
+use crate::data::command::{Command, Request, ScriptCommand, made};
 
 /// A `[[bind]]` rule: data written to matching keys is removed when its writer ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,7 +67,7 @@ impl Patterns {
         Self(rules.iter().map(|rule| (rule.key.as_bytes().into(), rule.to)).collect())
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -85,6 +86,25 @@ impl Patterns {
             return None;
         }
         made::matching(command, self.0.iter().map(|(pattern, to)| (&**pattern, *to)))
+    }
+
+    /// Binds to the node each unbound operation that matches a pattern.
+    pub(super) fn bind_to_node(&self, requests: &mut [Request]) {
+        if self.is_empty() {
+            return;
+        }
+        for operation in requests.iter_mut().flat_map(Request::as_mut_slice) {
+            let is_unbound = operation.binding == Binding::None;
+            if let Command::Script(ScriptCommand::Run(run)) = &mut operation.command {
+                let to_node = |(pattern, _)| (pattern, Binding::Node);
+                run.bindings = self.all().filter(|_| is_unbound).map(to_node).collect();
+            }
+            if let Some(BindTo::Connection | BindTo::Node) =
+                is_unbound.then(|| self.to(&operation.command)).flatten()
+            {
+                operation.binding = Binding::Node;
+            }
+        }
     }
 }
 

@@ -2,11 +2,11 @@
 //!
 //! Invariant: a pattern never overrides a caller's explicit binding.
 
-use super::bind::{BindTo, Patterns};
+use super::bind::Patterns;
 use super::{Error, Node};
 use crate::cluster::Client;
 use crate::data::command::entry::Binding;
-use crate::data::command::{Command, Operation, Reply, Request, ScriptCommand};
+use crate::data::command::{Command, Operation, Reply, Request};
 
 /// A node handle whose writes are removed when this process's session ends.
 ///
@@ -59,9 +59,9 @@ impl Node {
     #[must_use]
     #[doc(hidden)]
     pub fn client(&self) -> Client {
-        self.0.consensus.record_client();
+        self.consensus().record_client();
         self.need_cluster();
-        self.0.consensus.clients().enter()
+        self.consensus().clients().enter()
     }
 
     /// Returns the `[[bind]]` patterns.
@@ -69,25 +69,5 @@ impl Node {
     #[doc(hidden)]
     pub fn patterns(&self) -> &Patterns {
         &self.0.patterns
-    }
-
-    /// Binds to the node each unbound operation that matches a pattern.
-    pub(super) fn bind_by_pattern(&self, requests: &mut [Request]) {
-        let patterns = &self.0.patterns;
-        if patterns.is_empty() {
-            return;
-        }
-        for operation in requests.iter_mut().flat_map(Request::as_mut_slice) {
-            let is_unbound = operation.binding == Binding::None;
-            if let Command::Script(ScriptCommand::Run(run)) = &mut operation.command {
-                let to_node = |(pattern, _)| (pattern, Binding::Node);
-                run.bindings = patterns.all().filter(|_| is_unbound).map(to_node).collect();
-            }
-            if let Some(BindTo::Connection | BindTo::Node) =
-                is_unbound.then(|| patterns.to(&operation.command)).flatten()
-            {
-                operation.binding = Binding::Node;
-            }
-        }
     }
 }

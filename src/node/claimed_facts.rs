@@ -13,27 +13,26 @@ use super::{ClaimError, Node};
 use crate::base::codec;
 use crate::base::ids::{NodeId, Placement};
 use crate::base::time::beat;
+use crate::cluster::Consensus;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Node {
-    /// Passes the facts that are announced under `prefix` to `visit`. Reads the local state, so it
-    /// works only on a replica.
-    pub(super) fn visit_claimed<T: DeserializeOwned>(
-        &self,
-        prefix: &'static [u8],
-        mut visit: impl FnMut(NodeId, &Placement, T),
-    ) {
-        self.consensus().with_claims(|claims, sessions| {
-            for (name, session) in claims.owned_with_prefix(prefix) {
-                // Later releases may append fields.
-                let decoded = codec::decode_prefix::<(NodeId, _)>(&name[prefix.len()..]);
-                if let (Ok(((_, facts), _)), Some(owner)) = (decoded, sessions.get(&session)) {
-                    visit(owner.node, &owner.placement, facts);
-                }
+/// Passes the facts that are announced under `prefix` to `visit`. Reads the local state, so it
+/// works only on a replica.
+pub(super) fn visit<T: DeserializeOwned>(
+    consensus: &Consensus,
+    prefix: &'static [u8],
+    mut visit: impl FnMut(NodeId, &Placement, T),
+) {
+    consensus.with_claims(|claims, sessions| {
+        for (name, session) in claims.owned_with_prefix(prefix) {
+            // Later releases may append fields.
+            let decoded = codec::decode_prefix::<(NodeId, _)>(&name[prefix.len()..]);
+            if let (Ok(((_, facts), _)), Some(owner)) = (decoded, sessions.get(&session)) {
+                visit(owner.node, &owner.placement, facts);
             }
-        });
-    }
+        }
+    });
 }
 
 /// Holds a claim on `prefix`, this node's id and the current value of `own`. Never returns.
@@ -46,7 +45,7 @@ where
     node.ready().await;
     // Gossip is enough until the fleet has light nodes. From then on replicas announce too, so that
     // their facts stay known if they become light.
-    while !node.has_light_nodes() {
+    while !node.members().has_light_nodes() {
         beat::next(RETRY_INTERVAL).await;
     }
     let mut held = None;

@@ -17,7 +17,7 @@ use super::queries::Query;
 use super::{DurableError, Error, Node};
 use crate::base::ids::NodeId;
 use crate::data::command::claim::Delta;
-use crate::data::command::settings::Setting;
+use crate::data::command::settings::{Setting, Settings};
 use crate::data::command::{self, ClaimCommand, Command, Level, Reply};
 use crate::data::keyspace::merge::MARKER_PREFIX;
 
@@ -186,7 +186,7 @@ impl Claim {
 
     /// Saves `state`, as a delta if possible.
     async fn store(&self, state: Bytes, releases: bool) -> Result<(), ClaimError> {
-        self.node.check_size("state", &state, Setting::ValueMax)?;
+        check_size(self.node.settings(), "state", &state, Setting::ValueMax)?;
         // Taking the base makes the next save a full one if this one is still under way, fails or is
         // cancelled. A guess could need a second attempt, which later saves would overtake.
         let (base, number) = {
@@ -223,8 +223,7 @@ impl Claim {
     /// Returns `false` if `command` had no effect because its delta does not fit the saved state.
     async fn submit(&self, command: ClaimCommand) -> Result<bool, ClaimError> {
         let ends_claim = command.ends_claim();
-        let reply =
-            if self.is_lost() { None } else { Some(self.node.submit_claim(command).await?) };
+        let reply = if self.is_lost() { None } else { Some(submit(&self.node, command).await?) };
         if reply == Some(Reply::Nil) {
             return Ok(false);
         }
@@ -278,12 +277,14 @@ impl Node {
         keep: Duration,
         is_move: bool,
     ) -> Result<Option<Claim>, ClaimError> {
-        self.check_size("name", name, Setting::KeyMax)?;
-        self.raise_epochs().await?;
+        check_size(self.settings(), "name", name, Setting::KeyMax)?;
+        raise_epochs(self).await?;
         let name = Bytes::copy_from_slice(name);
-        let Some(pending) = PendingClaim::begin(self, &name).await? else { return Ok(None) };
+        let Some(pending) = PendingClaim::begin(&self.0.local_claims, &name).await? else {
+            return Ok(None);
+        };
         let highest_epoch = self.0.local_claims.highest_epoch();
-        let reply = self.submit_claim(ClaimCommand::Take { name: name.clone(), keep }).await;
+        let reply = submit(self, ClaimCommand::Take { name: name.clone(), keep }).await;
         let reply = match reply {
             Ok(Reply::Array(reply)) => reply,
             // The name may have been acquired. Dropping `pending` releases it.
@@ -305,7 +306,7 @@ impl Node {
             return Err(Error::TryAgain.into());
         }
         if is_given_up {
-            self.record_discarded_state(&name);
+            self.0.recorder.record_discarded_state(&name);
         } else if let Reply::Integer(former) = former
             && is_move
             && !is_marker(&name)
@@ -354,34 +355,46 @@ impl Node {
         self.query(SurveyClaims { names, tail_len }).await
     }
 
-    /// Raises the cluster's epoch counter to the highest epoch that this node has seen. A no-op
-    /// except after a split or recovery.
-    pub(super) async fn raise_epochs(&self) -> Result<(), ClaimError> {
-        let above = self.0.local_claims.highest_epoch();
-        if self.consensus().last_epoch() < above {
-            self.submit_claim(ClaimCommand::RaiseEpochs { above }).await?;
-        }
-        Ok(())
+    /// Makes this node's leave count as a crash for its claims. Call this when exiting because of
+    /// an error that a saved state may have caused.
+    #[doc(hidden)]
+    pub fn note_crash(&self) {
+        self.0.local_claims.note_crash();
     }
+}
 
-    async fn submit_claim(&self, command: ClaimCommand) -> Result<Reply, ClaimError> {
-        // Boxed, or a caller's future would exceed the compiler's default recursion limit.
-        let reply = self.command(Command::Claim(command)).boxed().await?;
-        if let Reply::Error(error) = reply { Err(ClaimError::Refused(error)) } else { Ok(reply) }
+/// Raises the cluster's epoch counter to the highest epoch that this node has seen. A no-op
+/// except after a split or recovery.
+pub(super) async fn raise_epochs(node: &Node) -> Result<(), ClaimError> {
+    let above = node.0.local_claims.highest_epoch();
+    if node.consensus().last_epoch() < above {
+        submit(node, ClaimCommand::RaiseEpochs { above }).await?;
     }
+    Ok(())
+}
 
-    fn check_size(&self, label: &str, bytes: &[u8], setting: Setting) -> Result<(), ClaimError> {
-        let size = bytes.len();
-        let limit = self.settings().count(setting);
-        let key = setting.key();
-        if size <= limit {
-            return Ok(());
-        }
-        let text = format!(
-            "ERR a claim's {label} of {size} bytes exceeds the limit of {limit} bytes; raise {key} to allow it"
-        );
-        Err(ClaimError::Refused(command::Error::Text(text.into())))
+async fn submit(node: &Node, command: ClaimCommand) -> Result<Reply, ClaimError> {
+    // Boxed, or a caller's future would exceed the compiler's default recursion limit.
+    let reply = node.command(Command::Claim(command)).boxed().await?;
+    if let Reply::Error(error) = reply { Err(ClaimError::Refused(error)) } else { Ok(reply) }
+}
+
+fn check_size(
+    settings: Settings,
+    label: &str,
+    bytes: &[u8],
+    setting: Setting,
+) -> Result<(), ClaimError> {
+    let size = bytes.len();
+    let limit = settings.count(setting);
+    let key = setting.key();
+    if size <= limit {
+        return Ok(());
     }
+    let text = format!(
+        "ERR a claim's {label} of {size} bytes exceeds the limit of {limit} bytes; raise {key} to allow it"
+    );
+    Err(ClaimError::Refused(command::Error::Text(text.into())))
 }
 
 /// Returns `true` for a name that the cluster reserves to record a merge.
@@ -397,7 +410,7 @@ impl Query for OwnerOf {
     type Answer = Option<(NodeId, String, u64)>;
 
     async fn run(&self, node: &Node, deadline: Instant) -> Result<Self::Answer, Error> {
-        node.confirm(deadline).await?;
+        node.quorum().confirm(deadline).await?;
         Ok(node.consensus().with_claims(|claims, sessions| {
             let (session, epoch) = claims.owner(&self.0)?;
             let open = sessions.get(&session)?;
@@ -417,7 +430,7 @@ impl Query for SurveyClaims {
     type Answer = Vec<(bool, Option<Bytes>)>;
 
     async fn run(&self, node: &Node, deadline: Instant) -> Result<Self::Answer, Error> {
-        node.confirm(deadline).await?;
+        node.quorum().confirm(deadline).await?;
         let tail = |state: Bytes| state.slice(state.len().saturating_sub(self.tail_len.into())..);
         Ok(node.consensus().with_claims(|claims, _| {
             let names = self.names.iter();
@@ -434,7 +447,7 @@ impl Query for SavedState {
     type Answer = Option<Bytes>;
 
     async fn run(&self, node: &Node, deadline: Instant) -> Result<Self::Answer, Error> {
-        node.confirm(deadline).await?;
+        node.quorum().confirm(deadline).await?;
         Ok(node.consensus().with_claims(|claims, _| claims.saved(&self.0)))
     }
 }

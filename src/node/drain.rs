@@ -3,16 +3,22 @@
 //! The node gossips that it drains, so every later leader knows. `cluster/voters` moves the
 //! votes. Invariant: a node that drains can still vote when no other node stays.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::Node;
+use super::handles::Handles;
 use super::life::LifeEvent;
+use super::life_watch::LifeWatch;
+use super::roster::Members;
 use crate::base::ids::NodeId;
 use crate::base::time::timeouts;
-use crate::net::gossip::{Facts, Member, State};
+use crate::cluster::Consensus;
+use crate::net::gossip::{Facts, Member, Membership, State};
 
 /// Gossip fact set by a draining node whose configuration allows it to vote.
 const DRAIN_FACT: &str = "drains";
@@ -47,30 +53,64 @@ impl Node {
     /// # Cancel safety
     /// This method is cancel safe: a drain that has started continues.
     pub fn drain(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async {
-            self.set_drain(true);
-            let consensus = &self.0.consensus;
-            let mut last_led = Instant::now();
-            while self.life().is_running()
-                && *self.0.drains.borrow()
-                && consensus.votes()
-                && self.expects_successor()
-                && !self.keeps_vote()
-                && last_led.elapsed() < LEADER_TIMEOUT
-            {
-                sleep(timeouts::STEP_INTERVAL).await;
-                if consensus.has_leader() {
-                    last_led = Instant::now();
-                }
-            }
-        })
+        Box::pin(self.0.drain.start())
     }
 
     /// Ends a [drain](Node::drain), so that this node is a full member again.
     ///
     /// This has no effect on a node that does not drain, or that has begun to leave.
     pub fn cancel_drain(&self) {
-        if !self.is_leaving() {
+        self.0.drain.cancel();
+    }
+}
+
+/// Offers this node's leadership and vote to the others, and follows their drains.
+pub(super) struct Drain {
+    /// Whether the program has asked for a drain. That outlasts the state `Draining` in a leave.
+    is_requested: watch::Sender<bool>,
+    may_vote: bool,
+    id: NodeId,
+    consensus: Consensus,
+    membership: Arc<Membership>,
+    life: LifeWatch,
+    members: Members,
+}
+
+impl Drain {
+    pub(super) fn new(handles: &Handles) -> Self {
+        Self {
+            is_requested: watch::Sender::default(),
+            may_vote: handles.config.node.vote,
+            id: handles.id,
+            consensus: handles.consensus.clone(),
+            membership: Arc::clone(&handles.membership),
+            life: handles.life.clone(),
+            members: handles.members.clone(),
+        }
+    }
+
+    /// See [`Node::drain`].
+    pub(super) async fn start(&self) {
+        self.set_drain(true);
+        let consensus = &self.consensus;
+        let mut last_led = Instant::now();
+        while self.life.is_running()
+            && *self.is_requested.borrow()
+            && consensus.votes()
+            && self.expects_successor()
+            && !self.keeps_vote()
+            && last_led.elapsed() < LEADER_TIMEOUT
+        {
+            sleep(timeouts::STEP_INTERVAL).await;
+            if consensus.has_leader() {
+                last_led = Instant::now();
+            }
+        }
+    }
+
+    /// See [`Node::cancel_drain`].
+    pub(super) fn cancel(&self) {
+        if !self.life.is_leaving() {
             self.set_drain(false);
         }
     }
@@ -78,70 +118,74 @@ impl Node {
     fn set_drain(&self, is_draining: bool) {
         let event = if is_draining { LifeEvent::DrainRequested } else { LifeEvent::DrainCancelled };
         // The channel's lock keeps the three in step if two threads call this at once.
-        self.0.drains.send_if_modified(|drains| {
-            self.transition(&event);
-            self.0.consensus.set_own_drain(is_draining);
+        self.is_requested.send_if_modified(|drains| {
+            self.life.transition(&event);
+            self.consensus.set_own_drain(is_draining);
             std::mem::replace(drains, is_draining) != is_draining
         });
     }
 
     /// Returns `true` if the leader has decided that this draining node keeps its vote.
     fn keeps_vote(&self) -> bool {
-        let view = self.0.membership.view();
-        let leader = self.0.consensus.leader().and_then(|leader| view.get(&leader));
+        let view = self.membership.view();
+        let leader = self.consensus.leader().and_then(|leader| view.get(&leader));
         let kept = leader.and_then(|leader| leader.facts.others.get(KEPT_FACT));
-        kept.is_some_and(|kept| kept.split(',').any(|id| id == self.0.id.to_string()))
+        kept.is_some_and(|kept| kept.split(',').any(|id| id == self.id.to_string()))
     }
 
     /// Like [`Self::has_staying_peer`], but also counts the nodes that gossip does not show yet.
     fn expects_successor(&self) -> bool {
-        let view = self.0.membership.view();
+        let view = self.membership.view();
         let is_unseen = |id: &NodeId| view.get(id).is_none_or(|member| !member.alive);
         self.has_staying_peer()
-            || self.0.consensus.has_promotable_node()
-            || self.replica_nodes().iter().any(is_unseen)
+            || self.consensus.has_promotable_node()
+            || self.members.replica_nodes().iter().any(is_unseen)
     }
 
     /// Returns `true` if another member may vote and is neither draining nor leaving.
     fn has_staying_peer(&self) -> bool {
-        let view = self.0.membership.view();
-        let sessions = self.0.consensus.replicas();
+        let view = self.membership.view();
+        let sessions = self.consensus.replicas();
         let others: Vec<_> = sessions.borrow().values().map(|peer| peer.node).collect();
-        view.values().filter(|it| it.id != self.0.id && others.contains(&it.id)).any(|member| {
+        view.values().filter(|it| it.id != self.id && others.contains(&it.id)).any(|member| {
             let facts = &member.facts;
             let may_vote = facts.others.get(VOTE_FACT).is_none_or(|vote| vote != "false");
             member.alive && may_vote && facts.state != State::Leaving && !is_draining(facts)
         })
     }
-}
 
-/// Gossips this node's drain and its decisions as a leader, and reports draining members to
-/// consensus, until the node leaves.
-pub(super) async fn run(node: Node) {
-    let mut views = node.0.membership.changes();
-    let mut sessions = node.0.consensus.replicas();
-    let mut requests = node.0.drains.subscribe();
-    let mut decisions = node.0.consensus.kept_drainers();
-    let mut gossiped = Gossiped::default();
-    loop {
-        let view = views.borrow_and_update().clone();
-        let draining = view.values().filter(|it| is_draining(&it.facts)).map(|it| it.id);
-        let is_older =
-            |it: &&Member| it.facts.others.get(DRAIN_FACT).is_some_and(|it| it != MAY_KEEP_VOTE);
-        let older = view.values().filter(is_older).map(|it| it.id).collect();
-        node.0.consensus.set_draining(&draining.collect::<Vec<_>>(), older);
-        let drains = *requests.borrow_and_update() && node.0.config.node.vote;
-        let kept: Vec<_> = decisions.borrow_and_update().iter().map(NodeId::to_string).collect();
-        let withholds_vote = drains && node.has_staying_peer();
-        gossiped.update(&node, Gossiped { drains, withholds_vote, kept: kept.join(",") }).await;
-        // The node owns the senders of the requests and of the decisions.
-        tokio::select! {
-            biased;
-            () = node.ends() => return,
-            changed = views.changed() => if changed.is_err() { return },
-            changed = sessions.changed(), if drains => if changed.is_err() { return },
-            _ = requests.changed() => {}
-            _ = decisions.changed() => {}
+    /// Gossips this node's drain and its decisions as a leader, and reports draining members to
+    /// consensus, until the node leaves.
+    pub(super) async fn run(self: Arc<Self>) {
+        let mut views = self.membership.changes();
+        let mut sessions = self.consensus.replicas();
+        let mut requests = self.is_requested.subscribe();
+        let mut decisions = self.consensus.kept_drainers();
+        let mut gossiped = Gossiped::default();
+        loop {
+            let view = views.borrow_and_update().clone();
+            let draining = view.values().filter(|it| is_draining(&it.facts)).map(|it| it.id);
+            let is_older = |it: &&Member| {
+                it.facts.others.get(DRAIN_FACT).is_some_and(|it| it != MAY_KEEP_VOTE)
+            };
+            let older = view.values().filter(is_older).map(|it| it.id).collect();
+            self.consensus.set_draining(&draining.collect::<Vec<_>>(), older);
+            let drains = *requests.borrow_and_update() && self.may_vote;
+            let kept: Vec<_> =
+                decisions.borrow_and_update().iter().map(NodeId::to_string).collect();
+            let withholds_vote = drains && self.has_staying_peer();
+            gossiped
+                .update(&self.membership, Gossiped { drains, withholds_vote, kept: kept.join(",") })
+                .await;
+            // `self` keeps the senders of the requests and of the decisions alive.
+            tokio::select! {
+                biased;
+                () = self.life.ends() => return,
+                changed = views.changed() => if changed.is_err() { return },
+                changed = sessions.changed(), if drains => if changed.is_err() { return },
+                _ = requests.changed() => {}
+                _ = decisions.changed() => {}
+            }
         }
     }
 }
@@ -157,8 +201,7 @@ struct Gossiped {
 impl Gossiped {
     /// Gossips what differs in `next`. [`VOTE_FACT`] is false only while [`DRAIN_FACT`] is set,
     /// because a leader would otherwise take the vote away.
-    async fn update(&mut self, node: &Node, next: Self) {
-        let membership = &node.0.membership;
+    async fn update(&mut self, membership: &Membership, next: Self) {
         if next.drains && !self.drains {
             membership.put(DRAIN_FACT, MAY_KEEP_VOTE).await;
         }

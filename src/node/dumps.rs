@@ -175,7 +175,7 @@ impl Node {
     /// Like [`Node::backup_for_redis`], but includes only the function libraries. The caller must
     /// keep this node a replica meanwhile, with a `CopyGuard`.
     pub(crate) async fn libraries_for_redis(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
-        self.confirm(self.consensus().deadline()).await?;
+        self.quorum().confirm(self.consensus().deadline()).await?;
         let snapshot = self.consensus().with_state(Keyspace::snapshot);
         let (sender, chunks) = mpsc::channel(1);
         let _task = task::spawn_blocking(move || {

@@ -1,11 +1,8 @@
 //! Errors from starting a node and from executing requests.
 
 use crate::cluster;
-use crate::disk::locks;
-use crate::disk::log;
-use crate::net::gossip;
-use crate::net::pubsub;
-use crate::net::transport;
+use crate::disk::{locks, log};
+use crate::net::{gossip, pubsub, transport};
 
 /// A request failed. The message is sent to clients and starts with a Redis-style error code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

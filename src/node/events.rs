@@ -10,10 +10,14 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc, watch};
 
 use super::Node;
+use super::handles::Handles;
+use super::hosting::Readiness;
 use super::life::Life;
+use super::life_watch::LifeWatch;
+use super::overview::Recorder;
 use crate::base::ids::{NodeId, SessionId};
 use crate::base::time::{beat, timeouts};
-use crate::cluster::Notice;
+use crate::cluster::{Consensus, Notice};
 #[doc(inline)]
 pub use crate::data::command::score::Score;
 #[doc(inline)]
@@ -103,69 +107,116 @@ impl Events {
     }
 }
 
+/// Passes each event to the node's history, its health check and its subscribers.
+pub(super) struct EventBus {
+    sender: broadcast::Sender<Event>,
+    consensus: Consensus,
+    life: LifeWatch,
+    recorder: Arc<Recorder>,
+    readiness: Arc<Readiness>,
+}
+
+impl EventBus {
+    pub(super) fn new(
+        handles: &Handles,
+        recorder: &Arc<Recorder>,
+        readiness: &Arc<Readiness>,
+    ) -> Self {
+        Self {
+            sender: broadcast::Sender::new(CHANNEL_CAPACITY),
+            consensus: handles.consensus.clone(),
+            life: handles.life.clone(),
+            recorder: Arc::clone(recorder),
+            readiness: Arc::clone(readiness),
+        }
+    }
+
+    pub(super) fn subscribe(&self) -> Events {
+        Events { receiver: self.sender.subscribe(), life: self.life.subscribe() }
+    }
+
+    pub(super) fn emit(&self, event: Event) {
+        self.recorder.record_event(&event);
+        self.readiness.note(&event);
+        let _no_receivers = self.sender.send(event);
+    }
+
+    /// Emits events for consensus notices, leader changes and halts, until the node leaves.
+    pub(super) async fn run(self: Arc<Self>, mut notices: mpsc::Receiver<Notice>) {
+        let mut following = self.consensus.watch_following();
+        let mut tick = Box::pin(beat::next(timeouts::POLL_INTERVAL));
+        let mut leader = None;
+        let mut is_halted = false;
+        while self.life.is_running() {
+            tokio::select! {
+                biased;
+                notice = notices.recv() => match notice {
+                    Some(notice) => self.forward_notice(notice),
+                    None => return,
+                },
+                Ok(()) = following.changed() => tick.set(beat::next(timeouts::POLL_INTERVAL)),
+                () = &mut tick => {
+                    let follows = *following.borrow();
+                    tick.set(beat::next(if follows { self.consensus.poll_interval() } else { LIGHT_POLL_INTERVAL }));
+                    let current = self.consensus.leader();
+                    if current != leader {
+                        leader = current;
+                        self.emit(Event::LeaderChanged { leader });
+                    }
+                    let is_silent = self.life.is_serving() && !self.consensus.is_in_contact();
+                    if is_silent != is_halted {
+                        is_halted = is_silent;
+                        self.emit(if is_halted { Event::Halted } else { Event::Resumed });
+                    }
+                }
+            }
+        }
+    }
+
+    /// Emits the events for other nodes' bound state that a replica gets from its log.
+    pub(super) async fn report_ended_sessions(&self, own_id: NodeId) {
+        let mut ended = self.consensus.ended_sessions();
+        loop {
+            let next = tokio::select! {
+                biased;
+                () = self.life.ends() => return,
+                next = ended.recv() => next,
+            };
+            match next {
+                Ok(it) if it.bound == 0 || it.node == own_id => {}
+                Ok(it) => self.emit(Event::BoundTaken {
+                    session: it.session,
+                    node: it.node,
+                    count: it.bound,
+                }),
+                Err(RecvError::Lagged(count)) => self.emit(Event::Missed { count }),
+                Err(RecvError::Closed) => return,
+            }
+        }
+    }
+
+    fn forward_notice(&self, notice: Notice) {
+        match notice {
+            Notice::SessionLost { session } => self.emit(Event::SessionLost { session }),
+            Notice::SessionRenewed { old, new, restored, lost } => {
+                self.emit(Event::SessionRenewed { old, new, restored, lost: lost.into() });
+            }
+            Notice::Taken { ended, is_own, taken } => {
+                let count = taken.iter().map(|(_, taken)| taken.len()).sum();
+                if let Some((session, owner)) = ended.filter(|_| !is_own) {
+                    self.emit(Event::BoundTaken { session, node: owner, count });
+                }
+            }
+            Notice::Missed { count } => self.emit(Event::Missed { count }),
+        }
+    }
+}
+
 impl Node {
     /// Subscribes to future events. A receiver more than 1,024 events behind gets
     /// [`Event::Missed`].
     #[must_use]
     pub fn events(&self) -> Events {
-        Events { receiver: self.0.events.subscribe(), life: self.0.life.subscribe() }
-    }
-
-    pub(super) fn emit(&self, event: Event) {
-        self.record_event(&event);
-        self.0.readiness.note(&event);
-        let _no_receivers = self.0.events.send(event);
-    }
-}
-
-pub(super) fn channel() -> broadcast::Sender<Event> {
-    broadcast::Sender::new(CHANNEL_CAPACITY)
-}
-
-/// Emits events for consensus notices, leader changes and halts, until the node leaves.
-pub(super) async fn run(node: Node, mut notices: mpsc::Receiver<Notice>) {
-    let mut following = node.consensus().watch_following();
-    let mut tick = Box::pin(beat::next(timeouts::POLL_INTERVAL));
-    let mut leader = None;
-    let mut is_halted = false;
-    while node.life().is_running() {
-        tokio::select! {
-            biased;
-            notice = notices.recv() => match notice {
-                Some(notice) => forward_notice(&node, notice),
-                None => return,
-            },
-            Ok(()) = following.changed() => tick.set(beat::next(timeouts::POLL_INTERVAL)),
-            () = &mut tick => {
-                let follows = *following.borrow();
-                tick.set(beat::next(if follows { node.consensus().poll_interval() } else { LIGHT_POLL_INTERVAL }));
-                let current = node.consensus().leader();
-                if current != leader {
-                    leader = current;
-                    node.emit(Event::LeaderChanged { leader });
-                }
-                let is_silent = node.life().is_serving() && !node.consensus().is_in_contact();
-                if is_silent != is_halted {
-                    is_halted = is_silent;
-                    node.emit(if is_halted { Event::Halted } else { Event::Resumed });
-                }
-            }
-        }
-    }
-}
-
-fn forward_notice(node: &Node, notice: Notice) {
-    match notice {
-        Notice::SessionLost { session } => node.emit(Event::SessionLost { session }),
-        Notice::SessionRenewed { old, new, restored, lost } => {
-            node.emit(Event::SessionRenewed { old, new, restored, lost: lost.into() });
-        }
-        Notice::Taken { ended, is_own, taken } => {
-            let count = taken.iter().map(|(_, taken)| taken.len()).sum();
-            if let Some((session, owner)) = ended.filter(|_| !is_own) {
-                node.emit(Event::BoundTaken { session, node: owner, count });
-            }
-        }
-        Notice::Missed { count } => node.emit(Event::Missed { count }),
+        self.0.events.subscribe()
     }
 }

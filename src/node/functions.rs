@@ -30,20 +30,22 @@ impl Query for AcknowledgeFunction {
     }
 }
 
-impl Node {
-    /// Rewrites `reply` as a success if the same library change was just made through another node.
-    pub(crate) async fn acknowledge_function(&self, command: &FunctionCommand, reply: &mut Reply) {
-        if matches!(
-            command,
-            FunctionCommand::List { .. } | FunctionCommand::Dump | FunctionCommand::Stats
-        ) {
-            return;
-        }
-        let query =
-            AcknowledgeFunction { node: self.id(), command: command.clone(), reply: reply.clone() };
-        // Without an answer, the client gets the logged reply.
-        if let Ok(amended) = self.query(query).await {
-            *reply = amended;
-        }
+/// Rewrites `reply` as a success if the same library change was just made through another node.
+pub(crate) async fn acknowledge_function(
+    node: &Node,
+    command: &FunctionCommand,
+    reply: &mut Reply,
+) {
+    if matches!(
+        command,
+        FunctionCommand::List { .. } | FunctionCommand::Dump | FunctionCommand::Stats
+    ) {
+        return;
+    }
+    let query =
+        AcknowledgeFunction { node: node.id(), command: command.clone(), reply: reply.clone() };
+    // Without an answer, the client gets the logged reply.
+    if let Ok(amended) = node.query(query).await {
+        *reply = amended;
     }
 }

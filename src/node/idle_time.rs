@@ -4,6 +4,7 @@
 //! `client_queries.rs`. Invariant: a node that does not answer is logged.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
@@ -14,11 +15,16 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
+use super::handles::Handles;
+use super::life_watch::LifeWatch;
 use super::queries::Query;
-use super::reads::CopyReader;
+use super::reads::LocalCopy;
+use super::roster::Members;
+use super::tunnels::ByteStreams;
 use super::{Error, Node};
 use crate::base::codec;
 use crate::base::ids::NodeId;
+use crate::cluster::Consensus;
 use crate::data::command::entry::DATABASES;
 use crate::data::command::{Command, InspectCommand, Operation, Reply, Request};
 use crate::net::tunnel::ByteStream;
@@ -36,20 +42,39 @@ impl Query for IdleTimes {
     type Answer = Vec<Option<i64>>;
 
     async fn run(&self, node: &Node, _deadline: Instant) -> Result<Self::Answer, Error> {
-        Ok(node.gather_idle_times(&self.0).await)
+        Ok(node.0.idle_times.gather_idle_times(&self.0).await)
     }
 }
 
-impl Node {
-    /// Returns the seconds since any node last used each `(database, key)`, or `None` if missing.
-    pub(crate) async fn idle_times(&self, keys: &[(u8, Bytes)]) -> Vec<Option<i64>> {
-        if keys.is_empty() {
-            return Vec::new();
+/// Returns the seconds since any node last used each `(database, key)`, or `None` if missing.
+pub(crate) async fn idle_times(node: &Node, keys: &[(u8, Bytes)]) -> Vec<Option<i64>> {
+    if keys.is_empty() {
+        return Vec::new();
+    }
+    node.query(IdleTimes(keys.to_vec())).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "OBJECT IDLETIME left out the other nodes");
+        Vec::new()
+    })
+}
+
+/// Collects the idle times of keys from the replicas, and answers their queries for this node's.
+pub(super) struct IdleTimeService {
+    consensus: Consensus,
+    life: LifeWatch,
+    members: Members,
+    copy: LocalCopy,
+    streams: Arc<ByteStreams>,
+}
+
+impl IdleTimeService {
+    pub(super) fn new(handles: &Handles, copy: &LocalCopy, streams: &Arc<ByteStreams>) -> Self {
+        Self {
+            consensus: handles.consensus.clone(),
+            life: handles.life.clone(),
+            members: handles.members.clone(),
+            copy: copy.clone(),
+            streams: Arc::clone(streams),
         }
-        self.query(IdleTimes(keys.to_vec())).await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "OBJECT IDLETIME left out the other nodes");
-            Vec::new()
-        })
     }
 
     async fn gather_idle_times(&self, keys: &[(u8, Bytes)]) -> Vec<Option<i64>> {
@@ -58,7 +83,7 @@ impl Node {
             return times;
         }
         let query = codec::encode(&keys);
-        let others = self.live_replicas();
+        let others = self.members.live_replicas();
         let ask = |node: &NodeId| timeout(QUERY_TIMEOUT, self.idle_times_at(*node, &query));
         for (node, answer) in others.iter().zip(join_all(others.iter().map(ask)).await) {
             match answer.unwrap_or_else(|elapsed| Err(elapsed.into())) {
@@ -75,7 +100,7 @@ impl Node {
 
     async fn idle_times_at(&self, node: NodeId, query: &[u8]) -> io::Result<Vec<Option<i64>>> {
         let budget = AtomicUsize::new(QUERY_BYTES_MAX);
-        let answer = self.query_node(node, SERVICE, query, &budget).await?;
+        let answer = self.streams.query(node, SERVICE, query, &budget).await?;
         if answer.is_empty() {
             return Err(io::Error::other("it gave no answer, and may run an older release"));
         }
@@ -88,36 +113,36 @@ impl Node {
             Request::One(Operation::new(database % DATABASES, command))
         };
         let requests: Vec<_> = keys.iter().map(request).collect();
-        let reader = CopyReader { node: self, wants_misses: false };
-        let replies = reader.read_local(&requests).await.replies;
+        let replies = self.copy.reader(false).read_local(&requests).await.replies;
         let seconds = |reply| if let Reply::Integer(it) = reply { Some(it) } else { None };
         replies.into_iter().map(seconds).collect()
     }
-}
 
-pub(super) async fn run(node: Node) {
-    let listener = match node.listen(SERVICE) {
-        Ok(listener) => listener,
-        Err(error) => return tracing::warn!(%error, "other nodes cannot ask for idle times"),
-    };
-    let queries = stream::unfold(listener, |mut listener| async move {
-        listener.accept().await.map(|query| (query, listener))
-    });
-    let node = &node;
-    let serve = queries.for_each_concurrent(CONCURRENT_QUERIES_MAX, |query| async move {
-        // The node that asks logs a failure.
-        let _ignored = timeout(QUERY_TIMEOUT, answer(node, query)).await;
-    });
-    node.run_until_end(serve).await;
-}
+    /// Answers the queries of other replicas until the node leaves.
+    pub(super) async fn run(self: Arc<Self>) {
+        let listener = match self.streams.listen(SERVICE) {
+            Ok(listener) => listener,
+            Err(error) => return tracing::warn!(%error, "other nodes cannot ask for idle times"),
+        };
+        let queries = stream::unfold(listener, |mut listener| async move {
+            listener.accept().await.map(|query| (query, listener))
+        });
+        let service = &self;
+        let serve = queries.for_each_concurrent(CONCURRENT_QUERIES_MAX, |query| async move {
+            // The node that asks logs a failure.
+            let _ignored = timeout(QUERY_TIMEOUT, service.answer(query)).await;
+        });
+        self.life.run_until_end(serve).await;
+    }
 
-async fn answer(node: &Node, mut stream: ByteStream) -> io::Result<()> {
-    let mut query = Vec::new();
-    (&mut stream).take(QUERY_BYTES_MAX as u64).read_to_end(&mut query).await?;
-    let keys: Vec<(u8, Bytes)> = codec::decode(&query).map_err(io::Error::other)?;
-    let times = match node.consensus().hold_copy() {
-        Some(_copy) => node.local_idle_times(&keys).await,
-        None => vec![None; keys.len()],
-    };
-    stream.write_all(&codec::encode(&times)).await
+    async fn answer(&self, mut stream: ByteStream) -> io::Result<()> {
+        let mut query = Vec::new();
+        (&mut stream).take(QUERY_BYTES_MAX as u64).read_to_end(&mut query).await?;
+        let keys: Vec<(u8, Bytes)> = codec::decode(&query).map_err(io::Error::other)?;
+        let times = match self.consensus.hold_copy() {
+            Some(_copy) => self.local_idle_times(&keys).await,
+            None => vec![None; keys.len()],
+        };
+        stream.write_all(&codec::encode(&times)).await
+    }
 }

@@ -4,8 +4,6 @@
 
 use tokio::sync::watch;
 
-use super::Node;
-
 /// What a node winds down while it still serves, in this order. Seats follow rooms, because
 /// their players go on playing in a room that cannot move.
 #[derive(Clone, Copy, Debug)]
@@ -17,7 +15,8 @@ pub(crate) enum LeaveStep {
 }
 
 /// Whether each [`LeaveStep`] has begun. Each delay is a receiver.
-pub(super) type LeaveSteps = [watch::Sender<bool>; 3];
+#[derive(Default)]
+pub(super) struct LeaveSteps([watch::Sender<bool>; 3]);
 
 /// Keeps the node from leaving, or from stepping aside, until it is dropped.
 #[derive(Clone, Debug)]
@@ -33,16 +32,15 @@ impl LeaveDelay {
     }
 }
 
-impl Node {
-    pub(crate) fn delay_leave(&self, step: LeaveStep) -> LeaveDelay {
-        LeaveDelay(self.0.leave_steps[step as usize].subscribe())
+impl LeaveSteps {
+    pub(super) fn delay(&self, step: LeaveStep) -> LeaveDelay {
+        LeaveDelay(self.0[step as usize].subscribe())
     }
 
-    pub(super) async fn await_leave_delays(&self, steps: &[LeaveStep]) {
-        for step in steps {
-            let step = &self.0.leave_steps[*step as usize];
-            step.send_replace(true);
-            step.closed().await;
-        }
+    /// Begins `step`, and waits until all its delays have been dropped.
+    pub(super) async fn run(&self, step: LeaveStep) {
+        let step = &self.0[step as usize];
+        step.send_replace(true);
+        step.closed().await;
     }
 }

@@ -184,6 +184,6 @@ mod tests {
         timeout(deadline, is_gone).await.unwrap().unwrap();
 
         timeout(deadline, failed.leave()).await.unwrap();
-        assert_eq!(failed.life(), Life::Left { failure: Some("planted".to_owned()) });
+        assert_eq!(failed.life().current(), Life::Left { failure: Some("planted".to_owned()) });
     }
 }

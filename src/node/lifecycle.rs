@@ -3,65 +3,68 @@
 //! `life.rs` defines the states, and `peer_links.rs` decides when a node is ready.
 
 use futures_util::future::BoxFuture;
-use tokio::sync::broadcast::error::RecvError;
 
-use super::Event;
 use super::fleet::{self, BootstrapMode};
 use super::life::{Life, LifeEvent};
-use super::{Config, LeaveStep, Node, peer_links};
+use super::{Config, LeaveDelay, LeaveHook, LeaveStep, Node, peer_links, script_messages};
 use crate::base::task;
 use crate::cluster::{Backup, Recovered, Refusal};
 use crate::net::gossip::State;
 
 impl Node {
-    pub(super) fn life(&self) -> Life {
-        self.0.life.borrow().clone()
+    /// Waits until the node's session is open and it receives messages from every other node.
+    ///
+    /// Returns immediately if the node has been ready before or is leaving.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn ready(&self) {
+        self.life().ready().await;
     }
 
-    /// Makes the transition for `event`, and logs it. Nothing else changes the node's [`Life`].
-    pub(super) fn transition(&self, event: &LifeEvent) {
-        let mut change = None;
-        self.0.life.send_if_modified(|life| {
-            change = life.after(event).map(|to| (std::mem::replace(life, to.clone()), to));
-            change.is_some()
-        });
-        let Some((from, to)) = change else { return };
-        if let LifeEvent::Failure(why) = event {
-            tracing::error!(why, ?from, "this node cannot go on");
-        } else {
-            tracing::info!(?from, ?to, reason = ?event, "this node's state has changed");
-        }
+    /// Waits until the node fails, and returns the reason. The program should then exit or start a
+    /// new node. The other nodes treat a failed node like a process that has crashed.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn stopped(&self) -> String {
+        self.life().wait_for(|life| life.failure().is_some()).await;
+        self.life().current().failure().unwrap_or_default().to_owned()
+    }
+
+    /// Waits until the node starts leaving or fails. Other nodes should then not join through it.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn ends(&self) {
+        self.life().ends().await;
+    }
+
+    /// Waits until [`Node::leave`] has completed.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(hidden)]
+    pub async fn has_left(&self) {
+        self.life().wait_for(|life| matches!(life, Life::Left { .. })).await;
     }
 
     /// Stops the node because it cannot keep its guarantees. Only the first reason is kept.
     pub(crate) fn fail(&self, why: &str) {
-        self.transition(&LifeEvent::Failure(why.to_owned()));
-        if self.has_failed() {
+        self.life().transition(&LifeEvent::Failure(why.to_owned()));
+        if self.life().has_failed() {
             let node = self.clone();
-            task::spawn(async move { node.stop_abruptly().await });
+            task::spawn(async move { node.0.shutdown.stop_abruptly(&node).await });
         }
     }
 
-    pub(crate) fn has_failed(&self) -> bool {
-        self.life().failure().is_some()
-    }
-
-    /// Stops a failed node as a crash would: it hands nothing over and saves nothing, because its
-    /// state may be damaged. Its journal and its data folder stay.
+    /// Fails the node at once, and returns a future that stops its tasks. Nothing is handed over.
     ///
-    /// The program may keep running. Without this, the node would keep its vote and its session,
-    /// and no other node could take its claims.
-    async fn stop_abruptly(&self) {
-        let disconnect = async {
-            self.0.membership.stop();
-            self.0.transport.close("failed").await;
-            self.0.pubsub.stop().await;
-        };
-        let stop = async {
-            tokio::join!(disconnect, self.0.consensus.abort());
-            self.after_stop().await;
-        };
-        self.0.abrupt_stop.get_or_init(|| Box::pin(stop)).await;
+    /// Take the node off the network first, or its peers see the links close.
+    pub(crate) fn kill(self) -> BoxFuture<'static, ()> {
+        self.fail("the test has killed this node");
+        // The links close in the background, because that waits for peers which no longer answer.
+        Box::pin(async move { self.consensus().abort().await })
     }
 
     /// Transfers this node's leadership and vote while it keeps serving.
@@ -72,42 +75,7 @@ impl Node {
     /// or 7 s if a node is 200 ms away. The last node of a rendezvous also waits for others that are
     /// joining or leaving.
     pub fn hand_over(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async {
-            self.resign().await;
-            if !self.has_failed() {
-                self.0.consensus.hand_over().await;
-            }
-        })
-    }
-
-    /// Waits until this node's vote and copy are not needed, then enters [`Life::Leaving`].
-    ///
-    /// That state ends the tasks that find other nodes, write the journal and follow changes of
-    /// users. A node that may wait for minutes, and serves meanwhile, cannot do without them.
-    /// Returns `true` if this is the last node.
-    async fn resign(&self) -> bool {
-        self.transition(&LifeEvent::LeaveRequested);
-        if self.has_failed() {
-            return false;
-        }
-        let is_last = self.before_leave().await;
-        fleet::refresh_names(self).await;
-        let resign = async {
-            tokio::select! {
-                biased;
-                () = self.0.consensus.resign() => {}
-                _reason = self.stopped() => {}
-            }
-        };
-        // From now on, discovery directs clients to other nodes.
-        tokio::join!(resign, self.advertise_redis_endpoint(None));
-        self.transition(&LifeEvent::Relieved);
-        is_last
-    }
-
-    /// Returns `true` from the start of the hand-over, and after a failure.
-    pub(crate) fn is_leaving(&self) -> bool {
-        self.life().is_ending()
+        Box::pin(self.0.shutdown.hand_over(self))
     }
 
     /// Leaves the cluster gracefully: hands over, ends the session, notifies the peers, and stops.
@@ -120,29 +88,16 @@ impl Node {
     /// Afterwards the node's ports and its data folder are free for another node. Its memory is
     /// freed with its last handle.
     pub fn leave(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async {
-            let is_last = self.resign().await;
-            self.await_leave_delays(&[LeaveStep::Ports]).await;
-            if self.has_failed() {
-                self.stop_abruptly().await;
-                return self.transition(&LifeEvent::Stopped);
-            }
-            tokio::join!(self.announce_leave(), self.release_claims());
-            if is_last {
-                self.0.consensus.leave().await;
-            } else {
-                tokio::join!(self.0.membership.leave(), self.0.consensus.leave());
-            }
-            // Run concurrently: flushing messages to a dead peer must not delay saving the state.
-            tokio::join!(self.0.pubsub.stop(), async {
-                self.before_stop().await;
-                self.0.consensus.stop().await;
-                self.after_stop().await;
-            });
-            self.0.membership.stop();
-            self.0.transport.close("leaving").await;
-            self.transition(&LifeEvent::Stopped);
-        })
+        Box::pin(self.0.shutdown.leave(self))
+    }
+
+    pub(crate) fn delay_leave(&self, step: LeaveStep) -> LeaveDelay {
+        self.0.shutdown.delay(step)
+    }
+
+    /// Installs the leave hook. Later calls have no effect.
+    pub(crate) fn set_leave_hook(&self, hook: impl LeaveHook + 'static) {
+        self.0.shutdown.set_hook(hook);
     }
 
     /// Restarts the cluster from this node alone, in the next epoch.
@@ -153,7 +108,7 @@ impl Node {
     /// # Errors
     /// Fails if a leader still has a quorum, or if this node has no state to recover from.
     pub fn recover(&self) -> BoxFuture<'_, Result<Recovered, Refusal>> {
-        Box::pin(self.0.consensus.recover())
+        Box::pin(self.consensus().recover())
     }
 }
 
@@ -168,12 +123,12 @@ pub(super) fn initial_state(config: &Config) -> State {
 
 /// Bootstraps or joins, then keeps the peer links in sync with the sessions until the node leaves.
 pub(super) async fn run(node: Node, mut backup: Option<Backup>) {
-    node.limit_scripts();
-    let mode = BootstrapMode::from_config(&node.0.config);
+    script_messages::limit_scripts(node.consensus(), node.config());
+    let mode = BootstrapMode::from_config(node.config());
     // With seeds, a restore must first check for an existing cluster.
-    let result = match backup.take_if(|_| node.0.config.node.seeds.is_empty()) {
-        Some(backup) => node.0.consensus.form_from(backup).await,
-        None if mode == BootstrapMode::Alone => node.0.consensus.form_alone().await,
+    let result = match backup.take_if(|_| node.config().node.seeds.is_empty()) {
+        Some(backup) => node.consensus().form_from(backup).await,
+        None if mode == BootstrapMode::Alone => node.consensus().form_alone().await,
         None => Ok(()),
     };
     if let Err(error) = result {
@@ -183,7 +138,7 @@ pub(super) async fn run(node: Node, mut backup: Option<Backup>) {
         tokio::join!(
             peer_links::maintain_links(node.clone()),
             fleet::run(&node, mode, backup),
-            report_ended_sessions(&node),
+            node.0.events.report_ended_sessions(node.id()),
             sync_addresses(&node),
             peer_links::report_deaths(&node)
         )
@@ -192,27 +147,7 @@ pub(super) async fn run(node: Node, mut backup: Option<Backup>) {
     tokio::select! {
         biased;
         _ = work => {}
-        () = node.has_ended() => {}
-    }
-}
-
-/// Emits the events for other nodes' bound state that a replica gets from its log.
-async fn report_ended_sessions(node: &Node) {
-    let mut ended = node.0.consensus.ended_sessions();
-    loop {
-        let next = tokio::select! {
-            biased;
-            () = node.ends() => return,
-            next = ended.recv() => next,
-        };
-        match next {
-            Ok(it) if it.bound == 0 || it.node == node.0.id => {}
-            Ok(it) => {
-                node.emit(Event::BoundTaken { session: it.session, node: it.node, count: it.bound })
-            }
-            Err(RecvError::Lagged(count)) => node.emit(Event::Missed { count }),
-            Err(RecvError::Closed) => return,
-        }
+        () = node.life().has_ended() => {}
     }
 }
 
@@ -221,13 +156,13 @@ async fn report_ended_sessions(node: &Node) {
 /// This runs until gossip stops. A node that is leaving may still have to reach the leader, and
 /// would wait for ever if it kept an outdated address.
 async fn sync_addresses(node: &Node) {
-    let mut views = node.0.membership.changes();
+    let mut views = node.0.handles.membership.changes();
     loop {
         let view = views.borrow_and_update().clone();
         let addresses = view.values().map(|member| (member.id, member.facts.address)).collect();
-        node.0.consensus.set_addresses(addresses);
+        node.consensus().set_addresses(addresses);
         if node.life().is_running() {
-            node.revise_history(&view);
+            node.0.recorder.revise_history(&view);
         }
         if views.changed().await.is_err() {
             return;

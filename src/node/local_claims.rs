@@ -4,6 +4,7 @@
 //! request had an unknown outcome. Invariant: this process runs one operation per name at a time,
 //! so a delayed release cannot end a later claim.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -12,8 +13,12 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout, timeout_at};
 
-use super::{ClaimError, Error, Event, Node};
+use super::events::EventBus;
+use super::handles::Handles;
+use super::overview::Recorder;
+use super::{ClaimError, Error, Event, Node, claims};
 use crate::base::ordered::{OrdMap, OrdSet};
+use crate::cluster::Consensus;
 use crate::data::command::{ClaimCommand, Command, Operation, Request};
 
 const RELEASE_BATCH_MAX: usize = 256;
@@ -30,8 +35,18 @@ struct ClaimTable {
     to_release: OrdSet<Bytes>,
 }
 
+impl ClaimTable {
+    fn end(&mut self, name: &Bytes, epoch: u64) -> bool {
+        let is_held = self.held.get(name).is_some_and(|(current, _)| *current == epoch);
+        is_held && self.held.remove(name).is_some()
+    }
+
+    fn is_busy(&self, name: &Bytes) -> bool {
+        self.pending.contains(name) || self.to_release.contains(name)
+    }
+}
+
 /// The names that this process holds, is acquiring or is releasing.
-#[derive(Debug, Default)]
 pub(super) struct LocalClaims {
     names: Mutex<ClaimTable>,
     /// Notified when a name leaves `pending` or `to_release`.
@@ -46,20 +61,28 @@ pub(super) struct LocalClaims {
     epoch_check: Notify,
     /// Set by [`Node::note_crash`].
     has_crashed: AtomicBool,
-}
-
-impl ClaimTable {
-    fn end(&mut self, name: &Bytes, epoch: u64) -> bool {
-        let is_held = self.held.get(name).is_some_and(|(current, _)| *current == epoch);
-        is_held && self.held.remove(name).is_some()
-    }
-
-    fn is_busy(&self, name: &Bytes) -> bool {
-        self.pending.contains(name) || self.to_release.contains(name)
-    }
+    consensus: Consensus,
+    events: Arc<EventBus>,
+    recorder: Arc<Recorder>,
 }
 
 impl LocalClaims {
+    pub(super) fn new(handles: &Handles, events: &Arc<EventBus>, recorder: &Arc<Recorder>) -> Self {
+        Self {
+            names: Mutex::default(),
+            settled: Notify::new(),
+            release_queued: Notify::new(),
+            moves: Mutex::default(),
+            moved: Notify::new(),
+            highest_epoch: AtomicU64::new(0),
+            epoch_check: Notify::new(),
+            has_crashed: AtomicBool::new(false),
+            consensus: handles.consensus.clone(),
+            events: Arc::clone(events),
+            recorder: Arc::clone(recorder),
+        }
+    }
+
     /// Ends a claim that the replicated state no longer has.
     pub(super) fn end(&self, name: &Bytes, epoch: u64) {
         self.names.lock().end(name, epoch);
@@ -88,32 +111,133 @@ impl LocalClaims {
         self.moves.lock().entry((former, is_room)).or_insert_with(|| (0, name.clone())).0 += 1;
         self.moved.notify_one();
     }
+
+    pub(super) fn note_crash(&self) {
+        self.has_crashed.store(true, Ordering::Relaxed);
+    }
+
+    /// Releases the claims that were taken over and not saved since. Otherwise the end of this
+    /// session could count as a crash that their saved state has caused.
+    pub(super) async fn release_on_leave(&self, node: &Node) {
+        let consensus = &self.consensus;
+        let is_clean = !self.has_crashed.load(Ordering::Relaxed);
+        if !is_clean || consensus.session().is_none() {
+            return;
+        }
+        self.names.lock().held.clear();
+        let on_probation = consensus.owned_claims().into_iter().filter(|(_, is_on)| *is_on);
+        let releases: Vec<_> = on_probation.map(|(name, _)| release(&name)).collect();
+        if !releases.is_empty() {
+            // On a timeout, the end of the session releases them.
+            let _timed_out = timeout(RELEASE_TIMEOUT, Box::pin(node.execute(releases))).await;
+        }
+    }
+
+    fn owns(&self, name: &[u8], epoch: u64) -> bool {
+        self.consensus.owned_epoch(name) == Some(epoch)
+    }
+
+    /// Drops local claims that the replicated state lacks. Also releases names that only the
+    /// replicated state shows as held, since a recovery can undo a release.
+    fn reconcile(&self) {
+        let mut names = self.names.lock();
+        names.held.retain(|name, (epoch, _)| self.owns(name, *epoch));
+        let owned = self.consensus.owned_claims().into_iter().map(|(name, _)| name);
+        let orphans: Vec<Bytes> =
+            owned.filter(|name| !names.held.contains_key(name) && !names.is_busy(name)).collect();
+        if !orphans.is_empty() {
+            names.to_release.extend(orphans);
+            self.release_queued.notify_one();
+        }
+    }
+
+    /// Reconciles the claims whenever a session ends or a snapshot replaces the state.
+    async fn reconcile_loop(&self) {
+        let mut sessions = self.consensus.sessions();
+        let mut events = self.events.subscribe();
+        loop {
+            tokio::select! {
+                biased;
+                changed = sessions.changed() => if changed.is_err() { return },
+                event = events.next() => match event {
+                    Some(Event::SessionLost { .. } | Event::Missed { .. }) => {}
+                    Some(_) => continue,
+                    None => return,
+                },
+            }
+            self.reconcile();
+            self.epoch_check.notify_one();
+        }
+    }
+
+    async fn release_loop(&self, node: &Node) {
+        loop {
+            let batch: Vec<Bytes> =
+                self.names.lock().to_release.iter().take(RELEASE_BATCH_MAX).cloned().collect();
+            if batch.is_empty() {
+                self.release_queued.notified().await;
+                continue;
+            }
+            if node.execute(batch.iter().map(release).collect()).await.iter().any(Result::is_err) {
+                sleep(RETRY_DELAY).await;
+                continue;
+            }
+            let mut names = self.names.lock();
+            for name in &batch {
+                names.to_release.remove(name);
+            }
+            self.settled.notify_waiters();
+        }
+    }
+
+    async fn raise_epochs(&self, node: &Node) {
+        loop {
+            self.epoch_check.notified().await;
+            // A refusal means that the cluster does not support claims yet. The next claim retries.
+            while let Err(ClaimError::Unanswered(_)) = claims::raise_epochs(node).await {
+                sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+
+    async fn record_moves(&self) {
+        loop {
+            self.moved.notified().await;
+            sleep(MOVE_BATCH_WINDOW).await;
+            let moves = std::mem::take(&mut *self.moves.lock());
+            for ((former, _), (count, first)) in moves {
+                self.recorder.record_claims_moved(former, count, &first);
+            }
+        }
+    }
 }
 
 /// Guards this process's only in-flight request for a name. Releases it if dropped unresolved.
 pub(super) struct PendingClaim<'a> {
-    node: &'a Node,
+    claims: &'a LocalClaims,
     name: &'a Bytes,
     release_on_drop: bool,
 }
 
 impl<'a> PendingClaim<'a> {
     /// Waits for other local operations on `name`. Returns `None` if this process holds it.
-    pub(super) async fn begin(node: &'a Node, name: &'a Bytes) -> Result<Option<Self>, Error> {
-        let local = &node.0.local_claims;
-        let deadline = node.consensus().deadline();
+    pub(super) async fn begin(
+        claims: &'a LocalClaims,
+        name: &'a Bytes,
+    ) -> Result<Option<Self>, Error> {
+        let deadline = claims.consensus.deadline();
         loop {
             // Create the future before checking, so that no wakeup is missed.
-            let settled = local.settled.notified();
+            let settled = claims.settled.notified();
             {
-                let mut names = local.names.lock();
-                if names.held.get(name).is_some_and(|(epoch, _)| node.owns(name, *epoch)) {
+                let mut names = claims.names.lock();
+                if names.held.get(name).is_some_and(|(epoch, _)| claims.owns(name, *epoch)) {
                     return Ok(None);
                 }
                 names.held.remove(name);
                 if !names.is_busy(name) {
                     names.pending.insert(name.clone());
-                    return Ok(Some(Self { node, name, release_on_drop: true }));
+                    return Ok(Some(Self { claims, name, release_on_drop: true }));
                 }
             }
             timeout_at(deadline, settled).await.map_err(|_| Error::TryAgain)?;
@@ -127,10 +251,10 @@ impl<'a> PendingClaim<'a> {
 
     /// Records the grant. The returned channel closes when the claim ends, possibly at once.
     pub(super) fn granted(mut self, epoch: u64) -> watch::Receiver<()> {
-        self.node.0.local_claims.highest_epoch.fetch_max(epoch, Ordering::Relaxed);
+        self.claims.highest_epoch.fetch_max(epoch, Ordering::Relaxed);
         let (sender, receiver) = watch::channel(());
-        let mut names = self.node.0.local_claims.names.lock();
-        self.release_on_drop = !self.node.owns(self.name, epoch);
+        let mut names = self.claims.names.lock();
+        self.release_on_drop = !self.claims.owns(self.name, epoch);
         if !self.release_on_drop {
             names.held.insert(self.name.clone(), (epoch, sender));
         }
@@ -141,14 +265,14 @@ impl<'a> PendingClaim<'a> {
 
 impl Drop for PendingClaim<'_> {
     fn drop(&mut self) {
-        let local = &self.node.0.local_claims;
-        let mut names = local.names.lock();
+        let claims = self.claims;
+        let mut names = claims.names.lock();
         names.pending.remove(self.name);
         if self.release_on_drop {
             names.to_release.insert(self.name.clone());
-            local.release_queued.notify_one();
+            claims.release_queued.notify_one();
         }
-        local.settled.notify_waiters();
+        claims.settled.notify_waiters();
     }
 }
 
@@ -157,62 +281,17 @@ fn release(name: &Bytes) -> Request {
     Request::One(Operation::new(0, Command::Claim(command)))
 }
 
-impl Node {
-    /// Makes this node's leave count as a crash for its claims. Call this when exiting because of
-    /// an error that a saved state may have caused.
-    #[doc(hidden)]
-    pub fn note_crash(&self) {
-        self.0.local_claims.has_crashed.store(true, Ordering::Relaxed);
-    }
-
-    /// Releases the claims that were taken over and not saved since. Otherwise the end of this
-    /// session could count as a crash that their saved state has caused.
-    pub(super) async fn release_claims(&self) {
-        let local = &self.0.local_claims;
-        let consensus = self.consensus();
-        let is_clean = !local.has_crashed.load(Ordering::Relaxed);
-        if !is_clean || consensus.session().is_none() {
-            return;
-        }
-        local.names.lock().held.clear();
-        let on_probation = consensus.owned_claims().into_iter().filter(|(_, is_on)| *is_on);
-        let releases: Vec<_> = on_probation.map(|(name, _)| release(&name)).collect();
-        if !releases.is_empty() {
-            // On a timeout, the end of the session releases them.
-            let _timed_out = timeout(RELEASE_TIMEOUT, Box::pin(self.execute(releases))).await;
-        }
-    }
-
-    fn owns(&self, name: &[u8], epoch: u64) -> bool {
-        self.consensus().owned_epoch(name) == Some(epoch)
-    }
-
-    /// Drops local claims that the replicated state lacks. Also releases names that only the
-    /// replicated state shows as held, since a recovery can undo a release.
-    fn reconcile_claims(&self) {
-        let local = &self.0.local_claims;
-        let mut names = local.names.lock();
-        names.held.retain(|name, (epoch, _)| self.owns(name, *epoch));
-        let owned = self.consensus().owned_claims().into_iter().map(|(name, _)| name);
-        let orphans: Vec<Bytes> =
-            owned.filter(|name| !names.held.contains_key(name) && !names.is_busy(name)).collect();
-        if !orphans.is_empty() {
-            names.to_release.extend(orphans);
-            local.release_queued.notify_one();
-        }
-    }
-}
-
 /// Runs the claim tasks until the node leaves or fails, then ends all its claims.
 pub(super) async fn run(node: Node) {
-    let _end = EndClaims(&node.0.local_claims);
+    let claims = &node.0.local_claims;
+    let _end = EndClaims(claims);
     tokio::select! {
         biased;
         () = node.ends() => {}
-        () = reconcile_loop(&node) => {}
-        () = release_loop(&node) => {}
-        () = raise_epochs(&node) => {}
-        () = record_moves(&node) => {}
+        () = claims.reconcile_loop() => {}
+        () = claims.release_loop(&node) => {}
+        () = claims.raise_epochs(&node) => {}
+        () = claims.record_moves() => {}
     }
 }
 
@@ -222,67 +301,5 @@ struct EndClaims<'a>(&'a LocalClaims);
 impl Drop for EndClaims<'_> {
     fn drop(&mut self) {
         self.0.names.lock().held.clear();
-    }
-}
-
-/// Reconciles the claims whenever a session ends or a snapshot replaces the state.
-async fn reconcile_loop(node: &Node) {
-    let mut sessions = node.consensus().sessions();
-    let mut events = node.events();
-    loop {
-        tokio::select! {
-            biased;
-            changed = sessions.changed() => if changed.is_err() { return },
-            event = events.next() => match event {
-                Some(Event::SessionLost { .. } | Event::Missed { .. }) => {}
-                Some(_) => continue,
-                None => return,
-            },
-        }
-        node.reconcile_claims();
-        node.0.local_claims.epoch_check.notify_one();
-    }
-}
-
-async fn release_loop(node: &Node) {
-    let local = &node.0.local_claims;
-    loop {
-        let batch: Vec<Bytes> =
-            local.names.lock().to_release.iter().take(RELEASE_BATCH_MAX).cloned().collect();
-        if batch.is_empty() {
-            local.release_queued.notified().await;
-            continue;
-        }
-        if node.execute(batch.iter().map(release).collect()).await.iter().any(Result::is_err) {
-            sleep(RETRY_DELAY).await;
-            continue;
-        }
-        let mut names = local.names.lock();
-        for name in &batch {
-            names.to_release.remove(name);
-        }
-        local.settled.notify_waiters();
-    }
-}
-
-async fn raise_epochs(node: &Node) {
-    loop {
-        node.0.local_claims.epoch_check.notified().await;
-        // A refusal means that the cluster does not support claims yet. The next claim retries.
-        while let Err(ClaimError::Unanswered(_)) = node.raise_epochs().await {
-            sleep(RETRY_DELAY).await;
-        }
-    }
-}
-
-async fn record_moves(node: &Node) {
-    let local = &node.0.local_claims;
-    loop {
-        local.moved.notified().await;
-        sleep(MOVE_BATCH_WINDOW).await;
-        let moves = std::mem::take(&mut *local.moves.lock());
-        for ((former, _), (count, first)) in moves {
-            node.record_claims_moved(former, count, &first);
-        }
     }
 }

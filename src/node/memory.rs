@@ -3,14 +3,20 @@
 //! `keyspace/cost/quota.rs` enforces the limit. Invariant: the search for the largest keys holds no
 //! lock.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytesize::ByteSize;
 use tokio::time::Instant;
 
 use super::Node;
+use super::handles::Handles;
+use super::life_watch::LifeWatch;
+use super::overview::Recorder;
+use super::rooms::RoomIndex;
 use crate::base::task;
 use crate::base::time::beat;
+use crate::cluster::Consensus;
 use crate::data::command::settings::Setting;
 use crate::data::keyspace::{KeySize, Usage};
 
@@ -43,9 +49,73 @@ impl Node {
     pub fn usage(&self) -> Usage {
         self.consensus().usage()
     }
+}
+
+/// The task that watches the size of the state.
+pub(super) struct MemoryWatch {
+    consensus: Consensus,
+    life: LifeWatch,
+    recorder: Arc<Recorder>,
+    rooms: Arc<RoomIndex>,
+}
+
+impl MemoryWatch {
+    pub(super) fn new(handles: &Handles, recorder: &Arc<Recorder>, rooms: &Arc<RoomIndex>) -> Self {
+        Self {
+            consensus: handles.consensus.clone(),
+            life: handles.life.clone(),
+            recorder: Arc::clone(recorder),
+            rooms: Arc::clone(rooms),
+        }
+    }
+
+    /// Warns while the state is nearly full, and when its limit is more than a member can hold.
+    pub(super) async fn run(self) {
+        let mut warned_at = None::<Instant>;
+        let mut last_configured = 0;
+        let mut was_short = false;
+        while self.life.is_running() {
+            beat::next(POLL_INTERVAL).await;
+            let Some(_copy) = self.consensus.hold_copy() else {
+                // The replicas give the warnings.
+                self.rooms.clear();
+                continue;
+            };
+            let usage = self.consensus.usage();
+            let Some(limit) = usage.limit.filter(|_| self.life.is_serving()) else { continue };
+            let state_max = self.consensus.settings().get(Setting::StateMax);
+            let capacity = self.consensus.state_capacity();
+            if std::mem::replace(&mut last_configured, state_max) != state_max
+                && capacity < state_max
+            {
+                let state_max = ByteSize(state_max);
+                let capacity = ByteSize(capacity);
+                tracing::warn!(
+                    "cluster.state_max is {state_max}, but the smallest member has memory for a state of {capacity}; it may run out of memory"
+                );
+            }
+            let own = self.consensus.own_capacity();
+            let is_short = own < usage.used.min(capacity);
+            if !std::mem::replace(&mut was_short, is_short) && is_short {
+                let used = ByteSize(usage.used);
+                let own = ByteSize(own);
+                let text = format!("the state has {used}, but this process has memory for {own}");
+                tracing::warn!("{text}; it may run out of memory");
+                self.recorder.record_trouble("state size", text);
+            }
+            let is_due = warned_at.is_none_or(|at| at.elapsed() >= WARN_INTERVAL);
+            // A cache is meant to be full.
+            if has_reached(usage, WARN_PERCENT) && is_due && !self.consensus.is_evictable() {
+                warned_at = Some(Instant::now());
+                self.warn_of_size(usage.used, limit).await;
+            } else if !has_reached(usage, CLEAR_PERCENT) && warned_at.take().is_some() {
+                tracing::info!("the state is below {CLEAR_PERCENT} % of its limit again");
+            }
+        }
+    }
 
     async fn warn_of_size(&self, used: u64, limit: u64) {
-        let keys = self.consensus().all_keys();
+        let keys = self.consensus.all_keys();
         let largest = task::spawn_blocking(move || keys.largest(LOGGED_KEYS_MAX)).await;
         let percent = used.saturating_mul(100) / limit.max(1);
         let text = format!("the state has {} of {} ({percent} %)", ByteSize(used), ByteSize(limit));
@@ -53,49 +123,6 @@ impl Node {
             "{text}; at the limit, writes that add data get OOM errors; delete keys or raise cluster.state_max; the largest keys are {}",
             format_keys(&largest.unwrap_or_default())
         );
-        self.record_trouble("state size", text);
-    }
-}
-
-/// Warns while the state is nearly full, and when its limit is more than a member can hold.
-pub(super) async fn watch(node: Node) {
-    let mut warned_at = None::<Instant>;
-    let mut last_configured = 0;
-    let mut was_short = false;
-    while node.life().is_running() {
-        beat::next(POLL_INTERVAL).await;
-        let Some(_copy) = node.consensus().hold_copy() else {
-            // The replicas give the warnings.
-            node.free_room_cache();
-            continue;
-        };
-        let usage = node.usage();
-        let Some(limit) = usage.limit.filter(|_| node.life().is_serving()) else { continue };
-        let state_max = node.settings().get(Setting::StateMax);
-        let capacity = node.consensus().state_capacity();
-        if std::mem::replace(&mut last_configured, state_max) != state_max && capacity < state_max {
-            let state_max = ByteSize(state_max);
-            let capacity = ByteSize(capacity);
-            tracing::warn!(
-                "cluster.state_max is {state_max}, but the smallest member has memory for a state of {capacity}; it may run out of memory"
-            );
-        }
-        let own = node.consensus().own_capacity();
-        let is_short = own < usage.used.min(capacity);
-        if !std::mem::replace(&mut was_short, is_short) && is_short {
-            let used = ByteSize(usage.used);
-            let own = ByteSize(own);
-            let text = format!("the state has {used}, but this process has memory for {own}");
-            tracing::warn!("{text}; it may run out of memory");
-            node.record_trouble("state size", text);
-        }
-        let is_due = warned_at.is_none_or(|at| at.elapsed() >= WARN_INTERVAL);
-        // A cache is meant to be full.
-        if has_reached(usage, WARN_PERCENT) && is_due && !node.consensus().is_evictable() {
-            warned_at = Some(Instant::now());
-            node.warn_of_size(usage.used, limit).await;
-        } else if !has_reached(usage, CLEAR_PERCENT) && warned_at.take().is_some() {
-            tracing::info!("the state is below {CLEAR_PERCENT} % of its limit again");
-        }
+        self.recorder.record_trouble("state size", text);
     }
 }

@@ -163,7 +163,7 @@ impl Node {
     #[must_use]
     #[doc(hidden)]
     pub fn pubsub(&self) -> &PubSub {
-        &self.0.pubsub
+        &self.0.handles.pubsub
     }
 
     /// Returns the channels that match `pattern` and have a subscriber anywhere in the cluster.

@@ -4,6 +4,10 @@
 
 // For contributors:
 //
+// A node consists of parts, which `Inner` lists and `assembly.rs` builds. A part keeps its state
+// private, and holds clones of the few `Handles` and other parts that it needs. No part holds the
+// `Node`. One that makes requests through it, as a claim or a query does, gets it as an argument.
+//
 // | folder | owns |
 // |---|---|
 // | `fleet` | seeds and their DNS names, when a node bootstraps, network problems, merging keys after a split |
@@ -46,14 +50,15 @@ pub mod events;
 mod features;
 mod fleet;
 pub(crate) mod follow;
-mod functions;
+pub(crate) mod functions;
 mod gossip;
+mod handles;
 mod hosting;
-mod idle_time;
-mod kill;
+pub(crate) mod idle_time;
 mod leave_delay;
 mod leave_hook;
 mod life;
+mod life_watch;
 mod lifecycle;
 mod local_claims;
 mod memory;
@@ -68,17 +73,19 @@ mod peer_links;
 mod port_locks;
 mod ports;
 pub(crate) mod queries;
+mod quorum;
 mod reads;
 mod redis_endpoints;
 mod removals;
 pub mod rendezvous;
 mod report;
 mod requests;
-mod rooms;
+pub(crate) mod rooms;
 mod roster;
 mod script_messages;
 mod script_pubsub;
 pub(crate) mod seek;
+mod shutdown;
 mod stall;
 pub mod status;
 pub(crate) mod store;
@@ -91,11 +98,8 @@ mod tunnels;
 mod users;
 mod vacant;
 
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::fmt;
 use std::sync::{Arc, OnceLock};
-
-use parking_lot::Mutex;
-use tokio::sync::{broadcast, watch};
 
 #[doc(hidden)]
 pub use self::assembly::Parts;
@@ -103,41 +107,59 @@ pub(crate) use self::assembly::{copy_variable, random};
 use self::bind::Patterns;
 #[doc(hidden)]
 pub use self::bound::Bound;
+use self::cache::Caching;
 pub use self::claims::{Claim, ClaimError, ClaimOwner};
+use self::client_queries::ClientQueries;
 pub(crate) use self::client_queries::ClientQueryHandler;
 pub use self::config::Config;
+use self::deferred::DeferredCounts;
+use self::drain::Drain;
+use self::dumps::Dumps;
 pub use self::error::{Error, StartError};
+use self::events::EventBus;
 pub use self::events::{Event, Events};
 use self::fleet::Fleet;
 pub(crate) use self::fleet::{Hosting, Machine};
+use self::handles::Handles;
 pub use self::hosting::Health;
 #[doc(hidden)]
 pub use self::hosting::{DeploySetup, ServerState, Stance, grace_period, hold_start};
+use self::hosting::{Readiness, Service, Start};
+use self::idle_time::IdleTimeService;
 pub(crate) use self::leave_delay::{LeaveDelay, LeaveStep};
 pub(crate) use self::leave_hook::LeaveHook;
-use self::life::Life;
+use self::life_watch::LifeWatch;
+use self::local_claims::LocalClaims;
 use self::meter::Meter;
-use self::overview::History;
+use self::notify::Notifier;
+use self::overview::{Overview, Recorder, ReplicaCounter};
+use self::port_locks::PortLocks;
 pub(crate) use self::ports::PortNumber;
+use self::ports::Ports;
+use self::quorum::Quorum;
+use self::reads::LocalCopy;
+use self::redis_endpoints::RedisEndpoints;
 #[doc(hidden)]
 pub use self::redis_endpoints::{RedisEndpoint, RedisEndpoint as Door};
 #[doc(hidden)]
 pub use self::requests::{Consistency, Interrupt};
+use self::rooms::RoomIndex;
+use self::roster::Members;
+use self::shutdown::Shutdown;
+use self::stall::Stalls;
 pub use self::status::Status;
+use self::tunnels::ByteStreams;
+use self::users::Acl;
+use self::vacant::VacancyReader;
 pub use self::vacant::Vacant;
 use crate::base::ids::NodeId;
 use crate::base::time::Timestamp;
 use crate::cluster::Consensus;
 #[doc(inline)]
 pub use crate::cluster::{DurableError, Recovered, Refusal};
-use crate::data::command::users::UsersFile;
 use crate::data::keyspace::Flags;
 #[doc(inline)]
 pub use crate::data::keyspace::Usage;
-use crate::net::gossip::Membership;
-use crate::net::pubsub::PubSub;
-use crate::net::transport::Transport;
-use crate::net::tunnel::Tunnels;
 
 /// A running node. Cheap to clone; all clones are the same node. It runs until [`Node::leave`],
 /// even if all clones are dropped.
@@ -156,87 +178,162 @@ use crate::net::tunnel::Tunnels;
 #[derive(Clone, Debug)]
 pub struct Node(Arc<Inner>);
 
-#[derive(Debug)]
+/// The parts of a node. Each keeps its state private, and none holds the node.
 struct Inner {
-    id: NodeId,
-    config: Config,
-    transport: Transport,
-    membership: Membership,
-    consensus: Consensus,
-    pubsub: PubSub,
-    fleet: Fleet,
-    tunnels: Tunnels,
-    local_claims: local_claims::LocalClaims,
-    dumps: Arc<dumps::Dumps>,
-    rooms: tokio::sync::Mutex<crate::data::listings::Caches>,
-    deferred: deferred::Table,
-    count_readers: deferred::Readers,
-    patterns: Patterns,
-    ports: ports::Addresses,
-    /// The most recently read contents of `cluster.users_file`.
-    users_file: Mutex<Option<Arc<UsersFile>>>,
-    /// The bits of [`Flags`].
-    notify_bits: AtomicU16,
-    /// Held while the notification flags change, and while the node becomes ready. Otherwise a
-    /// change at that moment could be lost.
-    notify_lock: Mutex<()>,
-    events: broadcast::Sender<Event>,
-    meter: Meter,
+    handles: Handles,
     started: Timestamp,
-    history: History,
-    life: watch::Sender<Life>,
-    /// Whether the program has asked for a drain. That outlasts [`Life::Draining`] in a leave.
-    drains: watch::Sender<bool>,
-    /// Completes when a failed node has stopped its modules.
-    abrupt_stop: tokio::sync::OnceCell<()>,
-    /// An optional hook that preserves the state when this node leaves.
-    leave_hook: OnceLock<Box<dyn LeaveHook>>,
-    leave_steps: leave_delay::LeaveSteps,
-    readiness: hosting::Readiness,
-    service: hosting::Service,
-    start: hosting::Start,
+
+    // Requests.
+    copy: LocalCopy,
+    patterns: Patterns,
+    acl: Arc<Acl>,
+    notifier: Arc<Notifier>,
+    caching: Caching,
+    idle_times: Arc<IdleTimeService>,
+    dumps: Arc<Dumps>,
+    streams: Arc<ByteStreams>,
+
+    // Claims and rooms.
+    local_claims: LocalClaims,
+    vacancies: VacancyReader,
+    rooms: Arc<RoomIndex>,
+    counts: Arc<DeferredCounts>,
     room_turns: Arc<tokio::sync::RwLock<()>>,
     room_paths: OnceLock<Box<dyn std::any::Any + Send + Sync>>,
-    stalled_since: stall::StalledSince,
+
+    // Ports.
+    ports: Arc<Ports>,
+    port_locks: PortLocks,
+    redis_endpoints: RedisEndpoints,
+    client_queries: Arc<ClientQueries>,
+
+    // Monitoring.
+    meter: Meter,
+    events: Arc<EventBus>,
+    recorder: Arc<Recorder>,
+    overview: Arc<Overview>,
+    readiness: Arc<Readiness>,
+
+    // Starting and stopping.
+    fleet: Fleet,
+    start: Arc<Start>,
+    service: Arc<Service>,
+    stalls: Arc<Stalls>,
+    drain: Arc<Drain>,
+    shutdown: Shutdown,
+}
+
+impl fmt::Debug for Inner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Handles { id, config, life, .. } = &self.handles;
+        f.debug_struct("Inner")
+            .field("id", id)
+            .field("life", &life.current())
+            .field("config", config)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Node {
     /// Returns the node's id.
     #[must_use]
     pub fn id(&self) -> NodeId {
-        self.0.id
+        self.0.handles.id
     }
 
     /// Returns the address at which other nodes reach this one.
     #[must_use]
     pub fn address(&self) -> std::net::SocketAddr {
-        self.0.transport.advertised()
+        self.0.handles.transport.advertised()
     }
 
     /// Returns the node's configuration.
     #[must_use]
     pub fn config(&self) -> &Config {
-        &self.0.config
+        &self.0.handles.config
     }
 
-    /// Waits until the node's session is open and it receives messages from every other node.
+    /// Reloads the certificate files for new connections. Changed files are also reloaded
+    /// automatically.
     ///
-    /// Returns immediately if the node has been ready before or is leaving.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    pub async fn ready(&self) {
-        self.wait_for_life(|life| !life.is_before_ready()).await;
+    /// # Errors
+    /// Fails if the files are unusable. The previous certificate stays in use.
+    pub fn reload_certificates(&self) -> Result<(), crate::net::transport::Error> {
+        self.0.handles.transport.reload_certificates()
     }
 
-    /// Waits until the node fails, and returns the reason. The program should then exit or start a
-    /// new node. The other nodes treat a failed node like a process that has crashed.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    pub async fn stopped(&self) -> String {
-        self.wait_for_life(|life| life.failure().is_some()).await;
-        self.life().failure().unwrap_or_default().to_owned()
+    /// Returns the keyspace notifications that are enabled on this node.
+    #[must_use]
+    pub fn notify_flags(&self) -> Flags {
+        self.0.notifier.flags()
+    }
+
+    /// Sets this node's keyspace notifications, until it stops or a client sets them cluster-wide.
+    pub fn set_notify_flags(&self, flags: Flags) {
+        self.0.notifier.set_flags(flags);
+    }
+}
+
+/// The parts that other modules use directly.
+impl Node {
+    pub(crate) fn consensus(&self) -> &Consensus {
+        &self.0.handles.consensus
+    }
+
+    pub(crate) fn life(&self) -> &LifeWatch {
+        &self.0.handles.life
+    }
+
+    pub(crate) fn members(&self) -> &Members {
+        &self.0.handles.members
+    }
+
+    fn quorum(&self) -> &Quorum {
+        &self.0.handles.quorum
+    }
+
+    fn fleet(&self) -> &Fleet {
+        &self.0.fleet
+    }
+
+    pub(crate) fn acl(&self) -> &Acl {
+        &self.0.acl
+    }
+
+    pub(crate) fn caching(&self) -> &Caching {
+        &self.0.caching
+    }
+
+    pub(crate) fn counts(&self) -> &Arc<DeferredCounts> {
+        &self.0.counts
+    }
+
+    pub(crate) fn ports(&self) -> &Ports {
+        &self.0.ports
+    }
+
+    pub(crate) fn port_locks(&self) -> &PortLocks {
+        &self.0.port_locks
+    }
+
+    pub(crate) fn redis_directory(&self) -> &RedisEndpoints {
+        &self.0.redis_endpoints
+    }
+
+    pub(crate) fn client_queries(&self) -> &Arc<ClientQueries> {
+        &self.0.client_queries
+    }
+
+    pub(crate) fn overview(&self) -> &Overview {
+        &self.0.overview
+    }
+
+    pub(crate) fn service(&self) -> &Arc<Service> {
+        &self.0.service
+    }
+
+    pub(crate) fn replica_counter(&self) -> ReplicaCounter {
+        ReplicaCounter::new(&self.0.handles)
     }
 
     /// Returns the place for what the seats of all kinds share, whose type a higher layer defines.
@@ -247,79 +344,5 @@ impl Node {
     /// Returns the lock by which restored rooms of all kinds take turns.
     pub(crate) fn room_turns(&self) -> &Arc<tokio::sync::RwLock<()>> {
         &self.0.room_turns
-    }
-
-    /// Waits until the node starts leaving or fails. Other nodes should then not join through it.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    pub async fn ends(&self) {
-        self.wait_for_life(|life| !life.is_running()).await;
-    }
-
-    /// Waits until [`Node::leave`] has completed.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    #[doc(hidden)]
-    pub async fn has_left(&self) {
-        self.wait_for_life(|life| matches!(life, Life::Left { .. })).await;
-    }
-
-    /// Waits until the node has left or failed.
-    pub(crate) async fn has_ended(&self) {
-        self.wait_for_life(|life| matches!(life, Life::Left { .. } | Life::Failed { .. })).await;
-    }
-
-    /// Returns `true` if another node has a session.
-    pub(crate) fn has_peers(&self) -> bool {
-        self.consensus().sessions().borrow().values().any(|peer| peer.node != self.0.id)
-    }
-
-    async fn wait_for_life(&self, condition: fn(&Life) -> bool) {
-        let mut life = self.0.life.subscribe();
-        // Cannot fail: the node owns the sender.
-        let _reached = life.wait_for(condition).await;
-    }
-
-    /// Runs `work`, and cancels it when the node starts leaving or fails.
-    pub(crate) async fn run_until_end(&self, work: impl Future<Output = ()>) {
-        tokio::select! {
-            biased;
-            () = self.ends() => {}
-            () = work => {}
-        }
-    }
-
-    /// Reloads the certificate files for new connections. Changed files are also reloaded
-    /// automatically.
-    ///
-    /// # Errors
-    /// Fails if the files are unusable. The previous certificate stays in use.
-    pub fn reload_certificates(&self) -> Result<(), crate::net::transport::Error> {
-        self.0.transport.reload_certificates()
-    }
-
-    /// Returns the keyspace notifications that are enabled on this node.
-    #[must_use]
-    pub fn notify_flags(&self) -> Flags {
-        let local_flags = || Flags::from_bits(self.0.notify_bits.load(Ordering::Relaxed));
-        self.consensus().notifications().cluster_flags().unwrap_or_else(local_flags)
-    }
-
-    /// Sets this node's keyspace notifications, until it stops or a client sets them cluster-wide.
-    pub fn set_notify_flags(&self, flags: Flags) {
-        let _guard = self.0.notify_lock.lock();
-        self.0.notify_bits.store(flags.bits(), Ordering::Relaxed);
-        self.keep_copy_for_notifications();
-        self.consensus().notifications().ignore_cluster_flags();
-        // The entries of the initial catch-up must not trigger notifications.
-        if !self.life().is_before_ready() {
-            self.consensus().notifications().set_flags(flags);
-        }
-    }
-
-    pub(crate) fn consensus(&self) -> &Consensus {
-        &self.0.consensus
     }
 }

@@ -5,85 +5,146 @@
 //! other replicas, because each informs its own subscribers and light nodes. Source:
 //! <https://redis.io/docs/latest/develop/use/keyspace-notifications/>, Redis 7.2.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
-use super::{Event, Node};
-use crate::cluster::Announcement;
-use crate::data::keyspace::{Flags, Notification};
-use crate::net::pubsub::LogPlace;
+use super::Event;
+use super::events::EventBus;
+use super::handles::Handles;
+use super::life_watch::LifeWatch;
+use crate::cluster::{Announcement, Consensus};
+use crate::data::keyspace::{Flags, Notification, What};
+use crate::net::pubsub::{LogPlace, PubSub};
 
 const CHANNEL_PREFIXES: [&[u8]; 2] = [b"__keyspace@", b"__keyevent@"];
 
-impl Node {
-    /// Enables keyspace notifications and logged messages, once this node has caught up.
-    pub(super) fn begin_notifying(&self) {
-        let own = Flags::from_bits(self.0.notify_bits.load(Ordering::Relaxed));
-        if own.is_any() && own != self.notify_flags() {
-            tracing::warn!(%own, cluster = %self.notify_flags(), "CONFIG SET notify-keyspace-events overrides node.notify_keyspace_events");
+/// Holds this node's notification flags, and publishes the notifications that they enable.
+pub(super) struct Notifier {
+    /// The bits of the [`Flags`] that were set on this node.
+    bits: AtomicU16,
+    /// Held while the flags change, and while the node becomes ready. Otherwise a change at that
+    /// moment could be lost.
+    lock: Mutex<()>,
+    consensus: Consensus,
+    pubsub: PubSub,
+    life: LifeWatch,
+    events: Arc<EventBus>,
+}
+
+impl Notifier {
+    pub(super) fn new(handles: &Handles, events: &Arc<EventBus>) -> Self {
+        Self {
+            bits: AtomicU16::new(handles.config.node.notify_keyspace_events.bits()),
+            lock: Mutex::new(()),
+            consensus: handles.consensus.clone(),
+            pubsub: handles.pubsub.clone(),
+            life: handles.life.clone(),
+            events: Arc::clone(events),
         }
-        self.consensus().notifications().enable_messages();
-        self.consensus().notifications().set_flags(own);
+    }
+
+    /// Returns the flags that are in effect: those of the cluster, or else this node's own.
+    pub(super) fn flags(&self) -> Flags {
+        let local_flags = || Flags::from_bits(self.bits.load(Ordering::Relaxed));
+        self.consensus.notifications().cluster_flags().unwrap_or_else(local_flags)
+    }
+
+    pub(super) fn set_flags(&self, flags: Flags) {
+        let _guard = self.lock.lock();
+        self.bits.store(flags.bits(), Ordering::Relaxed);
+        self.keep_copy();
+        self.consensus.notifications().ignore_cluster_flags();
+        // The entries of the initial catch-up must not trigger notifications.
+        if !self.life.is_before_ready() {
+            self.consensus.notifications().set_flags(flags);
+        }
+    }
+
+    /// Enables logged messages ahead of the notifications, and then calls `then` under the lock.
+    pub(super) fn begin_messages(&self, then: impl FnOnce()) {
+        let _guard = self.lock.lock();
+        self.consensus.notifications().enable_messages();
+        then();
+    }
+
+    /// Enables keyspace notifications and logged messages, once this node has caught up. Then calls
+    /// `become_ready` under the lock.
+    pub(super) fn begin(&self, become_ready: impl FnOnce()) {
+        let _guard = self.lock.lock();
+        let own = Flags::from_bits(self.bits.load(Ordering::Relaxed));
+        if own.is_any() && own != self.flags() {
+            tracing::warn!(%own, cluster = %self.flags(), "CONFIG SET notify-keyspace-events overrides node.notify_keyspace_events");
+        }
+        self.consensus.notifications().enable_messages();
+        self.consensus.notifications().set_flags(own);
+        become_ready();
     }
 
     /// Keeps a copy if this node has flags of its own, since no gateway notes events for them.
-    pub(super) fn keep_copy_for_notifications(&self) {
-        let own = Flags::from_bits(self.0.notify_bits.load(Ordering::Relaxed));
-        if own.is_any() && !self.consensus().keep_copy() {
+    pub(super) fn keep_copy(&self) {
+        let own = Flags::from_bits(self.bits.load(Ordering::Relaxed));
+        if own.is_any() && !self.consensus.keep_copy() {
             tracing::warn!(%own, "node.notify_keyspace_events needs a copy of the state; use CONFIG SET notify-keyspace-events");
         }
     }
 
-    pub(super) fn announce(&self, flags: Flags, notification: &Notification) {
-        for (channel, payload) in messages(flags, notification) {
-            self.0.pubsub.announce(&channel, payload);
+    /// Publishes the `keymiss` event of a read.
+    pub(super) fn announce_miss(&self, database: u8, key: Bytes) {
+        let notification = Notification { database, key, what: What::Miss };
+        for (channel, payload) in messages(self.flags(), &notification) {
+            self.pubsub.announce(&channel, payload);
         }
     }
-}
 
-/// Delivers the notifications and messages of applied entries until consensus stops.
-pub(super) async fn run(node: Node) {
-    let queue = node.consensus().notifications().clone();
-    let mut last_message = Default::default();
-    let mut last_notification = Default::default();
-    while let Some((index, announcement)) = queue.next_indexed().await {
-        let formation = node.consensus().formation().map_or(0, |id| id.draw ^ id.epoch);
-        match announcement {
-            Announcement::Noted { flags, notifications } => {
-                // Events from this node's own flags stay local. Otherwise the events that a light
-                // node gets would depend on its gateway.
-                let is_own = node.0.notify_bits.load(Ordering::Relaxed) == flags.bits()
-                    && queue.cluster_flags() != Some(flags);
-                for notification in &notifications {
-                    for (channel, payload) in messages(flags, notification) {
-                        if is_own {
-                            node.0.pubsub.announce(&channel, payload);
-                        } else {
-                            let place = next_place(&mut last_notification, formation, index);
-                            node.0.pubsub.announce_keyspace(channel, payload, place);
+    /// Delivers the notifications and messages of applied entries until consensus stops.
+    pub(super) async fn run(self: Arc<Self>) {
+        let queue = self.consensus.notifications().clone();
+        let mut last_message = Default::default();
+        let mut last_notification = Default::default();
+        while let Some((index, announcement)) = queue.next_indexed().await {
+            let formation = self.consensus.formation().map_or(0, |id| id.draw ^ id.epoch);
+            match announcement {
+                Announcement::Noted { flags, notifications } => {
+                    // Events from this node's own flags stay local. Otherwise the events that a light
+                    // node gets would depend on its gateway.
+                    let is_own = self.bits.load(Ordering::Relaxed) == flags.bits()
+                        && queue.cluster_flags() != Some(flags);
+                    for notification in &notifications {
+                        for (channel, payload) in messages(flags, notification) {
+                            if is_own {
+                                self.pubsub.announce(&channel, payload);
+                            } else {
+                                let place = next_place(&mut last_notification, formation, index);
+                                self.pubsub.announce_keyspace(channel, payload, place);
+                            }
                         }
+                        tokio::task::coop::consume_budget().await;
                     }
-                    tokio::task::coop::consume_budget().await;
                 }
-            }
-            Announcement::Published { index, is_own, messages } => {
-                for message in messages {
-                    let draft = super::script_messages::draft(message);
-                    let place = next_place(&mut last_message, formation, index);
-                    if let Err(error) = node.0.pubsub.announce_logged(draft, place, is_own) {
-                        tracing::warn!(%error, "a message of a script was not delivered");
+                Announcement::Published { index, is_own, messages } => {
+                    for message in messages {
+                        let draft = super::script_messages::draft(message);
+                        let place = next_place(&mut last_message, formation, index);
+                        if let Err(error) = self.pubsub.announce_logged(draft, place, is_own) {
+                            tracing::warn!(%error, "a message of a script was not delivered");
+                        }
+                        tokio::task::coop::consume_budget().await;
                     }
-                    tokio::task::coop::consume_budget().await;
                 }
-            }
-            Announcement::MessagesLost { count } => {
-                tracing::warn!(?count, "messages of scripts or transactions were not delivered");
-                node.0.pubsub.announce_logged_lost(count);
-            }
-            Announcement::Lost { count } => {
-                node.0.pubsub.announce_lost(&CHANNEL_PREFIXES, count);
-                node.emit(Event::NotificationsLost { count });
+                Announcement::MessagesLost { count } => {
+                    tracing::warn!(
+                        ?count,
+                        "messages of scripts or transactions were not delivered"
+                    );
+                    self.pubsub.announce_logged_lost(count);
+                }
+                Announcement::Lost { count } => {
+                    self.pubsub.announce_lost(&CHANNEL_PREFIXES, count);
+                    self.events.emit(Event::NotificationsLost { count });
+                }
             }
         }
     }
@@ -114,7 +175,6 @@ fn messages(flags: Flags, notification: &Notification) -> impl Iterator<Item = (
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data::keyspace::What;
 
     fn render(flags: &str, what: What) -> Vec<String> {
         let notification = Notification { database: 3, key: "k".into(), what };

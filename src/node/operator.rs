@@ -19,7 +19,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 use super::Node;
-use super::overview::Call;
+use super::overview::{Call, call_replica};
 use crate::cluster::{KeptState, RecoveryMode, RecoveryReport};
 use crate::net::tunnel::{ByteStream, Listener};
 
@@ -171,7 +171,7 @@ async fn execute(node: &Node, request: Option<Request>) -> Result<Body, String> 
 /// Returns the status, with the field `set_aside` if any room is set aside. If those rooms cannot
 /// be read, `set_aside_unknown` has the reason.
 async fn status(node: &Node) -> String {
-    let rooms = timeout(ROOMS_TIMEOUT, node.call_replica(&Call::SetAside)).await;
+    let rooms = timeout(ROOMS_TIMEOUT, call_replica(node, &Call::SetAside)).await;
     let rooms =
         rooms.unwrap_or_else(|_| Err(format!("no replica answered within {ROOMS_TIMEOUT:?}")));
     let status = node.status_json(true);
@@ -194,7 +194,10 @@ pub(crate) async fn backup(node: &Node, format: Request) -> Result<Chunks, Strin
     if !node.has_copy() {
         // Wait for a gateway, to relay its backup directly. The channel that `Node::backup` returns
         // could not report a broken stream.
-        node.confirm(node.consensus().deadline()).await.map_err(|error| error.to_string())?;
+        node.quorum()
+            .confirm(node.consensus().deadline())
+            .await
+            .map_err(|error| error.to_string())?;
     }
     if node.consensus().gateway().borrow().is_none() {
         let chunks = if format == Request::Rdb {

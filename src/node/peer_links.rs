@@ -20,13 +20,13 @@ use crate::net::pubsub::Roster;
 
 /// Reports this host's dead processes to pub/sub, so it need not wait for their sessions to end.
 pub(super) async fn report_deaths(node: &Node) {
-    let mut deaths = node.0.consensus.dead();
+    let mut deaths = node.consensus().dead();
     let mut reported = BTreeSet::new();
     while node.life().is_running() {
         let dead = deaths.borrow_and_update().clone();
         for peer in dead.difference(&reported) {
-            node.0.pubsub.died(*peer);
-            node.record_death(*peer);
+            node.pubsub().died(*peer);
+            node.0.recorder.record_death(*peer);
         }
         reported = dead;
         if deaths.changed().await.is_err() {
@@ -47,19 +47,19 @@ pub(super) async fn maintain_links(node: Node) {
     let mut hand_overs = hand_over_requests(&node);
     let mut is_attaching = false;
     let mut last_session = None;
-    node.keep_copy_for_notifications();
+    node.0.notifier.keep_copy();
     loop {
         // State loaded from disk may still contain the previous process's session.
         let session = consensus.session().filter(|id| sessions.borrow().contains_key(id));
         // A new session is listed a moment before its role is.
         let has_role = |id: &SessionId| consensus.is_light() || replicas.borrow().contains_key(id);
         let session = session.filter(|id| is_attaching || has_role(id));
-        node.0.pubsub.set_roster(roster(&node));
+        node.pubsub().set_roster(roster(&node));
         if session.is_some() {
             let previous = std::mem::replace(&mut last_session, session);
             if previous.is_some() && previous != session {
                 // While this node had no session, others may have joined, published and left.
-                node.0.pubsub.was_apart();
+                node.pubsub().was_apart();
             }
         }
         if let Some(session) = session
@@ -74,7 +74,7 @@ pub(super) async fn maintain_links(node: Node) {
         }
         let changed = tokio::select! {
             biased;
-            () = node.0.pubsub.stopped() => return,
+            () = node.pubsub().stopped() => return,
             changed = sessions.changed() => changed,
             changed = replicas.changed() => changed,
             changed = light.changed() => changed,
@@ -82,7 +82,7 @@ pub(super) async fn maintain_links(node: Node) {
             changed = level.changed() => changed,
             // Comes last, so that the roster is current.
             Some(done) = hand_overs.recv() => {
-                let pubsub = node.0.pubsub.clone();
+                let pubsub = node.pubsub().clone();
                 node.task("message hand-over").spawn(async move { pubsub.hand_over().map(|()| drop(done)).await });
                 Ok(())
             }
@@ -119,34 +119,30 @@ fn roster(node: &Node) -> Roster {
     };
     roster.gateway = *consensus.gateway().borrow();
     roster.replicas = consensus.replicas().borrow().values().map(address).collect();
-    if !roster.is_light || roster.replicas.contains_key(&node.0.id) || node.0.pubsub.is_in_mesh() {
+    if !roster.is_light || roster.replicas.contains_key(&node.id()) || node.pubsub().is_in_mesh() {
         roster.members = consensus.sessions().borrow().values().map(|peer| peer.node).collect();
     }
     roster
 }
 
 async fn become_ready(node: Node, session: SessionId) {
-    node.0.pubsub.settled().await;
+    node.pubsub().settled().await;
     attach_all(&node, session).await;
-    if node.0.start.was_held {
+    if node.0.start.was_held() {
         // Light nodes may attach to this one while its own game is still starting.
-        let _guard = node.0.notify_lock.lock();
-        node.consensus().notifications().enable_messages();
-        node.0.pubsub.begin_serving();
+        node.0.notifier.begin_messages(|| node.pubsub().begin_serving());
     }
     fleet::admit(&node).await;
-    {
-        let _guard = node.0.notify_lock.lock();
-        node.begin_notifying();
-        node.0.pubsub.begin_serving();
-        node.transition(&LifeEvent::CaughtUp);
-    }
+    node.0.notifier.begin(|| {
+        node.pubsub().begin_serving();
+        node.life().transition(&LifeEvent::CaughtUp);
+    });
     if !node.life().is_running() {
         // Gossip must keep saying so, or the others would take the exit for a silence.
         return;
     }
-    node.0.membership.set_state(State::Ready).await;
-    tracing::info!(node = %node.0.id, "in sync with the cluster");
+    node.0.handles.membership.set_state(State::Ready).await;
+    tracing::info!(node = %node.id(), "in sync with the cluster");
 }
 
 /// Waits for a peer stream from each replica that may not have linked this node yet. An unreachable
@@ -160,7 +156,7 @@ async fn attach_all(node: &Node, session: SessionId) {
         let id = peer.node;
         let address = peer.placement.address;
         async move {
-            if let Err(error) = node.0.pubsub.attach_linked(id).await {
+            if let Err(error) = node.pubsub().attach_linked(id).await {
                 tracing::warn!(%address, %error, "no messages from a node yet");
             }
         }

@@ -6,19 +6,21 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::client_queries::QueryHandlers;
+use super::handles::Handles;
 use super::queries::Query;
-use super::redis_endpoints::{self, Directory, HOST_FACT, TLS_FACT};
+use super::redis_endpoints::{HOST_FACT, TLS_FACT};
+use super::roster::Members;
 use super::{Error, Node, claimed_facts};
 use crate::base::ids::{NodeId, Placement};
-use crate::data::command::Level;
-use crate::net::gossip::{Facts, Member, State, View};
+use crate::cluster::Consensus;
+use crate::net::gossip::{Facts, Member, Membership, State, View};
 
 const HTTP_FACT: &str = "http";
 /// The start of a light node's claim. Its encoded id and [`OpenPorts`] follow.
@@ -53,15 +55,65 @@ pub(crate) enum PortNumber {
     Redis(u16),
 }
 
-#[derive(Debug, Default)]
-pub(super) struct Addresses {
+/// The addresses of this node's ports.
+pub(crate) struct Ports {
     http: Mutex<Option<SocketAddr>>,
     redis: Mutex<Option<SocketAddr>>,
-    pub(super) own: watch::Sender<OpenPorts>,
-    /// The serving Redis ports as last listed, in a fleet with light nodes.
-    pub(super) directory: watch::Sender<Option<Directory>>,
-    pub(super) query_handlers: QueryHandlers,
-    pub(super) locks: Mutex<super::port_locks::PortLocks>,
+    /// What this node announces to the others.
+    own: watch::Sender<OpenPorts>,
+    consensus: Consensus,
+    membership: Arc<Membership>,
+    members: Members,
+}
+
+impl Ports {
+    pub(super) fn new(handles: &Handles) -> Self {
+        Self {
+            http: Mutex::default(),
+            redis: Mutex::default(),
+            own: watch::Sender::default(),
+            consensus: handles.consensus.clone(),
+            membership: Arc::clone(&handles.membership),
+            members: handles.members.clone(),
+        }
+    }
+
+    /// Returns a receiver of the ports on which this process listens.
+    pub(super) fn watch_own(&self) -> watch::Receiver<OpenPorts> {
+        self.own.subscribe()
+    }
+
+    pub(super) fn update(&self, change: impl FnOnce(&mut OpenPorts)) {
+        self.own.send_modify(change);
+    }
+
+    pub(crate) fn set_http_address(&self, address: SocketAddr) {
+        *self.http.lock() = Some(address);
+    }
+
+    pub(crate) fn set_redis_address(&self, address: SocketAddr) {
+        *self.redis.lock() = Some(address);
+    }
+
+    /// Announces this process's HTTP address, or withdraws it with `None`.
+    pub(crate) async fn announce_http_port(&self, address: Option<SocketAddr>) {
+        self.own.send_modify(|own| own.http = address);
+        let text = address.map(|address| address.to_string()).unwrap_or_default();
+        self.membership.put(HTTP_FACT, &text).await;
+    }
+
+    /// Returns the members of gossip, and the light nodes that pass `is_wanted` and have a port.
+    /// The caller must keep this node a replica meanwhile, with a `CopyGuard`.
+    pub(super) fn view_of_ports(&self, is_wanted: impl Fn(&Placement) -> bool) -> View {
+        let mut view = View::clone(&self.membership.view());
+        let replicas = self.members.replica_nodes();
+        claimed_facts::visit(&self.consensus, CLAIM_PREFIX, |id, placement, ports: OpenPorts| {
+            if is_wanted(placement) && !(replicas.contains(&id) && view.contains_key(&id)) {
+                view.insert(id, ports.member(id, placement));
+            }
+        });
+        view
+    }
 }
 
 impl Node {
@@ -78,52 +130,14 @@ impl Node {
         *self.0.ports.redis.lock()
     }
 
-    pub(crate) fn set_http_address(&self, address: SocketAddr) {
-        *self.0.ports.http.lock() = Some(address);
-    }
-
-    pub(crate) fn set_redis_address(&self, address: SocketAddr) {
-        *self.0.ports.redis.lock() = Some(address);
-    }
-
-    /// Announces this process's HTTP address, or withdraws it with `None`.
-    pub(crate) async fn announce_http_port(&self, address: Option<SocketAddr>) {
-        self.0.ports.own.send_modify(|own| own.http = address);
-        let text = address.map(|address| address.to_string()).unwrap_or_default();
-        self.0.membership.put(HTTP_FACT, &text).await;
-    }
-
     /// Returns `true` if a live node on this machine announces `port`.
     pub(crate) async fn is_announced_locally(
         &self,
         port: PortNumber,
         deadline: Instant,
     ) -> Result<bool, Error> {
-        let host = self.0.config.node.host.as_deref().map(str::to_owned);
+        let host = self.config().node.host.as_deref().map(str::to_owned);
         self.query_by(&IsPortAnnounced { ip: self.address().ip(), host, port }, deadline).await
-    }
-
-    pub(super) fn has_light_nodes(&self) -> bool {
-        let sessions = self.consensus().sessions().borrow().len();
-        let replicas = self.consensus().replicas().borrow().len();
-        sessions > replicas && self.level() >= Level::V0_4
-    }
-
-    fn replica_ids(&self) -> BTreeSet<NodeId> {
-        self.consensus().replicas().borrow().values().map(|peer| peer.node).collect()
-    }
-
-    /// Returns the members of gossip, and the light nodes that pass `is_wanted` and have a port.
-    /// The caller must keep this node a replica meanwhile, with a `CopyGuard`.
-    pub(super) fn view_of_ports(&self, is_wanted: impl Fn(&Placement) -> bool) -> View {
-        let mut view = View::clone(&self.0.membership.view());
-        let replicas = self.replica_ids();
-        self.visit_claimed(CLAIM_PREFIX, |id, placement, ports: OpenPorts| {
-            if is_wanted(placement) && !(replicas.contains(&id) && view.contains_key(&id)) {
-                view.insert(id, ports.member(id, placement));
-            }
-        });
-        view
     }
 }
 
@@ -142,7 +156,8 @@ impl Query for IsPortAnnounced {
         let is_there = |address: SocketAddr, host: &str| {
             address.ip() == self.ip || Some(host) == self.host.as_deref()
         };
-        let view = node.view_of_ports(|placement| is_there(placement.address, &placement.host));
+        let view =
+            node.0.ports.view_of_ports(|placement| is_there(placement.address, &placement.host));
         Ok(view.values().any(|Member { facts, alive, .. }| {
             let (address, port) = match self.port {
                 PortNumber::Http(port) => (facts.http, port),
@@ -162,9 +177,9 @@ impl Query for NodesWithClients {
     type Answer = BTreeSet<NodeId>;
 
     async fn run(&self, node: &Node, deadline: Instant) -> Result<Self::Answer, Error> {
-        node.confirm(deadline).await?;
-        let mut nodes = node.replica_ids();
-        node.visit_claimed(CLAIM_PREFIX, |id, _, ports: OpenPorts| {
+        node.quorum().confirm(deadline).await?;
+        let mut nodes = node.members().replica_nodes();
+        claimed_facts::visit(node.consensus(), CLAIM_PREFIX, |id, _, ports: OpenPorts| {
             nodes.extend(ports.has_clients.then_some(id));
         });
         Ok(nodes)
@@ -176,7 +191,7 @@ pub(super) async fn run(node: Node) {
     tokio::select! {
         biased;
         () = node.ends() => {}
-        () = claimed_facts::announce(&node, CLAIM_PREFIX, node.0.ports.own.subscribe()) => {}
-        () = redis_endpoints::keep_directory(&node) => {}
+        () = claimed_facts::announce(&node, CLAIM_PREFIX, node.0.ports.watch_own()) => {}
+        () = node.0.redis_endpoints.keep_directory(&node) => {}
     }
 }

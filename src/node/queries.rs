@@ -21,6 +21,7 @@ use super::functions::AcknowledgeFunction;
 use super::idle_time::IdleTimes;
 use super::overview::PageQuery;
 use super::ports::{IsPortAnnounced, NodesWithClients};
+use super::quorum::Quorum;
 use super::reads::{Read, Watch};
 use super::redis_endpoints::ListEndpoints;
 use super::removals::OwnsAlone;
@@ -31,7 +32,7 @@ use super::streams::{AwaitEntries, ReadStreams};
 use super::vacant::AwaitVacancies;
 use super::{Error, Node};
 use crate::base::codec;
-use crate::cluster::{self, CopyGuard};
+use crate::cluster::{self, Consensus, CopyGuard};
 
 /// How long to wait after a gateway could not answer.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -108,7 +109,7 @@ enum Failure {
     Unreadable(String),
 }
 
-/// The result of [`Node::hold_or_ask`].
+/// The result of [`hold_or_ask`].
 pub(super) enum Source<A> {
     Copy(CopyGuard),
     Gateway(A),
@@ -127,7 +128,7 @@ impl Node {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Q::Answer, Error>> {
         Box::pin(async move {
-            match self.hold_or_ask(query, Some(deadline)).await? {
+            match hold_or_ask(self.consensus(), self.quorum(), query, Some(deadline)).await? {
                 Source::Copy(_copy) => query.run(self, deadline).await,
                 Source::Gateway(answer) => Ok(answer),
             }
@@ -142,51 +143,53 @@ impl Node {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Option<Q::Answer>, Error>> {
         Box::pin(async move {
-            match self.hold_or_try(query, Some(deadline)).await? {
+            match hold_or_try(self.consensus(), self.quorum(), query, Some(deadline)).await? {
                 Ok(Source::Copy(_copy)) => query.run(self, deadline).await.map(Some),
                 Ok(Source::Gateway(answer)) => Ok(Some(answer)),
                 Err(_unreadable) => Ok(None),
             }
         })
     }
+}
 
-    /// Returns a guard for this node's copy if it has or gets one, and else the gateway's answer.
-    ///
-    /// Use this for a query that blocks. Running it under the guard would hold up a demotion.
-    pub(super) async fn hold_or_ask<Q: Query>(
-        &self,
-        query: &Q,
-        deadline: Option<Instant>,
-    ) -> Result<Source<Q::Answer>, Error> {
-        self.hold_or_try(query, deadline).await?.map_err(|error| {
-            tracing::error!(query = ?Q::TAG, %error, "a query to the gateway failed");
-            Error::TryAgain
-        })
-    }
+/// Returns a guard for this node's copy if it has or gets one, and else the gateway's answer.
+///
+/// Use this for a query that blocks. Running it under the guard would hold up a demotion.
+pub(super) async fn hold_or_ask<Q: Query>(
+    consensus: &Consensus,
+    quorum: &Quorum,
+    query: &Q,
+    deadline: Option<Instant>,
+) -> Result<Source<Q::Answer>, Error> {
+    hold_or_try(consensus, quorum, query, deadline).await?.map_err(|error| {
+        tracing::error!(query = ?Q::TAG, %error, "a query to the gateway failed");
+        Error::TryAgain
+    })
+}
 
-    /// The inner error says why the query or its answer cannot be decoded.
-    async fn hold_or_try<Q: Query>(
-        &self,
-        query: &Q,
-        deadline: Option<Instant>,
-    ) -> Result<Result<Source<Q::Answer>, String>, Error> {
-        loop {
-            if let Some(copy) = self.consensus().hold_copy() {
-                return Ok(Ok(Source::Copy(copy)));
-            }
-            let time_left = deadline.map(|at| at.saturating_duration_since(Instant::now()));
-            let encoded = codec::encode(&(Q::TAG, time_left, query));
-            let answer = self.consensus().ask_gateway(encoded, deadline).await;
-            match answer.map_err(|error| self.read_error(error))?.map(decode_answer) {
-                Some(Ok(answer)) => return Ok(Ok(Source::Gateway(answer))),
-                Some(Err(Failure::Unreadable(error))) => return Ok(Err(error)),
-                Some(Err(Failure::Unavailable)) => sleep(RETRY_DELAY).await,
-                // This node's role has changed.
-                None => {}
-            }
-            if deadline.is_some_and(|at| at <= Instant::now()) {
-                return Err(self.read_error(cluster::Error::TryAgain));
-            }
+/// The inner error says why the query or its answer cannot be decoded.
+async fn hold_or_try<Q: Query>(
+    consensus: &Consensus,
+    quorum: &Quorum,
+    query: &Q,
+    deadline: Option<Instant>,
+) -> Result<Result<Source<Q::Answer>, String>, Error> {
+    loop {
+        if let Some(copy) = consensus.hold_copy() {
+            return Ok(Ok(Source::Copy(copy)));
+        }
+        let time_left = deadline.map(|at| at.saturating_duration_since(Instant::now()));
+        let encoded = codec::encode(&(Q::TAG, time_left, query));
+        let answer = consensus.ask_gateway(encoded, deadline).await;
+        match answer.map_err(|error| quorum.read_error(error))?.map(decode_answer) {
+            Some(Ok(answer)) => return Ok(Ok(Source::Gateway(answer))),
+            Some(Err(Failure::Unreadable(error))) => return Ok(Err(error)),
+            Some(Err(Failure::Unavailable)) => sleep(RETRY_DELAY).await,
+            // This node's role has changed.
+            None => {}
+        }
+        if deadline.is_some_and(|at| at <= Instant::now()) {
+            return Err(quorum.read_error(cluster::Error::TryAgain));
         }
     }
 }

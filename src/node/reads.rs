@@ -4,20 +4,25 @@
 //! for the log, because a pending entry may extend the deadline. Invariant: once a confirmed read
 //! has seen a key expired, no later read sees the key.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
+use super::deferred::DeferredCounts;
+use super::handles::Handles;
+use super::notify::Notifier;
 use super::queries::Query;
+use super::quorum::Quorum;
 use super::requests::Consistency;
 use super::{Error, Node};
 use crate::base::codec;
 use crate::base::time::Timestamp;
-use crate::cluster::{self, Consensus};
+use crate::cluster::Consensus;
 use crate::data::command::{self, Reply, Request};
-use crate::data::keyspace::{Notification, Seen, What};
+use crate::data::keyspace::Seen;
 use crate::data::listings::{ROOMS_KEY, access};
 
 /// How long a local read waits for the log to expire or extend an overdue key.
@@ -53,6 +58,14 @@ pub(super) struct Found {
 }
 
 impl Found {
+    /// Publishes the `keymiss` events of the reads, and returns their replies.
+    pub(super) fn announce_misses(self, notifier: &Notifier) -> Vec<Reply> {
+        for (database, key) in self.misses {
+            notifier.announce_miss(database, key);
+        }
+        self.replies
+    }
+
     /// Keeps the leading replies that fit into one answer; at least one.
     ///
     /// Replies share their values with the state, but their encoding does not.
@@ -86,7 +99,7 @@ impl Query for Read {
     type Answer = Found;
 
     async fn run(&self, node: &Node, deadline: Instant) -> Result<Found, Error> {
-        let reader = CopyReader { node, wants_misses: self.wants_misses };
+        let reader = node.0.copy.reader(self.wants_misses);
         Ok(reader.read(&self.requests, self.freshness, deadline).await?.fit_into_answer())
     }
 }
@@ -103,14 +116,17 @@ impl Query for Watch {
 
     async fn run(&self, node: &Node, deadline: Instant) -> Result<u64, Error> {
         let consensus = node.consensus();
-        let mut at = node.confirm(deadline).await?;
+        let mut at = node.quorum().confirm(deadline).await?;
         if self.database == 0 && self.keys.iter().any(|key| key == ROOMS_KEY) {
             // Written later, an earlier count would abort the transaction.
-            node.await_counts(deadline).await?;
+            node.counts().await_counts(deadline).await?;
         }
         while consensus.has_overdue(at, self.database, &self.keys) {
             // Each entry expires the longest-overdue keys first, so several may be needed.
-            consensus.pass(consensus.deadline()).await.map_err(|error| node.read_error(error))?;
+            consensus
+                .pass(consensus.deadline())
+                .await
+                .map_err(|error| node.quorum().read_error(error))?;
             at = Timestamp::ZERO;
         }
         Ok(consensus.revision())
@@ -148,8 +164,9 @@ impl Node {
         let wants_misses = self.notify_flags().has_misses();
         // A replica skips the query, which would clone the requests.
         if let Some(_copy) = self.consensus().hold_copy() {
-            let reader = CopyReader { node: self, wants_misses };
-            return Ok(self.announce_misses(reader.read(requests, freshness, deadline).await?));
+            let reader = self.0.copy.reader(wants_misses);
+            let found = reader.read(requests, freshness, deadline).await?;
+            return Ok(found.announce_misses(&self.0.notifier));
         }
         let mut replies = Vec::new();
         while let Some(rest @ [_, ..]) = requests.get(replies.len()..) {
@@ -158,24 +175,10 @@ impl Node {
             if !(1..=rest.len()).contains(&found.replies.len()) {
                 return Err(Error::TryAgain);
             }
-            replies.extend(self.announce_misses(found));
+            replies.extend(found.announce_misses(&self.0.notifier));
             deadline = self.consensus().deadline().max(deadline);
         }
         Ok(replies)
-    }
-
-    /// Publishes the `keymiss` events of a read, and returns its replies.
-    pub(super) fn announce_misses(&self, found: Found) -> Vec<Reply> {
-        for (database, key) in found.misses {
-            self.announce(self.notify_flags(), &Notification { database, key, what: What::Miss });
-        }
-        found.replies
-    }
-
-    /// Converts the error of a read, which has no side effects and is always safe to retry.
-    pub(super) fn read_error(&self, error: cluster::Error) -> Error {
-        let error = self.client_error(error);
-        if matches!(error, Error::Unknown) { Error::TryAgain } else { error }
     }
 
     /// Returns the Unix time used by `TIME` and absolute deadlines: this machine's wall clock, or
@@ -204,12 +207,34 @@ impl Node {
     }
 }
 
+/// This node's copy of the state, with what a read of it has to wait for. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct LocalCopy {
+    consensus: Consensus,
+    quorum: Quorum,
+    counts: Arc<DeferredCounts>,
+}
+
+impl LocalCopy {
+    pub(super) fn new(handles: &Handles, counts: &Arc<DeferredCounts>) -> Self {
+        Self {
+            consensus: handles.consensus.clone(),
+            quorum: handles.quorum.clone(),
+            counts: Arc::clone(counts),
+        }
+    }
+
+    pub(super) const fn reader(&self, wants_misses: bool) -> CopyReader<'_> {
+        CopyReader { copy: self, wants_misses }
+    }
+}
+
 /// Reads this node's copy of the state. The caller must hold a `CopyGuard`, or the node could
 /// become light and drop the copy meanwhile.
 #[derive(Clone, Copy)]
 pub(super) struct CopyReader<'a> {
-    pub(super) node: &'a Node,
-    pub(super) wants_misses: bool,
+    copy: &'a LocalCopy,
+    wants_misses: bool,
 }
 
 impl CopyReader<'_> {
@@ -234,18 +259,18 @@ impl CopyReader<'_> {
         deadline: Instant,
     ) -> Result<Found, Error> {
         let at = match freshness {
-            Freshness::Confirmed => self.node.confirm(deadline).await?,
+            Freshness::Confirmed => self.copy.quorum.confirm(deadline).await?,
             Freshness::AfterWrite => Timestamp::ZERO,
             Freshness::Unconfirmed => {
-                self.node.await_counts_briefly().await;
+                self.copy.counts.await_counts_briefly().await;
                 return Ok(self.read_local(requests).await);
             }
         };
         loop {
-            self.node.await_counts(deadline).await?;
+            self.copy.counts.await_counts(deadline).await?;
             let found = self.read_confirmed(at, requests, deadline).await?;
             // A stalled owner may have restored its listings in between.
-            if self.node.request_counts() {
+            if self.copy.counts.request_counts() {
                 return Ok(found);
             }
         }
@@ -260,7 +285,7 @@ impl CopyReader<'_> {
     ) -> Result<Found, Error> {
         match freshness {
             Freshness::Confirmed => {
-                let at = self.node.confirm(deadline).await?;
+                let at = self.copy.quorum.confirm(deadline).await?;
                 self.read_confirmed(at, requests, deadline).await
             }
             Freshness::AfterWrite => Ok(self.read_after_write(requests).await),
@@ -279,22 +304,22 @@ impl CopyReader<'_> {
         if let Some(found) = self.read_state(at, requests, OnOverdue::Abort).await {
             return Ok(found);
         }
-        let consensus = self.node.consensus();
+        let consensus = &self.copy.consensus;
         let passed = consensus.pass(consensus.deadline().max(deadline)).await;
-        passed.map_err(|error| self.node.read_error(error))?;
+        passed.map_err(|error| self.copy.quorum.read_error(error))?;
         Ok(self.read_after_write(requests).await)
     }
 
     /// Executes unconfirmed reads. For an overdue key, waits briefly for the log, then falls back
     /// to this node's clock.
     pub(super) async fn read_local(&self, requests: &[Request]) -> Found {
-        let at = self.node.consensus().now();
+        let at = self.copy.consensus.now();
         if let Some(found) = self.read_state(at, requests, OnOverdue::Abort).await {
             return found;
         }
         let deadline = Instant::now() + LOCAL_EXPIRY_TIMEOUT;
-        if self.node.quorum_error().is_none()
-            && let Ok(Ok(())) = timeout_at(deadline, self.node.consensus().pass(deadline)).await
+        if self.copy.quorum.quorum_error().is_none()
+            && let Ok(Ok(())) = timeout_at(deadline, self.copy.consensus.pass(deadline)).await
         {
             return self.read_after_write(requests).await;
         }
@@ -314,7 +339,7 @@ impl CopyReader<'_> {
         overdue: OnOverdue,
     ) -> Option<Found> {
         let mut trace = Seen { misses: self.wants_misses.then(Vec::new), is_overdue: false };
-        let answers = self.node.consensus().look(at, requests, &mut trace);
+        let answers = self.copy.consensus.look(at, requests, &mut trace);
         if trace.is_overdue && overdue == OnOverdue::Abort {
             return None;
         }

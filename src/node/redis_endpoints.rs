@@ -5,18 +5,24 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::ports::OpenPorts;
+use super::handles::Handles;
+use super::life_watch::LifeWatch;
+use super::ports::{OpenPorts, Ports};
 use super::queries::Query;
+use super::quorum::Quorum;
+use super::roster::Members;
 use super::{Error, Node};
 use crate::base::ids::NodeId;
 use crate::base::time::beat;
-use crate::cluster::SessionPeers;
-use crate::net::gossip::{Member, State, View};
+use crate::cluster::{Consensus, SessionPeers};
+use crate::net::gossip::{Member, Membership, State, View};
 
 /// The gossip fact that holds the Redis port's address; empty if there is none.
 const ADDRESS_FACT: &str = "resp";
@@ -64,7 +70,7 @@ impl Query for ListEndpoints {
     type Answer = Directory;
 
     async fn run(&self, node: &Node, _deadline: Instant) -> Result<Directory, Error> {
-        let mut view = node.view_of_ports(|_| true);
+        let mut view = node.0.ports.view_of_ports(|_| true);
         let dead = node.consensus().dead().borrow().clone();
         let sessions = node.consensus().sessions();
         let sessions = sessions.borrow();
@@ -79,23 +85,37 @@ impl Query for ListEndpoints {
     }
 }
 
-/// Refreshes the directory while this node has a Redis port.
-pub(super) async fn keep_directory(node: &Node) {
-    let mut own = node.0.ports.own.subscribe();
-    node.ready().await;
-    while own.wait_for(|own| own.redis.is_some()).await.is_ok() {
-        node.refresh_directory().await;
-        beat::next(DIRECTORY_INTERVAL).await;
-    }
+/// Announces this node's Redis port, and lists those of all serving nodes.
+pub(crate) struct RedisEndpoints {
+    /// The serving Redis ports as last listed, in a fleet with light nodes.
+    directory: watch::Sender<Option<Directory>>,
+    id: NodeId,
+    consensus: Consensus,
+    membership: Arc<Membership>,
+    life: LifeWatch,
+    members: Members,
+    quorum: Quorum,
+    ports: Arc<Ports>,
 }
 
-impl Node {
-    /// Announces the address of this node's Redis port, or withdraws it with `None`.
-    #[doc(hidden)]
-    pub async fn advertise_redis_endpoint(&self, address: Option<SocketAddr>) {
-        self.0.ports.own.send_modify(|own| own.redis = address);
+impl RedisEndpoints {
+    pub(super) fn new(handles: &Handles, ports: &Arc<Ports>) -> Self {
+        Self {
+            directory: watch::Sender::default(),
+            id: handles.id,
+            consensus: handles.consensus.clone(),
+            membership: Arc::clone(&handles.membership),
+            life: handles.life.clone(),
+            members: handles.members.clone(),
+            quorum: handles.quorum.clone(),
+            ports: Arc::clone(ports),
+        }
+    }
+
+    pub(super) async fn advertise(&self, address: Option<SocketAddr>) {
+        self.ports.update(|own| own.redis = address);
         let text = address.map(|address| address.to_string()).unwrap_or_default();
-        if let Err(error) = self.0.membership.set_fact(ADDRESS_FACT, &text).await {
+        if let Err(error) = self.membership.set_fact(ADDRESS_FACT, &text).await {
             tracing::warn!(%error, "cannot announce this node's Redis port to the other nodes");
         }
     }
@@ -103,113 +123,108 @@ impl Node {
     /// Announces the Redis port's host name and TLS requirement. Call this before advertising its
     /// address.
     pub(crate) async fn advertise_redis_access(&self, host: Option<&str>, needs_tls: bool) {
-        self.0.ports.own.send_modify(|own| {
+        self.ports.update(|own| {
             (own.redis_host, own.needs_tls) = (host.map(str::to_owned), needs_tls);
         });
         let tls = needs_tls.then_some("yes");
         for (name, text) in [(HOST_FACT, host), (TLS_FACT, tls)] {
-            if text.is_some() || self.fact_of(self.0.id, name).is_some() {
-                self.0.membership.put(name, text.unwrap_or_default()).await;
+            if text.is_some() || self.fact_of(self.id, name).is_some() {
+                self.membership.put(name, text.unwrap_or_default()).await;
             }
         }
     }
 
     pub(crate) fn redis_host(&self, node: NodeId) -> Option<String> {
-        match &*self.0.ports.directory.borrow() {
+        match &*self.directory.borrow() {
             Some(directory) => directory.iter().find(|listed| listed.node == node)?.host.clone(),
             None => self.fact_of(node, HOST_FACT),
         }
     }
 
+    /// Refreshes the directory while this node has a Redis port.
+    pub(super) async fn keep_directory(&self, node: &Node) {
+        let mut own = self.ports.watch_own();
+        self.life.ready().await;
+        while own.wait_for(|own| own.redis.is_some()).await.is_ok() {
+            self.refresh_directory(node).await;
+            beat::next(DIRECTORY_INTERVAL).await;
+        }
+    }
+
     /// Lists the ports anew, or drops the directory if gossip reaches all nodes.
-    async fn refresh_directory(&self) {
-        if !self.has_light_nodes() {
-            self.0.ports.directory.send_if_modified(|directory| directory.take().is_some());
+    async fn refresh_directory(&self, node: &Node) {
+        if !self.members.has_light_nodes() {
+            self.directory.send_if_modified(|directory| directory.take().is_some());
             return;
         }
-        let query = ListEndpoints { node: self.id(), ports: self.0.ports.own.borrow().clone() };
+        let query = ListEndpoints { node: self.id, ports: self.ports.watch_own().borrow().clone() };
         // Without an answer, the last directory is the best guess.
-        if let Ok(directory) = self.query_by(&query, Instant::now() + GOSSIP_TIMEOUT).await {
-            self.0.ports.directory.send_replace(Some(directory));
+        if let Ok(directory) = node.query_by(&query, Instant::now() + GOSSIP_TIMEOUT).await {
+            self.directory.send_replace(Some(directory));
         }
     }
 
     fn fact_of(&self, node: NodeId, name: &str) -> Option<String> {
-        fact(self.0.membership.view().get(&node)?, name).map(str::to_owned)
+        fact(self.membership.view().get(&node)?, name).map(str::to_owned)
     }
 
-    /// Returns the Redis ports of all serving nodes, oldest first, without waiting. The list is
-    /// empty if gossip shows no live majority of voters, since no node can serve then.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn redis_endpoints(&self) -> Vec<RedisEndpoint> {
-        if self.quorum_error().is_some() {
+    /// See [`Node::redis_endpoints`].
+    pub(super) fn serving(&self) -> Vec<RedisEndpoint> {
+        if self.quorum.quorum_error().is_some() {
             return Vec::new();
         }
-        let mut excluded = self.0.consensus.dead().borrow().clone();
-        if self.is_leaving() {
-            excluded.insert(self.0.id);
+        let mut excluded = self.consensus.dead().borrow().clone();
+        if self.life.is_leaving() {
+            excluded.insert(self.id);
         }
-        let sessions = self.0.consensus.sessions();
-        let directory = self.0.ports.directory.borrow();
+        let sessions = self.consensus.sessions();
+        let directory = self.directory.borrow();
         let Some(directory) = &*directory else {
-            let view = self.0.membership.view();
-            return serving_endpoints(self.0.id, &sessions.borrow(), &excluded, &view);
+            let view = self.membership.view();
+            return serving_endpoints(self.id, &sessions.borrow(), &excluded, &view);
         };
         let open: BTreeSet<_> = sessions.borrow().values().map(|peer| peer.node).collect();
         let endpoint = |&ListedEndpoint { node, address, cluster, .. }: &ListedEndpoint| {
             let serves = open.contains(&node) && !excluded.contains(&node);
-            serves.then_some(RedisEndpoint { node, is_own: node == self.0.id, address, cluster })
+            serves.then_some(RedisEndpoint { node, is_own: node == self.id, address, cluster })
         };
         directory.iter().filter_map(endpoint).collect()
     }
 
-    /// Like [`Node::redis_endpoints`], but first waits up to a second for gossip about every
-    /// replica, and looks up the ports of light nodes.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    #[doc(hidden)]
-    pub async fn all_redis_endpoints(&self) -> Vec<RedisEndpoint> {
-        let converged = self.watch_endpoints(|node| node.has_gossip_for_all().then_some(()));
+    /// See [`Node::all_redis_endpoints`].
+    pub(super) async fn all_serving(&self, node: &Node) -> Vec<RedisEndpoint> {
+        let converged = self.watch_endpoints(|| self.has_gossip_for_all().then_some(()));
         let _timed_out = timeout(GOSSIP_TIMEOUT, converged).await;
-        self.refresh_directory().await;
-        self.redis_endpoints()
+        self.refresh_directory(node).await;
+        self.serving()
     }
 
     fn has_gossip_for_all(&self) -> bool {
-        let view = self.0.membership.view();
+        let view = self.membership.view();
         let state = |node| view.get(node).map(|member: &Member| member.facts.state);
         let is_known = |node| matches!(state(node), Some(State::Ready | State::Leaving));
-        self.0.consensus.linked_replicas().values().all(|peer| is_known(&peer.node))
+        self.consensus.linked_replicas().values().all(|peer| is_known(&peer.node))
     }
 
-    /// Waits until the serving ports differ from `known`, and returns them.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    #[doc(hidden)]
-    pub async fn redis_endpoints_other_than(&self, known: &[RedisEndpoint]) -> Vec<RedisEndpoint> {
-        self.watch_endpoints(|node| {
-            Some(node.redis_endpoints()).filter(|endpoints| endpoints != known)
-        })
-        .await
+    /// See [`Node::redis_endpoints_other_than`].
+    pub(super) async fn other_than(&self, known: &[RedisEndpoint]) -> Vec<RedisEndpoint> {
+        self.watch_endpoints(|| Some(self.serving()).filter(|endpoints| endpoints != known)).await
     }
 
     /// Calls `check` whenever the endpoints may have changed, until it returns `Some`.
-    async fn watch_endpoints<T>(&self, check: impl Fn(&Self) -> Option<T>) -> T {
-        let mut sessions = self.0.consensus.sessions();
-        let mut deaths = self.0.consensus.dead();
-        let mut views = self.0.membership.changes();
-        let mut life = self.0.life.subscribe();
-        let mut directories = self.0.ports.directory.subscribe();
+    async fn watch_endpoints<T>(&self, check: impl Fn() -> Option<T>) -> T {
+        let mut sessions = self.consensus.sessions();
+        let mut deaths = self.consensus.dead();
+        let mut views = self.membership.changes();
+        let mut life = self.life.subscribe();
+        let mut directories = self.directory.subscribe();
         loop {
             directories.mark_unchanged();
             sessions.mark_unchanged();
             deaths.mark_unchanged();
             views.mark_unchanged();
             life.mark_unchanged();
-            if let Some(value) = check(self) {
+            if let Some(value) = check() {
                 return value;
             }
             let changed = tokio::select! {
@@ -224,6 +239,41 @@ impl Node {
                 std::future::pending::<()>().await;
             }
         }
+    }
+}
+
+impl Node {
+    /// Announces the address of this node's Redis port, or withdraws it with `None`.
+    #[doc(hidden)]
+    pub async fn advertise_redis_endpoint(&self, address: Option<SocketAddr>) {
+        self.0.redis_endpoints.advertise(address).await;
+    }
+
+    /// Returns the Redis ports of all serving nodes, oldest first, without waiting. The list is
+    /// empty if gossip shows no live majority of voters, since no node can serve then.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn redis_endpoints(&self) -> Vec<RedisEndpoint> {
+        self.0.redis_endpoints.serving()
+    }
+
+    /// Like [`Node::redis_endpoints`], but first waits up to a second for gossip about every
+    /// replica, and looks up the ports of light nodes.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(hidden)]
+    pub async fn all_redis_endpoints(&self) -> Vec<RedisEndpoint> {
+        self.0.redis_endpoints.all_serving(self).await
+    }
+
+    /// Waits until the serving ports differ from `known`, and returns them.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(hidden)]
+    pub async fn redis_endpoints_other_than(&self, known: &[RedisEndpoint]) -> Vec<RedisEndpoint> {
+        self.0.redis_endpoints.other_than(known).await
     }
 }
 

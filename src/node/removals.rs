@@ -14,7 +14,7 @@ use super::queries::Query;
 use super::{Error, Node};
 use crate::base::ids::SessionId;
 use crate::base::ordered::ColdSort;
-use crate::cluster::{BoundItem, Filter, Target};
+use crate::cluster::{BoundItem, Target};
 use crate::data::command::bound::Exchange;
 use crate::data::command::conditional::{Comparison, ConditionalCommand};
 use crate::data::command::entry::Binding;
@@ -23,7 +23,6 @@ use crate::data::command::{
     Request, SetCommand, SortedSetCommand, StringCommand, Watched,
 };
 use crate::data::keyspace::{Keyspace, Taken, TakenWhat};
-use crate::data::listings::{Row, Table};
 
 /// The pause between two rounds while there is work.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -74,10 +73,10 @@ impl Remover<'_> {
         let node = self.node;
         let consensus = node.consensus();
         let pending = consensus.pending_writes();
-        let to_error = |error| node.client_error(error);
+        let to_error = |error| node.quorum().client_error(error);
         if !self.is_caught_up {
             // Wait for a leader first, or each round would leave another write pending.
-            node.confirm(consensus.deadline()).await?;
+            node.quorum().confirm(consensus.deadline()).await?;
             let nothing = Request::Transaction { watched: Vec::new(), operations: Vec::new() };
             consensus.submit(vec![nothing]).await.map_err(to_error)?;
             self.is_caught_up = true;
@@ -263,7 +262,7 @@ impl Query for OwnsAlone {
     type Answer = Vec<bool>;
 
     async fn run(&self, node: &Node, deadline: Instant) -> Result<Vec<bool>, Error> {
-        node.confirm(deadline).await?;
+        node.quorum().confirm(deadline).await?;
         let is_alone = |state: &Keyspace, (database, key, element): &(u8, Bytes, Option<Bytes>)| {
             let owners = match element {
                 Some(element) => state.element_owners(*database, key, element.clone()),
@@ -274,21 +273,5 @@ impl Query for OwnsAlone {
         Ok(node
             .consensus()
             .with_state(|it| self.values.iter().map(|value| is_alone(it, value)).collect()))
-    }
-}
-
-impl Node {
-    /// Withdraws this node's listings of `process_id`: that of `room_id`, or else all. For a removal
-    /// that has failed while it read them.
-    pub(crate) fn withdraw_rooms(&self, table: &Table, room_id: Option<&str>, process_id: &str) {
-        let element = room_id.map(|it| Bytes::copy_from_slice(it.as_bytes()));
-        let target = Target { database: table.database, key: table.key.clone(), element };
-        let process_id = process_id.to_owned();
-        let filter = Filter::new(process_id.len(), move |what| {
-            let TakenWhat::Field { value, .. } = what else { return false };
-            Row::from_json(value.clone())
-                .is_ok_and(|row| row.text("processId") == Some(&process_id))
-        });
-        self.consensus().pending_writes().withdraw(&target, filter);
     }
 }

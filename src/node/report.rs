@@ -7,8 +7,7 @@ use super::status::{
     ClusterStatus, ExtendedStatus, FollowStatus, ManagerStatus, MessagesStatus, NodeStatus,
     PeerStreamStatus, RaftStatus, State, Status, SubscribersStatus,
 };
-use super::{Error, Node, roster};
-use crate::base::ids::NodeId;
+use super::{Node, roster};
 use crate::base::time::Timestamp;
 use crate::cluster;
 use crate::data::command::settings::Setting;
@@ -92,38 +91,38 @@ impl Node {
     }
 
     pub(crate) fn extended_status(&self, with_members: bool) -> ExtendedStatus {
-        let raft = self.0.consensus.status();
+        let raft = self.consensus().status();
         let mut status = self.status_without_members(&raft);
-        let served = self.0.consensus.light_nodes().len();
-        let (counts, light) = self.with_roster(&raft.members, |all| {
+        let served = self.consensus().light_nodes().len();
+        let (counts, light) = self.members().with_roster(&raft.members, |all| {
             if with_members {
                 status.members = roster::members(all, &raft);
             }
             (roster::counts(all, served), roster::light_nodes(all))
         });
         status.lanes.retain(|stream| with_members || !light.contains(&stream.peer));
-        let has_copy = !self.0.consensus.is_light();
-        let gateway = self.0.consensus.gateway().borrow().as_ref().and_then(|peer| peer.id);
-        let store = self.0.consensus.store_status();
+        let has_copy = !self.consensus().is_light();
+        let gateway = self.consensus().gateway().borrow().as_ref().and_then(|peer| peer.id);
+        let store = self.consensus().store_status();
         ExtendedStatus { status, has_copy, gateway, counts, light, store }
     }
 
     /// Returns only the part of the status that describes this node.
     pub(crate) fn node_status(&self) -> NodeStatus {
-        self.node_status_from(&self.0.consensus.brief_status())
+        self.node_status_from(&self.consensus().brief_status())
     }
 
     fn node_status_from(&self, raft: &cluster::Status) -> NodeStatus {
         let (state, reason) = self.state(raft);
-        let expires = self.0.transport.certificate_expires();
+        let expires = self.0.handles.transport.certificate_expires();
         NodeStatus {
-            id: self.0.id,
-            name: self.0.transport.identity().name.clone(),
+            id: self.id(),
+            name: self.0.handles.transport.identity().name.clone(),
             address: self.address(),
             state,
             reason,
             certificate_expires_ms: expires.map(Timestamp::as_millis),
-            stalled_ms: self.stalled_ms(),
+            stalled_ms: self.0.stalls.stalled_ms(),
         }
     }
 
@@ -157,18 +156,18 @@ impl Node {
             }),
             requests: self.0.meter.read(),
             messages: messages_status(self.pubsub().traffic()),
-            keys: self.0.consensus.kinds().into_iter().map(|(k, n)| (k, n as u64)).collect(),
-            problems: self.problems(),
+            keys: self.consensus().kinds().into_iter().map(|(k, n)| (k, n as u64)).collect(),
+            problems: self.fleet().problems(),
             state_bytes: usage.used,
             state_max_bytes: usage.limit,
-            state_is_evictable: self.0.consensus.is_evictable(),
-            evicted_keys: self.0.consensus.evicted_keys(),
+            state_is_evictable: self.consensus().is_evictable(),
+            evicted_keys: self.consensus().evicted_keys(),
         }
     }
 
     fn cluster_status(&self, raft: &cluster::Status) -> ClusterStatus {
-        let config = &self.0.config.cluster;
-        let formation = self.0.consensus.formation();
+        let config = &self.config().cluster;
+        let formation = self.consensus().formation();
         let settings = self.settings();
         let configured = config.shared();
         ClusterStatus {
@@ -178,7 +177,7 @@ impl Node {
             origin: raft.origin.clone(),
             level: self.level().number(),
             level_supported: config.supported_level().number(),
-            level_outlook: self.0.consensus.level_outlook(),
+            level_outlook: self.consensus().level_outlook(),
             settings: Setting::all().map(|it| (it.name(), settings.show(it))).collect(),
             settings_overridden: configured
                 .differences(settings)
@@ -190,15 +189,15 @@ impl Node {
     fn state(&self, raft: &cluster::Status) -> (State, Option<String>) {
         let plain = |reason: &str| Some(reason.to_owned());
         let with_causes = |reason: &str| {
-            let problems = self.problems().into_iter().take(3);
+            let problems = self.fleet().problems().into_iter().take(3);
             let mut causes: Vec<_> = [reason.to_owned()].into_iter().chain(problems).collect();
             if causes.len() == 1 {
-                causes.extend(self.0.transport.refusal());
+                causes.extend(self.0.handles.transport.refusal());
             }
             Some(causes.join("; "))
         };
-        let stuck = self.0.consensus.stuck_reason();
-        match self.life() {
+        let stuck = self.consensus().stuck_reason();
+        match self.life().current() {
             Life::Joining(_) => {
                 (State::Joining, stuck.or_else(|| with_causes("in no cluster yet")))
             }
@@ -213,7 +212,7 @@ impl Node {
                 (State::Leaving, plain("leaving"))
             }
             Life::Ready | Life::Draining if stuck.is_some() => (State::Halted, stuck),
-            Life::Ready | Life::Draining if self.0.consensus.is_between_clusters() => {
+            Life::Ready | Life::Draining if self.consensus().is_between_clusters() => {
                 (State::Syncing, with_causes("taking the state of the cluster that goes on"))
             }
             Life::Ready | Life::Draining if raft.halted.is_some() => {
@@ -227,27 +226,5 @@ impl Node {
             }
             Life::Ready | Life::Draining => (State::Ready, None),
         }
-    }
-
-    /// Returns [`Error::ClusterDown`] if gossip shows no live majority of voters. A light node has
-    /// no gossip, and goes by whether consensus has halted.
-    pub(super) fn quorum_error(&self) -> Option<Error> {
-        let is_light = self.0.consensus.is_light();
-        if is_light && self.0.consensus.has_leader() {
-            return None;
-        }
-        let cluster::Status { voters, halted, .. } = self.0.consensus.brief_status();
-        if is_light {
-            // The number is an upper bound: this node cannot see the voters of other machines.
-            let dead = self.0.consensus.dead().borrow().clone();
-            let alive = voters.iter().filter(|id| !dead.contains(id)).count().min(voters.len() / 2);
-            let is_lost = halted.is_some() && !voters.is_empty();
-            return is_lost.then_some(Error::ClusterDown { alive, voters: voters.len() });
-        }
-        let view = self.0.membership.view();
-        let is_alive = |id: &NodeId| *id == self.0.id || view.get(id).is_some_and(|m| m.alive);
-        let alive = voters.iter().filter(|id| is_alive(id)).count();
-        let is_lost = !voters.is_empty() && alive <= voters.len() / 2;
-        is_lost.then_some(Error::ClusterDown { alive, voters: voters.len() })
     }
 }

@@ -3,20 +3,21 @@
 //! Invariant: a caller's requests take effect in order, and a read sees the earlier writes of the
 //! same call.
 
+use std::iter::repeat_n;
 use std::pin::pin;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
+use super::deferred::AwaitCounts;
 use super::reads::Freshness;
-use super::script_pubsub::PubSubExchange;
-use super::{Error, Node, operator};
+use super::script_pubsub::{PubSubExchange, count_before_pubsub};
+use super::{Error, Node, operator, script_messages, streams};
 use crate::base::codec;
 use crate::base::ids::WaitId;
-use crate::base::time::Timestamp;
 use crate::cluster::{self, Consensus, Receipt, Sequence};
 use crate::data::command::users::{self, Caller};
 use crate::data::command::{Command, ListCommand, Operation, Reply, Request};
@@ -77,7 +78,7 @@ impl Node {
         mut requests: Vec<Request>,
         deadline: Instant,
     ) -> Vec<Result<Reply, Error>> {
-        self.bind_by_pattern(&mut requests);
+        self.0.patterns.bind_to_node(&mut requests);
         self.execute_bound_by(None, requests, deadline).await
     }
 
@@ -99,20 +100,20 @@ impl Node {
         deadline: Instant,
     ) -> Option<StartedWrites> {
         let count = requests.len();
-        if self.count_before_pubsub(&requests, false) < count
+        if count_before_pubsub(self.consensus(), &requests, false) < count
             || batch_len(&requests) < count
             || access::reads_counts(&requests)
             || !access::written_rooms(&requests).is_empty()
         {
             return None;
         }
-        self.bind_by_pattern(&mut requests);
+        self.0.patterns.bind_to_node(&mut requests);
         let (node, started) = (self.clone(), Instant::now());
         let outcome = self.consensus().try_submit(requests, deadline, sequence)?;
         Some(Box::pin(async move {
-            let mut outcome = outcome.await.map_err(|error| node.client_error(error));
+            let mut outcome = outcome.await.map_err(|error| node.quorum().client_error(error));
             if let Ok(replies) = &mut outcome {
-                node.publish_script_messages(replies).await;
+                script_messages::publish(&node.0.handles, replies).await;
             }
             node.0.meter.record(count, if outcome.is_ok() { 0 } else { count }, started.elapsed());
             match outcome {
@@ -148,55 +149,11 @@ impl Node {
         deadline: Instant,
     ) -> Vec<Result<Reply, Error>> {
         let started = Instant::now();
+        let execution = Execution { node: self, caller, deadline, replies: Vec::new() };
         // Boxed, or a caller's future would exceed the compiler's default recursion limit.
-        let replies = self.execute_in_order(caller, requests, deadline).boxed().await;
+        let replies = execution.run(requests).boxed().await;
         let failed = replies.iter().filter(|reply| reply.is_err()).count();
         self.0.meter.record(replies.len(), failed, started.elapsed());
-        replies
-    }
-
-    /// Executes the requests under one deadline, which is extended whenever a batch completes.
-    async fn execute_in_order(
-        &self,
-        caller: Option<&Caller>,
-        mut requests: Vec<Request>,
-        mut deadline: Instant,
-    ) -> Vec<Result<Reply, Error>> {
-        if caller.is_some()
-            && let Err(error) = self.await_users(deadline).await
-        {
-            if caller.is_some_and(Caller::is_default) {
-                self.consensus().record_failed(&requests);
-            }
-            return vec![Err(error); requests.len()];
-        }
-        let mut replies = Vec::with_capacity(requests.len());
-        let first_write = requests.iter().position(Request::is_write);
-        let writes_end = requests.iter().rposition(Request::is_write).map_or(0, |last| last + 1);
-        let trailing = requests.split_off(writes_end);
-        let mut freshness = Freshness::Confirmed;
-        if let Some(first_write) = first_write {
-            let leading: Vec<_> = requests.drain(..first_write).collect();
-            let writes = requests;
-            self.read_into(caller, &leading, freshness, &mut deadline, &mut replies).await;
-            // The port retries from the first outdated reply, so no later request may take effect.
-            if replies.iter().flatten().any(users::is_outdated) {
-                replies.extend(writes.iter().chain(&trailing).map(|_| Ok(users::outdated())));
-                return replies;
-            }
-            let rooms = access::written_rooms(&writes);
-            if rooms.is_empty() && !access::reads_counts(&writes) {
-                self.write_into(caller, writes, &mut deadline, &mut replies).await;
-            } else {
-                let written = self.write_after_counts(caller, writes, rooms, &mut deadline);
-                replies.extend(written.boxed().await);
-            }
-            if replies.last().is_some_and(Result::is_ok) {
-                // The applied write follows all earlier ones, so no read index is needed.
-                freshness = Freshness::AfterWrite;
-            }
-        }
-        self.read_into(caller, &trailing, freshness, &mut deadline, &mut replies).await;
         replies
     }
 
@@ -273,11 +230,14 @@ impl Node {
         interrupt: impl Future<Output = Interrupt> + Send,
     ) -> Result<(Reply, Option<Receipt>), Error> {
         if caller.is_some() {
-            self.await_users(self.consensus().deadline()).await?;
+            self.0.acl.await_users(self.consensus().deadline()).await?;
         }
-        let caller = self.guarded_caller(caller.as_ref()).cloned();
+        let caller = self.0.acl.guarded_caller(caller.as_ref()).cloned();
         if operation.command.is_blocking() && !operation.command.is_write() {
-            return Ok((self.wait_for_entries(operation, interrupt).boxed().await?, None));
+            return Ok((
+                streams::wait_for_entries(self, operation, interrupt).boxed().await?,
+                None,
+            ));
         }
         let (interrupt_tx, interrupt_rx) = oneshot::channel();
         let consensus = self.consensus().clone();
@@ -294,7 +254,7 @@ impl Node {
             }
         };
         match outcome {
-            Ok(reply) => reply.map_err(|error| self.client_error(error)),
+            Ok(reply) => reply.map_err(|error| self.quorum().client_error(error)),
             // The task stopped with the node, so the wait may or may not have been served.
             Err(_) => Err(Error::Unknown),
         }
@@ -318,9 +278,9 @@ impl Node {
     pub async fn backup(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         match self.consensus().backup().await {
             Err(cluster::Error::Fatal(_)) if !self.has_copy() => {
-                self.relay_backup(operator::Request::Backup).await
+                relay_backup(self, operator::Request::Backup).await
             }
-            result => result.map_err(|error| self.client_error(error)),
+            result => result.map_err(|error| self.quorum().client_error(error)),
         }
     }
 
@@ -334,96 +294,162 @@ impl Node {
     pub async fn backup_for_redis(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         match self.consensus().backup_for_redis().await {
             Err(cluster::Error::Fatal(_)) if !self.has_copy() => {
-                self.relay_backup(operator::Request::Rdb).await
+                relay_backup(self, operator::Request::Rdb).await
             }
-            result => result.map_err(|error| self.client_error(error)),
+            result => result.map_err(|error| self.quorum().client_error(error)),
         }
     }
+}
 
-    async fn relay_backup(
-        &self,
-        format: operator::Request,
-    ) -> Result<mpsc::Receiver<Bytes>, Error> {
-        // Waits for a gateway, and fails as on a replica if there is no leader.
-        self.confirm(self.consensus().deadline()).await?;
-        operator::relay_backup(self, format).boxed().await.map_err(|reason| {
-            // The public error has no variant that could carry the reason.
-            tracing::warn!("cannot get a backup from the gateway: {reason}");
-            Error::TryAgain
-        })
+/// One call of [`Node::execute`] in progress.
+struct Execution<'a> {
+    node: &'a Node,
+    caller: Option<&'a Caller>,
+    /// Extended whenever a batch completes.
+    deadline: Instant,
+    /// One result for each request that has been executed so far.
+    replies: Vec<Result<Reply, Error>>,
+}
+
+impl Execution<'_> {
+    /// Executes the requests in order, and returns one result for each.
+    async fn run(mut self, mut requests: Vec<Request>) -> Vec<Result<Reply, Error>> {
+        if self.caller.is_some()
+            && let Err(error) = self.node.0.acl.await_users(self.deadline).await
+        {
+            self.fail_unsent(&requests, error);
+            return self.replies;
+        }
+        self.replies.reserve_exact(requests.len());
+        let first_write = requests.iter().position(Request::is_write);
+        let writes_end = requests.iter().rposition(Request::is_write).map_or(0, |last| last + 1);
+        let trailing = requests.split_off(writes_end);
+        let mut freshness = Freshness::Confirmed;
+        if let Some(first_write) = first_write {
+            let leading: Vec<_> = requests.drain(..first_write).collect();
+            let writes = requests;
+            self.read(&leading, freshness).await;
+            // The port retries from the first outdated reply, so no later request may take effect.
+            if self.replies.iter().flatten().any(users::is_outdated) {
+                self.replies.extend(writes.iter().chain(&trailing).map(|_| Ok(users::outdated())));
+                return self.replies;
+            }
+            let rooms = access::written_rooms(&writes);
+            if rooms.is_empty() && !access::reads_counts(&writes) {
+                self.write(writes).await;
+            } else {
+                self.write_after_counts(writes, rooms).boxed().await;
+            }
+            if self.replies.last().is_some_and(Result::is_ok) {
+                // The applied write follows all earlier ones, so no read index is needed.
+                freshness = Freshness::AfterWrite;
+            }
+        }
+        self.read(&trailing, freshness).await;
+        self.replies
     }
 
-    pub(super) async fn confirm(&self, deadline: Instant) -> Result<Timestamp, Error> {
-        let confirmed = self.consensus().confirm_read_by(deadline).await;
-        confirmed.map_err(|error| self.client_error(error))
+    /// Fails requests that have not been submitted.
+    fn fail_unsent(&mut self, requests: &[Request], error: Error) {
+        // Nothing has checked the permissions of a named user yet.
+        if self.caller.is_none_or(Caller::is_default) {
+            self.node.consensus().record_failed(requests);
+        }
+        self.replies.extend(repeat_n(Err(error), requests.len()));
     }
 
-    async fn read_into(
-        &self,
-        caller: Option<&Caller>,
-        requests: &[Request],
-        freshness: Freshness,
-        deadline: &mut Instant,
-        replies: &mut Vec<Result<Reply, Error>>,
-    ) {
+    async fn read(&mut self, requests: &[Request], freshness: Freshness) {
         if requests.is_empty() {
             return;
         }
-        match self.read_by(requests, freshness, *deadline).await {
+        let node = self.node;
+        match node.read_by(requests, freshness, self.deadline).await {
             Ok(read) => {
-                *deadline = self.consensus().deadline().max(*deadline);
-                replies.extend(self.withhold_if_outdated(caller, read).into_iter().map(Ok));
+                self.deadline = node.consensus().deadline().max(self.deadline);
+                let read = node.0.acl.withhold_if_outdated(self.caller, read);
+                self.replies.extend(read.into_iter().map(Ok));
             }
-            Err(error) => replies.extend(requests.iter().map(|_| Err(error.clone()))),
+            Err(error) => self.replies.extend(repeat_n(Err(error), requests.len())),
         }
     }
 
     /// Submits `requests` in order, one log entry at a time.
-    pub(super) async fn write_into(
-        &self,
-        caller: Option<&Caller>,
-        mut requests: Vec<Request>,
-        deadline: &mut Instant,
-        replies: &mut Vec<Result<Reply, Error>>,
-    ) {
+    async fn write(&mut self, mut requests: Vec<Request>) {
+        let node = self.node;
         let mut exchange = PubSubExchange::default();
-        exchange.look_up_scripts(self, &requests, *deadline).await;
+        exchange.look_up_scripts(node, &requests, self.deadline).await;
         while !requests.is_empty() {
-            let rest = exchange.split_off(self, &mut requests, batch_len);
+            let rest = exchange.split_off(node.consensus(), &mut requests, batch_len);
             let count = requests.len();
-            let guard = self.guarded_caller(caller).map(|caller| caller.guard(count));
+            let guard = node.0.acl.guarded_caller(self.caller).map(|caller| caller.guard(count));
             let guards = usize::from(guard.is_some());
             if let Some(guard) = guard {
                 requests.insert(0, guard);
             }
-            match self.consensus().submit_by(requests, *deadline).await {
+            match node.consensus().submit_by(requests, self.deadline).await {
                 Ok(mut batch_replies) => {
-                    self.publish_script_messages(&mut batch_replies).await;
-                    *deadline = self.consensus().deadline().max(*deadline);
-                    replies.extend(batch_replies.into_iter().skip(guards).map(Ok));
+                    script_messages::publish(&node.0.handles, &mut batch_replies).await;
+                    self.deadline = node.consensus().deadline().max(self.deadline);
+                    self.replies.extend(batch_replies.into_iter().skip(guards).map(Ok));
                 }
                 Err(error) => {
-                    let error = self.client_error(error);
-                    replies.extend((0..count).map(|_| Err(error.clone())));
+                    self.replies.extend(repeat_n(Err(node.quorum().client_error(error)), count))
                 }
             }
             requests = rest;
             if exchange.is_in_flight() {
-                exchange.finish_run(self, &mut requests, replies, *deadline).boxed().await;
+                let Self { replies, deadline, .. } = self;
+                let run = exchange.finish_run(
+                    node.pubsub(),
+                    node.life(),
+                    &mut requests,
+                    replies,
+                    *deadline,
+                );
+                run.boxed().await;
             }
         }
     }
 
-    pub(super) fn client_error(&self, error: cluster::Error) -> Error {
-        match error {
-            cluster::Error::TryAgain => self.quorum_error().unwrap_or(Error::TryAgain),
-            cluster::Error::TooLarge { size, limit } => Error::TooLarge { size, limit },
-            cluster::Error::Unknown | cluster::Error::SessionLost => Error::Unknown,
-            cluster::Error::Stopped | cluster::Error::Fatal(_) | cluster::Error::Disk(_) => {
-                Error::Stopped
+    /// Like [`Self::write`], for requests that read listings or write those of `rooms`. They take
+    /// effect after the deferred counts that concern them.
+    async fn write_after_counts(&mut self, mut requests: Vec<Request>, rooms: Vec<Bytes>) {
+        let node = self.node;
+        let deferred = &node.0.counts;
+        if deferred.must_await(&requests) {
+            if let Err(error) = node.query_by(&AwaitCounts, self.deadline).await {
+                return self.fail_unsent(&requests, error);
             }
+            deferred.record_await();
+        }
+        let Ok(write) = timeout_at(self.deadline, deferred.begin_write(rooms)).await else {
+            return self.fail_unsent(&requests, Error::TryAgain);
+        };
+        let counts = write.counts();
+        let first = self.replies.len();
+        let added = first..first + usize::from(counts.is_some());
+        if let Some(counts) = counts {
+            requests.insert(0, counts);
+        }
+        self.write(requests).await;
+        let has_counts = self.replies.drain(added).all(|it| matches!(it, Ok(Reply::Integer(_))));
+        if has_counts && self.replies.iter().skip(first).all(Result::is_ok) {
+            write.confirm();
         }
     }
+}
+
+async fn relay_backup(
+    node: &Node,
+    format: operator::Request,
+) -> Result<mpsc::Receiver<Bytes>, Error> {
+    // Waits for a gateway, and fails as on a replica if there is no leader.
+    node.quorum().confirm(node.consensus().deadline()).await?;
+    operator::relay_backup(node, format).boxed().await.map_err(|reason| {
+        // The public error has no variant that could carry the reason.
+        tracing::warn!("cannot get a backup from the gateway: {reason}");
+        Error::TryAgain
+    })
 }
 
 /// Returns how many leading requests fit into [`BATCH_BYTES_MAX`]; at least one.

@@ -2,18 +2,23 @@
 //!
 //! All drivers and light nodes of a replica share its cache. Invariant: searches are linearizable.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use tokio::time::Instant;
 
+use super::deferred::DeferredCounts;
+use super::handles::Handles;
 use super::queries::Query;
 use super::reads::Freshness::Confirmed;
-use super::reads::{CopyReader, Freshness};
+use super::reads::{Freshness, LocalCopy};
 use super::{Error, Node};
 use crate::base::ids::SessionId;
+use crate::cluster::{Consensus, Filter, Target};
 use crate::data::command::{self, HashCommand, Level, Operation, Reply, Request};
-use crate::data::keyspace::Hash;
+use crate::data::keyspace::{Hash, TakenWhat};
 use crate::data::listings::{Caches, Row, Search, Table};
 
 /// The inner error is the reply to a key of the wrong type.
@@ -43,26 +48,7 @@ impl Query for FindRooms {
     type Answer = Result<Rows, command::Error>;
 
     async fn run(&self, node: &Node, deadline: Instant) -> Outcome<Rows> {
-        search_counted(node, &self.0, Confirmed, deadline).await
-    }
-}
-
-/// Searches the default table, after the deferred counts have been written.
-pub(super) async fn search_counted(
-    node: &Node,
-    wanted: &Search,
-    freshness: Freshness,
-    deadline: Instant,
-) -> Outcome<Rows> {
-    let table = Table::DEFAULT;
-    loop {
-        let length = read_length(node, &table, freshness, deadline).await?;
-        node.await_counts(deadline).await?;
-        let rows = search(node, &table, wanted, length, deadline).await?;
-        // A stalled owner may have restored its listings in between.
-        if node.request_counts() {
-            return Ok(rows);
-        }
+        node.0.rooms.search_counted(&self.0, Confirmed, deadline).await
     }
 }
 
@@ -82,11 +68,11 @@ impl Query for LocateRooms {
         let fields = match self {
             Self::WithIds(ids) => ids.clone(),
             Self::Matching(wanted) => {
-                return search_stored(node, &table, wanted, Confirmed, deadline).await;
+                return node.0.rooms.search_stored(&table, wanted, Confirmed, deadline).await;
             }
         };
         let command = HashCommand::GetEach { key: table.key.clone(), fields };
-        let reply = read(node, &table, command, Confirmed, deadline).await?;
+        let reply = node.0.rooms.read(&table, command, Confirmed, deadline).await?;
         if let Reply::Error(error) = reply {
             return Ok(Err(error));
         }
@@ -105,79 +91,8 @@ impl Query for SearchTable {
     type Answer = Result<Rows, command::Error>;
 
     async fn run(&self, node: &Node, deadline: Instant) -> Outcome<Rows> {
-        search_stored(node, &self.0, &self.1, Confirmed, deadline).await
+        node.0.rooms.search_stored(&self.0, &self.1, Confirmed, deadline).await
     }
-}
-
-/// Searches the rows as the log has them, without asking for deferred counts.
-pub(super) async fn search_stored(
-    node: &Node,
-    table: &Table,
-    wanted: &Search,
-    freshness: Freshness,
-    deadline: Instant,
-) -> Outcome<Rows> {
-    let length = read_length(node, table, freshness, deadline).await?;
-    search(node, table, wanted, length, deadline).await
-}
-
-/// Searches this node's copy, given the `reply` to `HLEN`. That is a read barrier: afterwards the
-/// copy has every acknowledged write, so the hash can be searched in place.
-async fn search(
-    node: &Node,
-    table: &Table,
-    wanted: &Search,
-    mut reply: Reply,
-    deadline: Instant,
-) -> Outcome<Rows> {
-    let Table { database, key } = table;
-    if matches!(reply, Reply::Integer(1..)) {
-        let mut caches = node.0.rooms.lock().await;
-        let hash = node.consensus().with_state(|state| state.persistent_hash(*database, key));
-        if let Some(hash) = hash {
-            return Ok(Ok(Rows(caches.search(table, &hash, wanted).await)));
-        }
-        drop(caches);
-        // Some rows have deadlines, which only a command can judge.
-        reply = read(node, table, HashCommand::GetAll { key: key.clone() }, Confirmed, deadline)
-            .await?;
-    }
-    Ok(search_reply(node, table, wanted, reply).await)
-}
-
-/// Searches the rows in the reply to `HGETALL`.
-async fn search_reply(
-    node: &Node,
-    table: &Table,
-    wanted: &Search,
-    reply: Reply,
-) -> Result<Rows, command::Error> {
-    if let Reply::Error(error) = reply {
-        return Err(error);
-    }
-    let hash = hash_of(&reply);
-    Ok(Rows(node.0.rooms.lock().await.search(table, &hash, wanted).await))
-}
-
-async fn read_length(
-    node: &Node,
-    table: &Table,
-    freshness: Freshness,
-    deadline: Instant,
-) -> Result<Reply, Error> {
-    read(node, table, HashCommand::Length { key: table.key.clone() }, freshness, deadline).await
-}
-
-async fn read(
-    node: &Node,
-    table: &Table,
-    command: HashCommand,
-    freshness: Freshness,
-    deadline: Instant,
-) -> Result<Reply, Error> {
-    let requests = [Request::One(Operation::new(table.database, command.into()))];
-    let reader = CopyReader { node, wants_misses: false };
-    reader.read_stored(&requests, freshness, deadline).await?.replies.pop().ok_or(Error::Stopped)
 }
 
 /// Returns the fields in the reply to `HGETALL`, or none for any other reply.
@@ -220,7 +135,10 @@ impl Query for TableSessions {
 
     async fn run(&self, node: &Node, deadline: Instant) -> Outcome<Vec<SessionId>> {
         let Self { table, process_id } = self;
-        let rows = search_stored(node, table, &Search::of_process(process_id), Confirmed, deadline)
+        let rows = node
+            .0
+            .rooms
+            .search_stored(table, &Search::of_process(process_id), Confirmed, deadline)
             .await?;
         Ok(rows.map(|Rows(rows)| {
             let row = rows.iter().find(|row| row.text("processId") == Some(process_id));
@@ -234,99 +152,224 @@ impl Query for TableSessions {
     }
 }
 
-impl Node {
-    /// Returns the rows that `search` asks for, in its order.
-    pub(crate) async fn find_rooms(
+/// Searches the room listings in this node's copy of the state, and caches the parsed rows.
+pub(super) struct RoomIndex {
+    caches: tokio::sync::Mutex<Caches>,
+    consensus: Consensus,
+    copy: LocalCopy,
+    counts: Arc<DeferredCounts>,
+}
+
+impl RoomIndex {
+    pub(super) fn new(handles: &Handles, copy: &LocalCopy, counts: &Arc<DeferredCounts>) -> Self {
+        Self {
+            caches: tokio::sync::Mutex::default(),
+            consensus: handles.consensus.clone(),
+            copy: copy.clone(),
+            counts: Arc::clone(counts),
+        }
+    }
+
+    /// Searches the default table, after the deferred counts have been written.
+    pub(super) async fn search_counted(
+        &self,
+        wanted: &Search,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Outcome<Rows> {
+        let table = Table::DEFAULT;
+        loop {
+            let length = self.read_length(&table, freshness, deadline).await?;
+            self.counts.await_counts(deadline).await?;
+            let rows = self.search(&table, wanted, length, deadline).await?;
+            // A stalled owner may have restored its listings in between.
+            if self.counts.request_counts() {
+                return Ok(rows);
+            }
+        }
+    }
+
+    /// Searches the rows as the log has them, without asking for deferred counts.
+    pub(super) async fn search_stored(
         &self,
         table: &Table,
-        search: &Search,
+        wanted: &Search,
+        freshness: Freshness,
         deadline: Instant,
-    ) -> Outcome<Vec<Row>> {
-        if table.is_default() {
-            return self.metered(self.query_by(&FindRooms(search.clone()), deadline)).await;
+    ) -> Outcome<Rows> {
+        let length = self.read_length(table, freshness, deadline).await?;
+        self.search(table, wanted, length, deadline).await
+    }
+
+    /// Searches this node's copy, given the `reply` to `HLEN`. That is a read barrier: afterwards the
+    /// copy has every acknowledged write, so the hash can be searched in place.
+    async fn search(
+        &self,
+        table: &Table,
+        wanted: &Search,
+        mut reply: Reply,
+        deadline: Instant,
+    ) -> Outcome<Rows> {
+        let Table { database, key } = table;
+        if matches!(reply, Reply::Integer(1..)) {
+            let mut caches = self.caches.lock().await;
+            let hash = self.consensus.with_state(|state| state.persistent_hash(*database, key));
+            if let Some(hash) = hash {
+                return Ok(Ok(Rows(caches.search(table, &hash, wanted).await)));
+            }
+            drop(caches);
+            // Some rows have deadlines, which only a command can judge.
+            reply = self
+                .read(table, HashCommand::GetAll { key: key.clone() }, Confirmed, deadline)
+                .await?;
         }
-        self.metered(Box::pin(self.search_table(table, search, deadline))).await
+        Ok(self.search_reply(table, wanted, reply).await)
+    }
+
+    /// Searches the rows in the reply to `HGETALL`.
+    async fn search_reply(
+        &self,
+        table: &Table,
+        wanted: &Search,
+        reply: Reply,
+    ) -> Result<Rows, command::Error> {
+        if let Reply::Error(error) = reply {
+            return Err(error);
+        }
+        let hash = hash_of(&reply);
+        Ok(Rows(self.caches.lock().await.search(table, &hash, wanted).await))
+    }
+
+    async fn read_length(
+        &self,
+        table: &Table,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<Reply, Error> {
+        self.read(table, HashCommand::Length { key: table.key.clone() }, freshness, deadline).await
+    }
+
+    async fn read(
+        &self,
+        table: &Table,
+        command: HashCommand,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<Reply, Error> {
+        let requests = [Request::One(Operation::new(table.database, command.into()))];
+        let mut found = self.copy.reader(false).read_stored(&requests, freshness, deadline).await?;
+        found.replies.pop().ok_or(Error::Stopped)
+    }
+
+    /// Searches this node's copy as it is. Returns `None` if the table is missing or its rows have
+    /// deadlines.
+    pub(super) async fn search_local(&self, table: &Table, wanted: &Search) -> Option<Vec<Row>> {
+        let Table { database, key } = table;
+        let mut caches = self.caches.lock().await;
+        let hash = self.consensus.with_state(|state| state.persistent_hash(*database, key))?;
+        Some(caches.search(table, &hash, wanted).await)
+    }
+
+    /// Clears the caches after this node has dropped its copy.
+    pub(super) fn clear(&self) {
+        if let Ok(mut caches) = self.caches.try_lock() {
+            *caches = Caches::default();
+        }
+    }
+}
+
+/// One table of room listings, as a driver on `node` uses it.
+#[derive(Clone, Copy)]
+pub(crate) struct RoomTable<'a> {
+    pub(crate) node: &'a Node,
+    pub(crate) table: &'a Table,
+}
+
+impl RoomTable<'_> {
+    /// Returns the rows that `search` asks for, in its order.
+    pub(crate) async fn find_rooms(self, search: &Search, deadline: Instant) -> Outcome<Vec<Row>> {
+        if self.table.is_default() {
+            return self.metered(self.node.query_by(&FindRooms(search.clone()), deadline)).await;
+        }
+        self.metered(Box::pin(self.search_table(search, deadline))).await
     }
 
     /// Fetches all rows and searches them here, if the gateway knows only the default table.
-    async fn search_table_here(
-        &self,
-        table: &Table,
-        search: &Search,
-        deadline: Instant,
-    ) -> Outcome<Rows> {
-        let command = HashCommand::GetAll { key: table.key.clone() };
-        let requests = vec![Request::One(Operation::new(table.database, command.into()))];
-        let reply = self.execute_by(requests, deadline).await.pop().ok_or(Error::Stopped)??;
-        Ok(search_reply(self, table, search, reply).await)
+    async fn search_table_here(self, search: &Search, deadline: Instant) -> Outcome<Rows> {
+        let command = HashCommand::GetAll { key: self.table.key.clone() };
+        let requests = vec![Request::One(Operation::new(self.table.database, command.into()))];
+        let reply =
+            self.node.execute_by(requests, deadline).await.pop().ok_or(Error::Stopped)??;
+        Ok(self.node.0.rooms.search_reply(self.table, search, reply).await)
     }
 
-    async fn search_table(
-        &self,
-        table: &Table,
-        search: &Search,
-        deadline: Instant,
-    ) -> Outcome<Rows> {
-        match self.query_if_known(&SearchTable(table.clone(), search.clone()), deadline).await? {
+    async fn search_table(self, search: &Search, deadline: Instant) -> Outcome<Rows> {
+        let query = SearchTable(self.table.clone(), search.clone());
+        match self.node.query_if_known(&query, deadline).await? {
             Some(rows) => Ok(rows),
-            None => self.search_table_here(table, search, deadline).await,
+            None => self.search_table_here(search, deadline).await,
         }
     }
 
-    /// Like [`Node::find_rooms`], but `clients` may be outdated unless the search uses it.
+    /// Like [`Self::find_rooms`], but `clients` may be outdated unless the search uses it.
     pub(crate) async fn locate_rooms(
-        &self,
-        table: &Table,
+        self,
         search: &Search,
         deadline: Instant,
     ) -> Outcome<Vec<Row>> {
-        if search.uses_counts() || !self.can_locate_rooms(table) {
-            return self.find_rooms(table, search, deadline).await;
+        if search.uses_counts() || !self.can_locate_rooms() {
+            return self.find_rooms(search, deadline).await;
         }
-        self.metered(self.query_by(&LocateRooms::Matching(search.clone()), deadline)).await
+        self.metered(self.node.query_by(&LocateRooms::Matching(search.clone()), deadline)).await
     }
 
     /// Returns the rows of those rooms that the default table lists. Their `clients` may be
-    /// outdated. Check [`Node::can_locate_rooms`] first.
-    pub(crate) async fn locate_ids(&self, ids: Vec<Bytes>, deadline: Instant) -> Outcome<Vec<Row>> {
-        self.metered(self.query_by(&LocateRooms::WithIds(ids), deadline)).await
+    /// outdated. Check [`Self::can_locate_rooms`] first.
+    pub(crate) async fn locate_ids(self, ids: Vec<Bytes>, deadline: Instant) -> Outcome<Vec<Row>> {
+        self.metered(self.node.query_by(&LocateRooms::WithIds(ids), deadline)).await
     }
 
-    /// Returns `false` if [`LocateRooms`] does not cover `table`, or if the gateway of this node
+    /// Returns `false` if [`LocateRooms`] does not cover the table, or if the gateway of this node
     /// might not know it.
-    pub(crate) fn can_locate_rooms(&self, table: &Table) -> bool {
-        table.is_default() && self.level() >= Level::V0_5
+    pub(crate) fn can_locate_rooms(self) -> bool {
+        self.table.is_default() && self.node.level() >= Level::V0_5
     }
 
-    async fn metered(&self, query: BoxFuture<'_, Outcome<Rows>>) -> Outcome<Vec<Row>> {
+    async fn metered(self, query: BoxFuture<'_, Outcome<Rows>>) -> Outcome<Vec<Row>> {
         let started = Instant::now();
         let found = query.await;
-        self.0.meter.record(1, usize::from(found.is_err()), started.elapsed());
+        self.node.0.meter.record(1, usize::from(found.is_err()), started.elapsed());
         Ok(found?.map(|Rows(rows)| rows))
     }
 
     /// Returns the sessions to which the first room of a process is bound, or `None` if the gateway
     /// cannot tell. Bindings to Redis connections do not count.
     pub(crate) async fn room_sessions(
-        &self,
-        table: &Table,
+        self,
         process_id: &str,
         deadline: Instant,
     ) -> Outcome<Option<Vec<SessionId>>> {
         let process_id = process_id.to_owned();
-        let answer = if table.is_default() {
-            Some(self.query_by(&RoomSessions { process_id }, deadline).await?)
+        let answer = if self.table.is_default() {
+            Some(self.node.query_by(&RoomSessions { process_id }, deadline).await?)
         } else {
-            let query = TableSessions { table: table.clone(), process_id };
-            self.query_if_known(&query, deadline).await?
+            let query = TableSessions { table: self.table.clone(), process_id };
+            self.node.query_if_known(&query, deadline).await?
         };
         Ok(answer.transpose())
     }
 
-    /// Clears the caches after this node has dropped its copy.
-    pub(super) fn free_room_cache(&self) {
-        if let Ok(mut caches) = self.0.rooms.try_lock() {
-            *caches = Caches::default();
-        }
+    /// Withdraws this node's listings of `process_id`: that of `room_id`, or else all. For a removal
+    /// that has failed while it read them.
+    pub(crate) fn withdraw_rooms(self, room_id: Option<&str>, process_id: &str) {
+        let element = room_id.map(|it| Bytes::copy_from_slice(it.as_bytes()));
+        let target = Target { database: self.table.database, key: self.table.key.clone(), element };
+        let process_id = process_id.to_owned();
+        let filter = Filter::new(process_id.len(), move |what| {
+            let TakenWhat::Field { value, .. } = what else { return false };
+            Row::from_json(value.clone())
+                .is_ok_and(|row| row.text("processId") == Some(&process_id))
+        });
+        self.node.consensus().pending_writes().withdraw(&target, filter);
     }
 }

@@ -4,13 +4,17 @@
 //! the node, or has listed it as dead since its demotion.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use super::Node;
+use tokio::sync::watch;
+
 use super::status::{Counts, MemberStatus, Role};
 use crate::base::ids::{NodeId, Placement, SessionId};
 use crate::base::ordered::OrdMap;
 use crate::cluster;
-use crate::net::gossip::{Member, State};
+use crate::cluster::{Consensus, SessionPeers};
+use crate::data::command::Level;
+use crate::net::gossip::{Member, Membership, State};
 
 /// One member's data from gossip, the Raft group and the sessions.
 #[derive(Default)]
@@ -85,10 +89,51 @@ pub(super) fn counts(roster: &Roster<'_>, served: usize) -> Counts {
     }
 }
 
-impl Node {
+/// Answers who is in the cluster, from this node's point of view. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Members {
+    id: NodeId,
+    consensus: Consensus,
+    membership: Arc<Membership>,
+}
+
+impl Members {
+    pub(super) const fn new(id: NodeId, consensus: Consensus, membership: Arc<Membership>) -> Self {
+        Self { id, consensus, membership }
+    }
+
+    /// Returns `true` if another node has a session.
+    pub(crate) fn has_peers(&self) -> bool {
+        self.consensus.sessions().borrow().values().any(|peer| peer.node != self.id)
+    }
+
+    /// Returns `true` if some node with a session has no copy of the state.
+    pub(super) fn has_light_nodes(&self) -> bool {
+        let sessions = self.consensus.sessions().borrow().len();
+        let replicas = self.consensus.replicas().borrow().len();
+        sessions > replicas && self.consensus.level() >= Level::V0_4
+    }
+
     /// Returns the nodes with a session and a copy.
     pub(super) fn replica_nodes(&self) -> BTreeSet<NodeId> {
-        self.consensus().replicas().borrow().values().map(|peer| peer.node).collect()
+        self.consensus.replicas().borrow().values().map(|peer| peer.node).collect()
+    }
+
+    /// Returns the other nodes that have a session and are not known to be dead.
+    pub(super) fn live_peers(&self) -> Vec<NodeId> {
+        self.live_among(&self.consensus.sessions())
+    }
+
+    /// Like [`Self::live_peers`], without light nodes.
+    pub(super) fn live_replicas(&self) -> Vec<NodeId> {
+        self.live_among(&self.consensus.replicas())
+    }
+
+    fn live_among(&self, sessions: &watch::Receiver<SessionPeers>) -> Vec<NodeId> {
+        let dead = self.consensus.dead().borrow().clone();
+        let mut nodes: Vec<_> = sessions.borrow().values().map(|peer| peer.node).collect();
+        nodes.retain(|node| *node != self.id && !dead.contains(node));
+        nodes
     }
 
     /// Calls `read` with all members, including those of the Raft `group`. The sessions are locked
@@ -98,11 +143,11 @@ impl Node {
         group: &BTreeMap<NodeId, Placement>,
         read: impl FnOnce(&Roster<'_>) -> T,
     ) -> T {
-        let view = self.0.membership.view();
+        let view = self.membership.view();
         let replicas = self.replica_nodes();
-        let dead = self.consensus().dead().borrow().clone();
-        let is_light = self.consensus().is_light();
-        let sessions = self.consensus().sessions();
+        let dead = self.consensus.dead().borrow().clone();
+        let is_light = self.consensus.is_light();
+        let sessions = self.consensus.sessions();
         let sessions = sessions.borrow();
         let mut roster = Roster::new();
         for (id, member) in view.iter() {
@@ -119,7 +164,7 @@ impl Node {
         for id in dead {
             roster.entry(id).and_modify(|record| record.is_dead = true);
         }
-        roster.entry(self.0.id).and_modify(|it| (it.is_local, it.is_light) = (true, is_light));
+        roster.entry(self.id).and_modify(|it| (it.is_local, it.is_light) = (true, is_light));
         read(&roster)
     }
 }

@@ -5,7 +5,9 @@
 //! publishes after the reply.
 
 use super::Node;
-use crate::cluster::ScriptSettings;
+use super::config::Config;
+use super::handles::Handles;
+use crate::cluster::{Consensus, ScriptSettings};
 use crate::data::command::reply::Message;
 use crate::data::command::{Level, Reply};
 use crate::net::pubsub::{Draft, Kind};
@@ -20,37 +22,37 @@ impl Node {
         self.consensus().level() >= Level::V0_3
     }
 
-    /// Sets the limits that apply to scripts while this node is the leader.
-    pub(super) fn limit_scripts(&self) {
-        let config = self.config();
-        let key_max = usize::try_from(config.cluster.key_max.as_u64()).unwrap_or(usize::MAX);
-        let settings = ScriptSettings { lua: config.scripts.clone(), key_max };
-        self.consensus().set_script_settings(settings);
-    }
-
     /// Kills the running Lua script, discarding its effects. Returns `true` if there was one.
     pub async fn kill_script(&self) -> bool {
         self.consensus().kill_script().await
     }
+}
 
-    /// Publishes the messages attached to script replies, and unwraps those replies.
-    pub(super) async fn publish_script_messages(&self, replies: &mut [Reply]) {
-        self.consensus().notifications().delivered().await;
-        self.pubsub().follow_logged(self.consensus().logged_message_index()).await;
-        for reply in replies {
-            if let Reply::Published(messages, inner) = reply {
-                let drafts: Vec<_> = std::mem::take(messages).into_iter().map(draft).collect();
-                *reply = std::mem::replace(&mut **inner, Reply::Nil);
-                self.ready().await;
-                for refused in self.publish_all(&drafts).into_iter().filter_map(Result::err) {
-                    tracing::warn!(error = %refused, "a message of a script was not sent");
-                }
-            } else if let Reply::Array(items) = reply
-                && items.iter().any(|item| matches!(item, Reply::Published(..)))
-            {
-                // The replies of a transaction.
-                Box::pin(self.publish_script_messages(items)).await;
+/// Sets the limits that apply to scripts while this node is the leader.
+pub(super) fn limit_scripts(consensus: &Consensus, config: &Config) {
+    let key_max = usize::try_from(config.cluster.key_max.as_u64()).unwrap_or(usize::MAX);
+    let settings = ScriptSettings { lua: config.scripts.clone(), key_max };
+    consensus.set_script_settings(settings);
+}
+
+/// Publishes the messages attached to script replies, and unwraps those replies.
+pub(super) async fn publish(handles: &Handles, replies: &mut [Reply]) {
+    let Handles { consensus, pubsub, life, .. } = handles;
+    consensus.notifications().delivered().await;
+    pubsub.follow_logged(consensus.logged_message_index()).await;
+    for reply in replies {
+        if let Reply::Published(messages, inner) = reply {
+            let drafts: Vec<_> = std::mem::take(messages).into_iter().map(draft).collect();
+            *reply = std::mem::replace(&mut **inner, Reply::Nil);
+            life.ready().await;
+            for refused in pubsub.publish_all(&drafts, true).into_iter().filter_map(Result::err) {
+                tracing::warn!(error = %refused, "a message of a script was not sent");
             }
+        } else if let Reply::Array(items) = reply
+            && items.iter().any(|item| matches!(item, Reply::Published(..)))
+        {
+            // The replies of a transaction.
+            Box::pin(publish(handles, items)).await;
         }
     }
 }

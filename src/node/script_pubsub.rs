@@ -10,14 +10,16 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::life_watch::LifeWatch;
 use super::queries::Query;
 use super::{Error, Node};
 use crate::base::codec;
 use crate::base::ordered::OrdSet;
+use crate::cluster::Consensus;
 use crate::data::command::script::{Run, ScriptName};
 use crate::data::command::subscribers::{BYTES_MAX, Question, SubscribersCommand, is_mentioned};
 use crate::data::command::{self, Command, Level, Operation, Reply, Request, ScriptCommand};
-use crate::net::pubsub::Kind;
+use crate::net::pubsub::{Kind, PubSub};
 
 /// Maximum runs of one request. Each run can raise queries that depend on earlier answers.
 const RUNS_MAX: usize = 8;
@@ -101,14 +103,14 @@ impl PubSubExchange {
     /// `PUBSUB` forms its own batch, between `Begin` and `End` markers.
     pub(super) fn split_off(
         &mut self,
-        node: &Node,
+        consensus: &Consensus,
         requests: &mut Vec<Request>,
         batch_len: fn(&[Request]) -> usize,
     ) -> Vec<Request> {
         let plain_len = if self.runs > 0 {
             0
         } else {
-            node.count_before_pubsub(requests, self.is_stored_code_plain)
+            count_before_pubsub(consensus, requests, self.is_stored_code_plain)
         };
         if plain_len > 0 {
             return requests.split_off(batch_len(&requests[..plain_len]));
@@ -130,7 +132,8 @@ impl PubSubExchange {
     /// request at the front of `rest`.
     pub(super) async fn finish_run(
         &mut self,
-        node: &Node,
+        pubsub: &PubSub,
+        life: &LifeWatch,
         rest: &mut Vec<Request>,
         replies: &mut Vec<Result<Reply, Error>>,
         deadline: Instant,
@@ -139,7 +142,7 @@ impl PubSubExchange {
         let mut reply = replies.pop();
         let begin = replies.pop();
         if let Some(Ok(Reply::Bulk(questions))) = begin {
-            let Err(reason) = self.gather_answers(node, &questions, deadline).await else {
+            let Err(reason) = self.gather_answers(pubsub, life, &questions, deadline).await else {
                 rest.splice(..0, self.in_flight.take());
                 return;
             };
@@ -152,7 +155,8 @@ impl PubSubExchange {
 
     async fn gather_answers(
         &mut self,
-        node: &Node,
+        pubsub: &PubSub,
+        life: &LifeWatch,
         questions: &[u8],
         deadline: Instant,
     ) -> Result<(), String> {
@@ -165,7 +169,7 @@ impl PubSubExchange {
         let questions: Vec<Question> =
             codec::decode(questions).map_err(|error| format!("ERR {error}"))?;
         let deadline = *self.deadline.get_or_insert(deadline);
-        let gathered = timeout_at(deadline, node.query_subscribers(&questions)).await;
+        let gathered = timeout_at(deadline, query_subscribers(pubsub, life, &questions)).await;
         let timed_out = "TRYAGAIN a node did not answer the script's PUBSUB in time";
         self.answers.extend(gathered.map_err(|_| timed_out.to_owned())?);
         let size = codec::size_of(&self.answers);
@@ -178,84 +182,84 @@ impl PubSubExchange {
     }
 }
 
-impl Node {
-    /// Returns the number of requests before the first that may call `PUBSUB`.
-    pub(super) fn count_before_pubsub(
-        &self,
-        requests: &[Request],
-        is_stored_code_plain: bool,
-    ) -> usize {
-        // The code of a function loaded earlier in this batch is not in the local state yet.
-        let mut is_after_load = false;
-        let mut may_query = |command: &ScriptCommand| {
-            is_after_load |= matches!(command, ScriptCommand::Function(it) if it.needs_lua());
-            let ScriptCommand::Run(run) = command else { return false };
-            let is_unknown = is_after_load && run.function().is_some();
-            let Some(_copy) = self.consensus().hold_copy() else {
-                let mut words = run.keys.iter().chain(&run.arguments);
-                let may_query = source(run).map_or(!is_stored_code_plain, |it| is_mentioned(it))
-                    || words.any(|word| word.eq_ignore_ascii_case(b"pubsub"));
-                return self.level() >= Level::V0_3 && (is_unknown || may_query);
-            };
-            self.consensus().with_state(|state| {
-                state.level() >= Level::V0_3 && (is_unknown || state.may_ask_pubsub(run))
-            })
+/// Returns the number of requests before the first that may call `PUBSUB`.
+pub(super) fn count_before_pubsub(
+    consensus: &Consensus,
+    requests: &[Request],
+    is_stored_code_plain: bool,
+) -> usize {
+    // The code of a function loaded earlier in this batch is not in the local state yet.
+    let mut is_after_load = false;
+    let mut may_query = |command: &ScriptCommand| {
+        is_after_load |= matches!(command, ScriptCommand::Function(it) if it.needs_lua());
+        let ScriptCommand::Run(run) = command else { return false };
+        let is_unknown = is_after_load && run.function().is_some();
+        let Some(_copy) = consensus.hold_copy() else {
+            let mut words = run.keys.iter().chain(&run.arguments);
+            let may_query = source(run).map_or(!is_stored_code_plain, |it| is_mentioned(it))
+                || words.any(|word| word.eq_ignore_ascii_case(b"pubsub"));
+            return consensus.level() >= Level::V0_3 && (is_unknown || may_query);
         };
-        let first = requests.iter().position(|request| scripts(request).any(&mut may_query));
-        first.unwrap_or(requests.len())
-    }
+        consensus.with_state(|state| {
+            state.level() >= Level::V0_3 && (is_unknown || state.may_ask_pubsub(run))
+        })
+    };
+    let first = requests.iter().position(|request| scripts(request).any(&mut may_query));
+    first.unwrap_or(requests.len())
+}
 
-    /// Queries all nodes, retrying until the answers are conclusive.
-    async fn query_subscribers(&self, questions: &[Question]) -> Vec<(Question, Reply)> {
-        self.ready().await;
-        loop {
-            if let Some(answers) = self.try_query_subscribers(questions).await {
-                return answers;
-            }
-            sleep(RETRY_DELAY).await;
+/// Queries all nodes, retrying until the answers are conclusive.
+async fn query_subscribers(
+    pubsub: &PubSub,
+    life: &LifeWatch,
+    questions: &[Question],
+) -> Vec<(Question, Reply)> {
+    life.ready().await;
+    loop {
+        if let Some(answers) = try_query_subscribers(pubsub, questions).await {
+            return answers;
         }
+        sleep(RETRY_DELAY).await;
     }
+}
 
-    /// Returns `None` if a node did not reply. Non-zero counts are accepted even if incomplete.
-    async fn try_query_subscribers(
-        &self,
-        questions: &[Question],
-    ) -> Option<Vec<(Question, Reply)>> {
-        let mut answers = Vec::new();
-        let mut to_count = [Vec::new(), Vec::new()];
-        for question in questions {
-            let answer = match question {
-                Question::Count { is_sharded, channel } => {
-                    to_count[usize::from(*is_sharded)].push(channel.clone());
-                    continue;
-                }
-                Question::Channels { is_sharded, pattern } => {
-                    let names = self.pubsub().all_names(kind(*is_sharded), pattern.clone()).await?;
-                    Reply::Array(names.into_iter().map(Reply::Bulk).collect())
-                }
-                Question::Patterns => {
-                    Reply::count(self.pubsub().all_names(Kind::Pattern, None).await?.len())
-                }
-            };
-            answers.push((question.clone(), answer));
-            // Stop early: the caller rejects oversized answers.
-            if codec::size_of(&answers) > BYTES_MAX {
-                return Some(answers);
-            }
-        }
-        for (is_sharded, channels) in [false, true].into_iter().zip(to_count) {
-            if channels.is_empty() {
+/// Returns `None` if a node did not reply. Non-zero counts are accepted even if incomplete.
+async fn try_query_subscribers(
+    pubsub: &PubSub,
+    questions: &[Question],
+) -> Option<Vec<(Question, Reply)>> {
+    let mut answers = Vec::new();
+    let mut to_count = [Vec::new(), Vec::new()];
+    for question in questions {
+        let answer = match question {
+            Question::Count { is_sharded, channel } => {
+                to_count[usize::from(*is_sharded)].push(channel.clone());
                 continue;
             }
-            let counts = self.pubsub().listeners(kind(is_sharded), channels.clone()).await;
-            for (channel, tally) in channels.into_iter().zip(counts) {
-                if tally.count == 0 && !tally.is_whole {
-                    return None;
-                }
-                let count = Reply::Integer(tally.count.try_into().unwrap_or(i64::MAX));
-                answers.push((Question::Count { is_sharded, channel }, count));
+            Question::Channels { is_sharded, pattern } => {
+                let names = pubsub.all_names(kind(*is_sharded), pattern.clone()).await?;
+                Reply::Array(names.into_iter().map(Reply::Bulk).collect())
             }
+            Question::Patterns => Reply::count(pubsub.all_names(Kind::Pattern, None).await?.len()),
+        };
+        answers.push((question.clone(), answer));
+        // Stop early: the caller rejects oversized answers.
+        if codec::size_of(&answers) > BYTES_MAX {
+            return Some(answers);
         }
-        Some(answers)
     }
+    for (is_sharded, channels) in [false, true].into_iter().zip(to_count) {
+        if channels.is_empty() {
+            continue;
+        }
+        let counts = pubsub.listeners(kind(is_sharded), channels.clone()).await;
+        for (channel, tally) in channels.into_iter().zip(counts) {
+            if tally.count == 0 && !tally.is_whole {
+                return None;
+            }
+            let count = Reply::Integer(tally.count.try_into().unwrap_or(i64::MAX));
+            answers.push((Question::Count { is_sharded, channel }, count));
+        }
+    }
+    Some(answers)
 }

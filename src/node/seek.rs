@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
 use super::queries::Query;
-use super::reads::{CopyReader, Freshness};
-use super::rooms::{self, Outcome, Rows};
+use super::reads::{Freshness, LocalCopy};
+use super::rooms::{Outcome, Rows};
 use super::{Error, Node};
 use crate::data::command::bound::Exchange;
 use crate::data::command::{self, BoundCommand, Command, HashCommand, Operation, Reply, Request};
@@ -140,12 +140,28 @@ impl Query for SeekRoom {
             Ok(row) => row,
             Err(error) => return Ok(Err(error)),
         };
-        let counts = if row.is_none() { read_counts(node, lock).await } else { None };
+        let counts = if row.is_none() { read_counts(&node.0.copy, lock).await } else { None };
         Ok(Ok(Sought { rows: Rows(Vec::from_iter(row)), holds_lock: true, counts }))
     }
 }
 
 impl SeekRoom {
+    /// Runs the query here or at the gateway. Returns `None` if the gateway does not know it.
+    pub(crate) async fn execute(&self, node: &Node, deadline: Instant) -> Outcome<Option<Sought>> {
+        let started = Instant::now();
+        let found = node.query_if_known(self, deadline).await;
+        node.0.meter.record(1, usize::from(found.is_err()), started.elapsed());
+        Ok(found?.transpose())
+    }
+
+    /// Returns a room from this node's own copy, if it has one and the query allows that.
+    pub(crate) async fn execute_locally(&self, node: &Node) -> Option<Row> {
+        let _copy = node.consensus().hold_copy().filter(|_| self.may_be_stale(node))?;
+        let row = self.find_local(node).await?;
+        node.0.meter.record(1, 0, Duration::ZERO);
+        Some(row)
+    }
+
     /// Without a leader, the room could not list a seat, and the player's retries would fill it.
     fn may_be_stale(&self, node: &Node) -> bool {
         self.accuracy == Accuracy::Local && node.consensus().is_in_contact()
@@ -173,7 +189,7 @@ impl SeekRoom {
             if let Some(row) = row {
                 return Ok(Ok(row));
             }
-            let counter = read_local(node, lock.read()).await;
+            let counter = read_local(&node.0.copy, lock.read()).await;
             let seen = if let Reply::Bulk(seen) = counter { seen } else { "0".into() };
             if str::from_utf8(&seen).is_ok_and(|it| it.parse::<i64>().is_ok_and(|it| it > 0)) {
                 let _is_late = timeout_at(give_up, applied.changed()).await.is_err();
@@ -181,7 +197,7 @@ impl SeekRoom {
             }
             let replies = node.consensus().submit_by(vec![lock.acquire(seen)], deadline).await;
             // An error reply, as from a full state, must not keep the room from being created.
-            let is_lost = matches!(replies.map_err(|error| node.read_error(error))?.first(),
+            let is_lost = matches!(replies.map_err(|error| node.quorum().read_error(error))?.first(),
                 Some(Reply::Array(replies)) if replies.starts_with(&[Reply::Integer(0), Reply::Integer(0)]));
             if !is_lost {
                 return Ok(Err(Freshness::AfterWrite));
@@ -192,10 +208,7 @@ impl SeekRoom {
 
     /// Searches this node's copy as it is.
     async fn find_local(&self, node: &Node) -> Option<Row> {
-        let Table { database, key } = &self.table;
-        let mut caches = node.0.rooms.lock().await;
-        let hash = node.consensus().with_state(|state| state.persistent_hash(*database, key))?;
-        self.choose(caches.search(&self.table, &hash, &self.widened()).await)
+        self.choose(node.0.rooms.search_local(&self.table, &self.widened()).await?)
     }
 
     async fn find(
@@ -207,9 +220,9 @@ impl SeekRoom {
         let search = self.widened();
         let needs_counts = self.accuracy == Accuracy::Counted || search.uses_counts();
         let rows = if needs_counts && self.table.is_default() {
-            rooms::search_counted(node, &search, freshness, deadline).await?
+            node.0.rooms.search_counted(&search, freshness, deadline).await?
         } else {
-            rooms::search_stored(node, &self.table, &search, freshness, deadline).await?
+            node.0.rooms.search_stored(&self.table, &search, freshness, deadline).await?
         };
         Ok(rows.map(|Rows(rows)| self.choose(rows)))
     }
@@ -224,43 +237,25 @@ impl SeekRoom {
     }
 }
 
-async fn read_local(node: &Node, operation: Operation) -> Reply {
-    let reader = CopyReader { node, wants_misses: false };
-    reader.read_local(&[Request::One(operation)]).await.replies.pop().unwrap_or(Reply::Nil)
+async fn read_local(copy: &LocalCopy, operation: Operation) -> Reply {
+    copy.reader(false)
+        .read_local(&[Request::One(operation)])
+        .await
+        .replies
+        .pop()
+        .unwrap_or(Reply::Nil)
 }
 
-async fn read_counts(node: &Node, lock: &CreationLock) -> Option<Vec<Bytes>> {
+async fn read_counts(copy: &LocalCopy, lock: &CreationLock) -> Option<Vec<Bytes>> {
     let key = Bytes::from(lock.counts_key.clone());
-    let length = read_local(node, lock.operation(HashCommand::Length { key: key.clone() })).await;
+    let length = read_local(copy, lock.operation(HashCommand::Length { key: key.clone() })).await;
     if !matches!(length, Reply::Integer(..=PROCESSES_MAX)) {
         return None;
     }
-    let Reply::Map(words) = read_local(node, lock.operation(HashCommand::GetAll { key })).await
+    let Reply::Map(words) = read_local(copy, lock.operation(HashCommand::GetAll { key })).await
     else {
         return None;
     };
     let bytes = |word| if let Reply::Bulk(bytes) = word { Some(bytes) } else { None };
     words.into_iter().map(bytes).collect()
-}
-
-impl Node {
-    /// Returns `None` if this node's gateway does not know the query.
-    pub(crate) async fn seek_room(
-        &self,
-        query: &SeekRoom,
-        deadline: Instant,
-    ) -> Outcome<Option<Sought>> {
-        let started = Instant::now();
-        let found = self.query_if_known(query, deadline).await;
-        self.0.meter.record(1, usize::from(found.is_err()), started.elapsed());
-        Ok(found?.transpose())
-    }
-
-    /// Returns a room from this node's own copy, if it has one and the query allows that.
-    pub(crate) async fn seek_room_locally(&self, query: &SeekRoom) -> Option<Row> {
-        let _copy = self.consensus().hold_copy().filter(|_| query.may_be_stale(self))?;
-        let row = query.find_local(self).await?;
-        self.0.meter.record(1, 0, Duration::ZERO);
-        Some(row)
-    }
 }

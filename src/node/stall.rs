@@ -4,22 +4,26 @@
 //! The program's watchdog detects the hang. Invariant: the node keeps a session, so it still votes
 //! and serves its ports.
 
+use std::sync::Arc;
+
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
+use super::deferred::DeferredCounts;
+use super::events::EventBus;
+use super::handles::Handles;
+use super::overview::Recorder;
+use super::roster::Members;
 use super::{Event, Node};
+use crate::cluster::Consensus;
 use crate::data::command::settings::Setting;
-
-pub(super) type StalledSince = Mutex<Option<Instant>>;
 
 impl Node {
     /// Shows in the status that the program has not run since `since`, until
     /// [`Node::resume_program`]. Unlike [`Node::stall_program`], this takes nothing from it.
     #[doc(hidden)]
     pub fn report_blocked_program(&self, since: Instant) {
-        if self.0.stalled_since.lock().replace(since).is_none() {
-            self.0.history.mark_changed();
-        }
+        self.0.stalls.report(since);
     }
 
     /// Reports that the program has not run since `since`. A watchdog calls this repeatedly, until
@@ -30,16 +34,7 @@ impl Node {
     /// must start none until it resumes.
     #[doc(hidden)]
     pub fn stall_program(&self, since: Instant) {
-        self.report_blocked_program(since);
-        let consensus = self.consensus();
-        let has_peers = self.has_peers();
-        if has_peers {
-            self.0.deferred.set_hidden(true);
-        }
-        if has_peers && consensus.hide_bound() {
-            let time = since.elapsed();
-            tracing::warn!(?time, "the program hangs: its rooms and bound state are hidden");
-        }
+        self.0.stalls.stall(since);
     }
 
     /// Reports that the program is running again, and waits up to `cluster.session_timeout` for its
@@ -49,13 +44,68 @@ impl Node {
     /// This method is cancel safe: the state is restored regardless.
     #[doc(hidden)]
     pub async fn resume_program(&self) {
-        let since = self.0.stalled_since.lock().take();
-        if let Some(since) = since {
-            self.record_stall(since.elapsed());
+        self.0.stalls.resume().await;
+    }
+}
+
+/// Tracks whether the program is stalled, and hides its data meanwhile.
+pub(super) struct Stalls {
+    /// Since when the program has not run.
+    since: Mutex<Option<Instant>>,
+    consensus: Consensus,
+    members: Members,
+    counts: Arc<DeferredCounts>,
+    events: Arc<EventBus>,
+    recorder: Arc<Recorder>,
+}
+
+impl Stalls {
+    pub(super) fn new(
+        handles: &Handles,
+        counts: &Arc<DeferredCounts>,
+        events: &Arc<EventBus>,
+        recorder: &Arc<Recorder>,
+    ) -> Self {
+        Self {
+            since: Mutex::default(),
+            consensus: handles.consensus.clone(),
+            members: handles.members.clone(),
+            counts: Arc::clone(counts),
+            events: Arc::clone(events),
+            recorder: Arc::clone(recorder),
         }
-        let mut events = self.events();
-        let was_hidden = self.consensus().show_bound();
-        self.0.deferred.set_hidden(false);
+    }
+
+    /// See [`Node::report_blocked_program`].
+    pub(super) fn report(&self, since: Instant) {
+        if self.since.lock().replace(since).is_none() {
+            self.recorder.history().mark_changed();
+        }
+    }
+
+    /// See [`Node::stall_program`].
+    pub(super) fn stall(&self, since: Instant) {
+        self.report(since);
+        let consensus = &self.consensus;
+        let has_peers = self.members.has_peers();
+        if has_peers {
+            self.counts.set_hidden(true);
+        }
+        if has_peers && consensus.hide_bound() {
+            let time = since.elapsed();
+            tracing::warn!(?time, "the program hangs: its rooms and bound state are hidden");
+        }
+    }
+
+    /// See [`Node::resume_program`].
+    pub(super) async fn resume(&self) {
+        let since = self.since.lock().take();
+        if let Some(since) = since {
+            self.recorder.record_stall(since.elapsed());
+        }
+        let mut events = self.events.subscribe();
+        let was_hidden = self.consensus.show_bound();
+        self.counts.set_hidden(false);
         if !was_hidden {
             return;
         }
@@ -63,11 +113,12 @@ impl Node {
             while !matches!(events.next().await, None | Some(Event::SessionRenewed { .. })) {}
         };
         // Without a leader this times out, but later writes are still ordered after the restore.
-        let _timed_out = timeout(self.settings().duration(Setting::SessionTimeout), restored).await;
+        let _timed_out =
+            timeout(self.consensus.settings().duration(Setting::SessionTimeout), restored).await;
     }
 
     pub(super) fn stalled_ms(&self) -> Option<u64> {
-        let time = self.0.stalled_since.lock().map(|since| since.elapsed())?;
+        let time = self.since.lock().map(|since| since.elapsed())?;
         Some(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
     }
 }

@@ -5,11 +5,11 @@
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::queries::{Query, Source};
+use super::queries::{Query, Source, hold_or_ask};
 use super::reads::{CopyReader, Found};
 use super::requests::Interrupt;
 use super::{Error, Node};
-use crate::cluster::StreamWait;
+use crate::cluster::{Consensus, StreamWait};
 use crate::data::command::{self, Command, Operation, Reply, Request, StreamCommand};
 
 /// The first read of an `XREAD`. Also returns the command with each `$` replaced by an ID.
@@ -23,10 +23,10 @@ pub(super) struct ReadStreams {
 
 impl ReadStreams {
     async fn read(&self, node: &Node, deadline: Instant) -> Result<(Operation, Found), Error> {
-        let at = node.confirm(deadline).await?;
+        let at = node.quorum().confirm(deadline).await?;
         let mut operation = self.operation.clone();
         node.consensus().fix_last_ids(&mut operation);
-        let reader = CopyReader { node, wants_misses: self.wants_misses };
+        let reader = node.0.copy.reader(self.wants_misses);
         let found = reader.read_confirmed(at, &[Request::One(operation.clone())], deadline).await?;
         Ok((operation, found))
     }
@@ -51,7 +51,7 @@ pub(super) struct AwaitEntries {
 impl AwaitEntries {
     /// Returns `None` if there are no new entries.
     async fn try_read(&self, node: &Node) -> Option<Found> {
-        let reader = CopyReader { node, wants_misses: self.wants_misses };
+        let reader = node.0.copy.reader(self.wants_misses);
         let requests = [Request::One(self.operation.clone())];
         // The state that a node sees only advances, so the first confirmation still holds.
         let found = reader.read_after_write(&requests).await;
@@ -60,13 +60,29 @@ impl AwaitEntries {
             || is_wrong_type && !reader.has_stream_entries(&requests[0]).await;
         (!is_empty).then_some(found)
     }
+
+    async fn next_entries(&self, node: &Node, wait: &StreamWait) -> Result<Found, Error> {
+        loop {
+            if !node.consensus().is_light() {
+                // A change of role ends this wait too.
+                wait.grown().await;
+            }
+            let found = match hold_or_ask(node.consensus(), node.quorum(), self, None).await? {
+                Source::Copy(_copy) => self.try_read(node).await,
+                Source::Gateway(found) => Some(found),
+            };
+            if let Some(found) = found {
+                return Ok(found);
+            }
+        }
+    }
 }
 
 impl Query for AwaitEntries {
     type Answer = Found;
 
     async fn run(&self, node: &Node, _deadline: Instant) -> Result<Found, Error> {
-        let wait = node.watch_streams(&self.operation);
+        let wait = watch_streams(node.consensus(), &self.operation);
         loop {
             if let Some(found) = self.try_read(node).await {
                 return Ok(found.fit_into_answer());
@@ -76,67 +92,49 @@ impl Query for AwaitEntries {
     }
 }
 
-impl Node {
-    /// Executes `XREAD`, waiting until a stream has new entries or `interrupt` resolves.
-    pub(super) async fn wait_for_entries(
-        &self,
-        operation: Operation,
-        interrupt: impl Future<Output = Interrupt> + Send,
-    ) -> Result<Reply, Error> {
-        // Register before the first read, so that no later entry is missed.
-        let wait = self.watch_streams(&operation);
-        let wants_misses = self.notify_flags().has_misses();
-        let first = ReadStreams { operation, wants_misses };
-        let deadline = self.consensus().deadline();
-        let (operation, found) = match self.hold_or_ask(&first, Some(deadline)).await? {
-            Source::Copy(_copy) => first.read(self, deadline).await?,
+/// Executes `XREAD`, waiting until a stream has new entries or `interrupt` resolves.
+pub(super) async fn wait_for_entries(
+    node: &Node,
+    operation: Operation,
+    interrupt: impl Future<Output = Interrupt> + Send,
+) -> Result<Reply, Error> {
+    // Register before the first read, so that no later entry is missed.
+    let wait = watch_streams(node.consensus(), &operation);
+    let wants_misses = node.notify_flags().has_misses();
+    let first = ReadStreams { operation, wants_misses };
+    let deadline = node.consensus().deadline();
+    let (operation, found) =
+        match hold_or_ask(node.consensus(), node.quorum(), &first, Some(deadline)).await? {
+            Source::Copy(_copy) => first.read(node, deadline).await?,
             Source::Gateway(answer) => answer,
         };
-        match self.announce_misses(found).pop() {
-            Some(Reply::NilArray) => {}
-            reply => return reply.ok_or(Error::Stopped),
-        }
-        let query = AwaitEntries { operation, wants_misses };
-        tokio::select! {
-            biased;
-            found = self.next_entries(&query, &wait) => {
-                self.announce_misses(found?).pop().ok_or(Error::Stopped)
-            }
-            cause = interrupt => Ok(match cause {
-                Interrupt::Timeout => Reply::NilArray,
-                Interrupt::Error => {
-                    command::Error::text("UNBLOCKED client unblocked via CLIENT UNBLOCK").into()
-                }
-            }),
-        }
+    match found.announce_misses(&node.0.notifier).pop() {
+        Some(Reply::NilArray) => {}
+        reply => return reply.ok_or(Error::Stopped),
     }
+    let query = AwaitEntries { operation, wants_misses };
+    tokio::select! {
+        biased;
+        found = query.next_entries(node, &wait) => {
+            found?.announce_misses(&node.0.notifier).pop().ok_or(Error::Stopped)
+        }
+        cause = interrupt => Ok(match cause {
+            Interrupt::Timeout => Reply::NilArray,
+            Interrupt::Error => {
+                command::Error::text("UNBLOCKED client unblocked via CLIENT UNBLOCK").into()
+            }
+        }),
+    }
+}
 
-    async fn next_entries(&self, query: &AwaitEntries, wait: &StreamWait) -> Result<Found, Error> {
-        loop {
-            if !self.consensus().is_light() {
-                // A change of role ends this wait too.
-                wait.grown().await;
-            }
-            let found = match self.hold_or_ask(query, None).await? {
-                Source::Copy(_copy) => query.try_read(self).await,
-                Source::Gateway(found) => Some(found),
-            };
-            if let Some(found) = found {
-                return Ok(found);
-            }
-        }
-    }
-
-    fn watch_streams(&self, operation: &Operation) -> StreamWait {
-        let streams =
-            if let Command::Stream(StreamCommand::Read { streams, .. }) = &operation.command {
-                &streams[..]
-            } else {
-                &[]
-            };
-        let keys = streams.iter().map(|(key, _)| key.clone());
-        self.consensus().wait_for_streams(operation.database, keys)
-    }
+fn watch_streams(consensus: &Consensus, operation: &Operation) -> StreamWait {
+    let streams = if let Command::Stream(StreamCommand::Read { streams, .. }) = &operation.command {
+        &streams[..]
+    } else {
+        &[]
+    };
+    let keys = streams.iter().map(|(key, _)| key.clone());
+    consensus.wait_for_streams(operation.database, keys)
 }
 
 impl CopyReader<'_> {

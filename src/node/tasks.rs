@@ -7,10 +7,9 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 
-use super::{
-    Node, assembly, cache, drain, events, fleet, gossip, idle_time, lifecycle, local_claims,
-    memory, notify, operator, overview, ports, tunnels, users,
-};
+use super::gossip::LinkReporter;
+use super::memory::MemoryWatch;
+use super::{Inner, Node, assembly, fleet, lifecycle, local_claims, operator, overview, ports};
 use crate::base::task;
 use crate::cluster::Backup;
 use crate::net::transport::Incoming;
@@ -18,23 +17,26 @@ use crate::net::transport::Incoming;
 /// Starts the tasks that every node has.
 pub(super) fn start(node: &Node, incoming: Incoming, backup: Option<Backup>) {
     fail_on_panic(node);
+    let Inner {
+        handles, events, notifier, drain, streams, recorder, rooms, acl, idle_times, ..
+    } = &*node.0;
     node.spawn_endless("inbound streams", assembly::accept(node.clone(), incoming));
     node.spawn_endless("lifecycle", lifecycle::run(node.clone(), backup));
-    node.spawn_endless("events", events::run(node.clone(), node.consensus().notices()));
-    node.spawn_endless("keyspace notifications", notify::run(node.clone()));
+    node.spawn_endless("events", Arc::clone(events).run(node.consensus().notices()));
+    node.spawn_endless("keyspace notifications", Arc::clone(notifier).run());
     node.spawn("failures", watch_lower_layers(node.clone()));
-    node.spawn("links", gossip::report_links(node.clone()));
+    node.spawn("links", LinkReporter::new(handles).run());
     node.spawn("claims", local_claims::run(node.clone()));
-    node.spawn("drain", drain::run(node.clone()));
-    node.spawn("tunnels", tunnels::run(node.clone()));
+    node.spawn("drain", Arc::clone(drain).run());
+    node.spawn("tunnels", Arc::clone(streams).run());
     node.spawn("followers", super::follow::gateway::serve(node.clone()));
     node.spawn("overview", overview::serve(node.clone()));
-    node.spawn("memory", memory::watch(node.clone()));
-    node.spawn("users", users::run(node.clone()));
-    node.spawn("idle times", idle_time::run(node.clone()));
+    node.spawn("memory", MemoryWatch::new(handles, recorder, rooms).run());
+    node.spawn_until_end("users", Arc::clone(acl).keep_current());
+    node.spawn("idle times", Arc::clone(idle_times).run());
     node.spawn("ports", ports::run(node.clone()));
     node.spawn("capacity", fleet::capacity::run(node.clone()));
-    node.spawn("cache", cache::run(node.clone()));
+    node.spawn("cache", node.caching().clone().run());
     node.spawn_until_end("failed removals", super::removals::run(node.clone()));
     operator::start(node);
 }
@@ -52,8 +54,8 @@ fn fail_on_panic(node: &Node) {
 /// Fails the node if gossip or consensus stops. Each of them watches its own tasks.
 async fn watch_lower_layers(node: Node) {
     let reason = tokio::select! {
-        error = node.0.membership.stopped() => error.to_string(),
-        error = node.0.consensus.failed() => error.to_string(),
+        error = node.0.handles.membership.stopped() => error.to_string(),
+        error = node.consensus().failed() => error.to_string(),
         () = node.ends() => return,
     };
     node.fail(&reason);
@@ -87,7 +89,7 @@ impl Node {
     ) {
         let node = self.clone();
         let work = work.boxed();
-        self.spawn(name, async move { node.run_until_end(work).await });
+        self.spawn(name, async move { node.life().run_until_end(work).await });
     }
 
     /// Like [`Self::spawn`], but also fails the node if `work` returns before the node leaves.
@@ -103,7 +105,7 @@ impl Node {
 
     /// Returns the owner that all layers of this node share.
     pub(crate) fn task_owner(&self) -> &task::Owner {
-        self.0.transport.task_owner()
+        self.0.handles.transport.task_owner()
     }
 }
 

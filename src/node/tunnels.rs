@@ -4,12 +4,25 @@
 //! soon as the cluster detects it. A resumable stream pauses instead, until its user gives up.
 
 use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
 
 use super::Node;
+use super::handles::Handles;
+use super::life_watch::LifeWatch;
+use super::quorum::Quorum;
 use crate::base::ids::{NodeId, SessionId};
-use crate::cluster::SessionPeers;
-use crate::net::transport::Peer;
-use crate::net::tunnel::{ByteStream, Error, Listener};
+use crate::cluster::{Consensus, SessionPeers};
+use crate::net::transport::{Inbound, Peer};
+use crate::net::tunnel::{ByteStream, Error, Listener, Tunnels};
+
+/// How long a queried node may take to accept the stream, or to send more of its reply.
+const QUERY_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Node {
     /// Listens for byte streams that nodes open to `service` on this node.
@@ -17,7 +30,7 @@ impl Node {
     /// # Errors
     /// Fails if `service` already has a listener here, or its name exceeds 255 bytes.
     pub fn listen(&self, service: &[u8]) -> Result<Listener, Error> {
-        self.0.tunnels.listen(service)
+        self.0.streams.listen(service)
     }
 
     /// Opens a byte stream to a service of a node, which may be this one. Cost: one round trip.
@@ -45,46 +58,112 @@ impl Node {
         node: NodeId,
         service: &[u8],
     ) -> Result<ByteStream, Error> {
+        self.0.streams.connect(node, service).await
+    }
+}
+
+/// Opens and accepts byte streams, and addresses their other ends by node id.
+pub(super) struct ByteStreams {
+    tunnels: Tunnels,
+    consensus: Consensus,
+    life: LifeWatch,
+    quorum: Quorum,
+}
+
+impl ByteStreams {
+    pub(super) fn new(handles: &Handles) -> Self {
+        Self {
+            tunnels: Tunnels::new(handles.transport.clone()),
+            consensus: handles.consensus.clone(),
+            life: handles.life.clone(),
+            quorum: handles.quorum.clone(),
+        }
+    }
+
+    pub(super) fn listen(&self, service: &[u8]) -> Result<Listener, Error> {
+        self.tunnels.listen(service)
+    }
+
+    #[cfg(test)]
+    pub(super) const fn tunnels(&self) -> &Tunnels {
+        &self.tunnels
+    }
+
+    /// Hands a stream that another node has opened to the listener of its service.
+    pub(super) async fn serve(&self, inbound: Inbound) {
+        self.tunnels.serve(inbound).await;
+    }
+
+    /// See [`Node::connect_with_cause`].
+    pub(super) async fn connect(&self, node: NodeId, service: &[u8]) -> Result<ByteStream, Error> {
         let find = || {
-            let sessions = self.consensus().sessions();
+            let sessions = self.consensus.sessions();
             let sessions = sessions.borrow();
             sessions.values().find(|peer| peer.node == node).map(|peer| peer.placement.address)
         };
         // This node may not have applied the peer's session yet.
         if find().is_none() {
-            let confirmed = self.confirm(self.consensus().deadline()).await;
+            let confirmed = self.quorum.confirm(self.consensus.deadline()).await;
             confirmed.map_err(|error| Error::Unreachable(error.to_string()))?;
         }
         let not_a_member =
             || Error::Unreachable(format!("node {node} is no member of the cluster"));
         let peer = Peer { id: Some(node), address: find().ok_or_else(not_a_member)? };
-        let mut sessions = self.consensus().sessions();
+        let mut sessions = self.consensus.sessions();
         // A frozen process's session expires before a dial to it times out.
         tokio::select! {
             biased;
-            stream = self.0.tunnels.connect(node, &peer, service) => stream,
+            stream = self.tunnels.connect(node, &peer, service) => stream,
             _ended = sessions.wait_for(|open| open.values().all(|it| it.node != node)) => Err(not_a_member()),
         }
     }
-}
 
-/// Breaks the streams of nodes whose session ends. Runs until the node leaves or stops.
-pub(super) async fn run(node: Node) {
-    let mut sessions = node.consensus().sessions();
-    let mut known = Vec::new();
-    sessions.mark_changed();
-    loop {
-        tokio::select! {
-            biased;
-            () = node.ends() => break,
-            changed = sessions.changed() => if changed.is_err() { break },
-        }
-        let ended = update(&mut known, &sessions.borrow_and_update());
-        if !ended.is_empty() {
-            node.0.tunnels.disconnect(|other| ended.contains(&other), "its session has ended");
+    /// Sends `query` to a service of `node`, and reads the reply until it ends or `budget` bytes are
+    /// used up. The reply is empty if the node does not have the service.
+    pub(super) async fn query(
+        &self,
+        node: NodeId,
+        service: &[u8],
+        query: &[u8],
+        budget: &AtomicUsize,
+    ) -> io::Result<Vec<u8>> {
+        let mut stream = match timeout(QUERY_IDLE_TIMEOUT, self.connect(node, service)).await? {
+            Ok(stream) => stream,
+            // The node does not listen, or runs release 0.2.0.
+            Err(Error::Refused(_) | Error::NoListener(_)) => return Ok(Vec::new()),
+            Err(error @ Error::Unreachable(_)) => return Err(io::Error::other(error)),
+        };
+        stream.write_all(query).await?;
+        stream.shutdown().await?;
+        let mut answer = Vec::new();
+        loop {
+            let count = timeout(QUERY_IDLE_TIMEOUT, stream.read_buf(&mut answer)).await??;
+            let spend = |budget: usize| budget.checked_sub(count);
+            if count == 0 || budget.try_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_err()
+            {
+                return Ok(answer);
+            }
         }
     }
-    node.0.tunnels.stop();
+
+    /// Breaks the streams of nodes whose session ends. Runs until the node leaves or stops.
+    pub(super) async fn run(self: Arc<Self>) {
+        let mut sessions = self.consensus.sessions();
+        let mut known = Vec::new();
+        sessions.mark_changed();
+        loop {
+            tokio::select! {
+                biased;
+                () = self.life.ends() => break,
+                changed = sessions.changed() => if changed.is_err() { break },
+            }
+            let ended = update(&mut known, &sessions.borrow_and_update());
+            if !ended.is_empty() {
+                self.tunnels.disconnect(|other| ended.contains(&other), "its session has ended");
+            }
+        }
+        self.tunnels.stop();
+    }
 }
 
 /// Brings `known` up to date, and returns the nodes whose session has ended.

@@ -9,16 +9,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use super::config::{self, ClusterConfig};
-use super::{Error, Node};
-use crate::base::codec;
+use super::Error;
+use super::config::{self, ClusterConfig, Config};
+use super::handles::Handles;
+use super::life_watch::LifeWatch;
+use super::overview::Recorder;
+use super::quorum::Quorum;
 use crate::base::ids::FormationId;
-use crate::base::task;
 use crate::base::time::beat;
-use crate::cluster::{self, KnownUsers};
+use crate::base::{codec, task};
+use crate::cluster::{self, Consensus, KnownUsers};
 use crate::data::command::users::{self, Caller, DEFAULT, User, UsersChange, UsersFile};
 use crate::data::command::{Level, Reply};
 use crate::data::keyspace::Users;
@@ -81,61 +85,96 @@ fn read(path: &Path) -> Result<UsersFile, String> {
     UsersFile::parse(&codec::text::decode(&bytes).map_err(|error| error.to_string())?)
 }
 
-impl Node {
-    pub(crate) fn users(&self) -> watch::Receiver<KnownUsers> {
-        self.consensus().users().subscribe()
+/// This node's view of the Redis users, and its users file.
+pub(crate) struct Acl {
+    /// The most recently read contents of `cluster.users_file`.
+    file: Mutex<Option<Arc<UsersFile>>>,
+    /// Whether the node was started with the URL of a fleet.
+    is_in_fleet: bool,
+    config: Arc<Config>,
+    consensus: Consensus,
+    life: LifeWatch,
+    quorum: Quorum,
+    recorder: Arc<Recorder>,
+}
+
+impl Acl {
+    pub(super) fn new(
+        handles: &Handles,
+        recorder: &Arc<Recorder>,
+        file: Option<UsersFile>,
+        is_in_fleet: bool,
+    ) -> Self {
+        Self {
+            file: Mutex::new(file.map(Arc::new)),
+            is_in_fleet,
+            config: Arc::clone(&handles.config),
+            consensus: handles.consensus.clone(),
+            life: handles.life.clone(),
+            quorum: handles.quorum.clone(),
+            recorder: Arc::clone(recorder),
+        }
+    }
+
+    /// Returns a receiver of this node's copy of the users.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<KnownUsers> {
+        self.consensus.users().subscribe()
+    }
+
+    pub(super) fn has_file(&self) -> bool {
+        self.file.lock().is_some()
     }
 
     /// Returns this node's copy of a user, unless the users file is about to replace it.
     pub(super) fn known_user(&self, name: &[u8]) -> Option<Arc<User>> {
-        let file = self.0.users_file.lock().clone();
-        if file.is_some_and(|file| file.users.contains_key(name) && !was_loaded(self, &file)) {
+        let file = self.file.lock().clone();
+        if file.is_some_and(|file| file.users.contains_key(name) && !self.was_loaded(&file)) {
             return None;
         }
-        self.consensus().users().borrow().users.get(name).cloned()
+        self.consensus.users().borrow().users.get(name).cloned()
     }
 
     /// Waits until this node's copy of the users is current.
     pub(crate) async fn await_users(&self, deadline: Instant) -> Result<(), Error> {
-        let is_current = self.consensus().users().borrow().is_current;
+        let is_current = self.consensus.users().borrow().is_current;
         if is_current {
             return Ok(());
         }
-        let mut users = self.users();
+        let mut users = self.subscribe();
         let current = async { users.wait_for(|known| known.is_current).await.is_ok() };
         match timeout_at(deadline, current).await {
             Ok(true) => Ok(()),
-            Ok(false) | Err(_) => Err(self.client_error(cluster::Error::TryAgain)),
+            Ok(false) | Err(_) => Err(self.quorum.client_error(cluster::Error::TryAgain)),
         }
     }
 
     /// Waits until this node has applied every acknowledged change to the users.
     pub(crate) async fn confirm_users(&self) -> Result<(), Error> {
-        let deadline = self.consensus().deadline();
+        let deadline = self.consensus.deadline();
         self.await_users(deadline).await?;
-        self.confirm(deadline).await.map(drop)
+        self.quorum.confirm(deadline).await.map(drop)
     }
 
     /// Waits until the other nodes have applied this node's change to the users.
     pub(crate) async fn propagate_users(&self) {
-        let silent = self.consensus().wait_all_applied().await;
+        let silent = self.consensus.wait_all_applied().await;
         if !silent.is_empty() {
             tracing::warn!(nodes = ?silent, "some nodes have not confirmed a change of the users");
         }
     }
 
     pub(crate) async fn reread_users(&self) -> Result<Option<UsersFile>, String> {
-        let cluster = self.config().cluster.clone();
+        let cluster = self.config.cluster.clone();
         let read = task::spawn_blocking(move || cluster.load_users()).await;
         let file = read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-        *self.0.users_file.lock() = file.clone().map(Arc::new);
+        *self.file.lock() = file.clone().map(Arc::new);
         Ok(file)
     }
 
     /// Returns `caller` if its writes must be logged with a check that the user is unchanged
     /// (`keyspace/users.rs`), which requires feature level 3.
     pub(super) fn guarded_caller<'a>(&self, caller: Option<&'a Caller>) -> Option<&'a Caller> {
-        caller.filter(|_| self.level() >= Level::V0_3)
+        caller.filter(|_| self.consensus.level() >= Level::V0_3)
     }
 
     /// Replaces the replies with "outdated" if the caller's user has changed. The read was
@@ -145,63 +184,95 @@ impl Node {
         caller: Option<&Caller>,
         mut replies: Vec<Reply>,
     ) -> Vec<Reply> {
-        if caller.is_some_and(|it| self.consensus().users().borrow().users.for_caller(it).is_none())
-        {
+        if caller.is_some_and(|it| self.consensus.users().borrow().users.for_caller(it).is_none()) {
             replies.fill(users::outdated());
         }
         replies
     }
-}
 
-pub(super) async fn run(node: Node) {
-    node.run_until_end(keep_current(&node)).await;
-}
-
-async fn keep_current(node: &Node) {
-    // Once its own session is applied, the node has every change made before it started.
-    let mut sessions = node.consensus().sessions();
-    loop {
-        sessions.mark_unchanged();
-        if node.consensus().session().is_some_and(|own| sessions.borrow().contains_key(&own)) {
-            break;
-        }
-        if sessions.changed().await.is_err() {
-            return;
-        }
-    }
-    if node.0.fleet.machine.is_some() {
-        // Until the node is ready, it may still load a stored state that has other users.
-        node.ready().await;
-    }
-    let mut changes = node.users();
-    let mut warning = None;
-    let mut guard = PortGuard { confirmed_in: node.consensus().formation(), withheld_since: None };
-    loop {
-        guard.step(node).await;
-        let formation = node.consensus().formation();
-        let users = Arc::clone(changes.borrow_and_update().of_cluster());
-        let file = node.0.users_file.lock().clone();
-        let mut is_current = true;
-        if let Some(file) = &file {
-            let problem = submit_file(node, &users, file).await;
-            // Only the default user matters: any other missing user simply has no permissions.
-            is_current = !file.users.contains_key(&DEFAULT) || was_loaded(node, file);
-            if let Some(text) = problem.as_ref().filter(|_| problem != warning) {
-                tracing::warn!("cluster.users_file is not in effect: {text}");
+    /// Loads the users file into the cluster, and keeps confirming the local copy of the users.
+    pub(super) async fn keep_current(self: Arc<Self>) {
+        // Once its own session is applied, the node has every change made before it started.
+        let mut sessions = self.consensus.sessions();
+        loop {
+            sessions.mark_unchanged();
+            if self.consensus.session().is_some_and(|own| sessions.borrow().contains_key(&own)) {
+                break;
             }
-            warning = problem;
+            if sessions.changed().await.is_err() {
+                return;
+            }
         }
-        is_current &= !users.is_customized() || node.consensus().confirm_read().await.is_ok();
-        let is_withheld = changes.borrow().withheld.is_some();
-        is_current &= !is_withheld;
-        set_current(node, is_current);
-        if is_current && users.is_customized() {
-            guard.confirmed_in = formation;
+        if self.is_in_fleet {
+            // Until the node is ready, it may still load a stored state that has other users.
+            self.life.ready().await;
         }
-        if users.is_customized() || file.is_some() || is_withheld {
-            beat::next(if is_current { CONFIRM_INTERVAL } else { RETRY_DELAY }).await;
-        } else if changes.changed().await.is_err() {
-            return;
+        let mut changes = self.subscribe();
+        let mut warning = None;
+        let mut guard =
+            PortGuard { confirmed_in: self.consensus.formation(), withheld_since: None };
+        loop {
+            guard.step(&self.consensus, &self.recorder).await;
+            let formation = self.consensus.formation();
+            let users = Arc::clone(changes.borrow_and_update().of_cluster());
+            let file = self.file.lock().clone();
+            let mut is_current = true;
+            if let Some(file) = &file {
+                let problem = self.submit_file(&users, file).await;
+                // Only the default user matters: any other missing user simply has no permissions.
+                is_current = !file.users.contains_key(&DEFAULT) || self.was_loaded(file);
+                if let Some(text) = problem.as_ref().filter(|_| problem != warning) {
+                    tracing::warn!("cluster.users_file is not in effect: {text}");
+                }
+                warning = problem;
+            }
+            is_current &= !users.is_customized() || self.consensus.confirm_read().await.is_ok();
+            let is_withheld = changes.borrow().withheld.is_some();
+            is_current &= !is_withheld;
+            self.set_current(is_current);
+            if is_current && users.is_customized() {
+                guard.confirmed_in = formation;
+            }
+            if users.is_customized() || file.is_some() || is_withheld {
+                beat::next(if is_current { CONFIRM_INTERVAL } else { RETRY_DELAY }).await;
+            } else if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn was_loaded(&self, file: &UsersFile) -> bool {
+        self.consensus.users().borrow().of_cluster().files.contains(&file.digest)
+    }
+
+    fn set_current(&self, is_current: bool) {
+        let users = self.consensus.users();
+        let has_changed = users.send_if_modified(|known| {
+            let is_current = is_current && known.withheld.is_none();
+            std::mem::replace(&mut known.is_current, is_current) != is_current
+        });
+        if has_changed && !is_current {
+            tracing::warn!(
+                "this node cannot confirm the users, and serves no Redis client until it can"
+            );
+        }
+    }
+
+    /// Submits `file` unless it was loaded before. Returns a reason if it is not in effect.
+    async fn submit_file(&self, users: &Users, file: &UsersFile) -> Option<String> {
+        if users.files.contains(&file.digest) {
+            let text =
+                "the cluster has taken another file since; ACL LOAD at this node goes back to it";
+            return (users.files.last() != Some(&file.digest)).then(|| text.to_owned());
+        }
+        if file.users.contains_key(&DEFAULT) {
+            self.set_current(false);
+        }
+        let change = UsersChange::Configure(file.clone());
+        match self.consensus.submit(vec![change.into()]).await.map(|mut replies| replies.pop()) {
+            Ok(Some(Reply::Error(error))) => Some(error.to_string()),
+            Ok(_) => None,
+            Err(error) => Some(error.to_string()),
         }
     }
 }
@@ -218,8 +289,7 @@ struct PortGuard {
 impl PortGuard {
     /// Accepts the open access if a command in this node's own cluster has caused it. Otherwise
     /// writes this node's users into the new cluster, after `CLOSE_DELAY`.
-    async fn step(&mut self, node: &Node) {
-        let consensus = node.consensus();
+    async fn step(&mut self, consensus: &Consensus, recorder: &Recorder) {
         let known = consensus.users().borrow().clone();
         let Some(open) = &known.withheld else {
             self.withheld_since = None;
@@ -242,43 +312,8 @@ impl PortGuard {
             if replies.is_ok_and(|replies| replies.last() == Some(&Reply::Ok)) {
                 let text = "this node has entered a cluster that was open to all, and has closed it as its own was; check the users with ACL LIST";
                 tracing::warn!("{text}");
-                node.record_trouble("users restored", text.to_owned());
+                recorder.record_trouble("users restored", text.to_owned());
             }
         }
-    }
-}
-
-fn was_loaded(node: &Node, file: &UsersFile) -> bool {
-    node.consensus().users().borrow().of_cluster().files.contains(&file.digest)
-}
-
-fn set_current(node: &Node, is_current: bool) {
-    let users = node.consensus().users();
-    let has_changed = users.send_if_modified(|known| {
-        let is_current = is_current && known.withheld.is_none();
-        std::mem::replace(&mut known.is_current, is_current) != is_current
-    });
-    if has_changed && !is_current {
-        tracing::warn!(
-            "this node cannot confirm the users, and serves no Redis client until it can"
-        );
-    }
-}
-
-/// Submits `file` unless it was loaded before. Returns a reason if it is not in effect.
-async fn submit_file(node: &Node, users: &Users, file: &UsersFile) -> Option<String> {
-    if users.files.contains(&file.digest) {
-        let text =
-            "the cluster has taken another file since; ACL LOAD at this node goes back to it";
-        return (users.files.last() != Some(&file.digest)).then(|| text.to_owned());
-    }
-    if file.users.contains_key(&DEFAULT) {
-        set_current(node, false);
-    }
-    let change = UsersChange::Configure(file.clone());
-    match node.consensus().submit(vec![change.into()]).await.map(|mut replies| replies.pop()) {
-        Ok(Some(Reply::Error(error))) => Some(error.to_string()),
-        Ok(_) => None,
-        Err(error) => Some(error.to_string()),
     }
 }

@@ -14,12 +14,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::claims::is_marker;
-use super::queries::{Query, Source};
+use super::handles::Handles;
+use super::queries::{Query, Source, hold_or_ask};
 use super::{Error, Node};
 use crate::base::ids::NodeId;
 use crate::base::ordered::OrdSet;
 use crate::base::time::{Timestamp, beat, until};
-use crate::cluster::Vacancies;
+use crate::cluster::{Consensus, Vacancies};
+use crate::net::transport::Transport;
 
 const BATCH_LEN_MAX: usize = 1024;
 /// How long a gateway gathers vacancies. Most names that are handed over have their new owner by
@@ -73,7 +75,8 @@ impl Query for AwaitVacancies {
         let mut cursor = self.cursor;
         loop {
             let generation = vacancies.borrow_and_update().generation;
-            let batch = node.read_vacancies(&self.prefix, cursor, generation, BATCH_LEN_MAX);
+            let batch =
+                node.0.vacancies.read_vacancies(&self.prefix, cursor, generation, BATCH_LEN_MAX);
             if !batch.names.is_empty() {
                 return Ok(batch);
             }
@@ -111,6 +114,26 @@ impl Node {
             names.filter_map(|(_, name)| Some((name.clone(), claims.saved(name)?))).collect()
         })
     }
+}
+
+/// Reads the vacant names in this node's copy, and decides when this node reports each.
+pub(super) struct VacancyReader {
+    /// When the node started. It tells this copy's cursors from those of an earlier process.
+    started: Timestamp,
+    id: NodeId,
+    consensus: Consensus,
+    transport: Transport,
+}
+
+impl VacancyReader {
+    pub(super) fn new(handles: &Handles, started: Timestamp) -> Self {
+        Self {
+            started,
+            id: handles.id,
+            consensus: handles.consensus.clone(),
+            transport: handles.transport.clone(),
+        }
+    }
 
     /// Returns how long this node holds back a vacant name.
     ///
@@ -118,32 +141,32 @@ impl Node {
     /// it would win most names. The delays differ, in case the chosen node does not want the name.
     fn vacancy_delay(&self, name: &[u8]) -> Duration {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        let sessions = self.consensus().sessions();
+        let sessions = self.consensus.sessions();
         let chosen = {
             let sessions = sessions.borrow();
             let index = hasher.hash_one(name) % sessions.len().max(1) as u64;
             sessions.values().nth(usize::try_from(index).unwrap_or(0)).map(|peer| peer.node)
         };
-        if chosen.is_none_or(|node| node == self.id()) {
+        if chosen.is_none_or(|node| node == self.id) {
             return Duration::ZERO;
         }
-        let round_trip = self.0.transport.round_trips().iter().map(|(_, it)| it.shortest).max();
+        let round_trip = self.transport.round_trips().iter().map(|(_, it)| it.shortest).max();
         let head_start = HEAD_START + 2 * round_trip.unwrap_or_default();
-        head_start.mul_f64(1.0 + hasher.hash_one((name, self.id())) as f64 / u64::MAX as f64)
+        head_start.mul_f64(1.0 + hasher.hash_one((name, self.id)) as f64 / u64::MAX as f64)
     }
 
     /// Returns `false` if this node has a copy in which `name` is not vacant.
     fn may_be_vacant(&self, name: &[u8]) -> bool {
-        let Some(_copy) = self.consensus().hold_copy() else { return true };
-        self.consensus()
+        let Some(_copy) = self.consensus.hold_copy() else { return true };
+        self.consensus
             .with_claims(|claims, _| claims.owner(name).is_none() && claims.saved(name).is_some())
     }
 
     /// Reads up to `limit` names from this node's copy, which the caller must hold.
     fn read_vacancies(&self, prefix: &[u8], from: Cursor, generation: u64, limit: usize) -> Batch {
-        let copy = Some((self.id(), self.0.started, generation));
+        let copy = Some((self.id, self.started, generation));
         let after = if from.copy == copy { from.last } else { 0 };
-        self.consensus().with_claims(|claims, _| {
+        self.consensus.with_claims(|claims, _| {
             let mut names = VecDeque::new();
             let mut last = claims.last_vacancy();
             for (number, name) in claims.vacant(after) {
@@ -176,11 +199,13 @@ impl Vacant {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn next(&mut self) -> Option<Bytes> {
-        while !self.node.is_leaving() {
+        while !self.node.life().is_leaving() {
             let due = self.delayed.iter().next().map(|(due, _)| *due);
             if due.is_some_and(|due| due <= Instant::now()) {
                 match self.delayed.pop_first() {
-                    Some((_, name)) if self.node.may_be_vacant(&name) => return Some(name),
+                    Some((_, name)) if self.node.0.vacancies.may_be_vacant(&name) => {
+                        return Some(name);
+                    }
                     _ => continue,
                 }
             }
@@ -193,7 +218,8 @@ impl Vacant {
                 if !self.has_delay {
                     return Some(name);
                 }
-                self.delayed.insert((Instant::now() + self.node.vacancy_delay(&name), name));
+                self.delayed
+                    .insert((Instant::now() + self.node.0.vacancies.vacancy_delay(&name), name));
                 continue;
             }
             tokio::select! {
@@ -217,13 +243,13 @@ impl Vacant {
         let generation = self.vacancies.borrow_and_update().generation;
         let cursor = self.batch.cursor;
         if let Some(_copy) = self.node.consensus().hold_copy() {
-            self.batch = self.node.read_vacancies(&self.prefix, cursor, generation, 1);
+            self.batch = self.node.0.vacancies.read_vacancies(&self.prefix, cursor, generation, 1);
             return;
         }
         let node = self.node.clone();
         let query = AwaitVacancies { prefix: self.prefix.clone(), cursor };
         self.query.spawn(node.task("vacant claims").watch(async move {
-            match node.hold_or_ask(&query, None).await {
+            match hold_or_ask(node.consensus(), node.quorum(), &query, None).await {
                 Ok(Source::Gateway(batch)) => return Some(batch),
                 Ok(Source::Copy(_)) => {}
                 Err(_) => sleep(RETRY_DELAY).await,

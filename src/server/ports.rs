@@ -133,8 +133,8 @@ impl Ports {
             for (server, port) in bound {
                 let address = server.as_ref().map_or(port.address(), Server::address);
                 match port {
-                    Port::Http(_) => node.set_http_address(address),
-                    Port::Resp(_) => node.set_redis_address(address),
+                    Port::Http(_) => node.ports().set_http_address(address),
+                    Port::Resp(_) => node.ports().set_redis_address(address),
                 }
                 node.spawn("port", port.serve(node.clone(), server));
             }
@@ -269,10 +269,10 @@ impl Port {
         tracing::info!(address = %server.address(), "this process serves the {} port", self.name());
         match server {
             Server::Http(server) => {
-                node.announce_http_port(Some(server.address())).await;
+                node.ports().announce_http_port(Some(server.address())).await;
                 node.ends().await;
                 drop(server);
-                node.announce_http_port(None).await;
+                node.ports().announce_http_port(None).await;
             }
             Server::Resp(server) => {
                 let _delay = node.delay_leave(LeaveStep::Ports);

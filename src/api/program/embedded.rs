@@ -38,7 +38,7 @@ pub(in crate::api) async fn start(builder: Builder) -> Result<Node> {
         let node = &launched.node;
         let serve = async {
             drop(sender.send(launched.ready().await));
-            node.has_ended().await;
+            node.life().has_ended().await;
         };
         tokio::select! {
             biased;

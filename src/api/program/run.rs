@@ -70,11 +70,11 @@ impl Builder {
                 let listener = TcpListener::bind(address).await?;
                 let address = listener.local_addr()?;
                 tracing::info!("the game listens on http://{address}");
-                node.note_listening(true);
+                node.service().note_listening(true);
                 tokio::select! {
                     served = routes.serve_on(listener, node.clone()) => served,
                     // A route may call `leave`.
-                    () = node.has_ended() => Ok(()),
+                    () = node.life().has_ended() => Ok(()),
                 }
             };
             let unusable = |error| config_error(format!("cannot listen on {address}: {error}"));
@@ -202,7 +202,7 @@ async fn supervise(
         }
         return Ok(());
     }
-    if node.has_ended().now_or_never().is_some() {
+    if node.life().has_ended().now_or_never().is_some() {
         return Ok(());
     }
     tokio::select! {

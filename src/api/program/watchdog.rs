@@ -36,7 +36,7 @@ pub(super) async fn run(
                 );
                 node.report_blocked_program(since);
             }
-            if misses >= FAILURE_CHECKS && (is_restarted || node.has_peers()) {
+            if misses >= FAILURE_CHECKS && (is_restarted || node.members().has_peers()) {
                 node.fail(&format!("the program has blocked all its threads for {misses} s"));
             }
             sleep(CHECK_INTERVAL).await;

@@ -34,7 +34,7 @@ pub(super) async fn visit(kind: &Kind, join: impl Future<Output = Result<Line>>)
     };
     tokio::select! {
         biased;
-        () = kind.node.steps_aside() => Err(error().with_effect(Effect::Unknown)),
+        () = kind.node.service().steps_aside() => Err(error().with_effect(Effect::Unknown)),
         joined = join => joined,
     }
 }

@@ -39,13 +39,12 @@ pub use crate::data::keyspace::Flags;
 use crate::data::lua;
 #[doc(inline)]
 pub use crate::data::lua::Config as ScriptsConfig;
-use crate::net::gossip;
 #[doc(inline)]
 pub use crate::net::gossip::Config as MembershipConfig;
-use crate::net::pubsub;
 use crate::net::transport::{self, Credentials};
 #[doc(inline)]
 pub use crate::net::transport::{Class, Config as TransportConfig, FrameMax, Secret, Tls};
+use crate::net::{gossip, pubsub};
 
 /// The settings of a node, without its ports. For a file that also configures ports, use
 /// [`Builder::config_file`](crate::Builder::config_file).

@@ -3,9 +3,8 @@
 //! Invariants: a password is never logged, and comparison time does not reveal where a guess
 //! differs.
 
-use std::fmt;
-use std::io;
 use std::path::Path;
+use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 

@@ -13,10 +13,24 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) use self::readers::{AwaitCounts, Readers};
-pub(super) use self::table::Table;
+use serde_json::value::{RawValue, to_raw_value};
+
+pub(super) use self::readers::AwaitCounts;
+use self::readers::Readers;
+use self::table::Table;
+use crate::base::ids::NodeId;
+use crate::base::task;
+use crate::cluster::Consensus;
+use crate::net::pubsub::PubSub;
+use crate::node::handles::Handles;
+use crate::node::life_watch::LifeWatch;
+use crate::node::notify::Notifier;
+use crate::node::overview;
+use crate::node::quorum::Quorum;
+use crate::node::roster::Members;
 
 /// The hash of markers, by node id.
 ///
@@ -37,3 +51,56 @@ pub(super) const RECALL_QUERY: &[u8] = b"recall counts";
 /// How long a count stays out of the log at most. This limits the lag for readers that cannot be
 /// recognized, such as a script that computes the name of the key.
 const DEFER_MAX: Duration = Duration::from_secs(5);
+
+/// The counts that this node has deferred as an owner, and the reads that it has seen as a replica.
+pub(crate) struct DeferredCounts {
+    table: Table,
+    readers: Readers,
+    request_timeout: Duration,
+    id: NodeId,
+    consensus: Consensus,
+    pubsub: PubSub,
+    life: LifeWatch,
+    members: Members,
+    quorum: Quorum,
+    tasks: task::Owner,
+    notifier: Arc<Notifier>,
+}
+
+impl DeferredCounts {
+    pub(super) fn new(handles: &Handles, notifier: &Arc<Notifier>) -> Self {
+        Self {
+            table: Table::default(),
+            readers: Readers::default(),
+            request_timeout: handles.config.consensus.request_timeout,
+            id: handles.id,
+            consensus: handles.consensus.clone(),
+            pubsub: handles.pubsub.clone(),
+            life: handles.life.clone(),
+            members: handles.members.clone(),
+            quorum: handles.quorum.clone(),
+            tasks: handles.transport.task_owner().clone(),
+            notifier: Arc::clone(notifier),
+        }
+    }
+
+    /// Answers [`READERS_QUERY`] and [`RECALL_QUERY`]. Returns `None` for any other query.
+    pub(super) fn answer(self: &Arc<Self>, query: &[u8]) -> Option<Box<RawValue>> {
+        match query {
+            READERS_QUERY => to_raw_value(&(self.has_readers() || self.has_reading_code())).ok(),
+            RECALL_QUERY => {
+                self.recall_own();
+                to_raw_value(&()).ok()
+            }
+            _ => None,
+        }
+    }
+
+    /// Sends one of those queries to `node`, which may be this one.
+    async fn ask(self: &Arc<Self>, node: NodeId, query: &[u8]) -> Result<Box<RawValue>, String> {
+        if node == self.id {
+            return self.answer(query).ok_or_else(overview::not_understood);
+        }
+        overview::ask_peer(&self.pubsub, node, query).await
+    }
+}

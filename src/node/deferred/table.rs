@@ -32,7 +32,7 @@ pub(super) enum Mode {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::node) struct Table {
+pub(super) struct Table {
     pub(super) state: Mutex<State>,
     /// Wakes the task of `owner.rs`.
     pub(super) changed: Notify,
@@ -107,7 +107,7 @@ impl Table {
 
     /// Notes whether this node's listings are hidden because its program hangs. A count that is
     /// written meanwhile finds no listing, so it must be written again afterwards.
-    pub(in crate::node) fn set_hidden(&self, is_hidden: bool) {
+    pub(super) fn set_hidden(&self, is_hidden: bool) {
         let mut state = self.state.lock();
         if state.is_hidden != is_hidden {
             state.is_hidden = is_hidden;
@@ -141,7 +141,7 @@ impl Table {
 
 /// A write in flight. Dropping it unconfirmed ends deferring: the write may still take effect, so
 /// the listings in this node's state are no base for a compare-and-swap.
-pub(super) struct Write<'a> {
+pub(in crate::node) struct Write<'a> {
     table: &'a Table,
     rooms: Vec<Bytes>,
     hidings: u64,
@@ -150,7 +150,7 @@ pub(super) struct Write<'a> {
 
 impl Write<'_> {
     /// Returns the request that writes the deferred counts of these rooms, if they have any.
-    pub(super) fn counts(&self) -> Option<Request> {
+    pub(in crate::node) fn counts(&self) -> Option<Request> {
         let state = self.table.state.lock();
         let rows = self.rooms.iter().filter_map(|room| state.rows.get(room));
         let fields: Vec<_> = rows.map(|(change, _)| change.clone()).collect();
@@ -161,7 +161,7 @@ impl Write<'_> {
     }
 
     /// Notes that the write has been applied. Returns `false` if the listings may have been hidden.
-    pub(super) fn confirm(mut self) -> bool {
+    pub(in crate::node) fn confirm(mut self) -> bool {
         let state = self.table.state.lock();
         self.is_confirmed = !state.is_hidden && state.hidings == self.hidings;
         drop(state);

@@ -3,11 +3,11 @@
 //! A platform ends the old containers as soon as the new ones are healthy, often without notice.
 //! Invariant: the wait for a vote is bounded, because the leader may have reasons to give none.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
+use super::Fleet;
 use crate::base::time::timeouts;
 use crate::node::Node;
 use crate::node::hosting::StartStage;
@@ -16,42 +16,44 @@ const VOTE_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(3);
 
 /// Called once the node is in sync, before it serves.
 pub(in crate::node) async fn admit(node: &Node) {
-    let start = &node.0.start;
-    let machine = node.0.fleet.machine.as_ref();
-    if start.was_held {
-        start.has_caught_up.store(true, Ordering::SeqCst);
+    let fleet = node.fleet();
+    let start = &fleet.start;
+    let machine = fleet.machine.as_ref();
+    if start.was_held() {
+        start.mark_caught_up();
         // The wait may be long, and this node may get the only copy meanwhile.
         if let Some(machine) = machine {
             machine.admit(node).await;
         }
-        let mut stages = start.stage.subscribe();
-        while start.stage() == StartStage::Held && !node.is_leaving() {
+        let mut stages = start.watch_stage();
+        while start.stage() == StartStage::Held && !fleet.life.is_leaving() {
             let _is_late = timeout(timeouts::POLL_INTERVAL, stages.changed()).await.is_err();
         }
     }
     let Some(machine) = machine else { return };
     if start.stage() == StartStage::Done {
-        await_vote(node).await;
+        await_vote(fleet).await;
     } else {
-        start.owes_wait.store(true, Ordering::SeqCst);
+        start.postpone_vote_wait();
     }
-    if !start.was_held {
+    if !start.was_held() {
         machine.admit(node).await;
     }
-    if node.0.config.node.vote {
-        node.0.consensus.await_store_access().await;
+    if fleet.config.node.vote {
+        fleet.consensus.await_store_access().await;
     }
 }
 
 /// Waits for the votes that let this node, or its deployment, go on without the old nodes.
-pub(in crate::node) async fn await_vote(node: &Node) {
+pub(in crate::node) async fn await_vote(fleet: &Fleet) {
     let started = Instant::now();
-    while node.0.config.node.vote && !node.is_leaving() && node.0.consensus.awaits_equal_votes() {
-        let table = node.0.fleet.contacts.lock().listed.clone();
+    while fleet.config.node.vote && !fleet.life.is_leaving() && fleet.consensus.awaits_equal_votes()
+    {
+        let table = fleet.contacts.lock().listed.clone();
         // Some platforms list a container only once it is healthy.
-        let is_listed = table.values().any(|all| all.contains(&node.address().ip()));
+        let is_listed = table.values().any(|all| all.contains(&fleet.address().ip()));
         let limit = if is_listed { VOTE_TIMEOUT } else { timeouts::SILENCE_TIMEOUT };
-        if started.elapsed() >= limit + node.0.consensus.time_of_withheld_vote() {
+        if started.elapsed() >= limit + fleet.consensus.time_of_withheld_vote() {
             tracing::info!(
                 "this node is ready without a vote, so a kill of the others may lose their last writes"
             );

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::facts::{self, START_INDEX, STORED_INDEX};
 use super::seeds::{Contact, DialOutcome, Origin, SeedTable};
-use super::{merge, names, seeds};
+use super::{Fleet, merge, names, seeds};
 use crate::base::ids::{FormationId, Placement};
 use crate::base::ordered::OrdMap;
 use crate::base::time::{beat, timeouts};
@@ -73,9 +73,9 @@ impl BootstrapMode {
     }
 }
 
-fn candidates(node: &Node, view: &View) -> Vec<Candidate> {
+fn candidates(fleet: &Fleet, view: &View) -> Vec<Candidate> {
     let is_active =
-        |it: &&Member| it.alive && it.id != node.0.id && it.facts.state != State::Leaving;
+        |it: &&Member| it.alive && it.id != fleet.id && it.facts.state != State::Leaving;
     let candidate = |member: &Member| Candidate {
         node: member.id,
         placement: Placement {
@@ -87,7 +87,7 @@ fn candidates(node: &Node, view: &View) -> Vec<Candidate> {
         formation: member.facts.formation,
         is_forming: matches!(member.facts.state, State::Forming { .. }),
     };
-    let may_follow = |it: &&Member| seeds::may_follow(node, it.facts.address);
+    let may_follow = |it: &&Member| seeds::may_follow(fleet, it.facts.address);
     view.values().filter(is_active).filter(may_follow).map(candidate).collect()
 }
 
@@ -137,9 +137,9 @@ pub(super) fn has_seed(table: &SeedTable) -> bool {
 }
 
 /// Returns the seeds that neither answer nor refuse packets, if they are half of all or more.
-fn silent_half(node: &Node, table: &SeedTable) -> Option<Vec<String>> {
+fn silent_half(fleet: &Fleet, table: &SeedTable) -> Option<Vec<String>> {
     // A simulation that does not tell stands for machines without a process.
-    let refuses = |address| table.refuses(address).unwrap_or(node.0.fleet.is_simulated);
+    let refuses = |address| table.refuses(address).unwrap_or(fleet.is_simulated);
     let seeds =
         table.seeds().filter(|(it, _, outcome)| **outcome == DialOutcome::NoReply && !refuses(*it));
     let names = table.unresolved.iter().filter(|(_, it)| matches!(it.0, LookupError::Failed(_)));
@@ -150,12 +150,12 @@ fn silent_half(node: &Node, table: &SeedTable) -> Option<Vec<String>> {
 }
 
 /// Returns what a recovery may conclude from DNS.
-fn dns_view(node: &Node, table: &SeedTable, others: &[Candidate]) -> DnsView {
-    if !names::trusts_dns(node) {
+fn dns_view(fleet: &Fleet, table: &SeedTable, others: &[Candidate]) -> DnsView {
+    if !names::trusts_dns(fleet) {
         return DnsView::default();
     }
-    let mut view = node.0.fleet.listing.lock().view(Instant::now(), node.address().ip());
-    let seeds = node.0.config.node.seeds.iter().filter_map(|it| it.parse::<SocketAddr>().ok());
+    let mut view = fleet.listing.lock().view(Instant::now(), fleet.address().ip());
+    let seeds = fleet.config.node.seeds.iter().filter_map(|it| it.parse::<SocketAddr>().ok());
     let fixed: Vec<_> = seeds.map(|it| it.ip()).collect();
     view.dropped.retain(|(it, _)| !fixed.contains(it));
     let may_serve = |(address, _, outcome): &(SocketAddr, &str, &DialOutcome)| match outcome {
@@ -165,9 +165,9 @@ fn dns_view(node: &Node, table: &SeedTable, others: &[Candidate]) -> DnsView {
         DialOutcome::Busy | DialOutcome::Light | DialOutcome::Refused(_) => true,
     };
     view.silent = table.seeds().filter(may_serve).map(|(address, ..)| address).collect();
-    view.arrivals = node.0.fleet.arrivals.lock().recent(Instant::now());
-    view.is_trusted_alone = node.0.fleet.hosting().trusts_dns_alone;
-    view.was_suspended = node.0.fleet.suspension.lock().is_in_doubt();
+    view.arrivals = fleet.arrivals.lock().recent(Instant::now());
+    view.is_trusted_alone = fleet.hosting().trusts_dns_alone;
+    view.was_suspended = fleet.suspension.lock().is_in_doubt();
     view
 }
 
@@ -185,12 +185,12 @@ fn time_journals<'a>(
 }
 
 /// Returns what a take of the store's lease needs to know about the seeds.
-fn seed_view(node: &Node, table: &SeedTable, others: &[Candidate], is_settled: bool) -> SeedView {
+fn seed_view(fleet: &Fleet, table: &SeedTable, others: &[Candidate], is_settled: bool) -> SeedView {
     // A service's name may list containers without a node. A machine that the URL names by itself
     // is waited for even if it refuses, because it may have a newer copy.
-    let finds_hosts = node.0.fleet.hosting().finds_hosts;
+    let finds_hosts = fleet.hosting().finds_hosts;
     let is_of_service =
-        |seed: &str| names::is_name(seed) && (finds_hosts || node.0.config.node.seeds.len() == 1);
+        |seed: &str| names::is_name(seed) && (finds_hosts || fleet.config.node.seeds.len() == 1);
     let has_no_node = |address, seed| is_of_service(seed) && table.refuses(address) == Some(true);
     let silent = table.silent().filter(|(address, seed)| !has_no_node(*address, *seed));
     let is_unheard = |outcome: &DialOutcome| matches!(outcome, DialOutcome::Node(id) if others.iter().all(|it| it.node != *id));
@@ -203,19 +203,21 @@ fn seed_view(node: &Node, table: &SeedTable, others: &[Candidate], is_settled: b
     let new = listed.map(|(address, _)| *address).filter(|it| !is_dialled(it));
     SeedView {
         is_settled,
-        has_platform_name: names::has_platform_name(node) && names::trusts_dns(node),
+        has_platform_name: names::has_platform_name(fleet) && names::trusts_dns(fleet),
         have_journals_had_time: false,
         are_from_url: !finds_hosts,
         silent: silent.map(|(address, _)| address).chain(unheard).chain(new).collect(),
         has_failed_lookup: !table.unresolved.is_empty(),
         include_this_machine: table.seeds().any(|(address, _, outcome)| {
-            address.ip() == node.address().ip() || *outcome == DialOutcome::ThisNode
+            address.ip() == fleet.address().ip() || *outcome == DialOutcome::ThisNode
         }),
     }
 }
 
 struct JoinLoop<'a> {
+    /// For a merge, which makes requests.
     node: &'a Node,
+    fleet: &'a Fleet,
     mode: BootstrapMode,
     backup: Option<Backup>,
     started: Instant,
@@ -243,10 +245,10 @@ struct JoinLoop<'a> {
 
 impl JoinLoop<'_> {
     async fn step(&mut self) -> Result<(), cluster::Error> {
-        let node = self.node;
-        let consensus = &self.node.0.consensus;
-        let view = node.0.membership.view();
-        let others = candidates(node, &view);
+        let fleet = self.fleet;
+        let consensus = &self.fleet.consensus;
+        let view = fleet.membership.view();
+        let others = candidates(fleet, &view);
         if consensus.has_leader() {
             self.led_at = Instant::now();
             self.journals_heard_at.clear();
@@ -258,7 +260,7 @@ impl JoinLoop<'_> {
             consensus.restore(backup, &others).await?;
         }
         let (origin, problem) = self.evaluate_seeds(&others);
-        *node.0.fleet.problems.bootstrap.lock() = problem;
+        *fleet.problems.bootstrap.lock() = problem;
         let origin = self.check_eligibility(&others, origin.filter(|_| is_settled));
         let expect = if let BootstrapMode::Counted(expect) = self.mode {
             origin.and(Some(expect))
@@ -270,13 +272,13 @@ impl JoinLoop<'_> {
             .filter(|_| self.mode == BootstrapMode::Any && self.should_bootstrap(&view, &others))
         {
             consensus.bootstrap(&others, origin).await?;
-            node.0.membership.put(START_INDEX, "0").await;
+            fleet.membership.put(START_INDEX, "0").await;
         }
         if let Some(branch) = consensus.take_diverged() {
-            merge::start(node, branch).await;
+            merge::start(self.node, branch).await;
         }
         if let Some(text) = consensus.take_warning() {
-            node.report_incident(text);
+            fleet.report_incident(text);
         }
         self.announce().await;
         Ok(())
@@ -286,28 +288,28 @@ impl JoinLoop<'_> {
     fn has_work(&self) -> bool {
         self.backup.is_some()
             || self.is_election_held
-            || self.node.0.fleet.problems.bootstrap.lock().is_some()
+            || self.fleet.problems.bootstrap.lock().is_some()
     }
 
     fn allow_election(&mut self) {
         if std::mem::take(&mut self.is_election_held) {
-            self.node.0.consensus.hold_election(false);
+            self.fleet.consensus.hold_election(false);
         }
     }
 
     /// Reports seeds and stored states to consensus. Returns `true` if the seeds are settled.
     async fn report_peers(&mut self, view: &View, others: &[Candidate]) -> bool {
-        let node = self.node;
-        let consensus = &self.node.0.consensus;
-        let config = &self.node.0.config;
-        facts::forward_traits(node, view);
+        let fleet = self.fleet;
+        let consensus = &self.fleet.consensus;
+        let config = &self.fleet.config;
+        facts::forward_traits(fleet, view);
         if consensus.formation_of_copy().is_none() {
             let index = consensus.remembered_index();
             if std::mem::replace(&mut self.gossiped_index, index) != index {
-                node.0.membership.put(STORED_INDEX, &index.to_string()).await;
+                fleet.membership.put(STORED_INDEX, &index.to_string()).await;
             }
         }
-        let mut table = node.0.fleet.contacts.lock();
+        let mut table = fleet.contacts.lock();
         table.is_state_gossiped = view
             .values()
             .any(|it| it.alive && facts::read::<u64>(&it.facts, STORED_INDEX) > Some(0));
@@ -341,7 +343,7 @@ impl JoinLoop<'_> {
         let has_other_fleet = !self.has_joined
             && table.seeds().any(|(.., outcome)| matches!(outcome, DialOutcome::OtherStore(_)));
         let may_resume = may_resume && !has_other_fleet;
-        let machine = node.0.fleet.machine.as_ref();
+        let machine = fleet.machine.as_ref();
         consensus.set_surroundings(DiscoveryState {
             is_settled: may_resume
                 && self.backup.is_none()
@@ -349,9 +351,9 @@ impl JoinLoop<'_> {
             silent_seeds: table.silent().map(|(address, _)| address).collect(),
             seeds: SeedView {
                 have_journals_had_time,
-                ..seed_view(node, &table, others, may_resume)
+                ..seed_view(fleet, &table, others, may_resume)
             },
-            dns: dns_view(node, &table, others),
+            dns: dns_view(fleet, &table, others),
             stored,
             has_seen_record: self.has_seen_record,
             waited: machine.filter(|_| !self.has_joined).map_or(Duration::ZERO, |it| it.waited()),
@@ -366,15 +368,15 @@ impl JoinLoop<'_> {
         &mut self,
         others: &[Candidate],
     ) -> (Option<cluster::Origin>, Option<String>) {
-        let node = self.node;
-        let table = self.node.0.fleet.contacts.lock();
-        if node.0.consensus.formation_of_copy().is_some() {
+        let fleet = self.fleet;
+        let table = self.fleet.contacts.lock();
+        if fleet.consensus.formation_of_copy().is_some() {
             return (None, self.try_establish(&table, others));
         }
         if let Some(text) = self.silent_seeds_wait(&table).or_else(|| self.listed_wait(&table)) {
             return (None, Some(text));
         }
-        let needs_seed = self.mode == BootstrapMode::Any && !node.0.config.node.seeds.is_empty();
+        let needs_seed = self.mode == BootstrapMode::Any && !fleet.config.node.seeds.is_empty();
         let is_certain = table.silent().next().is_none() && self.missing_names(&table) == 0;
         let origin =
             if is_certain { cluster::Origin::Established } else { cluster::Origin::Provisional };
@@ -385,14 +387,14 @@ impl JoinLoop<'_> {
     /// them without end.
     fn leaves_it_to_the_store(&self, table: &SeedTable) -> bool {
         self.has_store()
-            && self.node.0.fleet.hosting().finds_hosts
+            && self.fleet.hosting().finds_hosts
             && self.led_at.elapsed() >= timeouts::CATCH_UP_TIMEOUT
             && table.resolved.is_some()
             && table.contacts.values().all(|it| it.outcome != DialOutcome::Light)
     }
 
     fn has_store(&self) -> bool {
-        self.node.0.fleet.machine.as_ref().is_some_and(|it| it.store().0.is_some())
+        self.fleet.machine.as_ref().is_some_and(|it| it.store().0.is_some())
     }
 
     /// Returns the number of names that may list machines with the fleet's state.
@@ -403,14 +405,14 @@ impl JoinLoop<'_> {
     /// Describes the wait for silent seeds that may be serving. A store would tell of their cluster.
     fn silent_seeds_wait(&self, table: &SeedTable) -> Option<String> {
         let waited = self.started.elapsed();
-        let is_over = self.node.0.fleet.hosting().bootstrap_wait.is_some_and(|it| waited >= it);
+        let is_over = self.fleet.hosting().bootstrap_wait.is_some_and(|it| waited >= it);
         // Until then, the seeds are not settled in any case.
         let is_early = waited < timeouts::MEETING_TIME;
         if self.mode != BootstrapMode::Any || self.has_store() || is_over || is_early {
             return None;
         }
         let silent =
-            silent_half(self.node, table)?.into_iter().take(5).collect::<Vec<_>>().join(", ");
+            silent_half(self.fleet, table)?.into_iter().take(5).collect::<Vec<_>>().join(", ");
         Some(format!(
             "waiting for {silent}, where the fleet may be serving: start the machines, or mend the network. To begin an empty cluster without them, add bootstrap_wait=10s to the URL"
         ))
@@ -419,7 +421,7 @@ impl JoinLoop<'_> {
     /// Describes the wait for an address that DNS lists. Its machine exists, so it probably runs the
     /// fleet.
     fn listed_wait(&self, table: &SeedTable) -> Option<String> {
-        let fleet = &self.node.0.fleet;
+        let fleet = self.fleet;
         fleet.machine.as_ref().filter(|_| self.mode != BootstrapMode::Join)?;
         table.silent().find_map(|(address, seed)| {
             let default = match table.refuses(address) {
@@ -429,7 +431,7 @@ impl JoinLoop<'_> {
             };
             let wait = fleet.hosting().bootstrap_wait.unwrap_or(default);
             let is_listed =
-                seed.parse::<SocketAddr>().is_err() && address.ip() != self.node.address().ip();
+                seed.parse::<SocketAddr>().is_err() && address.ip() != self.fleet.address().ip();
             (is_listed && self.started.elapsed() < wait).then(|| format!(
                 "waiting for {address}, which {seed} lists and which may run the fleet: start a node there, or mend the network. An empty cluster begins after {wait:?} (bootstrap_wait in the URL)"
             ))
@@ -439,7 +441,7 @@ impl JoinLoop<'_> {
     /// Establishes a provisional cluster once its seeds are members. Until then, returns a warning.
     fn try_establish(&mut self, table: &SeedTable, others: &[Candidate]) -> Option<String> {
         let history =
-            Some(self.node.0.consensus.history()).filter(cluster::History::is_provisional)?;
+            Some(self.fleet.consensus.history()).filter(cluster::History::is_provisional)?;
         let is_member = |it: &Candidate| it.formation == Some(history.formation);
         let members = table.seeds().filter(|(address, _, outcome)| {
             **outcome == DialOutcome::ThisNode
@@ -456,7 +458,7 @@ impl JoinLoop<'_> {
             since.elapsed() >= ESTABLISHED_AFTER
         };
         if can_establish && others.iter().all(is_member) {
-            self.node.0.consensus.establish();
+            self.fleet.consensus.establish();
             return None;
         }
         Some("this cluster began empty, without an answer from all seeds; it yields if one of them has the fleet's state".to_owned())
@@ -468,7 +470,7 @@ impl JoinLoop<'_> {
         others: &[Candidate],
         origin: Option<cluster::Origin>,
     ) -> Option<cluster::Origin> {
-        let consensus = &self.node.0.consensus;
+        let consensus = &self.fleet.consensus;
         let now = Instant::now();
         // The last step may be long ago, and the node may have been a member until now.
         if self.announced.is_some()
@@ -487,24 +489,24 @@ impl JoinLoop<'_> {
         let rank =
             |id| Some((facts::read::<u64>(&view.get(&id)?.facts, STORED_INDEX)?, Reverse(id)));
         let is_overdue = self.eligible_since.is_some_and(|since| since.elapsed() > DEFER_TIMEOUT);
-        is_overdue || others.iter().all(|other| rank(other.node) < rank(self.node.0.id))
+        is_overdue || others.iter().all(|other| rank(other.node) < rank(self.fleet.id))
     }
 
     /// Gossips this node's formation when it changes.
     async fn announce(&mut self) {
-        let node = self.node;
-        let formation = self.node.0.consensus.formation_of_copy();
+        let fleet = self.fleet;
+        let formation = self.fleet.consensus.formation_of_copy();
         if formation.is_some() {
-            node.transition(&LifeEvent::EnteredCluster);
+            fleet.life.transition(&LifeEvent::EnteredCluster);
         }
         if std::mem::replace(&mut self.announced, formation) == formation {
             return;
         }
-        node.0.membership.set_formation(formation.unwrap_or(FormationId::NONE)).await;
+        fleet.membership.set_formation(formation.unwrap_or(FormationId::NONE)).await;
         if let Some(formation) = formation
             && std::mem::replace(&mut self.has_joined, true)
         {
-            node.record_formation(formation);
+            self.node.0.recorder.record_formation(formation);
         }
     }
 }
@@ -519,9 +521,11 @@ pub(in crate::node) async fn seek_cluster(
     backup: Option<Backup>,
     started: Instant,
 ) {
+    let fleet = node.fleet();
     let mut ticks = beat::every(timeouts::POLL_INTERVAL);
     let mut join_loop = JoinLoop {
         node,
+        fleet,
         mode,
         backup,
         started,
@@ -531,16 +535,16 @@ pub(in crate::node) async fn seek_cluster(
         journals_heard_at: Vec::new(),
         eligible_since: None,
         majority_since: None,
-        is_election_held: node.0.fleet.machine.is_some() && node.0.consensus.hold_election(true),
+        is_election_held: fleet.machine.is_some() && fleet.consensus.hold_election(true),
         announced: None,
         gossiped_index: 0,
         has_joined: false,
         has_seen_record: false,
     };
-    let mut views = node.0.membership.changes();
-    while node.life().is_running() {
+    let mut views = fleet.membership.changes();
+    while fleet.life.is_running() {
         // A step copies the list of members.
-        for _ in 0..node.0.consensus.pace().min(PACE_MAX) {
+        for _ in 0..fleet.consensus.pace().min(PACE_MAX) {
             ticks.tick().await;
         }
         views.mark_unchanged();
@@ -552,8 +556,8 @@ pub(in crate::node) async fn seek_cluster(
         };
         tokio::select! {
             biased;
-            () = node.0.consensus.disturbed(formation) => {}
-            () = node.ends() => {}
+            () = fleet.consensus.disturbed(formation) => {}
+            () = fleet.life.ends() => {}
             _ = views.changed() => {}
             () = beat::next(REFRESH_INTERVAL) => {}
         }

@@ -10,6 +10,7 @@ use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::Fleet;
 use crate::base::ordered::OrdMap;
 use crate::base::time::beat;
 use crate::node::operator::{self, Request};
@@ -68,7 +69,7 @@ async fn measure(node: &Node) {
         let rate = node.0.fleet.capacity.borrow().copy_rate;
         let is_slow = rate.is_some_and(|rate| transfer_time(size, rate) > USUAL_GRACE);
         let is_due = size / 2 >= measured.0 || is_slow && measured.1.elapsed() > REMEASURE_AFTER;
-        if size >= MEASURED_BYTES_MIN && is_steady && is_due && is_sampled(node) {
+        if size >= MEASURED_BYTES_MIN && is_steady && is_due && is_sampled(node.fleet()) {
             measured = (size, Instant::now());
             if let Some(rate) = sample_rate(node).await {
                 set_rate(rate);
@@ -78,13 +79,13 @@ async fn measure(node: &Node) {
 }
 
 /// Returns `true` for the oldest few light nodes, if they may get a copy.
-fn is_sampled(node: &Node) -> bool {
-    let consensus = node.consensus();
+fn is_sampled(fleet: &Fleet) -> bool {
+    let consensus = &fleet.consensus;
     // A backup is encoded on a thread, which a simulation does not have.
-    let is_simulated = node.0.fleet.folder.is_none();
+    let is_simulated = fleet.folder.is_none();
     !is_simulated
         && consensus.is_promotable()
-        && consensus.meeting_points().1.contains(&node.address())
+        && consensus.meeting_points().1.contains(&fleet.address())
 }
 
 /// Fetches the beginning of a backup from the gateway, and returns its bytes per second.
@@ -112,21 +113,25 @@ fn transfer_time(bytes: u64, rate: u64) -> Duration {
 
 /// Passes the announced machines to consensus. Returns a problem if the slowest node would need too
 /// long to receive the state. A light node knows only its own rate.
-pub(super) fn review(node: &Node) -> Option<String> {
+pub(super) fn review(fleet: &Fleet) -> Option<String> {
     let mut machines = OrdMap::new();
-    let own_rate = node.0.fleet.capacity.borrow().copy_rate;
-    let mut slowest = own_rate.map(|rate| (rate, node.address()));
-    if node.has_copy() {
-        node.visit_claimed(CLAIM_PREFIX, |id, placement, capacity: Capacity| {
-            machines.extend(capacity.machine.map(|machine| (id, machine)));
-            let rate = capacity.copy_rate.map(|rate| (rate, placement.address));
-            slowest = slowest.into_iter().chain(rate).min();
-        });
+    let own_rate = fleet.capacity.borrow().copy_rate;
+    let mut slowest = own_rate.map(|rate| (rate, fleet.address()));
+    if !fleet.consensus.is_light() {
+        claimed_facts::visit(
+            &fleet.consensus,
+            CLAIM_PREFIX,
+            |id, placement, capacity: Capacity| {
+                machines.extend(capacity.machine.map(|machine| (id, machine)));
+                let rate = capacity.copy_rate.map(|rate| (rate, placement.address));
+                slowest = slowest.into_iter().chain(rate).min();
+            },
+        );
     }
-    node.consensus().set_claimed_machines(machines);
+    fleet.consensus.set_claimed_machines(machines);
     // Where every node has a copy, a leave moves only votes.
-    let (rate, address) = slowest.filter(|_| node.has_light_nodes())?;
-    let size = node.consensus().usage().used;
+    let (rate, address) = slowest.filter(|_| fleet.members.has_light_nodes())?;
+    let size = fleet.consensus.usage().used;
     let seconds = Some(transfer_time(size, rate)).filter(|it| *it > USUAL_GRACE)?.as_secs();
     // Several successors share the link and the processor of a source.
     let allowed = seconds.saturating_mul(2).div_ceil(10).saturating_mul(10);

@@ -8,12 +8,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::arrivals::Heard;
-use super::{Hosting, names};
+use super::{Fleet, Hosting, names};
 use crate::base::time::{beat, timeouts};
 use crate::cluster::{NodeTraits, SessionTimeout, Turnover, with_hysteresis};
 use crate::net::gossip::{Facts, Member, SEEDLESS, State, View};
+use crate::node::Config;
 use crate::node::hosting::StartStage;
-use crate::node::{Config, Node};
 
 const DISK: &str = "disk";
 const VOTE: &str = "vote";
@@ -90,21 +90,21 @@ fn traits(facts: &Facts) -> Option<NodeTraits> {
     })
 }
 
-pub(super) fn forward_traits(node: &Node, view: &View) {
+pub(super) fn forward_traits(fleet: &Fleet, view: &View) {
     let all = view.values().filter_map(|it| Some((it.id, traits(&it.facts)?)));
-    node.0.consensus.set_fleet_size(view.values().filter(|it| it.alive).count());
-    node.0.consensus.set_traits(all.collect());
-    if names::trusts_dns(node) {
-        record_arrivals(node, view);
+    fleet.consensus.set_fleet_size(view.values().filter(|it| it.alive).count());
+    fleet.consensus.set_traits(all.collect());
+    if names::trusts_dns(fleet) {
+        record_arrivals(fleet, view);
     }
-    forward_turnover(node, view);
+    forward_turnover(fleet, view);
 }
 
-fn record_arrivals(node: &Node, view: &View) {
-    let ours = node.0.fleet.hosting().deployment;
-    let sessions = node.0.consensus.sessions();
+fn record_arrivals(fleet: &Fleet, view: &View) {
+    let ours = fleet.hosting().deployment;
+    let sessions = fleet.consensus.sessions();
     let mut older: Vec<_> = sessions.borrow().values().map(|it| it.node).collect();
-    let own_rank = older.iter().position(|it| *it == node.0.id);
+    let own_rank = older.iter().position(|it| *it == fleet.id);
     older.truncate(own_rank.unwrap_or(0));
     let heard = |it: &Member| Heard {
         node: it.id,
@@ -114,30 +114,28 @@ fn record_arrivals(node: &Node, view: &View) {
             .zip(read::<u64>(&it.facts, DEPLOYMENT))
             .is_some_and(|(ours, its)| ours != its),
     };
-    let living = view.values().filter(|it| it.alive && it.id != node.0.id);
+    let living = view.values().filter(|it| it.alive && it.id != fleet.id);
     let living: Vec<_> = living.map(heard).collect();
-    let is_settled =
-        !node.life().is_before_ready() && node.0.consensus.formation_of_copy().is_some();
-    node.0.fleet.arrivals.lock().meet(Instant::now(), is_settled, &living);
+    let is_settled = !fleet.life.is_before_ready() && fleet.consensus.formation_of_copy().is_some();
+    fleet.arrivals.lock().meet(Instant::now(), is_settled, &living);
 }
 
 /// Tells consensus what gossip and DNS say about the nodes that come and go.
-pub(super) fn forward_turnover(node: &Node, view: &View) {
-    let fleet = &node.0.fleet;
-    let sessions = node.0.consensus.sessions();
+pub(super) fn forward_turnover(fleet: &Fleet, view: &View) {
+    let sessions = fleet.consensus.sessions();
     let joined = Vec::from_iter(sessions.borrow().values().map(|it| it.placement.address.ip()));
     let listed = fleet.contacts.lock().listed.values().flatten().copied().collect();
     let (watched, starting) = {
         let mut listing = fleet.listing.lock();
-        let others = view.values().filter(|it| it.facts.address.ip() != node.address().ip());
+        let others = view.values().filter(|it| it.facts.address.ip() != fleet.address().ip());
         let others: Vec<_> = others.map(|it| (it.id, it.facts.address.ip(), it.alive)).collect();
         listing.meet(Instant::now(), &others);
         joined.into_iter().for_each(|address| listing.record_session(address));
-        (listing.watched(node.address().ip()), listing.starting(Instant::now()))
+        (listing.watched(fleet.address().ip()), listing.starting(Instant::now()))
     };
-    let formation = node.0.consensus.formation().map(|it| it.to_string());
+    let formation = fleet.consensus.formation().map(|it| it.to_string());
     let is_leaving = |it: &&Member| it.facts.state == State::Leaving;
-    let replicas = Vec::from_iter(node.0.consensus.replicas().borrow().values().map(|it| it.node));
+    let replicas = Vec::from_iter(fleet.consensus.replicas().borrow().values().map(|it| it.node));
     let is_fetching = |it: &&Member| {
         it.alive
             // A node that is held back has the state long before it is ready.
@@ -148,9 +146,9 @@ pub(super) fn forward_turnover(node: &Node, view: &View) {
     let is_silent = |it: &&Member| {
         !it.alive && it.facts.state == State::Ready && !crate::node::drain::is_draining(&it.facts)
     };
-    let members = view.values().filter(|it| it.facts.formation == node.0.consensus.formation());
+    let members = view.values().filter(|it| it.facts.formation == fleet.consensus.formation());
     let timeouts = members.filter_map(|it| it.facts.others.get(TIMEOUTS));
-    node.0.consensus.set_turnover(Turnover {
+    fleet.consensus.set_turnover(Turnover {
         fetching: view.values().filter(is_fetching).map(|it| it.id).collect(),
         leaving: view.values().filter(is_leaving).map(|it| it.id).collect(),
         silent: view.values().filter(is_silent).map(|it| it.id).collect(),
@@ -159,63 +157,63 @@ pub(super) fn forward_turnover(node: &Node, view: &View) {
             .collect(),
         listed,
         starting,
-        trusts_dns: names::trusts_dns(node),
+        trusts_dns: names::trusts_dns(fleet),
         watched,
     });
 }
 
 /// Tells later leaders which sessions this node has timed out, if that differs from `gossiped`.
-async fn gossip_timeouts(node: &Node, gossiped: &mut Vec<SessionTimeout>) {
-    let timeouts = node.0.consensus.timed_out_sessions();
+async fn gossip_timeouts(fleet: &Fleet, gossiped: &mut Vec<SessionTimeout>) {
+    let timeouts = fleet.consensus.timed_out_sessions();
     if timeouts != *gossiped
         && let Ok(json) = serde_json::to_string(&timeouts)
     {
-        node.0.membership.put(TIMEOUTS, &json).await;
+        fleet.membership.put(TIMEOUTS, &json).await;
         *gossiped = timeouts;
     }
 }
 
 /// Forwards traits to consensus and gossips this node's distance, until the node leaves.
-pub(super) async fn run(node: &Node) {
-    let mut views = node.0.membership.changes();
+pub(super) async fn run(fleet: &Fleet) {
+    let mut views = fleet.membership.changes();
     let mut ticks = beat::every(timeouts::REVIEW_INTERVAL);
     let mut gossiped = Duration::ZERO;
     let mut fetched = None;
-    let mut sessions = node.0.consensus.sessions();
+    let mut sessions = fleet.consensus.sessions();
     let mut timeouts = Vec::new();
-    let mut stages = node.0.start.stage.subscribe();
-    let mut is_starting = node.0.start.was_held;
+    let mut stages = fleet.start.watch_stage();
+    let mut is_starting = fleet.start.was_held();
     views.mark_changed();
     stages.mark_changed();
-    while node.life().is_running() {
+    while fleet.life.is_running() {
         tokio::select! {
             changed = views.changed() => {
                 if changed.is_err() {
                     return;
                 }
                 let view = views.borrow_and_update().clone();
-                forward_traits(node, &view);
+                forward_traits(fleet, &view);
             }
             Ok(()) = stages.changed(), if is_starting => {
                 is_starting = *stages.borrow_and_update() != StartStage::Done;
                 if !is_starting {
-                    node.0.membership.remove(STARTS).await;
+                    fleet.membership.remove(STARTS).await;
                 }
             }
             // At once, because this node may be about to leave.
-            Ok(()) = sessions.changed() => gossip_timeouts(node, &mut timeouts).await,
+            Ok(()) = sessions.changed() => gossip_timeouts(fleet, &mut timeouts).await,
             _ = ticks.tick() => {
-                gossip_timeouts(node, &mut timeouts).await;
+                gossip_timeouts(fleet, &mut timeouts).await;
                 // Sessions can change while gossip does not.
-                forward_turnover(node, &node.0.membership.view());
-                if let Some(formation) = node.0.consensus.fetched_formation()
+                forward_turnover(fleet, &fleet.membership.view());
+                if let Some(formation) = fleet.consensus.fetched_formation()
                     && fetched.replace(formation) != Some(formation)
                 {
-                    node.0.membership.put(FETCHES, &formation.to_string()).await;
+                    fleet.membership.put(FETCHES, &formation.to_string()).await;
                 }
-                let distance = with_hysteresis(gossiped, node.0.consensus.distance());
+                let distance = with_hysteresis(gossiped, fleet.consensus.distance());
                 if std::mem::replace(&mut gossiped, distance) != distance {
-                    node.0.membership.put(DISTANCE, &distance.as_millis().to_string()).await;
+                    fleet.membership.put(DISTANCE, &distance.as_millis().to_string()).await;
                 }
             }
         }

@@ -11,13 +11,12 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::names;
 use super::seeds::{self, Contact, DialOutcome, Origin, SeedTable};
+use super::{Fleet, names};
 use crate::base::ordered::{ColdSort, OrdSet};
 use crate::base::time::{beat, timeouts};
 use crate::cluster::{Advice, Directions};
 use crate::data::command::Level;
-use crate::node::Node;
 use crate::node::operator::OPERATOR_NAME;
 
 /// Time without a leader after which a light node begins to ask.
@@ -43,9 +42,9 @@ const BUSY_PERIOD: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(2);
 const IN_FLIGHT_MAX: usize = 16;
 
 /// Searches whenever the node has no leader, until it leaves.
-pub(super) async fn run(node: &Node) {
-    let consensus = &node.0.consensus;
-    let is_lost = || consensus.leader_overdue() > stretched(node, ORPHAN_DELAY);
+pub(super) async fn run(fleet: &Fleet) {
+    let consensus = &fleet.consensus;
+    let is_lost = || consensus.leader_overdue() > stretched(fleet, ORPHAN_DELAY);
     let wait_until = async |wanted: bool| {
         while is_lost() != wanted {
             beat::next(timeouts::IDLE_INTERVAL).await;
@@ -53,27 +52,27 @@ pub(super) async fn run(node: &Node) {
     };
     let work = async {
         loop {
-            *node.0.fleet.contacts.lock() = SeedTable::default();
-            *node.0.fleet.problems.bootstrap.lock() = None;
+            *fleet.contacts.lock() = SeedTable::default();
+            *fleet.problems.bootstrap.lock() = None;
             wait_until(true).await;
             tokio::select! {
                 biased;
                 () = wait_until(false) => {}
-                () = names::run(node) => {}
-                () = search(node) => {}
+                () = names::run(fleet) => {}
+                () = search(fleet) => {}
             }
         }
     };
-    node.run_until_end(work).await;
+    fleet.life.run_until_end(work).await;
 }
 
-fn stretched(node: &Node, time: Duration) -> Duration {
-    time.saturating_mul(node.0.transport.load().slowdown())
+fn stretched(fleet: &Fleet, time: Duration) -> Duration {
+    time.saturating_mul(fleet.transport.load().slowdown())
 }
 
 /// The progress of one search.
 struct Search<'a> {
-    node: &'a Node,
+    fleet: &'a Fleet,
     started: Instant,
     knows_state: bool,
     in_flight: OrdSet<SocketAddr>,
@@ -86,15 +85,15 @@ struct Search<'a> {
     next_round: Instant,
 }
 
-async fn search(node: &Node) {
-    while node.0.fleet.contacts.lock().resolved.is_none() {
+async fn search(fleet: &Fleet) {
+    while fleet.contacts.lock().resolved.is_none() {
         sleep(RESOLVE_POLL_INTERVAL).await;
     }
-    let consensus = &node.0.consensus;
+    let consensus = &fleet.consensus;
     let now = Instant::now();
     let gateway = consensus.gateway().borrow().filter(|_| consensus.is_attached());
     let mut search = Search {
-        node,
+        fleet,
         started: now,
         knows_state: consensus.remembered_index() > 0,
         in_flight: OrdSet::new(),
@@ -111,7 +110,7 @@ async fn search(node: &Node) {
                 search.finish_call(address, outcome, directions);
             }
             () = sleep_until(search.next_round) => for address in search.begin_round() {
-                calls.push(async move { (address, seeds::dial(node, address).await) });
+                calls.push(async move { (address, seeds::dial(fleet, address).await) });
             },
         }
     }
@@ -124,13 +123,13 @@ impl Search<'_> {
         outcome: DialOutcome,
         directions: Option<Directions>,
     ) {
-        let node = self.node;
+        let fleet = self.fleet;
         let age = self.started.elapsed();
         self.in_flight.remove(&address);
-        let is_busy = outcome == DialOutcome::Busy && age < stretched(node, BUSY_PERIOD);
+        let is_busy = outcome == DialOutcome::Busy && age < stretched(fleet, BUSY_PERIOD);
         // A seed that has just started will soon have advice, and asking it again costs no handshake.
-        let is_early = outcome.has_answered() && age < stretched(node, START_PERIOD);
-        let pause = match record_answer(node, address, outcome, directions) {
+        let is_early = outcome.has_answered() && age < stretched(fleet, START_PERIOD);
+        let pause = match record_answer(fleet, address, outcome, directions) {
             Advice::Attach => ATTACH_INTERVAL,
             Advice::Wait | Advice::Follow => WAIT_INTERVAL,
             Advice::None if is_busy => timeouts::RETRY_INTERVAL * 2,
@@ -140,24 +139,24 @@ impl Search<'_> {
                 return;
             }
         };
-        self.next_round = Instant::now() + stretched(node, pause);
-        self.quiet_since = self.next_round + stretched(node, ADVICE_TTL);
+        self.next_round = Instant::now() + stretched(fleet, pause);
+        self.quiet_since = self.next_round + stretched(fleet, ADVICE_TTL);
         self.guide = self.guide.filter(|(guide, _)| *guide == address).or(Some((address, 0)));
     }
 
     /// Returns the addresses to ask now, and joins gossip if nobody has advice.
     fn begin_round(&mut self) -> Vec<SocketAddr> {
-        let node = self.node;
+        let fleet = self.fleet;
         let is_late =
-            self.next_round.elapsed() > LATE_AFTER || node.0.transport.load().pressure() > 0;
-        self.next_round = Instant::now() + stretched(node, timeouts::RETRY_INTERVAL);
+            self.next_round.elapsed() > LATE_AFTER || fleet.transport.load().pressure() > 0;
+        self.next_round = Instant::now() + stretched(fleet, timeouts::RETRY_INTERVAL);
         // On a busy machine, each further handshake would only delay the first.
         if is_late && !self.in_flight.is_empty() {
             return Vec::new();
         }
-        let (known, patience) = survey_contacts(node, self.knows_state);
-        if patience.is_some_and(|it| self.quiet_since.elapsed() >= stretched(node, it)) {
-            node.0.consensus.follow();
+        let (known, patience) = survey_contacts(fleet, self.knows_state);
+        if patience.is_some_and(|it| self.quiet_since.elapsed() >= stretched(fleet, it)) {
+            fleet.consensus.follow();
         }
         let mut addresses = Vec::new();
         if let Some((guide, rounds)) = &mut self.guide {
@@ -174,7 +173,7 @@ impl Search<'_> {
                     || age >= timeouts::RETRY_INTERVAL && known.len() <= FEW_ADDRESSES);
             self.misses +=
                 usize::from(is_wide || self.guide.is_some() || !self.in_flight.is_empty());
-            let contacts = &mut node.0.fleet.contacts.lock().contacts;
+            let contacts = &mut fleet.contacts.lock().contacts;
             for (address, origin) in
                 self.picks(known.len(), is_wide).into_iter().filter_map(|at| known.get(at))
             {
@@ -183,7 +182,7 @@ impl Search<'_> {
             }
             // A cluster whose seeds are gone still dials the addresses that it has known.
             let callers = if is_wide || self.misses > FIRST_ADDRESSES {
-                node.0.transport.callers()
+                fleet.transport.callers()
             } else {
                 Vec::new()
             };
@@ -200,7 +199,7 @@ impl Search<'_> {
     fn picks(&self, count: usize, is_wide: bool) -> Vec<usize> {
         let first = FIRST_ADDRESSES.min(count);
         let among =
-            |count: usize, step: usize| (spread(self.node, count) + step).checked_rem(count);
+            |count: usize, step: usize| (spread(self.fleet, count) + step).checked_rem(count);
         if is_wide {
             return (0..first)
                 .chain((0..2).filter_map(|it| among(count, self.misses * 2 + it)))
@@ -217,12 +216,12 @@ impl Search<'_> {
 
 /// Acts on an answer, and keeps its outcome for the report of problems.
 fn record_answer(
-    node: &Node,
+    fleet: &Fleet,
     address: SocketAddr,
     outcome: DialOutcome,
     directions: Option<Directions>,
 ) -> Advice {
-    let consensus = &node.0.consensus;
+    let consensus = &fleet.consensus;
     let is_old = matches!(outcome, DialOutcome::Node(_))
         && directions
             .as_ref()
@@ -231,14 +230,14 @@ fn record_answer(
         _ if is_old && consensus.formation().is_none() => {
             if !consensus.follow() {
                 let text = "a node without a copy needs feature level 4: upgrade all nodes, and run QUORATE.UPGRADE";
-                *node.0.fleet.problems.bootstrap.lock() = Some(text.to_owned());
+                *fleet.problems.bootstrap.lock() = Some(text.to_owned());
             }
             Advice::Wait
         }
         Some(directions) => consensus.take_directions(directions),
         None => Advice::None,
     };
-    if let Some(contact) = node.0.fleet.contacts.lock().contacts.get_mut(&address) {
+    if let Some(contact) = fleet.contacts.lock().contacts.get_mut(&address) {
         contact.record(outcome);
     }
     advice
@@ -247,13 +246,13 @@ fn record_answer(
 /// Returns the known addresses, seeds first, and after how long without advice this node joins
 /// gossip by itself.
 fn survey_contacts(
-    node: &Node,
+    fleet: &Fleet,
     knows_state: bool,
 ) -> (Vec<(SocketAddr, Origin)>, Option<Duration>) {
-    let local = node.address();
-    let consensus = &node.0.consensus;
+    let local = fleet.address();
+    let consensus = &fleet.consensus;
     let (replicas, _) = consensus.meeting_points();
-    let SeedTable { contacts, resolved, is_seed, .. } = &mut *node.0.fleet.contacts.lock();
+    let SeedTable { contacts, resolved, is_seed, .. } = &mut *fleet.contacts.lock();
     let mut known: Vec<_> =
         resolved.iter().flatten().map(|(address, origin)| (*address, origin.clone())).collect();
     known.cold_sort_by_key(|(address, origin)| (!matches!(origin, Origin::Seed(_)), *address));
@@ -274,13 +273,13 @@ fn survey_contacts(
         let is_listed = is_on_seed || consensus.meeting_points().1.contains(&local);
         let crowd = if is_listed { 0 } else { (consensus.sessions().borrow().len() / 16).max(4) };
         timeouts::RETRY_INTERVAL
-            + RANK_DELAY * u32::try_from(rank + spread(node, crowd + 1)).unwrap_or(u32::MAX)
+            + RANK_DELAY * u32::try_from(rank + spread(fleet, crowd + 1)).unwrap_or(u32::MAX)
     });
     known.retain(|(address, _)| !is_local(*address));
     (known, patience)
 }
 
 /// Returns the node id modulo `count`, so that nodes tend to make different choices.
-fn spread(node: &Node, count: usize) -> usize {
-    usize::try_from(node.0.id.as_u64().checked_rem(count as u64).unwrap_or(0)).unwrap_or(0)
+fn spread(fleet: &Fleet, count: usize) -> usize {
+    usize::try_from(fleet.id.as_u64().checked_rem(count as u64).unwrap_or(0)).unwrap_or(0)
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
+use super::Fleet;
 use super::facts::MERGE_PROGRESS;
 use super::merge_files::Unmerged;
 use super::merge_marker::Marker;
@@ -42,16 +43,16 @@ pub(super) async fn start(node: &Node, branch: DivergedState) {
         return;
     }
     let position = format!("{} {}", branch.formation, branch.applied);
-    node.0.membership.put(MERGE_PROGRESS, &format!("{position} open")).await;
+    node.0.handles.membership.put(MERGE_PROGRESS, &format!("{position} open")).await;
     let node = node.clone();
     node.clone().spawn("merge", async move {
         let work = async {
-            if wait_for_turn(&node, &branch).await {
+            if wait_for_turn(node.fleet(), &branch).await {
                 merge(&node, &branch).await;
-                node.0.membership.put(MERGE_PROGRESS, &format!("{position} done")).await;
+                node.0.handles.membership.put(MERGE_PROGRESS, &format!("{position} done")).await;
             }
         };
-        node.run_until_end(Box::pin(work)).await;
+        node.life().run_until_end(Box::pin(work)).await;
         // Keep `branch`, including its guard, alive until the merge ends.
         drop(branch);
     });
@@ -65,12 +66,12 @@ fn merge_progress(member: &Member, formation: FormationId) -> Option<(u64, bool)
 }
 
 /// Returns `true` once this node should merge, or `false` once another node has.
-async fn wait_for_turn(node: &Node, branch: &DivergedState) -> bool {
+async fn wait_for_turn(fleet: &Fleet, branch: &DivergedState) -> bool {
     let started = Instant::now();
-    let rank = (branch.applied, node.0.id);
+    let rank = (branch.applied, fleet.id);
     loop {
         sleep(timeouts::RETRY_INTERVAL).await;
-        let view = node.0.membership.view();
+        let view = fleet.membership.view();
         let progress = |member: &Member| merge_progress(member, branch.formation);
         if view.values().filter_map(progress).any(|(applied, is_done)| is_done && applied >= rank.0)
         {
@@ -84,8 +85,8 @@ async fn wait_for_turn(node: &Node, branch: &DivergedState) -> bool {
                 || is_ahead && started.elapsed() < DEFER_TIMEOUT
         });
         if !must_wait
-            && node.0.consensus.has_leader()
-            && node.0.consensus.confirm_read().await.is_ok()
+            && fleet.consensus.has_leader()
+            && fleet.consensus.confirm_read().await.is_ok()
         {
             return true;
         }
@@ -113,8 +114,8 @@ pub(super) async fn merge(node: &Node, branch: &DivergedState) {
     let formation = branch.formation;
     let revision = branch.keyspace.revision();
     // Let this node's users file take effect first, so that its users do not count as conflicts.
-    if node.0.users_file.lock().is_some() {
-        let _timed_out = node.await_users(node.0.consensus.deadline()).await;
+    if node.0.acl.has_file() {
+        let _timed_out = node.0.acl.await_users(node.consensus().deadline()).await;
     }
     // The marker is a claim. Below level 3 it would raise the level, and prevent a rollback.
     let has_marker = !branch.is_replaced && node.level() >= Level::V0_3;
@@ -155,11 +156,11 @@ pub(super) async fn merge(node: &Node, branch: &DivergedState) {
         text += &unmerged.summary();
         text = format!("{text}. {}", save_conflicts(node, branch, unmerged, &text).await);
         tracing::error!("{text}");
-        node.report_incident(text.clone());
-        node.record_trouble(&format!("healed {formation}"), text);
+        node.fleet().report_incident(text.clone());
+        node.0.recorder.record_trouble(&format!("healed {formation}"), text);
     } else if carried > 0 {
         tracing::warn!("{text}");
-        node.record_trouble(&format!("healed {formation}"), text);
+        node.0.recorder.record_trouble(&format!("healed {formation}"), text);
     }
     let marker = match marker {
         None if has_marker => Marker::acquire(node, formation).await,
@@ -173,7 +174,7 @@ pub(super) async fn merge(node: &Node, branch: &DivergedState) {
 async fn compare(node: &Node, branch: &DivergedState, scope: Scope) -> (Difference, MergeInputs) {
     loop {
         let mut yielded = branch.keyspace.fork();
-        let mut winner = node.0.consensus.with_state(Keyspace::fork);
+        let mut winner = node.consensus().with_state(Keyspace::fork);
         let comparison = run_blocking(node, move || {
             yielded.end_all_sessions();
             winner.end_all_sessions();
@@ -202,7 +203,7 @@ impl Batch {
             return items;
         }
         let mut replies = loop {
-            match node.0.consensus.submit(requests.clone()).await {
+            match node.consensus().submit(requests.clone()).await {
                 Err(Error::TryAgain | Error::Unknown) => sleep(timeouts::RETRY_INTERVAL).await,
                 replies => break replies.unwrap_or_default().into_iter(),
             }
@@ -229,7 +230,7 @@ async fn apply_items(node: &Node, inputs: &MergeInputs, items: &OrdSet<Item>) ->
             refused.extend(batch.flush(node).await);
         }
         let bytes = batch.bytes.saturating_add(size);
-        let fits = node.0.consensus.with_state(|state| {
+        let fits = node.consensus().with_state(|state| {
             (is_key || state.level() >= Level::V0_3)
                 && bytes <= state.space_for_merge()
                 && state.admits(item, &inputs.yielded, &inputs.winner)
@@ -285,7 +286,7 @@ async fn save_conflicts(
     let Some(folder) = &node.0.fleet.folder else {
         return "They are lost, because this node has no folder".to_owned();
     };
-    let name = format!("split-{}-{}-{}", branch.formation, branch.applied, node.0.id);
+    let name = format!("split-{}-{}-{}", branch.formation, branch.applied, node.id());
     let shared = Arc::new((folder.join(name), unmerged));
     let mut logged = String::new();
     loop {
@@ -303,7 +304,7 @@ async fn save_conflicts(
             tracing::error!("{text}");
             logged.clone_from(&text);
         }
-        node.report_incident(text);
+        node.fleet().report_incident(text);
         sleep(RETRY_DELAY).await;
     }
 }

@@ -43,11 +43,17 @@ use self::problems::Problems;
 use self::seeds::Contacts;
 use self::suspension::Suspension;
 use super::{Node, StartError};
-use crate::base::ids::FormationId;
+use crate::base::ids::{FormationId, NodeId};
 use crate::base::time::timeouts;
-use crate::cluster::{Backup, Record, StoreOptions};
+use crate::cluster::{Backup, Consensus, Record, StoreOptions};
 use crate::disk::object_store::{Bucket, Location};
-use crate::net::transport::{self, Socket};
+use crate::net::gossip::Membership;
+use crate::net::transport::{self, Socket, Transport};
+use crate::node::config::Config;
+use crate::node::handles::Handles;
+use crate::node::hosting::Start;
+use crate::node::life_watch::LifeWatch;
+use crate::node::roster::Members;
 
 /// How long a node that returns to gossip stays there, whatever the seeds advise.
 ///
@@ -94,11 +100,22 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     fn admit<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, ()>;
 }
 
-#[derive(Debug)]
-pub(super) struct Fleet {
+/// What a node finds out about its machine before its transport starts.
+pub(super) struct FleetSetup {
     pub(super) machine: Option<Arc<dyn Machine>>,
-    /// The folder for merge conflicts. `None` in a simulation that has no files or threads.
+    /// The folder that the machine's processes share. `None` in a simulation without files.
     pub(super) folder: Option<PathBuf>,
+    /// Identifies the real machine, unless the operator has named the host.
+    pub(super) kernel: Option<u64>,
+    pub(super) is_simulated: bool,
+    pub(super) started: Instant,
+}
+
+/// What a node knows about the other machines: its seeds, their DNS names, and network problems.
+pub(super) struct Fleet {
+    machine: Option<Arc<dyn Machine>>,
+    /// The folder for merge conflicts. `None` in a simulation that has no files or threads.
+    folder: Option<PathBuf>,
     capacity: watch::Sender<Capacity>,
     is_simulated: bool,
     started: Instant,
@@ -107,87 +124,57 @@ pub(super) struct Fleet {
     arrivals: Mutex<Arrivals>,
     suspension: Mutex<Suspension>,
     problems: Problems,
+    id: NodeId,
+    config: Arc<Config>,
+    transport: Transport,
+    membership: Arc<Membership>,
+    consensus: Consensus,
+    life: LifeWatch,
+    members: Members,
+    start: Arc<Start>,
 }
 
 impl Fleet {
-    /// `kernel` identifies the real machine, unless the operator has named the host.
-    pub(super) fn new(
-        machine: Option<Arc<dyn Machine>>,
-        folder: Option<PathBuf>,
-        kernel: Option<u64>,
-        is_simulated: bool,
-    ) -> Self {
-        let capacity = watch::Sender::new(Capacity { machine: kernel, copy_rate: None });
+    pub(super) fn new(handles: &Handles, start: &Arc<Start>, setup: FleetSetup) -> Self {
         Self {
-            machine,
-            folder,
-            capacity,
-            is_simulated,
-            started: Instant::now(),
+            machine: setup.machine,
+            folder: setup.folder,
+            capacity: watch::Sender::new(Capacity { machine: setup.kernel, copy_rate: None }),
+            is_simulated: setup.is_simulated,
+            started: setup.started,
             contacts: Contacts::default(),
             listing: Mutex::default(),
-            arrivals: Mutex::new(Arrivals::new(Instant::now())),
+            arrivals: Mutex::new(Arrivals::new(setup.started)),
             suspension: Mutex::default(),
             problems: Problems::default(),
+            id: handles.id,
+            config: Arc::clone(&handles.config),
+            transport: handles.transport.clone(),
+            membership: Arc::clone(&handles.membership),
+            consensus: handles.consensus.clone(),
+            life: handles.life.clone(),
+            members: handles.members.clone(),
+            start: Arc::clone(start),
         }
+    }
+
+    pub(super) fn machine(&self) -> Option<&dyn Machine> {
+        self.machine.as_deref()
     }
 
     fn hosting(&self) -> Hosting {
         self.machine.as_ref().map(|it| it.hosting()).unwrap_or_default()
     }
-}
 
-/// Keeps the node in a cluster and reports problems, until the node leaves.
-pub(super) async fn run(node: &Node, mode: BootstrapMode, mut backup: Option<Backup>) {
-    let mut following = node.0.consensus.watch_following();
-    let started = Instant::now();
-    let mut stay = Duration::ZERO;
-    let search = async {
-        loop {
-            let is_following = *following.borrow_and_update();
-            let backup = backup.take();
-            let may_stand_by =
-                backup.is_none() && matches!(mode, BootstrapMode::Any | BootstrapMode::Join);
-            let work = async {
-                if is_following {
-                    tokio::join!(
-                        bootstrap::seek_cluster(node, mode, backup, started),
-                        seeds::run(node, may_stand_by.then(|| Instant::now() + stay)),
-                        facts::run(node)
-                    );
-                } else {
-                    lookup::run(node).await;
-                }
-            };
-            tokio::select! {
-                biased;
-                _ = following.changed() => {}
-                () = Box::pin(work) => return,
-            }
-            if is_following {
-                stay = REJOIN_STAY;
-                node.0.membership.set_formation(FormationId::NONE).await;
-            }
-        }
-    };
-    tokio::join!(search, problems::run(node), suspension::run(node));
-}
-
-impl Node {
-    /// Returns `true` if DNS lists a container that is still starting, and no store keeps the state.
-    /// The last node of a fleet waits for such a container before it leaves.
-    #[doc(hidden)]
-    pub fn awaits_successor(&self) -> BoxFuture<'_, bool> {
-        Box::pin(async {
-            names::refresh(self).await;
-            self.0.consensus.has_starting_successor()
-        })
+    /// Returns the address at which other nodes reach this one.
+    fn address(&self) -> SocketAddr {
+        self.transport.advertised()
     }
 
     /// Starts merging a stored copy from a diverged history. Returns `false` if it is unreadable.
-    pub(crate) async fn merge_copy(&self, copy: &Record) -> bool {
-        let view = self.0.membership.view();
-        let consensus = self.consensus();
+    pub(super) async fn merge_copy(&self, copy: &Record) -> bool {
+        let view = self.membership.view();
+        let consensus = &self.consensus;
         let Ok(_copy) = consensus.require_copy().await else { return false };
         let history = consensus.history();
         let members = view.values().filter(|it| it.facts.formation == Some(history.formation));
@@ -206,14 +193,63 @@ impl Node {
     }
 
     /// Also accepts connections on `socket`, which other nodes reach at `address`.
-    pub(crate) fn listen_also(
+    pub(super) fn listen_also(
         &self,
         socket: Socket,
         address: SocketAddr,
     ) -> Result<(), StartError> {
         let rng_seed = super::assembly::random()?;
-        let credentials = self.0.config.credentials(rng_seed)?;
+        let credentials = self.config.credentials(rng_seed)?;
         let parts = transport::Parts { socket, rng_seed };
-        Ok(self.0.transport.listen_also(&credentials, parts, address)?)
+        Ok(self.transport.listen_also(&credentials, parts, address)?)
+    }
+}
+
+/// Keeps the node in a cluster and reports problems, until the node leaves.
+pub(super) async fn run(node: &Node, mode: BootstrapMode, mut backup: Option<Backup>) {
+    let fleet = node.fleet();
+    let mut following = node.consensus().watch_following();
+    let started = Instant::now();
+    let mut stay = Duration::ZERO;
+    let search = async {
+        loop {
+            let is_following = *following.borrow_and_update();
+            let backup = backup.take();
+            let may_stand_by =
+                backup.is_none() && matches!(mode, BootstrapMode::Any | BootstrapMode::Join);
+            let work = async {
+                if is_following {
+                    tokio::join!(
+                        bootstrap::seek_cluster(node, mode, backup, started),
+                        seeds::run(fleet, may_stand_by.then(|| Instant::now() + stay)),
+                        facts::run(fleet)
+                    );
+                } else {
+                    lookup::run(fleet).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                _ = following.changed() => {}
+                () = Box::pin(work) => return,
+            }
+            if is_following {
+                stay = REJOIN_STAY;
+                fleet.membership.set_formation(FormationId::NONE).await;
+            }
+        }
+    };
+    tokio::join!(search, problems::run(fleet), suspension::run(fleet));
+}
+
+impl Node {
+    /// Returns `true` if DNS lists a container that is still starting, and no store keeps the state.
+    /// The last node of a fleet waits for such a container before it leaves.
+    #[doc(hidden)]
+    pub fn awaits_successor(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async {
+            refresh_names(self.fleet()).await;
+            self.consensus().has_starting_successor()
+        })
     }
 }

@@ -9,12 +9,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
-use super::facts;
 use super::seeds::{Origin, SeedTable};
+use super::{Fleet, facts};
 use crate::base::ordered::OrdMap;
 use crate::base::time::{beat, timeouts};
 use crate::net::gossip::{LookupError, resolve};
-use crate::node::Node;
 
 /// For how long after a node has joined the voters look out for its listing.
 const LISTING_WAIT: Duration = Duration::from_secs(30);
@@ -23,34 +22,34 @@ pub(super) fn is_name(seed: &str) -> bool {
     seed.parse::<SocketAddr>().is_err()
 }
 
-fn name_count(node: &Node) -> usize {
-    node.0.config.node.seeds.iter().filter(|seed| is_name(seed)).count()
+fn name_count(fleet: &Fleet) -> usize {
+    fleet.config.node.seeds.iter().filter(|seed| is_name(seed)).count()
 }
 
 /// Returns `true` if an address that DNS drops counts as a container that has ended. Several names
 /// are cached apart, so their answers prove nothing together.
-pub(super) fn trusts_dns(node: &Node) -> bool {
-    node.0.fleet.hosting().trusts_dns && name_count(node) == 1
+pub(super) fn trusts_dns(fleet: &Fleet) -> bool {
+    fleet.hosting().trusts_dns && name_count(fleet) == 1
 }
 
 /// Returns `true` if the platform's name for the service is among the seeds that the node has chosen.
-pub(super) fn has_platform_name(node: &Node) -> bool {
-    node.0.fleet.hosting().finds_hosts && name_count(node) > 0
+pub(super) fn has_platform_name(fleet: &Fleet) -> bool {
+    fleet.hosting().finds_hosts && name_count(fleet) > 0
 }
 
-pub(super) async fn run(node: &Node) {
-    let consensus = &node.0.consensus;
+pub(super) async fn run(fleet: &Fleet) {
+    let consensus = &fleet.consensus;
     let mut replicas = consensus.replicas();
     let mut joined_at = Instant::now();
     loop {
-        let neighbours = look_up(node).await;
+        let neighbours = look_up(fleet).await;
         // Each neighbour costs two file reads, in each process of the machine.
         let factor = u32::try_from(neighbours / 8 + 1).unwrap_or(1).min(4)
-            * node.0.transport.load().slowdown();
-        let interval = node.0.config.membership.resolve_interval;
+            * fleet.transport.load().slowdown();
+        let interval = fleet.config.membership.resolve_interval;
         if consensus.formation_of_copy().is_none() {
             beat::next(timeouts::REVIEW_INTERVAL * factor).await;
-        } else if name_count(node) > 0 {
+        } else if name_count(fleet) > 0 {
             let due = Instant::now() + interval;
             loop {
                 beat::next(timeouts::IDLE_INTERVAL).await;
@@ -58,11 +57,11 @@ pub(super) async fn run(node: &Node) {
                     replicas.mark_unchanged();
                     joined_at = Instant::now();
                 }
-                let awaits_listing = joined_at.elapsed() < LISTING_WAIT && misses_listing(node);
+                let awaits_listing = joined_at.elapsed() < LISTING_WAIT && misses_listing(fleet);
                 if Instant::now() >= due
                     || awaits_listing
                     || !consensus.has_leader()
-                    || node.is_leaving()
+                    || fleet.life.is_leaving()
                 {
                     break;
                 }
@@ -74,34 +73,33 @@ pub(super) async fn run(node: &Node) {
 }
 
 /// Returns `true` if this node votes, and DNS lists it but not every replica.
-fn misses_listing(node: &Node) -> bool {
-    let watched = node.0.fleet.listing.lock().watched(node.address().ip());
-    let replicas = node.0.consensus.replicas();
-    node.0.consensus.votes()
+fn misses_listing(fleet: &Fleet) -> bool {
+    let watched = fleet.listing.lock().watched(fleet.address().ip());
+    let replicas = fleet.consensus.replicas();
+    fleet.consensus.votes()
         && !watched.is_empty()
         && replicas.borrow().values().any(|it| !watched.contains(&it.placement.address.ip()))
 }
 
 /// Looks the names up again, unless that takes long. A container may have appeared just now.
-pub(in crate::node) async fn refresh(node: &Node) {
-    if name_count(node) > 0 && node.0.consensus.formation_of_copy().is_some() {
-        let _is_late = timeout(timeouts::RETRY_INTERVAL, look_up(node)).await.is_err();
+pub(in crate::node) async fn refresh(fleet: &Fleet) {
+    if name_count(fleet) > 0 && fleet.consensus.formation_of_copy().is_some() {
+        let _is_late = timeout(timeouts::RETRY_INTERVAL, look_up(fleet)).await.is_err();
     }
 }
 
 /// Updates the table of seeds and the listing. Returns the number of addresses that are no seeds.
-async fn look_up(node: &Node) -> usize {
-    let config = &node.0.config.node;
-    let Node(inner) = node;
-    let local = node.address();
+async fn look_up(fleet: &Fleet) -> usize {
+    let config = &fleet.config.node;
+    let local = fleet.address();
     let began = Instant::now();
     let lookups = config.seeds.iter().map(|seed| resolve(seed, config.resolver.as_ref()));
     let lookups = join_all(lookups).await;
-    let mut resolved = neighbours(node);
+    let mut resolved = neighbours(fleet);
     let count = resolved.len();
     let mut answers = Vec::new();
     {
-        let mut table = inner.fleet.contacts.lock();
+        let mut table = fleet.contacts.lock();
         let before = std::mem::take(&mut table.unresolved);
         (table.is_seed, table.awaited) = (false, None);
         for (seed, addresses) in config.seeds.iter().zip(lookups) {
@@ -119,7 +117,7 @@ async fn look_up(node: &Node) -> usize {
                 Err(why) => {
                     let since = before.get(seed).map_or_else(Instant::now, |(_, since)| *since);
                     let is_absent = matches!(why, LookupError::Absent(_));
-                    if is_absent && is_awaited(node, &table, seed) {
+                    if is_absent && is_awaited(fleet, &table, seed) {
                         table.is_seed = true;
                         table.awaited = Some((seed.clone(), why));
                     } else {
@@ -131,22 +129,21 @@ async fn look_up(node: &Node) -> usize {
         table.resolved = Some(resolved);
     }
     if let [answer] = &answers[..] {
-        inner.fleet.listing.lock().record(began, local.ip(), answer.as_deref());
+        fleet.listing.lock().record(began, local.ip(), answer.as_deref());
     }
     if !answers.is_empty() {
-        facts::forward_turnover(node, &inner.membership.view());
+        facts::forward_turnover(fleet, &fleet.membership.view());
     }
     count
 }
 
 /// Returns `true` if the missing name `seed` may exist only once this node is healthy. A store shows
 /// whether a fleet exists. Without one, a platform's name gets a while to appear.
-fn is_awaited(node: &Node, table: &SeedTable, seed: &str) -> bool {
-    let fleet = &node.0.fleet;
+fn is_awaited(fleet: &Fleet, table: &SeedTable, seed: &str) -> bool {
     let Some(machine) = &fleet.machine else { return false };
     let finds_hosts = machine.hosting().finds_hosts;
     if machine.store().0.is_some() {
-        return finds_hosts || node.0.config.node.seeds.len() == 1;
+        return finds_hosts || fleet.config.node.seeds.len() == 1;
     }
     finds_hosts
         && !table.listed.contains_key(seed)
@@ -154,9 +151,9 @@ fn is_awaited(node: &Node, table: &SeedTable, seed: &str) -> bool {
 }
 
 /// Returns the machine's other processes, and the nodes that a copy, the log or the store names.
-fn neighbours(node: &Node) -> OrdMap<SocketAddr, Origin> {
-    let consensus = &node.0.consensus;
-    let mut all = Vec::from_iter(node.0.fleet.machine.iter().flat_map(|it| it.neighbours()));
+fn neighbours(fleet: &Fleet) -> OrdMap<SocketAddr, Origin> {
+    let consensus = &fleet.consensus;
+    let mut all = Vec::from_iter(fleet.machine.iter().flat_map(|it| it.neighbours()));
     if !consensus.has_leader() {
         all.extend(consensus.holders());
         all.extend(consensus.stored_addresses());

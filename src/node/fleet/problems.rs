@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::bootstrap::has_seed;
-use super::capacity;
 use super::seeds::{Contact, DialOutcome, Origin, SeedTable};
+use super::{Fleet, capacity};
 use crate::base::ids::NodeId;
 use crate::base::ordered::OrdMap;
 use crate::base::time::{beat, timeouts};
@@ -39,28 +39,13 @@ pub(super) struct Problems {
 }
 
 impl Node {
-    pub(in crate::node) fn problems(&self) -> Vec<String> {
-        let Problems { active, last_incident, .. } = &self.0.fleet.problems;
-        let mut all: Vec<_> = active.lock().values().map(|(text, _)| text.clone()).collect();
-        all.extend(
-            last_incident
-                .lock()
-                .clone()
-                .filter(|(_, at)| at.elapsed() < INCIDENT_RETENTION)
-                .map(|(text, _)| text),
-        );
-        all.extend(self.0.consensus.store_warning());
-        all.extend(self.unsaved());
-        all
-    }
-
     /// Returns why this node cannot keep a copy of the state on its machine.
     ///
     /// After [`Node::leave`], it returns a reason only if no other node has taken the state over.
     /// The program should then exit with an error.
     #[must_use]
     pub fn unsaved(&self) -> Option<String> {
-        self.0.fleet.problems.save_error.lock().clone()
+        self.fleet().unsaved()
     }
 
     /// Resolves unless the seeds refuse this node, and otherwise once one of them accepts it.
@@ -72,10 +57,37 @@ impl Node {
     /// This method is cancel safe.
     #[doc(hidden)]
     pub async fn not_refused(&self) {
+        self.fleet().not_refused().await;
+    }
+}
+
+impl Fleet {
+    pub(in crate::node) fn problems(&self) -> Vec<String> {
+        let Problems { active, last_incident, .. } = &self.problems;
+        let mut all: Vec<_> = active.lock().values().map(|(text, _)| text.clone()).collect();
+        all.extend(
+            last_incident
+                .lock()
+                .clone()
+                .filter(|(_, at)| at.elapsed() < INCIDENT_RETENTION)
+                .map(|(text, _)| text),
+        );
+        all.extend(self.consensus.store_warning());
+        all.extend(self.unsaved());
+        all
+    }
+
+    /// See [`Node::unsaved`].
+    pub(in crate::node) fn unsaved(&self) -> Option<String> {
+        self.problems.save_error.lock().clone()
+    }
+
+    /// See [`Node::not_refused`].
+    pub(in crate::node) async fn not_refused(&self) {
         let started = Instant::now();
         let mut has_warned = false;
-        while !self.0.config.node.seeds.is_empty() && self.life().is_before_ready() {
-            match admission(&self.0.fleet.contacts.lock()) {
+        while !self.config.node.seeds.is_empty() && self.life.is_before_ready() {
+            match admission(&self.contacts.lock()) {
                 Admission::Granted => return,
                 Admission::Open if started.elapsed() >= REFUSAL_WAIT => return,
                 Admission::Refused(reason) if !std::mem::replace(&mut has_warned, true) => {
@@ -91,13 +103,13 @@ impl Node {
         }
     }
 
-    pub(crate) fn set_unsaved(&self, reason: Option<String>) {
-        *self.0.fleet.problems.save_error.lock() = reason;
+    pub(in crate::node) fn set_unsaved(&self, reason: Option<String>) {
+        *self.problems.save_error.lock() = reason;
     }
 
     /// Lists a one-off incident among the problems for [`INCIDENT_RETENTION`].
-    pub(crate) fn report_incident(&self, text: String) {
-        *self.0.fleet.problems.last_incident.lock() = Some((text, Instant::now()));
+    pub(in crate::node) fn report_incident(&self, text: String) {
+        *self.problems.last_incident.lock() = Some((text, Instant::now()));
     }
 }
 
@@ -168,26 +180,26 @@ fn contact_problem(
     }
 }
 
-fn seed_problems(node: &Node) -> Vec<(String, String)> {
-    let table = node.0.fleet.contacts.lock();
-    let is_member = node.0.consensus.formation().is_some();
+fn seed_problems(fleet: &Fleet) -> Vec<(String, String)> {
+    let table = fleet.contacts.lock();
+    let is_member = fleet.consensus.formation().is_some();
     let contacts = table.contacts.iter().filter_map(|(address, contact)| {
         Some((
             format!("address {address}"),
-            contact_problem(*address, contact, node.address(), is_member)?,
+            contact_problem(*address, contact, fleet.address(), is_member)?,
         ))
     });
     let names = table.unresolved.iter().filter(|(_, (_, since))| since.elapsed() >= GRACE_PERIOD);
     let names = names.map(|(seed, (why, _))| {
         (format!("name {seed}"), format!("seed {seed} cannot be resolved: {why}"))
     });
-    let is_overdue = node.0.fleet.started.elapsed() >= timeouts::WARNING_INTERVAL;
+    let is_overdue = fleet.started.elapsed() >= timeouts::WARNING_INTERVAL;
     let awaited = table.awaited.iter().filter(|_| is_overdue).map(|(seed, why)| {
         (format!("name {seed}"), format!("seed {seed} cannot be resolved: {why}"))
     });
     let mut all: Vec<_> = contacts.chain(names).chain(awaited).collect();
-    if !is_member && !all.is_empty() && node.0.config.cluster.is_fleet() && !has_seed(&table) {
-        let local = node.address().ip();
+    if !is_member && !all.is_empty() && fleet.config.cluster.is_fleet() && !has_seed(&table) {
+        let local = fleet.address().ip();
         let text = format!(
             "this node founds no cluster, because no seed answers and none is its own address {local}"
         );
@@ -197,13 +209,13 @@ fn seed_problems(node: &Node) -> Vec<(String, String)> {
 }
 
 /// Reports members whose link stays down. `down_since` tracks them between calls.
-fn link_problems(node: &Node, down_since: &mut OrdMap<NodeId, Instant>) -> Vec<(String, String)> {
-    let sessions = node.0.consensus.linked_replicas();
-    let up = node.0.transport.round_trips();
+fn link_problems(fleet: &Fleet, down_since: &mut OrdMap<NodeId, Instant>) -> Vec<(String, String)> {
+    let sessions = fleet.consensus.linked_replicas();
+    let up = fleet.transport.round_trips();
     // Without a leader, dead nodes keep their sessions and would be reported.
-    let has_leader = node.0.consensus.has_leader();
+    let has_leader = fleet.consensus.has_leader();
     let is_down =
-        |id: NodeId| has_leader && id != node.0.id && up.iter().all(|(other, ..)| *other != id);
+        |id: NodeId| has_leader && id != fleet.id && up.iter().all(|(other, ..)| *other != id);
     let peers: Vec<_> = sessions.values().filter(|peer| is_down(peer.node)).collect();
     down_since.retain(|id, _| peers.iter().any(|peer| peer.node == *id));
     let persistent = peers.into_iter().filter(|it| {
@@ -221,8 +233,8 @@ fn link_problems(node: &Node, down_since: &mut OrdMap<NodeId, Instant>) -> Vec<(
 }
 
 /// Reports lasting CPU starvation. `late_polls` counts up while starved, and down otherwise.
-fn load_problem(node: &Node, late_polls: &mut u32) -> Option<(String, String)> {
-    let is_late = node.0.transport.load().slowdown() > 1;
+fn load_problem(fleet: &Fleet, late_polls: &mut u32) -> Option<(String, String)> {
+    let is_late = fleet.transport.load().slowdown() > 1;
     *late_polls =
         if is_late { (*late_polls + 1).min(LATE_POLLS * 2) } else { late_polls.saturating_sub(1) };
     let text = "this node lacks processor time: its timers run late, so it answers slowly and notices deaths later. Raise its CPU quota, or take work off its machine";
@@ -230,50 +242,47 @@ fn load_problem(node: &Node, late_polls: &mut u32) -> Option<(String, String)> {
 }
 
 /// Reports voters without a data folder, if this node has one.
-fn disk_problem(node: &Node) -> Option<(String, String)> {
+fn disk_problem(fleet: &Fleet) -> Option<(String, String)> {
     let text = "some voters have no data folder, so acknowledged writes may not be on disk. Give each node a data folder or vote=false";
-    let is_mixed = node.0.consensus.is_durable() && node.0.consensus.has_in_memory_voter();
+    let is_mixed = fleet.consensus.is_durable() && fleet.consensus.has_in_memory_voter();
     is_mixed.then(|| ("data folders".to_owned(), text.to_owned()))
 }
 
 /// Reports a lasting majority in one place. The leader usually spreads the votes within seconds.
-fn spread_problem(node: &Node, since: &mut Option<Instant>) -> Option<(String, String)> {
-    let text = node.0.consensus.vote_concentration();
+fn spread_problem(fleet: &Fleet, since: &mut Option<Instant>) -> Option<(String, String)> {
+    let text = fleet.consensus.vote_concentration();
     *since = text.as_ref().map(|_| since.unwrap_or_else(Instant::now));
     let persists = since.is_some_and(|since| since.elapsed() >= GRACE_PERIOD * 2);
     text.filter(|_| persists).map(|text| ("the spread of votes".to_owned(), text))
 }
 
 /// Checks for problems and logs new ones, until the node leaves.
-pub(super) async fn run(node: &Node) {
+pub(super) async fn run(fleet: &Fleet) {
     let mut ticks = beat::every(timeouts::REVIEW_INTERVAL);
     let mut down_since = OrdMap::new();
     let mut last_wait = None;
     let mut late_polls = 0;
     let mut concentrated_since = None;
-    while node.life().is_running() {
+    while fleet.life.is_running() {
         ticks.tick().await;
-        let splits = node.0.consensus.lasting_splits().into_iter();
+        let splits = fleet.consensus.lasting_splits().into_iter();
         let splits = splits.map(|(other, text)| (format!("{SPLIT_PREFIX} from {other}"), text));
-        let wait = node
-            .0
-            .consensus
-            .wait_reason()
-            .or_else(|| node.0.fleet.problems.bootstrap.lock().clone());
+        let wait =
+            fleet.consensus.wait_reason().or_else(|| fleet.problems.bootstrap.lock().clone());
         // Most waits at startup are brief, so report only those that span two polls.
         let has_lasted = std::mem::replace(&mut last_wait, wait.clone()).is_some();
         let wait = wait.filter(|_| has_lasted).map(|text| (format!("a wait: {text}"), text));
         let detected = splits
             .chain(wait)
-            .chain(load_problem(node, &mut late_polls))
-            .chain(disk_problem(node))
-            .chain(node.0.consensus.store_problem().map(|text| ("the store".to_owned(), text)))
-            .chain(spread_problem(node, &mut concentrated_since))
-            .chain(capacity::review(node).map(|text| ("a hand-over".to_owned(), text)))
-            .chain(link_problems(node, &mut down_since))
-            .chain(seed_problems(node));
-        let is_starting = node.life().is_before_ready();
-        let mut active = node.0.fleet.problems.active.lock();
+            .chain(load_problem(fleet, &mut late_polls))
+            .chain(disk_problem(fleet))
+            .chain(fleet.consensus.store_problem().map(|text| ("the store".to_owned(), text)))
+            .chain(spread_problem(fleet, &mut concentrated_since))
+            .chain(capacity::review(fleet).map(|text| ("a hand-over".to_owned(), text)))
+            .chain(link_problems(fleet, &mut down_since))
+            .chain(seed_problems(fleet));
+        let is_starting = fleet.life.is_before_ready();
+        let mut active = fleet.problems.active.lock();
         let before = std::mem::take(&mut *active);
         for (subject, text) in detected.take(PROBLEMS_MAX) {
             if active.contains_key(&subject) {

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::Fleet;
 use super::seeds::DialOutcome;
 use crate::base::ordered::OrdMap;
 use crate::base::time::{beat, timeouts};
-use crate::node::Node;
 
 /// How long a refusal counts. A kernel sends about one such message a second, and the dials of the
 /// cluster port compete for it.
@@ -48,13 +48,12 @@ impl Probe {
 }
 
 /// Keeps `Contact::refuses` up to date, until it is dropped.
-pub(super) async fn run(node: &Node) {
-    let fleet = &node.0.fleet;
-    let config = &node.0.config.node;
+pub(super) async fn run(fleet: &Fleet) {
+    let config = &fleet.config.node;
     let mut probes: OrdMap<SocketAddr, Probe> = OrdMap::new();
     loop {
         let mut unanswered = Vec::new();
-        if !node.0.consensus.has_leader() {
+        if !fleet.consensus.has_leader() {
             let table = fleet.contacts.lock();
             let seeds = table.seeds().filter(|(.., outcome)| **outcome == DialOutcome::NoReply);
             unanswered.extend(seeds.map(|(address, ..)| address).take(SOCKETS_MAX));

@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use super::{names, refusals};
+use super::{Fleet, names, refusals};
 use crate::base::ids::NodeId;
 use crate::base::ordered::{OrdMap, OrdSet};
 use crate::base::time::{beat, timeouts};
@@ -19,7 +19,7 @@ use crate::cluster::Directions;
 use crate::data::command::Level;
 use crate::net::gossip::{LookupError, View};
 use crate::net::transport::{DialError, DialErrorKind, Error, LinkInfo, Peer};
-use crate::node::{Node, operator};
+use crate::node::operator;
 
 /// Delay before redialling an address that refused the connection or belongs to this node.
 const REDIAL_DELAY: Duration = Duration::from_secs(5);
@@ -157,26 +157,26 @@ impl Contact {
 
 /// Resolves and dials the seeds. From `stand_by_from` on, their advice may take the node out of
 /// gossip.
-pub(super) async fn run(node: &Node, stand_by_from: Option<Instant>) {
+pub(super) async fn run(fleet: &Fleet, stand_by_from: Option<Instant>) {
     tokio::select! {
-        () = names::run(node) => {}
-        () = refusals::run(node) => {}
-        () = dial_loop(node, stand_by_from) => {}
+        () = names::run(fleet) => {}
+        () = refusals::run(fleet) => {}
+        () = dial_loop(fleet, stand_by_from) => {}
     }
 }
 
-async fn dial_loop(node: &Node, stand_by_from: Option<Instant>) {
-    let consensus = &node.0.consensus;
-    let contacts = &node.0.fleet.contacts;
+async fn dial_loop(fleet: &Fleet, stand_by_from: Option<Instant>) {
+    let consensus = &fleet.consensus;
+    let contacts = &fleet.contacts;
     let mut ticks = beat::every(timeouts::RETRY_INTERVAL);
     let mut dials = FuturesUnordered::new();
     let mut in_flight = OrdSet::new();
-    while node.life().is_running() {
+    while fleet.life.is_running() {
         tokio::select! {
             _ = ticks.tick() => {
-                for address in due_addresses(node, &node.0.membership.view()) {
+                for address in due_addresses(fleet, &fleet.membership.view()) {
                     if in_flight.insert(address) {
-                        dials.push(async move { (address, dial(node, address).await) });
+                        dials.push(async move { (address, dial(fleet, address).await) });
                     }
                 }
             }
@@ -187,7 +187,7 @@ async fn dial_loop(node: &Node, stand_by_from: Option<Instant>) {
                     continue;
                 }
                 if matches!(outcome, DialOutcome::Node(_)) {
-                    node.0.membership.contact(address);
+                    fleet.membership.contact(address);
                 }
                 let is_foreign = |it: &Directions| {
                     let theirs = it.cluster.as_ref().map(|(history, _)| history.formation);
@@ -210,11 +210,11 @@ async fn dial_loop(node: &Node, stand_by_from: Option<Instant>) {
 ///
 /// A fleet also dials a preview that has got the address of one of its former containers. So until
 /// the store has named its owner, only a node of this one's own service leads the way.
-pub(super) fn may_follow(node: &Node, address: SocketAddr) -> bool {
-    match node.0.consensus.is_stranger() {
-        Some(true) => address == node.address(),
-        None if names::has_platform_name(node) => {
-            let table = node.0.fleet.contacts.lock();
+pub(super) fn may_follow(fleet: &Fleet, address: SocketAddr) -> bool {
+    match fleet.consensus.is_stranger() {
+        Some(true) => address == fleet.address(),
+        None if names::has_platform_name(fleet) => {
+            let table = fleet.contacts.lock();
             table.resolved.as_ref().is_some_and(|it| it.contains_key(&address))
                 || table.seeds().any(|(.., outcome)| outcome.has_answered())
         }
@@ -223,16 +223,16 @@ pub(super) fn may_follow(node: &Node, address: SocketAddr) -> bool {
 }
 
 /// Dials `address`, and asks the node there for directions unless it is of an earlier release.
-pub(super) async fn dial(node: &Node, address: SocketAddr) -> (DialOutcome, Option<Directions>) {
-    if !may_follow(node, address) {
+pub(super) async fn dial(fleet: &Fleet, address: SocketAddr) -> (DialOutcome, Option<Directions>) {
+    if !may_follow(fleet, address) {
         return (DialOutcome::NoReply, None);
     }
-    let reached = node.0.transport.reach(address).await;
+    let reached = fleet.transport.reach(address).await;
     let link = reached.as_ref().ok().and_then(Option::as_ref);
     let Some(link) = link.filter(|it| it.capabilities.supported >= Level::V0_4.number()) else {
         return (classify(reached), None);
     };
-    let directions = node.0.consensus.look_up(&Peer { id: Some(link.remote.id), address }).await;
+    let directions = fleet.consensus.look_up(&Peer { id: Some(link.remote.id), address }).await;
     let outcome = match &directions {
         None => DialOutcome::Busy,
         Some(it) if it.is_following => DialOutcome::Node(link.remote.id),
@@ -258,10 +258,11 @@ fn classify(reached: Result<Option<LinkInfo>, DialError>) -> DialOutcome {
 }
 
 /// Updates the contacts, and returns the addresses that are due for a dial.
-fn due_addresses(node: &Node, view: &View) -> Vec<SocketAddr> {
+fn due_addresses(fleet: &Fleet, view: &View) -> Vec<SocketAddr> {
     let is_alive = |id: &NodeId| view.get(id).is_some_and(|member| member.alive);
-    let consensus = &node.0.consensus;
-    let mut callers = node.gossip_callers();
+    let consensus = &fleet.consensus;
+    // The nodes that have sent gossip in the last few seconds, even while gossip is inactive here.
+    let mut callers = fleet.transport.callers_among(&fleet.membership.recent_senders());
     let mut light = OrdSet::new();
     if consensus.has_leader() {
         let replicas = consensus.replicas().borrow().clone();
@@ -275,7 +276,7 @@ fn due_addresses(node: &Node, view: &View) -> Vec<SocketAddr> {
         );
     }
     callers.retain(|(remote, _)| !is_alive(&remote.id) && remote.name != operator::OPERATOR_NAME);
-    let mut table = node.0.fleet.contacts.lock();
+    let mut table = fleet.contacts.lock();
     let SeedTable { contacts, resolved, referrals, .. } = &mut *table;
     let callers = callers.into_iter().map(|(it, from)| (it.address, Origin::Caller(it.name, from)));
     let mut wanted: OrdMap<_, _> = callers.collect();

@@ -5,9 +5,8 @@
 
 use std::time::Duration;
 
-use super::names;
+use super::{Fleet, names};
 use crate::base::time::{Reading, beat, timeouts};
-use crate::node::Node;
 
 /// The least time in which the others can lose their leader, and see this node's address dropped.
 const GAP_MIN: Duration = timeouts::MEETING_TIME.saturating_add(timeouts::REVIEW_INTERVAL);
@@ -41,11 +40,11 @@ impl Suspension {
 }
 
 /// Watches the clocks until the node leaves, if DNS may end its wait for other nodes.
-pub(super) async fn run(node: &Node) {
-    let consensus = &node.0.consensus;
-    while names::trusts_dns(node) && node.life().is_running() {
+pub(super) async fn run(fleet: &Fleet) {
+    let consensus = &fleet.consensus;
+    while names::trusts_dns(fleet) && fleet.life.is_running() {
         let has_leader = consensus.has_leader();
-        let gap = node.0.fleet.suspension.lock().record(consensus.read_clock(), has_leader);
+        let gap = fleet.suspension.lock().record(consensus.read_clock(), has_leader);
         if let Some(gap) = gap {
             tracing::warn!(
                 ?gap,

@@ -37,7 +37,7 @@ pub(in crate::node) async fn serve(node: Node) {
             });
         }
     };
-    node.run_until_end(accept).await;
+    node.life().run_until_end(accept).await;
 }
 
 async fn send_pages(node: &Node, mut stream: ByteStream) -> io::Result<()> {

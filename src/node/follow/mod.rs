@@ -39,40 +39,38 @@ const READ_AHEAD_PAGES: usize = 8192;
 /// Whole snapshots and whole writes. Each comes with its share of [`READ_AHEAD_BYTES`].
 pub(crate) type PageReceiver = mpsc::Receiver<(Page, OwnedSemaphorePermit)>;
 
-impl Node {
-    /// Starts to follow `key`, and waits until its snapshot begins to arrive.
-    ///
-    /// Returns the kind of that snapshot, and a channel that closes when the node leaves or fails.
-    pub(crate) async fn follow_key(
-        &self,
-        key: FollowedKey,
-    ) -> Result<(PageKind, PageReceiver), Error> {
-        let (output, pages) = mpsc::channel(READ_AHEAD_PAGES);
-        let (started, start) = oneshot::channel();
-        let mut task = FollowTask {
-            node: self.clone(),
-            key,
-            output: output.clone(),
-            free_bytes: Arc::new(Semaphore::new(READ_AHEAD_BYTES as usize)),
-            started: Some(started),
-            partial: Vec::new(),
-            last_polled: None,
-            failing_since: None,
-        };
-        let node = self.clone();
-        self.spawn("follower", async move {
-            tokio::select! {
-                biased;
-                () = node.ends() => {}
-                () = output.closed() => {}
-                () = Box::pin(task.run()) => {}
-            }
-        });
-        match timeout(self.config().consensus.request_timeout, start).await {
-            Ok(Ok(kind)) => Ok((kind, pages)),
-            Ok(Err(_ended)) => Err(Error::Stopped),
-            Err(_elapsed) => Err(self.read_error(cluster::Error::TryAgain)),
+/// Starts to follow `key`, and waits until its snapshot begins to arrive.
+///
+/// Returns the kind of that snapshot, and a channel that closes when the node leaves or fails.
+pub(crate) async fn follow_key(
+    node: &Node,
+    key: FollowedKey,
+) -> Result<(PageKind, PageReceiver), Error> {
+    let (output, pages) = mpsc::channel(READ_AHEAD_PAGES);
+    let (started, start) = oneshot::channel();
+    let mut task = FollowTask {
+        node: node.clone(),
+        key,
+        output: output.clone(),
+        free_bytes: Arc::new(Semaphore::new(READ_AHEAD_BYTES as usize)),
+        started: Some(started),
+        partial: Vec::new(),
+        last_polled: None,
+        failing_since: None,
+    };
+    let life = node.life().clone();
+    node.spawn("follower", async move {
+        tokio::select! {
+            biased;
+            () = life.ends() => {}
+            () = output.closed() => {}
+            () = Box::pin(task.run()) => {}
         }
+    });
+    match timeout(node.config().consensus.request_timeout, start).await {
+        Ok(Ok(kind)) => Ok((kind, pages)),
+        Ok(Err(_ended)) => Err(Error::Stopped),
+        Err(_elapsed) => Err(node.quorum().read_error(cluster::Error::TryAgain)),
     }
 }
 

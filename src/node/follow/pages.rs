@@ -54,9 +54,9 @@ impl Pages {
         key: FollowedKey,
     ) -> Result<Self, Error> {
         let deadline = node.consensus().deadline();
-        node.confirm(deadline).await?;
+        node.quorum().confirm(deadline).await?;
         if key.0 == 0 && key.1 == ROOMS_KEY {
-            node.await_counts(deadline).await?;
+            node.counts().await_counts(deadline).await?;
         }
         let (contents, queue) = node.consensus().follow_key(key);
         Ok(Self { contents: Some(contents), queue, taken: VecDeque::new(), position: 0 })

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use tokio::sync::watch;
 
-use super::StartStage;
 pub use crate::cluster::{ServerState, Stance};
 use crate::disk::object_store::Error;
 use crate::node::Node;
@@ -13,24 +12,19 @@ impl Node {
     #[doc(hidden)]
     #[must_use]
     pub fn accept_hand_overs(&self) -> watch::Receiver<Stance> {
-        self.0.consensus.accept_hand_overs()
+        self.consensus().accept_hand_overs()
     }
 
     /// Reports that the program has saved its rooms and closed its sockets.
     #[doc(hidden)]
     pub fn hand_over_ready(&self) {
-        self.0.consensus.end_preparation();
+        self.consensus().end_preparation();
     }
 
     /// Reports the state of the program's server. Call this at each change, and every 2 s.
     #[doc(hidden)]
     pub fn report_server(&self, state: ServerState) {
-        self.0.consensus.record_server(state);
-        self.advance_start(match state {
-            ServerState::Starting => StartStage::Held,
-            ServerState::Waiting => StartStage::Calling,
-            ServerState::Listening | ServerState::Playing => StartStage::Done,
-        });
+        self.0.service.report(state);
     }
 
     /// Returns what [`Node::write_cache`] has last stored, in this or an earlier process.
@@ -39,7 +33,7 @@ impl Node {
     /// Fails if the store does.
     #[doc(hidden)]
     pub async fn read_cache(&self) -> Result<Option<Bytes>, Error> {
-        Box::pin(self.0.consensus.read_cache()).await
+        Box::pin(self.consensus().read_cache()).await
     }
 
     /// Keeps data for the game's next start in the fleet's store, if it has one.
@@ -48,12 +42,12 @@ impl Node {
     /// Fails if the store does, or if `contents` exceed the size of an object.
     #[doc(hidden)]
     pub async fn write_cache(&self, contents: &[u8]) -> Result<(), Error> {
-        Box::pin(self.0.consensus.write_cache(contents)).await
+        Box::pin(self.consensus().write_cache(contents)).await
     }
 
     /// Reports that a new player has arrived, which shows that the platform sends its traffic here.
     #[doc(hidden)]
     pub fn note_visitor(&self) {
-        self.0.consensus.record_visitor();
+        self.consensus().record_visitor();
     }
 }

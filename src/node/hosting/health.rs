@@ -74,7 +74,7 @@ impl Node {
     /// less than 5 s, as in an election, does not fail the check.
     #[must_use]
     pub fn health(&self) -> Health {
-        if self.is_aside() && !self.is_leaving() {
+        if self.service().is_aside() && !self.life().is_leaving() {
             return Health("not ready: another instance has taken over");
         }
         let state = self.node_status().state;

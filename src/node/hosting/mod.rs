@@ -20,6 +20,6 @@ pub use self::deploys::{DeploySetup, grace_period};
 pub use self::hand_over::{ServerState, Stance};
 pub use self::health::Health;
 pub(super) use self::health::Readiness;
-pub(super) use self::service::Service;
+pub(crate) use self::service::Service;
 pub use self::start::hold_start;
 pub(super) use self::start::{Stage as StartStage, Start};

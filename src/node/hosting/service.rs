@@ -5,6 +5,7 @@
 //! rooms go first. A room that saw all its seats end might finish.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -12,15 +13,26 @@ use parking_lot::Once;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::{ServerState, Stance};
+use super::{ServerState, Stance, StartStage};
+use crate::base::task;
+use crate::cluster::Consensus;
+use crate::node::handles::Handles;
+use crate::node::hosting::Start;
+use crate::node::life_watch::LifeWatch;
+use crate::node::stall::Stalls;
 use crate::node::{LeaveDelay, Node};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 const PROLONG_INTERVAL: Duration = Duration::from_millis(250);
 
-#[derive(Debug, Default)]
-pub(in crate::node) struct Service {
-    start: Once,
+async fn reach(flag: &watch::Sender<bool>, value: bool) {
+    // Cannot fail: the sender is borrowed.
+    let _is_reached = flag.subscribe().wait_for(|it| *it == value).await.is_ok();
+}
+
+/// The state of a Rust game's server, as the node reports it to the store's lease.
+pub(crate) struct Service {
+    task_start: Once,
     has_rooms: AtomicBool,
     /// Whether the game's server is known not to listen yet.
     is_starting: AtomicBool,
@@ -31,44 +43,77 @@ pub(in crate::node) struct Service {
     rooms: watch::Sender<bool>,
     /// The same for the seats.
     seats: watch::Sender<bool>,
+    consensus: Consensus,
+    life: LifeWatch,
+    tasks: task::Owner,
+    start: Arc<Start>,
+    stalls: Arc<Stalls>,
 }
 
-async fn reach(flag: &watch::Sender<bool>, value: bool) {
-    // Cannot fail: the sender is borrowed.
-    let _is_reached = flag.subscribe().wait_for(|it| *it == value).await.is_ok();
-}
+impl Service {
+    pub(in crate::node) fn new(
+        handles: &Handles,
+        start: &Arc<Start>,
+        stalls: &Arc<Stalls>,
+    ) -> Self {
+        Self {
+            task_start: Once::new(),
+            has_rooms: AtomicBool::new(false),
+            is_starting: AtomicBool::new(false),
+            is_aside: watch::Sender::default(),
+            is_overdue: watch::Sender::default(),
+            rooms: watch::Sender::default(),
+            seats: watch::Sender::default(),
+            consensus: handles.consensus.clone(),
+            life: handles.life.clone(),
+            tasks: handles.transport.task_owner().clone(),
+            start: Arc::clone(start),
+            stalls: Arc::clone(stalls),
+        }
+    }
 
-impl Node {
     /// Notes that the game's players have seats, so that the node can count them.
-    pub(crate) fn note_rooms(&self) {
-        self.0.service.has_rooms.store(true, Ordering::Relaxed);
+    pub(crate) fn note_rooms(self: &Arc<Self>) {
+        self.has_rooms.store(true, Ordering::Relaxed);
         self.start_service();
     }
 
-    pub(crate) fn note_listening(&self, is_listening: bool) {
-        self.0.service.is_starting.store(!is_listening, Ordering::Relaxed);
+    pub(crate) fn note_listening(self: &Arc<Self>, is_listening: bool) {
+        self.is_starting.store(!is_listening, Ordering::Relaxed);
         self.start_service();
     }
 
     pub(crate) fn is_server_starting(&self) -> bool {
-        self.0.service.is_starting.load(Ordering::Relaxed)
+        self.is_starting.load(Ordering::Relaxed)
     }
 
-    fn start_service(&self) {
-        self.report_server(self.server_state());
-        self.0.service.start.call_once(|| {
-            let node = self.clone();
-            self.spawn_until_end("service of players", async move {
-                tokio::join!(node.keep_reporting(), node.follow_hand_overs());
+    fn start_service(self: &Arc<Self>) {
+        self.report(self.server_state());
+        self.task_start.call_once(|| {
+            let service = Arc::clone(self);
+            self.tasks.task("service of players").spawn(async move {
+                let work = async {
+                    tokio::join!(service.keep_reporting(), service.follow_hand_overs());
+                };
+                service.life.run_until_end(work).await;
             });
         });
     }
 
+    /// See [`Node::report_server`].
+    pub(super) fn report(&self, state: ServerState) {
+        self.consensus.record_server(state);
+        self.start.advance(match state {
+            ServerState::Starting => StartStage::Held,
+            ServerState::Waiting => StartStage::Calling,
+            ServerState::Listening | ServerState::Playing => StartStage::Done,
+        });
+    }
+
     fn server_state(&self) -> ServerState {
-        let service = &self.0.service;
-        if self.is_server_starting() || self.stalled_ms().is_some() {
+        if self.is_server_starting() || self.stalls.stalled_ms().is_some() {
             ServerState::Waiting
-        } else if service.has_rooms.load(Ordering::Relaxed) && service.seats.is_closed() {
+        } else if self.has_rooms.load(Ordering::Relaxed) && self.seats.is_closed() {
             ServerState::Listening
         } else {
             // Without rooms, the game may have players that the node cannot see.
@@ -79,13 +124,12 @@ impl Node {
     async fn keep_reporting(&self) {
         loop {
             sleep(REPORT_INTERVAL).await;
-            self.report_server(self.server_state());
+            self.report(self.server_state());
         }
     }
 
     async fn follow_hand_overs(&self) {
-        let service = &self.0.service;
-        let mut stances = self.accept_hand_overs();
+        let mut stances = self.consensus.accept_hand_overs();
         loop {
             let stance = *stances.borrow_and_update();
             let follow = async {
@@ -95,9 +139,9 @@ impl Node {
                         () = self.step_aside() => {}
                         () = self.prolong_hand_over(stance) => self.end_seats(),
                     }
-                    self.hand_over_ready();
-                } else if self.is_aside() && !self.is_leaving() {
-                    for flag in [&service.seats, &service.rooms, &service.is_aside] {
+                    self.consensus.end_preparation();
+                } else if self.is_aside() && !self.life.is_leaving() {
+                    for flag in [&self.seats, &self.rooms, &self.is_aside] {
                         flag.send_replace(false);
                     }
                 }
@@ -117,30 +161,63 @@ impl Node {
             return;
         }
         loop {
-            self.0.consensus.prolong_preparation();
+            self.consensus.prolong_preparation();
             sleep(PROLONG_INTERVAL).await;
         }
     }
 
     async fn step_aside(&self) {
-        let service = &self.0.service;
-        service.is_aside.send_replace(true);
-        service.rooms.send_replace(true);
-        service.rooms.closed().await;
+        self.is_aside.send_replace(true);
+        self.rooms.send_replace(true);
+        self.rooms.closed().await;
         self.end_seats();
-        service.seats.closed().await;
+        self.seats.closed().await;
     }
 
     pub(in crate::node) fn end_seats(&self) {
-        self.0.service.seats.send_replace(true);
+        self.seats.send_replace(true);
     }
 
+    /// Steps aside because a leave has run out of time.
+    pub(super) async fn hurry(&self) {
+        self.is_overdue.send_replace(true);
+        self.step_aside().await;
+    }
+
+    pub(crate) async fn leave_is_overdue(&self) {
+        reach(&self.is_overdue, true).await;
+    }
+
+    pub(crate) fn is_aside(&self) -> bool {
+        *self.is_aside.borrow()
+    }
+
+    pub(crate) async fn steps_aside(&self) {
+        reach(&self.is_aside, true).await;
+    }
+
+    /// Waits while the game is aside.
+    pub(crate) async fn serves(&self) {
+        reach(&self.is_aside, false).await;
+    }
+
+    /// Returns a delay that begins when a host is to release its rooms.
+    pub(crate) fn host_pass(&self) -> LeaveDelay {
+        LeaveDelay(self.rooms.subscribe())
+    }
+
+    /// Returns a delay that begins when a seat is to end at once. It counts as a player.
+    pub(crate) fn seat_pass(&self) -> LeaveDelay {
+        LeaveDelay(self.seats.subscribe())
+    }
+}
+
+impl Node {
     /// Leaves, but steps aside if the rooms have not all moved within `time`.
     pub(crate) async fn leave_within(&self, time: Duration) {
         let hurry = async {
             sleep(time).await;
-            self.0.service.is_overdue.send_replace(true);
-            self.step_aside().await;
+            self.0.service.hurry().await;
             pending::<()>().await;
         };
         tokio::select! {
@@ -148,32 +225,5 @@ impl Node {
             () = self.leave() => {}
             () = hurry => {}
         }
-    }
-
-    pub(crate) async fn leave_is_overdue(&self) {
-        reach(&self.0.service.is_overdue, true).await;
-    }
-
-    pub(crate) fn is_aside(&self) -> bool {
-        *self.0.service.is_aside.borrow()
-    }
-
-    pub(crate) async fn steps_aside(&self) {
-        reach(&self.0.service.is_aside, true).await;
-    }
-
-    /// Waits while the game is aside.
-    pub(crate) async fn serves(&self) {
-        reach(&self.0.service.is_aside, false).await;
-    }
-
-    /// Returns a delay that begins when a host is to release its rooms.
-    pub(crate) fn host_pass(&self) -> LeaveDelay {
-        LeaveDelay(self.0.service.rooms.subscribe())
-    }
-
-    /// Returns a delay that begins when a seat is to end at once. It counts as a player.
-    pub(crate) fn seat_pass(&self) -> LeaveDelay {
-        LeaveDelay(self.0.service.seats.subscribe())
     }
 }

@@ -11,6 +11,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
+use crate::cluster::Consensus;
+use crate::node::fleet::Fleet;
+use crate::node::handles::Handles;
+use crate::node::life_watch::LifeWatch;
 use crate::node::{Node, fleet};
 
 tokio::task_local! {
@@ -27,29 +31,10 @@ pub(in crate::node) enum Stage {
     Done,
 }
 
-#[derive(Debug)]
-pub(in crate::node) struct Start {
-    pub(in crate::node) stage: watch::Sender<Stage>,
-    pub(in crate::node) was_held: bool,
-    /// Whether the node has become ready without the usual wait for a vote.
-    pub(in crate::node) owes_wait: AtomicBool,
-    /// Whether a node that was held back has caught up with its cluster.
-    pub(in crate::node) has_caught_up: AtomicBool,
-    /// Whether [`Node::finish_start`] was called and has yet to return.
-    is_finishing: AtomicBool,
-}
-
-impl Start {
-    /// Returns the start of a node that the current task creates.
+impl Stage {
+    /// Returns the first stage of a node that the current task creates.
     pub(in crate::node) fn of_this_task() -> Self {
-        let was_held = IS_HELD.try_with(|()| ()).is_ok();
-        let stage = watch::Sender::new(if was_held { Stage::Held } else { Stage::Done });
-        let [owes_wait, has_caught_up, is_finishing] = Default::default();
-        Self { stage, was_held, owes_wait, has_caught_up, is_finishing }
-    }
-
-    pub(in crate::node) fn stage(&self) -> Stage {
-        *self.stage.borrow()
+        if IS_HELD.try_with(|()| ()).is_ok() { Self::Held } else { Self::Done }
     }
 }
 
@@ -59,28 +44,106 @@ pub fn hold_start<F: Future>(start: F) -> impl Future<Output = F::Output> {
     IS_HELD.scope((), start)
 }
 
-impl Node {
-    pub(in crate::node) fn advance_start(&self, next: Stage) {
-        self.0.start.stage.send_if_modified(|stage| {
+/// How far the game has come with its start, and what its node still owes it.
+pub(in crate::node) struct Start {
+    stage: watch::Sender<Stage>,
+    was_held: bool,
+    /// Whether the node has become ready without the usual wait for a vote.
+    owes_wait: AtomicBool,
+    /// Whether a node that was held back has caught up with its cluster.
+    has_caught_up: AtomicBool,
+    /// Whether [`Node::finish_start`] was called and has yet to return.
+    is_finishing: AtomicBool,
+    consensus: Consensus,
+    life: LifeWatch,
+}
+
+impl Start {
+    pub(in crate::node) fn new(handles: &Handles, stage: Stage) -> Self {
+        Self {
+            stage: watch::Sender::new(stage),
+            was_held: stage == Stage::Held,
+            owes_wait: AtomicBool::new(false),
+            has_caught_up: AtomicBool::new(false),
+            is_finishing: AtomicBool::new(false),
+            consensus: handles.consensus.clone(),
+            life: handles.life.clone(),
+        }
+    }
+
+    pub(in crate::node) fn stage(&self) -> Stage {
+        *self.stage.borrow()
+    }
+
+    pub(in crate::node) fn watch_stage(&self) -> watch::Receiver<Stage> {
+        self.stage.subscribe()
+    }
+
+    pub(in crate::node) const fn was_held(&self) -> bool {
+        self.was_held
+    }
+
+    pub(in crate::node) fn has_caught_up(&self) -> bool {
+        self.has_caught_up.load(Ordering::SeqCst)
+    }
+
+    pub(in crate::node) fn mark_caught_up(&self) {
+        self.has_caught_up.store(true, Ordering::SeqCst);
+    }
+
+    /// Leaves the wait for a vote to [`Self::finish`].
+    pub(in crate::node) fn postpone_vote_wait(&self) {
+        self.owes_wait.store(true, Ordering::SeqCst);
+    }
+
+    pub(super) fn advance(&self, next: Stage) {
+        self.stage.send_if_modified(|stage| {
             let is_later = next > *stage;
             if is_later {
                 *stage = next;
-                self.0.consensus.hold_requests_for_lease(false);
+                self.consensus.hold_requests_for_lease(false);
             }
             is_later
         });
     }
 
     /// Returns `true` until a game that holds its node back may open its port.
+    pub(super) fn is_game_starting(&self) -> bool {
+        self.stage() != Stage::Done || self.is_finishing.load(Ordering::SeqCst)
+    }
+
+    /// See [`Node::finish_start`].
+    pub(super) fn finish<'a>(&'a self, fleet: &'a Fleet) -> BoxFuture<'a, ()> {
+        self.is_finishing.store(self.stage() != Stage::Done, Ordering::SeqCst);
+        self.advance(Stage::Done);
+        let admitted = async {
+            self.life.ready().await;
+            if self.owes_wait.load(Ordering::SeqCst) {
+                fleet::await_vote(fleet).await;
+                self.owes_wait.store(false, Ordering::SeqCst);
+            }
+            self.is_finishing.store(false, Ordering::SeqCst);
+        };
+        Box::pin(async {
+            tokio::select! {
+                biased;
+                () = self.life.ends() => {}
+                () = admitted => {}
+            }
+        })
+    }
+}
+
+impl Node {
+    /// Returns `true` until a game that holds its node back may open its port.
     pub(crate) fn is_game_starting(&self) -> bool {
-        let start = &self.0.start;
-        start.stage() != Stage::Done || start.is_finishing.load(Ordering::SeqCst)
+        self.0.start.is_game_starting()
     }
 
     /// Lets a node that is held back become ready, because its game cannot start without that.
     #[doc(hidden)]
     pub fn need_cluster(&self) {
-        self.advance_start(Stage::Calling);
+        self.0.start.advance(Stage::Calling);
     }
 
     /// Reports that the game could serve at once. Returns when its port may open, because the node
@@ -88,22 +151,6 @@ impl Node {
     #[doc(hidden)]
     #[must_use]
     pub fn finish_start(&self) -> BoxFuture<'_, ()> {
-        self.0.start.is_finishing.store(self.0.start.stage() != Stage::Done, Ordering::SeqCst);
-        self.advance_start(Stage::Done);
-        let admitted = async {
-            self.ready().await;
-            if self.0.start.owes_wait.load(Ordering::SeqCst) {
-                fleet::await_vote(self).await;
-                self.0.start.owes_wait.store(false, Ordering::SeqCst);
-            }
-            self.0.start.is_finishing.store(false, Ordering::SeqCst);
-        };
-        Box::pin(async {
-            tokio::select! {
-                biased;
-                () = self.ends() => {}
-                () = admitted => {}
-            }
-        })
+        self.0.start.finish(self.fleet())
     }
 }

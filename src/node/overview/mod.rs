@@ -24,6 +24,7 @@ mod rooms;
 mod tests;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -37,13 +38,22 @@ pub(crate) use self::history::Entry;
 pub use self::history::{Happening, History, Kind};
 pub(crate) use self::moves::ROOM_PREFIX;
 pub(crate) use self::news::Profile;
-pub(crate) use self::process::Process;
+pub(super) use self::news::announce_leave;
 pub(super) use self::process::process_facts;
-pub(crate) use self::remote::{Call, PageQuery};
+pub(crate) use self::process::{Process, gather_processes};
+pub(super) use self::recording::Recorder;
+pub(crate) use self::remote::{Call, PageQuery, call_replica};
+pub(crate) use self::replica_count::ReplicaCounter;
 pub(crate) use self::rooms::RUST_ROOMS_KEY;
 use super::Node;
 use super::deferred::{READERS_QUERY, RECALL_QUERY};
 use crate::base::ids::NodeId;
+use crate::base::task;
+use crate::cluster::Consensus;
+use crate::net::gossip::Membership;
+use crate::net::pubsub::PubSub;
+use crate::node::handles::Handles;
+use crate::node::roster::Members;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 const REPLY_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -94,27 +104,7 @@ impl Node {
     /// This method is cancel safe.
     #[doc(hidden)]
     pub async fn reports(&self) -> Vec<NodeAnswer> {
-        self.reports_of(None).await
-    }
-
-    /// Like [`Node::reports`], but asks only the `wanted` light nodes if there are too many.
-    pub(crate) async fn reports_of(&self, wanted: Option<BTreeSet<NodeId>>) -> Vec<NodeAnswer> {
-        let mut nodes = self.replica_nodes();
-        let sessions = self.0.consensus.sessions();
-        let mut light: Vec<_> = sessions.borrow().values().map(|peer| peer.node).collect();
-        light.retain(|node| !nodes.contains(node));
-        if let Some(wanted) = wanted.filter(|_| light.len() > LIGHT_REPORTS_MAX) {
-            light.retain(|node| wanted.contains(node));
-        }
-        nodes.extend(light.into_iter().take(LIGHT_REPORTS_MAX).chain([self.0.id]));
-        let to_answer = |(id, micros, answer): (NodeId, u64, Result<Box<RawValue>, String>)| {
-            let (report, error) = match answer {
-                Ok(report) => (Some(report), None),
-                Err(error) => (None, Some(error)),
-            };
-            NodeAnswer { id: id.to_string(), micros, report, error }
-        };
-        self.query_all(nodes, REPORT_QUERY).await.into_iter().map(to_answer).collect()
+        reports_of(self, None).await
     }
 
     /// Returns the recent cluster events known to the replicas that reply, newest first.
@@ -123,78 +113,67 @@ impl Node {
     /// This method is cancel safe.
     #[doc(hidden)]
     pub async fn history(&self) -> Vec<Happening> {
-        self.history_entries().await.into_iter().map(|entry| entry.happening).collect()
+        self.0.overview.history_entries().await.into_iter().map(|entry| entry.happening).collect()
+    }
+}
+
+/// Collects the cluster's recent events and the profiles of light nodes from the replicas.
+pub(crate) struct Overview {
+    id: NodeId,
+    consensus: Consensus,
+    membership: Arc<Membership>,
+    pubsub: PubSub,
+    members: Members,
+    tasks: task::Owner,
+    recorder: Arc<Recorder>,
+}
+
+impl Overview {
+    pub(super) fn new(handles: &Handles, recorder: &Arc<Recorder>) -> Self {
+        Self {
+            id: handles.id,
+            consensus: handles.consensus.clone(),
+            membership: Arc::clone(&handles.membership),
+            pubsub: handles.pubsub.clone(),
+            members: handles.members.clone(),
+            tasks: handles.transport.task_owner().clone(),
+            recorder: Arc::clone(recorder),
+        }
     }
 
-    /// As [`Node::history`], with the fields that only the page reads.
+    /// Like [`Node::history`], with the fields that only the page reads.
     pub(crate) async fn history_entries(&self) -> Vec<Entry> {
         let (mut all, moves) = tokio::join!(self.gather(HISTORY_QUERY), self.gather(MOVES_QUERY));
         all.extend(moves::summarize(moves));
         history::merge(all)
     }
 
+    /// Asks all replicas at once, and concatenates the lists in their answers.
     async fn gather<T: DeserializeOwned>(&self, query: &'static [u8]) -> Vec<T> {
-        let mut nodes = self.replica_nodes();
+        let mut nodes = self.members.replica_nodes();
         // A light node has passed its own events to its gateway, which knows more about them.
-        if !self.consensus().is_light() {
-            nodes.insert(self.0.id);
+        if !self.consensus.is_light() {
+            nodes.insert(self.id);
         }
-        let answers = self.query_all(nodes, query).await.into_iter();
-        answers
-            .filter_map(|(_, _, answer)| answer.ok())
-            .flat_map(|it| parse_known_items(it.get()))
-            .collect()
+        let answers = join_all(nodes.into_iter().map(|node| self.ask(node, query))).await;
+        answers.into_iter().flatten().flat_map(|it| parse_known_items(it.get())).collect()
     }
 
-    /// Sends `query` to all `nodes` at once.
-    async fn query_all(
-        &self,
-        nodes: BTreeSet<NodeId>,
-        query: &'static [u8],
-    ) -> Vec<(NodeId, u64, Result<Box<RawValue>, String>)> {
-        let timed_query = |node: NodeId| async move {
-            let started = Instant::now();
-            let answer = self.query_one(node, query).await;
-            let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
-            (node, micros, answer)
-        };
-        join_all(nodes.into_iter().map(timed_query)).await
+    /// Sends a query of [`Self::answer`] to `node`, which may be this one.
+    async fn ask(&self, node: NodeId, query: &[u8]) -> Result<Box<RawValue>, String> {
+        if node == self.id {
+            return self.answer(query).ok_or_else(not_understood);
+        }
+        ask_peer(&self.pubsub, node, query).await
     }
 
-    pub(super) async fn query_one(
-        &self,
-        node: NodeId,
-        query: &[u8],
-    ) -> Result<Box<RawValue>, String> {
-        if node == self.0.id {
-            return self.answer_query(query).ok_or_else(|| "not understood".to_owned());
-        }
-        let channel = channel(node);
-        let query = Bytes::copy_from_slice(query);
-        let answer = self.request(channel.as_bytes(), query, REPLY_TIMEOUT).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        if answer.len() > REPLY_BYTES_MAX {
-            let size = answer.len();
-            return Err(format!("answer of {size} bytes exceeds {REPLY_BYTES_MAX}"));
-        }
-        serde_json::from_slice(&answer).map_err(|error| format!("its answer is not JSON: {error}"))
-    }
-
-    /// Returns this node's reply to `query`, or `None` if the query is unknown.
-    fn answer_query(&self, query: &[u8]) -> Option<Box<RawValue>> {
+    /// Answers a query about events or profiles. Returns `None` for any other query.
+    fn answer(&self, query: &[u8]) -> Option<Box<RawValue>> {
+        let history = self.recorder.history();
         let text = match query {
-            REPORT_QUERY => to_raw_value(&self.local_report()),
             HISTORY_QUERY => to_raw_value(&self.local_history()),
-            MOVES_QUERY => to_raw_value(&self.0.history.moves()),
-            POSITION_QUERY => to_raw_value(&self.position()),
-            READERS_QUERY => to_raw_value(&(self.has_count_readers() || self.has_reading_code())),
-            RECALL_QUERY => {
-                self.recall_counts();
-                to_raw_value(&())
-            }
-            PROFILES_QUERY => {
-                to_raw_value(&Vec::from_iter(self.0.history.profiles.lock().values()))
-            }
+            MOVES_QUERY => to_raw_value(&history.moves()),
+            PROFILES_QUERY => to_raw_value(&Vec::from_iter(history.profiles.lock().values())),
             _ => {
                 let json = query.strip_prefix(PROFILE_PREFIX)?;
                 self.store_profile(serde_json::from_slice(json).ok()?);
@@ -202,6 +181,74 @@ impl Node {
             }
         };
         text.ok()
+    }
+
+    /// Returns this node's events, and the voter decisions that it made as leader.
+    fn local_history(&self) -> Vec<Entry> {
+        let decisions = self.consensus.decisions().into_iter().map(|decision| {
+            let at_ms = decision.at.as_millis();
+            Entry::new(at_ms, Kind::Votes, format!("votes {at_ms}"), decision.text)
+        });
+        self.recorder.history().read().into_iter().chain(decisions).collect()
+    }
+}
+
+/// Like [`Node::reports`], but asks only the `wanted` light nodes if there are too many.
+pub(crate) async fn reports_of(node: &Node, wanted: Option<BTreeSet<NodeId>>) -> Vec<NodeAnswer> {
+    let mut nodes = node.members().replica_nodes();
+    let sessions = node.consensus().sessions();
+    let mut light: Vec<_> = sessions.borrow().values().map(|peer| peer.node).collect();
+    light.retain(|id| !nodes.contains(id));
+    if let Some(wanted) = wanted.filter(|_| light.len() > LIGHT_REPORTS_MAX) {
+        light.retain(|id| wanted.contains(id));
+    }
+    nodes.extend(light.into_iter().take(LIGHT_REPORTS_MAX).chain([node.id()]));
+    let ask = |id: NodeId| async move {
+        let started = Instant::now();
+        let answer = if id == node.id() {
+            answer_query(node, REPORT_QUERY).ok_or_else(not_understood)
+        } else {
+            ask_peer(node.pubsub(), id, REPORT_QUERY).await
+        };
+        let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let (report, error) = match answer {
+            Ok(report) => (Some(report), None),
+            Err(error) => (None, Some(error)),
+        };
+        NodeAnswer { id: id.to_string(), micros, report, error }
+    };
+    join_all(nodes.into_iter().map(ask)).await
+}
+
+/// Sends `query` to another node, and returns its JSON answer.
+pub(super) async fn ask_peer(
+    pubsub: &PubSub,
+    node: NodeId,
+    query: &[u8],
+) -> Result<Box<RawValue>, String> {
+    let channel = channel(node);
+    let query = Bytes::copy_from_slice(query);
+    let answer = pubsub.request(channel.as_bytes(), query, REPLY_TIMEOUT).await;
+    let answer = answer.map_err(|error| error.to_string())?;
+    if answer.len() > REPLY_BYTES_MAX {
+        let size = answer.len();
+        return Err(format!("answer of {size} bytes exceeds {REPLY_BYTES_MAX}"));
+    }
+    serde_json::from_slice(&answer).map_err(|error| format!("its answer is not JSON: {error}"))
+}
+
+/// Returns the error for a query that this node does not know.
+pub(super) fn not_understood() -> String {
+    "not understood".to_owned()
+}
+
+/// Returns this node's reply to `query`, or `None` if the query is unknown.
+fn answer_query(node: &Node, query: &[u8]) -> Option<Box<RawValue>> {
+    match query {
+        REPORT_QUERY => to_raw_value(&report::local_report(node)).ok(),
+        POSITION_QUERY => to_raw_value(&replica_count::position(node.consensus())).ok(),
+        READERS_QUERY | RECALL_QUERY => node.0.counts.answer(query),
+        _ => node.0.overview.answer(query),
     }
 }
 
@@ -213,7 +260,7 @@ pub(super) async fn serve(node: Node) {
         tokio::select! {
             biased;
             () = node.ends() => {}
-            () = recording::run(&node) => {}
+            () = node.0.recorder.run() => {}
             () = news::run(&node) => {}
         }
     };
@@ -221,7 +268,7 @@ pub(super) async fn serve(node: Node) {
 }
 
 async fn respond(node: &Node) {
-    let responder = match node.respond(channel(node.0.id).as_bytes()) {
+    let responder = match node.respond(channel(node.id()).as_bytes()) {
         Ok(responder) => responder,
         Err(error) => {
             return tracing::warn!(%error, "other nodes cannot show this node's figures on their page");
@@ -229,7 +276,7 @@ async fn respond(node: &Node) {
     };
     while let Some(request) = responder.next().await {
         // Dropping an unknown request declines it.
-        if let Some(text) = node.answer_query(request.payload())
+        if let Some(text) = answer_query(node, request.payload())
             && let Err(error) = request.reply(Bytes::copy_from_slice(text.get().as_bytes()))
         {
             tracing::debug!(%error, "a report was not sent");

@@ -4,6 +4,7 @@
 //! node sends only after a change, and repeated news has no effect.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,8 +15,8 @@ use tokio::time::{sleep, timeout};
 use super::history::{Entry, Kind};
 use super::moves::Move;
 use super::recording::event_text;
-use super::remote::Call;
-use super::{PROFILE_PREFIX, PROFILES_QUERY, process};
+use super::remote::{Call, call_replica};
+use super::{Overview, PROFILE_PREFIX, PROFILES_QUERY, process};
 use crate::base::ids::NodeId;
 use crate::base::ordered::{ColdSort, OrdMap, OrdSet};
 use crate::net::gossip::State;
@@ -52,7 +53,7 @@ pub(crate) struct News {
     moves: Vec<Move>,
 }
 
-impl Node {
+impl Overview {
     /// Returns the newest profile of each light node by its id, from the replicas that reply.
     pub(crate) async fn profiles(&self) -> OrdMap<String, Profile> {
         let mut all: Vec<Profile> = self.gather(PROFILES_QUERY).await;
@@ -60,66 +61,34 @@ impl Node {
         all.into_iter().map(|profile| (profile.id.clone(), profile)).collect()
     }
 
-    /// Sends the profile and the events from `since_ms` on. Returns `None` if that fails.
-    async fn send_news(&self, since_ms: u64) -> Option<()> {
-        let view = self.0.membership.view();
-        let history = &self.0.history;
-        let member = view.get(&self.0.id)?;
-        let profile = Profile {
-            id: self.0.id.to_string(),
-            serial: history.change_count(),
-            name: process::display_name(member),
-            pid: process::pid(member),
-            version: member.facts.version.clone(),
-            address: self.address(),
-            host: member.facts.host.clone(),
-            zone: member.facts.zone.clone(),
-            is_stalled: self.stalled_ms().is_some(),
-            is_leaving: self.life().has_handed_over(),
-        };
-        let mut entries = history.read();
-        let mut moves = history.moves();
-        entries.retain(|it| it.happening.at_ms >= since_ms);
-        moves.retain(|it| it.at_ms >= since_ms);
-        let news = Box::new(News { profile, entries, moves });
-        let sent = self.call_replica(&Call::News(news)).await;
-        sent.inspect_err(|error| tracing::debug!(error, "the gateway got no news")).ok().map(drop)
-    }
-
-    /// Notifies the gateway, if any, that this node is leaving and has not crashed.
-    pub(in crate::node) async fn announce_leave(&self) {
-        if self.consensus().is_light() {
-            self.0.history.mark_changed();
-            let now = self.0.history.now().as_millis();
-            let _sent = timeout(LEAVE_TIMEOUT, self.send_news(now)).await;
-        }
-    }
-
-    pub(super) fn receive_news(&self, News { profile, mut entries, moves }: News) {
+    pub(super) fn receive_news(self: &Arc<Self>, News { profile, mut entries, moves }: News) {
         // Drop the events about nodes that have left gracefully. A light node sees only that a
         // process on its host has exited, not that it announced a leave.
-        let view = self.0.membership.view();
+        let view = self.membership.view();
         let has_left = |id: NodeId| {
             view.get(&id).is_some_and(|it| it.facts.state == State::Leaving)
-                || self.0.history.profiles.lock().get(&id).is_some_and(|it| it.is_leaving)
+                || self.recorder.history().profiles.lock().get(&id).is_some_and(|it| it.is_leaving)
         };
         entries.retain(|it| !it.node.as_ref().is_some_and(|id| id.parse().is_ok_and(has_left)));
-        self.0.history.adopt(entries, moves);
+        self.recorder.history().adopt(entries, moves);
         // Every replica records the end of the session, so all must know that it is a leave.
         if profile.is_leaving
             && let Ok(json) = serde_json::to_vec(&profile)
         {
-            let node = self.clone();
+            let overview = Arc::clone(self);
             let query = Bytes::from([PROFILE_PREFIX, &json].concat());
-            self.task("last profile").spawn(async move {
-                join_all(node.replica_nodes().iter().map(|id| node.query_one(*id, &query))).await;
+            self.tasks.task("last profile").spawn(async move {
+                let replicas = overview.members.replica_nodes();
+                join_all(replicas.iter().map(|id| overview.ask(*id, &query))).await;
             });
         }
         self.store_profile(profile);
     }
 
     pub(super) fn store_profile(&self, profile: Profile) {
-        let (history, Ok(id)) = (&self.0.history, profile.id.parse::<NodeId>()) else { return };
+        let (history, Ok(id)) = (self.recorder.history(), profile.id.parse::<NodeId>()) else {
+            return;
+        };
         {
             let mut profiles = history.profiles.lock();
             if profiles.get(&id).is_some_and(|it| it.serial > profile.serial || *it == profile) {
@@ -140,8 +109,8 @@ impl Node {
 
     /// Drops the profiles that neither a session nor an event refers to, once there are many.
     fn prune_profiles(&self) {
-        let history = &self.0.history;
-        let sessions = self.consensus().sessions();
+        let history = self.recorder.history();
+        let sessions = self.consensus.sessions();
         let limit = sessions.borrow().len() + SPARE_PROFILES_MAX;
         if history.profiles.lock().len() <= limit {
             return;
@@ -152,9 +121,44 @@ impl Node {
     }
 }
 
+/// Sends the profile and the events from `since_ms` on. Returns `None` if that fails.
+async fn send_news(node: &Node, since_ms: u64) -> Option<()> {
+    let view = node.0.handles.membership.view();
+    let history = node.0.recorder.history();
+    let member = view.get(&node.id())?;
+    let profile = Profile {
+        id: node.id().to_string(),
+        serial: history.change_count(),
+        name: process::display_name(member),
+        pid: process::pid(member),
+        version: member.facts.version.clone(),
+        address: node.address(),
+        host: member.facts.host.clone(),
+        zone: member.facts.zone.clone(),
+        is_stalled: node.0.stalls.stalled_ms().is_some(),
+        is_leaving: node.life().has_handed_over(),
+    };
+    let mut entries = history.read();
+    let mut moves = history.moves();
+    entries.retain(|it| it.happening.at_ms >= since_ms);
+    moves.retain(|it| it.at_ms >= since_ms);
+    let news = Box::new(News { profile, entries, moves });
+    let sent = call_replica(node, &Call::News(news)).await;
+    sent.inspect_err(|error| tracing::debug!(error, "the gateway got no news")).ok().map(drop)
+}
+
+/// Notifies the gateway, if any, that this node is leaving and has not crashed.
+pub(in crate::node) async fn announce_leave(node: &Node) {
+    if node.consensus().is_light() {
+        node.0.recorder.history().mark_changed();
+        let now = node.0.recorder.history().now().as_millis();
+        let _sent = timeout(LEAVE_TIMEOUT, send_news(node, now)).await;
+    }
+}
+
 /// Keeps the gateway informed whenever this node has one.
 pub(super) async fn run(node: &Node) {
-    let history = &node.0.history;
+    let history = node.0.recorder.history();
     let mut gateway = node.consensus().gateway();
     let mut since_ms = 0;
     loop {
@@ -166,7 +170,7 @@ pub(super) async fn run(node: &Node) {
             since_ms = history.now().as_millis();
         }
         let now = history.now().as_millis();
-        if !node.consensus().is_light() || node.send_news(since_ms.min(now)).await.is_none() {
+        if !node.consensus().is_light() || send_news(node, since_ms.min(now)).await.is_none() {
             sleep(RETRY_INTERVAL).await;
             continue;
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::base::ids::NodeId;
 use crate::base::ordered::OrdMap;
-use crate::cluster::SessionPeers;
+use crate::cluster::{Consensus, SessionPeers};
 use crate::data::keyspace::Owner;
 use crate::node::Node;
 
@@ -29,37 +29,58 @@ impl Node {
     #[must_use]
     #[doc(hidden)]
     pub fn owners_of_key(&self, database: u8, key: &[u8]) -> BTreeMap<String, usize> {
-        let sessions = self.0.consensus.sessions().borrow().clone();
-        let mut counts = BTreeMap::new();
-        for (_, owners) in self.0.consensus.owners(database, key) {
-            for owner in owners {
-                let count: &mut usize = counts.entry(owner_name(&sessions, owner)).or_default();
-                *count = count.saturating_add(1);
-            }
-        }
-        counts
+        of_key(self.consensus(), database, key)
     }
 
     /// Returns the owner name of each bound field or member of a key.
     #[must_use]
     #[doc(hidden)]
     pub fn owners_of_elements(&self, database: u8, key: &[u8]) -> BTreeMap<Bytes, String> {
-        let sessions = self.0.consensus.sessions().borrow().clone();
-        let owners = self.0.consensus.owners(database, key).into_iter();
-        let named = owners.filter_map(|(element, owners)| {
-            Some((element?, owner_name(&sessions, *owners.first()?)))
-        });
-        named.collect()
+        names_of_elements(self.consensus(), database, key)
     }
+}
 
-    /// Like [`Node::owners_of_elements`], but with node ids, since names need not be unique.
-    pub(crate) fn element_owners(&self, database: u8, key: &[u8]) -> OrdMap<Bytes, ElementOwner> {
-        let sessions = self.0.consensus.sessions().borrow().clone();
-        let resolve = |(element, owners): (Option<Bytes>, Vec<Owner>)| {
-            let owner = owners.first()?;
-            let node = sessions.get(&owner.session)?.node;
-            Some((element?, ElementOwner { node, is_client: owner.client != 0 }))
-        };
-        self.0.consensus.owners(database, key).into_iter().filter_map(resolve).collect()
+/// Counts the bound parts of a key (itself, fields or members) by owner name.
+pub(in crate::node) fn of_key(
+    consensus: &Consensus,
+    database: u8,
+    key: &[u8],
+) -> BTreeMap<String, usize> {
+    let sessions = consensus.sessions().borrow().clone();
+    let mut counts = BTreeMap::new();
+    for (_, owners) in consensus.owners(database, key) {
+        for owner in owners {
+            let count: &mut usize = counts.entry(owner_name(&sessions, owner)).or_default();
+            *count = count.saturating_add(1);
+        }
     }
+    counts
+}
+
+/// Returns the owner name of each bound field or member of a key.
+pub(in crate::node) fn names_of_elements(
+    consensus: &Consensus,
+    database: u8,
+    key: &[u8],
+) -> BTreeMap<Bytes, String> {
+    let sessions = consensus.sessions().borrow().clone();
+    let owners = consensus.owners(database, key).into_iter();
+    let named = owners
+        .filter_map(|(element, owners)| Some((element?, owner_name(&sessions, *owners.first()?))));
+    named.collect()
+}
+
+/// Like [`names_of_elements`], but with node ids, since names need not be unique.
+pub(super) fn of_elements(
+    consensus: &Consensus,
+    database: u8,
+    key: &[u8],
+) -> OrdMap<Bytes, ElementOwner> {
+    let sessions = consensus.sessions().borrow().clone();
+    let resolve = |(element, owners): (Option<Bytes>, Vec<Owner>)| {
+        let owner = owners.first()?;
+        let node = sessions.get(&owner.session)?.node;
+        Some((element?, ElementOwner { node, is_client: owner.client != 0 }))
+    };
+    consensus.owners(database, key).into_iter().filter_map(resolve).collect()
 }

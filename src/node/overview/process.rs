@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::REPLY_TIMEOUT;
-use super::remote::Call;
+use super::remote::{Call, call_replica};
 use crate::base::ids::NodeId;
 use crate::base::ordered::OrdMap;
 use crate::base::variables;
 use crate::net::gossip::{Member, State};
 use crate::node::Node;
-use crate::node::roster::Record;
+use crate::node::roster::{Members, Record};
 
 const PID_FACT: &str = "pid";
 /// The process's name in PM2 or Kubernetes.
@@ -91,33 +91,31 @@ fn life(record: &Record<'_>) -> ProcessState {
     }
 }
 
-impl Node {
-    /// Returns the processes with a session, and those known to gossip, which keeps dead ones for
-    /// `membership.dead_grace`.
-    pub(super) fn processes(&self) -> OrdMap<NodeId, Process> {
-        let process = |(id, record): (&NodeId, &Record<'_>)| {
-            let name = record.gossip.map(display_name);
-            let name = name.or_else(|| Some(record.placement?.name.clone()))?;
-            Some((*id, Process { name, pid: record.gossip.and_then(pid), life: life(record) }))
-        };
-        self.with_roster(&BTreeMap::new(), |all| all.iter().filter_map(process).collect())
-    }
+/// Returns the processes with a session, and those known to gossip, which keeps dead ones for
+/// `membership.dead_grace`.
+pub(super) fn processes(members: &Members) -> OrdMap<NodeId, Process> {
+    let process = |(id, record): (&NodeId, &Record<'_>)| {
+        let name = record.gossip.map(display_name);
+        let name = name.or_else(|| Some(record.placement?.name.clone()))?;
+        Some((*id, Process { name, pid: record.gossip.and_then(pid), life: life(record) }))
+    };
+    members.with_roster(&BTreeMap::new(), |all| all.iter().filter_map(process).collect())
+}
 
-    pub(super) fn processes_by_text_id(&self) -> OrdMap<String, Process> {
-        self.processes().into_iter().map(|(id, process)| (id.to_string(), process)).collect()
-    }
+pub(super) fn processes_by_text_id(members: &Members) -> OrdMap<String, Process> {
+    processes(members).into_iter().map(|(id, process)| (id.to_string(), process)).collect()
+}
 
-    /// Returns the processes by node id. A light node adds what its gateway knows from gossip.
-    pub(crate) async fn gather_processes(&self) -> OrdMap<String, Process> {
-        let mut all = self.processes_by_text_id();
-        if self.consensus().is_light()
-            && let Ok(Ok(json)) = timeout(REPLY_TIMEOUT, self.call_replica(&Call::Processes)).await
-            && let Ok(known) = serde_json::from_str::<OrdMap<_, _>>(&json)
-        {
-            all.extend(known);
-        }
-        all
+/// Returns the processes by node id. A light node adds what its gateway knows from gossip.
+pub(crate) async fn gather_processes(node: &Node) -> OrdMap<String, Process> {
+    let mut all = processes_by_text_id(node.members());
+    if node.consensus().is_light()
+        && let Ok(Ok(json)) = timeout(REPLY_TIMEOUT, call_replica(node, &Call::Processes)).await
+        && let Ok(known) = serde_json::from_str::<OrdMap<_, _>>(&json)
+    {
+        all.extend(known);
     }
+    all
 }
 
 #[cfg(test)]

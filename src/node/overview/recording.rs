@@ -4,17 +4,20 @@
 //! histories. A light node records only what the replicas cannot see.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::history::Kind;
+use super::history::{History, Kind};
 use super::moves::Move;
 use super::process;
 use crate::base::ids::{FormationId, NodeId, SessionId};
-use crate::cluster::{SessionPeer, SessionPeers};
+use crate::base::time::Clock;
+use crate::cluster::{Consensus, SessionPeer, SessionPeers};
 use crate::data::keyspace::FAILURES_MAX;
-use crate::net::gossip::{State, View};
+use crate::net::gossip::{Membership, State, View};
+use crate::node::Event;
 use crate::node::fleet::is_in_memory;
-use crate::node::{Event, Node};
+use crate::node::handles::Handles;
 
 fn session_end_key(session: SessionId) -> String {
     format!("end {session}")
@@ -40,36 +43,57 @@ fn difference(these: &SessionPeers, those: &SessionPeers) -> SessionPeers {
     missing.map(|(session, peer)| (*session, peer.clone())).collect()
 }
 
-/// Records joins and exits whenever this node has a copy.
-pub(super) async fn run(node: &Node) {
-    let mut light = node.consensus().watch_light();
-    let mut sessions = node.consensus().sessions();
-    while light.wait_for(|is_light| !is_light).await.is_ok() {
-        let mut known = sessions.borrow_and_update().clone();
-        loop {
-            tokio::select! {
-                biased;
-                Ok(()) = light.changed() => break,
-                Ok(()) = sessions.changed() => {}
-                else => return,
-            }
-            let (ended, begun) = {
-                let open = sessions.borrow_and_update();
-                (difference(&known, &open), difference(&open, &known))
-            };
-            known.retain(|session, _| !ended.contains_key(session));
-            node.record_session_changes(&known, &ended, &begun);
-            known.extend(begun);
-        }
-    }
+/// Writes the events that this node observes into its [`History`].
+pub(in crate::node) struct Recorder {
+    history: History,
+    id: NodeId,
+    consensus: Consensus,
+    membership: Arc<Membership>,
 }
 
-impl Node {
+impl Recorder {
+    pub(in crate::node) fn new(handles: &Handles, clock: Clock) -> Self {
+        Self {
+            history: History::new(clock),
+            id: handles.id,
+            consensus: handles.consensus.clone(),
+            membership: Arc::clone(&handles.membership),
+        }
+    }
+
+    pub(in crate::node) const fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// Records joins and exits whenever this node has a copy.
+    pub(super) async fn run(&self) {
+        let mut light = self.consensus.watch_light();
+        let mut sessions = self.consensus.sessions();
+        while light.wait_for(|is_light| !is_light).await.is_ok() {
+            let mut known = sessions.borrow_and_update().clone();
+            loop {
+                tokio::select! {
+                    biased;
+                    Ok(()) = light.changed() => break,
+                    Ok(()) = sessions.changed() => {}
+                    else => return,
+                }
+                let (ended, begun) = {
+                    let open = sessions.borrow_and_update();
+                    (difference(&known, &open), difference(&open, &known))
+                };
+                known.retain(|session, _| !ended.contains_key(session));
+                self.record_session_changes(&known, &ended, &begun);
+                known.extend(begun);
+            }
+        }
+    }
+
     fn name_of(&self, node: NodeId) -> String {
-        if let Some(member) = self.0.membership.view().get(&node) {
+        if let Some(member) = self.membership.view().get(&node) {
             return process::display_name(member);
         }
-        let sessions = self.consensus().sessions();
+        let sessions = self.consensus.sessions();
         let sessions = sessions.borrow();
         // The page replaces an id by the name in the node's profile.
         let peer = sessions.values().find(|peer| peer.node == node);
@@ -78,24 +102,24 @@ impl Node {
 
     /// Records that a process joined or ended. If it announced a leave, the end counts as graceful.
     fn record_process(&self, peer: &SessionPeer, kind: Kind, about: String) {
-        let view = self.0.membership.view();
+        let view = self.membership.view();
         let member = view.get(&peer.node);
         // Hold the lock until the event is recorded. A light node's announcement of its leave is
         // then either seen here, or finds the event and corrects it.
-        let profiles = self.0.history.profiles.lock();
+        let profiles = self.history.profiles.lock();
         let profile = profiles.get(&peer.node);
         let is_leaving = member.is_some_and(|it| it.facts.state == State::Leaving)
             || profile.is_some_and(|it| it.is_leaving);
         let kind = if is_leaving && kind != Kind::Joined { Kind::Left } else { kind };
         let name = profile.map_or(&peer.placement.name, |it| &it.name);
         let name = member.map_or_else(|| name.clone(), process::display_name);
-        self.0.history.record_for(peer.node, kind, about, event_text(kind, &name));
+        self.history.record_for(peer.node, kind, about, event_text(kind, &name));
     }
 
     /// Corrects recent events from gossip, which lags the log. It supplies a new process's name,
     /// and tells observers that a leave was graceful.
     pub(in crate::node) fn revise_history(&self, view: &View) {
-        self.0.history.revise(|node, event| {
+        self.history.revise(|node, event| {
             let Some(member) = node.parse().ok().and_then(|id| view.get(&id)) else { return false };
             if event.kind == Kind::Gone && member.facts.state == State::Leaving {
                 event.kind = Kind::Left;
@@ -109,29 +133,29 @@ impl Node {
     }
 
     pub(in crate::node) fn record_event(&self, event: &Event) {
-        let own_name = || self.name_of(self.0.id);
-        let halted_key = format!("halted {}", self.0.id);
+        let own_name = || self.name_of(self.id);
+        let halted_key = format!("halted {}", self.id);
         let trouble = |text: String| {
-            self.0.history.record(Kind::Trouble, format!("trouble {} {text}", self.0.id), text);
+            self.history.record(Kind::Trouble, format!("trouble {} {text}", self.id), text);
         };
         match event {
             Event::LeaderChanged { .. } | Event::Halted | Event::Resumed
-                if self.consensus().is_light() => {}
+                if self.consensus.is_light() => {}
             Event::LeaderChanged { leader: Some(leader) } => {
                 let text = format!("{} became the leader", self.name_of(*leader));
-                self.0.history.record(Kind::Leader, format!("leader {leader}"), text);
+                self.history.record(Kind::Leader, format!("leader {leader}"), text);
             }
             Event::LeaderChanged { leader: None } => {
                 let text = "no leader: the voters hold an election".to_owned();
-                self.0.history.record(Kind::Leader, "leader none".to_owned(), text);
+                self.history.record(Kind::Leader, "leader none".to_owned(), text);
             }
             // A newly elected leader looks halted until its first acks arrive.
-            Event::Halted if self.0.history.contains_recent(&format!("leader {}", self.0.id)) => {}
+            Event::Halted if self.history.contains_recent(&format!("leader {}", self.id)) => {}
             Event::Halted => {
                 let text = format!("{} cannot reach a leader and refuses writes", own_name());
-                self.0.history.record(Kind::Trouble, halted_key, text);
+                self.history.record(Kind::Trouble, halted_key, text);
             }
-            Event::Resumed if !self.0.history.contains(&halted_key) => {}
+            Event::Resumed if !self.history.contains(&halted_key) => {}
             Event::Resumed => trouble(format!("{} accepts writes again", own_name())),
             Event::SessionLost { .. } => {
                 trouble(format!("{} stalled or was cut off, and lost its session", own_name()));
@@ -149,25 +173,25 @@ impl Node {
 
     /// Records a problem under `about`, a key that all nodes share.
     pub(in crate::node) fn record_trouble(&self, about: &str, text: String) {
-        self.0.history.record(Kind::Trouble, about.to_owned(), text);
+        self.history.record(Kind::Trouble, about.to_owned(), text);
     }
 
     /// Records that the program runs again, after it was blocked for `time`.
     pub(in crate::node) fn record_stall(&self, time: Duration) {
-        let name = self.name_of(self.0.id);
+        let name = self.name_of(self.id);
         let text = format!("{name} stalled for {:.1} s, and runs again", time.as_secs_f64());
-        self.record_trouble(&format!("stalled {}", self.0.id), text);
+        self.record_trouble(&format!("stalled {}", self.id), text);
     }
 
     /// Records that this node took over `count` claims with a saved state from node `former`.
     pub(in crate::node) fn record_claims_moved(&self, former: u64, count: usize, first: &[u8]) {
         let former = NodeId::from_random(former);
-        let local = self.0.id;
+        let local = self.id;
         if former == local {
             return;
         }
-        self.0.history.record_move(Move {
-            at_ms: self.0.history.now().as_millis(),
+        self.history.record_move(Move {
+            at_ms: self.history.now().as_millis(),
             node: former.to_string(),
             from: self.name_of(former),
             to: self.name_of(local),
@@ -187,7 +211,7 @@ impl Node {
 
     /// Records that a process of this host has exited without leaving.
     pub(in crate::node) fn record_death(&self, node: NodeId) {
-        let sessions = self.0.consensus.sessions();
+        let sessions = self.consensus.sessions();
         let found = (sessions.borrow().iter())
             .find_map(|(session, peer)| (peer.node == node).then(|| (*session, peer.clone())));
         if let Some((session, peer)) = found {
@@ -210,17 +234,17 @@ impl Node {
         staying.extend(others.filter(|node| old.contains(node) || new.contains(node)));
         // Skip a process that only replaced its session after a stall. It records that itself.
         // A node outside gossip is light, so it has no data folder.
-        let view = self.0.membership.view();
+        let view = self.membership.view();
         let is_same_process = |peer: &SessionPeer| {
             staying.contains(&peer.node)
                 && view.get(&peer.node).is_none_or(|it| is_in_memory(&it.facts))
         };
         for (session, peer) in ended {
             let about = session_end_key(*session);
-            if is_same_process(peer) || self.0.history.contains(&about) {
+            if is_same_process(peer) || self.history.contains(&about) {
                 continue;
             }
-            let kind = if self.0.consensus.has_left(peer.node) { Kind::Left } else { Kind::Gone };
+            let kind = if self.consensus.has_left(peer.node) { Kind::Left } else { Kind::Gone };
             self.record_process(peer, kind, about);
         }
         for (session, peer) in begun {
@@ -231,12 +255,12 @@ impl Node {
     }
 
     pub(in crate::node) fn record_formation(&self, formation: FormationId) {
-        if self.consensus().is_light() {
+        if self.consensus.is_light() {
             return;
         }
         let why =
-            self.0.consensus.status().origin.unwrap_or_else(|| "another node began it".to_owned());
+            self.consensus.status().origin.unwrap_or_else(|| "another node began it".to_owned());
         let text = format!("the cluster continues in epoch {}: {why}", formation.epoch);
-        self.0.history.record(Kind::Formed, format!("formation {formation}"), text);
+        self.history.record(Kind::Formed, format!("formation {formation}"), text);
     }
 }

@@ -10,7 +10,7 @@ use serde_json::to_string;
 use tokio::time::{Instant, timeout};
 
 use super::news::News;
-use super::{key, rooms};
+use super::{key, process, rooms};
 use crate::cluster::Consensus;
 use crate::data::command::{Reply, Request};
 use crate::data::keyspace::Seen;
@@ -47,10 +47,10 @@ impl Query for PageQuery {
         let json = match serde_json::from_str(&self.0) {
             Ok(Call::Rooms { from, find }) => to_string(&rooms::search(node, from, find).await?),
             Ok(Call::Key(name)) => to_string(&key::look_up(node, name).await),
-            Ok(Call::Processes) => to_string(&node.processes_by_text_id()),
+            Ok(Call::Processes) => to_string(&process::processes_by_text_id(node.members())),
             Ok(Call::SetAside) => to_string(&rooms::set_aside(node).await),
             Ok(Call::News(news)) => {
-                node.receive_news(*news);
+                node.0.overview.receive_news(*news);
                 Ok(String::new())
             }
             Err(error) => Err(error),
@@ -59,17 +59,15 @@ impl Query for PageQuery {
     }
 }
 
-impl Node {
-    /// Returns the answer to `call` as JSON, or the reason why there is none.
-    pub(crate) async fn call_replica(&self, call: &Call) -> Result<String, String> {
-        if self.consensus().is_light() && self.consensus().gateway().borrow().is_none() {
-            return Err("this node has neither a copy of the state nor a gateway yet".to_owned());
-        }
-        let query = PageQuery(to_string(call).map_err(|error| error.to_string())?);
-        let answer = timeout(CALL_TIMEOUT, self.query(query)).await;
-        let answer = answer.map_err(|_| format!("no replica answered within {CALL_TIMEOUT:?}"))?;
-        answer.map_err(|error| error.to_string())?
+/// Returns the answer to `call` as JSON, or the reason why there is none.
+pub(crate) async fn call_replica(node: &Node, call: &Call) -> Result<String, String> {
+    if node.consensus().is_light() && node.consensus().gateway().borrow().is_none() {
+        return Err("this node has neither a copy of the state nor a gateway yet".to_owned());
     }
+    let query = PageQuery(to_string(call).map_err(|error| error.to_string())?);
+    let answer = timeout(CALL_TIMEOUT, node.query(query)).await;
+    let answer = answer.map_err(|_| format!("no replica answered within {CALL_TIMEOUT:?}"))?;
+    answer.map_err(|error| error.to_string())?
 }
 
 /// Reads the local state; call it only inside a query. Keys past their deadline count as missing,
@@ -77,7 +75,8 @@ impl Node {
 pub(super) async fn read(node: &Node, requests: &[Request]) -> Vec<Reply> {
     if crate::data::listings::access::reads_counts(requests) {
         // The page must work without a leader, so it shows the counts that it can get.
-        let _is_late = node.await_counts(Instant::now() + super::REPLY_TIMEOUT / 4).await.is_err();
+        let _is_late =
+            node.counts().await_counts(Instant::now() + super::REPLY_TIMEOUT / 4).await.is_err();
     }
     let mut seen = Seen { misses: None, is_overdue: false };
     let answers = node.consensus().look(node.consensus().now(), requests, &mut seen);

@@ -4,6 +4,7 @@
 //! formation (Raft history), and while it is not known to be gone.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -11,9 +12,14 @@ use futures_util::stream::FuturesUnordered;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::{Node, POSITION_QUERY, REPORT_QUERY};
+use super::{POSITION_QUERY, REPORT_QUERY, ask_peer};
 use crate::base::ids::{FormationId, NodeId};
 use crate::base::ordered::OrdSet;
+use crate::cluster::Consensus;
+use crate::net::gossip::Membership;
+use crate::net::pubsub::PubSub;
+use crate::node::handles::Handles;
+use crate::node::roster::Members;
 
 /// Backoff between polls of a node. The member list is also rechecked every [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
@@ -22,15 +28,31 @@ const BACKOFF_MAX: Duration = Duration::from_millis(100);
 /// A formation id and a log index.
 pub(super) type Position = (String, u64);
 
-impl Node {
-    /// Returns this node's applied position, or `None` between formations or without a copy.
-    pub(super) fn position(&self) -> Option<Position> {
-        let consensus = self.consensus();
-        let _copy = consensus.hold_copy()?;
-        let formation = consensus.formation().filter(|_| !consensus.is_between_clusters())?;
-        let applied = consensus.applied_index();
-        // Check again, in case the formation changed while the index was read.
-        (consensus.formation() == Some(formation)).then(|| (formation.to_string(), applied))
+/// Returns this node's applied position, or `None` between formations or without a copy.
+pub(super) fn position(consensus: &Consensus) -> Option<Position> {
+    let _copy = consensus.hold_copy()?;
+    let formation = consensus.formation().filter(|_| !consensus.is_between_clusters())?;
+    let applied = consensus.applied_index();
+    // Check again, in case the formation changed while the index was read.
+    (consensus.formation() == Some(formation)).then(|| (formation.to_string(), applied))
+}
+
+/// Asks the other replicas how far they have applied the log.
+pub(crate) struct ReplicaCounter {
+    consensus: Consensus,
+    membership: Arc<Membership>,
+    pubsub: PubSub,
+    members: Members,
+}
+
+impl ReplicaCounter {
+    pub(in crate::node) fn new(handles: &Handles) -> Self {
+        Self {
+            consensus: handles.consensus.clone(),
+            membership: Arc::clone(&handles.membership),
+            pubsub: handles.pubsub.clone(),
+            members: handles.members.clone(),
+        }
     }
 
     /// Waits until `wanted` other replicas have applied all writes acknowledged here, or `stop`
@@ -43,10 +65,10 @@ impl Node {
         wanted: usize,
         stop: impl Future<Output = ()>,
     ) -> usize {
-        let Some(formation) = self.consensus().formation() else { return 0 };
-        let index = self.consensus().progress().written();
+        let Some(formation) = self.consensus.formation() else { return 0 };
+        let index = self.consensus.progress().written();
         let started = Instant::now();
-        let voters = self.consensus().brief_status().voters;
+        let voters = self.consensus.brief_status().voters;
         let mut polled = OrdSet::new();
         let mut confirmed = OrdSet::new();
         let mut polls = FuturesUnordered::new();
@@ -54,10 +76,10 @@ impl Node {
         let mut is_stopped = false;
         loop {
             // The writes may not have survived a change of formation.
-            if self.consensus().formation() != Some(formation) {
+            if self.consensus.formation() != Some(formation) {
                 return 0;
             }
-            let mut others = self.live_replicas();
+            let mut others = self.members.live_replicas();
             polled.retain(|node| others.contains(node));
             confirmed.retain(|node| polled.contains(node));
             let is_late = started.elapsed() >= BACKOFF_MAX;
@@ -97,20 +119,21 @@ impl Node {
             }
             sleep(backoff).await;
             backoff = BACKOFF_MAX.min(backoff * 2);
-            if !self.live_replicas().contains(&node) {
+            if !self.members.live_replicas().contains(&node) {
                 return None;
             }
         }
     }
 
     async fn position_of(&self, node: NodeId) -> Option<Position> {
-        if let Ok(answer) = self.query_one(node, POSITION_QUERY).await {
+        if let Ok(answer) = ask_peer(&self.pubsub, node, POSITION_QUERY).await {
             return serde_json::from_str(answer.get()).ok()?;
         }
         // Release 0.2.0 exposes its index only in its report, and its formation only by gossip.
-        let formation = self.0.membership.view().get(&node)?.facts.formation?;
+        let formation = self.membership.view().get(&node)?.facts.formation?;
         let report: Value =
-            serde_json::from_str(self.query_one(node, REPORT_QUERY).await.ok()?.get()).ok()?;
+            serde_json::from_str(ask_peer(&self.pubsub, node, REPORT_QUERY).await.ok()?.get())
+                .ok()?;
         let applied = report.pointer("/raft/applied")?.as_u64()?;
         let has_copy = report.get("copy").is_none_or(|copy| copy == true);
         (has_copy && report.get("state")? == "ready").then(|| (formation.to_string(), applied))

@@ -5,7 +5,6 @@
 
 use serde::Serialize;
 
-use super::history::{Entry, Kind};
 use crate::node::status::{
     ExtendedStatus, ManagerStatus, MessagesStatus, PeerStreamStatus, RaftStatus, RequestsStatus,
     State, SubscribersStatus,
@@ -86,62 +85,48 @@ impl Link {
     }
 }
 
-impl Node {
-    pub(super) fn local_report(&self) -> Report {
-        let ExtendedStatus { status, has_copy, gateway, counts, store, .. } = self.status_summary();
-        let memory = system::Memory::read();
-        let processor = system::processor_time().map(|[system, user]| system + user);
-        let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(0);
-        let slow =
-            self.pubsub().slowest(SLOW_SUBSCRIBERS_MAX).into_iter().map(|slow| SlowSubscriber {
-                channel: String::from_utf8_lossy(&slow.name)
-                    .chars()
-                    .take(CHANNEL_CHARS_MAX)
-                    .collect(),
-                subscriptions: slow.subscriptions,
-                queued: slow.queue.queued,
-                lost: slow.queue.counters.lost_slow,
-            });
-        Report {
-            name: status.node.name,
-            version: env!("CARGO_PKG_VERSION"),
-            copy: has_copy,
-            gateway: gateway.map(|id| id.to_string()),
-            served: counts.served,
-            state: status.node.state,
-            reason: status.node.reason,
-            stalled_ms: status.node.stalled_ms,
-            at_ms: self.0.history.now().as_millis(),
-            started_ms: self.0.started.as_millis(),
-            memory: memory.resident,
-            memory_machine: memory.machine,
-            processor_ms: processor.map(millis),
-            raft: status.raft,
-            delay_ms: status.follow.delay_p99_ms,
-            lag_entries: status.follow.lag_entries,
-            requests: status.requests,
-            messages: status.messages,
-            subscribers: status.subscribers,
-            slow: slow.collect(),
-            links: status
-                .lanes
-                .iter()
-                .filter_map(Link::if_unhealthy)
-                .take(UNHEALTHY_LINKS_MAX)
-                .collect(),
-            manager: status.manager,
-            problems: status.problems,
-            store_age_ms: store.and_then(|it| it.copy_age_ms),
-            happenings: self.0.history.change_count() + self.0.consensus.decisions().len() as u64,
-        }
-    }
-
-    /// Returns this node's events, and the voter decisions that it made as leader.
-    pub(super) fn local_history(&self) -> Vec<Entry> {
-        let decisions = self.0.consensus.decisions().into_iter().map(|decision| {
-            let at_ms = decision.at.as_millis();
-            Entry::new(at_ms, Kind::Votes, format!("votes {at_ms}"), decision.text)
-        });
-        self.0.history.read().into_iter().chain(decisions).collect()
+pub(super) fn local_report(node: &Node) -> Report {
+    let ExtendedStatus { status, has_copy, gateway, counts, store, .. } = node.status_summary();
+    let memory = system::Memory::read();
+    let processor = system::processor_time().map(|[system, user]| system + user);
+    let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(0);
+    let slow = node.pubsub().slowest(SLOW_SUBSCRIBERS_MAX).into_iter().map(|slow| SlowSubscriber {
+        channel: String::from_utf8_lossy(&slow.name).chars().take(CHANNEL_CHARS_MAX).collect(),
+        subscriptions: slow.subscriptions,
+        queued: slow.queue.queued,
+        lost: slow.queue.counters.lost_slow,
+    });
+    Report {
+        name: status.node.name,
+        version: env!("CARGO_PKG_VERSION"),
+        copy: has_copy,
+        gateway: gateway.map(|id| id.to_string()),
+        served: counts.served,
+        state: status.node.state,
+        reason: status.node.reason,
+        stalled_ms: status.node.stalled_ms,
+        at_ms: node.0.recorder.history().now().as_millis(),
+        started_ms: node.0.started.as_millis(),
+        memory: memory.resident,
+        memory_machine: memory.machine,
+        processor_ms: processor.map(millis),
+        raft: status.raft,
+        delay_ms: status.follow.delay_p99_ms,
+        lag_entries: status.follow.lag_entries,
+        requests: status.requests,
+        messages: status.messages,
+        subscribers: status.subscribers,
+        slow: slow.collect(),
+        links: status
+            .lanes
+            .iter()
+            .filter_map(Link::if_unhealthy)
+            .take(UNHEALTHY_LINKS_MAX)
+            .collect(),
+        manager: status.manager,
+        problems: status.problems,
+        store_age_ms: store.and_then(|it| it.copy_age_ms),
+        happenings: node.0.recorder.history().change_count()
+            + node.consensus().decisions().len() as u64,
     }
 }

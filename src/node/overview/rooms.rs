@@ -12,8 +12,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::value::RawValue;
 
-use super::owners::ElementOwner;
-use super::process::{Process, ProcessState};
+use super::owners::{self, ElementOwner};
+use super::process::{self, Process, ProcessState};
 use super::remote;
 use crate::base::ids::NodeId;
 use crate::base::ordered::{ColdSort, OrdMap};
@@ -143,9 +143,9 @@ impl Owners {
     fn read(node: &Node, listings: &[(u8, Bytes)]) -> Self {
         let mut holders = OrdMap::new();
         for (database, key) in listings {
-            holders.extend(node.element_owners(*database, key));
+            holders.extend(owners::of_elements(node.consensus(), *database, key));
         }
-        Self { holders, processes: node.processes() }
+        Self { holders, processes: process::processes(node.members()) }
     }
 
     /// A row outlives its process until the session ends, which requires a leader.
@@ -226,7 +226,7 @@ pub(super) async fn search(node: &Node, from: usize, query: String) -> Result<Ro
     let mut owners = Owners::read(node, &listings);
     // Only a search needs the names of light nodes. Otherwise the browser fills them in.
     if !query.is_empty() && owners.processes.values().any(|process| process.pid.is_none()) {
-        for (id, profile) in node.profiles().await {
+        for (id, profile) in node.0.overview.profiles().await {
             if let Some(process) = id.parse().ok().and_then(|id| owners.processes.get_mut(&id)) {
                 process.name = profile.name;
             }

@@ -9,7 +9,6 @@
 
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -150,7 +149,7 @@ async fn take_over_seed_port(node: Node, first: SocketAddr) {
         }
     };
     let address = SocketAddr::new(node.address().ip(), first.port());
-    match node.listen_also(Socket::Real(socket), address) {
+    match node.fleet().listen_also(Socket::Real(socket), address) {
         Ok(()) => {
             tracing::info!(%address, "answering at this address too, so that the machine stays a seed")
         }
@@ -168,7 +167,7 @@ async fn persist_wait(node: Node, copies: StoredCopies, mut waited: Duration) ->
             () = node.ready() => return copies.dir.set_waited(None),
             () = tokio::time::sleep(WAIT_INTERVAL) => waited = waited.saturating_add(WAIT_INTERVAL),
         }
-        if node.0.start.has_caught_up.load(Ordering::SeqCst) {
+        if node.0.start.has_caught_up() {
             return copies.dir.set_waited(None);
         }
         if copies.refresh() {

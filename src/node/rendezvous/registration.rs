@@ -252,7 +252,8 @@ impl LeaveHook for Registration {
             let is_last = matches!(*stage, Stage::Last { startup_lock: Some(_), .. })
                 && !has_other_machines(node);
             if is_last {
-                node.wait_until_last(LEAVERS_TIMEOUT).await;
+                // Once this host's other nodes have left, this node has all their writes.
+                node.consensus().outlast(LEAVERS_TIMEOUT).await;
             }
             is_last
         })
@@ -279,10 +280,11 @@ impl LeaveHook for Registration {
     fn after_stop<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut stage = self.0.stage.lock().await;
-            if node.has_failed() {
+            if node.life().has_failed() {
                 // The state may be damaged. The next process begins with the journals instead.
                 if matches!(*stage, Stage::Last { .. }) {
-                    node.set_unsaved(Some("the node failed before it saved the state".to_owned()));
+                    node.fleet()
+                        .set_unsaved(Some("the node failed before it saved the state".to_owned()));
                 }
                 *stage = Stage::Gone;
                 return;
@@ -297,16 +299,17 @@ impl LeaveHook for Registration {
                     .filter(|_| !is_relieved && node.has_copy() && has_light_nodes(node))
                     && let Err(error) = journal.close(node).await
                 {
-                    node.set_unsaved(Some(format!("the journal is incomplete: {error}")));
+                    node.fleet().set_unsaved(Some(format!("the journal is incomplete: {error}")));
                 }
-                return node.set_unsaved(node.unsaved().filter(|_| !is_relieved));
+                return node.fleet().set_unsaved(node.unsaved().filter(|_| !is_relieved));
             }
             let folder = self.0.dir.path().display();
             let failure = self.save(node).await.err();
             let failure =
                 failure.map(|error| format!("the state is not saved in {folder}: {error}"));
             failure.iter().for_each(|text| tracing::error!("{text}"));
-            node.set_unsaved(failure.filter(|_| !(is_relieved && has_other_machines(node))));
+            node.fleet()
+                .set_unsaved(failure.filter(|_| !(is_relieved && has_other_machines(node))));
             *stage = Stage::Gone;
         })
     }

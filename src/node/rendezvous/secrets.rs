@@ -113,7 +113,7 @@ impl FleetFolder {
                 other.path().display()
             );
             tracing::error!("{text}");
-            node.report_incident(text);
+            node.fleet().report_incident(text);
         }
         if self.links.is_empty() {
             return;

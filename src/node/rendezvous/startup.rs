@@ -135,7 +135,7 @@ impl Startup<'_> {
         let node = self.bootstrap_from_saved(secret).await?;
         if let Some(text) = loss {
             tracing::error!("{text}");
-            node.report_incident(text.to_owned());
+            node.fleet().report_incident(text.to_owned());
         }
         Ok(node)
     }

@@ -299,7 +299,7 @@ async fn events_report_halts_resumes_and_lag() {
         seen.push(timeout(TEST_TIMEOUT, events.next()).await.expect("an end of it").unwrap());
     }
     for _ in 0..2_000 {
-        nodes[0].0.events.send(Event::Resumed).unwrap();
+        nodes[0].0.events.emit(Event::Resumed);
     }
     assert!(matches!(slow.next().await, Some(Event::Missed { count }) if count >= 976));
     nodes[0].leave().await;

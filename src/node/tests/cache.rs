@@ -90,7 +90,7 @@ async fn the_configuration_sets_the_policy() {
 async fn every_kind_of_change_invalidates_a_cached_key() {
     let network = MemoryNetwork::new(1);
     let ([reader, writer, leader], numbers) = three_leader_last(&network).await;
-    let tracker = reader.track();
+    let tracker = reader.caching().track();
     exec(&writer, "SET k 1").await;
     cache_key(&reader, &tracker).await;
     tracker.inbox.take();
@@ -128,7 +128,7 @@ async fn an_isolated_node_invalidates_all_cached_keys() {
     for rank in [0, 2] {
         let network = MemoryNetwork::new(1);
         let (nodes, numbers) = three_leader_last(&network).await;
-        let tracker = nodes[rank].track();
+        let tracker = nodes[rank].caching().track();
         exec(&nodes[rank], "SET k 1").await;
         cache_key(&nodes[rank], &tracker).await;
         sleep(TEST_TIMEOUT / 10).await;

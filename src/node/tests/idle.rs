@@ -34,7 +34,7 @@ async fn an_idle_fleet_is_quiet_and_detects_a_death_in_about_two_seconds() {
     network.remove(address(u8::try_from(index).unwrap() + 1));
     sleep(Duration::from_millis(2_200)).await;
     for node in &nodes {
-        let view = node.0.membership.view();
+        let view = node.0.handles.membership.view();
         assert!(view.values().all(|member| member.alive == (member.id != dead.id())), "{view:?}");
     }
 }
@@ -42,11 +42,11 @@ async fn an_idle_fleet_is_quiet_and_detects_a_death_in_about_two_seconds() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_leaves_the_mesh_is_never_listed_as_dead() {
     let [a, _b, c] = super::three_nodes(&MemoryNetwork::new(1)).await;
-    let mut views = a.0.membership.changes();
+    let mut views = a.0.handles.membership.changes();
     for (is_active, count) in [(false, 2), (true, 3), (false, 2)] {
         sleep(Duration::from_secs(3)).await;
-        c.0.transport.set_in_mesh(is_active);
-        c.0.membership.set_active(is_active).await;
+        c.0.handles.transport.set_in_mesh(is_active);
+        c.0.handles.membership.set_active(is_active).await;
         let seen = views.wait_for(|view| {
             assert!(view.values().all(|member| member.alive), "{view:?}");
             view.len() == count

@@ -17,6 +17,8 @@ use crate::data::command::{Command, Operation, Reply, Request, ScriptCommand};
 use crate::data::listings::{Conditions, Order, Row, Search, Sort, Table};
 use crate::net::pubsub::Kind;
 use crate::net::transport::{Link, MemoryNetwork};
+use crate::node::functions::acknowledge_function;
+use crate::node::rooms::RoomTable;
 use crate::node::*;
 
 const AUTO: CopyMode = CopyMode::Count(3);
@@ -171,11 +173,16 @@ async fn rooms_are_searched_at_the_gateway() {
     let open = Conditions::none().and("locked", false);
     let fullest = Sort::none().by("clients", Order::Descending);
     let find = async |search| {
-        let rows = light.find_rooms(&table, &search, light.consensus().deadline()).await.unwrap();
+        let rows = RoomTable { node: &light, table: &table }
+            .find_rooms(&search, light.consensus().deadline())
+            .await
+            .unwrap();
         rows.map(|rows| rows.iter().map(Row::room_id).collect::<String>())
     };
     assert_eq!(find(Search::first(&open, &fullest)).await.unwrap(), "c");
-    let sessions = light.room_sessions(&table, "p", light.consensus().deadline()).await;
+    let sessions = RoomTable { node: &light, table: &table }
+        .room_sessions("p", light.consensus().deadline())
+        .await;
     assert_eq!(sessions, Ok(Ok(Some(vec![other.consensus().session().unwrap()]))));
     exec(&other, "EXPIRE roomcaches 100").await;
     assert_eq!(find(Search::all(&open, &fullest)).await.unwrap(), "ca");
@@ -196,9 +203,11 @@ async fn each_table_is_searched_at_the_gateway_and_numeric_ids_arrive_unchanged(
     }
     for (id, table) in tables.iter().enumerate() {
         let deadline = light.consensus().deadline();
-        let rows = light.locate_rooms(table, &Search::of_process("p"), deadline).await;
+        let rows = RoomTable { node: &light, table }
+            .locate_rooms(&Search::of_process("p"), deadline)
+            .await;
         assert_eq!(rows, Ok(Ok(vec![Row::parse(row(id)).unwrap()])));
-        let sessions = light.room_sessions(table, "p", deadline).await;
+        let sessions = RoomTable { node: &light, table }.room_sessions("p", deadline).await;
         assert_eq!(sessions, Ok(Ok(Some(vec![other.consensus().session().unwrap()]))));
     }
 }
@@ -223,7 +232,7 @@ async fn stored_scripts_and_functions_work_without_their_source() {
     for is_first in [true, false] {
         for node in replicas.iter().chain([&light, &other]) {
             let mut reply = node.command(load.clone()).await.unwrap();
-            node.acknowledge_function(change, &mut reply).await;
+            acknowledge_function(node, change, &mut reply).await;
             assert_eq!(reply == bulk("lib"), is_first, "it succeeds once on each node");
         }
     }
@@ -233,7 +242,7 @@ async fn stored_scripts_and_functions_work_without_their_source() {
 #[tokio::test(start_paused = true)]
 async fn all_nodes_list_the_redis_ports_of_light_nodes() {
     let TestFleet { replicas, light, other, .. } = TestFleet::start(CopyMode::Never).await;
-    light.advertise_redis_access(Some("light.example"), false).await;
+    light.redis_directory().advertise_redis_access(Some("light.example"), false).await;
     for node in [&replicas[0], &light] {
         node.advertise_redis_endpoint(Some(node.address())).await;
     }
@@ -245,7 +254,7 @@ async fn all_nodes_list_the_redis_ports_of_light_nodes() {
     };
     for node in [&replicas[1], &light, &other] {
         in_time(lists(node, &[&replicas[0], &light])).await;
-        assert_eq!(node.redis_host(light.id()).unwrap(), "light.example");
+        assert_eq!(node.redis_directory().redis_host(light.id()).unwrap(), "light.example");
         let port = PortNumber::Redis(address(1).port());
         let is_announced = node.is_announced_locally(port, node.consensus().deadline()).await;
         assert_eq!(is_announced, Ok(node.id() == light.id()));

@@ -14,14 +14,20 @@ async fn wait_counts_only_nodes_that_applied_the_write() {
     let nodes = three_nodes(&network).await;
     for node in &nodes {
         exec(node, "INCR n").await;
-        assert_eq!(node.wait_for_replicas(2, sleep(TEST_TIMEOUT)).await, 2);
-        assert_eq!(node.wait_for_replicas(3, sleep(Duration::from_secs(1))).await, 2);
-        assert_eq!(node.wait_for_replicas(0, sleep(TEST_TIMEOUT)).await, 2);
+        assert_eq!(node.replica_counter().wait_for_replicas(2, sleep(TEST_TIMEOUT)).await, 2);
+        assert_eq!(
+            node.replica_counter().wait_for_replicas(3, sleep(Duration::from_secs(1))).await,
+            2
+        );
+        assert_eq!(node.replica_counter().wait_for_replicas(0, sleep(TEST_TIMEOUT)).await, 2);
     }
     // This node still answers queries, but applies no entries.
     nodes[2].consensus().stop().await;
     exec(&nodes[0], "INCR n").await;
-    assert_eq!(nodes[0].wait_for_replicas(2, sleep(Duration::from_secs(1))).await, 1);
+    assert_eq!(
+        nodes[0].replica_counter().wait_for_replicas(2, sleep(Duration::from_secs(1))).await,
+        1
+    );
 }
 
 struct FakePort(Option<&'static str>);
@@ -41,15 +47,21 @@ async fn client_queries_skip_unresponsive_and_portless_nodes() {
     let nodes = three_nodes(&network).await;
     let open_port = |node: &Node, text| {
         let port: Arc<dyn ClientQueryHandler> = Arc::new(FakePort(text));
-        node.add_query_handler(Arc::downgrade(&port));
+        node.client_queries().add_query_handler(Arc::downgrade(&port));
         port
     };
     let origin = open_port(&nodes[0], Some("a"));
     let _local = open_port(&nodes[0], Some("b"));
     let _remote = open_port(&nodes[1], Some("c"));
-    assert_eq!(nodes[0].query_other_ports(&*origin, &[], 100).await, b"bc");
+    assert_eq!(
+        nodes[0].client_queries().query_other_ports(&nodes[0], &*origin, &[], 100).await,
+        b"bc"
+    );
     let _silent = open_port(&nodes[2], None);
-    assert_eq!(nodes[0].query_other_ports(&*origin, &[], 100).await, b"bc");
+    assert_eq!(
+        nodes[0].client_queries().query_other_ports(&nodes[0], &*origin, &[], 100).await,
+        b"bc"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -101,17 +101,17 @@ async fn a_link_outside_the_mesh_lasts_as_long_as_its_streams() {
     let one = one.await;
     let two = two.await;
     tokio::join!(one.ready(), two.ready());
-    one.0.transport.set_in_mesh(false);
+    one.0.handles.transport.set_in_mesh(false);
     echo(&two);
     let peer = crate::net::transport::Peer { id: Some(two.id()), address: two.address() };
     let minute = || tokio::time::sleep(std::time::Duration::from_secs(60));
     for _ in crate::base::tier::seeds(2) {
-        let mut stream = one.0.tunnels.connect(two.id(), &peer, b"echo").await.unwrap();
+        let mut stream = one.0.streams.tunnels().connect(two.id(), &peer, b"echo").await.unwrap();
         minute().await;
         stream.write_u8(7).await.unwrap();
         assert_eq!(stream.read_u8().await.unwrap(), 7);
         drop(stream);
         minute().await;
-        assert!(one.0.transport.links().is_empty());
+        assert!(one.0.handles.transport.links().is_empty());
     }
 }

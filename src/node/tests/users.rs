@@ -8,12 +8,12 @@ async fn set_user(node: &Node, name: &'static str, rules: &str) {
     let words: Vec<Bytes> = rules.split(' ').map(|word| word.to_owned().into()).collect();
     let change = UsersChange::Set(name.into(), Rules::parse(&words).unwrap());
     assert_eq!(node.execute(vec![change.into()]).await, [Ok(Reply::Ok)]);
-    node.propagate_users().await;
+    node.acl().propagate_users().await;
 }
 
 /// Returns the user `name` as `node` currently knows it.
 fn caller(node: &Node, name: &'static str) -> Option<Caller> {
-    let known = node.users().borrow().clone();
+    let known = node.acl().subscribe().borrow().clone();
     known.users.get(name.as_bytes()).map(|user| Caller::new(&name.into(), user))
 }
 
@@ -22,7 +22,7 @@ fn requests(lines: &[&str]) -> Vec<Request> {
 }
 
 async fn until(node: &Node, condition: impl FnMut(&crate::cluster::KnownUsers) -> bool) {
-    timeout(TEST_TIMEOUT, node.users().wait_for(condition)).await.unwrap().unwrap();
+    timeout(TEST_TIMEOUT, node.acl().subscribe().wait_for(condition)).await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -55,7 +55,7 @@ async fn a_node_that_is_cut_off_stops_trusting_its_users() {
     let old = caller(&nodes[2], "u");
     network.isolate(address(3));
     until(&nodes[2], |known| !known.is_current).await;
-    assert!(nodes[2].confirm_users().await.is_err());
+    assert!(nodes[2].acl().confirm_users().await.is_err());
     set_user(&nodes[0], "u", "-@all").await;
     let write = nodes[2].execute_for(old.as_ref(), requests(&["SET k v"]));
     let (written, ()) = tokio::join!(write, async { network.heal() });
@@ -75,14 +75,17 @@ async fn a_users_file_takes_effect_once_and_users_are_in_snapshots() {
         std::fs::write(&path, text).unwrap();
         config.cluster.users_file = Some(path);
         let node = start(&network, number, config).await;
-        assert!(!node.users().borrow().is_current, "it trusts its users before it has caught up");
+        assert!(
+            !node.acl().subscribe().borrow().is_current,
+            "it trusts its users before it has caught up"
+        );
         until(&node, |known| known.is_current).await;
         node
     };
     let names = |state: &Keyspace| state.users().all().into_keys().collect::<Vec<_>>();
     let old = "\u{feff}user default off\r\nuser gone on >hunter2\r\n";
     let first = start_with_users(1, old).await;
-    assert!(!first.users().borrow().users.default_user().accepts(None, None));
+    assert!(!first.acl().subscribe().borrow().users.default_user().accepts(None, None));
     set_user(&first, "made", "on >hunter2").await;
     let _second = start_with_users(2, "user new on >hunter2").await;
     let third = start_with_users(3, old).await;

@@ -67,7 +67,7 @@ fn drain_at_leave(node: &Node) -> Requests {
         tokio::select! {
             biased;
             _ = timeout(DRAIN_TIMEOUT, open.closed()) => {}
-            () = owner.leave_is_overdue() => {}
+            () = owner.service().leave_is_overdue() => {}
         }
         if !open.is_closed() {
             tracing::warn!(requests = open.receiver_count(), "HTTP requests are left unanswered");

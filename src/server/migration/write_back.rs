@@ -96,7 +96,7 @@ impl WriteBack {
     pub(super) async fn round(&mut self, shared: &Shared, is_urgent: bool) -> Result<(), Error> {
         // Redis' clients may read the listings. A count that is still deferred when Redis takes over
         // the writes would never get there.
-        shared.node.await_counts(shared.node.consensus().deadline()).await?;
+        shared.node.counts().await_counts(shared.node.consensus().deadline()).await?;
         // Taken, so that a failed or cancelled round is followed by a full copy.
         let synced = self.synced.take().filter(|_| !self.refusals.wants_copy(is_urgent));
         let (mut link, before) = match synced {

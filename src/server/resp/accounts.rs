@@ -41,27 +41,27 @@ pub(super) trait Accounts {
 
 impl Accounts for Node {
     fn add_port_lock(&self, password: Option<PasswordHash>, needs_certificate: bool) {
-        self.add_port_lock(password, needs_certificate);
+        self.port_locks().add_port_lock(password, needs_certificate);
     }
 
     fn users(&self) -> watch::Receiver<KnownUsers> {
-        self.users()
+        self.acl().subscribe()
     }
 
     fn await_users(&self) -> BoxFuture<'_, Result<(), node::Error>> {
-        Box::pin(async move { self.await_users(self.consensus().deadline()).await })
+        Box::pin(async move { self.acl().await_users(self.consensus().deadline()).await })
     }
 
     fn confirm_users(&self) -> BoxFuture<'_, Result<(), node::Error>> {
-        Box::pin(self.confirm_users())
+        Box::pin(self.acl().confirm_users())
     }
 
     fn spread_users(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.propagate_users())
+        Box::pin(self.acl().propagate_users())
     }
 
     fn reread_users(&self) -> BoxFuture<'_, Result<Option<UsersFile>, String>> {
-        Box::pin(self.reread_users())
+        Box::pin(self.acl().reread_users())
     }
 
     fn execute_for(

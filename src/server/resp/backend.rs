@@ -257,7 +257,7 @@ impl Backend for Node {
     }
 
     fn register_port(&self, port: Weak<dyn ClientQueryHandler>) {
-        self.add_query_handler(port);
+        self.client_queries().add_query_handler(port);
     }
 
     fn query_other_ports<'a>(
@@ -266,11 +266,11 @@ impl Backend for Node {
         words: &'a [Bytes],
         bytes_max: usize,
     ) -> BoxFuture<'a, Vec<u8>> {
-        Box::pin(self.query_other_ports(asker, words, bytes_max))
+        Box::pin(self.client_queries().query_other_ports(self, asker, words, bytes_max))
     }
 
     fn await_copies<'a>(&'a self, wanted: usize, stop: BoxFuture<'a, ()>) -> BoxFuture<'a, usize> {
-        Box::pin(self.wait_for_replicas(wanted, stop))
+        Box::pin(async move { self.replica_counter().wait_for_replicas(wanted, stop).await })
     }
 
     fn key_stats(&self) -> KeyStats {
@@ -298,11 +298,11 @@ impl Backend for Node {
         command: &'a FunctionCommand,
         reply: &'a mut Reply,
     ) -> BoxFuture<'a, ()> {
-        Box::pin(self.acknowledge_function(command, reply))
+        Box::pin(node::functions::acknowledge_function(self, command, reply))
     }
 
     fn idle_times<'a>(&'a self, keys: &'a [(u8, Bytes)]) -> BoxFuture<'a, Vec<Option<i64>>> {
-        Box::pin(self.idle_times(keys))
+        Box::pin(node::idle_time::idle_times(self, keys))
     }
 
     fn kill_script(&self) -> BoxFuture<'_, bool> {
@@ -430,7 +430,7 @@ impl Backend for Node {
     }
 
     fn track(&self) -> Tracker {
-        self.track()
+        self.caching().track()
     }
 
     fn trackers(&self) -> &Trackers {

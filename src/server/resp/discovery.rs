@@ -78,11 +78,11 @@ impl Discovery for Node {
         host: Option<&'a str>,
         needs_tls: bool,
     ) -> BoxFuture<'a, ()> {
-        Box::pin(self.advertise_redis_access(host, needs_tls))
+        Box::pin(self.redis_directory().advertise_redis_access(host, needs_tls))
     }
 
     fn redis_host(&self, node: NodeId) -> Option<String> {
-        self.redis_host(node)
+        self.redis_directory().redis_host(node)
     }
 
     fn all_redis_endpoints(&self) -> BoxFuture<'_, Vec<RedisEndpoint>> {

@@ -74,7 +74,7 @@ async fn check(key: &str, contents: &str, right: &str, wrong: &str) {
     assert_eq!(status_of(&node, "GET /backup", "", "").await, 401, "{key}: while it starts");
     assert_eq!(status_of(&node, "GET /", "", "accept: text/html\r\n").await, 401);
     node.ready().await;
-    node.users().wait_for(|known| known.is_current).await.unwrap();
+    node.acl().subscribe().wait_for(|known| known.is_current).await.unwrap();
     for login in ["", wrong, right] {
         let node = &node;
         let check_route = |(route, class, admitted): (&'static str, Class, u16)| async move {

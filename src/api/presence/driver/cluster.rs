@@ -24,6 +24,7 @@ use crate::data::command::{
 };
 use crate::data::listings::{Search, Table};
 use crate::net::pubsub::Kind;
+use crate::node::rooms::RoomTable;
 use crate::node::{self, Node};
 
 /// Attempts per change when other processes modify the same room.
@@ -109,7 +110,7 @@ impl ClusterDriver {
         let budget = &mut self.new_budget();
         let guard = self.order.begin(room_id);
         budget.charge(guard.wait_for_earlier()).await;
-        let withdraw = |_: &Error| self.node.withdraw_rooms(&self.table, Some(room_id), process_id);
+        let withdraw = |_: &Error| self.rooms().withdraw_rooms(Some(room_id), process_id);
         if let Some(row) = expected
             && row.room_id() == room_id
             && row.text("processId") == Some(process_id)
@@ -137,7 +138,7 @@ impl ClusterDriver {
     /// As [`Driver::query`].
     #[doc(hidden)]
     pub async fn is_other_member(&self, process_id: &str) -> Result<bool, Error> {
-        let query = |deadline| self.node.room_sessions(&self.table, process_id, deadline);
+        let query = |deadline| self.rooms().room_sessions(process_id, deadline);
         let budget = &mut self.new_budget();
         budget.charge(self.order.settled()).await;
         let sessions = self.attempt(budget, Retry::Allowed, query).await?;
@@ -176,7 +177,7 @@ impl ClusterDriver {
     /// As [`Driver::find_by_ids`].
     #[doc(hidden)]
     pub async fn locate_by_ids(&self, room_ids: &[String]) -> Result<BTreeMap<String, Row>, Error> {
-        if !self.node.can_locate_rooms(&self.table) {
+        if !self.rooms().can_locate_rooms() {
             return self.find_by_ids(room_ids).await;
         }
         let budget = &mut self.new_budget();
@@ -192,12 +193,16 @@ impl ClusterDriver {
         Ok(found)
     }
 
+    const fn rooms(&self) -> RoomTable<'_> {
+        RoomTable { node: &self.node, table: &self.table }
+    }
+
     async fn locate_ids(
         &self,
         budget: &mut RetryBudget,
         ids: Vec<Bytes>,
     ) -> Result<Vec<Row>, Error> {
-        let query = |deadline| self.node.locate_ids(ids.clone(), deadline);
+        let query = |deadline| self.rooms().locate_ids(ids.clone(), deadline);
         self.attempt(budget, Retry::Allowed, query).await
     }
 
@@ -207,7 +212,7 @@ impl ClusterDriver {
         search: &Search,
     ) -> Result<Vec<Row>, Error> {
         budget.charge(self.order.settled()).await;
-        let query = |deadline| self.node.locate_rooms(&self.table, search, deadline);
+        let query = |deadline| self.rooms().locate_rooms(search, deadline);
         self.attempt(budget, Retry::Allowed, query).await
     }
 
@@ -217,7 +222,7 @@ impl ClusterDriver {
         budget: &mut RetryBudget,
         room_id: &str,
     ) -> Result<Option<Row>, Error> {
-        if self.node.can_locate_rooms(&self.table) {
+        if self.rooms().can_locate_rooms() {
             let row = self.locate_ids(budget, vec![field(room_id)]).await?.pop();
             if row.is_some() || !self.may_be_hidden(room_id) {
                 return Ok(row);
@@ -237,7 +242,7 @@ impl ClusterDriver {
         let guard = self.order.begin(row.room_id());
         budget.charge(guard.wait_for_earlier()).await;
         let may_defer = may_defer && self.table.is_default();
-        if may_defer && self.node.defer_count(row) || self.set(budget, row).await? {
+        if may_defer && self.node.counts().defer_count(row) || self.set(budget, row).await? {
             Ok(true)
         } else {
             self.persist_foreign(budget, row).await
@@ -329,7 +334,7 @@ impl ClusterDriver {
     /// Searches after all earlier writes have finished.
     async fn search(&self, budget: &mut RetryBudget, search: &Search) -> Result<Vec<Row>, Error> {
         budget.charge(self.order.settled()).await;
-        let query = |deadline| self.node.find_rooms(&self.table, search, deadline);
+        let query = |deadline| self.rooms().find_rooms(search, deadline);
         self.attempt(budget, Retry::Allowed, query).await
     }
 
@@ -505,7 +510,7 @@ impl Driver for ClusterDriver {
         let budget = &mut self.new_budget();
         let mut removed = 0usize;
         for _ in 0..ATTEMPTS_MAX {
-            let withdraw = |_: &Error| self.node.withdraw_rooms(&self.table, None, process_id);
+            let withdraw = |_: &Error| self.rooms().withdraw_rooms(None, process_id);
             let search = Search::of_process(process_id);
             let mut rows = self.locate_all(budget, &search).await.inspect_err(withdraw)?;
             rows.retain(|row| row.text("processId") == Some(process_id));

@@ -43,7 +43,7 @@ impl ClusterDriver {
         }
         let search = Search::first(conditions, sort);
         let query = SeekRoom { table: self.table.clone(), search, refused, accuracy, lock };
-        let seek = |deadline| self.node.seek_room(&query, deadline);
+        let seek = |deadline| query.execute(&self.node, deadline);
         Ok(self.attempt(budget, Retry::Allowed, seek).await?.map(|mut it| Found {
             row: it.rows.0.pop(),
             holds_lock: it.holds_lock,
@@ -57,7 +57,7 @@ impl ClusterDriver {
     pub fn try_seek(&self, conditions: &Conditions, refused: Vec<String>) -> Option<Row> {
         let (table, search) = (self.table.clone(), Search::first(conditions, &Sort::none()));
         let query = SeekRoom { table, search, refused, accuracy: Accuracy::Local, lock: None };
-        self.node.seek_room_locally(&query).now_or_never().flatten()
+        query.execute_locally(&self.node).now_or_never().flatten()
     }
 
     /// Like [`Self::persist_or_defer`], but returns `false` instead of writing. No write of the
@@ -67,7 +67,7 @@ impl ClusterDriver {
     /// Panics outside a Tokio runtime.
     #[must_use]
     pub fn try_defer(&self, row: &Row) -> bool {
-        self.table.is_default() && self.node.defer_count(row)
+        self.table.is_default() && self.node.counts().defer_count(row)
     }
 
     /// Like [`Self::try_defer`], for the seat that locks a room. The caller must still persist the
@@ -77,7 +77,7 @@ impl ClusterDriver {
     /// Panics outside a Tokio runtime.
     #[must_use]
     pub fn try_keep(&self, row: &Row) -> bool {
-        self.table.is_default() && self.node.keep_until_written(row)
+        self.table.is_default() && self.node.counts().keep_until_written(row)
     }
 
     /// Returns the row of a room as the log has it, if this node owns it in the default table.

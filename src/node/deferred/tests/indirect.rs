@@ -6,13 +6,13 @@ use super::*;
 use crate::data::command::{ClusterCommand, Command};
 use crate::data::keyspace::Flags;
 use crate::node::Consistency;
-use crate::node::follow::PageReceiver;
+use crate::node::follow::{PageReceiver, follow_key};
 
 /// Checks that the owner writes its count before it is due, and defers no other.
 async fn assert_recalled(owner: &Node) {
     sleep(DEFER_MAX / 3).await;
     assert_eq!(logged(owner).await, [row(2)]);
-    assert!(!owner.defer_count(&row(3)));
+    assert!(!owner.counts().defer_count(&row(3)));
 }
 
 async fn next_listing(pages: &mut PageReceiver) -> Option<Bytes> {
@@ -25,7 +25,7 @@ async fn a_follower_gets_every_count() {
     for reader in [0, 4] {
         let nodes = fleet(&MemoryNetwork::new(1)).await;
         assert!(defers(&nodes[3], 2).await);
-        let (_, mut pages) = nodes[reader].follow_key((0, ROOMS_KEY.into())).await.unwrap();
+        let (_, mut pages) = follow_key(&nodes[reader], (0, ROOMS_KEY.into())).await.unwrap();
         assert_eq!(next_listing(&mut pages).await, Some(row(2).bytes()));
         forget_readers(&nodes).await;
         assert!(!defers(&nodes[3], 3).await);
@@ -40,7 +40,7 @@ async fn an_owner_that_was_away_when_a_follower_came_stops_deferring() {
     assert!(defers(owner, 2).await);
     owner.stall_program(Instant::now());
     sleep(DEFER_MAX / 5).await;
-    let (_, mut pages) = nodes[0].follow_key((0, ROOMS_KEY.into())).await.unwrap();
+    let (_, mut pages) = follow_key(&nodes[0], (0, ROOMS_KEY.into())).await.unwrap();
     assert_eq!(next_listing(&mut pages).await, None);
     owner.resume_program().await;
     assert_recalled(owner).await;
@@ -51,7 +51,7 @@ async fn tracking_and_notifications_end_deferring() {
     let nodes = fleet(&MemoryNetwork::new(1)).await;
     let owner = &nodes[3];
     assert!(defers(owner, 2).await);
-    let tracker = nodes[1].track();
+    let tracker = nodes[1].caching().track();
     assert_recalled(owner).await;
     drop(tracker);
     forget_readers(&nodes).await;

@@ -18,6 +18,7 @@ use crate::data::keyspace::reserve_group;
 use crate::data::listings::{Conditions, Order, ROOMS_KEY, Row, Search, Sort, Table};
 use crate::net::transport::MemoryNetwork;
 use crate::node::Node;
+use crate::node::rooms::RoomTable;
 use crate::node::tests::{TEST_TIMEOUT, address, command, config, exec, parts};
 
 const PAUSE: Duration = Duration::from_millis(20);
@@ -50,7 +51,7 @@ async fn write(owner: &Node, row: &Row) {
 async fn defers(owner: &Node, clients: u32) -> bool {
     write(owner, &row(1)).await;
     for _ in 0..100 {
-        if owner.defer_count(&row(clients)) {
+        if owner.counts().defer_count(&row(clients)) {
             return true;
         }
         sleep(PAUSE).await;
@@ -62,20 +63,28 @@ async fn defers(owner: &Node, clients: u32) -> bool {
 async fn forget_readers(nodes: &[Node]) {
     sleep(PAUSE).await;
     for node in nodes {
-        *node.0.count_readers.read_at.lock() = None;
-        *node.0.count_readers.awaited_at.lock() = None;
-        node.0.deferred.state.lock().stopped_at = None;
+        *node.0.counts.readers.read_at.lock() = None;
+        *node.0.counts.readers.awaited_at.lock() = None;
+        node.0.counts.table.state.lock().stopped_at = None;
     }
 }
 
 /// Returns the listing as the log has it.
 async fn logged(node: &Node) -> Vec<Row> {
-    node.locate_ids(vec!["r".into()], node.consensus().deadline()).await.unwrap().unwrap()
+    RoomTable { node, table: &Table::DEFAULT }
+        .locate_ids(vec!["r".into()], node.consensus().deadline())
+        .await
+        .unwrap()
+        .unwrap()
 }
 
 async fn queried(node: &Node) -> Vec<Row> {
     let search = Search::all(&Conditions::none(), &Sort::none());
-    node.find_rooms(&Table::DEFAULT, &search, node.consensus().deadline()).await.unwrap().unwrap()
+    RoomTable { node, table: &Table::DEFAULT }
+        .find_rooms(&search, node.consensus().deadline())
+        .await
+        .unwrap()
+        .unwrap()
 }
 
 async fn until_listed(reader: &Node, is_listed: bool) -> Vec<Row> {
@@ -126,8 +135,9 @@ async fn the_first_read_of_each_kind_sees_a_deferred_count() {
             Search::first(&Conditions::none(), &Sort::none().by("clients", Order::Ascending)),
         ] {
             assert!(defers(owner, 2).await);
-            let found =
-                reader.locate_rooms(&Table::DEFAULT, &search, reader.consensus().deadline()).await;
+            let found = RoomTable { node: reader, table: &Table::DEFAULT }
+                .locate_rooms(&search, reader.consensus().deadline())
+                .await;
             assert_eq!(found, Ok(Ok(vec![row(2)])));
             forget_readers(&nodes).await;
         }
@@ -147,7 +157,7 @@ async fn nothing_is_deferred_while_somebody_may_look() {
     queried(&nodes[4]).await;
     assert!(!defers(&nodes[3], 2).await);
     forget_readers(&nodes).await;
-    let tracker = nodes[1].track();
+    let tracker = nodes[1].caching().track();
     assert!(!defers(&nodes[3], 2).await);
     drop(tracker);
     forget_readers(&nodes).await;
@@ -181,7 +191,7 @@ async fn a_deferred_count_never_replaces_a_later_write() {
     for (writer, later) in [(3, Some(1)), (3, None), (0, Some(5)), (0, None)] {
         assert!(defers(owner, 2).await);
         let locked = Row::from_json(r#"{"clients":2,"roomId":"r","locked":true}"#.into());
-        assert!(!owner.defer_count(&locked.unwrap()));
+        assert!(!owner.counts().defer_count(&locked.unwrap()));
         match later {
             Some(clients) => write(&nodes[writer], &row(clients)).await,
             None => drop(exec(&nodes[writer], "HDEL roomcaches r").await),
@@ -196,9 +206,9 @@ async fn a_query_sees_a_lock_that_is_not_written_yet() {
     let nodes = fleet(&MemoryNetwork::new(1)).await;
     let locked = Row::from_json(r#"{"clients":4,"roomId":"r","locked":true}"#.into()).unwrap();
     for owner in &nodes[2..4] {
-        assert!(defers(owner, 3).await && owner.keep_until_written(&locked));
+        assert!(defers(owner, 3).await && owner.counts().keep_until_written(&locked));
         assert_eq!(queried(&nodes[1]).await, std::slice::from_ref(&locked));
-        assert!(!owner.keep_until_written(&row(3)), "there is a reader now");
+        assert!(!owner.counts().keep_until_written(&row(3)), "there is a reader now");
         forget_readers(&nodes).await;
     }
 }
@@ -211,7 +221,7 @@ async fn a_cut_off_owner_is_listed_with_its_last_count_or_not_at_all() {
         let owner = &nodes[usize::from(number - 1)];
         assert!(defers(owner, 2).await);
         network.isolate(address(number));
-        assert!(owner.defer_count(&row(3)));
+        assert!(owner.counts().defer_count(&row(3)));
         assert_eq!(logged(&nodes[0]).await, [row(1)], "a join does not wait for the owner");
         assert_eq!(queried(&nodes[0]).await, []);
         network.heal();
@@ -278,7 +288,7 @@ async fn stray_markers_hold_up_no_reader() {
     let words = format!("HSET {MARKERS_KEY} {} x other x", nodes[0].id());
     nodes[0].bound().command(command(&words)).await.unwrap();
     exec(&nodes[1], &format!("HSET {MARKERS_KEY} {} x", nodes[1].id())).await;
-    assert_eq!(nodes[0].0.deferred.state.lock().mode, Mode::Off);
+    assert_eq!(nodes[0].0.counts.table.state.lock().mode, Mode::Off);
     assert_eq!(queried(&nodes[2]).await, []);
 }
 
@@ -294,7 +304,7 @@ async fn reads_see_the_last_acknowledged_count_across_random_cuts() {
         write(owner, &last).await;
         for _ in 0..10 {
             last = row(rng.random_range(0..3));
-            if rng.random_range(0..4) > 0 && owner.defer_count(&last) {
+            if rng.random_range(0..4) > 0 && owner.counts().defer_count(&last) {
                 deferred += 1;
             } else {
                 write(owner, &last).await;

@@ -109,7 +109,11 @@ async fn a_healed_split_merges_new_items_and_revives_no_deleted_ones() {
     assert_eq!(exec(loser, "QUORATE.SET key_max 1KiB").await, Reply::Ok);
     world.network.heal();
     wait_until("the merge ends", || has_problem(loser, "conflict")).await;
-    assert!(has_problem(loser, "4 conflict, such as user 'touched'"), "{:?}", loser.problems());
+    assert!(
+        has_problem(loser, "4 conflict, such as user 'touched'"),
+        "{:?}",
+        loser.fleet().problems()
+    );
     assert!(has_problem(loser, "1 deletions are undone, such as 'revoked'"));
     assert_eq!(exists(winner, "new").await, [true; 4]);
     assert_eq!(exists(winner, "untouched").await, [false; 4]);
@@ -136,7 +140,7 @@ async fn a_later_copy_of_a_branch_merges_only_newer_changes() {
         assert_eq!(exists(&winner, "first").await, [false; 4]);
     }
     assert_eq!(exists(&winner, "second").await, [true; 4]);
-    assert_eq!(winner.problems(), [""; 0]);
+    assert_eq!(winner.fleet().problems(), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -186,7 +190,7 @@ async fn a_merge_names_the_deletions_that_it_undoes_even_if_they_are_forgotten()
 
 /// Returns a task that ends if the users of `node` are ever open to all.
 fn watch_for_opening(node: &Node) -> tokio::task::JoinHandle<bool> {
-    let mut users = node.users();
+    let mut users = node.acl().subscribe();
     tokio::spawn(async move { users.wait_for(|known| known.users.is_open()).await.is_ok() })
 }
 
@@ -215,7 +219,7 @@ async fn the_port_of_a_node_that_yields_to_an_open_cluster_stays_closed() {
         world.network.heal();
         until_one_cluster(&nodes).await;
         wait_until("the fleet is closed", || !state(winner).users().is_open()).await;
-        wait_until("the port serves", || loser.users().borrow().is_current).await;
+        wait_until("the port serves", || loser.acl().subscribe().borrow().is_current).await;
         assert!(!opening.is_finished());
         set_user(winner, "default", "nopass").await;
         wait_until("a command opens the port", || opening.is_finished()).await;

@@ -111,8 +111,8 @@ impl World {
     async fn kill(&self, node: &Node) {
         self.network.remove(node.address());
         self.machines.iter().for_each(|machine| machine.kill(node.id()));
-        node.0.membership.stop();
-        node.0.consensus.stop().await;
+        node.0.handles.membership.stop();
+        node.consensus().stop().await;
     }
 }
 

@@ -8,8 +8,8 @@ use serde_json::json;
 use super::*;
 use crate::cluster::CopyMode;
 use crate::node::operator::{self, Request};
-use crate::node::overview::Call;
 use crate::node::overview::process::ProcessState;
+use crate::node::overview::{Call, call_replica, process};
 use crate::node::tests::parts;
 
 async fn start_as(network: &MemoryNetwork, number: u8, mode: CopyMode) -> Node {
@@ -36,7 +36,7 @@ fn status(node: &Node) -> Value {
 }
 
 async fn call(node: &Node, call: &Call) -> Value {
-    serde_json::from_str(&node.call_replica(call).await.unwrap()).unwrap()
+    serde_json::from_str(&call_replica(node, call).await.unwrap()).unwrap()
 }
 
 async fn wait_for(read: impl AsyncFn() -> Value, predicate: impl Fn(&Value) -> bool) -> Value {
@@ -62,7 +62,7 @@ async fn status_and_wait_tell_light_nodes_from_replicas() {
     assert_eq!((&seen["counts"], &seen["raft"]["role"]), (&counts, &json!("observer")));
     let members = seen["members"].as_array().unwrap();
     assert_eq!(members.iter().filter(|member| member["copy"] == false).count(), 2);
-    assert_eq!((&seen["node"]["copy"], light.quorum_error()), (&json!(false), None));
+    assert_eq!((&seen["node"]["copy"], light.quorum().quorum_error()), (&json!(false), None));
 
     let gateway = voters.iter().find(|it| seen["node"]["gateway"] == it.id().to_string());
     let summary = gateway.unwrap().status_summary();
@@ -70,14 +70,20 @@ async fn status_and_wait_tell_light_nodes_from_replicas() {
     assert_eq!(summary.status.lanes.len(), 2);
 
     light.command(command("SET a 1")).await.unwrap();
-    assert_eq!(timeout(TEST_TIMEOUT, light.wait_for_replicas(3, pending())).await, Ok(3));
-    assert_eq!(voters[0].wait_for_replicas(4, sleep(Duration::from_secs(1))).await, 2);
+    assert_eq!(
+        timeout(TEST_TIMEOUT, light.replica_counter().wait_for_replicas(3, pending())).await,
+        Ok(3)
+    );
+    assert_eq!(
+        voters[0].replica_counter().wait_for_replicas(4, sleep(Duration::from_secs(1))).await,
+        2
+    );
 
     network.isolate(address(1));
     network.isolate(address(2));
     wait_for(
         async || status(&light),
-        |it| it["node"]["state"] == "halted" && light.quorum_error().is_some(),
+        |it| it["node"]["state"] == "halted" && light.quorum().quorum_error().is_some(),
     )
     .await;
 }
@@ -101,7 +107,7 @@ async fn replicas_learn_of_the_stalls_moves_and_leaves_of_light_nodes() {
     let network = MemoryNetwork::new(1);
     let (voters, [light, other]) = fleet(&network).await;
     let id = light.id().to_string();
-    let profiles = async || json!(voters[0].profiles().await);
+    let profiles = async || json!(voters[0].overview().profiles().await);
     light.stall_program(Instant::now());
     wait_for(&profiles, |it| it[&id]["is_stalled"] == true).await;
     light.resume_program().await;
@@ -117,7 +123,8 @@ async fn replicas_learn_of_the_stalls_moves_and_leaves_of_light_nodes() {
     network.isolate(address(5));
     until(&voters[0], |it| it.text == "node-5 stopped answering and was removed").await;
     for voter in &voters {
-        let entries = voter.local_history().into_iter().filter(|it| it.node.as_ref() == Some(&id));
+        let entries =
+            voter.overview().local_history().into_iter().filter(|it| it.node.as_ref() == Some(&id));
         assert_eq!(Vec::from_iter(entries.map(|it| it.happening.kind)), [Kind::Joined, Kind::Left]);
     }
 }
@@ -166,13 +173,14 @@ async fn a_demotion_is_not_a_death() {
     let voters = futures_util::future::join_all((1..=3).map(start_one)).await;
     let node = start_one(4).await;
     let copy = node.consensus().require_copy().await.unwrap();
-    let is_gossiped = || voters[0].0.membership.view().get(&node.id()).is_some_and(|it| it.alive);
+    let is_gossiped =
+        || voters[0].0.handles.membership.view().get(&node.id()).is_some_and(|it| it.alive);
     wait_for(async || status(&node), |_| is_gossiped()).await;
     drop(copy);
     wait_for(async || status(&node), |it| it["node"]["copy"] == false).await;
     let seen = wait_for(async || status(&voters[0]), |_| !is_gossiped()).await;
     assert_eq!((&seen["counts"]["alive"], &seen["problems"]), (&json!(4), &json!([])));
-    assert_eq!(voters[0].processes()[&node.id()].life, ProcessState::Running);
+    assert_eq!(process::processes(voters[0].members())[&node.id()].life, ProcessState::Running);
     let history = voters[0].history().await;
     assert!(history.iter().all(|it| it.kind > Kind::Gone), "{history:?}");
 }

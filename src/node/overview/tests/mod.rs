@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Entry, HISTORY_QUERY, Happening, Kind, parse_known_items};
+use super::{Entry, HISTORY_QUERY, Happening, Kind, answer_query, parse_known_items};
 use crate::net::transport::MemoryNetwork;
 use crate::node::Node;
 use crate::node::tests::{TEST_TIMEOUT, address, command, config, start, three_nodes};
@@ -85,12 +85,12 @@ async fn an_observer_distinguishes_a_clean_leave_from_a_crash() {
     network.isolate(address(6));
     until(&others[0], |it| it.text == "node-6 stopped answering and was removed").await;
     let last_kind = |node: &Node| {
-        let mut entries = others[0].local_history().into_iter();
+        let mut entries = others[0].overview().local_history().into_iter();
         entries.rfind(|it| it.node == Some(node.id().to_string())).map(|it| it.happening.kind)
     };
     let deadline = Instant::now() + TEST_TIMEOUT;
     while (last_kind(&others[1]), last_kind(&others[2])) != (Some(Kind::Left), Some(Kind::Gone)) {
-        assert!(Instant::now() < deadline, "{:?}", others[0].local_history());
+        assert!(Instant::now() < deadline, "{:?}", others[0].overview().local_history());
         sleep(Duration::from_millis(100)).await;
     }
 }
@@ -104,7 +104,7 @@ async fn the_history_format_is_compatible_with_release_0_2() {
     let _claim = two.claim(b"room:1").await.unwrap().unwrap();
     three.leave().await;
     until(&one, |it| it.text == "room 1 moved from node-1 to node-2").await;
-    let sent = two.answer_query(HISTORY_QUERY).unwrap();
+    let sent = answer_query(&two, HISTORY_QUERY).unwrap();
     let read: Vec<Happening> = serde_json::from_str(sent.get()).unwrap();
     assert!(read.iter().any(|it| it.kind == Kind::Left), "{read:?}");
     assert!(read.iter().all(|it| it.kind <= Kind::Formed), "0.2.0 knows no later kind: {read:?}");

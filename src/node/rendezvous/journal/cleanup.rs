@@ -113,7 +113,7 @@ impl Journal {
         while let Some(copy) = newest(&copies).cloned() {
             copies.retain(|it| it.formation().branch() != copy.formation().branch());
             if !offered.contains(&copy) {
-                if !node.merge_copy(&copy).await {
+                if !node.fleet().merge_copy(&copy).await {
                     return false;
                 }
                 offered.push(copy);

@@ -295,7 +295,7 @@ impl Journal {
                 Some(text) => tracing::warn!("{text}"),
                 None => tracing::info!("the journal can be written again"),
             }
-            node.set_unsaved(problem);
+            node.fleet().set_unsaved(problem);
         }
     }
 

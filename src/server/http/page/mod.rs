@@ -31,7 +31,7 @@ use self::admission::{Admission, admit};
 use super::Config;
 use crate::base::ordered::OrdMap;
 use crate::node::config::Password;
-use crate::node::overview::{Call, Entry, NodeAnswer, Process, Profile};
+use crate::node::overview::{self, Call, Entry, NodeAnswer, Process, Profile};
 use crate::node::{Node, meter};
 
 const HTML: &str = "text/html; charset=utf-8";
@@ -138,8 +138,8 @@ struct Cluster {
 async fn cluster(State(node): State<Node>, RawQuery(query): RawQuery) -> Json<Cluster> {
     let wanted = query.as_deref().and_then(|query| query.strip_prefix("light="));
     let wanted = wanted.map(|ids| ids.split(',').filter_map(|id| id.parse().ok()).collect());
-    let nodes = node.reports_of(wanted).await;
-    let processes = node.gather_processes().await;
+    let nodes = overview::reports_of(&node, wanted).await;
+    let processes = overview::gather_processes(&node).await;
     let mut extended = node.extended_status(true);
     extended.status.lanes.clear();
     let status = extended.into_json();
@@ -150,11 +150,11 @@ async fn cluster(State(node): State<Node>, RawQuery(query): RawQuery) -> Json<Cl
 }
 
 async fn history(State(node): State<Node>) -> Json<Vec<Entry>> {
-    Json(node.history_entries().await)
+    Json(node.overview().history_entries().await)
 }
 
 async fn profiles(State(node): State<Node>) -> Json<OrdMap<String, Profile>> {
-    Json(node.profiles().await)
+    Json(node.overview().profiles().await)
 }
 
 async fn all_rooms(state: State<Node>, Path(from): Path<usize>) -> Response {
@@ -170,7 +170,7 @@ async fn key(State(node): State<Node>, Path(name): Path<String>) -> Response {
 }
 
 async fn call_replica(node: &Node, call: &Call) -> Response {
-    match node.call_replica(call).await {
+    match overview::call_replica(node, call).await {
         Ok(json) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
     }
