@@ -18,7 +18,7 @@ use crate::data::command::{Command, Operation, Reply, Request};
 /// overwritten; see [`Event::SessionRenewed`](super::Event::SessionRenewed). Lists and float
 /// increments are not bound. A later unbound write makes a key or field permanent.
 #[derive(Clone, Debug)]
-pub struct Bound(Node);
+pub struct Bound(pub(super) Node);
 
 impl Bound {
     /// Executes requests as [`Node::execute`] does, and binds what they write.
@@ -43,31 +43,5 @@ impl Bound {
         let operation = Operation { database: 0, binding: Binding::Node, command };
         let request = Request::One(operation);
         self.0.execute_as_bound(vec![request]).await.pop().unwrap_or(Err(Error::Stopped))
-    }
-}
-
-impl Node {
-    /// Returns a handle whose writes are removed when this process's session ends.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn bound(&self) -> Bound {
-        Bound(self.clone())
-    }
-
-    /// Registers a client that can own bound writes; see [`Client::bind`]. When the client is
-    /// dropped, the node retries until those writes are removed.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn client(&self) -> Client {
-        self.consensus().record_client();
-        self.need_cluster();
-        self.consensus().clients().enter()
-    }
-
-    /// Returns the `[[bind]]` patterns.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn patterns(&self) -> &Patterns {
-        &self.0.patterns
     }
 }

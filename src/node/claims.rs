@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::local_claims::PendingClaim;
 use super::queries::Query;
-use super::{DurableError, Error, Node};
+use super::{DurableError, Error, Node, Vacant};
 use crate::base::ids::NodeId;
 use crate::data::command::claim::Delta;
 use crate::data::command::settings::{Setting, Settings};
@@ -360,6 +360,25 @@ impl Node {
     #[doc(hidden)]
     pub fn note_crash(&self) {
         self.0.local_claims.note_crash();
+    }
+
+    /// Returns a stream of the names under `prefix` that have a saved state and no owner: first the
+    /// existing ones, then each new one.
+    ///
+    /// One node, chosen by the name, reports it at once, and the others about 0.1 s later. So
+    /// processes that claim what they are told get similar shares.
+    #[must_use]
+    pub fn vacant(&self, prefix: &[u8]) -> Vacant {
+        Vacant::new(self, prefix)
+    }
+
+    /// Returns the vacant names under `prefix` with their saves, or none if this node has no copy.
+    pub(crate) fn vacant_saves(&self, prefix: &[u8]) -> Vec<(Bytes, Bytes)> {
+        let Some(_copy) = self.consensus().hold_copy() else { return Vec::new() };
+        self.consensus().with_claims(|claims, _| {
+            let names = claims.vacant(0).filter(|(_, name)| name.starts_with(prefix));
+            names.filter_map(|(_, name)| Some((name.clone(), claims.saved(name)?))).collect()
+        })
     }
 }
 

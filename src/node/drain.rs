@@ -38,32 +38,6 @@ pub(super) fn is_draining(facts: &Facts) -> bool {
     facts.others.contains_key(DRAIN_FACT)
 }
 
-impl Node {
-    /// Transfers this node's leadership and vote to nodes that stay, and keeps serving.
-    ///
-    /// Call this when the process begins to shut down, and [`Node::leave`] when its work is done.
-    /// The nodes that stay get a majority of the votes, so the process may be killed in between.
-    /// This node keeps its vote if the cluster would otherwise survive fewer failures, as when it is
-    /// one of three. If all nodes are draining, they vote as usual.
-    ///
-    /// Returns when the votes have moved, when no other node stays, when the drain is
-    /// [cancelled](Node::cancel_drain), or after 10 s without a leader. A successor that the
-    /// majority needs may first have to receive the state, however long that takes.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe: a drain that has started continues.
-    pub fn drain(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.0.drain.start())
-    }
-
-    /// Ends a [drain](Node::drain), so that this node is a full member again.
-    ///
-    /// This has no effect on a node that does not drain, or that has begun to leave.
-    pub fn cancel_drain(&self) {
-        self.0.drain.cancel();
-    }
-}
-
 /// Offers this node's leadership and vote to the others, and follows their drains.
 pub(super) struct Drain {
     /// Whether the program has asked for a drain. That outlasts the state `Draining` in a leave.

@@ -166,23 +166,3 @@ fn write_atomically(path: &Path, mut chunks: mpsc::Receiver<Bytes>) -> io::Resul
         None => Ok(()),
     }
 }
-
-impl Node {
-    pub(crate) fn dumps(&self) -> Arc<Dumps> {
-        Arc::clone(&self.0.dumps)
-    }
-
-    /// Like [`Node::backup_for_redis`], but includes only the function libraries. The caller must
-    /// keep this node a replica meanwhile, with a `CopyGuard`.
-    pub(crate) async fn libraries_for_redis(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
-        self.quorum().confirm(self.consensus().deadline()).await?;
-        let snapshot = self.consensus().with_state(Keyspace::snapshot);
-        let (sender, chunks) = mpsc::channel(1);
-        let _task = task::spawn_blocking(move || {
-            // An error means that the receiver was dropped.
-            let _ignored =
-                snapshot.libraries_file().try_for_each(|chunk| sender.blocking_send(chunk));
-        });
-        Ok(chunks)
-    }
-}

@@ -211,12 +211,3 @@ impl EventBus {
         }
     }
 }
-
-impl Node {
-    /// Subscribes to future events. A receiver more than 1,024 events behind gets
-    /// [`Event::Missed`].
-    #[must_use]
-    pub fn events(&self) -> Events {
-        self.0.events.subscribe()
-    }
-}

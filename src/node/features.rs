@@ -10,39 +10,6 @@ use crate::data::command::Level;
 use crate::data::command::cluster::Capacity;
 use crate::data::command::settings::{Setting, Settings};
 
-impl Node {
-    /// Returns the cluster's shared settings, which may differ from [`Node::config`]. `QUORATE.SET`
-    /// changes them.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn settings(&self) -> Settings {
-        self.consensus().settings()
-    }
-
-    /// Returns the cluster's feature level as applied on this node. `QUORATE.UPGRADE` raises it.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn level(&self) -> Level {
-        self.consensus().level()
-    }
-
-    /// Returns `true` if this node has a copy of the state, and `false` if it is a light node.
-    #[must_use]
-    pub fn has_copy(&self) -> bool {
-        !self.consensus().is_light()
-    }
-
-    /// Makes this node keep a copy of the state from now on, as with `copy=always`. A light node
-    /// fetches it in the background. Returns `false` with `copy=never` or too little memory.
-    pub fn keep_copy(&self) -> bool {
-        self.consensus().keep_copy()
-    }
-
-    pub(crate) fn key_max(&self) -> usize {
-        self.settings().count(Setting::KeyMax)
-    }
-}
-
 /// Returns the settings, capacity and feature level that this node offers its cluster.
 pub(super) fn local_offer(config: &Config, is_simulated: bool, copy: CopyMode) -> LocalSettings {
     let cluster = &config.cluster;

@@ -3,6 +3,7 @@
 //! `life.rs` defines the states, and `peer_links.rs` decides when a node is ready.
 
 use futures_util::future::BoxFuture;
+use tokio::time::Instant;
 
 use super::fleet::{self, BootstrapMode};
 use super::life::{Life, LifeEvent};
@@ -109,6 +110,89 @@ impl Node {
     /// Fails if a leader still has a quorum, or if this node has no state to recover from.
     pub fn recover(&self) -> BoxFuture<'_, Result<Recovered, Refusal>> {
         Box::pin(self.consensus().recover())
+    }
+
+    /// Transfers this node's leadership and vote to nodes that stay, and keeps serving.
+    ///
+    /// Call this when the process begins to shut down, and [`Node::leave`] when its work is done.
+    /// The nodes that stay get a majority of the votes, so the process may be killed in between.
+    /// This node keeps its vote if the cluster would otherwise survive fewer failures, as when it is
+    /// one of three. If all nodes are draining, they vote as usual.
+    ///
+    /// Returns when the votes have moved, when no other node stays, when the drain is
+    /// [cancelled](Node::cancel_drain), or after 10 s without a leader. A successor that the
+    /// majority needs may first have to receive the state, however long that takes.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe: a drain that has started continues.
+    pub fn drain(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.0.drain.start())
+    }
+
+    /// Ends a [drain](Node::drain), so that this node is a full member again.
+    ///
+    /// This has no effect on a node that does not drain, or that has begun to leave.
+    pub fn cancel_drain(&self) {
+        self.0.drain.cancel();
+    }
+
+    /// Shows in the status that the program has not run since `since`, until
+    /// [`Node::resume_program`]. Unlike [`Node::stall_program`], this takes nothing from it.
+    #[doc(hidden)]
+    pub fn report_blocked_program(&self, since: Instant) {
+        self.0.stalls.report(since);
+    }
+
+    /// Reports that the program has not run since `since`. A watchdog calls this repeatedly, until
+    /// [`Node::resume_program`].
+    ///
+    /// If the cluster has another node, this acts like a stalled process: claims end, and data
+    /// written through [`Node::bound`] is hidden. The program must have no write in flight, and
+    /// must start none until it resumes.
+    #[doc(hidden)]
+    pub fn stall_program(&self, since: Instant) {
+        self.0.stalls.stall(since);
+    }
+
+    /// Reports that the program is running again, and waits up to `cluster.session_timeout` for its
+    /// bound state to be restored.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe: the state is restored regardless.
+    #[doc(hidden)]
+    pub async fn resume_program(&self) {
+        self.0.stalls.resume().await;
+    }
+
+    /// Returns why this node cannot keep a copy of the state on its machine.
+    ///
+    /// After [`Node::leave`], it returns a reason only if no other node has taken the state over.
+    /// The program should then exit with an error.
+    #[must_use]
+    pub fn unsaved(&self) -> Option<String> {
+        self.fleet().unsaved()
+    }
+
+    /// Resolves unless the seeds refuse this node, and otherwise once one of them accepts it.
+    ///
+    /// A seed refuses within a round trip. If none has answered after a second, this resolves
+    /// too, because the first node of a cluster has nobody to answer it.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(hidden)]
+    pub async fn not_refused(&self) {
+        self.fleet().not_refused().await;
+    }
+
+    /// Returns `true` if DNS lists a container that is still starting, and no store keeps the state.
+    /// The last node of a fleet waits for such a container before it leaves.
+    #[doc(hidden)]
+    pub fn awaits_successor(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async {
+            fleet::refresh_names(self.fleet()).await;
+            self.consensus().has_starting_successor()
+        })
     }
 }
 

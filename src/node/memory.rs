@@ -42,15 +42,6 @@ fn format_keys(keys: &[KeySize]) -> String {
     parts.collect::<Vec<_>>().join(", ")
 }
 
-impl Node {
-    /// Returns the size and limit of the state as applied on this node. On a light node, the size
-    /// may be some seconds old. Never blocks.
-    #[must_use]
-    pub fn usage(&self) -> Usage {
-        self.consensus().usage()
-    }
-}
-
 /// The task that watches the size of the state.
 pub(super) struct MemoryWatch {
     consensus: Consensus,

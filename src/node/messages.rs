@@ -9,11 +9,15 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
-use super::Node;
+use super::{Events, Node};
+use crate::base::ids::NodeId;
 use crate::cluster::{Consensus, Notifications, Progress};
+use crate::data::command::Level;
+use crate::data::keyspace::Flags;
 use crate::net::pubsub::{
     Draft, Error, Kind, Positions, PubSub, RequestError, Responder, Subscriber,
 };
+use crate::net::tunnel::{self, ByteStream, Listener};
 
 /// The progress of the log. A light node's reads are linearizable, so it never has to catch up.
 #[derive(Debug)]
@@ -179,5 +183,63 @@ impl Node {
     /// Returns the number of distinct subscribed patterns in the cluster.
     pub async fn pattern_count(&self) -> u64 {
         self.pubsub().pattern_count().await
+    }
+
+    /// Returns the keyspace notifications that are enabled on this node.
+    #[must_use]
+    pub fn notify_flags(&self) -> Flags {
+        self.0.notifier.flags()
+    }
+
+    /// Sets this node's keyspace notifications, until it stops or a client sets them cluster-wide.
+    pub fn set_notify_flags(&self, flags: Flags) {
+        self.0.notifier.set_flags(flags);
+    }
+
+    pub(crate) fn logs_messages(&self) -> bool {
+        self.consensus().level() >= Level::V0_3
+    }
+
+    /// Subscribes to future events. A receiver more than 1,024 events behind gets
+    /// [`Event::Missed`](super::Event::Missed).
+    #[must_use]
+    pub fn events(&self) -> Events {
+        self.0.events.subscribe()
+    }
+
+    /// Listens for byte streams that nodes open to `service` on this node.
+    ///
+    /// # Errors
+    /// Fails if `service` already has a listener here, or its name exceeds 255 bytes.
+    pub fn listen(&self, service: &[u8]) -> Result<Listener, tunnel::Error> {
+        self.0.streams.listen(service)
+    }
+
+    /// Opens a byte stream to a service of a node, which may be this one. Cost: one round trip.
+    ///
+    /// # Errors
+    /// Returns [`Error::Refused`](tunnel::Error::Refused) if the service has no listener or the node runs release 0.2.0,
+    /// and [`Error::Unreachable`](tunnel::Error::Unreachable) if the node is not a member or does not reply within 5 s.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe, though the peer may see a stream that closes immediately.
+    pub async fn connect(&self, node: NodeId, service: &[u8]) -> Result<ByteStream, tunnel::Error> {
+        self.connect_with_cause(node, service).await.map_err(|error| match error {
+            tunnel::Error::NoListener(text) => tunnel::Error::Refused(text),
+            tunnel::Error::Refused(_) | tunnel::Error::Unreachable(_) => error,
+        })
+    }
+
+    /// Like [`Node::connect`], but tells a missing listener from other refusals.
+    ///
+    /// # Errors
+    /// Fails like [`Node::connect`], or with [`Error::NoListener`](tunnel::Error::NoListener).
+    #[doc(hidden)]
+    pub async fn connect_with_cause(
+        &self,
+        node: NodeId,
+        service: &[u8],
+    ) -> Result<ByteStream, tunnel::Error> {
+        self.0.streams.connect(node, service).await
     }
 }

@@ -8,6 +8,18 @@
 // private, and holds clones of the few `Handles` and other parts that it needs. No part holds the
 // `Node`. One that makes requests through it, as a claim or a query does, gets it as an argument.
 //
+// | methods of `Node` | file |
+// |---|---|
+// | starting | `assembly.rs` |
+// | waiting for readiness, draining, leaving | `lifecycle.rs` |
+// | commands, backups; reads; reads that need a replica | `requests.rs`; `reads.rs`; `queries.rs` |
+// | pub/sub, byte streams, events | `messages.rs` |
+// | claims | `claims.rs` |
+// | status and settings | `report.rs` |
+// | addresses of the ports | `ports.rs` |
+// | health checks and deploys | `hosting/calls.rs` |
+// | background tasks | `tasks.rs` |
+//
 // | folder | owns |
 // |---|---|
 // | `fleet` | seeds and their DNS names, when a node bootstraps, network problems, merging keys after a split |
@@ -44,7 +56,6 @@ pub mod config;
 mod deferred;
 mod drain;
 pub(crate) mod dumps;
-mod durability;
 mod error;
 pub mod events;
 mod features;
@@ -260,17 +271,6 @@ impl Node {
     /// Fails if the files are unusable. The previous certificate stays in use.
     pub fn reload_certificates(&self) -> Result<(), crate::net::transport::Error> {
         self.0.handles.transport.reload_certificates()
-    }
-
-    /// Returns the keyspace notifications that are enabled on this node.
-    #[must_use]
-    pub fn notify_flags(&self) -> Flags {
-        self.0.notifier.flags()
-    }
-
-    /// Sets this node's keyspace notifications, until it stops or a client sets them cluster-wide.
-    pub fn set_notify_flags(&self, flags: Flags) {
-        self.0.notifier.set_flags(flags);
     }
 }
 

@@ -17,7 +17,7 @@ use super::handles::Handles;
 use super::queries::Query;
 use super::redis_endpoints::{HOST_FACT, TLS_FACT};
 use super::roster::Members;
-use super::{Error, Node, claimed_facts};
+use super::{Error, Node, RedisEndpoint, claimed_facts};
 use crate::base::ids::{NodeId, Placement};
 use crate::cluster::Consensus;
 use crate::net::gossip::{Facts, Member, Membership, State, View};
@@ -138,6 +138,64 @@ impl Node {
     ) -> Result<bool, Error> {
         let host = self.config().node.host.as_deref().map(str::to_owned);
         self.query_by(&IsPortAnnounced { ip: self.address().ip(), host, port }, deadline).await
+    }
+
+    /// Announces the address of this node's Redis port, or withdraws it with `None`.
+    #[doc(hidden)]
+    pub async fn advertise_redis_endpoint(&self, address: Option<SocketAddr>) {
+        self.0.redis_endpoints.advertise(address).await;
+    }
+
+    /// Returns the Redis ports of all serving nodes, oldest first, without waiting. The list is
+    /// empty if gossip shows no live majority of voters, since no node can serve then.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn redis_endpoints(&self) -> Vec<RedisEndpoint> {
+        self.0.redis_endpoints.serving()
+    }
+
+    /// Like [`Node::redis_endpoints`], but first waits up to a second for gossip about every
+    /// replica, and looks up the ports of light nodes.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(hidden)]
+    pub async fn all_redis_endpoints(&self) -> Vec<RedisEndpoint> {
+        self.0.redis_endpoints.all_serving(self).await
+    }
+
+    /// Waits until the serving ports differ from `known`, and returns them.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(hidden)]
+    pub async fn redis_endpoints_other_than(&self, known: &[RedisEndpoint]) -> Vec<RedisEndpoint> {
+        self.0.redis_endpoints.other_than(known).await
+    }
+}
+
+/// The earlier names of these methods.
+#[doc(hidden)]
+impl Node {
+    /// See [`Node::advertise_redis_endpoint`].
+    pub async fn tell_door(&self, address: Option<SocketAddr>) {
+        self.advertise_redis_endpoint(address).await;
+    }
+
+    /// See [`Node::redis_endpoints`].
+    #[must_use]
+    pub fn doors(&self) -> Vec<RedisEndpoint> {
+        self.redis_endpoints()
+    }
+
+    /// See [`Node::all_redis_endpoints`].
+    pub async fn all_doors(&self) -> Vec<RedisEndpoint> {
+        self.all_redis_endpoints().await
+    }
+
+    /// See [`Node::redis_endpoints_other_than`].
+    pub async fn doors_other_than(&self, known: &[RedisEndpoint]) -> Vec<RedisEndpoint> {
+        self.redis_endpoints_other_than(known).await
     }
 }
 

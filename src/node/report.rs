@@ -1,8 +1,12 @@
 //! Builds the node's status from the reports of its modules.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::life::Life;
+use super::overview::{self, Happening, NodeAnswer, owners};
 use super::status::{
     ClusterStatus, ExtendedStatus, FollowStatus, ManagerStatus, MessagesStatus, NodeStatus,
     PeerStreamStatus, RaftStatus, State, Status, SubscribersStatus,
@@ -10,7 +14,9 @@ use super::status::{
 use super::{Node, roster};
 use crate::base::time::Timestamp;
 use crate::cluster;
-use crate::data::command::settings::Setting;
+use crate::data::command::Level;
+use crate::data::command::settings::{Setting, Settings};
+use crate::data::keyspace::Usage;
 use crate::net::pubsub;
 
 fn follow_status(raft: &cluster::Status) -> FollowStatus {
@@ -226,5 +232,76 @@ impl Node {
             }
             Life::Ready | Life::Draining => (State::Ready, None),
         }
+    }
+
+    /// Returns the size and limit of the state as applied on this node. On a light node, the size
+    /// may be some seconds old. Never blocks.
+    #[must_use]
+    pub fn usage(&self) -> Usage {
+        self.consensus().usage()
+    }
+
+    /// Returns the cluster's shared settings, which may differ from [`Node::config`]. `QUORATE.SET`
+    /// changes them.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn settings(&self) -> Settings {
+        self.consensus().settings()
+    }
+
+    /// Returns the cluster's feature level as applied on this node. `QUORATE.UPGRADE` raises it.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn level(&self) -> Level {
+        self.consensus().level()
+    }
+
+    /// Returns `true` if this node has a copy of the state, and `false` if it is a light node.
+    #[must_use]
+    pub fn has_copy(&self) -> bool {
+        !self.consensus().is_light()
+    }
+
+    /// Makes this node keep a copy of the state from now on, as with `copy=always`. A light node
+    /// fetches it in the background. Returns `false` with `copy=never` or too little memory.
+    pub fn keep_copy(&self) -> bool {
+        self.consensus().keep_copy()
+    }
+
+    pub(crate) fn key_max(&self) -> usize {
+        self.settings().count(Setting::KeyMax)
+    }
+
+    /// Collects a report from every replica and up to 100 light nodes, within about a second.
+    /// Costs one request and about 1 KiB per node.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(hidden)]
+    pub async fn reports(&self) -> Vec<NodeAnswer> {
+        overview::reports_of(self, None).await
+    }
+
+    /// Returns the recent cluster events known to the replicas that reply, newest first.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(hidden)]
+    pub async fn history(&self) -> Vec<Happening> {
+        self.0.overview.history_entries().await.into_iter().map(|entry| entry.happening).collect()
+    }
+
+    /// Counts the bound parts of a key (itself, fields or members) by owner name.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn owners_of_key(&self, database: u8, key: &[u8]) -> BTreeMap<String, usize> {
+        owners::of_key(self.consensus(), database, key)
+    }
+
+    /// Returns the owner name of each bound field or member of a key.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn owners_of_elements(&self, database: u8, key: &[u8]) -> BTreeMap<Bytes, String> {
+        owners::names_of_elements(self.consensus(), database, key)
     }
 }

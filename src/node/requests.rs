@@ -5,6 +5,7 @@
 
 use std::iter::repeat_n;
 use std::pin::pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -12,16 +13,18 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
+use super::bind::Patterns;
 use super::deferred::AwaitCounts;
+use super::dumps::Dumps;
 use super::reads::Freshness;
 use super::script_pubsub::{PubSubExchange, count_before_pubsub};
-use super::{Error, Node, operator, script_messages, streams};
-use crate::base::codec;
+use super::{Bound, DurableError, Error, Node, operator, script_messages, streams};
 use crate::base::ids::WaitId;
-use crate::cluster::{self, Consensus, Receipt, Sequence};
+use crate::base::{codec, task};
+use crate::cluster::{self, Client, Consensus, Receipt, Sequence};
 use crate::data::command::users::{self, Caller};
 use crate::data::command::{Command, ListCommand, Operation, Reply, Request};
-use crate::data::keyspace::Size;
+use crate::data::keyspace::{Keyspace, Size};
 use crate::data::listings::access;
 
 /// Maximum bytes of one call's requests per log entry. A larger request is sent alone.
@@ -298,6 +301,86 @@ impl Node {
             }
             result => result.map_err(|error| self.quorum().client_error(error)),
         }
+    }
+
+    /// Kills the running Lua script, discarding its effects. Returns `true` if there was one.
+    pub async fn kill_script(&self) -> bool {
+        self.consensus().kill_script().await
+    }
+
+    /// Returns a handle whose writes are removed when this process's session ends.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn bound(&self) -> Bound {
+        Bound(self.clone())
+    }
+
+    /// Registers a client that can own bound writes; see [`Client::bind`]. When the client is
+    /// dropped, the node retries until those writes are removed.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn client(&self) -> Client {
+        self.consensus().record_client();
+        self.need_cluster();
+        self.consensus().clients().enter()
+    }
+
+    /// Returns the `[[bind]]` patterns.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn patterns(&self) -> &Patterns {
+        &self.0.patterns
+    }
+
+    /// Waits until all that this node has seen committed would survive the loss of its machine.
+    ///
+    /// It returns at once without a store, or if no machine has a majority of the votes. Otherwise
+    /// it waits for an upload, which starts at once and is shared by concurrent callers. It does not
+    /// report writes that a recovery has lost before the call.
+    ///
+    /// # Errors
+    /// Fails if an upload takes 5 s, and from then on at once until the store has caught up. Also
+    /// fails after 12 s without a leader, or if other nodes take over meanwhile.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn durable(&self) -> Result<(), DurableError> {
+        self.consensus().await_durable(self.consensus().serving_formation()).boxed().await
+    }
+
+    /// Like [`Node::durable`], but goes on waiting for up to two minutes while the store is only slow.
+    ///
+    /// # Errors
+    /// Fails like [`Node::durable`] if the leader's uploads fail.
+    #[doc(hidden)]
+    pub async fn await_slow_upload(&self) -> Result<(), DurableError> {
+        self.consensus().await_slow_upload(self.consensus().serving_formation()).boxed().await
+    }
+
+    /// Returns `true` if [`Node::durable`] would depend on the store now. On a light node, this is
+    /// an estimate.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn needs_upload(&self) -> bool {
+        self.consensus().needs_upload()
+    }
+
+    pub(crate) fn dumps(&self) -> Arc<Dumps> {
+        Arc::clone(&self.0.dumps)
+    }
+
+    /// Like [`Node::backup_for_redis`], but includes only the function libraries. The caller must
+    /// keep this node a replica meanwhile, with a `CopyGuard`.
+    pub(crate) async fn libraries_for_redis(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
+        self.quorum().confirm(self.consensus().deadline()).await?;
+        let snapshot = self.consensus().with_state(Keyspace::snapshot);
+        let (sender, chunks) = mpsc::channel(1);
+        let _task = task::spawn_blocking(move || {
+            // An error means that the receiver was dropped.
+            let _ignored =
+                snapshot.libraries_file().try_for_each(|chunk| sender.blocking_send(chunk));
+        });
+        Ok(chunks)
     }
 }
 

@@ -17,17 +17,6 @@ pub(super) fn draft(message: Message) -> Draft {
     Draft { kind, channel: message.channel, payload: message.payload }
 }
 
-impl Node {
-    pub(crate) fn logs_messages(&self) -> bool {
-        self.consensus().level() >= Level::V0_3
-    }
-
-    /// Kills the running Lua script, discarding its effects. Returns `true` if there was one.
-    pub async fn kill_script(&self) -> bool {
-        self.consensus().kill_script().await
-    }
-}
-
 /// Sets the limits that apply to scripts while this node is the leader.
 pub(super) fn limit_scripts(consensus: &Consensus, config: &Config) {
     let key_max = usize::try_from(config.cluster.key_max.as_u64()).unwrap_or(usize::MAX);

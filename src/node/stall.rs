@@ -18,36 +18,6 @@ use super::{Event, Node};
 use crate::cluster::Consensus;
 use crate::data::command::settings::Setting;
 
-impl Node {
-    /// Shows in the status that the program has not run since `since`, until
-    /// [`Node::resume_program`]. Unlike [`Node::stall_program`], this takes nothing from it.
-    #[doc(hidden)]
-    pub fn report_blocked_program(&self, since: Instant) {
-        self.0.stalls.report(since);
-    }
-
-    /// Reports that the program has not run since `since`. A watchdog calls this repeatedly, until
-    /// [`Node::resume_program`].
-    ///
-    /// If the cluster has another node, this acts like a stalled process: claims end, and data
-    /// written through [`Node::bound`] is hidden. The program must have no write in flight, and
-    /// must start none until it resumes.
-    #[doc(hidden)]
-    pub fn stall_program(&self, since: Instant) {
-        self.0.stalls.stall(since);
-    }
-
-    /// Reports that the program is running again, and waits up to `cluster.session_timeout` for its
-    /// bound state to be restored.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe: the state is restored regardless.
-    #[doc(hidden)]
-    pub async fn resume_program(&self) {
-        self.0.stalls.resume().await;
-    }
-}
-
 /// Tracks whether the program is stalled, and hides its data meanwhile.
 pub(super) struct Stalls {
     /// Since when the program has not run.

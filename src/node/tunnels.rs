@@ -24,44 +24,6 @@ use crate::net::tunnel::{ByteStream, Error, Listener, Tunnels};
 /// How long a queried node may take to accept the stream, or to send more of its reply.
 const QUERY_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Node {
-    /// Listens for byte streams that nodes open to `service` on this node.
-    ///
-    /// # Errors
-    /// Fails if `service` already has a listener here, or its name exceeds 255 bytes.
-    pub fn listen(&self, service: &[u8]) -> Result<Listener, Error> {
-        self.0.streams.listen(service)
-    }
-
-    /// Opens a byte stream to a service of a node, which may be this one. Cost: one round trip.
-    ///
-    /// # Errors
-    /// Returns [`Error::Refused`] if the service has no listener or the node runs release 0.2.0,
-    /// and [`Error::Unreachable`] if the node is not a member or does not reply within 5 s.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe, though the peer may see a stream that closes immediately.
-    pub async fn connect(&self, node: NodeId, service: &[u8]) -> Result<ByteStream, Error> {
-        self.connect_with_cause(node, service).await.map_err(|error| match error {
-            Error::NoListener(text) => Error::Refused(text),
-            Error::Refused(_) | Error::Unreachable(_) => error,
-        })
-    }
-
-    /// Like [`Node::connect`], but tells a missing listener from other refusals.
-    ///
-    /// # Errors
-    /// Fails like [`Node::connect`], or with [`Error::NoListener`].
-    #[doc(hidden)]
-    pub async fn connect_with_cause(
-        &self,
-        node: NodeId,
-        service: &[u8],
-    ) -> Result<ByteStream, Error> {
-        self.0.streams.connect(node, service).await
-    }
-}
-
 /// Opens and accepts byte streams, and addresses their other ends by node id.
 pub(super) struct ByteStreams {
     tunnels: Tunnels,

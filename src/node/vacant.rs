@@ -87,35 +87,6 @@ impl Query for AwaitVacancies {
     }
 }
 
-impl Node {
-    /// Returns a stream of the names under `prefix` that have a saved state and no owner: first the
-    /// existing ones, then each new one.
-    ///
-    /// One node, chosen by the name, reports it at once, and the others about 0.1 s later. So
-    /// processes that claim what they are told get similar shares.
-    #[must_use]
-    pub fn vacant(&self, prefix: &[u8]) -> Vacant {
-        Vacant {
-            node: self.clone(),
-            prefix: Bytes::copy_from_slice(prefix),
-            vacancies: self.consensus().vacancies(),
-            batch: Batch::default(),
-            query: JoinSet::new(),
-            delayed: OrdSet::new(),
-            has_delay: true,
-        }
-    }
-
-    /// Returns the vacant names under `prefix` with their saves, or none if this node has no copy.
-    pub(crate) fn vacant_saves(&self, prefix: &[u8]) -> Vec<(Bytes, Bytes)> {
-        let Some(_copy) = self.consensus().hold_copy() else { return Vec::new() };
-        self.consensus().with_claims(|claims, _| {
-            let names = claims.vacant(0).filter(|(_, name)| name.starts_with(prefix));
-            names.filter_map(|(_, name)| Some((name.clone(), claims.saved(name)?))).collect()
-        })
-    }
-}
-
 /// Reads the vacant names in this node's copy, and decides when this node reports each.
 pub(super) struct VacancyReader {
     /// When the node started. It tells this copy's cursors from those of an earlier process.
@@ -184,6 +155,18 @@ impl VacancyReader {
 }
 
 impl Vacant {
+    pub(super) fn new(node: &Node, prefix: &[u8]) -> Self {
+        Self {
+            node: node.clone(),
+            prefix: Bytes::copy_from_slice(prefix),
+            vacancies: node.consensus().vacancies(),
+            batch: Batch::default(),
+            query: JoinSet::new(),
+            delayed: OrdSet::new(),
+            has_delay: true,
+        }
+    }
+
     /// Reports each name at once, for a caller that decides by itself which process takes it.
     #[must_use]
     pub const fn without_delay(mut self) -> Self {

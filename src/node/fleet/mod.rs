@@ -241,15 +241,3 @@ pub(super) async fn run(node: &Node, mode: BootstrapMode, mut backup: Option<Bac
     };
     tokio::join!(search, problems::run(fleet), suspension::run(fleet));
 }
-
-impl Node {
-    /// Returns `true` if DNS lists a container that is still starting, and no store keeps the state.
-    /// The last node of a fleet waits for such a container before it leaves.
-    #[doc(hidden)]
-    pub fn awaits_successor(&self) -> BoxFuture<'_, bool> {
-        Box::pin(async {
-            refresh_names(self.fleet()).await;
-            self.consensus().has_starting_successor()
-        })
-    }
-}

@@ -38,29 +38,6 @@ pub(super) struct Problems {
     pub(super) bootstrap: Mutex<Option<String>>,
 }
 
-impl Node {
-    /// Returns why this node cannot keep a copy of the state on its machine.
-    ///
-    /// After [`Node::leave`], it returns a reason only if no other node has taken the state over.
-    /// The program should then exit with an error.
-    #[must_use]
-    pub fn unsaved(&self) -> Option<String> {
-        self.fleet().unsaved()
-    }
-
-    /// Resolves unless the seeds refuse this node, and otherwise once one of them accepts it.
-    ///
-    /// A seed refuses within a round trip. If none has answered after a second, this resolves
-    /// too, because the first node of a cluster has nobody to answer it.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    #[doc(hidden)]
-    pub async fn not_refused(&self) {
-        self.fleet().not_refused().await;
-    }
-}
-
 impl Fleet {
     pub(in crate::node) fn problems(&self) -> Vec<String> {
         let Problems { active, last_incident, .. } = &self.problems;

@@ -19,6 +19,8 @@ pub struct Health(&'static str);
 
 impl Health {
     const READY: Self = Self("ready");
+    pub(super) const REPLACED: Self = Self("not ready: another instance has taken over");
+    pub(super) const STARTING: Self = Self("not ready: the game is starting");
 
     /// Returns `true` if the health check should pass.
     #[must_use]
@@ -52,7 +54,7 @@ impl Readiness {
         }
     }
 
-    fn judge(&self, state: State) -> Health {
+    pub(super) fn judge(&self, state: State) -> Health {
         let mut history = self.0.lock();
         let text = match state {
             State::Ready => {
@@ -66,21 +68,5 @@ impl Readiness {
         };
         let time = history.unready_since.get_or_insert_with(Instant::now).elapsed();
         if history.has_been_ready && time < HALT_MAX { Health::READY } else { Health(text) }
-    }
-}
-
-impl Node {
-    /// Returns the answer to a health check, for a server that routes `/__ready` itself. A halt of
-    /// less than 5 s, as in an election, does not fail the check.
-    #[must_use]
-    pub fn health(&self) -> Health {
-        if self.service().is_aside() && !self.life().is_leaving() {
-            return Health("not ready: another instance has taken over");
-        }
-        let state = self.node_status().state;
-        if state == State::Ready && self.is_game_starting() {
-            return Health("not ready: the game is starting");
-        }
-        self.0.readiness.judge(state)
     }
 }

@@ -5,21 +5,21 @@
 //! | `deploys.rs` | the grace period, and the warning about the next deploy |
 //! | `health.rs` | the answer of `/__ready` |
 //! | `start.rs` | a node whose game is still starting |
-//! | `hand_over.rs` | the calls of a hand-over through the store |
+//! | `calls.rs` | the methods of `Node` for all of this |
 //! | `service.rs` | how Rust rooms and seats follow that hand-over, and a leave with a deadline |
 //!
 //! `src/node/config/platform.rs` recognizes the platforms.
 
+mod calls;
 mod deploys;
-mod hand_over;
 mod health;
 mod service;
 mod start;
 
 pub use self::deploys::{DeploySetup, grace_period};
-pub use self::hand_over::{ServerState, Stance};
 pub use self::health::Health;
 pub(super) use self::health::Readiness;
 pub(crate) use self::service::Service;
 pub use self::start::hold_start;
 pub(super) use self::start::{Stage as StartStage, Start};
+pub use crate::cluster::{ServerState, Stance};

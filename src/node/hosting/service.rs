@@ -211,19 +211,3 @@ impl Service {
         LeaveDelay(self.seats.subscribe())
     }
 }
-
-impl Node {
-    /// Leaves, but steps aside if the rooms have not all moved within `time`.
-    pub(crate) async fn leave_within(&self, time: Duration) {
-        let hurry = async {
-            sleep(time).await;
-            self.0.service.hurry().await;
-            pending::<()>().await;
-        };
-        tokio::select! {
-            biased;
-            () = self.leave() => {}
-            () = hurry => {}
-        }
-    }
-}

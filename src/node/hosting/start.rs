@@ -133,24 +133,3 @@ impl Start {
         })
     }
 }
-
-impl Node {
-    /// Returns `true` until a game that holds its node back may open its port.
-    pub(crate) fn is_game_starting(&self) -> bool {
-        self.0.start.is_game_starting()
-    }
-
-    /// Lets a node that is held back become ready, because its game cannot start without that.
-    #[doc(hidden)]
-    pub fn need_cluster(&self) {
-        self.0.start.advance(Stage::Calling);
-    }
-
-    /// Reports that the game could serve at once. Returns when its port may open, because the node
-    /// is ready and has had time to get its vote, or because it has ended.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn finish_start(&self) -> BoxFuture<'_, ()> {
-        self.0.start.finish(self.fleet())
-    }
-}

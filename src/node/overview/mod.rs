@@ -13,7 +13,7 @@ mod history;
 mod key;
 mod moves;
 mod news;
-mod owners;
+pub(super) mod owners;
 mod process;
 mod recording;
 mod remote;
@@ -94,27 +94,6 @@ fn channel(node: NodeId) -> String {
 fn parse_known_items<T: DeserializeOwned>(list: &str) -> Vec<T> {
     let items: Vec<&RawValue> = serde_json::from_str(list).unwrap_or_default();
     items.into_iter().filter_map(|item| serde_json::from_str(item.get()).ok()).collect()
-}
-
-impl Node {
-    /// Collects a report from every replica and up to 100 light nodes, within about a second.
-    /// Costs one request and about 1 KiB per node.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    #[doc(hidden)]
-    pub async fn reports(&self) -> Vec<NodeAnswer> {
-        reports_of(self, None).await
-    }
-
-    /// Returns the recent cluster events known to the replicas that reply, newest first.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    #[doc(hidden)]
-    pub async fn history(&self) -> Vec<Happening> {
-        self.0.overview.history_entries().await.into_iter().map(|entry| entry.happening).collect()
-    }
 }
 
 /// Collects the cluster's recent events and the profiles of light nodes from the replicas.

@@ -24,22 +24,6 @@ fn owner_name(sessions: &SessionPeers, owner: Owner) -> String {
     if owner.client == 0 { name } else { format!("a client of {name}") }
 }
 
-impl Node {
-    /// Counts the bound parts of a key (itself, fields or members) by owner name.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn owners_of_key(&self, database: u8, key: &[u8]) -> BTreeMap<String, usize> {
-        of_key(self.consensus(), database, key)
-    }
-
-    /// Returns the owner name of each bound field or member of a key.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn owners_of_elements(&self, database: u8, key: &[u8]) -> BTreeMap<Bytes, String> {
-        names_of_elements(self.consensus(), database, key)
-    }
-}
-
 /// Counts the bound parts of a key (itself, fields or members) by owner name.
 pub(in crate::node) fn of_key(
     consensus: &Consensus,
