@@ -274,7 +274,7 @@ impl Builder {
         let start = discovery.start(config, options, &ports, None);
         let node = if is_held { crate::node::hold_start(start).await } else { start.await }?;
         if self.has_server {
-            node.service().note_listening(false);
+            node.game_server().note_listening(false);
         }
         Ok(Launched { node, ports, setup: is_deployed.then_some(setup) })
     }

@@ -32,13 +32,13 @@ use super::fleet::{
     BootstrapMode, Fleet, FleetSetup, Machine, deployment_fact, fnv1a, initial_facts,
 };
 use super::handles::Handles;
-use super::hosting::{Readiness, Service, Start, StartStage};
+use super::hosting::{GameServer, Readiness, Start, StartStage};
 use super::idle_time::IdleTimeService;
 use super::local_claims::LocalClaims;
-use super::meter::Meter;
+use super::meter::LatencyHistogram;
 use super::notify::Notifier;
 use super::overview::{Overview, Recorder};
-use super::port_locks::PortLocks;
+use super::port_auth::PortAuth;
 use super::ports::Ports;
 use super::reads::LocalCopy;
 use super::redis_endpoints::RedisEndpoints;
@@ -48,7 +48,7 @@ use super::stall::Stalls;
 use super::store::StoreSetup;
 use super::tunnels::ByteStreams;
 use super::users::Acl;
-use super::vacant::VacancyReader;
+use super::vacant_claims::VacancyReader;
 use super::{Config, Inner, Node, StartError, features, gossip, lifecycle, messages, overview};
 use crate::base::ids::{NodeId, Placement};
 use crate::base::time::Clock;
@@ -223,7 +223,7 @@ impl Inner {
         let ports = Arc::new(Ports::new(&handles));
         let start = Arc::new(Start::new(&handles, stage));
         let stalls = Arc::new(Stalls::new(&handles, &counts, &events, &recorder));
-        let service = Arc::new(Service::new(&handles, &start, &stalls));
+        let game_server = Arc::new(GameServer::new(&handles, &start, &stalls));
         let dump_path = dump_path(&handles.config, fleet.folder.as_deref(), handles.id);
         Self {
             patterns: Patterns::new(&handles.config.bind),
@@ -235,14 +235,14 @@ impl Inner {
             rooms: Arc::new(RoomIndex::new(&handles, &copy, &counts)),
             room_turns: Arc::default(),
             room_paths: OnceLock::new(),
-            port_locks: PortLocks::new(&acl),
+            port_auth: PortAuth::new(&acl),
             redis_endpoints: RedisEndpoints::new(&handles, &ports),
             client_queries: Arc::new(ClientQueries::new(&handles, &streams, &ports)),
-            meter: Meter::default(),
+            latencies: LatencyHistogram::default(),
             overview: Arc::new(Overview::new(&handles, &recorder)),
             fleet: Fleet::new(&handles, &start, fleet),
             drain: Arc::new(Drain::new(&handles)),
-            shutdown: Shutdown::new(&handles, &service),
+            shutdown: Shutdown::new(&handles, &game_server),
             handles,
             started,
             copy,
@@ -255,7 +255,7 @@ impl Inner {
             recorder,
             readiness,
             start,
-            service,
+            game_server,
             stalls,
         }
     }

@@ -14,7 +14,7 @@ use super::Node;
 use super::handles::Handles;
 use super::life::LifeEvent;
 use super::life_watch::LifeWatch;
-use super::roster::Members;
+use super::members::Members;
 use crate::base::ids::NodeId;
 use crate::base::time::timeouts;
 use crate::cluster::Consensus;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use super::Config;
 use super::life_watch::LifeWatch;
+use super::members::Members;
 use super::quorum::Quorum;
-use super::roster::Members;
 use crate::base::ids::NodeId;
 use crate::cluster::Consensus;
 use crate::net::gossip::Membership;

@@ -17,9 +17,9 @@ use tokio::time::{Instant, timeout};
 
 use super::handles::Handles;
 use super::life_watch::LifeWatch;
+use super::members::Members;
 use super::queries::Query;
 use super::reads::LocalCopy;
-use super::roster::Members;
 use super::tunnels::ByteStreams;
 use super::{Error, Node};
 use crate::base::codec;

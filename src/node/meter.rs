@@ -15,13 +15,13 @@ pub const CLASSES: [u64; 14] = [
 
 /// Request counters since the node started.
 #[derive(Debug, Default)]
-pub(super) struct Meter {
+pub(super) struct LatencyHistogram {
     failed: AtomicU64,
     micros: AtomicU64,
     buckets: [AtomicU64; CLASSES.len() + 1],
 }
 
-impl Meter {
+impl LatencyHistogram {
     /// Records a batch of requests, attributing the batch's duration to each.
     pub(super) fn record(&self, requests: usize, failed: usize, elapsed: Duration) {
         let requests = requests as u64;
@@ -53,11 +53,11 @@ mod tests {
 
     #[test]
     fn requests_are_bucketed_by_duration() {
-        let meter = Meter::default();
-        meter.record(3, 0, Duration::from_micros(100));
-        meter.record(1, 1, Duration::from_micros(101));
-        meter.record(2, 0, Duration::from_secs(9));
-        let status = meter.read();
+        let histogram = LatencyHistogram::default();
+        histogram.record(3, 0, Duration::from_micros(100));
+        histogram.record(1, 1, Duration::from_micros(101));
+        histogram.record(2, 0, Duration::from_secs(9));
+        let status = histogram.read();
         assert_eq!((status.count, status.failed, status.micros), (6, 1, 300 + 101 + 18_000_000));
         assert_eq!((status.classes[0], status.classes[1], status.classes[14]), (3, 1, 2));
     }

@@ -40,7 +40,7 @@
 // | a second secret in the URL | `src/node/rendezvous/secrets.rs` |
 // | how is a key bound | patterns: `src/node/bind.rs`; a connection: `src/server/resp/binding.rs`; the effect: `src/data/keyspace/bound/mod.rs` |
 // | `CLIENT LIST` and `WAIT` across nodes | `src/node/client_queries.rs`; `src/node/overview/replica_count.rs` |
-// | the search and the lock of a Colyseus join | `src/node/seek.rs` |
+// | the search and the lock of a Colyseus join | `src/node/matchmaking.rs` |
 // | a read of a light node | `src/node/queries.rs`; how others find its ports: `src/node/ports.rs` |
 
 mod assembly;
@@ -72,6 +72,8 @@ mod life;
 mod life_watch;
 mod lifecycle;
 mod local_claims;
+pub(crate) mod matchmaking;
+mod members;
 mod memory;
 mod messages;
 #[cfg_attr(not(clippy), doc(hidden))]
@@ -81,7 +83,7 @@ pub(crate) mod operator;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod overview;
 mod peer_links;
-mod port_locks;
+mod port_auth;
 mod ports;
 pub(crate) mod queries;
 mod quorum;
@@ -92,10 +94,8 @@ pub mod rendezvous;
 mod report;
 mod requests;
 pub(crate) mod rooms;
-mod roster;
 mod script_messages;
 mod script_pubsub;
-pub(crate) mod seek;
 mod shutdown;
 mod stall;
 pub mod status;
@@ -107,7 +107,7 @@ mod tasks;
 mod tests;
 mod tunnels;
 mod users;
-mod vacant;
+mod vacant_claims;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -135,16 +135,17 @@ use self::handles::Handles;
 pub use self::hosting::Health;
 #[doc(hidden)]
 pub use self::hosting::{DeploySetup, ServerState, Stance, grace_period, hold_start};
-use self::hosting::{Readiness, Service, Start};
+use self::hosting::{GameServer, Readiness, Start};
 use self::idle_time::IdleTimeService;
 pub(crate) use self::leave_delay::{LeaveDelay, LeaveStep};
 pub(crate) use self::leave_hook::LeaveHook;
 use self::life_watch::LifeWatch;
 use self::local_claims::LocalClaims;
-use self::meter::Meter;
+use self::members::Members;
+use self::meter::LatencyHistogram;
 use self::notify::Notifier;
 use self::overview::{Overview, Recorder, ReplicaCounter};
-use self::port_locks::PortLocks;
+use self::port_auth::PortAuth;
 pub(crate) use self::ports::PortNumber;
 use self::ports::Ports;
 use self::quorum::Quorum;
@@ -155,14 +156,13 @@ pub use self::redis_endpoints::{RedisEndpoint, RedisEndpoint as Door};
 #[doc(hidden)]
 pub use self::requests::{Consistency, Interrupt};
 use self::rooms::RoomIndex;
-use self::roster::Members;
 use self::shutdown::Shutdown;
 use self::stall::Stalls;
 pub use self::status::Status;
 use self::tunnels::ByteStreams;
 use self::users::Acl;
-use self::vacant::VacancyReader;
-pub use self::vacant::Vacant;
+use self::vacant_claims::VacancyReader;
+pub use self::vacant_claims::Vacant;
 use crate::base::ids::NodeId;
 use crate::base::time::Timestamp;
 use crate::cluster::Consensus;
@@ -214,12 +214,12 @@ struct Inner {
 
     // Ports.
     ports: Arc<Ports>,
-    port_locks: PortLocks,
+    port_auth: PortAuth,
     redis_endpoints: RedisEndpoints,
     client_queries: Arc<ClientQueries>,
 
     // Monitoring.
-    meter: Meter,
+    latencies: LatencyHistogram,
     events: Arc<EventBus>,
     recorder: Arc<Recorder>,
     overview: Arc<Overview>,
@@ -228,7 +228,7 @@ struct Inner {
     // Starting and stopping.
     fleet: Fleet,
     start: Arc<Start>,
-    service: Arc<Service>,
+    game_server: Arc<GameServer>,
     stalls: Arc<Stalls>,
     drain: Arc<Drain>,
     shutdown: Shutdown,
@@ -312,8 +312,8 @@ impl Node {
         &self.0.ports
     }
 
-    pub(crate) fn port_locks(&self) -> &PortLocks {
-        &self.0.port_locks
+    pub(crate) fn port_auth(&self) -> &PortAuth {
+        &self.0.port_auth
     }
 
     pub(crate) fn redis_directory(&self) -> &RedisEndpoints {
@@ -328,8 +328,8 @@ impl Node {
         &self.0.overview
     }
 
-    pub(crate) fn service(&self) -> &Arc<Service> {
-        &self.0.service
+    pub(crate) fn game_server(&self) -> &Arc<GameServer> {
+        &self.0.game_server
     }
 
     pub(crate) fn replica_counter(&self) -> ReplicaCounter {

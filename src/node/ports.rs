@@ -14,9 +14,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::handles::Handles;
+use super::members::Members;
 use super::queries::Query;
 use super::redis_endpoints::{HOST_FACT, TLS_FACT};
-use super::roster::Members;
 use super::{Error, Node, RedisEndpoint, claimed_facts};
 use crate::base::ids::{NodeId, Placement};
 use crate::cluster::Consensus;

@@ -19,6 +19,7 @@ use super::claims::{OwnerOf, SavedState, SurveyClaims};
 use super::deferred::AwaitCounts;
 use super::functions::AcknowledgeFunction;
 use super::idle_time::IdleTimes;
+use super::matchmaking::MatchRoom;
 use super::overview::PageQuery;
 use super::ports::{IsPortAnnounced, NodesWithClients};
 use super::quorum::Quorum;
@@ -27,9 +28,8 @@ use super::redis_endpoints::ListEndpoints;
 use super::removals::OwnsAlone;
 use super::rooms::{FindRooms, LocateRooms, RoomSessions, SearchTable, TableSessions};
 use super::script_pubsub::MayCallPubSub;
-use super::seek::SeekRoom;
 use super::streams::{AwaitEntries, ReadStreams};
-use super::vacant::AwaitVacancies;
+use super::vacant_claims::AwaitVacancies;
 use super::{Error, Node};
 use crate::base::codec;
 use crate::cluster::{self, Consensus, CopyGuard};
@@ -97,7 +97,7 @@ queries! {
     OwnsAlone,
     SearchTable,
     TableSessions,
-    SeekRoom,
+    MatchRoom,
 }
 
 /// Why a gateway has no answer.

@@ -14,10 +14,10 @@ use tokio::time::{Instant, timeout};
 
 use super::handles::Handles;
 use super::life_watch::LifeWatch;
+use super::members::Members;
 use super::ports::{OpenPorts, Ports};
 use super::queries::Query;
 use super::quorum::Quorum;
-use super::roster::Members;
 use super::{Error, Node};
 use crate::base::ids::NodeId;
 use crate::base::time::beat;

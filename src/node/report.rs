@@ -11,7 +11,7 @@ use super::status::{
     ClusterStatus, ExtendedStatus, FollowStatus, ManagerStatus, MessagesStatus, NodeStatus,
     PeerStreamStatus, RaftStatus, State, Status, SubscribersStatus,
 };
-use super::{Node, roster};
+use super::{Node, members};
 use crate::base::time::Timestamp;
 use crate::cluster;
 use crate::data::command::Level;
@@ -100,11 +100,11 @@ impl Node {
         let raft = self.consensus().status();
         let mut status = self.status_without_members(&raft);
         let served = self.consensus().light_nodes().len();
-        let (counts, light) = self.members().with_roster(&raft.members, |all| {
+        let (counts, light) = self.members().with_table(&raft.members, |all| {
             if with_members {
-                status.members = roster::members(all, &raft);
+                status.members = members::members(all, &raft);
             }
-            (roster::counts(all, served), roster::light_nodes(all))
+            (members::counts(all, served), members::light_nodes(all))
         });
         status.lanes.retain(|stream| with_members || !light.contains(&stream.peer));
         let has_copy = !self.consensus().is_light();
@@ -160,7 +160,7 @@ impl Node {
                 decision: last.text.clone(),
                 at_ms: last.at.as_millis(),
             }),
-            requests: self.0.meter.read(),
+            requests: self.0.latencies.read(),
             messages: messages_status(self.pubsub().traffic()),
             keys: self.consensus().kinds().into_iter().map(|(k, n)| (k, n as u64)).collect(),
             problems: self.fleet().problems(),

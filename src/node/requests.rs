@@ -118,7 +118,11 @@ impl Node {
             if let Ok(replies) = &mut outcome {
                 script_messages::publish(&node.0.handles, replies).await;
             }
-            node.0.meter.record(count, if outcome.is_ok() { 0 } else { count }, started.elapsed());
+            node.0.latencies.record(
+                count,
+                if outcome.is_ok() { 0 } else { count },
+                started.elapsed(),
+            );
             match outcome {
                 Ok(replies) => replies.into_iter().map(Ok).collect(),
                 Err(error) => vec![Err(error); count],
@@ -156,7 +160,7 @@ impl Node {
         // Boxed, or a caller's future would exceed the compiler's default recursion limit.
         let replies = execution.run(requests).boxed().await;
         let failed = replies.iter().filter(|reply| reply.is_err()).count();
-        self.0.meter.record(replies.len(), failed, started.elapsed());
+        self.0.latencies.record(replies.len(), failed, started.elapsed());
         replies
     }
 

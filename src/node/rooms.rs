@@ -338,7 +338,7 @@ impl RoomTable<'_> {
     async fn metered(self, query: BoxFuture<'_, Outcome<Rows>>) -> Outcome<Vec<Row>> {
         let started = Instant::now();
         let found = query.await;
-        self.node.0.meter.record(1, usize::from(found.is_err()), started.elapsed());
+        self.node.0.latencies.record(1, usize::from(found.is_err()), started.elapsed());
         Ok(found?.map(|Rows(rows)| rows))
     }
 

@@ -7,11 +7,11 @@
 use std::sync::{Arc, OnceLock};
 
 use super::handles::Handles;
-use super::hosting::Service;
+use super::hosting::GameServer;
 use super::leave_delay::{LeaveDelay, LeaveStep, LeaveSteps};
 use super::life::LifeEvent;
 use super::life_watch::LifeWatch;
-use super::roster::Members;
+use super::members::Members;
 use super::{LeaveHook, Node, fleet, overview};
 use crate::cluster::Consensus;
 use crate::net::gossip::Membership;
@@ -32,11 +32,11 @@ pub(super) struct Shutdown {
     pubsub: PubSub,
     life: LifeWatch,
     members: Members,
-    service: Arc<Service>,
+    game_server: Arc<GameServer>,
 }
 
 impl Shutdown {
-    pub(super) fn new(handles: &Handles, service: &Arc<Service>) -> Self {
+    pub(super) fn new(handles: &Handles, game_server: &Arc<GameServer>) -> Self {
         Self {
             steps: LeaveSteps::default(),
             hook: OnceLock::new(),
@@ -47,7 +47,7 @@ impl Shutdown {
             pubsub: handles.pubsub.clone(),
             life: handles.life.clone(),
             members: handles.members.clone(),
-            service: Arc::clone(service),
+            game_server: Arc::clone(game_server),
         }
     }
 
@@ -140,7 +140,7 @@ impl Shutdown {
         self.steps.run(LeaveStep::Rooms).await;
         if !self.members.has_peers() {
             // No room is left that could take their last inputs.
-            self.service.end_seats();
+            self.game_server.end_seats();
         }
         self.steps.run(LeaveStep::Seats).await;
         match self.hook.get() {

@@ -91,7 +91,7 @@ fn run_on_leave(node: &Node, work: BoxFuture<'static, ()>) {
         tokio::select! {
             biased;
             _ = finished => {}
-            () = owner.service().leave_is_overdue() => tracing::warn!("on_leave has not finished in time"),
+            () = owner.game_server().leave_is_overdue() => tracing::warn!("on_leave has not finished in time"),
         }
     });
 }

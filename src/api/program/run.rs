@@ -70,7 +70,7 @@ impl Builder {
                 let listener = TcpListener::bind(address).await?;
                 let address = listener.local_addr()?;
                 tracing::info!("the game listens on http://{address}");
-                node.service().note_listening(true);
+                node.game_server().note_listening(true);
                 tokio::select! {
                     served = routes.serve_on(listener, node.clone()) => served,
                     // A route may call `leave`.

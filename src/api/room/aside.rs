@@ -1,4 +1,4 @@
-//! The part of rooms and joins when a game steps aside; see `src/node/hosting/service.rs`.
+//! The part of rooms and joins when a game steps aside; see `src/node/hosting/game_server.rs`.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ pub(super) async fn visit(kind: &Kind, join: impl Future<Output = Result<Line>>)
     };
     tokio::select! {
         biased;
-        () = kind.node.service().steps_aside() => Err(error().with_effect(Effect::Unknown)),
+        () = kind.node.game_server().steps_aside() => Err(error().with_effect(Effect::Unknown)),
         joined = join => joined,
     }
 }

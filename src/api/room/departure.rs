@@ -139,7 +139,7 @@ async fn await_stuck(kind: &Kind, id: &str, has_successor: bool) {
         sleep(RETRY_MIN).await;
         let activity = Paths::of(&kind.node).activity(kind, id);
         // In both cases, the other rooms cannot go on before this process has let go.
-        if kind.node.service().is_aside() && activity.is_stuck()
+        if kind.node.game_server().is_aside() && activity.is_stuck()
             || !has_successor && activity.is_blocked()
         {
             return;

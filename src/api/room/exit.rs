@@ -77,7 +77,7 @@ impl Runner {
         let has_players =
             stage.seats.iter().any(Occupant::is_player) || stage.annex.roster.kept_places() > 0;
         let handed_over_at =
-            (has_players && node.service().is_aside() && !node.life().is_leaving())
+            (has_players && node.game_server().is_aside() && !node.life().is_leaving())
                 .then(|| stage.clock.now());
         let mut stored = self.saver.snapshot(&mut *self.game).map(|mut save| {
             if is_behind && !save.notices.contains(&Notice::Restored) {

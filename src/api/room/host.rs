@@ -109,7 +109,7 @@ impl Host {
     async fn give_up_rooms(self: Arc<Self>, mut leave: LeaveDelay) {
         let node = &self.kind().node;
         loop {
-            let mut pass = node.service().host_pass();
+            let mut pass = node.game_server().host_pass();
             let depart = async {
                 leave.begun().await;
                 self.table.lock().is_closed = true;
@@ -126,7 +126,7 @@ impl Host {
             tokio::select! {
                 biased;
                 // The node may have a new state, which lacks this host's rows.
-                () = node.service().serves() => self.site.changed.notify_one(),
+                () = node.game_server().serves() => self.site.changed.notify_one(),
                 () = leave.begun() => return,
             }
         }
@@ -322,7 +322,7 @@ impl Host {
             let _has_ended = timeout(END_TIMEOUT, mailbox.closed()).await.is_ok();
         }
         let mut table = self.table.lock();
-        let is_closed = table.is_closed || self.kind().node.service().is_aside();
+        let is_closed = table.is_closed || self.kind().node.game_server().is_aside();
         if is_closed || table.rooms.contains_key(id) {
             let reason = if is_closed { "is leaving" } else { "still has the room" };
             let text = format!("node {} {reason}", self.kind().node.id());

@@ -35,7 +35,7 @@ impl Kind {
             let text = format!("the kind '{name}' must have 1 to {KIND_LEN_MAX} bytes and no '/'");
             return Err(Error::new(ErrorKind::Invalid, text));
         }
-        node.service().note_rooms();
+        node.game_server().note_rooms();
         Ok(Arc::new(Self {
             node: node.clone(),
             name: name.to_owned(),

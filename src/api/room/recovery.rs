@@ -65,7 +65,7 @@ async fn restore(kind: &Kind, id: String, turns: &Semaphore) -> String {
     let mut delay = RETRY_MIN;
     let mut has_warned = false;
     loop {
-        kind.node.service().serves().await;
+        kind.node.game_server().serves().await;
         let turn = turns.acquire().await;
         match try_restore(kind, &id, delay < SUCCESSOR_DELAY).await {
             Ok(true) => return id,

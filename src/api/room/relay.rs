@@ -77,7 +77,7 @@ impl Relay {
         let room = kind.path(&self.ticket.room);
         let queues = Arc::clone(&self.queues);
         let mut leave = self.leave.clone();
-        let mut pass = kind.node.service().seat_pass();
+        let mut pass = kind.node.game_server().seat_pass();
         let closed_by_leave = async {
             leave.begun().await;
             queues.close();

@@ -243,7 +243,7 @@ impl Runner {
 
     /// A game that steps aside has no time to wait, because all of its players are paused.
     fn waits_for_work(&mut self) -> bool {
-        self.game.stage().work.count() > 0 && !self.site.kind.node.service().is_aside()
+        self.game.stage().work.count() > 0 && !self.site.kind.node.game_server().is_aside()
     }
 
     /// Puts a move off, because it would interrupt background work. One that can wait is refused.

@@ -22,7 +22,7 @@ const HAND_OVER_AGE_MAX: Duration = Duration::from_secs(90);
 /// Waits while a predecessor may run rooms of `kind` that this release cannot read.
 pub(super) async fn yield_to_predecessor(kind: &Kind) {
     let node = &kind.node;
-    while node.service().is_server_starting()
+    while node.game_server().is_server_starting()
         && let Some((room, error)) = find_unreadable(kind).await
     {
         tracing::error!(
@@ -32,11 +32,11 @@ pub(super) async fn yield_to_predecessor(kind: &Kind) {
              takes over again. Convert the save in Room::migrate, or stop the old instance to give \
              such matches up"
         );
-        if timeout(RETURN_TIMEOUT, node.service().steps_aside()).await.is_err() {
+        if timeout(RETURN_TIMEOUT, node.game_server().steps_aside()).await.is_err() {
             tracing::warn!("the old instance has not taken over again, so this release starts");
             return;
         }
-        node.service().serves().await;
+        node.game_server().serves().await;
     }
 }
 

@@ -27,10 +27,10 @@ use crate::cluster::Consensus;
 use crate::net::pubsub::PubSub;
 use crate::node::handles::Handles;
 use crate::node::life_watch::LifeWatch;
+use crate::node::members::Members;
 use crate::node::notify::Notifier;
 use crate::node::overview;
 use crate::node::quorum::Quorum;
-use crate::node::roster::Members;
 
 /// The hash of markers, by node id.
 ///

@@ -53,7 +53,7 @@ use crate::node::config::Config;
 use crate::node::handles::Handles;
 use crate::node::hosting::Start;
 use crate::node::life_watch::LifeWatch;
-use crate::node::roster::Members;
+use crate::node::members::Members;
 
 /// How long a node that returns to gossip stays there, whatever the seeds advise.
 ///

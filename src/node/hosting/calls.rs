@@ -31,7 +31,7 @@ impl Node {
     /// Reports the state of the program's server. Call this at each change, and every 2 s.
     #[doc(hidden)]
     pub fn report_server(&self, state: ServerState) {
-        self.0.service.report(state);
+        self.0.game_server.report(state);
     }
 
     /// Returns what [`Node::write_cache`] has last stored, in this or an earlier process.
@@ -62,7 +62,7 @@ impl Node {
     /// less than 5 s, as in an election, does not fail the check.
     #[must_use]
     pub fn health(&self) -> Health {
-        if self.service().is_aside() && !self.life().is_leaving() {
+        if self.game_server().is_aside() && !self.life().is_leaving() {
             return Health::REPLACED;
         }
         let state = self.node_status().state;
@@ -95,7 +95,7 @@ impl Node {
     pub(crate) async fn leave_within(&self, time: Duration) {
         let hurry = async {
             sleep(time).await;
-            self.0.service.hurry().await;
+            self.0.game_server.hurry().await;
             pending::<()>().await;
         };
         tokio::select! {

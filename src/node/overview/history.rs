@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
+use super::light_updates::Profile;
 use super::moves::Move;
-use super::news::Profile;
 use crate::base::ids::NodeId;
 use crate::base::ordered::{ColdSort, OrdMap};
 use crate::base::time::{Clock, Timestamp};

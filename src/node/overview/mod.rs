@@ -11,8 +11,8 @@
 
 mod history;
 mod key;
+mod light_updates;
 mod moves;
-mod news;
 pub(super) mod owners;
 mod process;
 mod recording;
@@ -36,9 +36,9 @@ use tokio::time::Instant;
 
 pub(crate) use self::history::Entry;
 pub use self::history::{Happening, History, Kind};
+pub(crate) use self::light_updates::Profile;
+pub(super) use self::light_updates::announce_leave;
 pub(crate) use self::moves::ROOM_PREFIX;
-pub(crate) use self::news::Profile;
-pub(super) use self::news::announce_leave;
 pub(super) use self::process::process_facts;
 pub(crate) use self::process::{Process, gather_processes};
 pub(super) use self::recording::Recorder;
@@ -53,7 +53,7 @@ use crate::cluster::Consensus;
 use crate::net::gossip::Membership;
 use crate::net::pubsub::PubSub;
 use crate::node::handles::Handles;
-use crate::node::roster::Members;
+use crate::node::members::Members;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 const REPLY_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -240,7 +240,7 @@ pub(super) async fn serve(node: Node) {
             biased;
             () = node.ends() => {}
             () = node.0.recorder.run() => {}
-            () = news::run(&node) => {}
+            () = light_updates::run(&node) => {}
         }
     };
     tokio::join!(respond(&node), record);

@@ -15,7 +15,7 @@ use crate::base::ordered::OrdMap;
 use crate::base::variables;
 use crate::net::gossip::{Member, State};
 use crate::node::Node;
-use crate::node::roster::{Members, Record};
+use crate::node::members::{MemberRecord, Members};
 
 const PID_FACT: &str = "pid";
 /// The process's name in PM2 or Kubernetes.
@@ -72,7 +72,7 @@ pub(super) fn display_name(member: &Member) -> String {
     format!("{} (pid {pid})", if title.is_empty() { "process" } else { title })
 }
 
-fn life(record: &Record<'_>) -> ProcessState {
+fn life(record: &MemberRecord<'_>) -> ProcessState {
     let is_dead = record.is_dead;
     let Some(member) = record.gossip.filter(|_| !record.is_light) else {
         return match record.session {
@@ -94,12 +94,12 @@ fn life(record: &Record<'_>) -> ProcessState {
 /// Returns the processes with a session, and those known to gossip, which keeps dead ones for
 /// `membership.dead_grace`.
 pub(super) fn processes(members: &Members) -> OrdMap<NodeId, Process> {
-    let process = |(id, record): (&NodeId, &Record<'_>)| {
+    let process = |(id, record): (&NodeId, &MemberRecord<'_>)| {
         let name = record.gossip.map(display_name);
         let name = name.or_else(|| Some(record.placement?.name.clone()))?;
         Some((*id, Process { name, pid: record.gossip.and_then(pid), life: life(record) }))
     };
-    members.with_roster(&BTreeMap::new(), |all| all.iter().filter_map(process).collect())
+    members.with_table(&BTreeMap::new(), |all| all.iter().filter_map(process).collect())
 }
 
 pub(super) fn processes_by_text_id(members: &Members) -> OrdMap<String, Process> {

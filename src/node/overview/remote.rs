@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::to_string;
 use tokio::time::{Instant, timeout};
 
-use super::news::News;
+use super::light_updates::LightUpdate;
 use super::{key, process, rooms};
 use crate::cluster::Consensus;
 use crate::data::command::{Reply, Request};
@@ -23,15 +23,13 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Call {
     /// One page of the rooms that match `find`.
-    Rooms {
-        from: usize,
-        find: String,
-    },
+    Rooms { from: usize, find: String },
     /// The keys and the room with this name.
     Key(String),
     /// The name and state of each process.
     Processes,
-    News(Box<News>),
+    #[serde(rename = "News")]
+    LightUpdate(Box<LightUpdate>),
     /// The rooms that are set aside.
     SetAside,
 }
@@ -49,8 +47,8 @@ impl Query for PageQuery {
             Ok(Call::Key(name)) => to_string(&key::look_up(node, name).await),
             Ok(Call::Processes) => to_string(&process::processes_by_text_id(node.members())),
             Ok(Call::SetAside) => to_string(&rooms::set_aside(node).await),
-            Ok(Call::News(news)) => {
-                node.0.overview.receive_news(*news);
+            Ok(Call::LightUpdate(update)) => {
+                node.0.overview.receive_update(*update);
                 Ok(String::new())
             }
             Err(error) => Err(error),

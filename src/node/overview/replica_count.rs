@@ -19,7 +19,7 @@ use crate::cluster::Consensus;
 use crate::net::gossip::Membership;
 use crate::net::pubsub::PubSub;
 use crate::node::handles::Handles;
-use crate::node::roster::Members;
+use crate::node::members::Members;
 
 /// Backoff between polls of a node. The member list is also rechecked every [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(1);

@@ -67,7 +67,7 @@ fn drain_at_leave(node: &Node) -> Requests {
         tokio::select! {
             biased;
             _ = timeout(DRAIN_TIMEOUT, open.closed()) => {}
-            () = owner.service().leave_is_overdue() => {}
+            () = owner.game_server().leave_is_overdue() => {}
         }
         if !open.is_closed() {
             tracing::warn!(requests = open.receiver_count(), "HTTP requests are left unanswered");

@@ -30,13 +30,13 @@ pub(super) struct Guard {
 
 impl Guard {
     fn is_open(&self) -> bool {
-        self.password.is_none() && self.node.port_locks().is_open_to_all(self.has_certificate)
+        self.password.is_none() && self.node.port_auth().is_open_to_all(self.has_certificate)
     }
 
     fn accepts(&self, (user, password): &(Vec<u8>, Vec<u8>)) -> bool {
         self.token.matches(password)
             || self.password.as_ref().is_some_and(|own| own.matches(password))
-            || self.node.port_locks().grants_all_rights(user, password)
+            || self.node.port_auth().grants_all_rights(user, password)
     }
 
     async fn refusal(self: Arc<Self>) -> Response {

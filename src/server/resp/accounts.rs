@@ -13,7 +13,7 @@ use crate::node::{self, Interrupt, Node};
 
 /// The user-related methods of [`Node`] that the port needs.
 pub(super) trait Accounts {
-    fn add_port_lock(&self, _password: Option<PasswordHash>, _needs_certificate: bool) {}
+    fn add_port_credentials(&self, _password: Option<PasswordHash>, _needs_certificate: bool) {}
 
     fn users(&self) -> watch::Receiver<KnownUsers>;
 
@@ -40,8 +40,8 @@ pub(super) trait Accounts {
 }
 
 impl Accounts for Node {
-    fn add_port_lock(&self, password: Option<PasswordHash>, needs_certificate: bool) {
-        self.port_locks().add_port_lock(password, needs_certificate);
+    fn add_port_credentials(&self, password: Option<PasswordHash>, needs_certificate: bool) {
+        self.port_auth().add_port_credentials(password, needs_certificate);
     }
 
     fn users(&self) -> watch::Receiver<KnownUsers> {

@@ -208,7 +208,7 @@ impl Server {
             password => password?,
         };
         let hash = password.as_ref().map(|password| PasswordHash::of(password.reveal()));
-        backend.add_port_lock(hash, access.requires_certificate());
+        backend.add_port_credentials(hash, access.requires_certificate());
         let address = config.listen;
         let to_error = |source| Error::Bind { address, source };
         let listener = TcpListener::bind(address).await.map_err(to_error)?;

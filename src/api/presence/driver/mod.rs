@@ -27,7 +27,7 @@ pub use self::redis::RedisDriver;
 pub use self::seats::Found;
 pub use crate::data::listings::{Conditions, Order, ROOMS_KEY, Row, Sort};
 #[doc(hidden)]
-pub use crate::node::seek::{Accuracy, CreationLock};
+pub use crate::node::matchmaking::{Accuracy, CreationLock};
 
 /// The room listings of all processes, modelled on the matchmaker driver of Colyseus 0.18.
 ///

@@ -1,6 +1,6 @@
 //! The calls with which the Node.js package finds a room for a player, or creates one.
 //!
-//! `node/seek.rs` explains the search and the lock.
+//! `node/matchmaking.rs` explains the search and the lock.
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -9,7 +9,7 @@ use super::cluster::{ClusterDriver, Retry};
 use super::{Conditions, Error, ROOMS_KEY, Row, Sort};
 use crate::data::command::Reply;
 use crate::data::listings::Search;
-use crate::node::seek::{Accuracy, CreationLock, SeekRoom};
+use crate::node::matchmaking::{Accuracy, CreationLock, MatchRoom};
 
 /// The result of [`ClusterDriver::seek`].
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl ClusterDriver {
             budget.charge(self.order.settled()).await;
         }
         let search = Search::first(conditions, sort);
-        let query = SeekRoom { table: self.table.clone(), search, refused, accuracy, lock };
+        let query = MatchRoom { table: self.table.clone(), search, refused, accuracy, lock };
         let seek = |deadline| query.execute(&self.node, deadline);
         Ok(self.attempt(budget, Retry::Allowed, seek).await?.map(|mut it| Found {
             row: it.rows.0.pop(),
@@ -56,7 +56,7 @@ impl ClusterDriver {
     #[must_use]
     pub fn try_seek(&self, conditions: &Conditions, refused: Vec<String>) -> Option<Row> {
         let (table, search) = (self.table.clone(), Search::first(conditions, &Sort::none()));
-        let query = SeekRoom { table, search, refused, accuracy: Accuracy::Local, lock: None };
+        let query = MatchRoom { table, search, refused, accuracy: Accuracy::Local, lock: None };
         query.execute_locally(&self.node).now_or_never().flatten()
     }
 

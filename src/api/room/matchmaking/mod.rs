@@ -76,7 +76,9 @@ pub(super) async fn join_or_create(
         match error.code() {
             Some("NOROOM" | "FULL" | "LOCKED" | "FAILED") => {}
             // The room does not answer, and others may.
-            None if error.kind() == ErrorKind::Unavailable && !kind.node.service().is_aside() => {
+            None if error.kind() == ErrorKind::Unavailable
+                && !kind.node.game_server().is_aside() =>
+            {
                 unused_place::forget(kind, filter, player).await?;
                 return Err(error);
             }

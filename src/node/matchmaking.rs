@@ -94,7 +94,7 @@ pub enum Accuracy {
 /// The query. A gateway of release 0.7.0 cannot answer. A repeat may have to wait until the lock
 /// that the first run has taken expires.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct SeekRoom {
+pub(crate) struct MatchRoom {
     pub(crate) table: Table,
     pub(crate) search: Search,
     /// The ids of the rooms that have refused the player.
@@ -103,9 +103,9 @@ pub(crate) struct SeekRoom {
     pub(crate) lock: Option<CreationLock>,
 }
 
-/// The answer to [`SeekRoom`].
+/// The answer to [`MatchRoom`].
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Sought {
+pub(crate) struct MatchResult {
     pub(crate) rows: Rows,
     /// Whether the caller must release the lock.
     pub(crate) holds_lock: bool,
@@ -113,27 +113,27 @@ pub(crate) struct Sought {
     pub(crate) counts: Option<Vec<Bytes>>,
 }
 
-impl Sought {
+impl MatchResult {
     fn unlocked(row: Option<Row>) -> Self {
         Self { rows: Rows(Vec::from_iter(row)), holds_lock: false, counts: None }
     }
 }
 
-impl Query for SeekRoom {
-    type Answer = Result<Sought, command::Error>;
+impl Query for MatchRoom {
+    type Answer = Result<MatchResult, command::Error>;
 
-    async fn run(&self, node: &Node, deadline: Instant) -> Outcome<Sought> {
+    async fn run(&self, node: &Node, deadline: Instant) -> Outcome<MatchResult> {
         let Some(lock) = &self.lock else {
             if self.may_be_stale(node)
                 && let Some(row) = self.find_local(node).await
             {
-                return Ok(Ok(Sought::unlocked(Some(row))));
+                return Ok(Ok(MatchResult::unlocked(Some(row))));
             }
             let row = self.find(node, Freshness::Confirmed, deadline).await?;
-            return Ok(row.map(Sought::unlocked));
+            return Ok(row.map(MatchResult::unlocked));
         };
         let freshness = match self.find_or_lock(node, lock, deadline).await? {
-            Ok(row) => return Ok(Ok(Sought::unlocked(Some(row)))),
+            Ok(row) => return Ok(Ok(MatchResult::unlocked(Some(row)))),
             Err(freshness) => freshness,
         };
         let row = match self.find(node, freshness, deadline).await? {
@@ -141,16 +141,20 @@ impl Query for SeekRoom {
             Err(error) => return Ok(Err(error)),
         };
         let counts = if row.is_none() { read_counts(&node.0.copy, lock).await } else { None };
-        Ok(Ok(Sought { rows: Rows(Vec::from_iter(row)), holds_lock: true, counts }))
+        Ok(Ok(MatchResult { rows: Rows(Vec::from_iter(row)), holds_lock: true, counts }))
     }
 }
 
-impl SeekRoom {
+impl MatchRoom {
     /// Runs the query here or at the gateway. Returns `None` if the gateway does not know it.
-    pub(crate) async fn execute(&self, node: &Node, deadline: Instant) -> Outcome<Option<Sought>> {
+    pub(crate) async fn execute(
+        &self,
+        node: &Node,
+        deadline: Instant,
+    ) -> Outcome<Option<MatchResult>> {
         let started = Instant::now();
         let found = node.query_if_known(self, deadline).await;
-        node.0.meter.record(1, usize::from(found.is_err()), started.elapsed());
+        node.0.latencies.record(1, usize::from(found.is_err()), started.elapsed());
         Ok(found?.transpose())
     }
 
@@ -158,7 +162,7 @@ impl SeekRoom {
     pub(crate) async fn execute_locally(&self, node: &Node) -> Option<Row> {
         let _copy = node.consensus().hold_copy().filter(|_| self.may_be_stale(node))?;
         let row = self.find_local(node).await?;
-        node.0.meter.record(1, 0, Duration::ZERO);
+        node.0.latencies.record(1, 0, Duration::ZERO);
         Some(row)
     }
 

@@ -31,7 +31,7 @@ async fn reach(flag: &watch::Sender<bool>, value: bool) {
 }
 
 /// The state of a Rust game's server, as the node reports it to the store's lease.
-pub(crate) struct Service {
+pub(crate) struct GameServer {
     task_start: Once,
     has_rooms: AtomicBool,
     /// Whether the game's server is known not to listen yet.
@@ -50,7 +50,7 @@ pub(crate) struct Service {
     stalls: Arc<Stalls>,
 }
 
-impl Service {
+impl GameServer {
     pub(in crate::node) fn new(
         handles: &Handles,
         start: &Arc<Start>,
@@ -90,12 +90,12 @@ impl Service {
     fn start_service(self: &Arc<Self>) {
         self.report(self.server_state());
         self.task_start.call_once(|| {
-            let service = Arc::clone(self);
+            let game_server = Arc::clone(self);
             self.tasks.task("service of players").spawn(async move {
                 let work = async {
-                    tokio::join!(service.keep_reporting(), service.follow_hand_overs());
+                    tokio::join!(game_server.keep_reporting(), game_server.follow_hand_overs());
                 };
-                service.life.run_until_end(work).await;
+                game_server.life.run_until_end(work).await;
             });
         });
     }

@@ -47,7 +47,7 @@ pub(crate) struct Profile {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct News {
+pub(crate) struct LightUpdate {
     profile: Profile,
     entries: Vec<Entry>,
     moves: Vec<Move>,
@@ -61,7 +61,10 @@ impl Overview {
         all.into_iter().map(|profile| (profile.id.clone(), profile)).collect()
     }
 
-    pub(super) fn receive_news(self: &Arc<Self>, News { profile, mut entries, moves }: News) {
+    pub(super) fn receive_update(
+        self: &Arc<Self>,
+        LightUpdate { profile, mut entries, moves }: LightUpdate,
+    ) {
         // Drop the events about nodes that have left gracefully. A light node sees only that a
         // process on its host has exited, not that it announced a leave.
         let view = self.membership.view();
@@ -122,7 +125,7 @@ impl Overview {
 }
 
 /// Sends the profile and the events from `since_ms` on. Returns `None` if that fails.
-async fn send_news(node: &Node, since_ms: u64) -> Option<()> {
+async fn send_update(node: &Node, since_ms: u64) -> Option<()> {
     let view = node.0.handles.membership.view();
     let history = node.0.recorder.history();
     let member = view.get(&node.id())?;
@@ -142,8 +145,8 @@ async fn send_news(node: &Node, since_ms: u64) -> Option<()> {
     let mut moves = history.moves();
     entries.retain(|it| it.happening.at_ms >= since_ms);
     moves.retain(|it| it.at_ms >= since_ms);
-    let news = Box::new(News { profile, entries, moves });
-    let sent = call_replica(node, &Call::News(news)).await;
+    let update = Box::new(LightUpdate { profile, entries, moves });
+    let sent = call_replica(node, &Call::LightUpdate(update)).await;
     sent.inspect_err(|error| tracing::debug!(error, "the gateway got no news")).ok().map(drop)
 }
 
@@ -152,7 +155,7 @@ pub(in crate::node) async fn announce_leave(node: &Node) {
     if node.consensus().is_light() {
         node.0.recorder.history().mark_changed();
         let now = node.0.recorder.history().now().as_millis();
-        let _sent = timeout(LEAVE_TIMEOUT, send_news(node, now)).await;
+        let _sent = timeout(LEAVE_TIMEOUT, send_update(node, now)).await;
     }
 }
 
@@ -170,7 +173,7 @@ pub(super) async fn run(node: &Node) {
             since_ms = history.now().as_millis();
         }
         let now = history.now().as_millis();
-        if !node.consensus().is_light() || send_news(node, since_ms.min(now)).await.is_none() {
+        if !node.consensus().is_light() || send_update(node, since_ms.min(now)).await.is_none() {
             sleep(RETRY_INTERVAL).await;
             continue;
         }

@@ -18,7 +18,7 @@ use crate::net::gossip::{Member, Membership, State};
 
 /// One member's data from gossip, the Raft group and the sessions.
 #[derive(Default)]
-pub(super) struct Record<'a> {
+pub(super) struct MemberRecord<'a> {
     pub(super) gossip: Option<&'a Member>,
     pub(super) placement: Option<&'a Placement>,
     pub(super) is_light: bool,
@@ -28,9 +28,9 @@ pub(super) struct Record<'a> {
     is_local: bool,
 }
 
-pub(super) type Roster<'a> = OrdMap<NodeId, Record<'a>>;
+pub(super) type MemberTable<'a> = OrdMap<NodeId, MemberRecord<'a>>;
 
-impl Record<'_> {
+impl MemberRecord<'_> {
     fn is_alive(&self) -> bool {
         match self.gossip.filter(|_| !self.is_light) {
             Some(member) => member.alive && member.facts.state != State::Leaving,
@@ -69,18 +69,18 @@ impl Record<'_> {
     }
 }
 
-pub(super) fn members(roster: &Roster<'_>, raft: &cluster::Status) -> Vec<MemberStatus> {
-    roster.iter().filter_map(|(id, record)| record.status(*id, raft)).collect()
+pub(super) fn members(table: &MemberTable<'_>, raft: &cluster::Status) -> Vec<MemberStatus> {
+    table.iter().filter_map(|(id, record)| record.status(*id, raft)).collect()
 }
 
-pub(super) fn light_nodes(roster: &Roster<'_>) -> BTreeSet<NodeId> {
-    roster.iter().filter(|(_, record)| record.is_light).map(|(id, _)| *id).collect()
+pub(super) fn light_nodes(table: &MemberTable<'_>) -> BTreeSet<NodeId> {
+    table.iter().filter(|(_, record)| record.is_light).map(|(id, _)| *id).collect()
 }
 
-pub(super) fn counts(roster: &Roster<'_>, served: usize) -> Counts {
-    let count = |test: fn(&Record<'_>) -> bool| roster.values().filter(|it| test(it)).count();
+pub(super) fn counts(table: &MemberTable<'_>, served: usize) -> Counts {
+    let count = |test: fn(&MemberRecord<'_>) -> bool| table.values().filter(|it| test(it)).count();
     Counts {
-        members: roster.len(),
+        members: table.len(),
         alive: count(|it| it.is_alive()),
         replicas: count(|it| it.is_replica()),
         replicas_alive: count(|it| it.is_replica() && it.is_alive()),
@@ -138,10 +138,10 @@ impl Members {
 
     /// Calls `read` with all members, including those of the Raft `group`. The sessions are locked
     /// meanwhile, so `read` must not call consensus.
-    pub(super) fn with_roster<T>(
+    pub(super) fn with_table<T>(
         &self,
         group: &BTreeMap<NodeId, Placement>,
-        read: impl FnOnce(&Roster<'_>) -> T,
+        read: impl FnOnce(&MemberTable<'_>) -> T,
     ) -> T {
         let view = self.membership.view();
         let replicas = self.replica_nodes();
@@ -149,22 +149,22 @@ impl Members {
         let is_light = self.consensus.is_light();
         let sessions = self.consensus.sessions();
         let sessions = sessions.borrow();
-        let mut roster = Roster::new();
+        let mut table = MemberTable::new();
         for (id, member) in view.iter() {
-            roster.entry(*id).or_default().gossip = Some(member);
+            table.entry(*id).or_default().gossip = Some(member);
         }
         for (id, placement) in group {
-            roster.entry(*id).or_default().placement = Some(placement);
+            table.entry(*id).or_default().placement = Some(placement);
         }
         for (session, peer) in sessions.iter() {
-            let record = roster.entry(peer.node).or_default();
+            let record = table.entry(peer.node).or_default();
             (record.session, record.placement) = (Some(*session), Some(&peer.placement));
             record.is_light = !replicas.contains(&peer.node);
         }
         for id in dead {
-            roster.entry(id).and_modify(|record| record.is_dead = true);
+            table.entry(id).and_modify(|record| record.is_dead = true);
         }
-        roster.entry(self.id).and_modify(|it| (it.is_local, it.is_light) = (true, is_light));
-        read(&roster)
+        table.entry(self.id).and_modify(|it| (it.is_local, it.is_light) = (true, is_light));
+        read(&table)
     }
 }

@@ -16,18 +16,22 @@ struct Credentials {
 }
 
 /// Decides who has all rights, by the Redis ports' credentials and the users.
-pub(crate) struct PortLocks {
+pub(crate) struct PortAuth {
     credentials: Mutex<Credentials>,
     acl: Arc<Acl>,
 }
 
-impl PortLocks {
+impl PortAuth {
     pub(super) fn new(acl: &Arc<Acl>) -> Self {
         Self { credentials: Mutex::default(), acl: Arc::clone(acl) }
     }
 
     /// Records a Redis port's credentials, even while another process is serving its address.
-    pub(crate) fn add_port_lock(&self, password: Option<PasswordHash>, needs_certificate: bool) {
+    pub(crate) fn add_port_credentials(
+        &self,
+        password: Option<PasswordHash>,
+        needs_certificate: bool,
+    ) {
         let mut credentials = self.credentials.lock();
         credentials.password = password.or(credentials.password);
         credentials.needs_certificate |= needs_certificate;
