@@ -34,7 +34,7 @@
 // | where is | place |
 // |---|---|
 // | `QUORATE_URL` | its text: `src/node/config/url.rs`; address, port and files: `src/node/rendezvous/fleet.rs`; bootstrap: `src/node/fleet/bootstrap.rs` |
-// | a hosting platform | its variables: `src/node/config/platform.rs`; its DNS: `src/node/fleet/listing.rs`; a hand-over through the store: `src/cluster/store/hand_over.rs` |
+// | a hosting platform | its variables: `src/node/config/platform.rs`; its DNS: `src/node/fleet/dns_history.rs`; a hand-over through the store: `src/cluster/store/hand_over.rs` |
 // | the tasks of a node, and what their failure does | `src/node/tasks.rs`, `src/cluster/tasks.rs`, `src/base/task/owner.rs` |
 // | a process that drains | `src/node/drain.rs`; signals in Node.js: `bindings/node/lib/process/shutdown.cjs` |
 // | a second secret in the URL | `src/node/rendezvous/secrets.rs` |

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::facts::{self, START_INDEX, STORED_INDEX};
 use super::seeds::{Contact, DialOutcome, Origin, SeedTable};
-use super::{Fleet, merge, names, seeds};
+use super::{Fleet, dns, merge, seeds};
 use crate::base::ids::{FormationId, Placement};
 use crate::base::ordered::OrdMap;
 use crate::base::time::{beat, timeouts};
@@ -151,10 +151,10 @@ fn silent_half(fleet: &Fleet, table: &SeedTable) -> Option<Vec<String>> {
 
 /// Returns what a recovery may conclude from DNS.
 fn dns_view(fleet: &Fleet, table: &SeedTable, others: &[Candidate]) -> DnsView {
-    if !names::trusts_dns(fleet) {
+    if !dns::trusts_dns(fleet) {
         return DnsView::default();
     }
-    let mut view = fleet.listing.lock().view(Instant::now(), fleet.address().ip());
+    let mut view = fleet.dns_history.lock().view(Instant::now(), fleet.address().ip());
     let seeds = fleet.config.node.seeds.iter().filter_map(|it| it.parse::<SocketAddr>().ok());
     let fixed: Vec<_> = seeds.map(|it| it.ip()).collect();
     view.dropped.retain(|(it, _)| !fixed.contains(it));
@@ -165,9 +165,9 @@ fn dns_view(fleet: &Fleet, table: &SeedTable, others: &[Candidate]) -> DnsView {
         DialOutcome::Busy | DialOutcome::Light | DialOutcome::Refused(_) => true,
     };
     view.silent = table.seeds().filter(may_serve).map(|(address, ..)| address).collect();
-    view.arrivals = fleet.arrivals.lock().recent(Instant::now());
+    view.arrivals = fleet.join_order.lock().recent(Instant::now());
     view.is_trusted_alone = fleet.hosting().trusts_dns_alone;
-    view.was_suspended = fleet.suspension.lock().is_in_doubt();
+    view.was_suspended = fleet.pauses.lock().is_in_doubt();
     view
 }
 
@@ -190,7 +190,7 @@ fn seed_view(fleet: &Fleet, table: &SeedTable, others: &[Candidate], is_settled:
     // is waited for even if it refuses, because it may have a newer copy.
     let finds_hosts = fleet.hosting().finds_hosts;
     let is_of_service =
-        |seed: &str| names::is_name(seed) && (finds_hosts || fleet.config.node.seeds.len() == 1);
+        |seed: &str| dns::is_name(seed) && (finds_hosts || fleet.config.node.seeds.len() == 1);
     let has_no_node = |address, seed| is_of_service(seed) && table.refuses(address) == Some(true);
     let silent = table.silent().filter(|(address, seed)| !has_no_node(*address, *seed));
     let is_unheard = |outcome: &DialOutcome| matches!(outcome, DialOutcome::Node(id) if others.iter().all(|it| it.node != *id));
@@ -203,7 +203,7 @@ fn seed_view(fleet: &Fleet, table: &SeedTable, others: &[Candidate], is_settled:
     let new = listed.map(|(address, _)| *address).filter(|it| !is_dialled(it));
     SeedView {
         is_settled,
-        has_platform_name: names::has_platform_name(fleet) && names::trusts_dns(fleet),
+        has_platform_name: dns::has_platform_name(fleet) && dns::trusts_dns(fleet),
         have_journals_had_time: false,
         are_from_url: !finds_hosts,
         silent: silent.map(|(address, _)| address).chain(unheard).chain(new).collect(),

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::arrivals::Heard;
-use super::{Fleet, Hosting, names};
+use super::join_order::LiveNode;
+use super::{Fleet, Hosting, dns};
 use crate::base::time::{beat, timeouts};
 use crate::cluster::{NodeTraits, SessionTimeout, Turnover, with_hysteresis};
 use crate::net::gossip::{Facts, Member, SEEDLESS, State, View};
@@ -94,7 +94,7 @@ pub(super) fn forward_traits(fleet: &Fleet, view: &View) {
     let all = view.values().filter_map(|it| Some((it.id, traits(&it.facts)?)));
     fleet.consensus.set_fleet_size(view.values().filter(|it| it.alive).count());
     fleet.consensus.set_traits(all.collect());
-    if names::trusts_dns(fleet) {
+    if dns::trusts_dns(fleet) {
         record_arrivals(fleet, view);
     }
     forward_turnover(fleet, view);
@@ -106,7 +106,7 @@ fn record_arrivals(fleet: &Fleet, view: &View) {
     let mut older: Vec<_> = sessions.borrow().values().map(|it| it.node).collect();
     let own_rank = older.iter().position(|it| *it == fleet.id);
     older.truncate(own_rank.unwrap_or(0));
-    let heard = |it: &Member| Heard {
+    let heard = |it: &Member| LiveNode {
         node: it.id,
         has_older_session: older.contains(&it.id),
         has_joined: it.facts.formation.is_some() || it.facts.state == State::Ready,
@@ -117,7 +117,7 @@ fn record_arrivals(fleet: &Fleet, view: &View) {
     let living = view.values().filter(|it| it.alive && it.id != fleet.id);
     let living: Vec<_> = living.map(heard).collect();
     let is_settled = !fleet.life.is_before_ready() && fleet.consensus.formation_of_copy().is_some();
-    fleet.arrivals.lock().meet(Instant::now(), is_settled, &living);
+    fleet.join_order.lock().meet(Instant::now(), is_settled, &living);
 }
 
 /// Tells consensus what gossip and DNS say about the nodes that come and go.
@@ -126,12 +126,12 @@ pub(super) fn forward_turnover(fleet: &Fleet, view: &View) {
     let joined = Vec::from_iter(sessions.borrow().values().map(|it| it.placement.address.ip()));
     let listed = fleet.contacts.lock().listed.values().flatten().copied().collect();
     let (watched, starting) = {
-        let mut listing = fleet.listing.lock();
+        let mut dns_history = fleet.dns_history.lock();
         let others = view.values().filter(|it| it.facts.address.ip() != fleet.address().ip());
         let others: Vec<_> = others.map(|it| (it.id, it.facts.address.ip(), it.alive)).collect();
-        listing.meet(Instant::now(), &others);
-        joined.into_iter().for_each(|address| listing.record_session(address));
-        (listing.watched(fleet.address().ip()), listing.starting(Instant::now()))
+        dns_history.meet(Instant::now(), &others);
+        joined.into_iter().for_each(|address| dns_history.record_session(address));
+        (dns_history.watched(fleet.address().ip()), dns_history.starting(Instant::now()))
     };
     let formation = fleet.consensus.formation().map(|it| it.to_string());
     let is_leaving = |it: &&Member| it.facts.state == State::Leaving;
@@ -157,7 +157,7 @@ pub(super) fn forward_turnover(fleet: &Fleet, view: &View) {
             .collect(),
         listed,
         starting,
-        trusts_dns: names::trusts_dns(fleet),
+        trusts_dns: dns::trusts_dns(fleet),
         watched,
     });
 }

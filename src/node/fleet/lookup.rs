@@ -12,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::seeds::{self, Contact, DialOutcome, Origin, SeedTable};
-use super::{Fleet, names};
+use super::{Fleet, dns};
 use crate::base::ordered::{ColdSort, OrdSet};
 use crate::base::time::{beat, timeouts};
 use crate::cluster::{Advice, Directions};
@@ -58,7 +58,7 @@ pub(super) async fn run(fleet: &Fleet) {
             tokio::select! {
                 biased;
                 () = wait_until(false) => {}
-                () = names::run(fleet) => {}
+                () = dns::run(fleet) => {}
                 () = search(fleet) => {}
             }
         }

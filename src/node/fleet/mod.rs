@@ -3,21 +3,21 @@
 //!
 //! `cluster` decides which side of a split yields. Invariant: nothing here changes the voters.
 
-mod admission;
-mod arrivals;
 mod bootstrap;
 pub(super) mod capacity;
+mod closed_ports;
+mod dns;
+mod dns_history;
 mod facts;
-mod listing;
+mod join_order;
 mod lookup;
 mod merge;
 mod merge_files;
 mod merge_marker;
-mod names;
+mod pause_detector;
 mod problems;
-mod refusals;
+mod readiness_gate;
 mod seeds;
-mod suspension;
 #[cfg(test)]
 mod tests;
 
@@ -32,16 +32,16 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-pub(super) use self::admission::{admit, await_vote};
-use self::arrivals::Arrivals;
 pub(super) use self::bootstrap::BootstrapMode;
 use self::capacity::Capacity;
+pub(super) use self::dns::refresh as refresh_names;
+use self::dns_history::DnsHistory;
 pub(super) use self::facts::{deployment_fact, fnv1a, initial_facts, is_in_memory, start_fact};
-use self::listing::Listing;
-pub(super) use self::names::refresh as refresh_names;
+use self::join_order::JoinOrder;
+use self::pause_detector::PauseDetector;
 use self::problems::Problems;
+pub(super) use self::readiness_gate::{admit, await_vote};
 use self::seeds::Contacts;
-use self::suspension::Suspension;
 use super::{Node, StartError};
 use crate::base::ids::{FormationId, NodeId};
 use crate::base::time::timeouts;
@@ -120,9 +120,9 @@ pub(super) struct Fleet {
     is_simulated: bool,
     started: Instant,
     contacts: Contacts,
-    listing: Mutex<Listing>,
-    arrivals: Mutex<Arrivals>,
-    suspension: Mutex<Suspension>,
+    dns_history: Mutex<DnsHistory>,
+    join_order: Mutex<JoinOrder>,
+    pauses: Mutex<PauseDetector>,
     problems: Problems,
     id: NodeId,
     config: Arc<Config>,
@@ -143,9 +143,9 @@ impl Fleet {
             is_simulated: setup.is_simulated,
             started: setup.started,
             contacts: Contacts::default(),
-            listing: Mutex::default(),
-            arrivals: Mutex::new(Arrivals::new(setup.started)),
-            suspension: Mutex::default(),
+            dns_history: Mutex::default(),
+            join_order: Mutex::new(JoinOrder::new(setup.started)),
+            pauses: Mutex::default(),
             problems: Problems::default(),
             id: handles.id,
             config: Arc::clone(&handles.config),
@@ -239,5 +239,5 @@ pub(super) async fn run(node: &Node, mode: BootstrapMode, mut backup: Option<Bac
             }
         }
     };
-    tokio::join!(search, problems::run(fleet), suspension::run(fleet));
+    tokio::join!(search, problems::run(fleet), pause_detector::run(fleet));
 }

@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use super::{Fleet, names, refusals};
+use super::{Fleet, closed_ports, dns};
 use crate::base::ids::NodeId;
 use crate::base::ordered::{OrdMap, OrdSet};
 use crate::base::time::{beat, timeouts};
@@ -159,8 +159,8 @@ impl Contact {
 /// gossip.
 pub(super) async fn run(fleet: &Fleet, stand_by_from: Option<Instant>) {
     tokio::select! {
-        () = names::run(fleet) => {}
-        () = refusals::run(fleet) => {}
+        () = dns::run(fleet) => {}
+        () = closed_ports::run(fleet) => {}
         () = dial_loop(fleet, stand_by_from) => {}
     }
 }
@@ -213,7 +213,7 @@ async fn dial_loop(fleet: &Fleet, stand_by_from: Option<Instant>) {
 pub(super) fn may_follow(fleet: &Fleet, address: SocketAddr) -> bool {
     match fleet.consensus.is_stranger() {
         Some(true) => address == fleet.address(),
-        None if names::has_platform_name(fleet) => {
+        None if dns::has_platform_name(fleet) => {
             let table = fleet.contacts.lock();
             table.resolved.as_ref().is_some_and(|it| it.contains_key(&address))
                 || table.seeds().any(|(.., outcome)| outcome.has_answered())

@@ -179,8 +179,8 @@ impl StoredCopies {
 
     fn journal_of(&self, copy: &Record) -> Option<JournalName> {
         let Kind::Stored { generation: generation @ 1.. } = copy.kind else { return None };
-        let fenced = JournalName { node: copy.node, generation, is_fenced: true };
-        Some(JournalName { is_fenced: self.dir.path().join(fenced.base()).exists(), ..fenced })
+        let guarded = JournalName { node: copy.node, generation, is_guarded: true };
+        Some(JournalName { is_guarded: self.dir.path().join(guarded.base()).exists(), ..guarded })
     }
 
     /// Reads a stored copy with its sessions, on another thread.

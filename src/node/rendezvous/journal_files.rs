@@ -23,7 +23,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 
 use super::cluster_dir::ClusterDir;
-use super::fence::ignore_kind;
+use super::downgrade_guard::ignore_kind;
 use super::state_file::{SIZE_MAX, create_private, is_snapshot, too_large};
 use crate::base::ids::{Branch, FormationId, NodeId};
 use crate::base::ordered::{ColdSort, OrdSet};
@@ -43,25 +43,25 @@ pub(super) struct JournalName {
     pub(super) node: NodeId,
     pub(super) generation: u64,
     /// Whether the files use the names that release 0.2.0 ignores.
-    pub(super) is_fenced: bool,
+    pub(super) is_guarded: bool,
 }
 
 impl JournalName {
     pub(super) fn new(node: NodeId, generation: u64, level: Level) -> Self {
-        Self { node, generation, is_fenced: level >= Level::V0_3 }
+        Self { node, generation, is_guarded: level >= Level::V0_3 }
     }
 
     /// Returns generation 0, which holds the records that a node keeps even without a journal.
     pub(super) const fn records_only(node: NodeId) -> Self {
-        Self { node, generation: 0, is_fenced: false }
+        Self { node, generation: 0, is_guarded: false }
     }
 
     pub(super) fn base(self) -> String {
-        self.file(if self.is_fenced { "snapshot" } else { "base" })
+        self.file(if self.is_guarded { "snapshot" } else { "base" })
     }
 
     pub(super) fn entries(self) -> String {
-        self.file(if self.is_fenced { "log" } else { "entries" })
+        self.file(if self.is_guarded { "log" } else { "entries" })
     }
 
     fn epoch(self, epoch: u64) -> String {
@@ -72,7 +72,7 @@ impl JournalName {
         format!("{}.{}.{suffix}", self.node, self.generation)
     }
 
-    /// Returns `true` if both identify the same journal, fenced or not.
+    /// Returns `true` if both identify the same journal, guarded or not.
     pub(super) fn is_same(self, other: Self) -> bool {
         (self.node, self.generation) == (other.node, other.generation)
     }
@@ -91,9 +91,9 @@ impl JournalName {
             _ if suffix.strip_prefix("epoch.")?.parse::<u64>().is_ok() => |_| false,
             _ => return None,
         };
-        let is_fenced = matches!(suffix, "snapshot" | "snapshot.new" | "log");
+        let is_guarded = matches!(suffix, "snapshot" | "snapshot.new" | "log");
         let name =
-            Self { node: node.parse().ok()?, generation: generation.parse().ok()?, is_fenced };
+            Self { node: node.parse().ok()?, generation: generation.parse().ok()?, is_guarded };
         (name.file(suffix) == file).then_some((name, is_format))
     }
 }
@@ -230,7 +230,7 @@ impl JournalWriter {
     ) -> io::Result<Option<JournalName>> {
         let old = self.name;
         let new = JournalName::new(self.name.node, self.name.generation, level);
-        if old.is_fenced || !new.is_fenced {
+        if old.is_guarded || !new.is_guarded {
             return Ok(None);
         }
         let path = |name| dir.path().join(name);

@@ -10,8 +10,9 @@
 //!   secret               the cluster's secret, generated once
 //!   turn                 the startup lock: exclusive to bootstrap, shared to join
 //!   door                 the entry lock, to register or leave; the last node holds both to save
-//!   state                the last process's saved state (not in fleets), or the `fence` marker
-//!   state.damaged/       from feature level 3 on, keeps release 0.2.0 from starting; see `fence`
+//!   state                the last process's saved state (not in fleets), or a downgrade marker
+//!   state.damaged/       from feature level 3 on, keeps release 0.2.0 from starting; see
+//!                        `downgrade_guard.rs`
 //!   <node id>.<n>.*      a voter's journal, in case all processes are killed
 //!   <node id>.0.*        a node's log position, its holders, and whether its journal is complete
 //!   <node id>.lock       locked while the process is alive; see `disk/locks`
@@ -22,8 +23,8 @@ mod address;
 mod cluster_dir;
 mod copies;
 mod doctor;
+mod downgrade_guard;
 mod error;
-mod fence;
 mod fleet;
 mod journal;
 mod journal_files;

@@ -143,7 +143,7 @@ impl Startup<'_> {
     async fn bootstrap_from_saved(&self, secret: Option<Secret>) -> Result<Node, Error> {
         let Some(saved) = self.dir.saved_state(self.keep_state)? else {
             self.dir.remove_journals(|_| true).await;
-            self.dir.remove_fence()?;
+            self.dir.remove_downgrade_guard()?;
             return self.bootstrap_from(None, secret).await;
         };
         match self.bootstrap_from(Some(saved.clone()), secret).await {
@@ -312,7 +312,7 @@ impl Startup<'_> {
         let Some(journal) = journal else { return Ok(()) };
         journal.spawn(node.clone());
         // Write the marker in place of the saved state. As with the journal, failure is not fatal.
-        if let Err(error) = self.dir.fence(node.level()) {
+        if let Err(error) = self.dir.prevent_downgrade(node.level()) {
             tracing::warn!(%error, "cannot keep quorate 0.2.0 from starting here without the state");
         }
         Ok(())

@@ -35,7 +35,7 @@ impl ClusterDir {
         level: Level,
         chunks: mpsc::Receiver<Bytes>,
     ) -> io::Result<ByteSize> {
-        self.fence(level)?;
+        self.prevent_downgrade(level)?;
         self.write_state(STATE_FILE.to_owned(), chunks).await
     }
 

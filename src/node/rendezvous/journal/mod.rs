@@ -19,7 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
 use super::cluster_dir::ClusterDir;
 use super::copies::StoredCopies;
-use super::fence::ignore_kind;
+use super::downgrade_guard::ignore_kind;
 use super::journal_files::{JournalName, JournalWriter, RECORDS_SUFFIX};
 use super::journal_mark::{Mark, MarkFile};
 use super::state_file::SIZE_MAX;
@@ -369,7 +369,7 @@ impl Journal {
         self.flush(&mut inner);
         let has_journal = !inner.writers.is_empty();
         drop(inner);
-        if has_journal && let Err(error) = self.dir.fence(level) {
+        if has_journal && let Err(error) = self.dir.prevent_downgrade(level) {
             tracing::warn!(%error, folder = %self.dir.path().display(),
                 "cannot keep quorate 0.2.0 from starting here without the state");
         }
@@ -411,7 +411,7 @@ impl Journal {
     fn raise_level(&self, inner: &mut Inner, level: Level) -> io::Result<()> {
         let linked = inner.writers.iter_mut().map(|writer| writer.link(&self.dir, level));
         let old_names: Vec<_> = linked.collect::<io::Result<_>>()?;
-        self.dir.fence(level)?;
+        self.dir.prevent_downgrade(level)?;
         let mut files = old_names.into_iter().flatten().flat_map(|it| [it.entries(), it.base()]);
         files.try_for_each(|file| {
             ignore_kind(fs::remove_file(self.dir.path().join(file)), io::ErrorKind::NotFound)
@@ -426,7 +426,7 @@ impl Journal {
         level: Level,
     ) -> io::Result<JournalWriter> {
         inner.generation = inner.generation.saturating_add(1);
-        self.dir.fence(level)?;
+        self.dir.prevent_downgrade(level)?;
         JournalWriter::create(
             &self.dir,
             JournalName::new(self.node, inner.generation, level),
@@ -455,7 +455,7 @@ impl Journal {
         let size = self.dir.write_state(name.base(), chunks).await?;
         let keeps_old = {
             let mut inner = self.inner.lock();
-            // If the level rose during the write, the base needs its fenced name.
+            // If the level rose during the write, the base needs its guarded name.
             let mut names = inner.writers.iter().map(JournalWriter::name);
             if let Some(current) = names.find(|current| current.is_same(name) && *current != name) {
                 let path = |name: JournalName| self.dir.path().join(name.base());

@@ -177,7 +177,7 @@ async fn a_journal_is_marked_while_a_write_fails_and_resumes_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn level_3_fences_the_folder_against_release_0_2() {
+async fn level_3_guards_the_folder_against_release_0_2() {
     let ((_temp, elsewhere), (_other, folder)) = (folder(), folder());
     let mut config = Config::default();
     config.cluster.feature_level_max = Some(Level::V0_2.number());
@@ -197,20 +197,20 @@ async fn level_3_fences_the_folder_against_release_0_2() {
     let damaged = cluster_dir(&folder).path().join("state.damaged");
     fs::write(&damaged, "of an earlier day").unwrap();
     journal.record_entry(99, &level_entry(Level::V0_3));
-    let assert_fenced = || {
+    let assert_guarded = || {
         let state = cluster_dir(&folder).path().join("state");
         assert_eq!(extensions(), ["log", "snapshot", "state"]);
         let refusal = BackupFile::open(&state).unwrap().next().unwrap().unwrap_err();
         assert!(refusal.to_string().contains("format version 3"), "{refusal}");
         assert!(fs::rename(&state, &damaged).is_err());
     };
-    assert_fenced();
+    assert_guarded();
     let next = join(&folder).await;
     assert!(has_key(&next, "kept").await);
-    assert_fenced();
+    assert_guarded();
     next.leave().await;
     assert!(is_saved(&folder) && damaged.is_dir());
-    cluster_dir(&folder).fence(Level::V0_3).unwrap();
+    cluster_dir(&folder).prevent_downgrade(Level::V0_3).unwrap();
     assert!(is_saved(&folder), "the marker replaces no state");
     node.leave().await;
 }

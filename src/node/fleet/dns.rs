@@ -74,7 +74,7 @@ pub(super) async fn run(fleet: &Fleet) {
 
 /// Returns `true` if this node votes, and DNS lists it but not every replica.
 fn misses_listing(fleet: &Fleet) -> bool {
-    let watched = fleet.listing.lock().watched(fleet.address().ip());
+    let watched = fleet.dns_history.lock().watched(fleet.address().ip());
     let replicas = fleet.consensus.replicas();
     fleet.consensus.votes()
         && !watched.is_empty()
@@ -129,7 +129,7 @@ async fn look_up(fleet: &Fleet) -> usize {
         table.resolved = Some(resolved);
     }
     if let [answer] = &answers[..] {
-        fleet.listing.lock().record(began, local.ip(), answer.as_deref());
+        fleet.dns_history.lock().record(began, local.ip(), answer.as_deref());
     }
     if !answers.is_empty() {
         facts::forward_turnover(fleet, &fleet.membership.view());

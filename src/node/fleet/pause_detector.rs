@@ -5,20 +5,20 @@
 
 use std::time::Duration;
 
-use super::{Fleet, names};
+use super::{Fleet, dns};
 use crate::base::time::{Reading, beat, timeouts};
 
 /// The least time in which the others can lose their leader, and see this node's address dropped.
 const GAP_MIN: Duration = timeouts::MEETING_TIME.saturating_add(timeouts::REVIEW_INTERVAL);
 
 #[derive(Debug, Default)]
-pub(super) struct Suspension {
+pub(super) struct PauseDetector {
     last: Option<Reading>,
     /// The monotonic time of the last wake-up, until the node has a leader again.
     woke_at: Option<Duration>,
 }
 
-impl Suspension {
+impl PauseDetector {
     pub(super) const fn is_in_doubt(&self) -> bool {
         self.woke_at.is_some()
     }
@@ -42,9 +42,9 @@ impl Suspension {
 /// Watches the clocks until the node leaves, if DNS may end its wait for other nodes.
 pub(super) async fn run(fleet: &Fleet) {
     let consensus = &fleet.consensus;
-    while names::trusts_dns(fleet) && fleet.life.is_running() {
+    while dns::trusts_dns(fleet) && fleet.life.is_running() {
         let has_leader = consensus.has_leader();
-        let gap = fleet.suspension.lock().record(consensus.read_clock(), has_leader);
+        let gap = fleet.pauses.lock().record(consensus.read_clock(), has_leader);
         if let Some(gap) = gap {
             tracing::warn!(
                 ?gap,
@@ -61,27 +61,27 @@ mod tests {
     use crate::base::time::Timestamp;
 
     /// Records the seconds of the monotonic and the wall clock, and returns whether there is doubt.
-    fn doubts(suspension: &mut Suspension, (steady, wall): (u64, u64), has_leader: bool) -> bool {
+    fn doubts(detector: &mut PauseDetector, (steady, wall): (u64, u64), has_leader: bool) -> bool {
         let unix = Timestamp::from_millis(wall * 1_000);
-        suspension.record(Reading { unix, steady: Duration::from_secs(steady) }, has_leader);
-        suspension.is_in_doubt()
+        detector.record(Reading { unix, steady: Duration::from_secs(steady) }, has_leader);
+        detector.is_in_doubt()
     }
 
     #[test]
     fn a_gap_on_either_clock_raises_doubt() {
         for (next, is_gap) in [((2, 52), false), ((1, 9), false), ((9, 51), true), ((1, 59), true)]
         {
-            let suspension = &mut Suspension::default();
-            assert!(!doubts(suspension, (0, 50), true));
-            assert_eq!(doubts(suspension, next, true), is_gap, "{next:?}");
+            let detector = &mut PauseDetector::default();
+            assert!(!doubts(detector, (0, 50), true));
+            assert_eq!(doubts(detector, next, true), is_gap, "{next:?}");
         }
     }
 
     #[test]
     fn only_a_leader_some_time_after_the_gap_ends_the_doubt() {
-        let suspension = &mut Suspension::default();
-        assert!(!doubts(suspension, (0, 0), true));
-        assert!((10..900).all(|now| doubts(suspension, (now, now), now < 13)));
-        assert!(!doubts(suspension, (900, 900), true));
+        let detector = &mut PauseDetector::default();
+        assert!(!doubts(detector, (0, 0), true));
+        assert!((10..900).all(|now| doubts(detector, (now, now), now < 13)));
+        assert!(!doubts(detector, (900, 900), true));
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::listing::START_TIME;
+use super::dns_history::START_TIME;
 use crate::base::ids::NodeId;
 use crate::base::ordered::{OrdMap, OrdSet};
 use crate::cluster::{Arrival, Seniority};
@@ -19,7 +19,7 @@ const SILENT_MAX: usize = 256;
 
 /// Another node, as gossip shows it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Heard {
+pub(super) struct LiveNode {
     pub(super) node: NodeId,
     pub(super) has_joined: bool,
     /// Whether it got its session first. This node may be ready before gossip shows every member.
@@ -36,22 +36,22 @@ struct Entry {
 }
 
 #[derive(Debug)]
-pub(super) struct Arrivals {
+pub(super) struct JoinOrder {
     started: Instant,
     entries: OrdMap<NodeId, Entry>,
 }
 
-impl Arrivals {
+impl JoinOrder {
     pub(super) const fn new(started: Instant) -> Self {
         Self { started, entries: OrdMap::new() }
     }
 
     /// Records the nodes that gossip hears. `is_settled` says whether this node is a ready replica.
-    pub(super) fn meet(&mut self, now: Instant, is_settled: bool, living: &[Heard]) {
+    pub(super) fn meet(&mut self, now: Instant, is_settled: bool, living: &[LiveNode]) {
         for entry in self.entries.values_mut() {
             entry.silent_since.get_or_insert(now);
         }
-        for &Heard { node, has_joined, has_older_session, is_other_deployment } in living {
+        for &LiveNode { node, has_joined, has_older_session, is_other_deployment } in living {
             let (seniority, since) = match (is_settled, has_joined) {
                 _ if has_older_session => (Seniority::Older, self.started),
                 (true, _) => (Seniority::Newer, now),
@@ -80,8 +80,8 @@ impl Arrivals {
 mod tests {
     use super::*;
 
-    fn heard(number: u64, has_joined: bool) -> Heard {
-        Heard {
+    fn heard(number: u64, has_joined: bool) -> LiveNode {
+        LiveNode {
             node: NodeId::from_random(number),
             has_joined,
             has_older_session: false,
@@ -89,9 +89,9 @@ mod tests {
         }
     }
 
-    fn after_silence(arrivals: &mut Arrivals, now: Instant) -> Vec<Seniority> {
-        arrivals.meet(now, true, &[]);
-        arrivals.recent(now).iter().map(|it| it.seniority).collect()
+    fn after_silence(order: &mut JoinOrder, now: Instant) -> Vec<Seniority> {
+        order.meet(now, true, &[]);
+        order.recent(now).iter().map(|it| it.seniority).collect()
     }
 
     #[test]
@@ -103,36 +103,36 @@ mod tests {
             (true, true, Seniority::Newer),
         ] {
             let now = Instant::now();
-            let mut arrivals = Arrivals::new(now);
-            arrivals.meet(now, is_settled, &[heard(1, has_joined)]);
-            arrivals.meet(now, false, &[heard(1, true)]);
-            assert_eq!(after_silence(&mut arrivals, now), [seniority]);
-            arrivals.meet(now + OVERLAP_TIME, true, &[heard(1, true)]);
-            assert!(after_silence(&mut arrivals, now + OVERLAP_TIME).is_empty());
+            let mut order = JoinOrder::new(now);
+            order.meet(now, is_settled, &[heard(1, has_joined)]);
+            order.meet(now, false, &[heard(1, true)]);
+            assert_eq!(after_silence(&mut order, now), [seniority]);
+            order.meet(now + OVERLAP_TIME, true, &[heard(1, true)]);
+            assert!(after_silence(&mut order, now + OVERLAP_TIME).is_empty());
         }
     }
 
     #[test]
     fn a_member_that_gossip_shows_late_is_still_older() {
         let now = Instant::now();
-        let mut arrivals = Arrivals::new(now);
-        arrivals.meet(now, true, &[Heard { has_older_session: true, ..heard(1, true) }]);
-        assert_eq!(after_silence(&mut arrivals, now), [Seniority::Older]);
+        let mut order = JoinOrder::new(now);
+        order.meet(now, true, &[LiveNode { has_older_session: true, ..heard(1, true) }]);
+        assert_eq!(after_silence(&mut order, now), [Seniority::Older]);
     }
 
     #[test]
     fn a_light_node_is_not_new_when_it_begins_to_gossip() {
-        let mut arrivals = Arrivals::new(Instant::now());
+        let mut order = JoinOrder::new(Instant::now());
         let later = Instant::now() + OVERLAP_TIME;
-        arrivals.meet(later, false, &[heard(1, true)]);
-        assert!(after_silence(&mut arrivals, later).is_empty());
+        order.meet(later, false, &[heard(1, true)]);
+        assert!(after_silence(&mut order, later).is_empty());
     }
 
     #[test]
     fn the_number_of_silent_nodes_is_bounded() {
         let now = Instant::now();
-        let mut arrivals = Arrivals::new(now);
-        arrivals.meet(now, true, &Vec::from_iter((1..300).map(|it| heard(it, true))));
-        assert_eq!(after_silence(&mut arrivals, now).len(), SILENT_MAX);
+        let mut order = JoinOrder::new(now);
+        order.meet(now, true, &Vec::from_iter((1..300).map(|it| heard(it, true))));
+        assert_eq!(after_silence(&mut order, now).len(), SILENT_MAX);
     }
 }

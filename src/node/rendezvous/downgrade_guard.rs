@@ -32,7 +32,7 @@ const POSTDATE_BY: Duration = Duration::from_secs(30);
 
 impl ClusterDir {
     /// Blocks release 0.2.0 if it cannot read `level`. Call this whenever a journal is touched.
-    pub(super) fn fence(&self, level: Level) -> io::Result<()> {
+    pub(super) fn prevent_downgrade(&self, level: Level) -> io::Result<()> {
         if level < Level::V0_3 {
             return Ok(());
         }
@@ -86,7 +86,7 @@ impl ClusterDir {
     }
 
     /// Lets release 0.2.0 start here again. Called when bootstrapping an empty cluster.
-    pub(super) fn remove_fence(&self) -> Result<(), Error> {
+    pub(super) fn remove_downgrade_guard(&self) -> Result<(), Error> {
         if self.has_marker() {
             self.remove(STATE_FILE)?;
         }

@@ -49,7 +49,7 @@ struct Entry {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Listing {
+pub(super) struct DnsHistory {
     entries: OrdMap<IpAddr, Entry>,
     known_nodes: OrdSet<NodeId>,
     has_answer: bool,
@@ -60,7 +60,7 @@ pub(super) struct Listing {
     conclusive_at: Option<Instant>,
 }
 
-impl Listing {
+impl DnsHistory {
     /// Records a lookup that began at `now`. `answer` is `None` if the name did not resolve.
     pub(super) fn record(&mut self, now: Instant, own: IpAddr, answer: Option<&[IpAddr]>) {
         if self.conclusive_at.take().is_none_or(|last| now - last > OMISSION_TIME) {
@@ -188,13 +188,13 @@ mod tests {
 
     /// A listing that gets one lookup each second. An empty answer stands for a failure.
     struct Lookups {
-        listing: Listing,
+        dns_history: DnsHistory,
         now: Instant,
     }
 
     impl Lookups {
         fn new() -> Self {
-            Self { listing: Listing::default(), now: Instant::now() }
+            Self { dns_history: DnsHistory::default(), now: Instant::now() }
         }
 
         fn repeat(&mut self, times: usize, answer: &[u8]) -> &mut Self {
@@ -202,18 +202,18 @@ mod tests {
             for _ in 0..times {
                 self.now += Duration::from_secs(1);
                 let answer = Some(answer.as_slice()).filter(|it| !it.is_empty());
-                self.listing.record(self.now, ip(OWN), answer);
+                self.dns_history.record(self.now, ip(OWN), answer);
             }
             self
         }
 
         fn meet(&mut self, node: u64, address: u8, is_heard: bool) -> &mut Self {
-            self.listing.meet(self.now, &[(NodeId::from_random(node), ip(address), is_heard)]);
+            self.dns_history.meet(self.now, &[(NodeId::from_random(node), ip(address), is_heard)]);
             self
         }
 
         fn dropped(&self) -> Vec<IpAddr> {
-            self.listing.view(self.now, ip(OWN)).dropped.into_iter().map(|it| it.0).collect()
+            self.dns_history.view(self.now, ip(OWN)).dropped.into_iter().map(|it| it.0).collect()
         }
     }
 
@@ -247,7 +247,7 @@ mod tests {
     fn a_dropped_address_comes_with_the_age_of_its_listing() {
         let mut lookups = Lookups::new();
         lookups.repeat(1, &[1, 2]).repeat(1, &[1, 2, 3]).repeat(3, &[1]);
-        let dropped = lookups.listing.view(lookups.now, ip(OWN)).dropped;
+        let dropped = lookups.dns_history.view(lookups.now, ip(OWN)).dropped;
         assert_eq!(dropped, [(ip(2), Duration::MAX), (ip(3), Duration::from_secs(3))]);
     }
 
@@ -280,10 +280,10 @@ mod tests {
     #[test]
     fn a_container_is_starting_from_its_listing_to_its_session() {
         let mut lookups = Lookups::new();
-        let starting = |it: &Lookups| it.listing.starting(it.now);
+        let starting = |it: &Lookups| it.dns_history.starting(it.now);
         assert!(starting(lookups.repeat(1, &[1, 2])).is_empty(), "it was there first");
         assert_eq!(starting(lookups.repeat(1, &[2, 3])), [ip(3)]);
-        lookups.listing.record_session(ip(3));
+        lookups.dns_history.record_session(ip(3));
         assert!(starting(lookups.repeat(1, &[]).repeat(1, &[3])).is_empty());
         assert_eq!(starting(lookups.repeat(1, &[1]).repeat(1, &[1, 3])), [ip(3)]);
         assert!(starting(lookups.repeat(600, &[1, 3])).is_empty());
