@@ -407,7 +407,7 @@ impl Driver {
         }
         self.await_sync().await?;
         if self.connection.shared.is_parallel && self.batch.drafts.is_empty() {
-            self.wire.turn.wait().await;
+            self.wire.ticket_holder.wait().await;
         }
         let [_, channel, payload, ..] = &mut words[..] else { return Ok(()) };
         let draft =

@@ -44,10 +44,10 @@ mod stats;
 mod subscriptions;
 #[cfg(test)]
 mod tests;
+mod ticket_queue;
 mod time_slice;
 mod tracking;
 mod transaction;
-mod turns;
 mod unix;
 mod wait;
 mod wire;

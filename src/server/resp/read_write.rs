@@ -116,11 +116,11 @@ impl Driver {
     /// Cancel safety: safe.
     pub(super) async fn read_in_turn(&mut self) -> Result<(), CloseReason> {
         if !self.connection.shared.is_parallel {
-            self.wire.turn.wait().await;
+            self.wire.ticket_holder.wait().await;
         }
         // Start a fresh time slice. If the old one ran out before the first command, this task
         // would yield, and later requests of other connections would overtake that command.
-        if self.wire.turn.has_rested() {
+        if self.wire.ticket_holder.was_suspended() {
             self.connection.budget = TimeSlice::default();
         }
         let count = self.wire.read()?;

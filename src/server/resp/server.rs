@@ -35,7 +35,7 @@ use super::registry::{Registration, Registry};
 use super::slow_log::SlowLog;
 use super::socket::{Address, Socket};
 use super::stats::Stats;
-use super::turns::{Turn, Turns};
+use super::ticket_queue::{TicketHolder, TicketQueue};
 use super::unix::{UnixPort, UnixStream};
 use super::wire::Wire;
 use crate::base::time::Clock;
@@ -115,9 +115,9 @@ pub(super) struct Shared {
     pub(super) slow_log: SlowLog,
     pub(super) inert_settings: InertSettings,
     pub(super) pause: Pause,
-    pub(super) turns: Arc<Turns>,
+    pub(super) ticket_queue: Arc<TicketQueue>,
     /// Whether several threads serve the clients. Then only `PUBLISH` waits for the earlier
-    /// requests of other connections (`turns.rs`), because doing so for every command would leave
+    /// requests of other connections (`ticket_queue.rs`), because doing so for every command would leave
     /// all threads but one idle.
     pub(super) is_parallel: bool,
     pub(super) pending_writes: Arc<PendingWrites>,
@@ -254,7 +254,7 @@ impl Server {
             slow_log: SlowLog::default(),
             inert_settings: InertSettings::default(),
             pause: Pause::default(),
-            turns: Arc::default(),
+            ticket_queue: Arc::default(),
             is_parallel: tokio::runtime::Handle::current().metrics().num_workers() > 1,
             pending_writes: PendingWrites::new(),
             masters: MasterNames::default(),
@@ -494,10 +494,10 @@ async fn serve_client(
         request_max: size(config.request_max),
         ..Limits::default()
     };
-    let turn = Turn::new(Arc::clone(&shared.turns));
+    let ticket_holder = TicketHolder::new(Arc::clone(&shared.ticket_queue));
     let connection = Connection::new(shared, Arc::clone(&registration.handle), client);
-    let wire = Wire::new(socket, Arc::clone(&turn), limits);
-    let (end, wire) = turn.drive(pin!(Driver::new(wire, connection).run())).await;
+    let wire = Wire::new(socket, Arc::clone(&ticket_holder), limits);
+    let (end, wire) = ticket_holder.drive(pin!(Driver::new(wire, connection).run())).await;
     let address = &registration.handle.address;
     if matches!(
         end,

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::driver::CloseReason;
 use super::output::{Output, free_if_large};
 use super::socket::Socket;
-use super::turns::Turn;
+use super::ticket_queue::TicketHolder;
 use crate::data::resp::{Decoder, Limits, ProtocolError};
 
 /// Default read size.
@@ -28,7 +28,7 @@ const SHRINK_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) struct Wire {
     stream: Socket,
-    pub(super) turn: Arc<Turn>,
+    pub(super) ticket_holder: Arc<TicketHolder>,
     decoder: Decoder,
     input: BytesMut,
     read_next: usize,
@@ -40,10 +40,10 @@ pub(super) struct Wire {
 }
 
 impl Wire {
-    pub(super) fn new(stream: Socket, turn: Arc<Turn>, limits: Limits) -> Self {
+    pub(super) fn new(stream: Socket, ticket_holder: Arc<TicketHolder>, limits: Limits) -> Self {
         Self {
             stream,
-            turn,
+            ticket_holder,
             decoder: Decoder::new(limits),
             input: BytesMut::new(),
             read_next: READ_MIN,
@@ -137,7 +137,7 @@ impl Wire {
             (false, false) => return std::future::pending().await,
         };
         if reads {
-            self.turn.watch(&self.stream);
+            self.ticket_holder.watch(&self.stream);
         }
         self.stream.ready(interest).await.map_err(close_reason)
     }
@@ -174,7 +174,7 @@ impl Wire {
         // A buffer that has held a large value has more space than may be read at once.
         let space = self.input.capacity().saturating_sub(self.input.len()).min(READ_MAX);
         let result = self.stream.try_read(&mut self.input, space);
-        self.turn.watch(&self.stream);
+        self.ticket_holder.watch(&self.stream);
         match result {
             Ok(0) => Err(CloseReason::Disconnected),
             Ok(count) => {

@@ -21,7 +21,7 @@ use crate::base::ordered::OrdMap;
 
 /// The tickets of one port.
 #[derive(Debug, Default)]
-pub(super) struct Turns(Mutex<Tickets>);
+pub(super) struct TicketQueue(Mutex<Tickets>);
 
 #[derive(Debug, Default)]
 struct Tickets {
@@ -30,7 +30,7 @@ struct Tickets {
     held: OrdMap<u64, Option<Waker>>,
 }
 
-impl Turns {
+impl TicketQueue {
     fn issue(&self) -> u64 {
         let mut tickets = self.0.lock();
         let ticket = tickets.next;
@@ -60,29 +60,29 @@ impl Turns {
     }
 }
 
-/// One connection's place among the [`Turns`]. As a waker, it takes a ticket and wakes the task.
+/// One connection's place in the [`TicketQueue`]. As a waker, it takes a ticket and wakes the task.
 #[derive(Debug)]
-pub(super) struct Turn {
-    turns: Arc<Turns>,
+pub(super) struct TicketHolder {
+    ticket_queue: Arc<TicketQueue>,
     ticket: Mutex<Option<u64>>,
     task: AtomicWaker,
-    /// Whether the socket will wake this turn when input arrives.
+    /// Whether the socket will wake this holder when input arrives.
     is_watching: AtomicBool,
-    /// Whether the current poll of the task has ended in [`Turn::wait`].
+    /// Whether the current poll of the task has ended in [`TicketHolder::wait`].
     is_waiting: AtomicBool,
-    /// Whether the task has been suspended since the last [`Turn::has_rested`].
-    has_rested: AtomicBool,
+    /// Whether the task has been suspended since the last [`TicketHolder::was_suspended`].
+    was_suspended: AtomicBool,
 }
 
-impl Turn {
-    pub(super) fn new(turns: Arc<Turns>) -> Arc<Self> {
+impl TicketHolder {
+    pub(super) fn new(ticket_queue: Arc<TicketQueue>) -> Arc<Self> {
         Arc::new(Self {
-            turns,
+            ticket_queue,
             ticket: Mutex::new(None),
             task: AtomicWaker::new(),
             is_watching: AtomicBool::new(false),
             is_waiting: AtomicBool::new(false),
-            has_rested: AtomicBool::new(false),
+            was_suspended: AtomicBool::new(false),
         })
     }
 
@@ -91,7 +91,7 @@ impl Turn {
         poll_fn(|context| {
             self.task.register(context.waker());
             let poll = task.as_mut().poll(context);
-            self.has_rested.store(true, Ordering::Relaxed);
+            self.was_suspended.store(true, Ordering::Relaxed);
             if !self.is_waiting.swap(false, Ordering::Relaxed) || poll.is_ready() {
                 self.release();
             }
@@ -116,7 +116,8 @@ impl Turn {
     pub(super) async fn wait(&self) {
         let mut has_yielded = false;
         poll_fn(|context| {
-            if self.turns.is_first(self.take_ticket(), has_yielded.then(|| context.waker())) {
+            if self.ticket_queue.is_first(self.take_ticket(), has_yielded.then(|| context.waker()))
+            {
                 return Poll::Ready(());
             }
             self.is_waiting.store(true, Ordering::Relaxed);
@@ -132,23 +133,23 @@ impl Turn {
     }
 
     /// Returns `true` if other tasks could run since the last call.
-    pub(super) fn has_rested(&self) -> bool {
-        self.has_rested.swap(false, Ordering::Relaxed)
+    pub(super) fn was_suspended(&self) -> bool {
+        self.was_suspended.swap(false, Ordering::Relaxed)
     }
 
     fn take_ticket(&self) -> u64 {
-        *self.ticket.lock().get_or_insert_with(|| self.turns.issue())
+        *self.ticket.lock().get_or_insert_with(|| self.ticket_queue.issue())
     }
 
     fn release(&self) {
         let ticket = self.ticket.lock().take();
         if let Some(ticket) = ticket {
-            self.turns.release(ticket);
+            self.ticket_queue.release(ticket);
         }
     }
 }
 
-impl Wake for Turn {
+impl Wake for TicketHolder {
     fn wake(self: Arc<Self>) {
         self.is_watching.store(false, Ordering::Relaxed);
         self.take_ticket();
@@ -156,7 +157,7 @@ impl Wake for Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for TicketHolder {
     fn drop(&mut self) {
         self.release();
     }
