@@ -2,9 +2,7 @@
 //!
 //! Invariant: a pattern never overrides a caller's explicit binding.
 
-use super::bind::Patterns;
 use super::{Error, Node};
-use crate::cluster::Client;
 use crate::data::command::entry::Binding;
 use crate::data::command::{Command, Operation, Reply, Request};
 

@@ -6,11 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::Node;
 use super::handles::Handles;
 use super::life::LifeEvent;
 use super::life_watch::LifeWatch;

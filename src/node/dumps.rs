@@ -14,11 +14,9 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::{Config, Error, Node};
+use super::Config;
 use crate::base::ids::NodeId;
-use crate::base::task;
 use crate::base::time::{Clock, Timestamp};
-use crate::data::keyspace::Keyspace;
 use crate::data::rdb::FileWriter;
 use crate::disk::locks;
 

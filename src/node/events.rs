@@ -9,7 +9,6 @@ use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc, watch};
 
-use super::Node;
 use super::handles::Handles;
 use super::hosting::Readiness;
 use super::life::Life;

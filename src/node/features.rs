@@ -4,11 +4,10 @@
 //! [`Node::config`] stays as it was given, and [`Node::settings`] has the values in effect.
 
 use super::config::{FRAME_MARGIN, LostMajority};
-use super::{Config, Node, system};
+use super::{Config, system};
 use crate::cluster::{CopyMode, FleetPolicy, LocalSettings};
 use crate::data::command::Level;
 use crate::data::command::cluster::Capacity;
-use crate::data::command::settings::{Setting, Settings};
 
 /// Returns the settings, capacity and feature level that this node offers its cluster.
 pub(super) fn local_offer(config: &Config, is_simulated: bool, copy: CopyMode) -> LocalSettings {

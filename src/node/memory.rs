@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use tokio::time::Instant;
 
-use super::Node;
 use super::handles::Handles;
 use super::life_watch::LifeWatch;
 use super::overview::Recorder;

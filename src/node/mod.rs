@@ -168,7 +168,6 @@ use crate::base::time::Timestamp;
 use crate::cluster::Consensus;
 #[doc(inline)]
 pub use crate::cluster::{DurableError, Recovered, Refusal};
-use crate::data::keyspace::Flags;
 #[doc(inline)]
 pub use crate::data::keyspace::Usage;
 

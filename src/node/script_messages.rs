@@ -4,12 +4,11 @@
 //! the node that received the script sends them. Invariant: they precede anything that the caller
 //! publishes after the reply.
 
-use super::Node;
 use super::config::Config;
 use super::handles::Handles;
 use crate::cluster::{Consensus, ScriptSettings};
+use crate::data::command::Reply;
 use crate::data::command::reply::Message;
-use crate::data::command::{Level, Reply};
 use crate::net::pubsub::{Draft, Kind};
 
 pub(super) fn draft(message: Message) -> Draft {

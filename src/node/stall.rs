@@ -9,12 +9,12 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
+use super::Event;
 use super::deferred::DeferredCounts;
 use super::events::EventBus;
 use super::handles::Handles;
 use super::members::Members;
 use super::overview::Recorder;
-use super::{Event, Node};
 use crate::cluster::Consensus;
 use crate::data::command::settings::Setting;
 

@@ -12,7 +12,6 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::Node;
 use super::handles::Handles;
 use super::life_watch::LifeWatch;
 use super::quorum::Quorum;

@@ -15,7 +15,6 @@ use super::{Fleet, capacity};
 use crate::base::ids::NodeId;
 use crate::base::ordered::OrdMap;
 use crate::base::time::{beat, timeouts};
-use crate::node::Node;
 
 /// How long a failure must persist before it is reported.
 const GRACE_PERIOD: Duration = Duration::from_secs(7);

@@ -16,11 +16,11 @@ use tokio::time::sleep;
 use super::{ServerState, Stance, StartStage};
 use crate::base::task;
 use crate::cluster::Consensus;
+use crate::node::LeaveDelay;
 use crate::node::handles::Handles;
 use crate::node::hosting::Start;
 use crate::node::life_watch::LifeWatch;
 use crate::node::stall::Stalls;
-use crate::node::{LeaveDelay, Node};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 const PROLONG_INTERVAL: Duration = Duration::from_millis(250);

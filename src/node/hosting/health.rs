@@ -7,8 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::node::Event;
 use crate::node::status::State;
-use crate::node::{Event, Node};
 
 /// How long a halt may last before the check fails. An election takes less.
 const HALT_MAX: Duration = Duration::from_secs(5);

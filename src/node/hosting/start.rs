@@ -12,10 +12,10 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use crate::cluster::Consensus;
+use crate::node::fleet;
 use crate::node::fleet::Fleet;
 use crate::node::handles::Handles;
 use crate::node::life_watch::LifeWatch;
-use crate::node::{Node, fleet};
 
 tokio::task_local! {
     static IS_HELD: ();

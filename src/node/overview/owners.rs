@@ -8,7 +8,6 @@ use crate::base::ids::NodeId;
 use crate::base::ordered::OrdMap;
 use crate::cluster::{Consensus, SessionPeers};
 use crate::data::keyspace::Owner;
-use crate::node::Node;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ElementOwner {

@@ -6,6 +6,7 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::data::command::{ClusterCommand, Level};
+use crate::data::keyspace::Flags;
 use crate::data::keyspace::KeyStats;
 
 #[tokio::test(start_paused = true)]
