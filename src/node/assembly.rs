@@ -1,4 +1,5 @@
-//! Assembles a node from its modules.
+//! Starts a node: opens its socket and its storage, starts the network, gossip, Raft and pub/sub
+//! layers, builds the node's parts on them, and routes each incoming stream to its layer.
 //!
 //! The caller provides the clock, randomness and socket, so a simulation can replace them.
 //! Invariant: the node fails if its accept, lifecycle, event or notification task exits.

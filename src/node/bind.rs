@@ -1,6 +1,9 @@
-//! Matches a command's keys against the `[[bind]]` patterns of the configuration.
+//! Decides from the configuration which writes are *bound*: deleted automatically when the client
+//! or process that made them goes away.
 //!
-//! The caller chooses the owner. Without patterns, commands are not inspected at all.
+//! A `[[bind]]` rule names such keys by a glob pattern, so that an unchanged Redis client leaves no
+//! stale entries behind when it crashes. This file matches a command's keys against the patterns,
+//! and the caller chooses the owner. Without patterns, commands are not inspected at all.
 
 use std::sync::Arc;
 

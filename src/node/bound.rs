@@ -1,6 +1,8 @@
-//! The API for bound state, which is removed when its writer ends.
+//! A handle for writes that are deleted automatically when this process leaves the cluster or dies,
+//! such as a list of the players who are online. Such data is called *bound* to its writer.
 //!
-//! Invariant: a pattern never overrides a caller's explicit binding.
+//! Invariant: a `[[bind]]` pattern of the configuration never overrides a caller's explicit
+//! binding.
 
 use super::{Error, Node};
 use crate::data::command::entry::Binding;

@@ -1,4 +1,9 @@
-//! Background tasks for caching: read reports, eviction, and staleness checks for tracking clients.
+//! The background tasks that let the cluster be used as a cache.
+//!
+//! One task reports which keys this node has read, so that the leader can evict the unused ones
+//! when memory is full. The other serves Redis clients that cache values themselves
+//! (`CLIENT TRACKING`): a node that loses its leader would miss invalidations, so it tells them to
+//! flush.
 //!
 //! Invariant: within [`STALENESS_MAX`] of a write's reply, this node has applied the write or told
 //! its clients to flush their caches.

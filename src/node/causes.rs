@@ -1,4 +1,5 @@
-//! The errors of a node's parts, which [`StartError`](super::StartError) and other errors contain.
+//! Re-exports the error types of the lower layers, so that a program can name and match what
+//! [`StartError`](super::StartError) and other errors contain.
 
 #[doc(inline)]
 pub use crate::base::codec::Error as DecodeError;

@@ -1,7 +1,10 @@
-//! Announces facts about a node to the replicas, which a light node cannot do by gossip.
+//! Lets a node that takes no part in gossip tell the others about itself, such as which ports it
+//! has open.
 //!
-//! The node claims a name that contains them. No client sees that name, and it ends with the node's
-//! session. Invariant: a fleet without light nodes has no such claim.
+//! In a large cluster most nodes are *light*: they have no copy of the state and do not gossip. So
+//! a node takes a claim (a named lock in the replicated state) whose name contains the facts, and
+//! the replicas read them from there. No client sees that name, and it disappears when the node's
+//! session ends. Invariant: a cluster without light nodes has no such claim.
 
 use std::time::Duration;
 

@@ -1,7 +1,9 @@
-//! The public API of claims: exclusive ownership of a name, with saved state for the next owner.
+//! The public API of *claims*: cluster-wide named locks that also store a saved state for the next
+//! owner.
 //!
-//! `keyspace/claims.rs` decides who owns a name, and `local_claims.rs` tracks this process's
-//! claims. Invariant: a lost claim never returns.
+//! A game uses one to run a room in exactly one process, and to resume it elsewhere if that process
+//! dies. `keyspace/claims.rs` decides who owns a name, and `local_claims.rs` tracks this process's
+//! claims. Invariant: a claim that has been lost never becomes valid again.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Queries from one Redis port to all others in the cluster, such as `CLIENT LIST`.
+//! Makes commands such as `CLIENT LIST` and `CLIENT KILL` cover the whole cluster. Each Redis port
+//! knows only its own connections, so the port that gets the command forwards it to all others.
 //!
 //! ```text
 //! query: the command's arguments, then EOF      reply: the output of the node's ports, then EOF

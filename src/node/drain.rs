@@ -1,7 +1,9 @@
-//! Draining: a node offers its leadership and its vote ahead of leaving, and keeps serving.
+//! Prepares a node for shutdown by moving its Raft leadership and its vote to other nodes, while it
+//! keeps serving. This is called *draining*. A kill afterwards does not cost the cluster its
+//! majority.
 //!
-//! The node gossips that it drains, so every later leader knows. `cluster/voters` moves the
-//! votes. Invariant: a node that drains can still vote when no other node stays.
+//! The node gossips that it drains, so every later leader knows. `cluster/voters` moves the votes.
+//! Invariant: a node that drains can still vote when no other node stays.
 
 use std::sync::Arc;
 use std::time::Duration;

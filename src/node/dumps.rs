@@ -1,4 +1,5 @@
-//! RDB files requested by Redis clients: the path for `SAVE`, and the status of the last save.
+//! Writes the RDB file that a Redis client asks for with `SAVE` or `BGSAVE`, and remembers the
+//! outcome for `LASTSAVE` and `INFO`.
 //!
 //! Invariants: a node produces one file at a time, the file at the path is always complete, and
 //! clients cannot choose the path.

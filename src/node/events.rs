@@ -1,4 +1,5 @@
-//! Events that an application needs to know about its node.
+//! Tells the application about changes that it may have to react to, such as a new leader, an
+//! outage, or the loss of this node's membership after a long pause.
 //!
 //! One task converts consensus notices into events on a bounded channel. A slow receiver blocks
 //! nothing, and learns how many events it missed.

@@ -1,7 +1,10 @@
-//! The feature level and the shared settings of a node's cluster.
+//! Works out what this node proposes to its cluster: the settings that all nodes must share, how
+//! much data it can hold, and the newest version of the data formats that it supports (its *feature
+//! level*).
 //!
-//! Derives this node's proposal from its configuration; `cluster` keeps the result. Invariant:
-//! [`Node::config`] stays as it was given, and [`Node::settings`] has the values in effect.
+//! The proposal comes from the node's configuration, and `cluster` keeps what the nodes agree on.
+//! Invariant: [`Node::config`](super::Node::config) stays as it was given, and
+//! [`Node::settings`](super::Node::settings) has the values in effect.
 
 use super::config::{FRAME_MARGIN, LostMajority};
 use super::{Config, system};

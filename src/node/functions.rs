@@ -1,6 +1,10 @@
-//! Lets a Redis Cluster client repeat a `FUNCTION` command on every node, light ones included.
+//! Lets a Redis Cluster client send the same `FUNCTION` command, such as `FUNCTION LOAD`, to every
+//! node.
 //!
-//! `keyspace/lua/repeats.rs` remembers the changes. Invariant: only the reply is changed.
+//! Such a client expects each node to have its own libraries. Here they are shared, so the second
+//! node would reply that the library exists already. `keyspace/lua/repeats.rs` remembers recent
+//! changes, and this file turns the error of a repeat into a success. Invariant: only the reply is
+//! changed.
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;

@@ -1,5 +1,7 @@
-//! Connects membership to the transport, so that neither knows the other.
+//! Connects the gossip protocol, which finds out which nodes are alive, to the network transport,
+//! so that neither has to know the other.
 //!
+//! It carries gossip messages in both directions, and tells gossip which connections are up.
 //! Invariant: sending never waits. A message that does not fit is dropped, and the next round
 //! repeats its content.
 

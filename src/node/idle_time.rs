@@ -1,4 +1,4 @@
-//! `OBJECT IDLETIME` for the whole cluster.
+//! Answers Redis' `OBJECT IDLETIME`, the time since a key was last used, for the whole cluster.
 //!
 //! Only the replica that served a read knows of it, so all replicas are queried, as in
 //! `client_queries.rs`. Invariant: a node that does not answer is logged.

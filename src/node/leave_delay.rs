@@ -1,6 +1,8 @@
-//! Lets rooms, seats and ports finish their work before the node stops serving.
+//! Lets game rooms, player connections and the Redis ports finish their work before a node shuts
+//! down.
 //!
-//! Invariant: a step begins only when every delay of the step before it has been dropped.
+//! Each holds a guard that tells it when to wind down, and the shutdown waits until the guard is
+//! dropped. Invariant: a step begins only when every guard of the step before it has been dropped.
 
 use tokio::sync::watch;
 

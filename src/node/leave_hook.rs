@@ -1,4 +1,5 @@
-//! Hooks that let a higher layer hand over or save the state while a node leaves.
+//! Callbacks that run while a node shuts down, so that a higher layer can hand the data to another
+//! process or save it to a file.
 //!
 //! Invariant: the node serves no new client after the first hook, and has stopped by the last.
 

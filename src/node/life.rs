@@ -1,6 +1,7 @@
-//! The state machine of a node's life, from its start to its leave or failure. Pure.
+//! The states that a node goes through, such as joining, ready, draining and leaving, and the
+//! transitions between them. This is a state machine without I/O.
 //!
-//! `lifecycle.rs` makes the transitions, and ARCHITECTURE.md has the diagram. Invariant: only
+//! `life_watch.rs` holds the current state, and ARCHITECTURE.md has the diagram. Invariant: only
 //! the cancellation of a drain returns a node to an earlier state.
 
 /// Where a node is in its life.

@@ -1,6 +1,8 @@
-//! The life of a node: joining, serving, leaving, and the failures that end it.
+//! The calls with which a program waits for its node to be ready, drains it and shuts it down, and
+//! the main task that keeps the node in its cluster meanwhile.
 //!
-//! `life.rs` defines the states, and `peer_links.rs` decides when a node is ready.
+//! `life.rs` defines the states, `peer_links.rs` decides when a node is ready, and `shutdown.rs`
+//! has the steps of a leave.
 
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;

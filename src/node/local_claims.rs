@@ -1,8 +1,10 @@
-//! This process's claims, kept in step with the replicated state.
+//! Tracks the claims (cluster-wide named locks) that this process holds, and keeps that record in
+//! step with the replicated state.
 //!
-//! Ends a claim that the state no longer has. Releases a name whose claim was dropped, or whose
-//! request had an unknown outcome. Invariant: this process runs one operation per name at a time,
-//! so a delayed release cannot end a later claim.
+//! A holder must learn when the cluster has taken its lock away, and a lock must not stay taken
+//! when nothing holds it. So this ends a claim that the state no longer has, and releases a name
+//! whose claim was dropped or whose request had an unknown outcome. Invariant: this process runs
+//! one operation per name at a time, so a delayed release cannot end a later claim.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,8 +1,9 @@
-//! Finds a room for a player, or else takes the lock under which the player's room is created.
+//! Finds a game room that a player can join. If there is none, it takes a lock for creating one, so
+//! that players who arrive together do not each get a room of their own.
 //!
 //! The room's own process checks each seat, so a room may come from a copy that is out of date. A
 //! miss has no such check, and makes the caller create a room or turn the player away. Everything
-//! runs at a replica, so a light node needs one round trip to its gateway.
+//! runs at a replica, so a node without a copy of the state needs one round trip.
 //!
 //! The lock is Colyseus' own counter of the joins that wait for a new room. So it also excludes
 //! processes that use the Redis port or an earlier release. It only avoids needless rooms: a caller

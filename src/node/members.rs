@@ -1,7 +1,8 @@
-//! Joins gossip, the Raft group and the sessions into one list of members.
+//! Answers which nodes are in the cluster and which of them are alive, by combining three sources:
+//! gossip, the Raft configuration, and the sessions that running nodes have registered.
 //!
-//! Invariant: only its session decides whether a light node is alive. Gossip either does not know
-//! the node, or has listed it as dead since its demotion.
+//! Invariant: only its session decides whether a light node (one without a copy of the state) is
+//! alive. Gossip either does not know the node, or has listed it as dead since it gave up its copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Reports the size of the state, and warns when it is nearly full.
+//! Warns the operator when the cluster's data is close to its memory limit, and names the largest
+//! keys.
 //!
 //! `keyspace/cost/quota.rs` enforces the limit. Invariant: the search for the largest keys holds no
 //! lock.

@@ -1,4 +1,5 @@
-//! The node's API for messages, which delegates to pub/sub.
+//! The node's API for communication that is not stored: publish and subscribe, requests with
+//! replies, byte streams between nodes, and notifications of events.
 //!
 //! Invariant: subscriptions are made only once every other node has a stream to this one.
 

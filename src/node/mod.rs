@@ -1,6 +1,7 @@
-//! The assembled node: the API for programs and for the Redis and HTTP ports.
+//! The node: the part of quorate that runs inside one process, assembled from the lower layers.
 //!
-//! Invariant: a node that cannot keep its guarantees stops and reports why.
+//! [`Node`] connects the network, gossip, Raft and pub/sub, and is the API for programs and for the
+//! Redis and HTTP ports. Invariant: a node that cannot keep its guarantees stops and reports why.
 
 // For contributors:
 //

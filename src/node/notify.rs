@@ -1,8 +1,9 @@
-//! Publishes the keyspace notifications and the messages of applied entries to this node's
-//! subscribers.
+//! Delivers the messages that writes cause to this node's subscribers: Redis keyspace
+//! notifications, and what scripts and transactions publish.
 //!
-//! Each event has two channels; `keyspace` defines the events. Invariant: none of this is sent to
-//! other replicas, because each informs its own subscribers and light nodes. Source:
+//! Every replica applies every write, so each can inform its own subscribers, and those of the
+//! nodes without a copy that it serves. Invariant: none of this is sent to other replicas. Each
+//! event has two channels, and `keyspace` defines the events. Source:
 //! <https://redis.io/docs/latest/develop/use/keyspace-notifications/>, Redis 7.2.
 
 use std::sync::Arc;

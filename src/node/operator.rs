@@ -1,4 +1,5 @@
-//! Answers an operator's commands on the cluster port, so that a node needs no HTTP port for them.
+//! Answers the command line tool's requests for the status, a backup or a recovery. They arrive on
+//! the port that the nodes use among themselves, so a node needs no HTTP port for them.
 //!
 //! ```text
 //! request: one line of text          answer: 0 and the body, or 1 and the reason for a refusal; then the end of the stream

@@ -1,7 +1,8 @@
-//! Passes the replicas and this node's gateway to pub/sub, and marks the node as ready.
+//! Tells pub/sub which nodes to exchange messages with as members come and go, and declares a
+//! starting node ready once those connections work.
 //!
-//! Invariant: a node is ready only after its session is open and the messages of all other nodes
-//! reach it, so its subscriptions miss nothing.
+//! Invariant: a node is ready only after the cluster has registered it (its session is open) and
+//! the messages of all other nodes reach it, so its subscriptions miss nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Records the Redis ports' authentication requirements, so that the HTTP port can match them.
+//! Remembers which password or certificate the Redis ports require, so that the HTTP port can
+//! demand the same for administrative requests and is no way around them.
 
 use std::sync::Arc;
 

@@ -1,8 +1,9 @@
-//! The addresses of an embedded node's HTTP port and Redis port.
+//! Records the addresses of this node's HTTP port and Redis port, and announces them to the other
+//! nodes.
 //!
-//! A replica announces its ports by gossip. A light node claims a name that describes them, which
-//! no client sees and which ends with its session. Invariant: an address is announced to other
-//! nodes only while this process listens on it.
+//! A replica announces its ports by gossip. A light node (one without a copy of the state) does not
+//! gossip, and uses `claimed_facts.rs` instead. Invariant: an address is announced to other nodes
+//! only while this process listens on it.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,7 @@
-//! Runs read-only work where there is a copy of the state: on this node, or at its gateway.
+//! Lets code that reads the state work on every node, whether or not the node has a copy of it.
+//!
+//! A replica runs a [`Query`] on its own copy. A light node has none, so it sends the query to its
+//! *gateway*, the replica that serves it, and gets the result back.
 //!
 //! ```text
 //! query: tag, time left, the query's fields      answer: its result

@@ -1,8 +1,9 @@
-//! Answers reads from this node's state, or from that of its gateway.
+//! Executes read commands, on this node's copy of the data or at a replica if the node has none,
+//! and makes sure that they are as fresh as the caller has asked.
 //!
-//! A key is overdue if its deadline has passed but the log has not expired it. Reading one waits
-//! for the log, because a pending entry may extend the deadline. Invariant: once a confirmed read
-//! has seen a key expired, no later read sees the key.
+//! Expiry needs care. A key is *overdue* if its time to live has passed, but the Raft log has not
+//! removed it yet. Reading one waits for the log, because a pending entry may extend its life.
+//! Invariant: once a linearizable read has seen a key expired, no later read sees the key.
 
 use std::sync::Arc;
 use std::time::Duration;

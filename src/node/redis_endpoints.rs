@@ -1,4 +1,5 @@
-//! The addresses of the nodes' Redis ports, and which of them are serving.
+//! Keeps the list of the Redis ports that are serving anywhere in the cluster, so that Sentinel and
+//! Redis Cluster clients can be directed to a live node.
 //!
 //! The code that opens a port announces its address here. Invariant: every node lists the
 //! longest-serving node first, so clients that follow the first one move only when they must.

@@ -1,8 +1,13 @@
-//! Removes the bound values whose removal has failed, if their session has outlasted the outage.
+//! Retries deletions that failed during an outage, for data that is meant to disappear with its
+//! writer (*bound* values), such as the listing of a closed room.
+//!
+//! Such a value goes away by itself if the outage ends the writer's session. If the session
+//! survives, the value would stay for as long as the process runs.
 //!
 //! The log has no command that removes a value only for its owner. So the node reads what it owns
-//! at some revision, and removes that in a transaction that watches the key. Invariant: a value that
-//! another session has bound before that read is never removed, nor a string or field bound after.
+//! at some revision, and removes that in a transaction that watches the key. Invariant: a value
+//! that another session has bound before that read is never removed, nor a string or field bound
+//! after.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
-//! Builds the node's status from the reports of its modules.
+//! The calls that report on a node and its cluster: its status, size and settings, and recent
+//! events.
+//!
+//! The status is put together here from what Raft, gossip, pub/sub and the node's parts report.
+//! `status.rs` defines its types.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! Splits a caller's requests into confirmed reads, writes, and reads that follow those writes.
+//! Executes a caller's Redis commands: sends the writes through the Raft log, answers the reads
+//! locally, and waits in blocking commands such as `BLPOP`. It also has the calls for backups.
 //!
+//! A pipeline is split into its leading reads, its writes, and the reads that follow those writes.
 //! Invariant: a caller's requests take effect in order, and a read sees the earlier writes of the
 //! same call.
 

@@ -1,6 +1,8 @@
-//! Searches the room listings where there is a copy of them, so that only the results travel.
+//! Searches the list of game rooms, for matchmaking.
 //!
-//! All drivers and light nodes of a replica share its cache. Invariant: searches are linearizable.
+//! The search runs on a node that has a copy of the list, so that only the results travel over the
+//! network. That node caches the parsed rows for all its callers. Invariant: searches are
+//! linearizable.
 
 use std::sync::Arc;
 

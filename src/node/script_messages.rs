@@ -1,8 +1,8 @@
-//! The messages that scripts publish.
+//! Sends the messages that a Lua script publishes, before its caller gets the reply.
 //!
-//! From level 3 on they belong to their log entry, and `notify.rs` delivers them. Below that level,
-//! the node that received the script sends them. Invariant: they precede anything that the caller
-//! publishes after the reply.
+//! From feature level 3 on they belong to the script's log entry, and `notify.rs` delivers them. In
+//! a cluster at a lower level, the node that received the script sends them. Invariant: they
+//! precede anything that the caller publishes after the reply.
 
 use super::config::Config;
 use super::handles::Handles;

@@ -1,6 +1,10 @@
-//! Answers the `PUBSUB` calls of a script by querying all nodes and rerunning its request.
+//! Lets a Lua script call `PUBSUB`, for example to count the subscribers of a channel.
 //!
-//! `command/subscribers.rs` describes the exchange; only the script's caller waits for it.
+//! A script runs on the leader, which does not know the subscribers of other nodes. So the leader
+//! returns the script's questions, and the caller's node asks all nodes and submits the script
+//! again with the answers. `command/subscribers.rs` describes the exchange; only the script's
+//! caller waits for it.
+//!
 //! Invariants: answers are gathered after the request arrives, and a count of zero is reported only
 //! if every node replied.
 

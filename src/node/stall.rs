@@ -1,8 +1,8 @@
 //! Handles a program that hangs while its node keeps running, such as JavaScript in an endless
-//! loop.
+//! loop. Its rooms are hidden and its locks released, so that other processes can take over.
 //!
-//! The program's watchdog detects the hang. Invariant: the node keeps a session, so it still votes
-//! and serves its ports.
+//! The program's watchdog detects the hang. Invariant: the node stays a member of the cluster, so
+//! it still votes and serves its ports.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! Opens the store of a node's settings, and a store that it restores from.
+//! Sets up a starting node's access to the *store*, the optional S3 bucket or folder in which the
+//! cluster keeps a copy of its data. It can also read a backup from a store.
 //!
-//! Only a restore and a preview send requests here. A store that is down must not keep any other
-//! node from joining.
+//! Only two cases send requests here: a restore, and a preview deployment that checks that it is
+//! not about to join production. A store that is down must not keep any other node from joining.
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,6 +1,6 @@
-//! Blocking stream reads (`XREAD` with `BLOCK`).
+//! Blocking reads of Redis streams (`XREAD` with `BLOCK`).
 //!
-//! Invariant: nothing enters the log, so a wait costs the cluster no more than a read.
+//! Invariant: nothing enters the Raft log, so a wait costs the cluster no more than a read.
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;

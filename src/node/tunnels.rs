@@ -1,7 +1,8 @@
-//! Byte streams between the nodes of the cluster.
+//! Opens byte streams, which work like TCP connections, to a named service on another node.
 //!
-//! Invariant: a stream closes when the session of either end does, so a peer's death is visible as
-//! soon as the cluster detects it. A resumable stream pauses instead, until its user gives up.
+//! Invariant: a stream closes when the cluster ends the session of either node, so a peer's death
+//! is visible as soon as the cluster detects it. A resumable stream pauses instead, until its user
+//! gives up.
 
 use std::collections::BTreeSet;
 use std::io;

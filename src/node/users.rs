@@ -1,9 +1,10 @@
-//! Loads the users file into the cluster, and tracks whether this node's copy of the ACL is
-//! current.
+//! Keeps a node from authorizing Redis clients by outdated permissions, and loads the users file
+//! into the cluster.
 //!
-//! Invariant: the copy counts as stale until the node has caught up. If users are defined, it also
-//! counts as stale while no leader confirms reads. A port that had users never opens because its
-//! node has entered a cluster without them.
+//! The users and their permissions (the ACL) are replicated, so a node that lags or is cut off
+//! could still accept a revoked password. Invariants: its copy counts as stale until the node has
+//! caught up. If users are defined, it also counts as stale while no leader confirms reads. A port
+//! that had users never opens to everyone because its node has entered a cluster without them.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! The stream of claimed names that have a saved state and no owner.
+//! Tells a process about work whose owner has gone, so that it can take over: the claims (named
+//! locks) that have a saved state and no owner.
 //!
-//! Each copy of the state numbers its vacancies in its own way. Invariant: a cursor from another
-//! copy starts again at the beginning, so a name may be repeated but is never skipped.
+//! Each replica numbers these vacancies in its own way. Invariant: a cursor from another replica
+//! starts again at the beginning, so a name may be repeated but is never skipped.
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

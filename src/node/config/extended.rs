@@ -1,4 +1,4 @@
-//! One table of the file, read into two structs.
+//! Lets one table of the configuration file be read into two structs.
 //!
 //! Adding a field to the published port settings would break users' struct literals, so new keys go
 //! into a second struct. Invariant: an error in either part is reported with its line.

@@ -1,4 +1,5 @@
-//! What the variables of a hosting platform say about this container.
+//! Recognizes the hosting platform from its environment variables, and derives how this container
+//! finds its peers and how the platform deploys.
 //!
 //! Invariant: a platform is recognized only by a variable of its running containers. Its command
 //! line tool passes others to a developer's machine too.

@@ -1,6 +1,7 @@
-//! The tables that belong to no single module: `[cluster]` and `[node]`.
+//! The `[cluster]` and `[node]` tables of the configuration file, which belong to no single module.
 //!
-//! Invariant: every setting that the cluster's log decides is in [`ClusterConfig::shared`].
+//! Invariant: every setting that all nodes must agree on through the Raft log is in
+//! [`ClusterConfig::shared`].
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! The fleet URL: a single setting that is the same on every machine.
+//! Parses `QUORATE_URL`, the one setting that tells every machine of a deployment the cluster's
+//! secret, its addresses and its options.
 //!
 //! Invariant: neither errors nor `Debug` reveal the secret, wherever it appears in the text.
 

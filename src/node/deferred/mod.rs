@@ -1,4 +1,6 @@
-//! Keeps changes of a listing's `clients` out of the log while nobody reads that field.
+//! Saves a replicated write each time that a player joins or leaves a game room. The new player
+//! count (`clients` in the room's listing) stays in the memory of the room's process until
+//! something reads it.
 //!
 //! A room's owner first sets a *marker*: its field in the hash [`MARKERS_KEY`], bound to its
 //! session. From then on it may acknowledge a new count and keep it in memory. A reader that finds

@@ -1,7 +1,9 @@
-//! The side of a room's owner: when it defers counts, and how it sets and removes its marker.
+//! The writer's side of deferred player counts: decides when a room's process may keep a new count
+//! in memory, and writes the counts to the log when a reader needs them.
 //!
-//! This runs in the node, so a reader never waits for the game's thread. Invariant: the marker is
-//! removed only after all counts, and in the same log entry as the last of them.
+//! While it defers counts, the process has a *marker* in the replicated state that warns readers.
+//! This code runs in the node, so a reader never waits for the game's thread. Invariant: the marker
+//! is removed only after all counts, and in the same log entry as the last of them.
 
 use std::sync::Arc;
 use std::time::Duration;

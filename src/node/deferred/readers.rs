@@ -1,7 +1,10 @@
-//! The side of a reader: it recalls the markers that it finds, and waits until they are gone.
+//! The reader's side of deferred player counts: before a room listing is read, it asks the
+//! processes that keep newer counts in memory to write them, and waits until they have.
 //!
-//! This runs on a replica, also for its light nodes. Invariant: only the state ends a wait, never
-//! an owner's answer or silence. A dead or cut-off owner loses its marker with its listings.
+//! Such a process has a *marker* in the replicated state, and the request is a *recall*. This runs
+//! on a replica, also for the nodes without a copy that it serves. Invariant: only the state ends a
+//! wait, never an owner's answer or silence. A dead or cut-off owner loses its marker with its
+//! listings.
 
 use std::sync::Arc;
 use std::time::Duration;

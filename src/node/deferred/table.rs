@@ -1,4 +1,5 @@
-//! The counts that this node has deferred, and their order with its other writes of listings.
+//! Holds the player counts of rooms that this node has not yet written to the log, and keeps them
+//! in order with its other writes to the same rooms' listings.
 //!
 //! A count is written as a compare-and-swap, so it never replaces another process's write or brings
 //! a removed room back. Invariants: a count stays here until its write is confirmed; it goes ahead

@@ -1,8 +1,10 @@
-//! The loop that keeps a node in a cluster, and decides when it may bootstrap an empty one.
+//! The loop that makes a node join an existing cluster, and decides when it may instead start a
+//! new, empty one (*bootstrap*). Starting one too early would split the deployment in two.
 //!
-//! `cluster` decides everything about existing state. Invariant: a node bootstraps only if no
-//! reachable node knows of a state, every seed has replied or timed out, most seeds are not silent,
-//! and unknown members have had time to dial in.
+//! The *seeds* are the configured addresses at which the node looks. `cluster` decides everything
+//! about existing state. Invariant: a node bootstraps only if no reachable node knows of a state,
+//! every seed has replied or timed out, most seeds are not silent, and unknown members have had
+//! time to dial in.
 
 use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr};

@@ -1,7 +1,9 @@
-//! Announces what the replicas must know about a possible successor: its machine, and how fast it
-//! receives the state. Reports a state that is too large for a hand-over.
+//! Warns if the data has grown too large to be copied to another node in the time that a platform
+//! allows for a shutdown.
 //!
-//! Invariant: only a few light nodes measure their rate, each once for every doubling of the state.
+//! Light nodes (those without a copy of the state) may have to take over a copy. So they measure
+//! how fast they receive it, and announce that rate and their machine to the replicas. Invariant:
+//! only a few light nodes measure their rate, each once for every doubling of the state.
 
 use std::time::Duration;
 

@@ -1,8 +1,10 @@
-//! Finds out which of the seeds that do not answer refuse packets.
+//! Tells a machine on which no node runs from one that is unreachable, when a configured address
+//! does not answer. The second may be serving behind a partition, so a starting node waits longer
+//! for it.
 //!
-//! A machine on which no node runs replies to a datagram with ICMP's "port unreachable". The cluster
-//! port does not see such replies, so each seed gets a connected socket. Invariant: a node with a
-//! leader sends no such datagram.
+//! A machine on which no node runs replies to a datagram with ICMP's "port unreachable". The node's
+//! own UDP socket does not see such replies, so each address gets a connected socket. Invariant: a
+//! node with a leader sends no such datagram.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};

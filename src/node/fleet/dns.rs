@@ -1,6 +1,7 @@
-//! Resolves the seeds, and collects the other addresses that this node should dial.
+//! Resolves the configured addresses of the cluster (the *seeds*) through DNS, again and again, and
+//! collects the other addresses that this node should dial.
 //!
-//! Lookups are frequent while something depends on them: an election, a vote, or a leave.
+//! Lookups are frequent while something depends on them: an election, a vote, or a shutdown.
 //! Invariant: a failed lookup never shows that a node is gone.
 
 use std::net::{IpAddr, SocketAddr};

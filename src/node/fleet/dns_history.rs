@@ -1,7 +1,10 @@
-//! Remembers what the DNS name among the seeds has listed, and which addresses it has dropped. Pure.
+//! Remembers which addresses the cluster's DNS name has resolved to over time, and which it has
+//! dropped.
 //!
-//! docs/internals/hosts.md has the rules and their assumptions. Invariant: an address is dropped only
-//! by answers that list this node.
+//! On a hosting platform, an address that disappears from DNS is evidence that its container has
+//! ended, so the survivors need not wait for it. docs/internals/hosts.md has the rules and their
+//! assumptions. There is no I/O here. Invariant: an address is dropped only by answers that list
+//! this node.
 
 use std::net::IpAddr;
 use std::time::Duration;

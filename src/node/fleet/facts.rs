@@ -1,4 +1,6 @@
-//! The facts that a node gossips to the fleet, other than its address and state.
+//! Gossips the properties of this node that matter for choosing voters and for recovery, such as
+//! whether it has a disk, may vote, or is still starting. It also passes those of the other nodes
+//! to consensus.
 //!
 //! Invariant: a node without the `disk` fact runs release 0.2.0.
 

@@ -1,7 +1,9 @@
-//! Remembers who joined whom, which tells a deploy from a cut through a settled fleet. Pure.
+//! Remembers which nodes started before or after this one, and how recently.
 //!
-//! docs/internals/hosts.md has the rule. Invariant: only the first meeting with a node counts, so
-//! the end of a cut makes nobody new.
+//! When a majority falls silent, that helps to tell a deploy, in which the platform has replaced
+//! containers, from a network partition of a long-running cluster. docs/internals/hosts.md has the
+//! rule. There is no I/O here. Invariant: only the first meeting with a node counts, so a healed
+//! partition makes no node look new.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The search of a node that is outside gossip and has no leader.
+//! Finds the cluster for a node that is not part of gossip and has no leader: one that has just
+//! started, or one without a copy of the state (a light node) that has lost contact.
 //!
 //! The node asks a few addresses at a time which role it should take. If none knows, the nodes join
 //! gossip by themselves one after another, so that the first can direct the others. Invariant: a

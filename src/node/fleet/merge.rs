@@ -1,7 +1,10 @@
-//! Merges the state of a cluster that has yielded into the winner, and saves conflicts to files.
+//! Saves the writes of the losing side after a split brain. When two clusters of one deployment
+//! meet, one *yields* and joins the other. Its changes are then merged into the winner, and
+//! conflicts are saved to files.
 //!
-//! `keyspace/snapshot/merge.rs` decides what is safe. Bound state is restored with each node's new
-//! session. Invariant: a merge ends only when every change is in the state or in a file.
+//! `keyspace/snapshot/merge.rs` decides what is safe. Data that is tied to a running process is not
+//! merged, because that process writes it again. Invariant: a merge ends only when every change is
+//! in the state or in a file.
 //!
 //! Each node that has yielded gossips `<formation> <applied index> open|done`. The one with the
 //! highest index merges. `merge_marker.rs` keeps later copies from being carried over again.

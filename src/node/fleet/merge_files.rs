@@ -1,4 +1,5 @@
-//! Writes the conflicts of a merge to files: values as RDB, and everything else as text.
+//! Writes the changes that could not be merged after a split brain to files for the operator:
+//! values as RDB, and everything else as text.
 //!
 //! Invariant: a file appears complete or not at all, and only its user can read it.
 

@@ -1,8 +1,10 @@
-//! Records in the replicated state how far a branch has been merged.
+//! Keeps the changes of a split brain's losing side from being merged twice, although several nodes
+//! have a copy of them.
 //!
-//! The marker is a reserved claim, so only one node merges a branch at a time. Its saved state is
-//! two revisions of the branch, `<merged> <begun>`. Invariant: `begun` rises before a change is
-//! applied, and `merged` after the conflicts are saved.
+//! A *marker* in the replicated state records how far that side's history (its *branch*) has been
+//! merged. The marker is a reserved claim, that is, a named lock with saved data, so only one node
+//! merges a branch at a time. Its data is two revisions of the branch, `<merged> <begun>`.
+//! Invariant: `begun` rises before a change is applied, and `merged` after the conflicts are saved.
 
 use std::time::Duration;
 

@@ -1,7 +1,9 @@
-//! A node in a fleet of machines: seeds, bootstrap, network problems, and merging keys after a
-//! split.
+//! Keeps a node in one cluster with the nodes on other machines, which together are called a
+//! *fleet*.
 //!
-//! `cluster` decides which side of a split yields. Invariant: nothing here changes the voters.
+//! This module finds those nodes through their configured addresses (the *seeds*), decides when to
+//! start a new cluster, reports network problems, and merges keys after a split brain. `cluster`
+//! decides which side of a split gives way. Invariant: nothing here changes the voters.
 
 mod bootstrap;
 pub(super) mod capacity;

@@ -1,4 +1,5 @@
-//! Notices that this node has stood still, so that the others may have continued without it.
+//! Detects that this process or its virtual machine was paused. The other nodes may have continued
+//! without it, so it must not conclude from DNS that it is the only survivor.
 //!
 //! A hypervisor may stop the monotonic clock too. The correction of the wall clock then shows the
 //! gap. Invariant: only a leader ends the doubt, never time or DNS.

@@ -1,4 +1,6 @@
-//! Reports network problems with their likely cause: silent seeds, blocked links, splits.
+//! Detects problems that an operator must fix, and explains each with its likely cause in the log
+//! and the status: addresses that do not answer, blocked links, a split brain, or too little CPU
+//! time.
 //!
 //! Logging is rate-limited. Invariant: a persistent problem is reported with its address within 15
 //! s.

@@ -1,4 +1,5 @@
-//! Keeps a new node from becoming ready until its cluster could go on without the old nodes.
+//! Delays the readiness of a new node during a deploy, until it has a Raft vote and the cluster
+//! could go on without the old nodes.
 //!
 //! A platform ends the old containers as soon as the new ones are healthy, often without notice.
 //! Invariant: the wait for a vote is bounded, because the leader may have reasons to give none.

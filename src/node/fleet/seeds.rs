@@ -1,4 +1,6 @@
-//! Keeps dialling the seeds, so that the node discovers every cluster that one of them belongs to.
+//! Keeps dialling the addresses at which the node is configured to find its cluster (the *seeds*),
+//! and records how each has answered. So the node discovers every cluster that one of them belongs
+//! to, also after a partition.
 //!
 //! The machine's other processes, and nodes that dial this one, are dialled too. Invariant: an
 //! address is redialled until gossip shows its node alive.

@@ -1,4 +1,8 @@
-//! Serves the followers of light nodes, each on a byte stream of its own.
+//! Streams the contents and the changes of a hash or set to a node that has no copy of the data (a
+//! light node), so that its program can keep a live view of the key.
+//!
+//! This runs on the *gateway*, the replica that serves that node. Each view has a byte stream of
+//! its own.
 //!
 //! ```text
 //! light node ── the key ──► gateway        a message: its length in 4 bytes, then its encoding

@@ -1,8 +1,10 @@
-//! Follows a hash or a set across gaps, and across changes of this node's gateway or role.
+//! Gives a program a live view of a hash or a set: first its contents, then each change. The view
+//! is called a *follower*, which has nothing to do with Raft's followers.
 //!
-//! Each follower has a task. It reads pages from this node's copy or from its gateway, and starts
-//! again with a snapshot whenever that source ends. Invariant: the follower gets only whole
-//! snapshots and whole writes, even if the source ends in the middle of one.
+//! Each follower has a task. It reads pages from this node's copy of the data, or from a replica if
+//! the node has none, and starts again with a snapshot whenever that source ends. Invariant: the
+//! follower gets only whole snapshots and whole writes, even if the source ends in the middle of
+//! one.
 
 pub(super) mod gateway;
 mod pages;

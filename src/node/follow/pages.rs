@@ -1,6 +1,7 @@
-//! Reads a followed key from this node's copy: its snapshot and then its changes, in small pages.
+//! Cuts the contents of a hash or set, and then its changes, into small pages for a program that
+//! keeps a live view of it. A large key then does not block other tasks.
 //!
-//! Invariant: the snapshot is linearizable, so a follower that starts again, here or at another
+//! Invariant: the snapshot is linearizable, so a view that starts again, here or at another
 //! replica, never goes back in time.
 
 use std::collections::VecDeque;

@@ -1,4 +1,8 @@
-//! The program's own dealings with the store, mostly its part in a hand-over; see docs/internals/hand-over.md.
+//! The calls through which a game server cooperates with a deploy: it answers the health check,
+//! reports when it has started, and saves its rooms when a new container takes over.
+//!
+//! Where the old and the new container cannot reach each other, the state passes through the
+//! *store*, a bucket or folder that both can read; see docs/internals/hand-over.md.
 
 use std::future::pending;
 use std::time::Duration;

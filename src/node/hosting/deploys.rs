@@ -1,5 +1,5 @@
-//! What follows from the way in which a platform deploys: how long a process has after its signal,
-//! and whether its next deploy would lose matches.
+//! Works out how long the hosting platform gives a process between the signal to stop and the kill,
+//! and warns at the start if the next deploy would lose running matches.
 
 use std::time::Duration;
 

@@ -1,8 +1,10 @@
-//! Tells the store's lease about a Rust game's players, and lets the game *step aside*: its rooms
-//! are saved and released without a successor, and its seats end, so that their players reconnect.
+//! Takes a Rust game server *out of service* when another container takes over, or when a shutdown
+//! runs out of time. Its rooms are saved and released without a successor, and its players are
+//! disconnected, so that they reconnect elsewhere.
 //!
-//! That happens in a hand-over through the store, and when a leave runs out of time. Invariant: the
-//! rooms go first. A room that saw all its seats end might finish.
+//! It also reports whether the server listens and has players, which decides who gets the lease in
+//! the store (the bucket that says which containers may serve). Invariant: the rooms go first. A
+//! room that saw all its players leave might finish.
 
 use std::future::pending;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
-//! The answer to a platform's health check on the game's own port.
+//! Decides whether a hosting platform's health check passes, and so whether this process gets new
+//! players. A short outage, such as an election, does not fail it.
 //!
-//! Invariant: anyone can reach that port, so each answer is one of the fixed texts of this file.
+//! Invariant: the check is on the game's public port, so each answer is one of the fixed texts of
+//! this file.
 
 use std::time::Duration;
 

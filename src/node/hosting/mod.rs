@@ -1,12 +1,13 @@
-//! What a game's process needs of its node on a hosting platform, in Rust and in Node.js.
+//! Helps a game server get through starts, health checks and deploys on a hosting platform without
+//! losing matches. Rust and Node.js games share this code.
 //!
 //! | file | owns |
 //! |---|---|
+//! | `calls.rs` | the methods of `Node` for all of this |
 //! | `deploys.rs` | the grace period, and the warning about the next deploy |
 //! | `health.rs` | the answer of `/__ready` |
 //! | `start.rs` | a node whose game is still starting |
-//! | `calls.rs` | the methods of `Node` for all of this |
-//! | `game_server.rs` | how Rust rooms and seats follow that hand-over, and a leave with a deadline |
+//! | `game_server.rs` | how a Rust game gives up its rooms and players when another container takes over |
 //!
 //! `src/node/config/platform.rs` recognizes the platforms.
 

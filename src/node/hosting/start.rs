@@ -1,8 +1,9 @@
-//! Keeps a process that is still starting from disturbing the running ones.
+//! Keeps a process whose game is still loading from disturbing the running ones.
 //!
 //! A game may need minutes to load on a small share of a core, and may die meanwhile. If its node
-//! voted by then, that death could halt the cluster. If it had the store's lease, nobody would serve.
-//! So the node joins and copies the state, but the game decides when it goes further.
+//! had a Raft vote by then, that death could halt the cluster. If it had the store's lease, which
+//! is the right to serve, nobody would serve. So the node joins and copies the state, but the game
+//! decides when it goes further.
 //!
 //! Invariant: the stage only advances, and a node that nobody holds back begins at the last one.
 

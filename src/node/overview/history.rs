@@ -1,4 +1,5 @@
-//! The cluster's recent events: leader changes, joins, leaves and changes of voters.
+//! The list of recent events that the status page shows: leader changes, joins, leaves and changes
+//! of voters. Each node keeps its own list, and the page merges them.
 //!
 //! Invariants: a history is bounded and drops its oldest events first, but joins and leaves cannot
 //! push out all the others. An event seen by several nodes appears once in the merged history.

@@ -1,4 +1,5 @@
-//! The page's data on one key: its type, its deadline and its owners.
+//! Looks up one key for the status page: its type, size and time to live, and which processes own
+//! it.
 //!
 //! Never shows the value. Reads only local state, so it works without a leader.
 

@@ -1,7 +1,9 @@
-//! Sends a light node's profile and local events to its gateway, for the status page.
+//! Lets the status page show the names and events of a large cluster without asking every node.
 //!
-//! The page then needs to ask only replicas for names, stalls and moved rooms. Invariants: a light
-//! node sends only after a change, and repeated news has no effect.
+//! A light node (one without a copy of the state) does not gossip. It sends a description of its
+//! process and its recent events to the replica that serves it, so the page needs to ask only
+//! replicas. Invariants: a light node sends only after a change, and a repeated update has no
+//! effect.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

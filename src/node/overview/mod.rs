@@ -1,8 +1,11 @@
-//! Gathers the data for the page that shows the whole cluster.
+//! Gathers the data for the status page, the web dashboard that shows the whole cluster.
+//!
+//! The node that serves the page asks the others. A *light* node has no copy of the state, and
+//! sends what it knows to its *gateway*, the replica that serves it.
 //!
 //! ```text
 //! page ──► reports ──────────────► each replica, and some of the light nodes
-//!      ──► events and profiles ──► each replica ◄── news ── its light nodes
+//!      ──► events and profiles ──► each replica ◄── updates ── its light nodes
 //!      ──► rooms and keys ───────► this node's copy, or its gateway's
 //! ```
 //!

@@ -1,4 +1,5 @@
-//! Summarizes the rooms and other claims that moved between processes.
+//! Condenses the moves of game rooms and other claimed work between processes into lines for the
+//! status page, such as "6 rooms moved from a to b".
 //!
 //! Moves are sent separately from the history, because release 0.2.0 discards a whole history that
 //! contains an unknown kind of event.

@@ -1,4 +1,6 @@
-//! Looks up the owners of bound keys in this node's state. A light node finds none.
+//! Finds out for the status page which process owns a key or its fields, for data that is deleted
+//! when its writer ends. It reads the local copy of the state, so a node without one finds no
+//! owners.
 
 use std::collections::BTreeMap;
 

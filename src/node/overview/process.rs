@@ -1,7 +1,8 @@
-//! The display name and state of each node's process, derived from gossip.
+//! Gives each process a readable name for the status page, such as its PM2 or pod name, and a state
+//! such as running or dead.
 //!
-//! A node that gossips no process facts, such as a light node or release 0.2.0, keeps its name
-//! from the status.
+//! Both come from gossip. A node that gossips no facts about its process, such as a node without a
+//! copy of the state or one of release 0.2.0, keeps its name from the status.
 
 use std::collections::BTreeMap;
 

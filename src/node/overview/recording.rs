@@ -1,7 +1,8 @@
-//! Records joins, exits, leader changes and problems in the node's history.
+//! Turns what this node observes into lines for the status page's list of recent events: joins,
+//! exits, leader changes and problems.
 //!
-//! Invariant: nodes that see the same event give it the same `about`, the key for merging
-//! histories. A light node records only what the replicas cannot see.
+//! Invariant: nodes that see the same event give it the same `about`, the key for merging their
+//! lists. A node without a copy of the state records only what the replicas cannot see.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! The page's calls that need a replica. They run on this node, or at its gateway.
+//! Runs the status page's requests that need a copy of the data, such as the list of rooms. A node
+//! without a copy forwards them to the replica that serves it.
 //!
 //! Calls and answers are JSON, so other versions can add fields. None needs a leader, and none
-//! makes a light node take a copy.
+//! makes a node take a copy.
 
 use std::time::Duration;
 

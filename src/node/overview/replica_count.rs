@@ -1,7 +1,7 @@
-//! Counts the other replicas that have this node's writes, for `WAIT`.
+//! Implements Redis' `WAIT`: counts the other replicas that have applied this node's writes.
 //!
-//! Polls the nodes' applied indexes. Invariant: a node counts only by its own reply, in the same
-//! formation (Raft history), and while it is not known to be gone.
+//! It polls the nodes' applied indexes. Invariant: a node counts only by its own reply, in the same
+//! formation (unbroken Raft history), and while it is not known to be gone.
 
 use std::pin::pin;
 use std::sync::Arc;

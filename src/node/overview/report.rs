@@ -1,4 +1,5 @@
-//! The report that a node sends about itself when queried.
+//! The figures that a node reports about itself for the status page: its state, memory, CPU time,
+//! lag, traffic and problems.
 //!
 //! Other versions read this JSON, so fields are added but never renamed. Invariant: its size does
 //! not grow with the cluster, except for links with problems.

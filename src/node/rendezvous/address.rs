@@ -1,5 +1,5 @@
-//! Chooses a fleet process's address: the local IP that routes to the seeds, and the first free
-//! port.
+//! Chooses the address that a process uses when it is started with only the cluster's URL: the
+//! local IP that routes to the hosts in that URL (the *seeds*), and the first free port.
 //!
 //! Sends no packet, and uses no service except DNS. Invariant: every machine that can reach a seed
 //! by IPv4 uses IPv4, so that all choose the same family.

@@ -1,4 +1,5 @@
-//! The folder in which the processes of one cluster meet: the names and formats of its files.
+//! The shared folder through which the processes of one machine find each other: the names and
+//! formats of its files.
 //!
 //! Invariants: a member is listed only after it has joined, and only while its process is alive. A
 //! file whose contents quorate has not written is neither removed nor replaced.

@@ -1,4 +1,5 @@
-//! Lists and reads the copies of the state that processes have left in a machine's folder.
+//! Lists and reads the copies of the data that earlier processes have left in a machine's shared
+//! folder, so that a restarted cluster can continue from the newest.
 //!
 //! `cluster` chooses among them. Invariant: unreadable data is an error, except for a torn last
 //! entry and for entries that a power cut left unsynced.

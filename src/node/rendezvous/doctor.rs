@@ -1,8 +1,8 @@
-//! Checks a URL from this machine: DNS, UDP both ways, the size of packets, the secret, versions
-//! and round trips.
+//! The checks of `quorate doctor`, which tell an operator whether this machine could join the
+//! cluster of a URL: DNS, UDP both ways, the size of packets, the secret, versions and round trips.
 //!
-//! Invariant: it joins nothing and changes nothing. It only dials the seeds, and is dialled back.
-//! In a store, it writes one test object and deletes it.
+//! Invariant: it joins nothing and changes nothing. It only dials the URL's hosts, and is dialled
+//! back. If a bucket is configured, it writes one test object there and deletes it.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;

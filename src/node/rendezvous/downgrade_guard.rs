@@ -1,4 +1,5 @@
-//! Keeps release 0.2.0 from starting with an empty state in a folder whose files it cannot read.
+//! Protects the saved data from a downgrade: keeps release 0.2.0 from starting empty in a folder
+//! whose newer files it cannot read.
 //!
 //! Release 0.2.0 skips a state or journal entry that it cannot read, and then removes the journals.
 //! From feature level 3 on, three things stop it. Journals have names that it ignores. The file

@@ -1,4 +1,5 @@
-//! Rendezvous errors.
+//! The errors of a start in which the processes of one machine find each other through a shared
+//! folder.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};

@@ -1,11 +1,12 @@
-//! A fleet process on its machine: its port, its neighbours, and the state that earlier processes
-//! have left.
+//! Starts a process that joins other machines by a URL, and coordinates it with its own machine:
+//! which process listens on the URL's port, who its local peers are, and what data earlier
+//! processes have left.
 //!
-//! `node/fleet` bootstraps or joins the cluster. Invariant: while any process of the fleet runs on
-//! a machine, one of them answers at the URL's port, or does so within two seconds.
+//! `node/fleet` bootstraps or joins the cluster. Invariant: while any process of the deployment
+//! runs on a machine, one of them answers at the URL's port, or does so within two seconds.
 //!
-//! The folder is named `<cluster>.<tag of the secret>`. In addition to the usual rendezvous files,
-//! it holds `<node id>.address` and `waited`.
+//! The machine's shared folder is named `<cluster>.<tag of the secret>`. In addition to the files
+//! that `mod.rs` lists, it holds `<node id>.address` and `waited`.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! The names and the format of journal files.
+//! The names and the format of the *journal* files, in which a node without a data folder records
+//! its writes so that they survive a crash of all processes.
 //!
 //! `copies.rs` reads them. Invariants: a journal counts only if its base exists; a file that
 //! release 0.2.0 cannot read has a name that it ignores.

@@ -1,4 +1,5 @@
-//! The mark that says whether a node's journals have every entry that it has applied.
+//! Records whether a node's journal (its file of recent writes, for crash recovery) is complete. A
+//! restart must know if writes are missing from it, for example because the disk was full.
 //!
 //! The mark is the length of the file `<node id>.0.branch.mark`. That file has no data, so the mark
 //! can be changed on a full disk. Releases up to 0.4.0 write none, and remove it with the journal.

@@ -1,4 +1,5 @@
-//! Maintains a member's files in the cluster folder, and decides which member leaves last.
+//! Registers a process in the folder that the processes of one machine share, and decides at
+//! shutdown which of them is the last and so must save the data.
 //!
 //! A leaving member relies on another only if it sees one staying while it holds the entry lock, so
 //! of several concurrent leavers one becomes the last. A member stays listed until others have

@@ -1,4 +1,5 @@
-//! Finds a fleet's folder on this machine while its secret changes.
+//! Lets the processes of a machine find their shared folder and its data while the cluster's secret
+//! is rotated, although the folder's name is derived from the secret.
 //!
 //! The folder keeps the name `<cluster>.<tag>` of the secret that it was created with. An empty
 //! file `tag.<tag>` in it links another secret to the folder. Invariant: links are created only by

@@ -1,4 +1,5 @@
-//! Decides which process bootstraps the cluster and which ones join it.
+//! Decides which of the processes that start on one machine creates the cluster, and which ones
+//! join it. A lock file in their shared folder keeps them from creating two.
 //!
 //! Invariants: the bootstrapping process holds the folder's lock exclusively until it is visible as
 //! a member; a joining process holds it shared until it is a member, so no second cluster can form

@@ -1,4 +1,5 @@
-//! The state file that the last process leaves for the next one.
+//! The file in which the last process of a machine saves the cluster's data when it shuts down, so
+//! that the next process can start with it.
 //!
 //! The file has the backup format. Invariants: it appears complete or not at all, even after a
 //! power cut, and only this user can read it.

@@ -1,5 +1,5 @@
-//! Bound state on whole nodes: it disappears everywhere when its writer is cut off, and returns
-//! when the writer does.
+//! Tests of data that is tied to its writer (bound state): it disappears everywhere when the writer
+//! is cut off, and returns when the writer does.
 
 use std::time::Duration;
 

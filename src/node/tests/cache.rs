@@ -1,4 +1,5 @@
-//! Eviction and the tracking of cached keys on whole nodes.
+//! Tests of the cluster as a cache: the eviction of unused keys, and invalidations for clients that
+//! cache values.
 
 use bytes::Bytes;
 use bytesize::ByteSize;

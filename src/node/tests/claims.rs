@@ -1,4 +1,5 @@
-//! Claims on whole nodes: partitions, dropped claims, a recovery.
+//! Tests of claims (named locks with a saved state) when the network is partitioned, a claim is
+//! dropped, or the cluster is recovered.
 
 use bytes::Bytes;
 use futures_util::FutureExt;

@@ -1,4 +1,4 @@
-//! Nodes whose wall clocks jump or were always wrong.
+//! Tests of key expiry on nodes whose wall clocks jump or were always wrong.
 //!
 //! A deadline must pass when its time has elapsed, whichever node leads and whatever its wall clock
 //! says.

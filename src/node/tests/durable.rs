@@ -1,4 +1,5 @@
-//! Nodes with a simulated disk: power cuts, restarts, other addresses, damage, full disks.
+//! Tests of nodes that keep their data on a simulated disk: power cuts, restarts, other addresses,
+//! damage and full disks.
 //!
 //! Every acknowledged write must survive every restart.
 

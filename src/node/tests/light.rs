@@ -1,4 +1,5 @@
-//! The calls of a light node, also across changes of its gateway and of its role.
+//! Tests of a node that has no copy of the data (a light node), and sends its calls to a replica.
+//! They must also work when that replica changes, or when the node gets a copy.
 
 use std::future::pending;
 use std::time::Duration;

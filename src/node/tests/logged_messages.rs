@@ -1,6 +1,7 @@
-//! Messages of scripts and transactions, at subscribers on all nodes.
+//! Tests that the messages which scripts and transactions publish reach the subscribers on all
+//! nodes.
 //!
-//! In these clusters, the log and the peer streams differ in speed.
+//! In these clusters, the Raft log and the direct message streams differ in speed.
 
 use std::time::Duration;
 

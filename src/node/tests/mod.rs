@@ -1,4 +1,4 @@
-//! Whole nodes on an in-memory network under a paused clock.
+//! Helpers and basic tests that run whole nodes on an in-memory network under a paused clock.
 
 pub(super) mod bound;
 mod cache;

@@ -1,5 +1,5 @@
-//! Cluster-wide support for admin commands: `WAIT`, client queries, notification flags and hit
-//! counts.
+//! Tests that Redis' administrative commands cover the whole cluster: `WAIT`, client queries,
+//! notification flags and hit counts.
 
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;

@@ -1,4 +1,4 @@
-//! A panic in any running task fails its node, and the reason names the task.
+//! Tests that a panic in any running task fails its node, and that the reason names the task.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Random reads must vary even if neither the state nor the clock changes.
+//! Tests that commands which return a random element vary, even if neither the data nor the clock
+//! changes.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! A bound value whose removal has failed goes away, whether its session ends or lasts.
+//! Tests that a deletion which fails during an outage still takes effect later, for values that are
+//! tied to their writer (bound values). This holds whether or not the writer's session survives.
 
 use futures_util::future::join_all;
 use tokio::time::sleep;

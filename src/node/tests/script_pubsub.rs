@@ -1,4 +1,4 @@
-//! `PUBSUB` in scripts, with subscribers at other nodes.
+//! Tests that `PUBSUB` in a Lua script sees the subscribers at other nodes.
 
 use std::pin::pin;
 use std::time::Duration;

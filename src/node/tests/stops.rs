@@ -1,6 +1,8 @@
-//! Byte streams and messages while a node is silent, as when its process is stopped.
+//! Tests of what happens to byte streams and messages while a node is silent, as when its process
+//! is paused.
 //!
-//! The lengths cover a suspended link, an ended session, and a closed connection.
+//! The pauses are long enough to suspend a link, to end the node's session, and to close a
+//! connection.
 
 use std::future::pending;
 use std::io::ErrorKind;

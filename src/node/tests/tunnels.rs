@@ -1,4 +1,4 @@
-//! Byte streams on whole nodes: many at once, a stalled reader, a node that dies.
+//! Tests of byte streams between nodes: many at once, a stalled reader, and a node that dies.
 
 use std::io::ErrorKind;
 

@@ -1,4 +1,4 @@
-//! A lagging or isolated node must not serve requests under outdated permissions.
+//! Tests that a lagging or isolated node does not serve Redis clients under outdated permissions.
 
 use super::*;
 use crate::data::command::users::{self, Caller, Rules, UsersChange};

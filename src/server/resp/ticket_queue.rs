@@ -1,4 +1,5 @@
-//! Lets connections run their requests in the order in which those arrived.
+//! Makes the Redis port run the requests of different connections in the order in which they
+//! arrived.
 //!
 //! The kernel reports readable sockets in that order, but Tokio runs the task that it woke last
 //! first. So each connection takes a ticket when its socket is reported, and waits for the lower

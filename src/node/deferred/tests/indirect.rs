@@ -1,4 +1,5 @@
-//! Readers that name no listing in a confirmed read still get the deferred counts.
+//! Tests that a room's player count, which its process may keep in memory, also reaches indirect
+//! readers: live views, caching clients, notifications, scripts and local reads.
 
 use bytes::Bytes;
 

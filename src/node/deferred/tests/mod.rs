@@ -1,4 +1,5 @@
-//! No reader sees a deferred count as outdated, whatever happens to its owner.
+//! Tests that no read returns an outdated player count while a room's process keeps the new one in
+//! memory, whatever happens to that process.
 
 mod indirect;
 

@@ -1,4 +1,5 @@
-//! Tests of waiting until writes are durable. The reference is what a start from the store would load.
+//! Tests of waiting until writes would survive the loss of a machine. They compare with what a new
+//! cluster would load from the backup bucket.
 
 use std::sync::Arc;
 

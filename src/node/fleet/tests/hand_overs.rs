@@ -1,5 +1,5 @@
-//! Tests of hand-overs that take long, of where copies and votes are kept, and of a recovery
-//! without any copy.
+//! Tests that departing nodes stay until others have received the data, even if that takes long.
+//! They also cover on which machines copies and votes are kept, and a recovery without any copy.
 
 use std::num::NonZeroU32;
 

@@ -1,4 +1,5 @@
-//! Tests of which changes a merge applies, saves as conflicts, or ignores.
+//! Tests of the merge after a split brain: which changes of the losing side are applied, saved as
+//! conflicts, or ignored.
 
 use bytes::Bytes;
 use futures_util::FutureExt;

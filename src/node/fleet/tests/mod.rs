@@ -1,4 +1,5 @@
-//! Fleets on an in-memory network under a paused clock: bootstrap, splits, proofs, distance,
+//! Tests of clusters that span machines, on an in-memory network under a paused clock: how they
+//! form, heal a split brain, survive a lost majority, place their votes, and report network
 //! problems.
 
 mod durability;

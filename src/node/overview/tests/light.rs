@@ -1,4 +1,5 @@
-//! Tests of the status and the page's data in a cluster with light nodes.
+//! Tests of the status and the status page in a cluster where some nodes have no copy of the data
+//! (light nodes).
 
 use std::future::pending;
 

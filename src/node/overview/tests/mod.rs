@@ -1,4 +1,5 @@
-//! Tests of the reports and history of a cluster on an in-memory network.
+//! Tests of the status page's node reports and its list of recent events, in a cluster on an
+//! in-memory network.
 
 mod light;
 

@@ -1,4 +1,5 @@
-//! Removes the copies on this machine that are superseded, after merging those that have diverged.
+//! Deletes the journals and saved states on this machine that are no longer needed for crash
+//! recovery. A copy with changes that the running cluster lacks is merged into it first.
 
 use std::time::Duration;
 

@@ -1,8 +1,10 @@
-//! A node's journal: a base snapshot plus later entries, kept in the machine's folder.
+//! Lets a cluster that keeps its data in memory survive the crash of all its processes. A node
+//! appends each write to a *journal* in the machine's shared folder: a base snapshot plus the later
+//! log entries.
 //!
 //! Entries are not synced, so they survive a crash but not a power cut. Invariants: a copy is
 //! removed only when a newer journal is complete, here or on most voters; before a caller hears of
-//! an entry, a journal has it, or the node's mark says that none has.
+//! an entry, a journal has it, or the node's mark (`journal_mark.rs`) says that none has.
 
 mod cleanup;
 

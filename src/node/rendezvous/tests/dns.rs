@@ -1,4 +1,5 @@
-//! Containers that DNS drops, on a simulated network. The simulator covers more orders and faults.
+//! Tests of whether the surviving containers continue when others disappear from DNS, as in a
+//! deploy. They use a simulated network, and the simulator covers more orders and faults.
 
 use super::restarts::{Fleet, address, until_serving, wait_until};
 use super::*;

@@ -1,6 +1,7 @@
-//! Real nodes with one URL, where each machine is a separate folder.
+//! Tests of real nodes that join by one URL, where a separate folder stands for each machine.
 //!
-//! Covers what a machine keeps for its fleet: the seed's port, journals and the saved state.
+//! They cover what a machine provides across its processes: a listener on the URL's port, crash
+//! journals, and the saved data.
 
 use std::net::UdpSocket;
 

@@ -1,4 +1,5 @@
-//! Both processes of a machine exit around a takeover, in each order.
+//! Tests that no write is lost when one of a machine's two processes takes over from the other, and
+//! both are then killed in either order.
 //!
 //! Each process is a node in its own runtime, so it can be suspended and killed.
 

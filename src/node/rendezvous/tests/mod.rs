@@ -1,4 +1,5 @@
-//! Real nodes in one process, which meet in temporary folders.
+//! Helpers and basic tests for nodes that find each other through a shared folder. The nodes are
+//! real, and run in one process with temporary folders.
 
 mod dns;
 mod fleet;

@@ -1,4 +1,5 @@
-//! A cluster's folder that also has a user's files, with names like those of the cluster.
+//! Tests that a user's files in the cluster's folder are left alone, even if their names look like
+//! the cluster's own.
 
 use std::fs::{self, File};
 

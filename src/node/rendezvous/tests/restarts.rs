@@ -1,4 +1,5 @@
-//! Restarts of whole machines, with real folders on a simulated network.
+//! Tests that the data survives restarts of whole machines, with real folders on a simulated
+//! network.
 //!
 //! The simulator covers other orders of stops and starts.
 

@@ -1,4 +1,4 @@
-//! Files that this release or release 0.2.0 cannot read.
+//! Tests of starts that find saved data which this release, or release 0.2.0, cannot read.
 //!
 //! The tests write the journals themselves. A failed start must change no state and no journal.
 
