@@ -63,7 +63,7 @@ impl Drain {
         }
     }
 
-    /// See [`Node::drain`].
+    /// See [`Node::drain`](super::Node::drain).
     pub(super) async fn start(&self) {
         self.set_drain(true);
         let consensus = &self.consensus;
@@ -82,7 +82,7 @@ impl Drain {
         }
     }
 
-    /// See [`Node::cancel_drain`].
+    /// See [`Node::cancel_drain`](super::Node::cancel_drain).
     pub(super) fn cancel(&self) {
         if !self.life.is_leaving() {
             self.set_drain(false);

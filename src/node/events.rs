@@ -82,7 +82,7 @@ pub enum Event {
     },
 }
 
-/// A receiver for a node's events. Created by [`Node::events`].
+/// A receiver for a node's events. Created by [`Node::events`](super::Node::events).
 #[derive(Debug)]
 pub struct Events {
     receiver: broadcast::Receiver<Event>,

@@ -46,14 +46,14 @@ impl Stalls {
         }
     }
 
-    /// See [`Node::report_blocked_program`].
+    /// See [`Node::report_blocked_program`](super::Node::report_blocked_program).
     pub(super) fn report(&self, since: Instant) {
         if self.since.lock().replace(since).is_none() {
             self.recorder.history().mark_changed();
         }
     }
 
-    /// See [`Node::stall_program`].
+    /// See [`Node::stall_program`](super::Node::stall_program).
     pub(super) fn stall(&self, since: Instant) {
         self.report(since);
         let consensus = &self.consensus;
@@ -67,7 +67,7 @@ impl Stalls {
         }
     }
 
-    /// See [`Node::resume_program`].
+    /// See [`Node::resume_program`](super::Node::resume_program).
     pub(super) async fn resume(&self) {
         let since = self.since.lock().take();
         if let Some(since) = since {

@@ -56,7 +56,7 @@ impl ByteStreams {
         self.tunnels.serve(inbound).await;
     }
 
-    /// See [`Node::connect_with_cause`].
+    /// See [`Node::connect_with_cause`](super::Node::connect_with_cause).
     pub(super) async fn connect(&self, node: NodeId, service: &[u8]) -> Result<ByteStream, Error> {
         let find = || {
             let sessions = self.consensus.sessions();

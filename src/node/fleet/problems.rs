@@ -55,12 +55,12 @@ impl Fleet {
         all
     }
 
-    /// See [`Node::unsaved`].
+    /// See [`Node::unsaved`](crate::node::Node::unsaved).
     pub(in crate::node) fn unsaved(&self) -> Option<String> {
         self.problems.save_error.lock().clone()
     }
 
-    /// See [`Node::not_refused`].
+    /// See [`Node::not_refused`](crate::node::Node::not_refused).
     pub(in crate::node) async fn not_refused(&self) {
         let started = Instant::now();
         let mut has_warned = false;

@@ -102,7 +102,7 @@ impl GameServer {
         });
     }
 
-    /// See [`Node::report_server`].
+    /// See [`Node::report_server`](crate::node::Node::report_server).
     pub(super) fn report(&self, state: ServerState) {
         self.consensus.record_server(state);
         self.start.advance(match state {

@@ -15,7 +15,7 @@ use crate::node::status::State;
 /// How long a halt may last before the check fails. An election takes less.
 const HALT_MAX: Duration = Duration::from_secs(5);
 
-/// Whether a process should get new players. See [`Node::health`].
+/// Whether a process should get new players. See [`Node::health`](crate::node::Node::health).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Health(&'static str);
 

@@ -39,7 +39,9 @@ impl Stage {
     }
 }
 
-/// Holds back the node that `start` creates, until [`Node::need_cluster`] or [`Node::finish_start`].
+/// Holds back the node that `start` creates, until
+/// [`Node::need_cluster`](crate::node::Node::need_cluster) or
+/// [`Node::finish_start`](crate::node::Node::finish_start).
 #[doc(hidden)]
 pub fn hold_start<F: Future>(start: F) -> impl Future<Output = F::Output> {
     IS_HELD.scope((), start)
@@ -53,7 +55,8 @@ pub(in crate::node) struct Start {
     owes_wait: AtomicBool,
     /// Whether a node that was held back has caught up with its cluster.
     has_caught_up: AtomicBool,
-    /// Whether [`Node::finish_start`] was called and has yet to return.
+    /// Whether [`Node::finish_start`](crate::node::Node::finish_start) was called and has yet to
+    /// return.
     is_finishing: AtomicBool,
     consensus: Consensus,
     life: LifeWatch,
@@ -113,7 +116,7 @@ impl Start {
         self.stage() != Stage::Done || self.is_finishing.load(Ordering::SeqCst)
     }
 
-    /// See [`Node::finish_start`].
+    /// See [`Node::finish_start`](crate::node::Node::finish_start).
     pub(super) fn finish<'a>(&'a self, fleet: &'a Fleet) -> BoxFuture<'a, ()> {
         self.is_finishing.store(self.stage() != Stage::Done, Ordering::SeqCst);
         self.advance(Stage::Done);
