@@ -45,6 +45,7 @@ test("a process of a large fleet reads no table, and only the saves of the rooms
     node: { saved: async () => void reads++ },
     survey,
     takesRooms: true,
+    lifecycle: { isLeaving: false },
     aside: { isAside: false },
     processes: { count: async () => 1_000 },
     peers: { hasStalled: false },
@@ -66,6 +67,7 @@ test("all searches share the polls for all vacant rooms, and read a save only if
       processes: { count: async () => 3 },
       types: { nameFor: (summary) => summary.family === family && summary.kind === kind && "game" },
       machinery: {},
+      lifecycle: {},
       vacantRooms: { mayBeRestored: () => true },
     });
     for (const id of names(100)) gaps.open(id);

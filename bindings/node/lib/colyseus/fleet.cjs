@@ -6,7 +6,6 @@
 "use strict";
 
 const { AsyncLocalStorage } = require("node:async_hooks");
-const { randomUUID } = require("node:crypto");
 const { callingFile } = require("../internals/node/stack.cjs");
 const { Aside } = require("../hosting/store-hand-over.cjs");
 const { survey } = require("../client/claim.cjs");
@@ -24,20 +23,17 @@ const { outside } = require("./tasks/scopes.cjs");
 const { guardJoins } = require("./matchmaker/joins.cjs");
 const { redirectJoins } = require("./routing/redirect-joins.cjs");
 const { stopListening } = require("./routing/stop-listening.cjs");
+const { Lifecycle } = require("./lifecycle.cjs");
 const { Listings } = require("./matchmaker/listings.cjs");
 const { Outage } = require("./recovery/outage.cjs");
-const { RateLimit } = require("./move/rate-limit.cjs");
 const { Peers } = require("./recovery/stalled-peers.cjs");
 const { Processes } = require("./move/process-table.cjs");
 const { Router } = require("./routing/router.cjs");
 const { PREFIX } = require("./save/format.cjs");
 const { Survey } = require("./save/lookup.cjs");
-const { backOff, sleep, until, within } = require("./wait.cjs");
+const { sleep, until, within } = require("./wait.cjs");
 const { warn } = require("../warnings.cjs");
 
-/** The key of the hash from room id to the reason why that room cannot move. The status page shows it. */
-const OBSTACLES = "colyseus:unmovable";
-const OBSTACLE_LENGTH_MAX = 400;
 const RETRY_MS = 500;
 /**
  * How long a shutdown waits for join requests on connections that were just accepted. After that, Colyseus refuses
@@ -46,8 +42,6 @@ const RETRY_MS = 500;
 const ACCEPTED_MS = 100;
 /** How long a shutdown waits for the joins in flight. */
 const JOINS_MS = 2_000;
-const RELEASE_TRIES = 5;
-const RELEASE_PAUSE_MS = 100;
 /** Forwarded players are rerouted at least this long before the drain deadline. */
 const REROUTE_MS = 3_000;
 /** How long an exit waits for a game that has awaited the same shutdown, and may have its own work to finish. */
@@ -57,7 +51,6 @@ const OWN_EXIT_MS = 3_000;
 const inShutdown = new AsyncLocalStorage();
 
 /** @typedef {import("./room/match.cjs").Match} Match */
-/** @typedef {import("../../index.js").Claim} Claim */
 /**
  * The options of `attach`, and the times that `grace-period.cjs` derives from them.
  *
@@ -97,25 +90,11 @@ class Fleet {
   #preparing;
   /** The last step of the start, from when the server listens until it has shut down. @type {Promise<unknown> | undefined} */
   #started;
-  /**
-   * Set from when the server listens until this process knows which rooms have no owner.
-   *
-   * @type {Promise<unknown> | undefined}
-   */
-  starting;
+  lifecycle = new Lifecycle();
   /** The rooms of this process that can move. @type {Map<string, Match>} */
   matches = new Map();
   /** @type {Map<string, import("./move/arrival.cjs").Arrival>} */
   arrivals = new Map();
-  /**
-   * The name of the creation option that marks a room as being restored. Random, because clients can pass options too
-   * and must not forge it.
-   */
-  mark = randomUUID();
-  /** The shutdown deadline, as a `performance.now()` time. Rooms that have not moved by then are closed. */
-  deadline = Infinity;
-  /** The time beyond which the deadline is not put off, because the platform kills the process soon after. */
-  #deadlineMax = Infinity;
   /** The id of this process' node. */
   id = Promise.resolve(LOCAL);
   /**
@@ -124,24 +103,10 @@ class Fleet {
    * @type {Array<() => void>}
    */
   #stops = [];
-  /** @type {Set<Promise<unknown>>} */
-  #underWay = new Set();
-  #rateLimit = new RateLimit();
   /** The latest shutdown, without the exit. @type {Promise<void> | undefined} */
   #shutdown;
   /** Whether a later call has joined that shutdown, and means to end the process itself. */
   #isExitClaimed = false;
-  /** Whether this process plays copies of rooms for `quorate rehearse`. */
-  isRehearsing = false;
-  isLeaving = false;
-  hasEnded = false;
-  /** Whether the process leaves because of an uncaught error. */
-  hasCrashed = false;
-  /**
-   * Counts the events, such as leader changes, after which the cluster may have lost recent saves. A change makes rooms
-   * save even if they are unchanged.
-   */
-  failovers = 0;
 
   /**
    * @param {import("../internals/colyseus/core.cjs").Internals} internals
@@ -191,8 +156,6 @@ class Fleet {
     /** @type {Listings} */
     this.listings = new Listings(this, driver, presence);
     this.#guardShutdown();
-    for (const event of /** @type {const} */ (["leaderChanged", "resumed", "missed"]))
-      this.node.on(event, () => this.failovers++);
     if (server.transport) this.#useTransport(server.transport);
     else
       internals.transportOf(server).then(
@@ -242,7 +205,7 @@ class Fleet {
 
   /** Whether new joins should wait for the cluster. */
   get isInOutage() {
-    return this.outage.isHalted && !this.isLeaving;
+    return this.outage.isHalted && !this.lifecycle.isLeaving;
   }
 
   /** Prepares this process for movable rooms of its own. */
@@ -255,7 +218,7 @@ class Fleet {
 
   /** Prepares this process for the movable rooms of others. Its searches and calls must wait while those move. */
   noteMovableRooms() {
-    if (this.machinery || this.isLeaving) return;
+    if (this.machinery || this.lifecycle.isLeaving) return;
     this.#install();
     this.#startMachineryLate();
   }
@@ -270,7 +233,7 @@ class Fleet {
       // After the port has opened, the analysis is completed, and a failure is reported.
       await this.machinery?.beforeListen().catch(() => {});
       // The process is about to exit, and must not open its port.
-      if (this.isLeaving && shutdown.hasSignal) await new Promise(() => {});
+      if (this.lifecycle.isLeaving && shutdown.hasSignal) await new Promise(() => {});
       this.serverState.noteListening();
       await this.presence.handle.shared.starting?.finish();
     }));
@@ -281,7 +244,7 @@ class Fleet {
     if (!this.#started) return;
     outside(() =>
       this.#runInStart(async () => {
-        if (this.isLeaving) return;
+        if (this.lifecycle.isLeaving) return;
         await this.#install().start();
         await this.processes.announce();
         await this.#install().watch();
@@ -296,13 +259,13 @@ class Fleet {
     /** @type {Promise<unknown>} */
     const done = (this.#started?.then(step) ?? step())
       .catch((error) => this.#warnOfNoTakeover(error))
-      .finally(() => this.starting === done && (this.starting = undefined));
-    this.starting = this.#started = done;
+      .finally(() => this.lifecycle.starting === done && (this.lifecycle.starting = undefined));
+    this.lifecycle.starting = this.#started = done;
   }
 
   /** @param {Error} error */
   #warnOfNoTakeover(error) {
-    if (!this.isLeaving) warn("QUORATE_NO_TAKEOVER", `this process takes no rooms over: ${error.message}`);
+    if (!this.lifecycle.isLeaving) warn("QUORATE_NO_TAKEOVER", `this process takes no rooms over: ${error.message}`);
   }
 
   /** @param {unknown} transport */
@@ -315,7 +278,7 @@ class Fleet {
     this.internals.onPlayerSocket(transport, (socket) => this.serverState.notePlayer(socket));
     this.router.takeOver(http);
     redirectJoins(this, http);
-    const state = () => (this.isLeaving ? "leaving" : this.starting ? "joining" : "ready");
+    const state = () => (this.lifecycle.isLeaving ? "leaving" : this.lifecycle.starting ? "joining" : "ready");
     new Health(this.presence.handle, state).serveOn(http);
     http.on("listening", () => {
       checkDeploy(this.presence.handle);
@@ -326,10 +289,11 @@ class Fleet {
 
   async #serve() {
     // A game's tests start the same server again for each suite.
-    if (this.hasEnded) this.outage.reset();
-    if (this.hasEnded)
-      [this.isLeaving, this.hasEnded, this.deadline, this.#rateLimit, /** @type {any} */ (this.node).handle.isMarked] =
-        [false, false, Infinity, new RateLimit(), false];
+    if (this.lifecycle.hasEnded) {
+      this.outage.reset();
+      this.lifecycle.reset();
+      /** @type {any} */ (this.node).handle.isMarked = false;
+    }
     if (this.hasCluster)
       this.id = this.presence.handle.status({ withMembers: false }).then((/** @type {any} */ status) => status.node.id);
     this.id.catch(() => {});
@@ -372,7 +336,7 @@ class Fleet {
 
   /** Takes rooms again after this process was aside. The cluster may now have a successor's data. */
   #resume() {
-    if (this.isLeaving) return;
+    if (this.lifecycle.isLeaving) return;
     this.processes.enter();
     const watch = () => this.machinery?.vacantRooms.watch() ?? this.#watchForSaves();
     this.begin(watch).catch((error) => this.#warnOfNoTakeover(error));
@@ -388,7 +352,7 @@ class Fleet {
       try {
         return void this.#stops.push(await start());
       } catch (error) {
-        if (!isOutage(error) || this.isLeaving) throw error;
+        if (!isOutage(error) || this.lifecycle.isLeaving) throw error;
       }
     }
   }
@@ -410,13 +374,13 @@ class Fleet {
    * @param {unknown} error
    */
   async #shutDownOnce(shutDown, exit, error) {
-    this.hasCrashed ||= error !== undefined;
-    if (this.isLeaving) {
+    this.lifecycle.hasCrashed ||= error !== undefined;
+    if (this.lifecycle.isLeaving) {
       if (!this.#shutdown || inShutdown.getStore()) return;
       this.#isExitClaimed ||= !exit;
       // The first caller gets any error.
       const ended = this.#shutdown.catch(() => {});
-      return within(ended, this.#deadlineMax - performance.now() + OWN_EXIT_MS);
+      return within(ended, this.lifecycle.deadlineMax - performance.now() + OWN_EXIT_MS);
     }
     this.#isExitClaimed = false;
     await (this.#shutdown = this.#leave(shutDown, exit));
@@ -432,12 +396,10 @@ class Fleet {
    * @param {boolean} exit
    */
   async #leave(shutDown, exit) {
-    this.isLeaving = true;
-    if (this.hasCrashed) this.driver.handle.shared.abandonBoot?.();
-    const { drainMs, crashMs, drainMaxMs } = this.settings;
-    this.deadline = performance.now() + (this.hasCrashed ? crashMs : drainMs);
-    this.#deadlineMax = performance.now() + (this.hasCrashed ? 2 * crashMs : drainMaxMs);
-    this.#rateLimit = new RateLimit(this.router.movableCount, this.deadline);
+    const { lifecycle } = this;
+    lifecycle.isLeaving = true;
+    if (lifecycle.hasCrashed) this.driver.handle.shared.abandonBoot?.();
+    lifecycle.startDrain(this.settings, this.router.movableCount);
     this.processes.announce();
     // Stop listening, so that the load balancer sends new connections to other processes. Open connections are not
     // affected. But keep listening if players connect to this process' own address.
@@ -454,119 +416,31 @@ class Fleet {
       )?.size !== 0 &&
       http?.listening
     ) {
-      if (this.hasCrashed) http.close();
+      if (lifecycle.hasCrashed) http.close();
       else await stopListening(http).then(() => sleep(ACCEPTED_MS));
     }
-    if (!this.hasCrashed && this.joins.size > 0) await within(Promise.allSettled(this.joins), JOINS_MS);
-    await Promise.allSettled(this.#underWay);
+    if (!lifecycle.hasCrashed && this.joins.size > 0) await within(Promise.allSettled(this.joins), JOINS_MS);
+    await Promise.allSettled(lifecycle.underWay);
     const ended = shutDown();
     // Draining the rooms may last until the process is killed, so start rerouting forwarded players before the
     // deadline.
     const isDone = await within(
       ended.then(() => true),
-      this.deadline - performance.now() - REROUTE_MS,
+      lifecycle.deadline - performance.now() - REROUTE_MS,
     );
     await Promise.all([ended, isDone || this.router.drain()]);
-    while (this.#underWay.size > 0) await Promise.allSettled(this.#underWay);
+    while (lifecycle.underWay.size > 0) await Promise.allSettled(lifecycle.underWay);
     await this.router.drain();
     await Promise.allSettled(this.#stops.splice(0).map((stop) => exit || stop()));
     // On exit, leave the cluster even if other parts of the program still use the node.
     await (exit ? this.driver.handle.shared.leave() : this.node.leave());
     this.#started = undefined;
-    this.hasEnded = true;
-  }
-
-  /** Restarts the drain deadline if the server's own `onBeforeShutdown` has used up the time. */
-  allowTimeToMove() {
-    const now = performance.now();
-    if (this.deadline - now < RETRY_MS) this.deadline = Math.min(now + this.settings.drainMs, this.#deadlineMax);
-  }
-
-  /**
-   * Runs `work`, which disconnects `players` players, under the shutdown's rate limit. After a crash it runs at once.
-   *
-   * @param {number} players
-   * @param {() => unknown} work
-   */
-  async inTurn(players, work) {
-    await (this.hasCrashed ? work() : this.#rateLimit.inTurn(players, work));
-  }
-
-  /**
-   * Makes shutdown wait until `promise` settles.
-   *
-   * @template T
-   * @param {Promise<T>} promise
-   */
-  track(promise) {
-    this.#underWay.add(promise);
-    return promise.finally(() => this.#underWay.delete(promise));
-  }
-
-  /**
-   * Releases a claim with `last` as its final save, retrying on errors. After `RELEASE_TRIES` failures, releases it
-   * with the previous save.
-   *
-   * @param {Claim} claim
-   * @param {Buffer | undefined} last
-   */
-  async release(claim, last) {
-    for (let tries = 1, pause = RELEASE_PAUSE_MS; !claim.lost.aborted; tries++) {
-      try {
-        return await claim.release(last);
-      } catch (error) {
-        if (last && tries >= RELEASE_TRIES) {
-          warn(
-            "QUORATE_ROOM_SET_BACK",
-            `${claim.name} goes on from an earlier save: ${/** @type {Error} */ (error).message}`,
-          );
-          last = undefined;
-        } else if (tries > RELEASE_TRIES && this.isLeaving) {
-          // Give up: the cluster releases the claim when this node's session ends.
-          return;
-        }
-        if (tries > RELEASE_TRIES) pause = backOff(pause);
-        await sleep(pause);
-      }
-    }
+    lifecycle.hasEnded = true;
   }
 
   /** Returns the schedule that all rooms with this `saveEveryMs` share. @param {number} everyMs */
   scheduleFor(everyMs) {
     return this.#install().scheduleFor(everyMs);
-  }
-
-  /** @param {Match} match */
-  forget(match) {
-    this.optionsLimit.forget(match);
-    if (this.matches.get(match.room.roomId) === match) this.matches.delete(match.room.roomId);
-    this.monitor.forget(match.activity);
-    this.processes.noteLoad();
-  }
-
-  /**
-   * Removes `mark` from a room's creation options. Returns the `Arrival` that is restoring the room, or undefined for a
-   * new room.
-   *
-   * @param {any} options
-   */
-  arrivalFor(options) {
-    const roomId = options?.[this.mark];
-    if (roomId !== undefined) delete options[this.mark];
-    return this.arrivals.get(roomId);
-  }
-
-  /**
-   * Publishes the reason why a room cannot move, for the status page. `undefined` clears it.
-   *
-   * @param {string} roomId
-   * @param {string | undefined} obstacle
-   */
-  showObstacle(roomId, obstacle) {
-    (obstacle
-      ? this.node.bound.hset(OBSTACLES, roomId, obstacle.slice(0, OBSTACLE_LENGTH_MAX))
-      : this.node.hdel(OBSTACLES, roomId)
-    ).catch(() => {});
   }
 }
 

@@ -111,7 +111,7 @@ function make(core, schema, coreVersion, schemaVersion) {
         "attach() needs a Server of the @colyseus/core that quorate finds; are two installed, or are import and require mixed?",
       );
     // Each suite of a game's tests may start a server of its own.
-    if (fleet && !fleet.hasEnded) throw wrong("attach() was called already in this process");
+    if (fleet && !fleet.lifecycle.hasEnded) throw wrong("attach() was called already in this process");
     if (fleet?.server !== server)
       fleet = new Fleet(
         internals,

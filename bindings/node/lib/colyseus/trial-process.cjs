@@ -113,7 +113,7 @@ async function play({ samples, playMs }) {
     return { outcomes: samples.map(({ roomId, name }) => ({ roomId, name, refusal })) };
   }
   const fleet = await startedFleet();
-  await fleet.starting;
+  await fleet.lifecycle.starting;
   return { outcomes: await rehearse(fleet, samples, playMs), warnings };
 }
 

@@ -43,7 +43,7 @@ class Durability {
   async confirm(match) {
     const stored = this.fleet.presence.handle.awaitSlowUpload().then(() => true);
     for (let ms = MOVE_WAIT_MS; !(await within(stored, ms)); ms = LOOK_MS) {
-      if (this.fleet.isLeaving || match?.isAboutToMove)
+      if (this.fleet.lifecycle.isLeaving || match?.isAboutToMove)
         throw new QuorateError("NOTSTORED", "NOTSTORED the room has to move before a slow upload has ended");
     }
   }

@@ -186,7 +186,8 @@ class HeldOutput {
 
   /** Releases the frames up to `last` once the committed saves are safe. @param {number} last */
   async #cover(last) {
-    const { durability, failovers, outage } = this.match.fleet;
+    const { durability, outage } = this.match.fleet;
+    const { failovers } = outage;
     const saves = this.#saves;
     this.#committed = Math.max(this.#committed, last);
     if (!this.#holds(last)) return;
@@ -198,7 +199,7 @@ class HeldOutput {
       if (performance.now() >= end) return this.#playOn("the store does not take its save");
       await sleep(RETRY_MS);
     }
-    if (failovers !== this.match.fleet.failovers && this.match.stage === "playing" && !this.match.frozen) {
+    if (failovers !== outage.failovers && this.match.stage === "playing" && !this.match.frozen) {
       // The failover may have undone the save before the upload began.
       this.#committed = 0;
       return void (this.#isSaving || this.#save());
@@ -210,7 +211,7 @@ class HeldOutput {
   /** Resolves when the frames up to `last` are sent, or when the store has had its time. A room that has to leave then sends them. */
   async flushed(last = Infinity) {
     if (await until(() => !this.#holds(last), UPLOAD_MAX_MS, 1, 25)) return;
-    if (this.match.isAboutToMove || this.match.fleet.isLeaving)
+    if (this.match.isAboutToMove || this.match.fleet.lifecycle.isLeaving)
       this.#playOn("it has to leave this process before its save is safe");
   }
 

@@ -254,7 +254,7 @@ class Monitor {
 
   /** Sets the room aside that is ending the process, if any is. @param {string} call @param {boolean} mayBeFailure */
   #noteEnd(call, mayBeFailure) {
-    if (this.#isEnding || this.fleet.isLeaving) return;
+    if (this.#isEnding || this.fleet.lifecycle.isLeaving) return;
     this.#isEnding = true;
     const details = examine(running.depth);
     const uncaught = mayBeFailure ? lastUncaught(UNCAUGHT_MS) : undefined;

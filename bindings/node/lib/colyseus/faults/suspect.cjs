@@ -109,14 +109,14 @@ class Suspect {
       await fleet.node.durable();
     };
     await within(write(), isOnTrial(this.#suspicion) ? TRIAL_STORE_MAX_MS : STORE_MAX_MS).catch((error) => {
-      if (fleet.isLeaving || error.code === "STOPPED") return;
+      if (fleet.lifecycle.isLeaving || error.code === "STOPPED") return;
       warnOnce("QUORATE_FAULT_NOT_RECORDED", `the progress of a restored room may be lost: ${messageOf(error)}`);
     });
   }
 
   /** @param {number} maxMs */
   #waitAtRandom(maxMs) {
-    return until(() => this.fleet.isLeaving, randomInt(MARGIN_MS, maxMs), LOOK_MS);
+    return until(() => this.fleet.lifecycle.isLeaving, randomInt(MARGIN_MS, maxMs), LOOK_MS);
   }
 
   /** Calls `build`, which restores the room without opening it. @param {() => Promise<void>} build */
@@ -179,7 +179,7 @@ class Suspect {
 
   /** @param {Match} match */
   #isHere(match) {
-    return match.stage === "playing" && !this.fleet.isLeaving;
+    return match.stage === "playing" && !this.fleet.lifecycle.isLeaving;
   }
 
   /**
@@ -192,7 +192,7 @@ class Suspect {
   async #pass(match, ms, isDone = () => false) {
     const store = async () => {
       // The node itself reports a store that fails.
-      if (!this.fleet.isLeaving) await this.fleet.node.durable().catch(() => {});
+      if (!this.fleet.lifecycle.isLeaving) await this.fleet.node.durable().catch(() => {});
       storing = undefined;
     };
     for (let leftMs = ms; leftMs > 0 && this.#isHere(match) && !isDone(); leftMs -= STORE_EVERY_MS)

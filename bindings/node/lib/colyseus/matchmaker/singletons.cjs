@@ -5,6 +5,7 @@
 
 const { QuorateError } = require("../../error.cjs");
 const { PREFIX, unpack } = require("../save/format.cjs");
+const { releaseClaim } = require("../save/release-claim.cjs");
 const { backOff, sleep } = require("../wait.cjs");
 const { messageOf, warn } = require("../../warnings.cjs");
 
@@ -46,7 +47,7 @@ class Singletons {
         await build();
         return void (await node.hset(this.key, name, match.room.roomId));
       } finally {
-        if (lock) await this.fleet.release(lock, undefined);
+        if (lock) await releaseClaim(lock, undefined, this.fleet.lifecycle);
       }
     }
     throw new QuorateError("TIMEOUT", `the room '${name}' exists, but has had no owner for ${WAIT_MAX_MS} ms`);

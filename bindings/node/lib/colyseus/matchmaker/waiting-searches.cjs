@@ -71,7 +71,8 @@ class Gaps {
 
   /** Whether `awaitMissed` could wait now. */
   get mayWait() {
-    const { starting, peers } = this.fleet;
+    const { peers } = this.fleet;
+    const { starting } = this.fleet.lifecycle;
     return this.#gaps.size > 0 || this.#stalls.size > 0 || Boolean(starting) || peers.hasMissing(UNLISTED_WAIT_MS);
   }
 
@@ -147,7 +148,7 @@ class Gaps {
    */
   async awaitMissed(conditions) {
     const { roomId, name } = conditions;
-    const { starting } = this.fleet;
+    const { starting } = this.fleet.lifecycle;
     // After a restart, players can ask for their room before this process has looked for saves.
     if (starting) await within(starting, WAIT_MAX_MS);
     const isUnknown =

@@ -5,11 +5,13 @@
 // hooks.
 "use strict";
 
+const { randomUUID } = require("node:crypto");
 const { catchUp } = require("./built-in-rooms.cjs");
 const { QuorateError } = require("../../error.cjs");
 const { withClocks } = require("../tasks/clocks.cjs");
 const { PREFIX, unpack } = require("../save/format.cjs");
 const { SPLIT, restore, workOf } = require("../save/snapshot.cjs");
+const { releaseClaim } = require("../save/release-claim.cjs");
 const { signal, until, within } = require("../wait.cjs");
 const { messageOf } = require("../../warnings.cjs");
 
@@ -22,6 +24,11 @@ const LOADING_MS = 3_000;
  */
 const NAP_MS = 200;
 const STEP_MAX_MS = 60_000;
+/**
+ * The name of the creation option that marks a room as being restored. Random, because clients can pass options too and
+ * must not forge it.
+ */
+const RESTORE_OPTION = randomUUID();
 
 /** The error for a temporary refusal. It does not mean that the room is unable to move. */
 class Busy extends Error {
@@ -49,6 +56,19 @@ class Arrival {
   #bytes;
   #isFinished = false;
 
+  /**
+   * Removes `RESTORE_OPTION` from a room's creation options. Returns the `Arrival` that is restoring the room, or
+   * undefined for a new room.
+   *
+   * @param {any} options
+   * @param {Map<string, Arrival>} arrivals
+   */
+  static takeFrom(options, arrivals) {
+    const roomId = options?.[RESTORE_OPTION];
+    if (roomId !== undefined) delete options[RESTORE_OPTION];
+    return arrivals.get(roomId);
+  }
+
   /** @param {import("../fleet.cjs").Fleet} fleet */
   constructor(fleet) {
     this.fleet = fleet;
@@ -57,13 +77,13 @@ class Arrival {
   /** Runs the room's constructor and `onCreate`. @param {string} roomId @param {Partial<import("../save/format.cjs").Saved>} about */
   async create(roomId, about) {
     const { fleet } = this;
-    if (fleet.isLeaving || fleet.arrivals.has(roomId)) throw new Busy();
+    if (fleet.lifecycle.isLeaving || fleet.arrivals.has(roomId)) throw new Busy();
     fleet.types.check(about);
     fleet.arrivals.set((this.roomId = roomId), this);
     this.isSetBack = about.isPlanned === false;
     const name = String(about.name);
     this.#creation = withClocks(about.clocks, fleet.types.classesOf(name).program, () =>
-      fleet.internals.createHere(name, { ...about.options, [fleet.mark]: roomId }),
+      fleet.internals.createHere(name, { ...about.options, [RESTORE_OPTION]: roomId }),
     );
     await within(Promise.race([this.#created.promise, this.#creation]), STEP_MAX_MS);
     if (!this.match) throw new Error("onCreate does not end");
@@ -135,7 +155,7 @@ class Arrival {
       if (!this.#bytes || !claim.saved?.equals(this.#bytes)) throw new Busy();
       await this.open(claim);
     } catch (error) {
-      await this.fleet.release(claim, undefined);
+      await releaseClaim(claim, undefined, this.fleet.lifecycle);
       throw error;
     }
   }

@@ -13,6 +13,7 @@ const { CLOSED, MAY_RECONNECT } = require("../../internals/colyseus/player-socke
 const { PREFIX, pack, unpack } = require("../save/format.cjs");
 const { YOUNG_MS } = require("../players/reconnect-timeout.cjs");
 const { Obstacle, SHORT_MS, SPLIT, capture, workOf } = require("../save/snapshot.cjs");
+const { releaseClaim } = require("../save/release-claim.cjs");
 const { signal, until } = require("../wait.cjs");
 
 /** How long a hand-over waits for joins, leaves and async calls to end. */
@@ -53,7 +54,7 @@ class Departure {
     match.isAboutToMove = true;
     try {
       await this.#settle();
-      await fleet.inTurn(match.room.clients.length, move);
+      await fleet.lifecycle.inTurn(match.room.clients.length, move);
     } finally {
       this.#unfreeze();
       if (this.#hasPaused && (!match.isEnding || match.internals.isDisposing(match.room))) match.activity.resume();
@@ -77,9 +78,9 @@ class Departure {
    */
   async #settle() {
     const { match, fleet } = this;
-    const isOver = () => fleet.hasCrashed || !match.isOpen || match.isEnding;
+    const isOver = () => fleet.lifecycle.hasCrashed || !match.isOpen || match.isEnding;
     const wait = (/** @type {() => boolean} */ isReady, /** @type {number} */ ms) =>
-      until(() => isOver() || isReady(), Math.min(ms, fleet.deadline - performance.now() - SHORT_MS), 25);
+      until(() => isOver() || isReady(), Math.min(ms, fleet.lifecycle.deadline - performance.now() - SHORT_MS), 25);
     await wait(
       () =>
         !this.#isBusy &&
@@ -102,7 +103,7 @@ class Departure {
     match.calls.notePause();
     this.#hasPaused = true;
     const end = activity.callClock.now + SHORT_MS;
-    const spareMs = Math.max(0, Math.min(UPLOAD_MS, this.fleet.deadline - performance.now() - 2 * SHORT_MS));
+    const spareMs = Math.max(0, Math.min(UPLOAD_MS, this.fleet.lifecycle.deadline - performance.now() - 2 * SHORT_MS));
     await until(() => (!this.#isBusy && !workOf(match)) || activity.callClock.now >= end, SHORT_MS + spareMs, 5);
     if (workOf(match)) throw new Obstacle(`${workOf(match)?.title} is still running. ${SPLIT}`);
     if (!match.isOpen || match.isEnding) throw new Busy();
@@ -166,7 +167,7 @@ class Departure {
         .catch(() => this.fleet.listings.remove(match.room.roomId).catch(() => {}));
       match.stop({ isListed: true });
       this.#unfreeze();
-      await this.fleet.track(finished);
+      await this.fleet.lifecycle.track(finished);
     };
     return this.#attempt(move).finally(() => heir.close());
   }
@@ -186,7 +187,7 @@ class Departure {
       await fleet.listings.replace(match.internals.listing(match.room)).catch(() => {});
       return true;
     }
-    if (claim) await fleet.release(claim, undefined);
+    if (claim) await releaseClaim(claim, undefined, fleet.lifecycle);
     return false;
   }
 
@@ -218,7 +219,7 @@ class Departure {
       const opened = match.stop({ isListed: true, hasLocalTwin: true }).then(() => heir.open(claim));
       await fleet.listings
         .holdCalls(roomId, opened)
-        .catch((error) => fleet.release(claim, bytes).then(() => Promise.reject(error)));
+        .catch((error) => releaseClaim(claim, bytes, fleet.lifecycle).then(() => Promise.reject(error)));
       heir.finish(tail);
     }).finally(() => {
       if (!match.isHandedOver) register();
@@ -254,9 +255,9 @@ class Departure {
       const frozen = unpack(pack(match.family, saved));
       await match.delivery.output?.finish(false);
       match.isHandedOver = true;
-      const tail = await this.#disconnect(Math.min(CLOSE_MS, fleet.deadline - performance.now()));
-      const bytes = pack(match.markFor(saved), { ...frozen, tail, isPlanned: !fleet.hasCrashed });
-      await fleet.track(match.stop().then(() => fleet.release(/** @type {any} */ (match.claim), bytes)));
+      const tail = await this.#disconnect(Math.min(CLOSE_MS, fleet.lifecycle.deadline - performance.now()));
+      const bytes = pack(match.markFor(saved), { ...frozen, tail, isPlanned: !fleet.lifecycle.hasCrashed });
+      await match.stopAndRelease(bytes);
     });
   }
 }

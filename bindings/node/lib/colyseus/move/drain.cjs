@@ -58,8 +58,8 @@ const LAST_SAVE_MS = 3_000;
  * @param {Attempts} attempts
  */
 async function isSaferHere({ fleet }, attempts) {
-  const end = fleet.deadline - RELEASE_MS;
-  if (fleet.hasCrashed || performance.now() >= end) return false;
+  const end = fleet.lifecycle.deadline - RELEASE_MS;
+  if (fleet.lifecycle.hasCrashed || performance.now() >= end) return false;
   if (attempts.isMisfit) return true;
   if (await within(fleet.processes.awaitsSuccessor(), end - performance.now())) attempts.awaitedAt = performance.now();
   if (performance.now() - attempts.awaitedAt < STARTING_MS) return true;
@@ -114,7 +114,7 @@ async function tryToMove(match, attempts) {
   const { fleet, room } = match;
   const others = await within(
     fleet.processes.others().catch(() => undefined),
-    fleet.deadline - performance.now(),
+    fleet.lifecycle.deadline - performance.now(),
   );
   if (!others) return true;
   const ring = Ring.of(others, match.family);
@@ -133,7 +133,7 @@ async function tryToMove(match, attempts) {
   const hasOlder = Ring.of(others, match.kind).ids.some((id) => !ring.indexes.has(id));
   try {
     if (heir) await new Departure(match).to(new RemoteArrival(fleet, heir, String(others.get(heir)?.node)));
-    else if (hasOlder || isAlone || (fleet.hasCrashed && heirs.length === 0))
+    else if (hasOlder || isAlone || (fleet.lifecycle.hasCrashed && heirs.length === 0))
       await new Departure(match).release(hasOlder);
     else if (heirs.length === 0) {
       attempts.isMisfit = true;
@@ -149,7 +149,7 @@ async function tryToMove(match, attempts) {
       error instanceof Obstacle || isPassing ? 2 * RETRY_MS : Math.min(REFUSED_MS * 2 ** count, REFUSED_MAX_MS);
     if (heir) refusals.set(heir, { count: count + Number(ms >= REFUSED_MS), until: performance.now() + ms });
     if (heir && error instanceof Refusal && error.kind !== "other") {
-      const askAt = error.kind === "passing-misfit" ? performance.now() + ms : nextChance(fleet.deadline);
+      const askAt = error.kind === "passing-misfit" ? performance.now() + ms : nextChance(fleet.lifecycle.deadline);
       attempts.misfits.set(others.get(heir)?.release ?? heir, askAt);
     }
   }
@@ -200,12 +200,12 @@ async function stay(match, onBeforeShutdown) {
  * @param {import("../fleet.cjs").Fleet} fleet
  */
 async function isLastInDevelopment(fleet) {
-  if (isDeployed() || fleet.hasCrashed || fleet.outage.isHalted) return false;
+  if (isDeployed() || fleet.lifecycle.hasCrashed || fleet.outage.isHalted) return false;
   const isLast = fleet.processes.others().then(
     async ({ size }) => size === 0 && !(await fleet.processes.hasHidden()),
     () => false,
   );
-  return within(isLast, fleet.deadline - performance.now());
+  return within(isLast, fleet.lifecycle.deadline - performance.now());
 }
 
 /**
@@ -231,14 +231,14 @@ async function drain(match, onBeforeShutdown) {
   const endAsColyseusDoes = async () =>
     void (await (onBeforeShutdown ?? (() => match.room.disconnect(SERVER_SHUTDOWN)))());
   if (!fleet.hasCluster) return endAsColyseusDoes();
-  fleet.allowTimeToMove();
+  fleet.lifecycle.allowTimeToMove();
   if (await isLastInDevelopment(fleet)) {
     // Do not save in tests, or the room would be restored in the next test suite.
     if (isHere() && !runsTests()) await releaseAtOnce(match);
     if (!isHere()) return;
     if (!match.isAboutToMove) {
       await endAsColyseusDoes();
-      await until(() => !isHere(), fleet.deadline - performance.now());
+      await until(() => !isHere(), fleet.lifecycle.deadline - performance.now());
     }
   }
   /** @type {Attempts} */
@@ -254,26 +254,33 @@ async function drain(match, onBeforeShutdown) {
   let hasStayed = false;
   // Stop trying once the game's `onBeforeShutdown` has run. It starts to end the match, which must not continue in
   // another process.
-  for (; isHere() && performance.now() < fleet.deadline && !(hasStayed && onBeforeShutdown); await sleep(RETRY_MS)) {
+  for (
+    ;
+    isHere() && performance.now() < fleet.lifecycle.deadline && !(hasStayed && onBeforeShutdown);
+    await sleep(RETRY_MS)
+  ) {
     if (fleet.outage.isHalted) continue;
     const hasTaker = await tryToMove(match, attempts);
     blockedAt = match.obstacle ? Math.min(blockedAt, performance.now()) : Infinity;
     if (!isHere()) return;
     // The uncaught error may have corrupted the room, so release it without a new save. The next owner uses the
     // previous one.
-    if (fleet.hasCrashed && match.hasHooks)
-      return fleet.track(match.stop().then(() => fleet.release(/** @type {any} */ (match.claim), undefined)));
+    if (fleet.lifecycle.hasCrashed && match.hasHooks) return match.stopAndRelease();
     // The game's hook would end a match that only lacks a quick successor.
     if (attempts.isLate && onBeforeShutdown) continue;
-    if (hasStayed || !match.obstacle || (hasTaker && !fleet.hasCrashed && performance.now() - blockedAt < PATIENCE_MS))
+    if (
+      hasStayed ||
+      !match.obstacle ||
+      (hasTaker && !fleet.lifecycle.hasCrashed && performance.now() - blockedAt < PATIENCE_MS)
+    )
       continue;
     hasStayed = true;
     stay(match, onBeforeShutdown).catch((error) =>
       warn("QUORATE_ROOM_ERROR", `onBeforeShutdown of the room ${match.room.roomId} has thrown: ${messageOf(error)}`),
     );
-    if (fleet.hasCrashed && !onBeforeShutdown) break;
+    if (fleet.lifecycle.hasCrashed && !onBeforeShutdown) break;
   }
-  if (onBeforeShutdown) await until(() => !isHere(), fleet.deadline - performance.now(), RETRY_MS);
+  if (onBeforeShutdown) await until(() => !isHere(), fleet.lifecycle.deadline - performance.now(), RETRY_MS);
   if (isHere() && !attempts.isMisfit && !(hasStayed && onBeforeShutdown)) await leaveBehind(match);
   if (isHere())
     await match.end(SERVER_SHUTDOWN, "it could not move before its process ends. 'drainSeconds' gives it more time");

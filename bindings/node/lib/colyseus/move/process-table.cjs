@@ -190,7 +190,7 @@ class Processes {
   async isOnlyOfDeploy() {
     const read = this.table().catch(() => undefined);
     const table = await within(read, RETRY_MS);
-    if (!table || this.fleet.isLeaving) return false;
+    if (!table || this.fleet.lifecycle.isLeaving) return false;
     const own = table.get(this.fleet.matchMaker.processId);
     const isOfDeploy = (/** @type {Row} */ row) => row.release === own?.release && row.deployment === own?.deployment;
     return !own || ![...table.values()].some((row) => row !== own && takesRooms(row) && isOfDeploy(row));
@@ -217,7 +217,7 @@ class Processes {
         release: fleet.takesRooms ? (types?.release() ?? PLAIN_RELEASE) : undefined,
         deployment: DEPLOYMENT_VARIABLES.map((name) => process.env[name]).find(Boolean),
         rooms: fleet.matches.size,
-        isLeaving: fleet.isLeaving,
+        isLeaving: fleet.lifecycle.isLeaving,
         isStandalone: !fleet.takesRooms,
         sign: fleet.peers.own,
         readsHeartbeats: true,
@@ -253,7 +253,7 @@ class Processes {
       // Wait for the previous write, so that writes do not pile up when the cluster is slow.
       await this.#announced;
       this.#dueAt = Infinity;
-      if (!this.fleet.hasEnded) this.#announced = this.announce();
+      if (!this.fleet.lifecycle.hasEnded) this.#announced = this.announce();
     }, ms).unref();
   }
 }

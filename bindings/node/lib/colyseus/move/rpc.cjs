@@ -77,7 +77,10 @@ class RemoteArrival {
       const kind = await readFrame(this.#stream, FRAME_MAX).catch(() => null);
       return { message, kind: kind ? deserialize(kind) : kindOfOldMessage(String(message)) };
     };
-    const ms = Math.min(STEPS_MS[step], Math.max(STEPS_MS.finish / 2, this.fleet.deadline - performance.now()));
+    const ms = Math.min(
+      STEPS_MS[step],
+      Math.max(STEPS_MS.finish / 2, this.fleet.lifecycle.deadline - performance.now()),
+    );
     const answer = await within(
       exchange().catch(() => null),
       ms,
@@ -116,7 +119,7 @@ async function answer(fleet, stream) {
 /** @param {import("../fleet.cjs").Fleet} fleet */
 const acceptArrivals = (fleet) =>
   fleet.node.listen(MOVES_SERVICE, (stream) =>
-    fleet.track(
+    fleet.lifecycle.track(
       answer(
         fleet,
         stream.on("error", () => {}),

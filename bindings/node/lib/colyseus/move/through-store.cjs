@@ -22,7 +22,6 @@ const RETRY_MS = 100;
 
 /** @param {import("../room/match.cjs").Match} match @param {AbortSignal} cancelled */
 async function release(match, cancelled) {
-  const { fleet } = match;
   const isToGo = () => match.stage === "playing" && !match.isEnding && !cancelled.aborted;
   let cause = "";
   for (const end = performance.now() + PATIENCE_MS; isToGo() && performance.now() < end; ) {
@@ -34,7 +33,7 @@ async function release(match, cancelled) {
   if (!isToGo() || match.saver.isUnrestorable) return;
   // The successor restores the stored save, so this copy must not play on.
   warn("QUORATE_ROOM_SET_BACK", `the room ${match.room.roomId} goes on from its last save: ${cause}`);
-  await fleet.track(match.stop().then(() => fleet.release(/** @type {any} */ (match.claim), undefined)));
+  await match.stopAndRelease();
 }
 
 /**

@@ -24,7 +24,7 @@ const YOUNG_MS = 5_300;
  */
 function keepsOut(fleet, client) {
   const forwarder = fleet.internals.forwarderOf(client);
-  return () => fleet.isRehearsing || fleet.outage.isHalted || fleet.peers.isStalled(forwarder);
+  return () => fleet.lifecycle.isRehearsing || fleet.outage.isHalted || fleet.peers.isStalled(forwarder);
 }
 
 /**

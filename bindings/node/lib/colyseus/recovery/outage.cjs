@@ -31,6 +31,11 @@ class Outage {
   isHalted = false;
   /** Whether other processes may be serving the rooms of this one. */
   isCutOff = false;
+  /**
+   * Counts the events, such as leader changes, after which the cluster may have lost recent saves. A change makes rooms
+   * save even if they are unchanged.
+   */
+  failovers = 0;
   #isWatching = false;
   /** The rooms that wait for the end of the outage. @type {WeakSet<Match>} */
   #paused = new WeakSet();
@@ -45,6 +50,8 @@ class Outage {
       if (!fleet.settings.playsWhenCutOff && !this.#isWatching) this.#watch();
     });
     fleet.node.on("resumed", () => this.reset());
+    for (const event of /** @type {const} */ (["leaderChanged", "resumed", "missed"]))
+      fleet.node.on(event, () => this.failovers++);
   }
 
   reset() {
@@ -58,7 +65,7 @@ class Outage {
     // Begin to read the signs now, so that they do not delay the decision.
     this.#isNoMajorityElsewhere();
     await sleep(HALT_MIN_MS, undefined, { ref: false });
-    while (this.isHalted && !fleet.hasEnded) {
+    while (this.isHalted && !fleet.lifecycle.hasEnded) {
       // The rooms of a process that is aside cannot be restored elsewhere, so they play on.
       if (!this.isCutOff && !fleet.aside.isAside && !(await this.#isNoMajorityElsewhere()))
         this.isCutOff = this.isHalted;
@@ -111,7 +118,7 @@ class Outage {
     const last = this.#attempts.get(sessionId);
     const count = last && at - last.at < ATTEMPTS_KEPT_MS ? last.count + 1 : 0;
     if (last || this.#attempts.size < PLAYERS_MAX) this.#attempts.set(sessionId, { count, at });
-    const isOver = () => !this.isCutOff || socket.destroyed || this.fleet.isLeaving;
+    const isOver = () => !this.isCutOff || socket.destroyed || this.fleet.lifecycle.isLeaving;
     await until(isOver, HOLDS_MS[Math.min(count, HOLDS_MS.length - 1)], LOOK_MS);
     return !this.isCutOff;
   }

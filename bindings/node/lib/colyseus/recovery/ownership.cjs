@@ -11,6 +11,7 @@ const { randomBytes } = require("node:crypto");
 const { isOutage } = require("../../client/bookkeeping.cjs");
 const { outside } = require("../tasks/scopes.cjs");
 const { PREFIX, unpack } = require("../save/format.cjs");
+const { releaseClaim } = require("../save/release-claim.cjs");
 const { sleep } = require("../wait.cjs");
 
 const RETRY_MS = 250;
@@ -119,7 +120,7 @@ class Ownership {
     // Another process may be restoring the room, and may yet fail.
     if (!claim) return (await fleet.node.owner(name))?.epoch === match.claim?.epoch || undefined;
     if (match.stage === "moved" || !this.#isLatest(claim.saved)) {
-      await fleet.release(claim, undefined);
+      await releaseClaim(claim, undefined, fleet.lifecycle);
       return false;
     }
     match.own(claim);

@@ -14,6 +14,7 @@ const { tellOfSetAside } = require("../players/last-messages.cjs");
 const { Ring, drawPlace } = require("../move/takeover-order.cjs");
 const { PREFIX, markOf, pack, unpack } = require("../save/format.cjs");
 const { idleMsAfter } = require("../save/schedule.cjs");
+const { releaseClaim } = require("../save/release-claim.cjs");
 const { backOff, sleep, timeSlice, until } = require("../wait.cjs");
 const { messageOf, warn, warnOnce } = require("../../warnings.cjs");
 
@@ -74,7 +75,7 @@ class VacantRooms {
   }
 
   get #mayTake() {
-    return !this.fleet.isLeaving && !this.fleet.aside.isAside;
+    return !this.fleet.lifecycle.isLeaving && !this.fleet.aside.isAside;
   }
 
   /**
@@ -190,7 +191,7 @@ class VacantRooms {
       const endWait = fleet.listings.expectOwner(roomId, saved);
       try {
         do if (await isSettledAfter(TURN_MS)) return;
-        while (!fleet.isLeaving && (await fleet.peers.isReturning(saved.owner?.sign)));
+        while (!fleet.lifecycle.isLeaving && (await fleet.peers.isReturning(saved.owner?.sign)));
       } finally {
         endWait();
       }
@@ -219,7 +220,7 @@ class VacantRooms {
     const idleMs = await idleMsAfter(fleet.node, roomId, saved);
     const suspect = new Suspect(fleet, roomId, this.#starts);
     if (saved) await suspect.examine(bytes, saved);
-    if (this.#mayTake && !attempt.isStale) await fleet.track(this.#take(name, suspect, bytes, idleMs));
+    if (this.#mayTake && !attempt.isStale) await fleet.lifecycle.track(this.#take(name, suspect, bytes, idleMs));
   }
 
   /**
@@ -238,8 +239,8 @@ class VacantRooms {
       await claim.finish();
     } catch (error) {
       warnOnce("QUORATE_FAULT_NOT_RECORDED", `the room ${roomId} cannot be set aside yet: ${messageOf(error)}`);
-      if (!fleet.isLeaving) await sleep(RETRY_MAX_MS);
-      return fleet.release(claim, undefined);
+      if (!fleet.lifecycle.isLeaving) await sleep(RETRY_MAX_MS);
+      return releaseClaim(claim, undefined, fleet.lifecycle);
     }
     warn(
       "QUORATE_ROOM_SET_ASIDE",
@@ -257,12 +258,12 @@ class VacantRooms {
     if (!claim) return;
     if (claim.givenUp)
       warn("QUORATE_ROOM_GIVEN_UP", `the room ${roomId} is given up: each process that took it ended soon after`);
-    if (!claim.saved?.equals(expected)) return fleet.release(claim, undefined);
+    if (!claim.saved?.equals(expected)) return releaseClaim(claim, undefined, fleet.lifecycle);
     await timeSlice();
     const saved = unpack(expected);
     const giveUp = async (/** @type {string} */ why) => {
       warn("QUORATE_ROOM_GIVEN_UP", `the room ${roomId} is given up: ${why}`);
-      await claim.finish().catch(() => fleet.release(claim, undefined));
+      await claim.finish().catch(() => releaseClaim(claim, undefined, fleet.lifecycle));
       if (saved) await fleet.singletons.replace(saved);
     };
     if (saved && (saved.setAsideFor || suspect.fault)) return this.#setAside(claim, suspect, saved);
@@ -299,12 +300,10 @@ class VacantRooms {
     fleet.monitor.noteClaim(roomId, undefined);
     await suspect.dismiss();
     // Back off before releasing the claim, so that a temporary failure does not use up all attempts at once.
-    if (!fleet.isLeaving) await sleep(failures * RETRY_MS);
+    if (!fleet.lifecycle.isLeaving) await sleep(failures * RETRY_MS);
     const failedIn = [...(saved.failedIn ?? []), fleet.matchMaker.processId];
-    await fleet.release(
-      claim,
-      pack(markOf(expected), { ...saved, isPlanned: false, heir: undefined, failures, failedIn, failure }),
-    );
+    const bytes = pack(markOf(expected), { ...saved, isPlanned: false, heir: undefined, failures, failedIn, failure });
+    await releaseClaim(claim, bytes, fleet.lifecycle);
   }
 }
 

@@ -2,6 +2,7 @@
 "use strict";
 
 const { acquit } = require("../faults/suspect.cjs");
+const { releaseClaim } = require("../save/release-claim.cjs");
 const { sleep } = require("../wait.cjs");
 const { warnOnce } = require("../../warnings.cjs");
 
@@ -16,19 +17,19 @@ async function crash(match) {
   await match.stop();
   // If the cluster is down, the release below waits for it.
   await acquit(fleet, room.roomId).catch(() => {});
-  if (claim) await fleet.release(claim, undefined);
+  if (claim) await releaseClaim(claim, undefined, fleet.lifecycle);
 }
 
 /** @param {import("../fleet.cjs").Fleet} fleet @param {number} ms */
 async function keepCrashing(fleet, ms) {
   warnOnce("QUORATE_IMITATED_CRASHES", `'crashEveryMs' sets each room back to its last save every ${ms} ms`);
-  while (!fleet.isLeaving) {
+  while (!fleet.lifecycle.isLeaving) {
     const matches = [...fleet.matches.values()];
     await sleep(ms, undefined, { ref: false });
-    for (const match of fleet.isLeaving ? [] : matches) {
+    for (const match of fleet.lifecycle.isLeaving ? [] : matches) {
       // Each crash would restart the wait for the players, and the replay of their inputs.
       const hasRecovered = !match.activity.inbox.isHolding && !match.seats.standIns.isAwaiting;
-      if (match.isOpen && hasRecovered && !match.isAboutToMove && !match.isEnding) fleet.track(crash(match));
+      if (match.isOpen && hasRecovered && !match.isAboutToMove && !match.isEnding) fleet.lifecycle.track(crash(match));
     }
   }
 }

@@ -127,7 +127,7 @@ class Rehearsal {
  * @returns {Promise<Outcome[]>}
  */
 async function rehearse(fleet, samples, playMs) {
-  fleet.isRehearsing = true;
+  fleet.lifecycle.isRehearsing = true;
   const fault = samples[0]?.fault;
   if (fault) await fleet.monitor.start(true);
   // A process that has none of this release's room types belongs to another app in the same cluster.

@@ -109,14 +109,14 @@ async function keepMoving(fleet, ms) {
       ? new Departure(match).to(new RemoteArrival(fleet, heir, String(others.get(heir)?.node)))
       : new Departure(match).inPlace());
   };
-  while (!fleet.isLeaving) {
+  while (!fleet.lifecycle.isLeaving) {
     const matches = [...fleet.matches.values()];
     await sleep(ms, undefined, { ref: false });
-    for (const match of fleet.isLeaving ? [] : matches) {
+    for (const match of fleet.lifecycle.isLeaving ? [] : matches) {
       // Skip rooms with players that have not reconnected. Each move would restart their timeout, so they might never
       // be dropped.
       if (match.isOpen && !match.seats.standIns.isAwaiting)
-        fleet.track(move(match)).catch((error) => error instanceof Busy || match.report(messageOf(error)));
+        fleet.lifecycle.track(move(match)).catch((error) => error instanceof Busy || match.report(messageOf(error)));
     }
   }
 }

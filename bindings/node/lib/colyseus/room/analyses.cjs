@@ -126,7 +126,7 @@ class Analyses {
       for (const home of program.gameHomes) {
         analyzeFunction(home, program, hasHooks);
         if (performance.now() >= this.#sliceEnd) await this.#pause();
-        if (this.fleet.isLeaving) return;
+        if (this.fleet.lifecycle.isLeaving) return;
       }
       const classes = new Classes(program, roomKinds(this.fleet.internals));
       // Both fill the remembered results.
@@ -150,7 +150,7 @@ class Analyses {
     await this.#analyze();
     this.#areChecked = true;
     try {
-      for (const type of this.fleet.isLeaving ? [] : this.all()) {
+      for (const type of this.fleet.lifecycle.isLeaving ? [] : this.all()) {
         this.firstLike(type);
         await this.#pause();
       }

@@ -124,7 +124,7 @@ function interceptEnd(match) {
   const ownShutdown =
     onBeforeShutdown === Room.prototype.onBeforeShutdown ? undefined : () => onBeforeShutdown.call(room);
   let hasShutdownBegun = false;
-  room.onDispose = () => fleet.track(match.dispose(() => onDispose?.call(room)));
+  room.onDispose = () => fleet.lifecycle.track(match.dispose(() => onDispose?.call(room)));
   match.internals.beforeDisposal(room, () => (match.isDisposed = true));
   room.onBeforeShutdown = () =>
     drain(match, ownShutdown).catch((error) =>

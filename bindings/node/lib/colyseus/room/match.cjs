@@ -11,6 +11,7 @@ const { checkRoomId } = require("../../matchmaking/room-id.cjs");
 const { outside } = require("../tasks/scopes.cjs");
 const { watchPromises } = require("../tasks/awaits.cjs");
 const { Calls } = require("../matchmaker/remote-calls.cjs");
+const { Arrival } = require("../move/arrival.cjs");
 const { Contents } = require("../save/contents.cjs");
 const { Delivery } = require("../delivery/delivery.cjs");
 const { HeldSeats } = require("../players/held-seats.cjs");
@@ -22,9 +23,13 @@ const { Seats } = require("../players/seats.cjs");
 const { Shape } = require("../state/shape.cjs");
 const { SizeGuard } = require("../save/size-guard.cjs");
 const { Ownership } = require("../recovery/ownership.cjs");
+const { releaseClaim } = require("../save/release-claim.cjs");
 const { sleep, until } = require("../wait.cjs");
 const { messageOf, warn, warnOnce } = require("../../warnings.cjs");
 
+/** The key of the hash from room id to the reason why that room cannot move. The status page shows it. */
+const OBSTACLES = "colyseus:unmovable";
+const OBSTACLE_LENGTH_MAX = 400;
 const RETRY_MS = 1_000;
 /** How long an ending room waits for reconnecting players, so that they receive its close code. */
 const FAREWELL_MS = 1_000;
@@ -141,7 +146,7 @@ class Match {
    */
   async create(options, onCreate, intercept) {
     const { room, fleet, internals, plan } = this;
-    const arrival = fleet.arrivalFor(options);
+    const arrival = Arrival.takeFrom(options, fleet.arrivals);
     if (arrival) [this.stage, room.roomId] = ["restoring", arrival.roomId];
     this.delivery.isSetBack = Boolean(arrival?.isSetBack);
     // A client keeps the address from its reservation, and would retry it after this process has ended.
@@ -289,15 +294,18 @@ class Match {
   report(obstacle) {
     if (obstacle === this.obstacle || (obstacle && (this.stage === "moved" || this.stage === "over"))) return;
     this.obstacle = obstacle;
-    this.fleet.showObstacle(this.room.roomId, obstacle);
+    const { node } = this.fleet;
+    const { roomId } = this.room;
+    const written = obstacle
+      ? node.bound.hset(OBSTACLES, roomId, obstacle.slice(0, OBSTACLE_LENGTH_MAX))
+      : node.hdel(OBSTACLES, roomId);
+    written.catch(() => {});
     if (!obstacle) return;
     const text = this.refusal(obstacle);
     warnOnce(
       "QUORATE_ROOM_CANNOT_MOVE",
       text,
-      [...this.seats.all.keys(), this.room.roomId]
-        .reduce((rest, id) => rest.replaceAll(id, ""), text)
-        .replace(/\d+/g, ""),
+      [...this.seats.all.keys(), roomId].reduce((rest, id) => rest.replaceAll(id, ""), text).replace(/\d+/g, ""),
     );
   }
 
@@ -344,7 +352,22 @@ class Match {
     this.discard(hasLocalTwin);
     const stopped = this.internals.stop(room, MAY_RECONNECT);
     const unlisted = isListed || fleet.listings.remove(room.roomId).catch(() => {});
-    return fleet.track(Promise.all([stopped, unlisted]).finally(() => fleet.forget(this)));
+    return fleet.lifecycle.track(Promise.all([stopped, unlisted]).finally(() => this.#forget()));
+  }
+
+  /** Stops the room, and releases its claim with `last`, or else with the previous save. @param {Buffer} [last] */
+  stopAndRelease(last) {
+    const { lifecycle } = this.fleet;
+    return lifecycle.track(this.stop().then(() => releaseClaim(/** @type {Claim} */ (this.claim), last, lifecycle)));
+  }
+
+  /** Removes the room from the records of this process. */
+  #forget() {
+    const { optionsLimit, matches, monitor, processes } = this.fleet;
+    optionsLimit.forget(this);
+    if (matches.get(this.room.roomId) === this) matches.delete(this.room.roomId);
+    monitor.forget(this.activity);
+    processes.noteLoad();
   }
 
   /**
@@ -419,11 +442,11 @@ class Match {
     if (stage === "restoring" || fleet.arrivals.get(room.roomId)?.match === this) {
       this.discard((fleet.matches.get(room.roomId) ?? this) !== this);
       this.internals.abandonSeats(room);
-      return fleet.forget(this);
+      return this.#forget();
     }
     const isOwner = this.#isFinished || (await this.#conclude());
-    fleet.forget(this);
-    if (this.delivery.output) fleet.track(this.delivery.output.flushed());
+    this.#forget();
+    if (this.delivery.output) fleet.lifecycle.track(this.delivery.output.flushed());
     if (isOwner) await onDispose();
   }
 
@@ -452,7 +475,7 @@ class Match {
   /** Deletes the claim. Returns false if another process has the room. */
   async #finish() {
     // For a singleton that was forced to end, leave a placeholder save, which makes another process recreate the room.
-    const note = this.plan.isSingleton && (this.#cause || (this.fleet.isLeaving && "its process has ended"));
+    const note = this.plan.isSingleton && (this.#cause || (this.fleet.lifecycle.isLeaving && "its process has ended"));
     for (let mayBeDone = false; ; await sleep(RETRY_MS)) {
       try {
         await (note ? this.claim?.release(this.note(note)) : this.claim?.finish());

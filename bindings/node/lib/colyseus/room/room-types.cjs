@@ -122,7 +122,7 @@ class RoomTypes {
     );
     const hasHooks = usesHooks(Class);
     // A rehearsal goes on to the restore, which lists these differences together with all others.
-    if (this.fleet.isRehearsing && !hasHooks) return;
+    if (this.fleet.lifecycle.isRehearsing && !hasHooks) return;
     // Without hooks, the restore decides about a removed field, unless its own class has gained one.
     const changes = own
       .changesSince(description)

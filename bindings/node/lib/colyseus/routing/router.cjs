@@ -169,7 +169,11 @@ class Router {
   async drain() {
     const { fleet } = this;
     const wait = (/** @type {() => boolean} */ isReady) =>
-      until(() => fleet.hasCrashed || isReady(), Math.min(HOLD_MAX_MS, fleet.deadline - performance.now()), LOOK_MS);
+      until(
+        () => fleet.lifecycle.hasCrashed || isReady(),
+        Math.min(HOLD_MAX_MS, fleet.lifecycle.deadline - performance.now()),
+        LOOK_MS,
+      );
     const young = () => [...this.#forwarded.values()].filter(({ from }) => from > performance.now());
     await wait(() => this.#waiting.size === 0 && young().every(({ isUnsure }) => isUnsure));
     const socketsTo = (/** @type {string} */ owner) =>
@@ -182,7 +186,7 @@ class Router {
         // `isUnsure` client really has. If not, it reroutes the client now, and the closed socket leaves `young()`.
         await wait(() => young().every((player) => player.node !== node));
         if (hasAsked) await until(() => socketsTo(node).length === 0, REROUTE_MS, LOOK_MS);
-        else await Promise.all(socketsTo(node).map((socket) => fleet.inTurn(1, () => socket.destroy())));
+        else await Promise.all(socketsTo(node).map((socket) => fleet.lifecycle.inTurn(1, () => socket.destroy())));
       }),
     );
     await this.#freeFromStalledOwners();
@@ -196,7 +200,10 @@ class Router {
       const isRunning = async () => ["running", "waking"].includes(await readSign(fleet.peers.signOf(owner)));
       const players = () => [...this.#passed].filter(([, { node }]) => node === owner);
       const lastFrom = players().reduce((latest, [, { from }]) => Math.max(latest, from), 0);
-      const waitMs = Math.min(Math.max(REROUTE_MS, lastFrom - performance.now()), fleet.deadline - performance.now());
+      const waitMs = Math.min(
+        Math.max(REROUTE_MS, lastFrom - performance.now()),
+        fleet.lifecycle.deadline - performance.now(),
+      );
       if (await until(async () => players().length === 0 || isRunning(), waitMs, LOOK_MAX_MS)) return;
       for (const [socket] of players()) socket.end();
     };
@@ -243,7 +250,7 @@ class Router {
     ) {
       if (await this.#admit(wish, request, socket, head)) return;
       // A player that reconnects can try another process.
-      if ((wish.token && fleet.isLeaving) || fleet.aside.isAside) break;
+      if ((wish.token && fleet.lifecycle.isLeaving) || fleet.aside.isAside) break;
       if (wish.token && fleet.outage.isCutOff) {
         if (!(await fleet.outage.hold(wish.sessionId, socket))) break;
         end = performance.now() + HOLD_MAX_MS;
@@ -435,7 +442,7 @@ class Router {
     }
     const replay = this.fleet.settings.replaysOnFly && this.http?.listening && replayHere(request);
     if (replay && !(await this.#awaitRoom(wish, stream, () => true))) return false;
-    if (replay && !this.fleet.isLeaving) {
+    if (replay && !this.fleet.lifecycle.isLeaving) {
       stream.resume().end(replay);
       return true;
     }

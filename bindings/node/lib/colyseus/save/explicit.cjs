@@ -19,7 +19,7 @@ async function saveExplicitly(match, isStrict) {
   const { callClock } = match.activity;
   let failovers;
   do {
-    failovers = fleet.failovers;
+    failovers = fleet.outage.failovers;
     await callClock.stopFor(match.saver.saveOrFail());
     try {
       await callClock.stopFor(isStrict ? fleet.node.durable() : outside(() => fleet.durability.confirm(match)));
@@ -30,7 +30,7 @@ async function saveExplicitly(match, isStrict) {
       report(match.room.roomId, error);
     }
     // A failover may have undone the save before the wait began.
-  } while (failovers !== fleet.failovers && match.stage === "playing");
+  } while (failovers !== fleet.outage.failovers && match.stage === "playing");
 }
 
 /**

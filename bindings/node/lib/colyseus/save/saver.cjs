@@ -127,7 +127,7 @@ class Saver {
   /** @returns {Version} */
   get #version() {
     const { claim, fleet } = this.match;
-    return { epoch: claim?.epoch, failovers: fleet.failovers, heartbeat: this.#schedule?.heartbeat };
+    return { epoch: claim?.epoch, failovers: fleet.outage.failovers, heartbeat: this.#schedule?.heartbeat };
   }
 
   /** Whether the stored save is enough for a room that has not changed since. */
@@ -194,7 +194,7 @@ class Saver {
       [this.#stored, this.verifiedAt] = [stored, at];
       [this.#players, this.error] = [players, undefined];
       noteCommit?.();
-      if (!match.fleet.isLeaving) match.report(undefined);
+      if (!match.fleet.lifecycle.isLeaving) match.report(undefined);
     } catch (error) {
       // Rethrow cluster errors, and errors in rooms with `onCacheRoom` or `onRestoreRoom`. On the first save, this
       // fails the room's creation.
