@@ -24,11 +24,7 @@ test("a join waits for the end of an outage, and runs again if that has failed i
   const controller = failing("CLUSTERDOWN no majority");
   // The outage begins after the first attempt has, and lasts for two looks.
   const looks = [false, true, true, true];
-  guardJoins(controller, {
-    get isInOutage() {
-      return looks.shift() ?? false;
-    },
-  });
+  guardJoins(controller, { isInOutage: () => looks.shift() ?? false });
   assert.equal(await controller.invokeMethod("join"), "join");
   assert.deepEqual(looks, []);
 });

@@ -60,15 +60,18 @@ test("all searches share the polls for all vacant rooms, and read a save only if
   for (const marks of [{ family, kind }, {}]) {
     let [reads, polls, surveys] = [0, 0, 0];
     const bytes = pack(kind, { name: "game", seats: { players: [] }, maxClients: 2, ...marks });
+    const machinery = () => ({
+      types: { nameFor: (summary) => summary.family === family && summary.kind === kind && "game" },
+      vacantRooms: { mayBeRestored: () => true },
+    });
     const gaps = new Gaps({
       driver: { locateByIds: async (ids) => new Set(++polls > 3 ? ids : []) },
       node: { saved: async () => (reads++, bytes) },
       survey: new Survey(async (all, length) => (surveys++, all.map(() => [false, bytes.subarray(-length)]))),
       processes: { count: async () => 3 },
-      types: { nameFor: (summary) => summary.family === family && summary.kind === kind && "game" },
-      machinery: {},
       lifecycle: {},
-      vacantRooms: { mayBeRestored: () => true },
+      machinery,
+      installMachinery: machinery,
     });
     for (const id of names(100)) gaps.open(id);
     await Promise.all(names(100).map(() => gaps.awaitMissed({ name: "game" })));

@@ -25,6 +25,8 @@ const { redirectJoins } = require("./routing/redirect-joins.cjs");
 const { stopListening } = require("./routing/stop-listening.cjs");
 const { Lifecycle } = require("./lifecycle.cjs");
 const { Listings } = require("./matchmaker/listings.cjs");
+const { Reservations } = require("./matchmaker/reservations.cjs");
+const { Gaps } = require("./matchmaker/waiting-searches.cjs");
 const { Outage } = require("./recovery/outage.cjs");
 const { Peers } = require("./recovery/stalled-peers.cjs");
 const { Processes } = require("./move/process-table.cjs");
@@ -95,8 +97,9 @@ class Fleet {
   matches = new Map();
   /** @type {Map<string, import("./move/arrival.cjs").Arrival>} */
   arrivals = new Map();
-  /** The id of this process' node. */
-  id = Promise.resolve(LOCAL);
+  #nodeId = Promise.resolve(LOCAL);
+  /** Returns the id of this process' node, which each start of the server reads anew. */
+  nodeId = () => this.#nodeId;
   /**
    * The functions that unregister this process' listeners at shutdown.
    *
@@ -124,7 +127,11 @@ class Fleet {
       throw refuse("that does not listen yet: call it before listen()");
     this.internals = internals;
     this.matchMaker = internals.core.matchMaker;
-    this.joins = guardJoins(this.matchMaker.controller, this);
+    const { matchMaker, lifecycle, matches, arrivals } = this;
+    const machinery = () => this.machinery;
+    const isInOutage = () => this.outage.isHalted && !lifecycle.isLeaving;
+    /** @type {Set<Promise<unknown>>} */
+    this.joins = guardJoins(matchMaker.controller, { isInOutage, machinery });
     this.server = server;
     this.settings = settings;
     this.exported = exported;
@@ -147,14 +154,41 @@ class Fleet {
     /** @type {Processes} */
     this.processes = new Processes(this);
     if (this.takesRooms) presence.roomCounts.createsOwnRooms = () => this.processes.isOnlyOfDeploy();
+    const { node, aside, processes } = this;
+    const { handle } = presence;
+    const peers = new Peers({ node, handle, matchMaker, processes });
     /** @type {Peers} */
-    this.peers = new Peers(this);
+    this.peers = peers;
+    const { playsWhenCutOff } = settings;
+    const dropPlayers = () => this.router.dropMovable();
     /** @type {Outage} */
-    this.outage = new Outage(this);
+    this.outage = new Outage({ node, handle, aside, peers, lifecycle, matches, playsWhenCutOff, dropPlayers });
     /** @type {Router} */
     this.router = new Router(this);
+    const installMachinery = () => this.#install();
+    const gaps = new Gaps({
+      node,
+      driver,
+      survey: this.survey,
+      processes,
+      peers,
+      lifecycle,
+      machinery,
+      installMachinery,
+    });
+    const reservations = new Reservations(node, presence, peers);
     /** @type {Listings} */
-    this.listings = new Listings(this, driver, presence);
+    this.listings = new Listings({
+      internals,
+      node,
+      driver,
+      presence,
+      matches,
+      arrivals,
+      gaps,
+      reservations,
+      machinery,
+    });
     this.#guardShutdown();
     if (server.transport) this.#useTransport(server.transport);
     else
@@ -196,16 +230,6 @@ class Fleet {
 
   get optionsLimit() {
     return this.#install().optionsLimit;
-  }
-
-  /** @param {string | undefined} name that of a room type */
-  isMovable(name) {
-    return Boolean(this.machinery?.types.isMovable(name));
-  }
-
-  /** Whether new joins should wait for the cluster. */
-  get isInOutage() {
-    return this.outage.isHalted && !this.lifecycle.isLeaving;
   }
 
   /** Prepares this process for movable rooms of its own. */
@@ -277,7 +301,7 @@ class Fleet {
     this.serverState.watch(http);
     this.internals.onPlayerSocket(transport, (socket) => this.serverState.notePlayer(socket));
     this.router.takeOver(http);
-    redirectJoins(this, http);
+    redirectJoins(http, this.aside, this.matchMaker, this.serverState);
     const state = () => (this.lifecycle.isLeaving ? "leaving" : this.lifecycle.starting ? "joining" : "ready");
     new Health(this.presence.handle, state).serveOn(http);
     http.on("listening", () => {
@@ -295,8 +319,10 @@ class Fleet {
       /** @type {any} */ (this.node).handle.isMarked = false;
     }
     if (this.hasCluster)
-      this.id = this.presence.handle.status({ withMembers: false }).then((/** @type {any} */ status) => status.node.id);
-    this.id.catch(() => {});
+      this.#nodeId = this.presence.handle
+        .status({ withMembers: false })
+        .then((/** @type {any} */ status) => status.node.id);
+    this.#nodeId.catch(() => {});
     const prepare = (/** @type {AbortSignal} */ cancelled) => outside(() => this.#stepAside(cancelled));
     this.#stops.push(outside(() => this.aside.join({ prepare, resume: () => this.#resume() })));
     // Machinery that is installed from now on is started in a step of its own.
@@ -404,7 +430,7 @@ class Fleet {
     // Stop listening, so that the load balancer sends new connections to other processes. Open connections are not
     // affected. But keep listening if players connect to this process' own address.
     const { http } = this.router;
-    const hasPlainRooms = this.internals.definitions().some(([name]) => !this.isMovable(name));
+    const hasPlainRooms = this.internals.definitions().some(([name]) => !this.machinery?.types.isMovable(name));
     const isAddressed = this.matchMaker.publicAddress && (this.settings.keepsPublicAddress || hasPlainRooms);
     if (
       !isAddressed &&

@@ -8,6 +8,7 @@ const { setOwners } = require("../graph/reflect/packages.cjs");
 const { prolongNextTimeout, watchPresence, watchProcess } = require("./tasks/async-context.cjs");
 const { leaveScope } = require("./tasks/scopes.cjs");
 const { endsOnlyItsRoom, watchErrors } = require("./tasks/uncaught-errors.cjs");
+const { Arrival } = require("./move/arrival.cjs");
 const { releaseRooms } = require("./move/through-store.cjs");
 const { acceptArrivals } = require("./move/rpc.cjs");
 const { LockedRooms } = require("./matchmaker/locked-rooms.cjs");
@@ -22,6 +23,7 @@ const { keepMoving } = require("./rehearse/test-move.cjs");
 const { offerSamples } = require("./rehearse/samples.cjs");
 const { matches } = require("./room/movable-class.cjs");
 const { ModuleChanges } = require("../graph/analyze/module-changes.cjs");
+const { Analyses } = require("./room/analyses.cjs");
 const { RoomTypes } = require("./room/room-types.cjs");
 const { ClusterLimits } = require("./save/cluster-limits.cjs");
 const { Schedule } = require("./save/schedule.cjs");
@@ -40,10 +42,11 @@ class Machinery {
   #schedules = new Map();
   /** The groups of services that run until the server shuts down. @type {Set<string>} */
   #running = new Set();
+  #ownsRoom = (/** @type {string} */ roomId) => this.fleet.matches.has(roomId);
 
   /** @param {import("./fleet.cjs").Fleet} fleet */
   constructor(fleet) {
-    const { internals, presence } = fleet;
+    const { internals, presence, driver, server, matchMaker, node, nodeId, namespace, lifecycle, listings } = fleet;
     this.fleet = fleet;
     // If one room's code creates another room, leave the creator's async context, so that the new room's timers are not
     // attributed to the creator.
@@ -55,22 +58,33 @@ class Machinery {
     watchErrors();
     watchPresence(presence);
     presence.calls.forbid();
-    fleet.listings.guardMovableRooms();
-    this.limits = new ClusterLimits(presence.handle);
-    /** @type {LockedRooms} */
-    this.lockedRooms = new LockedRooms(fleet);
-    /** @type {OptionsLimit} */
-    this.optionsLimit = new OptionsLimit(fleet);
+    const { handle } = presence;
+    this.limits = new ClusterLimits(handle);
+    this.durability = new Durability(handle, lifecycle);
+    const { exitsOnHang } = fleet.settings;
     /** @type {Monitor} */
-    this.monitor = new Monitor(fleet);
-    /** @type {Durability} */
-    this.durability = new Durability(fleet);
+    this.monitor = new Monitor({ handle, lifecycle, nodeId, exitsOnHang, ownsRoom: this.#ownsRoom });
+    /** @type {Analyses} */
+    const analyses = new Analyses({
+      internals,
+      lifecycle,
+      services: { presence, driver, server },
+      exported: fleet.exported,
+      matches: fleet.matches,
+      isListening: () => Boolean(fleet.router.http?.listening),
+      all: () => types.all(),
+    });
     /** @type {RoomTypes} */
-    this.types = new RoomTypes(fleet);
+    const types = new RoomTypes({ internals, namespace, lifecycle, analyses, passes: this.#passes.bind(this) });
+    this.types = types;
+    this.lockedRooms = new LockedRooms({ node, driver, matchMaker, types });
+    this.optionsLimit = new OptionsLimit(driver, types, this.limits);
     /** @type {VacantRooms} */
     this.vacantRooms = new VacantRooms(fleet);
+    const { vacantRooms } = this;
     /** @type {Singletons} */
-    this.singletons = new Singletons(fleet);
+    this.singletons = new Singletons({ internals, node, namespace, lifecycle, listings, types, vacantRooms });
+    listings.guardMovableRooms(types, this.singletons);
   }
 
   /** Does the slow part of the analysis, so that this process can take rooms as soon as it listens. */
@@ -81,12 +95,14 @@ class Machinery {
   /** Starts what must run before this process announces its room types. A further call starts what is missing. */
   async start() {
     const { fleet } = this;
+    const { node, lifecycle } = fleet;
+    const newArrival = () => new Arrival(fleet);
     this.limits.refresh();
     await this.#once("services", async () => {
       // The platform may stop the old process as soon as this one listens. That process must see a successor, or it
       // would release rooms that this release may be unable to restore.
-      if (fleet.hasCluster) await fleet.begin(() => acceptArrivals(fleet));
-      if (fleet.hasCluster) await fleet.begin(() => offerSamples(fleet));
+      if (fleet.hasCluster) await fleet.begin(() => acceptArrivals(node, lifecycle, newArrival, this.#ownsRoom));
+      if (fleet.hasCluster) await fleet.begin(() => offerSamples(node, fleet.matches, this.types));
     });
     if (fleet.takesRooms && fleet.hostsMovable) await this.#once("hosting", () => this.#prepareToHost());
     await this.#once("listeners", () => fleet.begin(() => this.lockedRooms.listen()));
@@ -95,7 +111,7 @@ class Machinery {
   async #prepareToHost() {
     const { fleet } = this;
     await fleet.begin(() => this.monitor.start());
-    await fleet.begin(async () => injectFaults(fleet));
+    await fleet.begin(async () => injectFaults(fleet.matches));
     await this.types.analyses.complete();
   }
 
@@ -104,8 +120,9 @@ class Machinery {
     const { fleet } = this;
     await fleet.begin(() => this.vacantRooms.watch());
     await this.#once("rehearsals", async () => {
-      if (fleet.settings.moveEveryMs > 0) keepMoving(fleet, fleet.settings.moveEveryMs);
-      if (fleet.settings.crashEveryMs > 0) keepCrashing(fleet, fleet.settings.crashEveryMs);
+      const { moveEveryMs, crashEveryMs } = fleet.settings;
+      if (moveEveryMs > 0) keepMoving(fleet, moveEveryMs);
+      if (crashEveryMs > 0) keepCrashing(fleet.matches, fleet.node, fleet.lifecycle, crashEveryMs);
     });
   }
 
@@ -118,12 +135,15 @@ class Machinery {
 
   /** @param {AbortSignal} cancelled */
   releaseRooms(cancelled) {
-    return releaseRooms(this.fleet, cancelled);
+    const { joins, arrivals } = this.fleet;
+    return releaseRooms(this.fleet.matches, () => joins.size + arrivals.size === 0, cancelled);
   }
 
   /** Returns the schedule that all rooms with this `saveEveryMs` share. @param {number} everyMs */
   scheduleFor(everyMs) {
-    if (!this.#schedules.has(everyMs)) this.#schedules.set(everyMs, new Schedule(this.fleet, everyMs));
+    const { node, driver, processes, outage } = this.fleet;
+    if (!this.#schedules.has(everyMs))
+      this.#schedules.set(everyMs, new Schedule({ everyMs, node, handle: driver.handle, processes, outage }));
     return /** @type {Schedule} */ (this.#schedules.get(everyMs));
   }
 
@@ -134,7 +154,7 @@ class Machinery {
    * @param {string} event
    * @param {any} room
    */
-  passes(event, room) {
+  #passes(event, room) {
     if (!this.singletons.isSurplus(room?.roomId)) return event !== "leave" || matches.get(room)?.stage !== "moved";
     if (event === "create") this.singletons.dismiss(room);
     return false;

@@ -191,7 +191,7 @@ scene("deepSleep with hooks causes a warning", Table, async () => {
 
 scene("a save that waits for its batch is not overtaken", Table, async ({ match }) => {
   const { claim, fleet } = match;
-  const batch = new (world.part("save/batch").Batch)(fleet);
+  const batch = new (world.part("save/batch").Batch)(fleet.driver.handle);
   const done = [];
   batch.add(match);
   claim.save("first").then(() => done.push("save"));

@@ -125,7 +125,7 @@ class Machine {
       if (!bytes) return false;
       // The heartbeat is in the real cluster, and would be ahead of such a save.
       const saved = { ...unpack(bytes), ...(isBehind && { owner: undefined }), ...edit };
-      if (!this.keepsEvidence) await this.world.part("faults/suspect").acquit(this.fleet, this.match.room.roomId);
+      if (!this.keepsEvidence) await this.world.part("faults/suspect").acquit(this.fleet.node, this.match.room.roomId);
       await claim.save(bytes);
       await claim.release(pack(markOf(bytes), saved));
       return true;

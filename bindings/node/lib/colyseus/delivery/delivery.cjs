@@ -266,7 +266,7 @@ class Delivery {
     // The seat is about to go, but a crash or the network may yet lose the last messages and the close.
     const frames = [...ledger.unseen, ...ledger.waiting];
     for (const token of new Set([client.reconnectionToken, seats.all.get(client.sessionId)?.used]))
-      if (token) outside(() => leaveFarewell(fleet, room.roomId, token, frames, code));
+      if (token) outside(() => leaveFarewell(fleet.node, room.roomId, token, frames, code));
   }
 
   /** Returns whether a save must wait. Ask until it need not, and then capture the room at once. */

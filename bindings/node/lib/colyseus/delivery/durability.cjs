@@ -26,13 +26,17 @@ class Durability {
   #soon;
   #soonAt = -Infinity;
 
-  /** @param {import("../fleet.cjs").Fleet} fleet */
-  constructor(fleet) {
-    this.fleet = fleet;
+  /**
+   * @param {import("../../handle.cjs").Handle} handle that of the presence
+   * @param {import("../lifecycle.cjs").Lifecycle} lifecycle
+   */
+  constructor(handle, lifecycle) {
+    this.handle = handle;
+    this.lifecycle = lifecycle;
   }
 
   get needsUpload() {
-    return this.fleet.presence.handle.needsUpload();
+    return this.handle.needsUpload();
   }
 
   /**
@@ -41,9 +45,9 @@ class Durability {
    * @param {Match} [match] the room that waits. It stops when it has to move, because a deploy has a deadline.
    */
   async confirm(match) {
-    const stored = this.fleet.presence.handle.awaitSlowUpload().then(() => true);
+    const stored = this.handle.awaitSlowUpload().then(() => true);
     for (let ms = MOVE_WAIT_MS; !(await within(stored, ms)); ms = LOOK_MS) {
-      if (this.fleet.lifecycle.isLeaving || match?.isAboutToMove)
+      if (this.lifecycle.isLeaving || match?.isAboutToMove)
         throw new QuorateError("NOTSTORED", "NOTSTORED the room has to move before a slow upload has ended");
     }
   }

@@ -26,13 +26,17 @@ const FAULTS = {
 /** @param {string} file @returns {Bug[]} */
 const readBugs = (file) => (existsSync(file) ? JSON.parse(readFileSync(file, "utf8")) : []);
 
-/** Returns the function that stops this. @param {import("../fleet.cjs").Fleet} fleet */
-function injectFaults(fleet) {
+/**
+ * Returns the function that stops this.
+ *
+ * @param {ReadonlyMap<string, { isOpen: boolean, activity: import("../tasks/activity.cjs").Activity }>} matches
+ */
+function injectFaults(matches) {
   const file = process.env[VARIABLE];
   if (!file) return () => {};
   const run = (/** @type {string | number | undefined} */ type, /** @type {string | undefined} */ only) => {
     for (const { roomId, fault, message } of readBugs(file)) {
-      const match = message === type && (only ?? roomId) === roomId ? fleet.matches.get(roomId) : undefined;
+      const match = message === type && (only ?? roomId) === roomId ? matches.get(roomId) : undefined;
       if (match?.isOpen && !match.activity.isPaused) match.activity.run(`the test's ${fault}`, FAULTS[fault]);
     }
   };

@@ -104,6 +104,15 @@ function followCallbacks() {
   };
 }
 
+/**
+ * @typedef {object} MonitorOptions
+ * @property {import("../../handle.cjs").Handle} handle that of the presence
+ * @property {import("../lifecycle.cjs").Lifecycle} lifecycle
+ * @property {() => Promise<string>} nodeId
+ * @property {boolean} exitsOnHang
+ * @property {(roomId: string) => boolean} ownsRoom
+ */
+
 class Monitor {
   /** @type {Worker | undefined} */
   #thread;
@@ -115,20 +124,23 @@ class Monitor {
   #heapOwner;
   #isEnding = false;
 
-  /** @param {import("../fleet.cjs").Fleet} fleet */
-  constructor(fleet) {
-    this.fleet = fleet;
+  /** @param {MonitorOptions} options */
+  constructor({ handle, lifecycle, nodeId, exitsOnHang, ownsRoom }) {
+    this.handle = handle;
+    this.lifecycle = lifecycle;
+    this.nodeId = nodeId;
+    this.exitsOnHang = exitsOnHang;
+    this.ownsRoom = ownsRoom;
   }
 
   /** Starts the monitor where this process can have one. Returns the function that stops it. */
   async start(isReplay = false) {
-    const { fleet } = this;
-    const { native, options } = fleet.presence.handle.shared;
+    const { native, options } = this.handle.shared;
     const isNode = !process.versions.bun && !process.versions.deno;
     // A test runner's process is not the game's to end.
     const isOwnProcess = isReplay || (isMainThread && !runsTests() && !process.env.QUORATE_TRIAL);
     if (!native.lend || IS_BUNDLED || !isNode || !isOwnProcess) return () => {};
-    const node = await fleet.id;
+    const node = await this.nodeId();
     const ticket = `quorate.monitor.${randomUUID()}`;
     // The monitor's thread calls these through the inspector, in the middle of the game's code.
     const interrupts = { examine, wait: this.#wait, stop: () => this.#stopForGood() };
@@ -139,7 +151,7 @@ class Monitor {
       ticket,
       node,
       hangMs: JSON.parse(options).hangTimeoutMs ?? HANG_TIMEOUT_MS,
-      exitsOnHang: isReplay || fleet.settings.exitsOnHang,
+      exitsOnHang: isReplay || this.exitsOnHang,
       leavesAtExit: native.isShared,
       isReplay,
       greedyBytes: Math.min(heapMax() / 3, GREEDY_MAX),
@@ -220,7 +232,7 @@ class Monitor {
   forget({ number, room }) {
     if (this.#heapOwner?.number === number) this.#noteHeap(true);
     if (this.#rooms.delete(number)) this.#tell("setRoom", number);
-    if (!this.fleet.matches.has(room.roomId)) this.noteClaim(room.roomId, undefined);
+    if (!this.ownsRoom(room.roomId)) this.noteClaim(room.roomId, undefined);
   }
 
   /** @param {boolean} isLow @param {import("./heap-owners.cjs").Owner} [owner] */
@@ -254,7 +266,7 @@ class Monitor {
 
   /** Sets the room aside that is ending the process, if any is. @param {string} call @param {boolean} mayBeFailure */
   #noteEnd(call, mayBeFailure) {
-    if (this.#isEnding || this.fleet.lifecycle.isLeaving) return;
+    if (this.#isEnding || this.lifecycle.isLeaving) return;
     this.#isEnding = true;
     const details = examine(running.depth);
     const uncaught = mayBeFailure ? lastUncaught(UNCAUGHT_MS) : undefined;

@@ -32,7 +32,7 @@ const STORE_EVERY_MS = 500;
 const STORE_MAX_MS = 2_000;
 const TRIAL_STORE_MAX_MS = 10_000;
 
-/** @typedef {import("../fleet.cjs").Fleet} Fleet */
+/** @typedef {import("../../../index.js").Node} Node */
 /** @typedef {import("../room/match.cjs").Match} Match */
 /** @typedef {import("./verdict.cjs").Suspicion} Suspicion */
 
@@ -42,8 +42,8 @@ const keyOf = (roomId) => `colyseus:suspect:${roomId}`;
 /** @param {Match} match */
 const catchUpMsOf = ({ saveEveryMs }) => Math.min((saveEveryMs || Infinity) + MARGIN_MS, CATCH_UP_MAX_MS);
 
-/** Reads a key that any client of the cluster may have written. @param {Fleet} fleet @param {string} key */
-async function readRecord({ node }, key) {
+/** Reads a key that any client of the cluster may have written. @param {Node} node @param {string} key */
+async function readRecord(node, key) {
   const text = await node.get(key).catch((error) => (error.code === "WRONGTYPE" ? null : Promise.reject(error)));
   try {
     return JSON.parse(String(text)) ?? undefined;
@@ -55,6 +55,15 @@ async function readRecord({ node }, key) {
 /** The next upload, which all rooms on probation share. @type {Promise<unknown> | undefined} */
 let storing;
 
+/**
+ * @typedef {object} SuspectOptions
+ * @property {Node} node
+ * @property {() => Promise<string>} nodeId
+ * @property {import("../lifecycle.cjs").Lifecycle} lifecycle
+ * @property {string} roomId
+ * @property {Map<string, Promise<void>>} starts for each room on trial, the promise that it may play
+ */
+
 class Suspect {
   /** Set if the room must be set aside. @type {import("./set-aside.cjs").Fault | undefined} */
   fault;
@@ -65,13 +74,11 @@ class Suspect {
   #save = "";
   #start = signal();
 
-  /**
-   * @param {Fleet} fleet
-   * @param {string} roomId
-   * @param {Map<string, Promise<void>>} starts for each room on trial, the promise that it may play
-   */
-  constructor(fleet, roomId, starts) {
-    this.fleet = fleet;
+  /** @param {SuspectOptions} options */
+  constructor({ node, nodeId, lifecycle, roomId, starts }) {
+    this.node = node;
+    this.nodeId = nodeId;
+    this.lifecycle = lifecycle;
     this.roomId = roomId;
     this.starts = starts;
   }
@@ -83,40 +90,40 @@ class Suspect {
    * @param {import("../save/format.cjs").Saved} saved
    */
   async examine(bytes, saved) {
-    const { fleet, roomId } = this;
+    const { roomId } = this;
     const keys = [keyOf(roomId), accusationKey(roomId)];
-    const [record, accusation] = await Promise.all(keys.map((key) => readRecord(fleet, key)));
+    const [record, accusation] = await Promise.all(keys.map((key) => readRecord(this.node, key)));
     this.#save = digestOf(bytes);
     this.isRetaken = record?.save === this.#save;
     const hasOwner = !saved.isPlanned && !saved.failedIn;
     const writer = hasOwner ? (saved.owner?.sign?.node ?? accusation?.node ?? record?.node) : accusation?.node;
     const node = this.isRetaken ? record.node : writer;
     // No process has ended if the room was released in order, or was last in this one.
-    if (node ? node === (await fleet.id) : !hasOwner) return;
+    if (node ? node === (await this.nodeId()) : !hasOwner) return;
     const verdict = judge(record && record.node === node ? record : {}, {
       accusation: accusation?.node === node ? accusation : undefined,
-      isExplained: Boolean(node) && (await fleet.node.exists(explanationKey(node))),
+      isExplained: Boolean(node) && (await this.node.exists(explanationKey(node))),
     });
     [this.fault, this.#suspicion] = [verdict.fault, verdict.suspicion];
   }
 
   /** Never rejects, because the match is worth more than the evidence. @param {Suspicion | undefined} suspicion */
   async #store(suspicion) {
-    const { fleet, roomId } = this;
+    const { roomId } = this;
     const write = async () => {
-      const text = JSON.stringify({ ...suspicion, node: await fleet.id, save: this.#save });
-      await (suspicion ? fleet.node.set(keyOf(roomId), text, { ttlMs: EVIDENCE_MS }) : fleet.node.del(keyOf(roomId)));
-      await fleet.node.durable();
+      const text = JSON.stringify({ ...suspicion, node: await this.nodeId(), save: this.#save });
+      await (suspicion ? this.node.set(keyOf(roomId), text, { ttlMs: EVIDENCE_MS }) : this.node.del(keyOf(roomId)));
+      await this.node.durable();
     };
     await within(write(), isOnTrial(this.#suspicion) ? TRIAL_STORE_MAX_MS : STORE_MAX_MS).catch((error) => {
-      if (fleet.lifecycle.isLeaving || error.code === "STOPPED") return;
+      if (this.lifecycle.isLeaving || error.code === "STOPPED") return;
       warnOnce("QUORATE_FAULT_NOT_RECORDED", `the progress of a restored room may be lost: ${messageOf(error)}`);
     });
   }
 
   /** @param {number} maxMs */
   #waitAtRandom(maxMs) {
-    return until(() => this.fleet.lifecycle.isLeaving, randomInt(MARGIN_MS, maxMs), LOOK_MS);
+    return until(() => this.lifecycle.isLeaving, randomInt(MARGIN_MS, maxMs), LOOK_MS);
   }
 
   /** Calls `build`, which restores the room without opening it. @param {() => Promise<void>} build */
@@ -179,7 +186,7 @@ class Suspect {
 
   /** @param {Match} match */
   #isHere(match) {
-    return match.stage === "playing" && !this.fleet.lifecycle.isLeaving;
+    return match.stage === "playing" && !this.lifecycle.isLeaving;
   }
 
   /**
@@ -192,7 +199,7 @@ class Suspect {
   async #pass(match, ms, isDone = () => false) {
     const store = async () => {
       // The node itself reports a store that fails.
-      if (!this.fleet.lifecycle.isLeaving) await this.fleet.node.durable().catch(() => {});
+      if (!this.lifecycle.isLeaving) await this.node.durable().catch(() => {});
       storing = undefined;
     };
     for (let leftMs = ms; leftMs > 0 && this.#isHere(match) && !isDone(); leftMs -= STORE_EVERY_MS)
@@ -213,7 +220,7 @@ class Suspect {
   }
 }
 
-/** Drops the evidence against a room, before a crash that is only imitated. @param {Fleet} fleet @param {string} roomId */
-const acquit = ({ node }, roomId) => node.del(keyOf(roomId));
+/** Drops the evidence against a room, before a crash that is only imitated. @param {Node} node @param {string} roomId */
+const acquit = (node, roomId) => node.del(keyOf(roomId));
 
 module.exports = { Suspect, acquit };

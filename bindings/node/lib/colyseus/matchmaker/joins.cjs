@@ -24,7 +24,11 @@ const HOLD_MAX_MS = 45_000;
 const HELD_MAX = 4_096;
 const LOOK_MS = 100;
 
-/** @typedef {Partial<Pick<import("../fleet.cjs").Fleet, "isInOutage" | "machinery">>} Owner */
+/**
+ * @typedef {object} Owner
+ * @property {() => boolean} isInOutage whether new joins should wait for the cluster
+ * @property {() => Pick<import("../machinery.cjs").Machinery, "lockedRooms" | "optionsLimit"> | undefined} [machinery]
+ */
 
 /** @type {WeakMap<object, { pending: Set<Promise<unknown>>, owner: Owner }>} */
 const guarded = new WeakMap();
@@ -36,7 +40,7 @@ const guarded = new WeakMap();
  * @param {object} controller
  * @param {Owner} [owner] replaces that of an earlier call
  */
-function guardJoins(controller, owner = {}) {
+function guardJoins(controller, owner = { isInOutage: () => false }) {
   const known = guarded.get(controller);
   if (known) return Object.assign(known, { owner }).pending;
   const guard = { pending: new Set(), owner };
@@ -46,9 +50,9 @@ function guardJoins(controller, owner = {}) {
   const run = async (words, invoke) => {
     const end = performance.now() + HOLD_MAX_MS;
     const mayHold = pending.size < HELD_MAX;
-    const hold = () => until(() => !guard.owner.isInOutage, end - performance.now(), LOOK_MS);
-    if (mayHold && guard.owner.isInOutage) await hold();
-    const { lockedRooms, optionsLimit } = guard.owner.machinery ?? {};
+    const hold = () => until(() => !guard.owner.isInOutage(), end - performance.now(), LOOK_MS);
+    if (mayHold && guard.owner.isInOutage()) await hold();
+    const { lockedRooms, optionsLimit } = guard.owner.machinery?.() ?? {};
     const checking = optionsLimit?.checkRequest(words);
     if (checking) await checking;
     const opening = SEARCHES.includes(String(words[0])) && lockedRooms?.beforeSearch(words[1], words[2]);
@@ -64,7 +68,7 @@ function guardJoins(controller, owner = {}) {
           (await lockedRooms?.afterMiss(words[1], words[2]))
         )
           continue;
-        const isHeld = mayHold && guard.owner.isInOutage && OUTAGE.test(error?.message);
+        const isHeld = mayHold && guard.owner.isInOutage() && OUTAGE.test(error?.message);
         if (tries >= TRIES_MAX || !(isHeld ? await hold() : REFUSAL.test(error?.message))) throw error;
         await sleep(RETRY_MS);
       }

@@ -7,10 +7,8 @@
 const { BOUND, Handle } = require("../../handle.cjs");
 const { isInJoinById } = require("../../internals/colyseus/matchmaker.cjs");
 const { scopes } = require("../tasks/scopes.cjs");
-const { Gaps } = require("./waiting-searches.cjs");
 const { awaitOnlyRoom } = require("./only-room.cjs");
 const { hideOwnListings, isHidden, isInRestore, withoutListing } = require("./own-listing.cjs");
-const { Reservations } = require("./reservations.cjs");
 const { until } = require("../wait.cjs");
 
 const ROOMS = "roomcaches";
@@ -26,11 +24,25 @@ const POLL_MAX_MS = 500;
 const withTextId = (conditions) =>
   typeof conditions.roomId === "number" ? { ...conditions, roomId: String(conditions.roomId) } : conditions;
 
+/** @typedef {import("../room/room-types.cjs").RoomTypes} RoomTypes */
+/** @typedef {import("./singletons.cjs").Singletons} Singletons */
+/**
+ * @typedef {object} ListingsOptions
+ * @property {import("../../internals/colyseus/core.cjs").Internals} internals
+ * @property {import("../../../index.js").Node} node
+ * @property {any} driver
+ * @property {any} presence
+ * @property {ReadonlyMap<string, import("../room/match.cjs").Match>} matches
+ * @property {ReadonlyMap<string, unknown>} arrivals the rooms that are being restored
+ * @property {import("./waiting-searches.cjs").Gaps} gaps
+ * @property {import("./reservations.cjs").Reservations} reservations
+ * @property {() => import("../machinery.cjs").Machinery | undefined} machinery returns undefined until the game has a movable room
+ */
+
 class Listings {
   /** Whether this Colyseus lists a room by `insert`, which it calls right after `onCreate`. Earlier versions do not. */
   areInserted = false;
   withoutListing = withoutListing;
-  /** @type {Gaps} */
   #gaps;
   /** The rooms that have begun to move lately. @type {Map<string, NodeJS.Timeout>} */
   #moving = new Map();
@@ -47,16 +59,20 @@ class Listings {
   /** @type {Handle | undefined} */
   #rows;
 
-  /** @param {import("../fleet.cjs").Fleet} fleet @param {any} driver @param {any} presence */
-  constructor(fleet, driver, presence) {
-    this.fleet = fleet;
+  /** @param {ListingsOptions} options */
+  constructor({ internals, node, driver, presence, matches, arrivals, gaps, reservations, machinery }) {
+    this.internals = internals;
+    this.node = node;
     this.driver = driver;
-    this.#gaps = new Gaps(fleet);
+    this.matches = matches;
+    this.arrivals = arrivals;
+    this.machinery = machinery;
+    this.matchMaker = internals.core.matchMaker;
+    this.#gaps = gaps;
     // A search that finds nothing may have to wait, so it must not create a room by itself.
     presence.calls.isSuspended = () => this.#gaps.mayWait;
     /** Finds a listing without waiting. @type {(conditions: any, sort?: object) => Promise<any>} */
     this.find = driver.findOne.bind(driver);
-    const reservations = new Reservations(fleet, presence);
     this.#guardCalls(presence, reservations);
     /** @type {(conditions: any, sort?: object) => Promise<any>} */
     const findOne = async (conditions = {}, sort) => {
@@ -65,24 +81,30 @@ class Listings {
       let row = await this.find(conditions, sort);
       if (row && isHidden(row.roomId)) return (await driver.query(conditions, sort))[0];
       const mayWait = !row && !this.#isCalledInRestore();
-      if (mayWait && (await awaitOnlyRoom(fleet, conditions))) row = await this.find(conditions, sort);
+      if (mayWait && (await awaitOnlyRoom(driver, machinery()?.types, conditions)))
+        row = await this.find(conditions, sort);
       if (!row && mayWait && (await this.#gaps.awaitMissed(withTextId(conditions))))
         row = await this.find(conditions, sort);
-      if (row?.locked && isJoinById) row = (await fleet.machinery?.lockedRooms.open(row)) ?? row;
+      if (row?.locked && isJoinById) row = (await machinery()?.lockedRooms.open(row)) ?? row;
       // Colyseus always asks for `private: false`. A further filter, such as a room code, may stand for one room.
       if (!row && mayWait && locked === false && Object.keys(filters).length > 1)
-        row = await fleet.machinery?.lockedRooms.openOnly(name, filters);
+        row = await machinery()?.lockedRooms.openOnly(name, filters);
       if (row) reservations.noteFound(row);
       return row;
     };
     driver.findOne = findOne;
   }
 
-  /** Wraps the calls of the driver that concern only movable rooms. */
-  guardMovableRooms() {
+  /**
+   * Wraps the calls of the driver that concern only movable rooms.
+   *
+   * @param {RoomTypes} types
+   * @param {Singletons} singletons
+   */
+  guardMovableRooms(types, singletons) {
     hideOwnListings(this.driver);
-    this.#guardQueries();
-    this.#guardWrites();
+    this.#guardQueries(types);
+    this.#guardWrites(singletons);
   }
 
   /** Finds a listing without waiting. Its `clients` may be outdated. @param {string} roomId */
@@ -91,12 +113,12 @@ class Listings {
   }
 
   listen() {
-    return this.fleet.node.subscribe(PAUSES, (roomId) => this.#noteMove(String(roomId)));
+    return this.node.subscribe(PAUSES, (roomId) => this.#noteMove(String(roomId)));
   }
 
   /** Notifies all processes that calls to a room will take longer. @param {string} roomId */
   announcePause(roomId) {
-    this.fleet.node.send(PAUSES, roomId).catch(() => {});
+    this.node.send(PAUSES, roomId).catch(() => {});
   }
 
   /** @param {string} roomId */
@@ -107,50 +129,55 @@ class Listings {
 
   /** Returns whether a room that is being restored is searching. It must not wait for itself. */
   #isCalledInRestore() {
-    return isInRestore() || this.fleet.arrivals.has(scopes.getStore()?.activity.room?.roomId ?? "");
+    return isInRestore() || this.arrivals.has(scopes.getStore()?.activity.room?.roomId ?? "");
   }
 
-  /** Repeats an empty query for a type of room once its rooms are restored. Games look up their room codes in this way. */
-  #guardQueries() {
-    const { driver, fleet } = this;
+  /**
+   * Repeats an empty query for a type of room once its rooms are restored. Games look up their room codes in this way.
+   *
+   * @param {RoomTypes} types
+   */
+  #guardQueries(types) {
+    const { driver } = this;
     const query = driver.query.bind(driver);
     driver.query = async (/** @type {any} */ conditions, /** @type {object | undefined} */ sort) => {
       const rows = await query(conditions, sort);
-      const isByType = conditions?.roomId === undefined && rows.length === 0 && fleet.types.isMovable(conditions?.name);
+      const isByType = conditions?.roomId === undefined && rows.length === 0 && types.isMovable(conditions?.name);
       return isByType && !this.#isCalledInRestore() && (await this.#gaps.awaitMissed(conditions))
         ? query(conditions, sort)
         : rows;
     };
   }
 
-  #guardWrites() {
-    const { driver, fleet } = this;
+  /** @param {Singletons} singletons */
+  #guardWrites(singletons) {
+    const { driver, internals, matches, arrivals } = this;
     const [remove, insert, persist] = [driver.remove, driver.insert, driver.persist].map((method) =>
       method.bind(driver),
     );
     // Colyseus removes a listing by room id alone, but the listing may by now belong to the room's next owner. So
     // remove a movable room's listing only if it is still this process'.
     driver.remove = (/** @type {string} */ roomId) => {
-      const match = fleet.matches.get(roomId);
+      const match = matches.get(roomId);
       if (!match) return remove(roomId);
       const finished = match.finishWithListing();
-      const removed = this.#removeOnce(fleet.internals.listing(match.room), roomId);
+      const removed = this.#removeOnce(internals.listing(match.room), roomId);
       return Promise.all([removed, finished]).then(([wasListed]) => wasListed);
     };
     const guarded = (/** @type {Function} */ write) => async (/** @type {any} */ row, /** @type {boolean} */ isNew) => {
       if (this.#duplicates.has(row)) return false;
-      if (fleet.singletons.isSurplus(row.roomId)) return true;
-      return fleet.arrivals.has(row.roomId) && (isNew || write === insert) ? this.replace(row) : write(row, isNew);
+      if (singletons.isSurplus(row.roomId)) return true;
+      return arrivals.has(row.roomId) && (isNew || write === insert) ? this.replace(row) : write(row, isNew);
     };
     const insertGuarded = guarded(insert);
     driver.insert = (/** @type {any} */ row, /** @type {boolean} */ isNew) => {
-      const match = fleet.matches.get(row.roomId);
-      if (!match || fleet.internals.listing(match.room) !== row) return insertGuarded(row, isNew);
+      const match = matches.get(row.roomId);
+      if (!match || internals.listing(match.room) !== row) return insertGuarded(row, isNew);
       this.areInserted = true;
       return match.withFirstSave(insertGuarded(row, isNew));
     };
     driver.persist = guarded((/** @type {any} */ row, /** @type {boolean} */ isNew) =>
-      fleet.matches.has(row.roomId) ? this.#inTurn(row, persist) : persist(row, isNew),
+      matches.has(row.roomId) ? this.#inTurn(row, persist) : persist(row, isNew),
     );
   }
 
@@ -167,8 +194,8 @@ class Listings {
     if (turn) {
       // The listing of a room that has ended must not come back.
       const isLive = () => {
-        const match = this.fleet.matches.get(row.roomId);
-        return match !== undefined && !this.fleet.internals.isDisposing(match.room);
+        const match = this.matches.get(row.roomId);
+        return match !== undefined && !this.internals.isDisposing(match.room);
       };
       return (turn.next ??= turn.now.catch(() => {}).then(() => isLive() && this.#inTurn(row, write)));
     }
@@ -177,7 +204,7 @@ class Listings {
     return now;
   }
 
-  /** @param {any} presence @param {Reservations} reservations */
+  /** @param {any} presence @param {ListingsOptions["reservations"]} reservations */
   #guardCalls(presence, reservations) {
     const [subscribe, publish] = [presence.subscribe, presence.publish].map((method) => method.bind(presence));
     const roomOf = (/** @type {unknown} */ topic) =>
@@ -185,8 +212,8 @@ class Listings {
     presence.subscribe = (/** @type {string} */ topic, /** @type {any} */ handle) => {
       if (String(topic).startsWith("ipc:") && !("listener" in handle))
         return subscribe(topic, reservations.patient(topic, handle));
-      const calls = this.fleet.matches.get(roomOf(topic))?.calls;
-      const isOfRoom = calls || (roomOf(topic) && this.fleet.matchMaker.getLocalRoomById(roomOf(topic)));
+      const calls = this.matches.get(roomOf(topic))?.calls;
+      const isOfRoom = calls || (roomOf(topic) && this.matchMaker.getLocalRoomById(roomOf(topic)));
       if (!isOfRoom || "listener" in handle) return subscribe(topic, handle);
       const run = reservations.once(handle);
       return subscribe(topic, calls ? (/** @type {unknown} */ message) => calls.receive(message, run) : run);
@@ -195,7 +222,7 @@ class Listings {
       const back = this.#gaps.awaitRoom(roomOf(topic));
       const end = roomOf(topic) && performance.now() + PAUSE_MAX_MS;
       if (end)
-        this.fleet.machinery?.prolongNextTimeout(
+        this.machinery()?.prolongNextTimeout(
           () => (this.#moving.has(roomOf(topic)) || this.#gaps.isStalled(roomOf(topic))) && performance.now() < end,
         );
       const send = () => {
@@ -208,8 +235,8 @@ class Listings {
 
   /** Returns a handle in the driver's namespace. The driver's own would retry a write after the room is lost. */
   #handleForRows() {
-    const { namespace, node } = this.fleet;
-    if (namespace.tag === "") return /** @type {any} */ (node).handle;
+    const { namespace } = this.driver.handle;
+    if (namespace.tag === "") return /** @type {any} */ (this.node).handle;
     // This handle must not keep the node from leaving.
     return (this.#rows ??= Object.assign(new Handle(this.driver.handle.shared, false, namespace), { isMarked: true }));
   }
@@ -218,14 +245,14 @@ class Listings {
   async replace(row) {
     // Cancel any pending retry of a removal, which would delete the new listing.
     this.driver.handle.books.forget(`room ${row.roomId}`);
-    const match = this.fleet.matches.get(row.roomId);
+    const match = this.matches.get(row.roomId);
     try {
       if (!(await match?.isOwner())) return false;
       await this.#handleForRows().command(["HSET", ROOMS, row.roomId, JSON.stringify(row)], BOUND);
       return true;
     } finally {
       // The room may have ended meanwhile, so that its removal has come before this write. Every join would then fail.
-      if (match && match.stage !== "moved" && (match.isDisposed || this.fleet.internals.isDisposing(match.room)))
+      if (match && match.stage !== "moved" && (match.isDisposed || this.internals.isDisposing(match.room)))
         await this.remove(row.roomId);
     }
   }
@@ -256,7 +283,7 @@ class Listings {
     const { handle } = this.driver;
     return handle.books.keep(
       `room ${roomId}`,
-      handle.drive("removeOf", roomId, this.fleet.matchMaker.processId, expected),
+      handle.drive("removeOf", roomId, this.matchMaker.processId, expected),
       false,
       () => this.remove(roomId),
     );
@@ -269,7 +296,7 @@ class Listings {
    * @param {any} room
    */
   yieldToTwin(room) {
-    this.#duplicates.add(this.fleet.internals.listing(room));
+    this.#duplicates.add(this.internals.listing(room));
     return until(() => this.locate(room.roomId), TWIN_WAIT_MS, POLL_MS, POLL_MAX_MS);
   }
 

@@ -11,17 +11,29 @@ const CHANNEL = "colyseus:held";
 const LOOK_MS = 20;
 const ANNOUNCED_MAX = 10_000;
 
+/**
+ * @typedef {object} LockedRoomsOptions
+ * @property {import("../../../index.js").Node} node
+ * @property {any} driver
+ * @property {any} matchMaker
+ * @property {import("../room/room-types.cjs").RoomTypes} types
+ */
+
 class LockedRooms {
   /** The announced seats, by room type and options of their player. @type {Map<string, { roomId: string, end: number }>} */
   #announced = new Map();
 
-  /** @param {import("../fleet.cjs").Fleet} fleet */
-  constructor(fleet) {
-    this.fleet = fleet;
+  /** @param {LockedRoomsOptions} options */
+  constructor({ node, driver, matchMaker, types }) {
+    this.node = node;
+    this.driver = driver;
+    this.matchMaker = matchMaker;
+    this.types = types;
+    this.channel = CHANNEL + driver.handle.namespace.tag;
   }
 
   listen() {
-    return this.fleet.node.subscribe(CHANNEL + this.fleet.namespace.tag, (text) => {
+    return this.node.subscribe(this.channel, (text) => {
       const [ms, key, roomId] = text.split("\n");
       this.#announced.delete(key);
       this.#announced.set(key, { roomId, end: performance.now() + Number(ms) });
@@ -35,10 +47,7 @@ class LockedRooms {
   /** @param {import("../../internals/colyseus/core.cjs").Room} room @param {string} identity that of the absent player @param {number} ms */
   announce({ roomName, roomId }, identity, ms) {
     const [ofOptions] = identity.split(" ");
-    if (ofOptions)
-      this.fleet.node
-        .send(CHANNEL + this.fleet.namespace.tag, `${ms}\n${roomName} ${ofOptions}\n${roomId}`)
-        .catch(() => {});
+    if (ofOptions) this.node.send(this.channel, `${ms}\n${roomName} ${ofOptions}\n${roomId}`).catch(() => {});
   }
 
   /**
@@ -51,20 +60,20 @@ class LockedRooms {
     /** @type {unknown} */
     let answer;
     // Without arguments, Colyseus answers with undefined for a room that lacks the method.
-    const ask = () => this.fleet.matchMaker.remoteRoomCall(roomId, method).catch(() => false);
+    const ask = () => this.matchMaker.remoteRoomCall(roomId, method).catch(() => false);
     await until(async () => (answer = await ask()) !== LATER, WAIT_MAX_MS, LOOK_MS);
     return answer === true;
   }
 
   /** Returns a locked room's listing as unlocked, if held seats give way. @param {any} row */
   async open(row, method = OFFER_WAY) {
-    const isOpen = this.fleet.types.isMovable(row.name) && (await this.#ask(row.roomId, method));
+    const isOpen = this.types.isMovable(row.name) && (await this.#ask(row.roomId, method));
     return isOpen ? Object.assign(row, { locked: false }) : undefined;
   }
 
   /** Like `open`, for a search that fits exactly one locked room. @param {string} name @param {object} filters */
   async openOnly(name, filters, method = OFFER_WAY) {
-    const row = await findOnly(this.fleet, { name, private: false, ...filters, locked: true });
+    const row = await findOnly(this.driver, this.types, { name, private: false, ...filters, locked: true });
     return row && this.open(row, method);
   }
 
@@ -79,7 +88,7 @@ class LockedRooms {
 
   /** Resolves to whether a `join` that has found no room would find one now. @param {any} name @param {any} options */
   async afterMiss(name, options) {
-    const filters = this.fleet.matchMaker.getHandler(name).getFilterOptions(options ?? {});
+    const filters = this.matchMaker.getHandler(name).getFilterOptions(options ?? {});
     return this.openOnly(name, filters, MAKE_WAY).then(Boolean, () => false);
   }
 }

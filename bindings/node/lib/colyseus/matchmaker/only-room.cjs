@@ -11,14 +11,19 @@ const SILENT_MAX_MS = 45_000;
 const WAITING_MAX = 1_024;
 const LOOK_MS = 100;
 
-/** @typedef {import("../fleet.cjs").Fleet} Fleet */
+/** @typedef {import("../room/room-types.cjs").RoomTypes} RoomTypes */
 
 let waiting = 0;
 
-/** Returns the listing of a movable room, if no other fits. @param {Fleet} fleet @param {Record<string, any>} conditions */
-async function findOnly(fleet, conditions) {
-  const { driver } = fleet;
-  if (!fleet.isMovable(conditions.name)) return undefined;
+/**
+ * Returns the listing of a movable room, if no other fits.
+ *
+ * @param {any} driver
+ * @param {RoomTypes | undefined} types undefined in a game without movable rooms
+ * @param {Record<string, any>} conditions
+ */
+async function findOnly(driver, types, conditions) {
+  if (!types?.isMovable(conditions.name)) return undefined;
   const first = await driver.first(conditions, { roomId: 1 }, false);
   const last = first && (await driver.first(conditions, { roomId: -1 }, false));
   return first && first.roomId === last?.roomId ? first : undefined;
@@ -28,13 +33,14 @@ async function findOnly(fleet, conditions) {
  * Waits while the only room that a search for a seat can mean is in a process that does not answer. That room will go on,
  * there or elsewhere. Returns whether the search should be repeated.
  *
- * @param {Fleet} fleet
+ * @param {any} driver
+ * @param {RoomTypes | undefined} types
  * @param {Record<string, any>} conditions
  */
-async function awaitOnlyRoom(fleet, { locked, ...conditions }) {
-  const { unresponsive } = fleet.driver;
+async function awaitOnlyRoom(driver, types, { locked, ...conditions }) {
+  const { unresponsive } = driver;
   if (unresponsive.isEmpty || locked !== false || !isFiltered(conditions)) return false;
-  const row = await findOnly(fleet, conditions);
+  const row = await findOnly(driver, types, conditions);
   if (!row || row.locked || waiting >= WAITING_MAX) return false;
   const isOver = () => (unresponsive.silentMsOf(row.processId) ?? Infinity) >= SILENT_MAX_MS;
   waiting++;

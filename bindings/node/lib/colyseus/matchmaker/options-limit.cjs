@@ -32,9 +32,15 @@ class OptionsLimit {
   /** The rooms that were created with more than ordinary options, with their size. @type {Map<Match, number>} */
   #large = new Map();
 
-  /** @param {import("../fleet.cjs").Fleet} fleet */
-  constructor(fleet) {
-    this.fleet = fleet;
+  /**
+   * @param {any} driver
+   * @param {import("../room/room-types.cjs").RoomTypes} types
+   * @param {import("../save/cluster-limits.cjs").ClusterLimits} limits
+   */
+  constructor(driver, types, limits) {
+    this.driver = driver;
+    this.types = types;
+    this.limits = limits;
   }
 
   /**
@@ -51,7 +57,7 @@ class OptionsLimit {
 
   /** @param {string} target @param {boolean} isId @param {unknown} options */
   async #checkFor(target, isId, options) {
-    const { driver, types } = this.fleet;
+    const { driver, types } = this;
     const name = isId ? (await driver.findOne({ roomId: target }))?.name : target;
     const bytesMax = types.all().find((type) => type.name === name)?.plan.maxOptionsBytes;
     if (!bytesMax) return;
@@ -69,7 +75,7 @@ class OptionsLimit {
    * @param {object} options those of `onCreate`
    */
   keep(match, options) {
-    const { limits, types } = this.fleet;
+    const { limits, types } = this;
     const { roomName } = match.room;
     const defaults = types.all().find(({ name }) => name === roomName)?.defaults ?? {};
     const entries = Object.entries(options).filter(([key]) => !Object.hasOwn(defaults, key));

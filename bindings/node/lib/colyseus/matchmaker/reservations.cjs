@@ -27,16 +27,20 @@ class Reservations {
   #repeatUntil = -Infinity;
   #isRepeating = false;
 
-  /** @param {import("../fleet.cjs").Fleet} fleet @param {any} presence */
-  constructor(fleet, presence) {
-    this.fleet = fleet;
+  /**
+   * @param {import("../../../index.js").Node} node
+   * @param {any} presence
+   * @param {import("../recovery/stalled-peers.cjs").Peers} peers
+   */
+  constructor(node, presence, peers) {
     this.presence = presence;
+    this.peers = peers;
     const unsubscribe = presence.unsubscribe.bind(presence);
     presence.unsubscribe = (/** @type {string} */ topic, /** @type {unknown} */ callback) => {
       this.#open.delete(topic);
       return unsubscribe(topic, callback);
     };
-    fleet.node.on("lost", ({ cause }) => cause === "link" && this.#repeat());
+    node.on("lost", ({ cause }) => cause === "link" && this.#repeat());
   }
 
   /** Notes the listing that a search has found. @param {{ roomId: string | number, processId: string }} row */
@@ -63,7 +67,7 @@ class Reservations {
    */
   patient(topic, handle) {
     const judge = async (/** @type {Call} */ call, /** @type {string} */ owner, /** @type {unknown} */ reply) => {
-      const state = await this.fleet.peers.stateOf(owner);
+      const state = await this.peers.stateOf(owner);
       if (this.#open.get(topic) !== call) return;
       // A process that runs again needs a moment until the others hear of its subscriptions.
       if (!isStalled(state) && !(call.hasWaited && state === "running")) return handle(reply);
@@ -86,7 +90,7 @@ class Reservations {
       const older = [...this.#open.keys()];
       await sleep(REPEAT_EVERY_MS, undefined, { ref: false });
       // A process of quorate 0.5 would reserve the seat again.
-      if (this.fleet.peers.hasOlder) continue;
+      if (this.peers.hasOlder) continue;
       for (const topic of older)
         this.#open
           .get(topic)

@@ -16,6 +16,17 @@ const LOOK_MS = 50;
 
 /** @typedef {import("../../internals/colyseus/core.cjs").Room} Room */
 
+/**
+ * @typedef {object} SingletonsOptions
+ * @property {import("../../internals/colyseus/core.cjs").Internals} internals
+ * @property {import("../../../index.js").Node} node
+ * @property {import("../../namespace.cjs").Namespace} namespace
+ * @property {import("../lifecycle.cjs").Lifecycle} lifecycle
+ * @property {import("./listings.cjs").Listings} listings
+ * @property {import("../room/room-types.cjs").RoomTypes} types
+ * @property {import("../recovery/vacant-rooms.cjs").VacantRooms} vacantRooms
+ */
+
 class Singletons {
   /**
    * The ids of duplicate rooms that Colyseus is still creating, each with the listing of the existing room.
@@ -24,15 +35,20 @@ class Singletons {
    */
   #surplus = new Map();
 
-  /** @param {import("../fleet.cjs").Fleet} fleet */
-  constructor(fleet) {
-    this.fleet = fleet;
-    this.key = KEY + fleet.namespace.tag;
+  /** @param {SingletonsOptions} options */
+  constructor({ internals, node, namespace, lifecycle, listings, types, vacantRooms }) {
+    this.internals = internals;
+    this.node = node;
+    this.lifecycle = lifecycle;
+    this.listings = listings;
+    this.types = types;
+    this.vacantRooms = vacantRooms;
+    this.key = KEY + namespace.tag;
   }
 
   /** Calls `build` unless the room exists. @param {import("../room/match.cjs").Match} match @param {() => Promise<void>} build */
   async create(match, build) {
-    const { node, listings } = this.fleet;
+    const { node, listings } = this;
     const name = match.room.roomName;
     const end = performance.now() + WAIT_MAX_MS;
     for (let pause = LOOK_MS; performance.now() < end; pause = await sleep(pause, backOff(pause))) {
@@ -47,7 +63,7 @@ class Singletons {
         await build();
         return void (await node.hset(this.key, name, match.room.roomId));
       } finally {
-        if (lock) await releaseClaim(lock, undefined, this.fleet.lifecycle);
+        if (lock) await releaseClaim(lock, undefined, this.lifecycle);
       }
     }
     throw new QuorateError("TIMEOUT", `the room '${name}' exists, but has had no owner for ${WAIT_MAX_MS} ms`);
@@ -55,7 +71,7 @@ class Singletons {
 
   /** Returns whether the room is about to be listed. @param {string} name */
   async #isComing(name) {
-    const { node, vacantRooms } = this.fleet;
+    const { node, vacantRooms } = this;
     const roomId = await node.hget(this.key, name);
     if (roomId === null) return false;
     if (await node.owner(PREFIX + roomId)) return true;
@@ -77,7 +93,7 @@ class Singletons {
    * @param {Room} room
    */
   dismiss(room) {
-    const { internals } = this.fleet;
+    const { internals } = this;
     internals.stop(room, 0);
     internals.answerWith(room, /** @type {object} */ (this.#surplus.get(room.roomId)));
     this.#surplus.delete(room.roomId);
@@ -90,8 +106,8 @@ class Singletons {
    * @param {import("../save/format.cjs").Saved} saved
    */
   async replace({ name, options }) {
-    if (!this.fleet.types.all().some((type) => type.name === name && type.plan.isSingleton)) return;
-    await this.fleet.internals
+    if (!this.types.all().some((type) => type.name === name && type.plan.isSingleton)) return;
+    await this.internals
       .createHere(name, options)
       .catch((/** @type {unknown} */ error) =>
         warn("QUORATE_SINGLETON_NOT_CREATED", `the room '${name}' is not created anew: ${messageOf(error)}`),

@@ -53,6 +53,19 @@ function isFound({ hasSeats, listing }, conditions) {
   return hasSeats && Object.entries(conditions).every(([name, value]) => name === "locked" || valueOf(name) === value);
 }
 
+/** @typedef {Pick<import("../machinery.cjs").Machinery, "types" | "vacantRooms">} Restorers */
+/**
+ * @typedef {object} GapsOptions
+ * @property {import("../../../index.js").Node} node
+ * @property {any} driver
+ * @property {import("../save/lookup.cjs").Survey} survey
+ * @property {import("../move/process-table.cjs").Processes} processes
+ * @property {import("../recovery/stalled-peers.cjs").Peers} peers
+ * @property {import("../lifecycle.cjs").Lifecycle} lifecycle
+ * @property {() => Restorers | undefined} machinery returns undefined until the game has a movable room
+ * @property {() => Restorers} installMachinery
+ */
+
 class Gaps {
   /** @type {Map<string, Stall>} */
   #stalls = new Map();
@@ -64,16 +77,24 @@ class Gaps {
   #polled = new Map();
   #isPolling = false;
 
-  /** @param {import("../fleet.cjs").Fleet} fleet */
-  constructor(fleet) {
-    this.fleet = fleet;
+  /** @param {GapsOptions} options */
+  constructor({ node, driver, survey, processes, peers, lifecycle, machinery, installMachinery }) {
+    this.node = node;
+    this.driver = driver;
+    this.survey = survey;
+    this.processes = processes;
+    this.peers = peers;
+    this.lifecycle = lifecycle;
+    this.machinery = machinery;
+    this.installMachinery = installMachinery;
   }
 
   /** Whether `awaitMissed` could wait now. */
   get mayWait() {
-    const { peers } = this.fleet;
-    const { starting } = this.fleet.lifecycle;
-    return this.#gaps.size > 0 || this.#stalls.size > 0 || Boolean(starting) || peers.hasMissing(UNLISTED_WAIT_MS);
+    const { lifecycle, peers } = this;
+    return (
+      this.#gaps.size > 0 || this.#stalls.size > 0 || Boolean(lifecycle.starting) || peers.hasMissing(UNLISTED_WAIT_MS)
+    );
   }
 
   /** @param {string} roomId */
@@ -132,7 +153,7 @@ class Gaps {
     const gap = this.#gaps.get(roomId);
     if (!gap) return undefined;
     // Colyseus 0.18 lists a room before it listens for calls.
-    const listens = async () => (await this.fleet.node.channels(`$${roomId}`)).length > 0;
+    const listens = async () => (await this.node.channels(`$${roomId}`)).length > 0;
     const wait = async () =>
       (await this.#about(gap)) &&
       (await this.#listed(gap)) &&
@@ -148,14 +169,14 @@ class Gaps {
    */
   async awaitMissed(conditions) {
     const { roomId, name } = conditions;
-    const { starting } = this.fleet.lifecycle;
+    const { starting } = this.lifecycle;
     // After a restart, players can ask for their room before this process has looked for saves.
     if (starting) await within(starting, WAIT_MAX_MS);
     const isUnknown =
       roomId === undefined
-        ? isFiltered(conditions) && !this.fleet.isMovable(name)
+        ? isFiltered(conditions) && !this.machinery()?.types.isMovable(name)
         : !this.#gaps.has(roomId) && !this.#stalls.has(roomId);
-    const mayReturn = () => this.fleet.peers.hasMissing(UNLISTED_WAIT_MS);
+    const mayReturn = () => this.peers.hasMissing(UNLISTED_WAIT_MS);
     const waits = isUnknown && mayReturn();
     if (waits) await until(() => !mayReturn(), UNLISTED_WAIT_MS, POLL_MS);
     return (await this.#awaitMovable(conditions)) || waits || starting !== undefined;
@@ -196,15 +217,15 @@ class Gaps {
   /** @param {Gap} gap */
   #about(gap) {
     const read = async () => {
-      const { isSaved, summary } = await this.fleet.survey.of(PREFIX + gap.roomId);
-      if (!isSaved || !(summary || this.fleet.machinery)) return undefined;
+      const { isSaved, summary } = await this.survey.of(PREFIX + gap.roomId);
+      if (!isSaved || !(summary || this.machinery())) return undefined;
       await timeSlice();
-      const name = summary && this.fleet.types.nameFor(summary);
+      const name = summary && this.installMachinery().types.nameFor(summary);
       if (name) return { name, hasSeats: summary.hasSeats };
-      const bytes = await this.fleet.node.saved(PREFIX + gap.roomId);
+      const bytes = await this.node.saved(PREFIX + gap.roomId);
       await timeSlice();
       const saved = unpack(bytes);
-      if (!saved || !(await this.fleet.vacantRooms.mayBeRestored(saved))) return undefined;
+      if (!saved || !(await this.installMachinery().vacantRooms.mayBeRestored(saved))) return undefined;
       return { name: saved.name, hasSeats: hasSeats(saved) };
     };
     return (gap.about ??= outside(() => read().catch(() => undefined)));
@@ -219,7 +240,7 @@ class Gaps {
   }
 
   async #poll() {
-    const { driver, processes, survey } = this.fleet;
+    const { driver, processes, survey } = this;
     let pauseMs = POLL_MS;
     for (this.#isPolling = true; this.#polled.size > 0; await sleep(pauseMs)) {
       const gaps = [...this.#polled.keys()];

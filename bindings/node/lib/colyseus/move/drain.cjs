@@ -132,7 +132,10 @@ async function tryToMove(match, attempts) {
   }
   const hasOlder = Ring.of(others, match.kind).ids.some((id) => !ring.indexes.has(id));
   try {
-    if (heir) await new Departure(match).to(new RemoteArrival(fleet, heir, String(others.get(heir)?.node)));
+    if (heir)
+      await new Departure(match).to(
+        new RemoteArrival(fleet.node, fleet.lifecycle, heir, String(others.get(heir)?.node)),
+      );
     else if (hasOlder || isAlone || (fleet.lifecycle.hasCrashed && heirs.length === 0))
       await new Departure(match).release(hasOlder);
     else if (heirs.length === 0) {

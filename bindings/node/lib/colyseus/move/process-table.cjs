@@ -65,12 +65,12 @@ function cached(read, freshMs) {
 /**
  * Returns false if a node answers that it does not listen for arrivals. It answers even while its program hangs.
  *
- * @param {import("../fleet.cjs").Fleet} fleet
- * @param {string} node
+ * @param {import("../../../index.js").Node} node
+ * @param {string} id that of the node to ask
  */
-async function mayHostRooms(fleet, node) {
+async function mayHostRooms(node, id) {
   try {
-    (await fleet.node.connect(node, MOVES_SERVICE)).on("error", () => {}).destroy();
+    (await node.connect(id, MOVES_SERVICE)).on("error", () => {}).destroy();
     return true;
   } catch (/** @type {any} */ error) {
     return error.code !== "REFUSED";
@@ -156,7 +156,7 @@ class Processes {
     const unable = new Set([...table.values()].filter((row) => !takesRooms(row)).map((row) => row.node));
     const unknown = members.filter(({ id, alive }) => alive && id !== node.id && !unable.has(id));
     while (unknown.length > 0) {
-      const probes = unknown.splice(0, PROBES_MAX).map(({ id }) => mayHostRooms(fleet, id));
+      const probes = unknown.splice(0, PROBES_MAX).map(({ id }) => mayHostRooms(fleet.node, id));
       const answers = await within(Promise.all(probes), PROBE_MS);
       if (!answers || answers.includes(true)) return true;
     }
@@ -208,7 +208,7 @@ class Processes {
     if (!this.#isServing) return;
     const { fleet } = this;
     try {
-      const node = await fleet.id;
+      const node = await fleet.nodeId();
       const types = fleet.machinery?.types;
       /** @type {Row} */
       const row = {

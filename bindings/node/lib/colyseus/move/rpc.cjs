@@ -9,7 +9,7 @@
 "use strict";
 
 const { deserialize, serialize } = require("node:v8");
-const { Arrival, Busy } = require("./arrival.cjs");
+const { Busy } = require("./arrival.cjs");
 const { frame, readFrame } = require("../../forwarding/frames.cjs");
 const { MOVES_SERVICE } = require("./process-table.cjs");
 const { Misfit } = require("../save/migration.cjs");
@@ -22,6 +22,7 @@ const STEPS_MS = { create: 10_000, restore: 5_000, claim: 5_000, finish: 3_000 }
 const IDLE_MAX_MS = 12_000;
 
 /** @typedef {import("node:stream").Duplex} Duplex */
+/** @typedef {import("./arrival.cjs").Arrival} Arrival */
 /** Why a step has failed. A passing misfit may end when a timer fires. @typedef {"busy" | "misfit" | "passing-misfit" | "other"} Kind */
 
 /** Returns whether a step runs the game's code to build the copy. @param {keyof STEPS_MS} step */
@@ -58,17 +59,23 @@ class RemoteArrival {
   /** @type {Duplex | undefined} */
   #stream;
 
-  /** @param {import("../fleet.cjs").Fleet} fleet @param {string} processId @param {string} node */
-  constructor(fleet, processId, node) {
-    this.fleet = fleet;
-    this.processId = processId;
+  /**
+   * @param {import("../../../index.js").Node} node this process' node
+   * @param {import("../lifecycle.cjs").Lifecycle} lifecycle
+   * @param {string} processId the process that takes the room
+   * @param {string} peer the id of that process' node
+   */
+  constructor(node, lifecycle, processId, peer) {
     this.node = node;
+    this.lifecycle = lifecycle;
+    this.processId = processId;
+    this.peer = peer;
   }
 
   /** @param {keyof STEPS_MS} step @param {unknown[]} words */
   async ask(step, ...words) {
     const exchange = async () => {
-      this.#stream ??= (await this.fleet.node.connect(this.node, MOVES_SERVICE)).on("error", () => {});
+      this.#stream ??= (await this.node.connect(this.peer, MOVES_SERVICE)).on("error", () => {});
       this.#stream.write(frame(serialize(words)));
       const response = await readFrame(this.#stream, FRAME_MAX);
       if (!response) return null;
@@ -77,10 +84,7 @@ class RemoteArrival {
       const kind = await readFrame(this.#stream, FRAME_MAX).catch(() => null);
       return { message, kind: kind ? deserialize(kind) : kindOfOldMessage(String(message)) };
     };
-    const ms = Math.min(
-      STEPS_MS[step],
-      Math.max(STEPS_MS.finish / 2, this.fleet.lifecycle.deadline - performance.now()),
-    );
+    const ms = Math.min(STEPS_MS[step], Math.max(STEPS_MS.finish / 2, this.lifecycle.deadline - performance.now()));
     const answer = await within(
       exchange().catch(() => null),
       ms,
@@ -95,9 +99,8 @@ class RemoteArrival {
   }
 }
 
-/** @param {import("../fleet.cjs").Fleet} fleet @param {Duplex} stream */
-async function answer(fleet, stream) {
-  const arrival = new Arrival(fleet);
+/** @param {Duplex} stream @param {Arrival} arrival @param {(roomId: string) => boolean} ownsRoom */
+async function answer(stream, arrival, ownsRoom) {
   try {
     for (const step of /** @type {Array<keyof STEPS_MS>} */ (Object.keys(STEPS_MS))) {
       const bytes = await within(readFrame(stream, FRAME_MAX), arrival.isOpen ? STEPS_MS.finish : IDLE_MAX_MS);
@@ -105,7 +108,7 @@ async function answer(fleet, stream) {
       const words = deserialize(bytes);
       // Many rooms arrive at once. Building them all in one turn of the event loop would hold up the others.
       if (buildsRoom(step)) await timeSlice();
-      if (step === "create" && fleet.matches.has(words[0])) throw new Busy();
+      if (step === "create" && ownsRoom(words[0])) throw new Busy();
       await Reflect.apply(arrival[step], arrival, words);
       stream.write(frame(serialize(null)));
     }
@@ -116,15 +119,16 @@ async function answer(fleet, stream) {
   await arrival.close();
 }
 
-/** @param {import("../fleet.cjs").Fleet} fleet */
-const acceptArrivals = (fleet) =>
-  fleet.node.listen(MOVES_SERVICE, (stream) =>
-    fleet.lifecycle.track(
-      answer(
-        fleet,
-        stream.on("error", () => {}),
-      ),
-    ),
-  );
+/**
+ * @param {import("../../../index.js").Node} node
+ * @param {import("../lifecycle.cjs").Lifecycle} lifecycle
+ * @param {() => Arrival} newArrival
+ * @param {(roomId: string) => boolean} ownsRoom
+ */
+const acceptArrivals = (node, lifecycle, newArrival, ownsRoom) =>
+  node.listen(MOVES_SERVICE, (stream) => {
+    stream.on("error", () => {});
+    return lifecycle.track(answer(stream, newArrival(), ownsRoom));
+  });
 
 module.exports = { Refusal, RemoteArrival, Timeout, acceptArrivals };

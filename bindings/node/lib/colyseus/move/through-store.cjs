@@ -18,9 +18,9 @@ const MATURE_MS = YOUNG_MS + 1_000;
 const PATIENCE_MS = 2_000;
 const RETRY_MS = 100;
 
-/** @typedef {import("../fleet.cjs").Fleet} Fleet */
+/** @typedef {import("../room/match.cjs").Match} Match */
 
-/** @param {import("../room/match.cjs").Match} match @param {AbortSignal} cancelled */
+/** @param {Match} match @param {AbortSignal} cancelled */
 async function release(match, cancelled) {
   const isToGo = () => match.stage === "playing" && !match.isEnding && !cancelled.aborted;
   let cause = "";
@@ -40,16 +40,16 @@ async function release(match, cancelled) {
  * Saves and releases all movable rooms, and disconnects their players so that they reconnect. The rooms go together,
  * because none continues before the last has gone.
  *
- * @param {Fleet} fleet
+ * @param {ReadonlyMap<string, Match>} byId
+ * @param {() => boolean} isIdle whether no join and no restore is in flight
  * @param {AbortSignal} cancelled
  */
-async function releaseRooms(fleet, cancelled) {
-  const matches = () => [...fleet.matches.values()];
+async function releaseRooms(byId, isIdle, cancelled) {
+  const matches = () => [...byId.values()];
   const wait = (/** @type {() => boolean} */ isReady, /** @type {number} */ ms) =>
     until(() => cancelled.aborted || isReady(), ms, RETRY_MS);
   const hasNoJoins = () =>
-    fleet.joins.size + fleet.arrivals.size === 0 &&
-    matches().every(({ room }) => fleet.internals.reservations(room).length === 0);
+    isIdle() && matches().every(({ room, internals }) => internals.reservations(room).length === 0);
   await wait(hasNoJoins, JOINS_MS);
   await wait(() => matches().every(({ joinedAt }) => performance.now() - joinedAt >= YOUNG_MS), MATURE_MS);
   await Promise.all(matches().map((match) => release(match, cancelled)));

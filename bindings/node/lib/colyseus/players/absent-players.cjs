@@ -9,7 +9,7 @@
 
 const { outside } = require("../tasks/scopes.cjs");
 const { Copies } = require("../state/client-copies.cjs");
-const { GRACE_MS, countDown, keepsOut } = require("./reconnect-timeout.cjs");
+const { GRACE_MS, countDown } = require("./reconnect-timeout.cjs");
 const { endsForGood, leaveFarewell } = require("./last-messages.cjs");
 const {
   BROKEN,
@@ -111,6 +111,13 @@ class StandIn {
 /** @type {WeakMap<Room, StandIns>} */
 const ofRooms = new WeakMap();
 
+/**
+ * @typedef {object} StandInsOptions
+ * @property {Internals} internals
+ * @property {import("../../../index.js").Node} node
+ * @property {import("../recovery/outage.cjs").Outage} outage
+ */
+
 class StandIns {
   /**
    * The clients that are expected to reconnect. Each stays here until it acknowledges its join or leaves.
@@ -139,17 +146,18 @@ class StandIns {
    */
   #credits = new WeakMap();
 
-  /** @param {import("../fleet.cjs").Fleet} fleet @param {Room} room */
-  static of(fleet, room) {
-    return ofRooms.get(room) ?? new StandIns(fleet, room).watch();
+  /** @param {Room} room @param {StandInsOptions} options */
+  static of(room, options) {
+    return ofRooms.get(room) ?? new StandIns(room, options).watch();
   }
 
-  /** @param {import("../fleet.cjs").Fleet} fleet @param {Room} room */
-  constructor(fleet, room) {
-    this.fleet = fleet;
-    this.internals = fleet.internals;
+  /** @param {Room} room @param {StandInsOptions} options */
+  constructor(room, { internals, node, outage }) {
+    this.internals = internals;
+    this.node = node;
+    this.outage = outage;
     this.room = room;
-    this.copies = new Copies(fleet.internals, room);
+    this.copies = new Copies(internals, room);
     ofRooms.set(room, this);
   }
 
@@ -183,7 +191,7 @@ class StandIns {
       const isFinal = internals.isDisposing(room) && endsForGood(code);
       if (isFinal && this.waitingFor(client.reconnectionToken) && !this.isReliable(client))
         outside(() =>
-          leaveFarewell(this.fleet, room.roomId, client.reconnectionToken, internals.queueOf(client) ?? [], code),
+          leaveFarewell(this.node, room.roomId, client.reconnectionToken, internals.queueOf(client) ?? [], code),
         );
       if (this.#forget(client)) internals.countAsJoined(client);
       return leave(client, code);
@@ -196,6 +204,12 @@ class StandIns {
       return this.onConfirmed(client) || absence !== undefined;
     });
     return this;
+  }
+
+  /** Returns a function that tells whether a client that has just lost its connection cannot come back now. @param {Client} client */
+  keepsOut(client) {
+    const forwarder = this.internals.forwarderOf(client);
+    return () => this.outage.keepsOut(forwarder);
   }
 
   /** Whether a player is on its way back from a reconnection that the fleet has caused. */
@@ -246,7 +260,7 @@ class StandIns {
   hold(client, { isQuiet, awaitMs = GRACE_MS, holdMs = this.seatMs - awaitMs }) {
     this.copies.part(client);
     const queue = this.internals.beginQueue(client);
-    const isKeptOut = keepsOut(this.fleet, client);
+    const isKeptOut = this.keepsOut(client);
     // An awaited player that the game closes first gets its messages and the close code.
     const onClosing = () => absence.phase === "held" && outside(() => sleep(0).then(() => this.giveUp(client)));
     const socket = (client.ref = new NoSocket((bytes) => queue.push(Buffer.from(bytes)), onClosing));

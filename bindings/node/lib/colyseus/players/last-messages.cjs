@@ -14,7 +14,7 @@ const BYTES_MAX = 64 * 1024;
 /** Stands for the token of any player. */
 const ANYONE = "*";
 
-/** @typedef {import("../fleet.cjs").Fleet} Fleet */
+/** @typedef {import("../../../index.js").Node} Node */
 
 /** @param {string} roomId @param {string} token */
 const keyOf = (roomId, token) => `colyseus:farewell:${digestOf(`${roomId} ${token}`)}`;
@@ -22,8 +22,8 @@ const keyOf = (roomId, token) => `colyseus:farewell:${digestOf(`${roomId} ${toke
 /** Returns whether a close frame can have this code, and a client does not reconnect after it. @param {number} code */
 const endsForGood = (code) => code === 1000 || (code >= 3000 && code < 5000 && code !== MAY_RECONNECT);
 
-/** @param {Fleet} fleet @param {string} roomId @param {string} token @param {Uint8Array[]} frames @param {number} code */
-function leaveFarewell({ node }, roomId, token, frames, code) {
+/** @param {Node} node @param {string} roomId @param {string} token @param {Uint8Array[]} frames @param {number} code */
+function leaveFarewell(node, roomId, token, frames, code) {
   let size = 0;
   const last = [...frames].reverse().filter(({ length }) => (size += length + OVERHEAD) <= BYTES_MAX);
   const messages = last.reverse().map((bytes) => Buffer.from(bytes).toString("base64"));
@@ -37,8 +37,8 @@ function leaveFarewell({ node }, roomId, token, frames, code) {
     );
 }
 
-/** Tells each player who returns to a room that it is set aside. @param {Fleet} fleet @param {string} roomId */
-function tellOfSetAside({ node }, roomId) {
+/** Tells each player who returns to a room that it is set aside. @param {Node} node @param {string} roomId */
+function tellOfSetAside(node, roomId) {
   const farewell = { code: WITH_ERROR, reason: "the room was set aside after a fault", messages: [] };
   return node.set(keyOf(roomId, ANYONE), JSON.stringify(farewell), { ttlMs: KEEP_MS });
 }
@@ -46,11 +46,11 @@ function tellOfSetAside({ node }, roomId) {
 /**
  * Answers the automatic reconnection to a room or a seat that is gone. Returns false if nothing waits for this player.
  *
- * @param {Fleet} fleet
+ * @param {Node} node
  * @param {import("../routing/router.cjs").Wish} wish
  * @param {(accepted: (socket: import("../../internals/colyseus/core.cjs").Socket & NodeJS.EventEmitter) => void) => void} upgrade
  */
-async function deliverFarewell({ node }, { roomId, token }, upgrade) {
+async function deliverFarewell(node, { roomId, token }, upgrade) {
   const text = token && ((await node.get(keyOf(roomId, token))) ?? (await node.get(keyOf(roomId, ANYONE))));
   if (!text) return false;
   const { code, reason, messages } = JSON.parse(text);

@@ -15,19 +15,6 @@ const GRACE_MS = 8_000;
 const YOUNG_MS = 5_300;
 
 /**
- * Returns a function that tells whether a client that has just lost its connection cannot come back now: this process
- * has no cluster, or the process that forwarded the client is stalled, and so has not closed the client's socket. In a
- * rehearsal, no client can.
- *
- * @param {import("../fleet.cjs").Fleet} fleet
- * @param {import("../../internals/colyseus/core.cjs").Client} client
- */
-function keepsOut(fleet, client) {
-  const forwarder = fleet.internals.forwarderOf(client);
-  return () => fleet.lifecycle.isRehearsing || fleet.outage.isHalted || fleet.peers.isStalled(forwarder);
-}
-
-/**
  * Calls `expire` after `ms`, not counting the time in which `isKeptOut` returns true. It counts ticks, so a stall of
  * this process does not count either. `clearTimeout` cancels the timer.
  *
@@ -51,4 +38,4 @@ function countDown(ms, isKeptOut, expire) {
   return { timer, leftMs: () => ticks * tickMs - Math.min(tickMs, performance.now() - tickedAt) };
 }
 
-module.exports = { GRACE_MS, YOUNG_MS, countDown, keepsOut };
+module.exports = { GRACE_MS, YOUNG_MS, countDown };

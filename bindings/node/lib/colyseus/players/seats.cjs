@@ -5,7 +5,7 @@
 "use strict";
 
 const { scopes } = require("../tasks/scopes.cjs");
-const { GRACE_MS, countDown, keepsOut } = require("./reconnect-timeout.cjs");
+const { GRACE_MS, countDown } = require("./reconnect-timeout.cjs");
 const { continuationOf, continuationOfHook, needsRemoved, waitFor } = require("./continuation.cjs");
 const { identityOf } = require("./held-seats.cjs");
 const { MAY_RECONNECT, OPEN, isBroken } = require("../../internals/colyseus/player-socket.cjs");
@@ -85,7 +85,8 @@ class Seats {
     this.internals = match.internals;
     /** @type {Room} */
     this.room = match.room;
-    this.standIns = new StandIns(match.fleet, match.room);
+    const { internals, node, outage } = match.fleet;
+    this.standIns = new StandIns(match.room, { internals, node, outage });
     this.standIns.onConfirmed = (client) => this.#confirm(client);
     this.standIns.copies.mayReturn = (sessionId) => this.all.has(sessionId);
     this.standIns.mayDrop = () => this.#mayDrop();
@@ -253,7 +254,7 @@ class Seats {
    * @param {any} reconnection
    */
   #limit(client, ms, reconnection) {
-    const { timer, leftMs } = countDown(ms, keepsOut(this.fleet, client), () => this.giveUp(reconnection));
+    const { timer, leftMs } = countDown(ms, this.standIns.keepsOut(client), () => this.giveUp(reconnection));
     this.internals.replaceSeatTimer(this.room, client.sessionId, timer);
     reconnection.promise.catch(() => clearTimeout(timer));
     return leftMs;

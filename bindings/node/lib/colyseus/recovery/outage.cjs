@@ -26,6 +26,18 @@ const PLAYERS_MAX = 100_000;
 
 /** @typedef {import("../room/match.cjs").Match} Match */
 
+/**
+ * @typedef {object} OutageOptions
+ * @property {import("../../../index.js").Node} node
+ * @property {import("../../handle.cjs").Handle} handle that of the presence
+ * @property {import("../../hosting/store-hand-over.cjs").Aside} aside
+ * @property {import("./stalled-peers.cjs").Peers} peers
+ * @property {import("../lifecycle.cjs").Lifecycle} lifecycle
+ * @property {ReadonlyMap<string, Match>} matches
+ * @property {boolean} playsWhenCutOff
+ * @property {() => void} dropPlayers disconnects the players of movable rooms
+ */
+
 class Outage {
   /** Whether the node has no contact with a majority. */
   isHalted = false;
@@ -42,16 +54,22 @@ class Outage {
   /** The attempts to reconnect during this outage, by session id. @type {Map<string, { count: number, at: number }>} */
   #attempts = new Map();
 
-  /** @param {import("../fleet.cjs").Fleet} fleet */
-  constructor(fleet) {
-    this.fleet = fleet;
-    fleet.node.on("halted", () => {
+  /** @param {OutageOptions} options */
+  constructor({ node, handle, aside, peers, lifecycle, matches, playsWhenCutOff, dropPlayers }) {
+    this.handle = handle;
+    this.aside = aside;
+    this.peers = peers;
+    this.lifecycle = lifecycle;
+    this.matches = matches;
+    this.playsWhenCutOff = playsWhenCutOff;
+    this.dropPlayers = dropPlayers;
+    node.on("halted", () => {
       this.isHalted = true;
-      if (!fleet.settings.playsWhenCutOff && !this.#isWatching) this.#watch();
+      if (!playsWhenCutOff && !this.#isWatching) this.#watch();
     });
-    fleet.node.on("resumed", () => this.reset());
+    node.on("resumed", () => this.reset());
     for (const event of /** @type {const} */ (["leaderChanged", "resumed", "missed"]))
-      fleet.node.on(event, () => this.failovers++);
+      node.on(event, () => this.failovers++);
   }
 
   reset() {
@@ -59,18 +77,27 @@ class Outage {
     this.#attempts.clear();
   }
 
+  /**
+   * Returns whether a player who has lost its connection cannot come back now: this process has no cluster, or the
+   * process that forwarded the player is stalled, and so has not closed the player's socket. In a rehearsal, no player can.
+   *
+   * @param {string | undefined} forwarder the node of that process
+   */
+  keepsOut(forwarder) {
+    return this.lifecycle.isRehearsing || this.isHalted || this.peers.isStalled(forwarder);
+  }
+
   async #watch() {
-    const { fleet } = this;
     this.#isWatching = true;
     // Begin to read the signs now, so that they do not delay the decision.
     this.#isNoMajorityElsewhere();
     await sleep(HALT_MIN_MS, undefined, { ref: false });
-    while (this.isHalted && !fleet.lifecycle.hasEnded) {
+    while (this.isHalted && !this.lifecycle.hasEnded) {
       // The rooms of a process that is aside cannot be restored elsewhere, so they play on.
-      if (!this.isCutOff && !fleet.aside.isAside && !(await this.#isNoMajorityElsewhere()))
+      if (!this.isCutOff && !this.aside.isAside && !(await this.#isNoMajorityElsewhere()))
         this.isCutOff = this.isHalted;
-      for (const match of fleet.matches.values()) if (this.#stops(match)) this.#pause(match);
-      if (this.isCutOff) fleet.router.dropMovable();
+      for (const match of this.matches.values()) if (this.#stops(match)) this.#pause(match);
+      if (this.isCutOff) this.dropPlayers();
       await sleep(LOOK_MS, undefined, { ref: false });
     }
     this.#isWatching = false;
@@ -78,9 +105,9 @@ class Outage {
 
   /** Returns whether the halt comes from a stall of this process, or from so many voters that no majority can run. */
   async #isNoMajorityElsewhere() {
-    const { presence, peers } = this.fleet;
+    const { handle, peers } = this;
     /** @type {{ voters: string[] }} */
-    const { voters } = await presence.handle.status({ withMembers: false }).catch(() => ({ voters: [] }));
+    const { voters } = await handle.status({ withMembers: false }).catch(() => ({ voters: [] }));
     const [isWaking, ...areOut] = await Promise.all([peers.isWaking(), ...voters.map((id) => peers.isOutOfAction(id))]);
     const out = areOut.filter(Boolean).length;
     return isWaking || (out > 0 && 2 * out >= voters.length);
@@ -88,7 +115,7 @@ class Outage {
 
   /** Returns whether a room must pause. With `holdOutput`, its players would see nothing of its play. @param {Match} match */
   #stops({ delivery }) {
-    return this.isCutOff || (this.isHalted && Boolean(delivery.output?.isOn) && !this.fleet.aside.isAside);
+    return this.isCutOff || (this.isHalted && Boolean(delivery.output?.isOn) && !this.aside.isAside);
   }
 
   /** @param {Match} match */
@@ -118,7 +145,7 @@ class Outage {
     const last = this.#attempts.get(sessionId);
     const count = last && at - last.at < ATTEMPTS_KEPT_MS ? last.count + 1 : 0;
     if (last || this.#attempts.size < PLAYERS_MAX) this.#attempts.set(sessionId, { count, at });
-    const isOver = () => !this.isCutOff || socket.destroyed || this.fleet.lifecycle.isLeaving;
+    const isOver = () => !this.isCutOff || socket.destroyed || this.lifecycle.isLeaving;
     await until(isOver, HOLDS_MS[Math.min(count, HOLDS_MS.length - 1)], LOOK_MS);
     return !this.isCutOff;
   }

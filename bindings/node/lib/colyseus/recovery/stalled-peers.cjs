@@ -16,6 +16,14 @@ const TRIED_MAX = 16;
 
 /** @typedef {import("../../client/life-sign.cjs").Sign} Sign */
 
+/**
+ * @typedef {object} PeersOptions
+ * @property {import("../../../index.js").Node} node
+ * @property {import("../../handle.cjs").Handle} handle that of the presence
+ * @property {any} matchMaker
+ * @property {import("../move/process-table.cjs").Processes} processes
+ */
+
 class Peers {
   /** This process' sign. @type {Sign | undefined} */
   own;
@@ -34,20 +42,23 @@ class Peers {
   /** The signs that have answered once. @type {WeakSet<Sign>} */
   #reachable = new WeakSet();
 
-  /** @param {import("../fleet.cjs").Fleet} fleet */
-  constructor(fleet) {
-    this.fleet = fleet;
-    fleet.node.on("boundTaken", ({ node }) => {
+  /** @param {PeersOptions} options */
+  constructor({ node, handle, matchMaker, processes }) {
+    this.node = node;
+    this.handle = handle;
+    this.matchMaker = matchMaker;
+    this.processes = processes;
+    this.node.on("boundTaken", ({ node }) => {
       for (const [processId, sign] of this.#signs) if (sign.node === node) this.#watch(processId, sign);
       if (this.hasOlder) this.#read();
     });
     for (const event of /** @type {const} */ (["sessionRenewed", "resumed", "missed"]))
-      fleet.node.on(event, () => this.greet());
+      this.node.on(event, () => this.greet());
   }
 
   /** Opens this process' sign. Returns the function that closes it. */
   async open() {
-    const { sign, close } = await openSign(this.fleet.presence.handle.shared);
+    const { sign, close } = await openSign(this.handle.shared);
     this.own = sign;
     return () => {
       this.own = undefined;
@@ -58,10 +69,10 @@ class Peers {
   /** Listens for the signs of new processes. Returns the function that stops this. */
   listen() {
     // Any client of the cluster can publish on the channel, so the message only says which row to read.
-    return this.fleet.node.subscribe(CHANNEL, async (text) => {
+    return this.node.subscribe(CHANNEL, async (text) => {
       const processId = String(text);
-      if (processId === this.fleet.matchMaker.processId) return;
-      const row = await this.fleet.processes.row(processId).catch(() => undefined);
+      if (processId === this.matchMaker.processId) return;
+      const row = await this.processes.row(processId).catch(() => undefined);
       this.#note(processId, row?.sign);
     });
   }
@@ -69,12 +80,12 @@ class Peers {
   /** Announces this process' sign, and reads those of the others. A failure is made up for when the cluster is back. */
   async greet() {
     if (!this.own) return;
-    this.fleet.node.send(CHANNEL, this.fleet.matchMaker.processId).catch(() => {});
+    this.node.send(CHANNEL, this.matchMaker.processId).catch(() => {});
     await this.#read();
   }
 
   async #read() {
-    const table = await this.fleet.processes.table().catch(() => undefined);
+    const table = await this.processes.table().catch(() => undefined);
     if (!table) return;
     this.hasOlder = [...table.values()].some(({ sign }) => !sign);
     for (const [processId, sign] of this.#signs) if (!table.has(processId)) this.#watch(processId, sign);
@@ -83,7 +94,7 @@ class Peers {
 
   /** @param {string} processId @param {Sign | undefined} sign */
   async #note(processId, sign) {
-    if (!sign || processId === this.fleet.matchMaker.processId) return;
+    if (!sign || processId === this.matchMaker.processId) return;
     const known = this.#signs.get(processId);
     this.#signs.set(processId, sign);
     if (known?.port === sign.port && this.#reachable.has(known)) return void this.#reachable.add(sign);
@@ -107,7 +118,7 @@ class Peers {
     }
     for (const signs of [this.#stalled, this.#missing]) signs.delete(sign);
     // The table may have been older than the announcement of the process.
-    const row = isMissing() ? await this.fleet.processes.row(processId).catch(() => undefined) : undefined;
+    const row = isMissing() ? await this.processes.row(processId).catch(() => undefined) : undefined;
     if (row) this.#note(processId, row.sign);
     else if (isMissing()) this.#signs.delete(processId);
   }

@@ -217,10 +217,11 @@ class VacantRooms {
       100,
       RETRY_MS,
     );
-    const idleMs = await idleMsAfter(fleet.node, roomId, saved);
-    const suspect = new Suspect(fleet, roomId, this.#starts);
+    const { node, nodeId, lifecycle } = fleet;
+    const idleMs = await idleMsAfter(node, roomId, saved);
+    const suspect = new Suspect({ node, nodeId, lifecycle, roomId, starts: this.#starts });
     if (saved) await suspect.examine(bytes, saved);
-    if (this.#mayTake && !attempt.isStale) await fleet.lifecycle.track(this.#take(name, suspect, bytes, idleMs));
+    if (this.#mayTake && !attempt.isStale) await lifecycle.track(this.#take(name, suspect, bytes, idleMs));
   }
 
   /**
@@ -235,7 +236,7 @@ class VacantRooms {
     const { roomId, fault } = suspect;
     try {
       if (fault && !saved.setAsideFor) await setAside(fleet.node, roomId, /** @type {Buffer} */ (claim.saved), fault);
-      await tellOfSetAside(fleet, roomId);
+      await tellOfSetAside(fleet.node, roomId);
       await claim.finish();
     } catch (error) {
       warnOnce("QUORATE_FAULT_NOT_RECORDED", `the room ${roomId} cannot be set aside yet: ${messageOf(error)}`);

@@ -6,30 +6,37 @@ const { releaseClaim } = require("../save/release-claim.cjs");
 const { sleep } = require("../wait.cjs");
 const { warnOnce } = require("../../warnings.cjs");
 
+/** @typedef {import("../room/match.cjs").Match} Match */
+/** @typedef {import("../../../index.js").Node} Node */
+/** @typedef {import("../lifecycle.cjs").Lifecycle} Lifecycle */
+
 /**
  * Breaks a room's connections, and stops it without a last save. It is then restored like any room without an owner.
  *
- * @param {import("../room/match.cjs").Match} match
+ * @param {Match} match
+ * @param {Node} node
+ * @param {Lifecycle} lifecycle
  */
-async function crash(match) {
-  const { room, fleet, claim } = match;
+async function crash(match, node, lifecycle) {
+  const { room, claim } = match;
   for (const { ref } of room.clients) ref.terminate();
   await match.stop();
   // If the cluster is down, the release below waits for it.
-  await acquit(fleet, room.roomId).catch(() => {});
-  if (claim) await releaseClaim(claim, undefined, fleet.lifecycle);
+  await acquit(node, room.roomId).catch(() => {});
+  if (claim) await releaseClaim(claim, undefined, lifecycle);
 }
 
-/** @param {import("../fleet.cjs").Fleet} fleet @param {number} ms */
-async function keepCrashing(fleet, ms) {
+/** @param {ReadonlyMap<string, Match>} byId @param {Node} node @param {Lifecycle} lifecycle @param {number} ms */
+async function keepCrashing(byId, node, lifecycle, ms) {
   warnOnce("QUORATE_IMITATED_CRASHES", `'crashEveryMs' sets each room back to its last save every ${ms} ms`);
-  while (!fleet.lifecycle.isLeaving) {
-    const matches = [...fleet.matches.values()];
+  while (!lifecycle.isLeaving) {
+    const matches = [...byId.values()];
     await sleep(ms, undefined, { ref: false });
-    for (const match of fleet.lifecycle.isLeaving ? [] : matches) {
+    for (const match of lifecycle.isLeaving ? [] : matches) {
       // Each crash would restart the wait for the players, and the replay of their inputs.
       const hasRecovered = !match.activity.inbox.isHolding && !match.seats.standIns.isAwaiting;
-      if (match.isOpen && hasRecovered && !match.isAboutToMove && !match.isEnding) fleet.lifecycle.track(crash(match));
+      if (match.isOpen && hasRecovered && !match.isAboutToMove && !match.isEnding)
+        lifecycle.track(crash(match, node, lifecycle));
     }
   }
 }

@@ -25,10 +25,13 @@ const RETRY_MS = 1_000;
  * @typedef {{ roomId: string, name: string, bytes?: Buffer, obstacle?: string, types?: string[], fault?: import("../faults/set-aside.cjs").Fault }} Sample
  */
 
-/** @param {import("../room/match.cjs").Match} match @returns {Sample} */
-function sampleOf(match) {
+/** @typedef {import("../room/match.cjs").Match} Match */
+/** @typedef {import("../room/room-types.cjs").RoomTypes} RoomTypes */
+
+/** @param {Match} match @param {RoomTypes} roomTypes @returns {Sample} */
+function sampleOf(match, roomTypes) {
   const { roomId, roomName: name } = match.room;
-  const types = match.fleet.types.all().map((type) => type.name);
+  const types = roomTypes.all().map((type) => type.name);
   try {
     return { roomId, name, types, bytes: pack(match.family, capture(match)) };
   } catch (error) {
@@ -36,16 +39,15 @@ function sampleOf(match) {
   }
 }
 
-/** @param {import("../fleet.cjs").Fleet} fleet @param {import("node:stream").Duplex} stream */
-async function sendSamples(fleet, stream) {
+/** @param {import("node:stream").Duplex} stream @param {Set<Match>} pending @param {RoomTypes} types */
+async function sendSamples(stream, pending, types) {
   const send = (/** @type {Sample | null} */ sample) =>
     within(new Promise((done) => stream.write(frame(serialize(sample)), (error) => done(!error))), FRAME_MAX_MS);
-  const pending = new Set(fleet.matches.values());
   for (let round = 1; pending.size > 0; round++) {
     if (round > 1) await sleep(RETRY_MS);
     for (const match of pending) {
       await timeSlice();
-      const sample = match.isOpen && !match.isEnding ? sampleOf(match) : undefined;
+      const sample = match.isOpen && !match.isEnding ? sampleOf(match, types) : undefined;
       if (sample?.obstacle && round < ROUNDS) continue;
       pending.delete(match);
       if (sample && !(await send(sample))) return void stream.destroy();
@@ -55,14 +57,12 @@ async function sendSamples(fleet, stream) {
   stream.end().resume();
 }
 
-/** @param {import("../fleet.cjs").Fleet} fleet */
-const offerSamples = (fleet) =>
-  fleet.node.listen(SERVICE, (stream) =>
-    sendSamples(
-      fleet,
-      stream.on("error", () => {}),
-    ),
-  );
+/** @param {import("../../../index.js").Node} node @param {ReadonlyMap<string, Match>} matches @param {RoomTypes} types */
+const offerSamples = (node, matches, types) =>
+  node.listen(SERVICE, (stream) => {
+    stream.on("error", () => {});
+    return sendSamples(stream, new Set(matches.values()), types);
+  });
 
 /**
  * Returns the rooms of one process, or undefined if it runs quorate 0.5 or older. Throws if it does not answer.

@@ -106,7 +106,7 @@ async function keepMoving(fleet, ms) {
     const others = await fleet.processes.others();
     const [heir] = Ring.of(others, match.family).line(match.room.roomId);
     await (heir
-      ? new Departure(match).to(new RemoteArrival(fleet, heir, String(others.get(heir)?.node)))
+      ? new Departure(match).to(new RemoteArrival(fleet.node, fleet.lifecycle, heir, String(others.get(heir)?.node)))
       : new Departure(match).inPlace());
   };
   while (!fleet.lifecycle.isLeaving) {

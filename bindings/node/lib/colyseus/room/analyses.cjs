@@ -56,6 +56,17 @@ const rootsOf = ({ Class, plan, defaults }) => [
   ...Object.entries(defaults).flatMap((option) => (hasIdentity(option[1]) ? option : [])),
 ];
 
+/**
+ * @typedef {object} AnalysesOptions
+ * @property {import("../../internals/colyseus/core.cjs").Internals} internals
+ * @property {import("../lifecycle.cjs").Lifecycle} lifecycle
+ * @property {{ presence: any, driver: any, server: any }} services objects of the process that a save refers to by name
+ * @property {unknown[]} exported the functions of `quorate/colyseus`
+ * @property {ReadonlyMap<string, { seats: import("../players/seats.cjs").Seats }>} matches
+ * @property {() => boolean} isListening
+ * @property {() => Type[]} all
+ */
+
 class Analyses {
   /** @type {Group[]} */
   #groups = [];
@@ -68,9 +79,14 @@ class Analyses {
   #analyzing = Promise.resolve();
   #sliceEnd = 0;
 
-  /** @param {import("../fleet.cjs").Fleet} fleet @param {() => Type[]} all */
-  constructor(fleet, all) {
-    this.fleet = fleet;
+  /** @param {AnalysesOptions} options */
+  constructor({ internals, lifecycle, services, exported, matches, isListening, all }) {
+    this.internals = internals;
+    this.lifecycle = lifecycle;
+    this.services = services;
+    this.exported = exported;
+    this.matches = matches;
+    this.isListening = isListening;
     this.all = all;
   }
 
@@ -92,7 +108,7 @@ class Analyses {
   /** Drops the early analyses if the game has changed what they have read. Once the server listens, one look is enough. */
   #reread() {
     if (this.#startValues && this.#areChecked) return this.#startValues;
-    this.#areChecked = Boolean(this.fleet.router.http?.listening);
+    this.#areChecked = this.isListening();
     const current = this.#startValues?.reread() ?? new StartValues();
     if (current !== this.#startValues) for (const group of this.#groups) group.early = undefined;
     return (this.#startValues = current);
@@ -126,11 +142,11 @@ class Analyses {
       for (const home of program.gameHomes) {
         analyzeFunction(home, program, hasHooks);
         if (performance.now() >= this.#sliceEnd) await this.#pause();
-        if (this.fleet.lifecycle.isLeaving) return;
+        if (this.lifecycle.isLeaving) return;
       }
-      const classes = new Classes(program, roomKinds(this.fleet.internals));
+      const classes = new Classes(program, roomKinds(this.internals));
       // Both fill the remembered results.
-      if (!hasHooks && classes.outside) receiversIn(program, this.fleet.internals.core.Room);
+      if (!hasHooks && classes.outside) receiversIn(program, this.internals.core.Room);
       if (startValues === this.#startValues) group.early = classes;
     }
     if (programs.size > 0) this.#cache?.saveToFile();
@@ -141,7 +157,7 @@ class Analyses {
     const homes = new Map(programs.flatMap(({ gameHomes }) => gameHomes.map(({ code, text }) => [code, text.length])));
     if (this.#cache || [...homes.values()].reduce((sum, length) => sum + length, 0) < CACHED_LENGTH_MIN) return;
     const names = [...new Set(this.all().map(({ name }) => name))].sort();
-    this.#cache = new AnalysisCache(this.fleet.presence.handle.shared, digestOf(names.join()));
+    this.#cache = new AnalysisCache(this.services.presence.handle.shared, digestOf(names.join()));
     await this.#cache.load();
   }
 
@@ -150,7 +166,7 @@ class Analyses {
     await this.#analyze();
     this.#areChecked = true;
     try {
-      for (const type of this.fleet.lifecycle.isLeaving ? [] : this.all()) {
+      for (const type of this.lifecycle.isLeaving ? [] : this.all()) {
         this.firstLike(type);
         await this.#pause();
       }
@@ -175,7 +191,7 @@ class Analyses {
     if (known) return known;
     const startValues = this.#startValues && this.#reread();
     const { early } = group;
-    const classes = early ?? new Classes(this.#index(group.type, startValues), roomKinds(this.fleet.internals));
+    const classes = early ?? new Classes(this.#index(group.type, startValues), roomKinds(this.internals));
     for (const value of classes.program.names.keys())
       if (value !== process && !types.isProxy(value) && value instanceof EventEmitter) watchEmitter(value);
     if (!usesHooks(type.Class)) this.#watchModules(type, classes);
@@ -189,8 +205,8 @@ class Analyses {
     const first = this.firstLike(type);
     const { classes } = this.#groupOf(type);
     if (!classes.has(type.Class)) {
-      const own = new Classes(this.#index(type, first.program.startValues), roomKinds(this.fleet.internals), first);
-      if (!usesHooks(type.Class)) watchReceivers(own.program, this.fleet.internals.core.Room);
+      const own = new Classes(this.#index(type, first.program.startValues), roomKinds(this.internals), first);
+      if (!usesHooks(type.Class)) watchReceivers(own.program, this.internals.core.Room);
       classes.set(type.Class, own);
     }
     return /** @type {Classes} */ (classes.get(type.Class));
@@ -198,26 +214,26 @@ class Analyses {
 
   /** @param {Type} type @param {Classes} classes */
   #watchModules({ plan }, { program, outside }) {
-    const { internals, matches, matchMaker } = this.fleet;
+    const { internals, matches } = this;
     watchReceivers(program, internals.core.Room);
     outside.isOwnId = (key) =>
       typeof key === "string" &&
       (matches.has(key) ||
-        matchMaker.getLocalRoomById(key) instanceof internals.core.Room ||
+        internals.core.matchMaker.getLocalRoomById(key) instanceof internals.core.Room ||
         [...matches.values()].some(({ seats }) => seats.all.has(key)));
     outside.changesFor(plan.leaveOut);
   }
 
   /** @param {Type} type @param {StartValues | undefined} startValues */
   #index({ Class, plan, defaults }, startValues) {
-    const { core, schema, trees } = this.fleet.internals;
+    const { core, schema, trees } = this.internals;
     const wrappers = methodsOf(plan.Movable.prototype).map(([name, method]) => [`method ${name}`, method]);
     const shared = Object.entries({
       matchMaker: core.matchMaker,
-      presence: this.fleet.presence,
-      driver: this.fleet.driver,
+      presence: this.services.presence,
+      driver: this.services.driver,
       logger: core.logger,
-      server: this.fleet.server,
+      server: this.services.server,
     });
     // Identify `plan.Game` and `Class` by role and not by name, because another release of the game may rename them.
     const roles = ["the class of the room", "the movable class"];
@@ -231,7 +247,7 @@ class Analyses {
       ...Object.values(core),
       ...Object.values(schema),
       ...Object.values(require("../../../index.cjs")),
-      ...this.fleet.exported,
+      ...this.exported,
     ];
     const closed = [
       ...library.filter((one) => !(one?.prototype instanceof core.Room)),

@@ -1,7 +1,7 @@
 // The movable room types that this process defines, and the saves that they can restore.
 "use strict";
 
-const { Analyses, usesHooks } = require("./analyses.cjs");
+const { usesHooks } = require("./analyses.cjs");
 const { digestOf } = require("../../graph/reflect/source.cjs");
 const { refuseMisfit } = require("../save/migration.cjs");
 const { familyFor, kindFor } = require("../save/format.cjs");
@@ -34,13 +34,23 @@ const PLAN = Symbol("quorate.plan");
  *   CommonJS each have their own.
  */
 
+/**
+ * @typedef {object} RoomTypesOptions
+ * @property {import("../../internals/colyseus/core.cjs").Internals} internals
+ * @property {import("../../namespace.cjs").Namespace} namespace
+ * @property {import("../lifecycle.cjs").Lifecycle} lifecycle
+ * @property {import("./analyses.cjs").Analyses} analyses
+ * @property {(event: string, room: any) => boolean} passes whether an event of a type's handler should reach the game
+ */
+
 class RoomTypes {
-  /** @param {import("../fleet.cjs").Fleet} fleet */
-  constructor(fleet) {
-    this.fleet = fleet;
-    this.internals = fleet.internals;
-    /** @type {Analyses} */
-    this.analyses = new Analyses(fleet, () => this.all());
+  /** @param {RoomTypesOptions} options */
+  constructor({ internals, namespace, lifecycle, analyses, passes }) {
+    this.internals = internals;
+    this.namespace = namespace;
+    this.lifecycle = lifecycle;
+    this.analyses = analyses;
+    this.passes = passes;
   }
 
   /** @returns {Array<{ name: string, Class: any, plan: Plan, defaults: object }>} */
@@ -68,7 +78,7 @@ class RoomTypes {
    */
   #marksOf({ name, plan }) {
     const { trees } = this.internals;
-    const line = this.internals.line + this.fleet.namespace.tag;
+    const line = this.internals.line + this.namespace.tag;
     return [kindFor(line, name, plan.version, Shape.of(trees, plan.State)), familyFor(line, name, plan.version)];
   }
 
@@ -122,7 +132,7 @@ class RoomTypes {
     );
     const hasHooks = usesHooks(Class);
     // A rehearsal goes on to the restore, which lists these differences together with all others.
-    if (this.fleet.lifecycle.isRehearsing && !hasHooks) return;
+    if (this.lifecycle.isRehearsing && !hasHooks) return;
     // Without hooks, the restore decides about a removed field, unless its own class has gained one.
     const changes = own
       .changesSince(description)
@@ -143,7 +153,7 @@ class RoomTypes {
   /** Returns whether an event of a type's handler reaches the game. @type {(event: string, room: any) => boolean} */
   #onEvent = (event, room) => {
     if (event === "create") this.internals.beginWaitForFirstPlayer(room);
-    return Boolean(this.fleet.machinery?.passes(event, room));
+    return this.passes(event, room);
   };
 
   /** Returns the analysis of the code that a room type can reach. @param {string} name */

@@ -21,6 +21,16 @@ const EXCUSE_MS = 1_000;
 /** @typedef {import("../../internals/colyseus/core.cjs").Room} Room */
 /** @typedef {import("node:stream").Duplex & { peer?: string }} Stream */
 
+/**
+ * @typedef {object} ForwardedPlayersOptions
+ * @property {import("../../internals/colyseus/core.cjs").Internals} internals
+ * @property {import("../../../index.js").Node} node
+ * @property {() => Promise<string>} nodeId
+ * @property {import("../recovery/stalled-peers.cjs").Peers} peers
+ * @property {import("../recovery/outage.cjs").Outage} outage
+ * @property {ReadonlyMap<string, import("../room/match.cjs").Match>} matches
+ */
+
 class ForwardedPlayers {
   /**
    * The player on each forwarded stream. `from` is the time after which its client reconnects automatically if
@@ -36,13 +46,19 @@ class ForwardedPlayers {
   /** Runs while there are streams. @type {NodeJS.Timeout | undefined} */
   #timer;
 
-  /** @param {import("../fleet.cjs").Fleet} fleet */
-  constructor(fleet) {
-    this.fleet = fleet;
+  /** @param {ForwardedPlayersOptions} options */
+  constructor({ internals, node, nodeId, peers, outage, matches }) {
+    this.internals = internals;
+    this.node = node;
+    this.nodeId = nodeId;
+    this.peers = peers;
+    this.outage = outage;
+    this.matches = matches;
+    this.matchMaker = internals.core.matchMaker;
   }
 
   async listen() {
-    return this.fleet.node.respond(CHANNEL + (await this.fleet.id), (node) => {
+    return this.node.respond(CHANNEL + (await this.nodeId()), (node) => {
       const streams = [...this.#streams.keys()].filter(({ peer }) => peer === node);
       const paceMs = Math.min(PACE_MS, PACED_MAX_MS / streams.length);
       streams.forEach((stream, at) =>
@@ -56,7 +72,7 @@ class ForwardedPlayers {
 
   /** Asks a node to reroute the players that this one forwards to it. Returns false if it cannot. @param {string} node */
   async ask(node) {
-    return this.fleet.node.request(CHANNEL + node, await this.fleet.id).then(
+    return this.node.request(CHANNEL + node, await this.nodeId()).then(
       () => true,
       () => false,
     );
@@ -87,7 +103,7 @@ class ForwardedPlayers {
    */
   #watchReloads(room) {
     const { checkReconnectionToken } = room;
-    if (this.fleet.matches.has(room.roomId) || this.#watchers.has(checkReconnectionToken)) return;
+    if (this.matches.has(room.roomId) || this.#watchers.has(checkReconnectionToken)) return;
     room.checkReconnectionToken = (/** @type {string} */ token) => {
       const sessionId = checkReconnectionToken.call(room, token);
       if (sessionId) this.noteReload(room, sessionId);
@@ -101,11 +117,11 @@ class ForwardedPlayers {
     if (stream.destroyed) return;
     this.#streams.set(stream, player);
     stream.once("close", () => this.#streams.delete(stream));
-    keep(stream, this.fleet.peers.signOf(stream.peer));
+    keep(stream, this.peers.signOf(stream.peer));
     this.#timer ??= outside(() => setInterval(() => this.#excusePings(), EXCUSE_MS).unref());
     // A reset means that the forwarding process is gone, not the player, so keep the player in the room. A game that
     // has its seats held after `onDrop` expects that call instead, but a reliable client must miss no broadcast.
-    const match = this.fleet.matches.get(player.roomId);
+    const match = this.matches.get(player.roomId);
     stream.prependOnceListener(
       "error",
       (/** @type {any} */ { code }) =>
@@ -117,7 +133,7 @@ class ForwardedPlayers {
 
   /** Keeps Colyseus from dropping the players whose pongs wait in a stopped forwarder. */
   #excusePings() {
-    const { internals, matchMaker } = this.fleet;
+    const { internals, matchMaker } = this;
     /** The streams of one node wait together. @type {Map<string | undefined, boolean>} */
     const waiting = new Map();
     for (const [stream, { roomId, sessionId }] of this.#streams) {
@@ -131,7 +147,7 @@ class ForwardedPlayers {
 
   /** Returns false if the player cannot be rerouted now. @param {Stream} stream @param {boolean} isReachable */
   #reroute(stream, isReachable) {
-    const { internals, matchMaker, matches } = this.fleet;
+    const { internals, node, outage, matchMaker, matches } = this;
     const player = this.#streams.get(stream);
     if (!player || matches.get(player.roomId)?.frozen) return false;
     // A client that has just joined would not reconnect. If its stream has broken, the forwarder keeps its socket open
@@ -142,7 +158,7 @@ class ForwardedPlayers {
     if (!client) return false;
     // Messages may have been lost with the stream, so a game with `holdSeats` gets `onReconnect` to repeat them.
     const isQuiet = isReachable || !matches.get(player.roomId)?.plan.holdsSeats;
-    StandIns.of(this.fleet, room).reroute(client, isReachable, isQuiet);
+    StandIns.of(room, { internals, node, outage }).reroute(client, isReachable, isQuiet);
     // `StandIns` has wrapped `checkReconnectionToken`, and bypasses the inner method for its own tokens. Wrap it again
     // to see those too.
     this.#watchReloads(room);

@@ -16,10 +16,12 @@ const RETRY_MS = 100;
  * Redirects matchmaking requests to their own address while this process is aside. The Colyseus client repeats no failed
  * request, but it follows a redirect, and by then the proxy may have switched to the successor.
  *
- * @param {import("../fleet.cjs").Fleet} fleet
  * @param {import("node:http").Server} http
+ * @param {import("../../hosting/store-hand-over.cjs").Aside} aside
+ * @param {any} matchMaker
+ * @param {{ noteVisitor: () => void }} serverState
  */
-function redirectJoins({ aside, matchMaker, serverState }, http) {
+function redirectJoins(http, aside, matchMaker, serverState) {
   interceptRequests(http, (request, response, pass) => {
     const { method, url = "" } = request;
     if (method !== "POST" || !url.includes("/matchmake/")) return pass();

@@ -117,7 +117,8 @@ class Router {
   /** @param {import("../fleet.cjs").Fleet} fleet */
   constructor(fleet) {
     this.fleet = fleet;
-    this.forwardedPlayers = new ForwardedPlayers(fleet);
+    const { internals, node, nodeId, peers, outage, matches } = fleet;
+    this.forwardedPlayers = new ForwardedPlayers({ internals, node, nodeId, peers, outage, matches });
   }
 
   /** @param {import("node:http").Server} http */
@@ -215,13 +216,13 @@ class Router {
    * own rooms stay in them meanwhile.
    */
   dropMovable() {
-    const { fleet } = this;
+    const { internals, node, outage, matches } = this.fleet;
     for (const [socket, { roomId, sessionId, from }] of this.#movable) {
       if (from > performance.now()) continue;
       this.#movable.delete(socket);
-      const match = fleet.matches.get(roomId);
-      const client = match?.isOpen && !match.frozen && fleet.internals.clientOn(match.room, sessionId, socket);
-      if (client) StandIns.of(fleet, match.room).reroute(client, true);
+      const match = matches.get(roomId);
+      const client = match?.isOpen && !match.frozen && internals.clientOn(match.room, sessionId, socket);
+      if (client) StandIns.of(match.room, { internals, node, outage }).reroute(client, true);
       else socket.destroy();
     }
   }
@@ -286,7 +287,7 @@ class Router {
   /** @param {Wish} wish @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head */
   #sendLastMessages(wish, request, socket, head) {
     const { fleet } = this;
-    return deliverFarewell(fleet, wish, (accepted) => {
+    return deliverFarewell(fleet.node, wish, (accepted) => {
       unmark(socket);
       fleet.internals.upgrade(fleet.server.transport, [request, socket, head], accepted);
     });
@@ -322,7 +323,7 @@ class Router {
     const ask = async () => {
       // For a movable room, the owner of its claim is authoritative. Its listing may be missing or outdated.
       const owner = await fleet.node.owner(PREFIX + roomId);
-      if (owner) return owner.node === (await fleet.id) ? undefined : { node: owner.node, isMovable: true };
+      if (owner) return owner.node === (await fleet.nodeId()) ? undefined : { node: owner.node, isMovable: true };
       const [{ isSaved }, listing] = await Promise.all([
         fleet.survey.of(PREFIX + roomId),
         fleet.listings.locate(roomId),

@@ -11,20 +11,20 @@ const { signal } = require("../wait.cjs");
 const HOLD_MS = 20;
 
 class Batch {
-  #fleet;
+  #handle;
   /** @type {ReturnType<typeof signal> | undefined} */
   #sent;
   #dueAt = Infinity;
 
-  /** @param {import("../fleet.cjs").Fleet} fleet */
-  constructor(fleet) {
-    this.#fleet = fleet;
+  /** @param {import("../../handle.cjs").Handle} handle that of the driver */
+  constructor(handle) {
+    this.#handle = handle;
   }
 
   /** Makes a room's next save a part of the batch. @param {import("../room/match.cjs").Match} match */
   add({ claim, delivery }) {
     // With `holdOutput`, players wait for the save.
-    if (!claim || delivery.output) return this.#fleet.driver.handle.batchWithSaves();
+    if (!claim || delivery.output) return this.#handle.batchWithSaves();
     if (!this.#sent) this.#dueAt = performance.now() + HOLD_MS;
     delayClaim(claim, (this.#sent ??= signal()).promise);
   }
@@ -39,7 +39,7 @@ class Batch {
     this.#sent.resolve();
     this.#sent = undefined;
     this.#dueAt = Infinity;
-    this.#fleet.driver.handle.batchWithSaves();
+    this.#handle.batchWithSaves();
   }
 }
 

@@ -39,6 +39,15 @@ const SHARED_READ_MS = 1_000;
 
 const newName = () => PREFIX + randomBytes(ID_BYTES).toString("base64url");
 
+/**
+ * @typedef {object} ScheduleOptions
+ * @property {number} everyMs
+ * @property {import("../../../index.js").Node} node
+ * @property {import("../../handle.cjs").Handle} handle that of the driver
+ * @property {import("../move/process-table.cjs").Processes} processes
+ * @property {import("../recovery/outage.cjs").Outage} outage
+ */
+
 class Schedule {
   /** The name of the heartbeat's claim, which each save records. It changes when that claim is lost. */
   heartbeat = newName();
@@ -58,11 +67,14 @@ class Schedule {
   /** The `verifiedAt` of each room that has stopped without a final save. @type {Map<string, number>} */
   #stopped = new Map();
 
-  /** @param {import("../fleet.cjs").Fleet} fleet @param {number} everyMs */
-  constructor(fleet, everyMs) {
-    this.fleet = fleet;
+  /** @param {ScheduleOptions} options */
+  constructor({ everyMs, node, handle, processes, outage }) {
     this.everyMs = everyMs;
-    this.#batch = new Batch(fleet);
+    this.node = node;
+    this.handle = handle;
+    this.processes = processes;
+    this.outage = outage;
+    this.#batch = new Batch(handle);
   }
 
   /** @param {Saver} saver */
@@ -87,7 +99,7 @@ class Schedule {
     const at = performance.now();
     this.#sliceEnd = at + SLICE_MS;
     // quorate 0.5 ignores heartbeats. Without them, the passing of time is a change.
-    const hasHeartbeat = !this.#hasFailed && !this.fleet.processes.someIgnoreHeartbeats;
+    const hasHeartbeat = !this.#hasFailed && !this.processes.someIgnoreHeartbeats;
     let isHeartbeatDue = this.#hasFailed;
     /** @type {Saver[]} */
     const changed = [];
@@ -118,7 +130,7 @@ class Schedule {
   /** Returns the savers whose rooms must be scanned. @param {number} at @param {(saver: Saver) => void} skip gets the others */
   #skipDeepSleepers(at, skip) {
     const toScan = [];
-    for (const saver of this.fleet.outage.isCutOff ? [] : this.#savers) {
+    for (const saver of this.outage.isCutOff ? [] : this.#savers) {
       if (saver.verifyByDeepSleep(at)) skip(saver);
       else if (at >= saver.restsUntil) toScan.push(saver);
     }
@@ -133,7 +145,7 @@ class Schedule {
    */
   async #inSlices(savers, work) {
     for (const saver of savers) {
-      if (saver.isSaving || !this.#savers.has(saver) || this.fleet.outage.isCutOff) continue;
+      if (saver.isSaving || !this.#savers.has(saver) || this.outage.isCutOff) continue;
       work(saver);
       // A save captures its room in the next microtask, which must count towards this slice.
       if (saver.isSaving) await undefined;
@@ -151,7 +163,7 @@ class Schedule {
 
   async #readTable() {
     this.#tableDueAt = Infinity;
-    const table = await this.fleet.processes.table().catch(() => undefined);
+    const table = await this.processes.table().catch(() => undefined);
     this.#tableDueAt = performance.now() + TABLE_PER_ROW_MS * (table?.size || 1);
   }
 
@@ -164,9 +176,9 @@ class Schedule {
       if (verifiedAt < at && !isUnrestorable) heartbeat.except.push([match.room.roomId, verifiedAt]);
     this.#isWriting = true;
     try {
-      const claim = await (this.#claim ??= this.fleet.node.claim(this.heartbeat));
+      const claim = await (this.#claim ??= this.node.claim(this.heartbeat));
       if (!claim) throw new Error("an earlier attempt has claimed the name");
-      this.fleet.driver.handle.batchWithSaves();
+      this.handle.batchWithSaves();
       await claim.save(JSON.stringify(heartbeat));
       [this.#hasFailed, this.#writtenAt] = [false, at];
     } catch {
