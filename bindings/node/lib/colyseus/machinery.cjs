@@ -155,7 +155,8 @@ class Machinery {
    * @param {any} room
    */
   #passes(event, room) {
-    if (!this.singletons.isSurplus(room?.roomId)) return event !== "leave" || matches.get(room)?.stage !== "moved";
+    if (!this.singletons.isSurplus(room?.roomId))
+      return event !== "leave" || matches.get(room)?.status.stage !== "moved";
     if (event === "create") this.singletons.dismiss(room);
     return false;
   }

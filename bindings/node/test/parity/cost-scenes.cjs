@@ -190,7 +190,8 @@ scene("deepSleep with hooks causes a warning", Table, async () => {
 });
 
 scene("a save that waits for its batch is not overtaken", Table, async ({ match }) => {
-  const { claim, fleet } = match;
+  const { fleet } = match;
+  const { claim } = match.status;
   const batch = new (world.part("save/batch").Batch)(fleet.driver.handle);
   const done = [];
   batch.add(match);

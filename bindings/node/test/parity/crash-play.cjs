@@ -200,7 +200,10 @@ class CrashPlay {
 
   async #awaitSuccessor(match) {
     await this.#until("the room is not taken", () => this.machine.match !== match);
-    await this.#until("the room is not restored", () => this.machine.match.isOpen || this.machine.match.isEnding);
+    await this.#until(
+      "the room is not restored",
+      () => this.machine.match.status.isOpen || this.machine.match.status.isEnding,
+    );
   }
 
   async kill() {

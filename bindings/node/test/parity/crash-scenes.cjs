@@ -369,7 +369,7 @@ const SCENES = {
     const store = slowStore();
     await add(room, 6_000);
     const moving = new (world.part("move/departure").Departure)(match, true).inPlace();
-    await Promise.all([moving, until(() => match.stage === "moved")]);
+    await Promise.all([moving, until(() => match.status.stage === "moved")]);
     assert.deepEqual(room.heard, [1]);
     expectWarning(/output that a crash can undo/);
     store.mend();
@@ -426,7 +426,7 @@ const SCENES = {
     fleet.node.durable = () => outside(() => new Promise((resolve) => setTimeout(resolve, 5_500)));
     for (let count = 0; count < 20; count++) await add(room, 300, "save");
     const moving = new (world.part("move/departure").Departure)(match, true).inPlace();
-    await Promise.all([moving, until(() => match.stage === "moved" && room.heard.length === 20)]);
+    await Promise.all([moving, until(() => match.status.stage === "moved" && room.heard.length === 20)]);
     assert.deepEqual(room.heard, upTo(20));
   },
 

@@ -44,7 +44,7 @@ class Machine {
     this.fleet = fleet;
     Object.defineProperty(fleet.durability, "needsUpload", { get: () => this.hasStore, configurable: true });
     fleet.node.durable = async () => {
-      if (this.#safe === this.#committed || this.match.stage === "moved") return;
+      if (this.#safe === this.#committed || this.match.status.stage === "moved") return;
       this.uploads++;
       if (this.isStoreDown) throw Object.assign(new Error("the store is down"), { code: "NOTSTORED" });
       await this.#upload();

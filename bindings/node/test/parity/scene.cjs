@@ -63,13 +63,13 @@ class Scene {
   /** Ends the room without a last save, and waits until it is restored. */
   async crash() {
     const { match } = this;
-    await world.finish(match.stop().then(() => match.claim.release()));
+    await world.finish(match.stop().then(() => match.status.claim.release()));
     await world.until("the restore", () => this.room);
   }
 
   /** Takes the room's claim away unnoticed, as during a stall of its process. */
   async oversleep() {
-    await world.finish(this.match.claim.finish());
+    await world.finish(this.match.status.claim.finish());
     const { now } = Date;
     Date.now = () => now() + 60_000;
   }
@@ -77,8 +77,8 @@ class Scene {
   /** Makes saves wait, until the returned function is called. */
   stallSaves() {
     const waiting = [];
-    this.match.claim.save = () => new Promise((resolve) => waiting.push(resolve));
-    return () => delete this.match.claim.save && waiting.forEach((resolve) => resolve());
+    this.match.status.claim.save = () => new Promise((resolve) => waiting.push(resolve));
+    return () => delete this.match.status.claim.save && waiting.forEach((resolve) => resolve());
   }
 }
 

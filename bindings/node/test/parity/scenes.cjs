@@ -367,7 +367,7 @@ scene("a query for a type of room waits for its restore", Hall, async (it) => {
   match.fleet.listings.expect(it.roomId);
   const found = matchMaker.query({ name: "game", code: "a" });
   await world.pass(100);
-  await world.finish(match.claim.release());
+  await world.finish(match.status.claim.release());
   await world.until("the restore", () => it.room);
   await world.pass(1_000);
   assert.equal((await world.finish(found))[0]?.roomId, it.roomId);

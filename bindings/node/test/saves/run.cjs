@@ -121,7 +121,7 @@ class Table {
   /** Ends the room without a last save, and waits until it is restored. */
   async crash() {
     const { match } = this;
-    await world.finish(match.stop().then(() => match.claim.release()));
+    await world.finish(match.stop().then(() => match.status.claim.release()));
     await world.until("the restore", () => this.room || /given up|not restored/.test(this.warnings));
     assert.ok(this.room);
     await world.pass(100);

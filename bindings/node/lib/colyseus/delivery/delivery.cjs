@@ -224,7 +224,7 @@ class Delivery {
 
   /** @type {import("../tasks/inbox.cjs").Gate["mustWait"]} */
   mustWait({ sessionId }, ticket) {
-    if (!this.isInUse || this.match.stage !== "playing") return false;
+    if (!this.isInUse || this.match.status.stage !== "playing") return false;
     return this.calls.holdsInputs || this.replay.mustWait(this.ledgers.get(sessionId), ticket);
   }
 
@@ -255,13 +255,13 @@ class Delivery {
     internals.queueOf(client)?.splice(0).forEach(keep);
     // A handler that is still running replies to this object, and Colyseus would drop that reply.
     internals.divertSends(client, (bytes, options) => {
-      const current = this.match.stage === "playing" && seats.all.get(client.sessionId)?.client;
+      const current = this.match.status.stage === "playing" && seats.all.get(client.sessionId)?.client;
       if (current === client) keep(bytes);
       else if (current) current.enqueueRaw(bytes, options);
       this.hasChanged = true;
     });
     // Colyseus also uses `WITH_ERROR` to close the old connection of a reloaded page.
-    if (!isFinal(code) || (code === WITH_ERROR && !client.ref.closing && !this.match.isEnding)) return;
+    if (!isFinal(code) || (code === WITH_ERROR && !client.ref.closing && !this.match.status.isEnding)) return;
     if (internals.hasPeerClosed(client.ref) && code === given) return;
     // The seat is about to go, but a crash or the network may yet lose the last messages and the close.
     const frames = [...ledger.unseen, ...ledger.waiting];
@@ -271,7 +271,8 @@ class Delivery {
 
   /** Returns whether a save must wait. Ask until it need not, and then capture the room at once. */
   delaysSave() {
-    const { room, activity, stage } = this.match;
+    const { room, activity } = this.match;
+    const { stage } = this.match.status;
     if (this.calls.delaysSave()) return true;
     if (!this.isInUse) return false;
     if (stage !== "playing" || !room.patchRate || !(this.output || habitsOf(this.match).sendsAfterPatch)) return false;

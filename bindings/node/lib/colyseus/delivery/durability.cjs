@@ -47,7 +47,7 @@ class Durability {
   async confirm(match) {
     const stored = this.handle.awaitSlowUpload().then(() => true);
     for (let ms = MOVE_WAIT_MS; !(await within(stored, ms)); ms = LOOK_MS) {
-      if (this.lifecycle.isLeaving || match?.isAboutToMove)
+      if (this.lifecycle.isLeaving || match?.status.isAboutToMove)
         throw new QuorateError("NOTSTORED", "NOTSTORED the room has to move before a slow upload has ended");
     }
   }
@@ -89,7 +89,8 @@ class Durability {
       const isSafe = await this.upload();
       for (const [match, done] of due) {
         if (isSafe) done();
-        if (match.stage !== "playing" || (isSafe && this.#waiting.get(match) === done)) this.#waiting.delete(match);
+        if (match.status.stage !== "playing" || (isSafe && this.#waiting.get(match) === done))
+          this.#waiting.delete(match);
       }
     }
     this.#isRunning = false;

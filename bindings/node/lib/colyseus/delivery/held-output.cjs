@@ -98,7 +98,7 @@ class HeldOutput {
 
   /** @param {Omit<Held, "number">} frame */
   #hold(frame, number = ++this.count) {
-    const { stage, isHandedOver } = this.match;
+    const { stage, isHandedOver } = this.match.status;
     if (stage === "moved" && !isHandedOver) return frame.cancel?.();
     if (this.#playsOn || stage === "moved") return frame.pass();
     const held = { ...frame, number };
@@ -164,13 +164,13 @@ class HeldOutput {
     const { match, count } = this;
     const { saver } = match;
     // The deletion of the save covers the end of a match.
-    if (match.stage === "over") return (await match.owns()) ? this.noteSave(count) : this.stop();
+    if (match.status.stage === "over") return (await match.owns()) ? this.noteSave(count) : this.stop();
     if (saver.isSaving) return saver.settled();
     if (saver.verify()) return void this.#cover(count);
-    if ((await saver.save()) && !match.isHandedOver) return undefined;
+    if ((await saver.save()) && !match.status.isHandedOver) return undefined;
     const isPassing = isOutage(saver.error) || Object(saver.error).code === "LOST";
-    if (match.stage === "playing" && !isPassing) return this.#playOn(messageOf(saver.error));
-    return match.isEnding && match.stage !== "playing" ? nextTurn() : sleep(2 * RETRY_MS);
+    if (match.status.stage === "playing" && !isPassing) return this.#playOn(messageOf(saver.error));
+    return match.status.isEnding && match.status.stage !== "playing" ? nextTurn() : sleep(2 * RETRY_MS);
   }
 
   /** Notes a committed save that was captured after the frame `last`. @param {number} last */
@@ -199,7 +199,7 @@ class HeldOutput {
       if (performance.now() >= end) return this.#playOn("the store does not take its save");
       await sleep(RETRY_MS);
     }
-    if (failovers !== outage.failovers && this.match.stage === "playing" && !this.match.frozen) {
+    if (failovers !== outage.failovers && this.match.status.stage === "playing" && !this.match.status.frozen) {
       // The failover may have undone the save before the upload began.
       this.#committed = 0;
       return void (this.#isSaving || this.#save());
@@ -211,7 +211,7 @@ class HeldOutput {
   /** Resolves when the frames up to `last` are sent, or when the store has had its time. A room that has to leave then sends them. */
   async flushed(last = Infinity) {
     if (await until(() => !this.#holds(last), UPLOAD_MAX_MS, 1, 25)) return;
-    if (this.match.isAboutToMove || this.match.fleet.lifecycle.isLeaving)
+    if (this.match.status.isAboutToMove || this.match.fleet.lifecycle.isLeaving)
       this.#playOn("it has to leave this process before its save is safe");
   }
 
@@ -226,10 +226,10 @@ class HeldOutput {
     const last = this.count;
     if (isSaved) this.noteSave(last);
     else {
-      const { isDisturbed } = this.match;
+      const { isDisturbed } = this.match.status;
       const writing = this.match.saver.write();
       // The save has called `onCacheRoom`, which is no call from outside.
-      this.match.isDisturbed = isDisturbed;
+      this.match.status.isDisturbed = isDisturbed;
       await writing.catch((error) => this.#playOn(messageOf(error)));
     }
     await this.flushed(last);

@@ -41,7 +41,7 @@ class PendingCalls {
     if (this.#since === undefined) return false;
     const { match } = this;
     const waitedMs = performance.now() - this.#since;
-    if (match.delivery.output?.isOn || match.isAboutToMove) return waitedMs >= URGENT_OVERLAP_MS;
+    if (match.delivery.output?.isOn || match.status.isAboutToMove) return waitedMs >= URGENT_OVERLAP_MS;
     if (waitedMs < OVERLAP_MS || waitedMs >= OVERLAP_MS + SHORT_MS) return false;
     // Nobody waits for this save, so one slow call must not stop the game.
     return (workOf(match)?.ms ?? performance.now() - this.#handlers[0]?.since) < SHORT_MS;
@@ -57,7 +57,8 @@ class PendingCalls {
 
   /** @param {number} waitedMs */
   #isWorthWaiting(waitedMs) {
-    const { activity, stage, room, delivery } = this.match;
+    const { activity, room, delivery } = this.match;
+    const { stage } = this.match.status;
     if (!delivery.isInUse || stage !== "playing" || !this.isAnyPending) return (this.#isFutile = false);
     // A room that awaits a long timer cannot be saved, which the save reports.
     if (this.#isFutile || activity.sleeps().some((ms) => ms >= SHORT_MS)) return false;

@@ -79,7 +79,7 @@ class Replay {
     if (delivery.isSetBack)
       this.#awaited = [...match.room.clients].filter(({ sessionId }) => match.seats.isAwaited(sessionId));
     if (delivery.isSetBack && delivery.ledgers.size > 0)
-      await until(() => isAnyBack() || !this.#isAnyMissing || match.stage !== "playing", GRACE_MS);
+      await until(() => isAnyBack() || !this.#isAnyMissing || match.status.stage !== "playing", GRACE_MS);
     if (isAnyAhead()) await this.#gather();
     this.#offset = this.#stamp - performance.now();
     resume();
@@ -88,7 +88,7 @@ class Replay {
   /** Waits for the players whose inputs may have to come first, and puts all in order. */
   async #gather() {
     this.#endsAt = Infinity;
-    await until(() => !this.#isAnyMissing || this.match.stage !== "playing", GRACE_MS);
+    await until(() => !this.#isAnyMissing || this.match.status.stage !== "playing", GRACE_MS);
     this.match.activity.inbox.sort((ticket) => ticket?.time ?? Number.MAX_VALUE);
     this.#endsAt = performance.now() + REPLAY_MAX_MS;
   }
@@ -138,7 +138,7 @@ class Replay {
   reportTo(connection) {
     const { match, delivery } = this;
     const { ledger } = connection;
-    const isGone = () => ledger?.connection !== connection || match.stage !== "playing";
+    const isGone = () => ledger?.connection !== connection || match.status.stage !== "playing";
     this.#reporting.add(connection);
     outside(async () => {
       await until(() => isGone() || !match.activity.inbox.isHolding, GRACE_MS + REPLAY_MAX_MS, LOOK_MS);

@@ -29,7 +29,7 @@ const readBugs = (file) => (existsSync(file) ? JSON.parse(readFileSync(file, "ut
 /**
  * Returns the function that stops this.
  *
- * @param {ReadonlyMap<string, { isOpen: boolean, activity: import("../tasks/activity.cjs").Activity }>} matches
+ * @param {ReadonlyMap<string, { status: import("../room/status.cjs").RoomStatus, activity: import("../tasks/activity.cjs").Activity }>} matches
  */
 function injectFaults(matches) {
   const file = process.env[VARIABLE];
@@ -37,7 +37,7 @@ function injectFaults(matches) {
   const run = (/** @type {string | number | undefined} */ type, /** @type {string | undefined} */ only) => {
     for (const { roomId, fault, message } of readBugs(file)) {
       const match = message === type && (only ?? roomId) === roomId ? matches.get(roomId) : undefined;
-      if (match?.isOpen && !match.activity.isPaused) match.activity.run(`the test's ${fault}`, FAULTS[fault]);
+      if (match?.status.isOpen && !match.activity.isPaused) match.activity.run(`the test's ${fault}`, FAULTS[fault]);
     }
   };
   const timer = setInterval(() => run(undefined, undefined), LOOK_MS).unref();

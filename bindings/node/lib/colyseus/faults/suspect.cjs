@@ -186,7 +186,7 @@ class Suspect {
 
   /** @param {Match} match */
   #isHere(match) {
-    return match.stage === "playing" && !this.lifecycle.isLeaving;
+    return match.status.stage === "playing" && !this.lifecycle.isLeaving;
   }
 
   /**
@@ -210,7 +210,7 @@ class Suspect {
   async #clear(match) {
     const { wasAccused } = this.#suspicion;
     // The record of a room that was taken away is its next owner's.
-    if (!match.claim?.lost.aborted) await this.#store(wasAccused ? { wasAccused } : undefined);
+    if (!match.status.claim?.lost.aborted) await this.#store(wasAccused ? { wasAccused } : undefined);
   }
 
   /** Drops the record of a room that is not restored here. */

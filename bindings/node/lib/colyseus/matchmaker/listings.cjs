@@ -252,7 +252,11 @@ class Listings {
       return true;
     } finally {
       // The room may have ended meanwhile, so that its removal has come before this write. Every join would then fail.
-      if (match && match.stage !== "moved" && (match.isDisposed || this.internals.isDisposing(match.room)))
+      if (
+        match &&
+        match.status.stage !== "moved" &&
+        (match.status.isDisposed || this.internals.isDisposing(match.room))
+      )
         await this.remove(row.roomId);
     }
   }

@@ -87,7 +87,10 @@ class OptionsLimit {
     if (bytes > ORDINARY_BYTES) {
       limits.refresh();
       const bytesMax = limits.stateMax * STATE_SHARE;
-      if (match.stage === "creating" && [...this.#large.values()].reduce((sum, one) => sum + one, bytes) > bytesMax) {
+      if (
+        match.status.stage === "creating" &&
+        [...this.#large.values()].reduce((sum, one) => sum + one, bytes) > bytesMax
+      ) {
         // Keep Colyseus from calling the `onDispose` of a room whose `onCreate` has not run.
         match.discard(true);
         throw refusal(

@@ -58,13 +58,13 @@ class Calls {
   defer(callee, name, words) {
     const { match } = this;
     match.activity.sleeper?.wake();
-    if (!match.frozen) return undefined;
+    if (!match.status.frozen) return undefined;
     if (isRemoteRoomCall(callee)) {
-      return match.frozen.then(() =>
+      return match.status.frozen.then(() =>
         match.fleet.matchMaker.remoteRoomCall(match.room.roomId, name, words, LOCAL_TIMEOUT_MS),
       );
     }
-    match.isDisturbed = true;
+    match.status.isDisturbed = true;
     return undefined;
   }
 
@@ -101,14 +101,14 @@ class Calls {
     const { match } = this;
     this.#calledAt = performance.now();
     this.#announcePause();
-    if (match.frozen) {
+    if (match.status.frozen) {
       if (this.#held >= HELD_MAX) return;
       this.#held++;
-      match.frozen.then(() => {
+      match.status.frozen.then(() => {
         this.#held--;
         this.receive(message, handle);
       });
-    } else if (match.stage === "moved") {
+    } else if (match.status.stage === "moved") {
       match.fleet.matchMaker.presence.publish(`$${match.room.roomId}`, message).catch(() => {});
     } else if (!this.#seen?.has(message?.[1])) {
       if (this.#seen && this.#seen.size < 10 * HELD_MAX) this.#seen.add(message?.[1]);

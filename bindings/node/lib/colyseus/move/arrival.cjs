@@ -168,7 +168,7 @@ class Arrival {
    */
   async open(claim, wasVacant) {
     const { match, fleet } = this;
-    if (match.stage !== "restoring") throw new Error("it has ended while it was restored");
+    if (match.status.stage !== "restoring") throw new Error("it has ended while it was restored");
     match.own(claim);
     // Save the advanced counter of schema object ids before clients see new ids. After another crash, the next owner
     // would otherwise reuse them.
@@ -177,7 +177,7 @@ class Arrival {
     match.containErrors();
     this.#admitted.resolve();
     await this.#creation;
-    if (!match.isOpen) throw new Error("another process has listed it");
+    if (!match.status.isOpen) throw new Error("another process has listed it");
     this.isOpen = true;
     fleet.arrivals.delete(this.roomId);
     fleet.internals.countPlayers(this.#saved.seats.players.length);
@@ -205,7 +205,7 @@ class Arrival {
     if (this.#isFinished) return;
     this.#isFinished = true;
     until(() => !match.seats.standIns.isAwaiting, RETURN_MS).then(() =>
-      match.delivery.replay.begin(() => match.isEnding || match.activity.resume()),
+      match.delivery.replay.begin(() => match.status.isEnding || match.activity.resume()),
     );
   }
 
@@ -216,7 +216,7 @@ class Arrival {
     this.#admitted.reject(Object.assign(new Error(`the room ${roomId} does not move here`), { stack: "" }));
     // Without `match`, there is nothing to wait for: an `onCreate` that is still running fails once it returns.
     if (match) await this.#creation?.catch(() => {});
-    if (match) await until(() => match.stage !== "playing", RETURN_MS);
+    if (match) await until(() => match.status.stage !== "playing", RETURN_MS);
     if (fleet.arrivals.get(roomId) === this) fleet.arrivals.delete(roomId);
   }
 }

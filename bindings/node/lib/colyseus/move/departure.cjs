@@ -48,22 +48,23 @@ class Departure {
   /** @param {() => Promise<void>} move */
   async #attempt(move) {
     const { match, fleet } = this;
-    if (match.isAboutToMove) throw new Busy();
+    if (match.status.isAboutToMove) throw new Busy();
     // A trial save throws if the room cannot move, before joins are delayed or another process does any work.
     if (!match.hasHooks || match.saver.error) capture(match);
-    match.isAboutToMove = true;
+    match.status.isAboutToMove = true;
     try {
       await this.#settle();
       await fleet.lifecycle.inTurn(match.room.clients.length, move);
     } finally {
       this.#unfreeze();
-      if (this.#hasPaused && (!match.isEnding || match.internals.isDisposing(match.room))) match.activity.resume();
+      if (this.#hasPaused && (!match.status.isEnding || match.internals.isDisposing(match.room)))
+        match.activity.resume();
     }
   }
 
   /** Releases the calls and connections that were waiting for the move to succeed or fail. */
   #unfreeze() {
-    [this.match.isAboutToMove, this.match.frozen] = [false, undefined];
+    [this.match.status.isAboutToMove, this.match.status.frozen] = [false, undefined];
     this.#thaw.resolve();
   }
 
@@ -78,7 +79,7 @@ class Departure {
    */
   async #settle() {
     const { match, fleet } = this;
-    const isOver = () => fleet.lifecycle.hasCrashed || !match.isOpen || match.isEnding;
+    const isOver = () => fleet.lifecycle.hasCrashed || !match.status.isOpen || match.status.isEnding;
     const wait = (/** @type {() => boolean} */ isReady, /** @type {number} */ ms) =>
       until(() => isOver() || isReady(), Math.min(ms, fleet.lifecycle.deadline - performance.now() - SHORT_MS), 25);
     await wait(
@@ -90,7 +91,7 @@ class Departure {
       this.isHurried ? HURRIED_MS : SETTLE_MS,
     );
     await wait(() => this.isHurried || performance.now() - match.joinedAt >= YOUNG_MS, 2 * YOUNG_MS);
-    if (!match.isOpen || match.isEnding || match.activity.isPaused) throw new Busy();
+    if (!match.status.isOpen || match.status.isEnding || match.activity.isPaused) throw new Busy();
     if ((workOf(match)?.ownMs ?? 0) >= SHORT_MS)
       throw new Obstacle(`${workOf(match)?.title} is still running. ${SPLIT}`);
   }
@@ -106,18 +107,18 @@ class Departure {
     const spareMs = Math.max(0, Math.min(UPLOAD_MS, this.fleet.lifecycle.deadline - performance.now() - 2 * SHORT_MS));
     await until(() => (!this.#isBusy && !workOf(match)) || activity.callClock.now >= end, SHORT_MS + spareMs, 5);
     if (workOf(match)) throw new Obstacle(`${workOf(match)?.title} is still running. ${SPLIT}`);
-    if (!match.isOpen || match.isEnding) throw new Busy();
+    if (!match.status.isOpen || match.status.isEnding) throw new Busy();
     room.broadcastPatch();
     const saved = capture(match, isOnlyState);
     const { bytes, receipts } = match.seats.standIns.copies.save();
     this.#receipts = receipts;
-    [match.frozen, match.isDisturbed] = [this.#thaw.promise, false];
+    [match.status.frozen, match.status.isDisturbed] = [this.#thaw.promise, false];
     return { ...saved, copies: bytes };
   }
 
   #checkUndisturbed() {
-    if (this.match.isEnding) throw new Busy();
-    if (this.match.isDisturbed)
+    if (this.match.status.isEnding) throw new Busy();
+    if (this.match.status.isDisturbed)
       throw new Error("code outside the room calls it while it is paused. Call it with matchMaker.remoteRoomCall");
   }
 
@@ -153,13 +154,13 @@ class Departure {
       this.#checkUndisturbed();
       let isReleased = false;
       try {
-        await match.claim?.release(bytes);
+        await match.status.claim?.release(bytes);
         isReleased = true;
         await heir.ask("claim");
       } catch (error) {
         if (await this.#reclaim(bytes)) throw error;
       }
-      match.isHandedOver = true;
+      match.status.isHandedOver = true;
       if (isReleased) await match.delivery.output?.finish(true);
       const tail = await this.#disconnect();
       const finished = heir
@@ -213,8 +214,8 @@ class Departure {
       await heir.restore(bytes, true);
       checkCopy?.(heir.match);
       this.#checkUndisturbed();
-      match.isHandedOver = true;
-      const claim = /** @type {import("../../../index.js").Claim} */ (match.claim);
+      match.status.isHandedOver = true;
+      const claim = /** @type {import("../../../index.js").Claim} */ (match.status.claim);
       const tail = await this.#disconnect();
       const opened = match.stop({ isListed: true, hasLocalTwin: true }).then(() => heir.open(claim));
       await fleet.listings
@@ -222,7 +223,7 @@ class Departure {
         .catch((error) => releaseClaim(claim, bytes, fleet.lifecycle).then(() => Promise.reject(error)));
       heir.finish(tail);
     }).finally(() => {
-      if (!match.isHandedOver) register();
+      if (!match.status.isHandedOver) register();
       return heir.close();
     });
     return heir.match;
@@ -254,7 +255,7 @@ class Departure {
       // Serialize the room before the wait, in which code outside it could still change it.
       const frozen = unpack(pack(match.family, saved));
       await match.delivery.output?.finish(false);
-      match.isHandedOver = true;
+      match.status.isHandedOver = true;
       const tail = await this.#disconnect(Math.min(CLOSE_MS, fleet.lifecycle.deadline - performance.now()));
       const bytes = pack(match.markFor(saved), { ...frozen, tail, isPlanned: !fleet.lifecycle.hasCrashed });
       await match.stopAndRelease(bytes);

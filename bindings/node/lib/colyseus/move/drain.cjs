@@ -122,7 +122,7 @@ async function tryToMove(match, attempts) {
   const { heir, areAllStalled } = await chooseHeir(heirs, others, attempts);
   const isAlone = others.size === 0 || areAllStalled;
   if (isAlone && (await isSaferHere(match, attempts))) {
-    if (match.obstacle && match.isOpen && !attempts.isMisfit) recheckObstacle(match);
+    if (match.obstacle && match.status.isOpen && !attempts.isMisfit) recheckObstacle(match);
     return true;
   }
   if (others.size === 0 && fleet.processes.hasOtherNamespace) {
@@ -173,7 +173,7 @@ async function leaveBehind(match) {
       (error) => error ?? true,
     );
   const error = fleet.outage.isHalted ? undefined : await within(release(), LAST_SAVE_MS);
-  if (match.stage !== "playing" || match.isEnding) return;
+  if (match.status.stage !== "playing" || match.status.isEnding) return;
   if (error && !isOutage(error) && !(error instanceof Busy)) return;
   if (match.saver.isUnrestorable) return;
   warn(
@@ -190,7 +190,7 @@ async function stay(match, onBeforeShutdown) {
   warn("QUORATE_ROOM_STAYS", `the room ${room.roomId} ('${room.roomName}') finishes here, unless it can move later`);
   const wasLocked = internals.isLockedByGame(room);
   const locked = room.lock();
-  match.isLockedToStay = !wasLocked;
+  match.status.isLockedToStay = !wasLocked;
   await locked;
   await onBeforeShutdown?.();
 }
@@ -230,7 +230,7 @@ async function releaseAtOnce(match) {
  */
 async function drain(match, onBeforeShutdown) {
   const { fleet } = match;
-  const isHere = () => match.stage === "playing" && !match.isEnding;
+  const isHere = () => match.status.stage === "playing" && !match.status.isEnding;
   const endAsColyseusDoes = async () =>
     void (await (onBeforeShutdown ?? (() => match.room.disconnect(SERVER_SHUTDOWN)))());
   if (!fleet.hasCluster) return endAsColyseusDoes();
@@ -239,7 +239,7 @@ async function drain(match, onBeforeShutdown) {
     // Do not save in tests, or the room would be restored in the next test suite.
     if (isHere() && !runsTests()) await releaseAtOnce(match);
     if (!isHere()) return;
-    if (!match.isAboutToMove) {
+    if (!match.status.isAboutToMove) {
       await endAsColyseusDoes();
       await until(() => !isHere(), fleet.lifecycle.deadline - performance.now());
     }

@@ -22,7 +22,7 @@ const RETRY_MS = 100;
 
 /** @param {Match} match @param {AbortSignal} cancelled */
 async function release(match, cancelled) {
-  const isToGo = () => match.stage === "playing" && !match.isEnding && !cancelled.aborted;
+  const isToGo = () => match.status.stage === "playing" && !match.status.isEnding && !cancelled.aborted;
   let cause = "";
   for (const end = performance.now() + PATIENCE_MS; isToGo() && performance.now() < end; ) {
     await new Departure(match, true).release(false).catch((error) => {

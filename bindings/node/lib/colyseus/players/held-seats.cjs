@@ -93,7 +93,8 @@ class HeldSeats {
 
   /** Keeps a player in the room if its connection has broken. Returns whether it does. @param {Client} client @param {number} code */
   hold(client, code) {
-    const { internals, seats, stage, isEnding } = this.match;
+    const { internals, seats } = this.match;
+    const { stage, isEnding } = this.match.status;
     if (this.way !== "untold" || stage !== "playing" || isEnding || this.#replaced.has(client.ref)) return false;
     if (client.state !== internals.core.ClientState.JOINED || !isBroken(client.ref, code)) return false;
     seats.standIns.hold(client, { isQuiet: false, awaitMs: 0 });
@@ -181,16 +182,16 @@ class HeldSeats {
     const canYieldLater = () =>
       isOffer && !internals.isLockedByGame(room) && room.hasReachedMaxClients() && this.#all().length > 0;
     const isDecided = () => {
-      if (match.stage !== "playing") return true;
-      if (this.yielding > 0 || match.frozen) return false;
+      if (match.status.stage !== "playing") return true;
+      if (this.yielding > 0 || match.status.frozen) return false;
       if (!room.locked || (internals.isLockedByGame(room) && !habitsOf(match).unlocks)) return true;
-      if (match.isLockedToStay || canYieldLater()) return true;
+      if (match.status.isLockedToStay || canYieldLater()) return true;
       const [client] = this.#all();
       if (client) this.#giveUp(client);
       return !client && !seats.standIns.isAwaiting;
     };
-    if (!(await until(isDecided, ANSWER_MS, LOOK_MS)) || match.stage === "moved") return LATER;
-    return (!room.locked || canYieldLater()) && !match.isEnding;
+    if (!(await until(isDecided, ANSWER_MS, LOOK_MS)) || match.status.stage === "moved") return LATER;
+    return (!room.locked || canYieldLater()) && !match.status.isEnding;
   }
 
   /**

@@ -81,7 +81,8 @@ class Leaves {
 
   /** Handles the end of a joined player's connection. @param {Client} client @param {number} code */
   noteClose(client, code) {
-    const { activity, held, seats, frozen } = this.match;
+    const { activity, held, seats } = this.match;
+    const { frozen } = this.match.status;
     if (!frozen && (seats.standIns.awaitAgain(client, code) || held.hold(client, code))) return;
     if (!activity.inbox.isHolding) return void this.#postpone(client, code);
     // The player's last messages are in the inbox, and come first.
@@ -151,7 +152,8 @@ class Leaves {
 
   /** @param {Client} client @param {number} given */
   #begin(client, given) {
-    const { room, internals, seats, stage } = this.match;
+    const { room, internals, seats } = this.match;
+    const { stage } = this.match.status;
     const code = this.#codeFor(client, given);
     this.#waiting.delete(client);
     if (seats.standIns.awaitAgain(client, code)) return Promise.resolve();
@@ -181,11 +183,11 @@ class Leaves {
       );
     };
     const wrapper = (/** @type {any[]} */ ...words) => {
-      if (match.stage === "moved") return undefined;
+      if (match.status.stage === "moved") return undefined;
       const [client, code] = words;
       const isAfterDrop = seats.isTold(client);
       if ((isAfterDrop && seats.isKept(client)) || !this.#due.delete(client)) return hook.apply(room, words);
-      const mustWait = isAfterDrop && (ownership.isInDoubt || match.stage === "restoring");
+      const mustWait = isAfterDrop && (ownership.isInDoubt || match.status.stage === "restoring");
       return mustWait ? ownership.prove().then((isOwner) => isOwner && call(client, code)) : call(client, code);
     };
     // Colyseus logs this name with the hook's errors.

@@ -104,7 +104,7 @@ class Seats {
    * must record.
    */
   #saveSoon() {
-    if (this.match.stage === "playing") setImmediate(() => this.match.saver.save());
+    if (this.match.status.stage === "playing") setImmediate(() => this.match.saver.save());
   }
 
   /**

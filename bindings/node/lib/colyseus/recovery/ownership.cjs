@@ -55,7 +55,8 @@ class Ownership {
 
   /** Whether there is any sign that the match may be going on in another process, or is about to. */
   get isInDoubt() {
-    const { stage, frozen, claim, fleet } = this.match;
+    const { fleet } = this.match;
+    const { stage, frozen, claim } = this.match.status;
     if (stage !== "playing" && stage !== "over") return false;
     if (frozen) return true;
     if (fleet.outage.isHalted) return !fleet.settings.playsWhenCutOff;
@@ -77,12 +78,12 @@ class Ownership {
     const { outage, settings } = match.fleet;
     for (; ; await sleep(RETRY_MS)) {
       const wake = lastWake();
-      const playsOn = match.stage === "playing" && outage.isHalted && settings.playsWhenCutOff;
+      const playsOn = match.status.stage === "playing" && outage.isHalted && settings.playsWhenCutOff;
       const isOwner = playsOn || (await match.owns());
-      if (match.stage === "moved" || match.stage === "over") return match.owns();
-      if (!isOwner || match.frozen) continue;
+      if (match.status.stage === "moved" || match.status.stage === "over") return match.owns();
+      if (!isOwner || match.status.frozen) continue;
       // An answer from before a stall proves nothing.
-      if (!playsOn && (lastWake() !== wake || match.claim?.lost.aborted)) continue;
+      if (!playsOn && (lastWake() !== wake || match.status.claim?.lost.aborted)) continue;
       this.#provenFor = wake;
       return true;
     }
@@ -98,7 +99,7 @@ class Ownership {
 
   async #retry() {
     const { match } = this;
-    for (; match.stage !== "moved"; await sleep(RETRY_MS)) {
+    for (; match.status.stage !== "moved"; await sleep(RETRY_MS)) {
       try {
         const isRegained = await this.#attempt();
         if (isRegained !== undefined) return isRegained;
@@ -118,13 +119,13 @@ class Ownership {
     if (!this.#isLatest(await fleet.node.saved(name))) return false;
     const claim = await fleet.node.claim(name);
     // Another process may be restoring the room, and may yet fail.
-    if (!claim) return (await fleet.node.owner(name))?.epoch === match.claim?.epoch || undefined;
-    if (match.stage === "moved" || !this.#isLatest(claim.saved)) {
+    if (!claim) return (await fleet.node.owner(name))?.epoch === match.status.claim?.epoch || undefined;
+    if (match.status.stage === "moved" || !this.#isLatest(claim.saved)) {
       await releaseClaim(claim, undefined, fleet.lifecycle);
       return false;
     }
     match.own(claim);
-    if (match.stage === "playing") {
+    if (match.status.stage === "playing") {
       match.saver.renew();
       fleet.listings.replace(match.internals.listing(room)).catch(() => {});
     }
@@ -133,7 +134,8 @@ class Ownership {
 
   /** Returns whether no other copy has run since this one. @param {Buffer | null} saved */
   #isLatest(saved) {
-    const { claim, saver, plan } = this.match;
+    const { saver, plan } = this.match;
+    const { claim } = this.match.status;
     // Other processes delete a save that they cannot restore, and create only a singleton anew.
     if (!saved) return saver.isUnrestorable && !plan.isSingleton;
     // After a planned move, the former owner's last save stays until this copy writes one.

@@ -18,7 +18,8 @@ const { warnOnce } = require("../../warnings.cjs");
  * @param {Lifecycle} lifecycle
  */
 async function crash(match, node, lifecycle) {
-  const { room, claim } = match;
+  const { room } = match;
+  const { claim } = match.status;
   for (const { ref } of room.clients) ref.terminate();
   await match.stop();
   // If the cluster is down, the release below waits for it.
@@ -35,7 +36,7 @@ async function keepCrashing(byId, node, lifecycle, ms) {
     for (const match of lifecycle.isLeaving ? [] : matches) {
       // Each crash would restart the wait for the players, and the replay of their inputs.
       const hasRecovered = !match.activity.inbox.isHolding && !match.seats.standIns.isAwaiting;
-      if (match.isOpen && hasRecovered && !match.isAboutToMove && !match.isEnding)
+      if (match.status.isOpen && hasRecovered && !match.status.isAboutToMove && !match.status.isEnding)
         lifecycle.track(crash(match, node, lifecycle));
     }
   }

@@ -68,7 +68,7 @@ class Rehearsal {
     try {
       // The game may have created a room with the same id at its start.
       const namesake = fleet.matches.get(outcome.roomId);
-      await namesake?.stop().then(() => namesake.claim?.finish());
+      await namesake?.stop().then(() => namesake.status.claim?.finish());
       await arrival.create(outcome.roomId, saved);
       const { room, hasHooks } = arrival.match;
       // The save of a room with hooks lacks the fields that `onCreate` sets.

@@ -47,7 +47,7 @@ async function sendSamples(stream, pending, types) {
     if (round > 1) await sleep(RETRY_MS);
     for (const match of pending) {
       await timeSlice();
-      const sample = match.isOpen && !match.isEnding ? sampleOf(match, types) : undefined;
+      const sample = match.status.isOpen && !match.status.isEnding ? sampleOf(match, types) : undefined;
       if (sample?.obstacle && round < ROUNDS) continue;
       pending.delete(match);
       if (sample && !(await send(sample))) return void stream.destroy();

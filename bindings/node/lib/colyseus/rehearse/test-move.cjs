@@ -83,7 +83,7 @@ async function testMove(match, clients, target) {
   for (const client of clients) client.reconnection.minUptime = 0;
   if ([...match.seats.all.keys()].every((id) => clients.some(({ sessionId }) => sessionId === id)))
     match.joinedAt = -Infinity;
-  if (!match.isOpen) throw fail(`it is ${match.stage}`);
+  if (!match.status.isOpen) throw fail(`it is ${match.status.stage}`);
   const checkCopy = (/** @type {Match} */ copy) => {
     const found = match.contents.differences(copy.contents);
     if (found.length === 0) return;
@@ -95,7 +95,12 @@ async function testMove(match, clients, target) {
   const copy = await new Departure(match)
     .inPlace({ checkSave, checkCopy })
     .catch((error) => Promise.reject(fail(messageOf(error))));
-  if (!(await until(() => !copy.seats.standIns.isAwaiting && (!copy.activity.isPaused || copy.isEnding), GRACE_MS / 2)))
+  if (
+    !(await until(
+      () => !copy.seats.standIns.isAwaiting && (!copy.activity.isPaused || copy.status.isEnding),
+      GRACE_MS / 2,
+    ))
+  )
     throw fail("a player did not reconnect");
   return copy.room;
 }
@@ -115,7 +120,7 @@ async function keepMoving(fleet, ms) {
     for (const match of fleet.lifecycle.isLeaving ? [] : matches) {
       // Skip rooms with players that have not reconnected. Each move would restart their timeout, so they might never
       // be dropped.
-      if (match.isOpen && !match.seats.standIns.isAwaiting)
+      if (match.status.isOpen && !match.seats.standIns.isAwaiting)
         fleet.lifecycle.track(move(match)).catch((error) => error instanceof Busy || match.report(messageOf(error)));
     }
   }

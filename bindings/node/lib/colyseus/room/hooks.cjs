@@ -38,7 +38,7 @@ function admit(match, client, join) {
   };
   const release = delayConfirmation(internals, client, save);
   if (!held.mayBeInTheWay) return join(client);
-  const canEnter = () => client.readyState === OPEN && match.isOpen && !match.frozen;
+  const canEnter = () => client.readyState === OPEN && match.status.isOpen && !match.status.frozen;
   const retry = async (/** @type {unknown} */ error) => {
     release();
     const isRefused = reservation && (client.readyState === OPEN || client.ref.isKicked);
@@ -125,14 +125,14 @@ function interceptEnd(match) {
     onBeforeShutdown === Room.prototype.onBeforeShutdown ? undefined : () => onBeforeShutdown.call(room);
   let hasShutdownBegun = false;
   room.onDispose = () => fleet.lifecycle.track(match.dispose(() => onDispose?.call(room)));
-  match.internals.beforeDisposal(room, () => (match.isDisposed = true));
+  match.internals.beforeDisposal(room, () => (match.status.isDisposed = true));
   room.onBeforeShutdown = () =>
     drain(match, ownShutdown).catch((error) =>
       warn("QUORATE_ROOM_STAYS", `the room ${room.roomId} did not move: ${messageOf(error)}`),
     );
   room.lock = (...words) => {
     if (words.length > 0) return lock.apply(room, words);
-    match.isLockedToStay = false;
+    match.status.isLockedToStay = false;
     if (
       hasShutdownBegun ||
       scopes.getStore()?.activity === match.activity ||

@@ -22,6 +22,7 @@ const { PREFIX, familyFor, kindFor, pack, unpack } = require("../save/format.cjs
 const { Seats } = require("../players/seats.cjs");
 const { Shape } = require("../state/shape.cjs");
 const { SizeGuard } = require("../save/size-guard.cjs");
+const { RoomStatus } = require("./status.cjs");
 const { Ownership } = require("../recovery/ownership.cjs");
 const { releaseClaim } = require("../save/release-claim.cjs");
 const { sleep, until } = require("../wait.cjs");
@@ -38,37 +39,11 @@ const FAREWELL_MS = 1_000;
 /** @typedef {import("../fleet.cjs").Fleet} Fleet */
 
 class Match {
-  /** @type {Claim | undefined} */
-  claim;
-  /**
-   * The lifecycle stage of this instance of the room. "moved" also covers an instance that was discarded.
-   *
-   * @type {"creating" | "restoring" | "playing" | "moved" | "over"}
-   */
-  stage = "creating";
-  /**
-   * Set from the final save of a move until the move succeeds or fails, when it resolves. Changes to the room in that
-   * time would be lost.
-   *
-   * @type {Promise<void> | undefined}
-   */
-  frozen;
-  /** Whether a method of the room ran while it was frozen, so that the final save may be outdated. */
-  isDisturbed = false;
-  isHandedOver = false;
-  /** Whether a move is being attempted. New players wait until it has ended. */
-  isAboutToMove = false;
-  /** Whether the room was locked only because it could not move during a shutdown. Such a lock is not saved. */
-  isLockedToStay = false;
   joinedAt = -Infinity;
-  /** Whether Colyseus has begun the room's disposal, whose next steps are the listing's removal and `onDispose`. */
-  isDisposed = false;
   /** Why the room cannot move. @type {string | undefined} */
   obstacle;
   options = {};
   kind = "";
-  /** Why this package has ended the match. @type {string | undefined} */
-  #cause;
   /**
    * The first save of a new room, if it is batched with the write of the listing. `withFirstSave` awaits it.
    *
@@ -92,6 +67,7 @@ class Match {
     this.activity = activity;
     this.room = room;
     this.plan = plan;
+    this.status = new RoomStatus(internals, room);
     this.saveEveryMs = plan.saveEveryMs ?? fleet.settings.saveEveryMs;
     this.hasHooks = Boolean(room.onCacheRoom || room.onRestoreRoom);
     activity.strangers = new Set(
@@ -112,7 +88,8 @@ class Match {
     this.leaves = new Leaves(this);
     /** @type {Ownership} */
     this.ownership = new Ownership(this);
-    activity.isFrozen = () => this.frozen !== undefined || (this.stage === "restoring" && activity.isPaused);
+    activity.isFrozen = () =>
+      this.status.frozen !== undefined || (this.status.stage === "restoring" && activity.isPaused);
     activity.classes = fleet.types.classesOf(room.roomName);
     this.sleepsDeeply = plan.sleepsDeeply && !this.hasHooks;
     if (plan.sleepsDeeply && this.hasHooks)
@@ -147,7 +124,7 @@ class Match {
   async create(options, onCreate, intercept) {
     const { room, fleet, internals, plan } = this;
     const arrival = Arrival.takeFrom(options, fleet.arrivals);
-    if (arrival) [this.stage, room.roomId] = ["restoring", arrival.roomId];
+    if (arrival) [this.status.stage, room.roomId] = ["restoring", arrival.roomId];
     this.delivery.isSetBack = Boolean(arrival?.isSetBack);
     // A client keeps the address from its reservation, and would retry it after this process has ended.
     if (!fleet.settings.keepsPublicAddress) delete internals.listing(room).publicAddress;
@@ -178,7 +155,7 @@ class Match {
       this.kind = kindFor(internals.line + fleet.namespace.tag, room.roomName, plan.version, this.shape);
       if (arrival) await arrival.host(this);
       else if (!(await this.#begin(room.roomId === givenId))) return;
-      this.stage = "playing";
+      this.status.stage = "playing";
       internals.saveReservations(
         room,
         () => fleet.driver.handle.batchWithSaves(),
@@ -195,8 +172,8 @@ class Match {
       // Colyseus calls `onDispose` even for a room whose `onCreate` has failed or was skipped.
       if (!isIntercepted) intercept();
       this.contents.endCreation();
-      if (this.stage !== "playing") fleet.optionsLimit.forget(this);
-      if (!this.claim) fleet.monitor.forget(this.activity);
+      if (this.status.stage !== "playing") fleet.optionsLimit.forget(this);
+      if (!this.status.claim) fleet.monitor.forget(this.activity);
     }
   }
 
@@ -245,7 +222,7 @@ class Match {
 
   /** @param {Claim} claim */
   own(claim) {
-    this.claim = claim;
+    this.status.claim = claim;
     this.fleet.matches.set(this.room.roomId, this);
     this.fleet.monitor.noteRoom(this.activity);
     this.fleet.monitor.noteClaim(this.room.roomId, claim);
@@ -292,7 +269,8 @@ class Match {
    * @param {string | undefined} obstacle
    */
   report(obstacle) {
-    if (obstacle === this.obstacle || (obstacle && (this.stage === "moved" || this.stage === "over"))) return;
+    if (obstacle === this.obstacle || (obstacle && (this.status.stage === "moved" || this.status.stage === "over")))
+      return;
     this.obstacle = obstacle;
     const { node } = this.fleet;
     const { roomId } = this.room;
@@ -309,20 +287,15 @@ class Match {
     );
   }
 
-  /** Whether Colyseus serves the room, which it begins to do some time after `create`. */
-  get isOpen() {
-    return this.stage === "playing" && this.internals.core.matchMaker.getLocalRoomById(this.room.roomId) === this.room;
-  }
-
   checkLoss() {
-    if (this.claim?.lost.aborted) this.#regainOrStop();
+    if (this.status.claim?.lost.aborted) this.#regainOrStop();
   }
 
   /** Takes a lost claim back, or stops the room if the match has gone on elsewhere. Returns whether it goes on here. */
   async #regainOrStop() {
-    if (this.stage !== "playing" || this.frozen) return false;
-    if (await this.ownership.regain()) return this.stage === "playing";
-    if (!this.isOpen || this.frozen) return false;
+    if (this.status.stage !== "playing" || this.status.frozen) return false;
+    if (await this.ownership.regain()) return this.status.stage === "playing";
+    if (!this.status.isOpen || this.status.frozen) return false;
     warn(
       "QUORATE_ROOM_OWNERSHIP_LOST",
       `this process has lost the room ${this.room.roomId}; if the cluster has a save of it, it goes on from there`,
@@ -338,7 +311,7 @@ class Match {
    */
   discard(hasLocalTwin) {
     this.report(undefined);
-    this.stage = "moved";
+    this.status.stage = "moved";
     this.saver.stop();
     this.activity.stop();
     this.delivery.output?.stop();
@@ -358,7 +331,9 @@ class Match {
   /** Stops the room, and releases its claim with `last`, or else with the previous save. @param {Buffer} [last] */
   stopAndRelease(last) {
     const { lifecycle } = this.fleet;
-    return lifecycle.track(this.stop().then(() => releaseClaim(/** @type {Claim} */ (this.claim), last, lifecycle)));
+    return lifecycle.track(
+      this.stop().then(() => releaseClaim(/** @type {Claim} */ (this.status.claim), last, lifecycle)),
+    );
   }
 
   /** Removes the room from the records of this process. */
@@ -377,13 +352,13 @@ class Match {
    * @param {string} cause
    */
   async end(code, cause) {
-    if (this.#cause) return;
-    this.#cause = cause;
+    if (this.status.cause) return;
+    this.status.cause = cause;
     warn("QUORATE_ROOM_ENDED", `the room ${this.room.roomId} ('${this.room.roomName}') ends: ${cause}`);
     if (code === WITH_ERROR) this.activity.pause();
-    await until(() => this.isOpen && !this.seats.standIns.isAwaiting, FAREWELL_MS);
-    await this.frozen;
-    if (this.stage === "playing") await this.room.disconnect(code);
+    await until(() => this.status.isOpen && !this.seats.standIns.isAwaiting, FAREWELL_MS);
+    await this.status.frozen;
+    if (this.status.stage === "playing") await this.room.disconnect(code);
   }
 
   /**
@@ -392,7 +367,7 @@ class Match {
    */
   containErrors() {
     this.activity.onError = (/** @type {any} */ error) => {
-      if (this.#cause || this.stage === "over")
+      if (this.status.cause || this.status.stage === "over")
         return warnOnce(
           "QUORATE_ROOM_ERROR",
           `a room '${this.room.roomName}' that has ended throws: ${messageOf(error)}`,
@@ -403,17 +378,13 @@ class Match {
     };
   }
 
-  get isEnding() {
-    return this.#cause !== undefined || this.internals.isDisposing(this.room);
-  }
-
   /**
    * Asks the cluster whether this process still owns the room. Local state is not enough: a process that was suspended
    * may not know yet that it has lost the claim.
    */
   async isOwner() {
     const owner = await this.fleet.node.owner(PREFIX + this.room.roomId);
-    return this.stage === "playing" && owner?.epoch === this.claim?.epoch;
+    return this.status.stage === "playing" && owner?.epoch === this.status.claim?.epoch;
   }
 
   /**
@@ -421,22 +392,23 @@ class Match {
    * With `whenCutOff: "play"`, an error counts as still owning the room.
    */
   async owns() {
-    while (this.stage === "playing") {
+    while (this.status.stage === "playing") {
       try {
-        await this.frozen;
+        await this.status.frozen;
         return (await this.isOwner()) || (await this.#regainOrStop());
       } catch {
-        if (this.fleet.settings.playsWhenCutOff) return this.stage === "playing";
+        if (this.fleet.settings.playsWhenCutOff) return this.status.stage === "playing";
         await sleep(RETRY_MS);
       }
     }
-    return (this.stage === "over" && this.#finished) || false;
+    return (this.status.stage === "over" && this.#finished) || false;
   }
 
   /** @param {() => unknown} onDispose */
   async dispose(onDispose) {
-    if (this.stage === "playing") await this.frozen;
-    const { stage, fleet, room } = this;
+    if (this.status.stage === "playing") await this.status.frozen;
+    const { fleet, room } = this;
+    const { stage } = this.status;
     if (stage === "moved") return;
     // The restore failed or was refused. The match can continue elsewhere, so keep its save and skip `onDispose`.
     if (stage === "restoring" || fleet.arrivals.get(room.roomId)?.match === this) {
@@ -456,8 +428,8 @@ class Match {
    */
   finishWithListing() {
     const { fleet, room } = this;
-    if (this.stage !== "playing" || this.frozen || fleet.arrivals.has(room.roomId)) return this.#finished;
-    if (!this.isDisposed && !(this.internals.isDisposing(room) && this.seats.all.size === 0)) return undefined;
+    if (this.status.stage !== "playing" || this.status.frozen || fleet.arrivals.has(room.roomId)) return this.#finished;
+    if (!this.status.isDisposed && !(this.internals.isDisposing(room) && this.seats.all.size === 0)) return undefined;
     fleet.driver.handle.batchWithSaves();
     return this.#conclude();
   }
@@ -466,19 +438,20 @@ class Match {
   #conclude() {
     if (this.#finished) return this.#finished;
     this.report(undefined);
-    this.stage = "over";
+    this.status.stage = "over";
     this.saver.stop();
-    this.activity.end(this.#cause !== undefined);
+    this.activity.end(this.status.cause !== undefined);
     return (this.#finished = this.#finish().then((isOwner) => (this.#isFinished = isOwner)));
   }
 
   /** Deletes the claim. Returns false if another process has the room. */
   async #finish() {
     // For a singleton that was forced to end, leave a placeholder save, which makes another process recreate the room.
-    const note = this.plan.isSingleton && (this.#cause || (this.fleet.lifecycle.isLeaving && "its process has ended"));
+    const note =
+      this.plan.isSingleton && (this.status.cause || (this.fleet.lifecycle.isLeaving && "its process has ended"));
     for (let mayBeDone = false; ; await sleep(RETRY_MS)) {
       try {
-        await (note ? this.claim?.release(this.note(note)) : this.claim?.finish());
+        await (note ? this.status.claim?.release(this.note(note)) : this.status.claim?.finish());
         return true;
       } catch (error) {
         const { code } = /** @type {QuorateError} */ (error);

@@ -149,7 +149,7 @@ class ForwardedPlayers {
   #reroute(stream, isReachable) {
     const { internals, node, outage, matchMaker, matches } = this;
     const player = this.#streams.get(stream);
-    if (!player || matches.get(player.roomId)?.frozen) return false;
+    if (!player || matches.get(player.roomId)?.status.frozen) return false;
     // A client that has just joined would not reconnect. If its stream has broken, the forwarder keeps its socket open
     // until it would.
     if (isReachable && player.from > performance.now()) return false;

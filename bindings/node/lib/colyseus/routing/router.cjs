@@ -221,7 +221,7 @@ class Router {
       if (from > performance.now()) continue;
       this.#movable.delete(socket);
       const match = matches.get(roomId);
-      const client = match?.isOpen && !match.frozen && internals.clientOn(match.room, sessionId, socket);
+      const client = match?.status.isOpen && !match.status.frozen && internals.clientOn(match.room, sessionId, socket);
       if (client) StandIns.of(match.room, { internals, node, outage }).reroute(client, true);
       else socket.destroy();
     }
@@ -361,14 +361,15 @@ class Router {
       ms = await sleep(ms, backOff(ms, LOOK_MS))
     ) {
       const match = fleet.matches.get(roomId);
-      if (fleet.arrivals.has(roomId) || match?.frozen) continue;
+      if (fleet.arrivals.has(roomId) || match?.status.frozen) continue;
       // A refused client does not retry, so confirm ownership before refusing an unknown seat or token. A newer owner
       // may have issued it. A known token proves nothing after a stall, because the newer owner accepts it too.
-      const needsProof = match?.isOpen && (!match.seats.knows(sessionId, token) || match.ownership.hasJustWoken);
+      const needsProof = match?.status.isOpen && (!match.seats.knows(sessionId, token) || match.ownership.hasJustWoken);
       if (needsProof && !fleet.outage.isCutOff && !(await match.isOwner())) return false;
-      if (match ? !match.isOpen || fleet.outage.isCutOff : !fleet.matchMaker.getLocalRoomById(roomId)) return false;
+      if (match ? !match.status.isOpen || fleet.outage.isCutOff : !fleet.matchMaker.getLocalRoomById(roomId))
+        return false;
       // A new player waits for a move. Its client would be young, which would delay the move by `YOUNG_MS`.
-      if (match?.frozen || (match?.isAboutToMove && !token)) continue;
+      if (match?.status.frozen || (match?.status.isAboutToMove && !token)) continue;
       if (enter(match)) return true;
     }
     return false;

@@ -22,7 +22,7 @@ class Batch {
   }
 
   /** Makes a room's next save a part of the batch. @param {import("../room/match.cjs").Match} match */
-  add({ claim, delivery }) {
+  add({ status: { claim }, delivery }) {
     // With `holdOutput`, players wait for the save.
     if (!claim || delivery.output) return this.#handle.batchWithSaves();
     if (!this.#sent) this.#dueAt = performance.now() + HOLD_MS;

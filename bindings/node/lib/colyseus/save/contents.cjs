@@ -432,7 +432,7 @@ class Contents {
           (value) => this.classes.program.isRoomData(value) || this.classes.infoOf(value).kind.name === "client",
         ),
       ]);
-    const ofModules = this.moduleChanges?.obstacle(objects, this.self, this.match.isAboutToMove);
+    const ofModules = this.moduleChanges?.obstacle(objects, this.self, this.match.status.isAboutToMove);
     this.hasChangedModules = ofModules !== undefined;
     return [
       (this.#lastRewound ?? 0) > this.#rewound &&

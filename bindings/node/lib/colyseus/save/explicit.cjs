@@ -30,7 +30,7 @@ async function saveExplicitly(match, isStrict) {
       report(match.room.roomId, error);
     }
     // A failover may have undone the save before the wait began.
-  } while (failovers !== fleet.outage.failovers && match.stage === "playing");
+  } while (failovers !== fleet.outage.failovers && match.status.stage === "playing");
 }
 
 /**

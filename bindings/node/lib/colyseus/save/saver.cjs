@@ -126,13 +126,14 @@ class Saver {
 
   /** @returns {Version} */
   get #version() {
-    const { claim, fleet } = this.match;
+    const { fleet } = this.match;
+    const { claim } = this.match.status;
     return { epoch: claim?.epoch, failovers: fleet.outage.failovers, heartbeat: this.#schedule?.heartbeat };
   }
 
   /** Whether the stored save is enough for a room that has not changed since. */
   get #isStoredValid() {
-    if (!this.#stored || this.match.claim?.lost.aborted) return false;
+    if (!this.#stored || this.match.status.claim?.lost.aborted) return false;
     const { epoch, failovers, heartbeat } = this.#stored.version;
     const now = this.#version;
     return epoch === now.epoch && failovers === now.failovers && heartbeat === now.heartbeat;
@@ -190,7 +191,7 @@ class Saver {
       this.restsUntil = 0;
       this.isUnrestorable = false;
       const noteCommit = match.delivery.noteCapture();
-      await match.claim?.save(bytes);
+      await match.status.claim?.save(bytes);
       [this.#stored, this.verifiedAt] = [stored, at];
       [this.#players, this.error] = [players, undefined];
       noteCommit?.();
@@ -218,7 +219,7 @@ class Saver {
         performance.now() - this.#blockedAt < STALE_MS &&
         !match.contents.hasChangedModules;
       if (this.#players === null || keepsLastSave) return;
-      await match.claim?.save(match.note(messageOf(error), match.ownership.owner));
+      await match.status.claim?.save(match.note(messageOf(error), match.ownership.owner));
       this.#players = null;
       this.isUnrestorable = true;
     }
@@ -256,14 +257,14 @@ class Saver {
     const { match } = this;
     // Wait for a move in progress. Even without one, the `await` lets the caller's synchronous code finish before the
     // room is captured.
-    await match.frozen;
-    if (match.claim?.lost.aborted) await match.owns();
-    while (match.delivery.delaysSave()) await sleep(CALLS_MS).then(() => match.frozen);
-    if (match.stage !== "playing") return match.isHandedOver;
+    await match.status.frozen;
+    if (match.status.claim?.lost.aborted) await match.owns();
+    while (match.delivery.delaysSave()) await sleep(CALLS_MS).then(() => match.status.frozen);
+    if (match.status.stage !== "playing") return match.status.isHandedOver;
     try {
       await this.write();
     } catch (error) {
-      if (match.stage === "playing" && !this.error && !match.claim?.lost.aborted)
+      if (match.status.stage === "playing" && !this.error && !match.status.claim?.lost.aborted)
         warn("QUORATE_SAVE_FAILED", `the room ${match.room.roomId} is not saved: ${messageOf(error)}`);
       this.error = error;
     }
@@ -280,9 +281,12 @@ class Saver {
   async saveOrFail() {
     const { match } = this;
     match.size.reset();
-    if (match.stage === "playing" && (await this.#saveForCall())) return;
-    if (match.stage === "playing") throw this.error;
-    throw new QuorateError("LOST", `the room ${match.room.roomId} is ${match.stage}, so this process does not save it`);
+    if (match.status.stage === "playing" && (await this.#saveForCall())) return;
+    if (match.status.stage === "playing") throw this.error;
+    throw new QuorateError(
+      "LOST",
+      `the room ${match.room.roomId} is ${match.status.stage}, so this process does not save it`,
+    );
   }
 
   /** Starts a save that is needed apart from the schedule, and returns whether it has. */

@@ -86,7 +86,8 @@ class Schedule {
 
   /** @param {Saver} saver */
   delete(saver) {
-    const { stage, isHandedOver, room } = saver.match;
+    const { room } = saver.match;
+    const { stage, isHandedOver } = saver.match.status;
     if (this.#savers.delete(saver) && stage === "moved" && !isHandedOver)
       this.#stopped.set(room.roomId, saver.verifiedAt);
     if (this.#savers.size > 0) return;

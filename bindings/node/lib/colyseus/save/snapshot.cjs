@@ -111,7 +111,7 @@ function captureCommon(match, isOnlyState) {
     failures: 0,
     nextId: match.hasSchema ? internals.trees.nextId(room.state) : 0,
     seats: captureSeats(match, isOnlyState),
-    isLocked: !match.isLockedToStay && internals.isLockedByGame(room),
+    isLocked: !match.status.isLockedToStay && internals.isLockedByGame(room),
     isOpen: !room.locked,
     maxClients: room.maxClients,
     autoDispose: room.autoDispose,
@@ -136,7 +136,7 @@ function scanCommon(baseline, match) {
   for (const name of SETTINGS) baseline.note(room[name]);
   baseline.note(room.state?.constructor);
   baseline.note(match.hasSchema && internals.trees.nextId(room.state));
-  baseline.note(!match.isLockedToStay && internals.isLockedByGame(room));
+  baseline.note(!match.status.isLockedToStay && internals.isLockedByGame(room));
   baseline.note(room.locked);
   baseline.note(room.maxClients);
   baseline.note(room.autoDispose);
