@@ -35,7 +35,7 @@ class Game {
 }
 
 const writerOf = ({ classes, origin, host }) => new Writer(classes, origin, host);
-const guardOf = (valueMax) => new SizeGuard({ fleet: { limits: { valueMax, refresh() {} } } });
+const guardOf = (valueMax) => new SizeGuard({ valueMax, refresh() {} }, false);
 
 test("sizes are never overestimated, and plain V8 reads data of any depth", () => {
   const side = create(Game);

@@ -194,7 +194,7 @@ scene("a save that waits for its batch is not overtaken", Table, async ({ match 
   const { claim } = match.status;
   const batch = new (world.part("save/batch").Batch)(fleet.driver.handle);
   const done = [];
-  batch.add(match);
+  batch.add(claim, false);
   claim.save("first").then(() => done.push("save"));
   claim.finish().then(() => done.push("finish"));
   await world.pass(10);

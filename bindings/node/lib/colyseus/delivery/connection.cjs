@@ -107,7 +107,7 @@ class Connection {
     if (this.socket.readyState !== OPEN || !this.delivery.isSeated(this)) return;
     this.#sendWelcome();
     this.sendMissed();
-    for (const bytes of this.delivery.queueOf(this.sessionId)?.splice(0) ?? []) this.#put(bytes, BINARY);
+    for (const bytes of this.delivery.seats.queueOf(this.sessionId)?.splice(0) ?? []) this.#put(bytes, BINARY);
   }
 
   #sendWelcome() {
@@ -120,7 +120,7 @@ class Connection {
     const { ledger, delivery } = this;
     if (isMessage(bytes)) delivery.replay.noteMessage();
     // A message with `afterNextPatch` goes past Colyseus' queue for a joining client.
-    const queue = !this.isConfirmed && isMessage(bytes) && delivery.queueOf(this.sessionId);
+    const queue = !this.isConfirmed && isMessage(bytes) && delivery.seats.queueOf(this.sessionId);
     if (queue) {
       queue.push(Buffer.from(bytes));
       delivery.hasChanged = true;

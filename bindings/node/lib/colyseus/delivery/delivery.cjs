@@ -12,7 +12,6 @@ const { habitsOf } = require("../players/held-seats.cjs");
 const { leaveFarewell } = require("../players/last-messages.cjs");
 const { Connection, isFinal } = require("./connection.cjs");
 const { JOIN, QUORATE, isMessage } = require("./frames.cjs");
-const { HeldOutput } = require("./held-output.cjs");
 const { Ledger, lastOf } = require("./ledger.cjs");
 const { PendingCalls } = require("./pending-calls.cjs");
 const { Replay } = require("./replay.cjs");
@@ -44,6 +43,19 @@ const returns = new WeakMap();
 /** The plans of the room types that have had a reliable client in this process. */
 const expecting = new WeakSet();
 
+/**
+ * @typedef {object} DeliveryOptions
+ * @property {import("../tasks/activity.cjs").Activity} activity
+ * @property {import("../room/room-types.cjs").Plan} plan
+ * @property {import("../room/status.cjs").RoomStatus} status
+ * @property {import("../players/seats.cjs").Seats} seats
+ * @property {import("../save/saver.cjs").Saver} saver
+ * @property {boolean} hasHooks whether the room has `onCacheRoom` or `onRestoreRoom`
+ * @property {import("./held-output.cjs").HeldOutput | undefined} output given for a room with `holdOutput`
+ * @property {import("../../../index.js").Node} node
+ * @property {import("./durability.cjs").Durability} durability
+ */
+
 class Delivery {
   /** By session id. @type {Map<string, Ledger>} */
   ledgers = new Map();
@@ -64,14 +76,23 @@ class Delivery {
     returns.set(stream, from);
   }
 
-  /** @param {import("../room/match.cjs").Match} match */
-  constructor(match) {
-    this.match = match;
-    this.output = match.plan.holdsOutput ? new HeldOutput(match) : undefined;
-    this.calls = new PendingCalls(match);
+  /** @param {DeliveryOptions} options */
+  constructor({ activity, plan, status, seats, saver, hasHooks, output, node, durability }) {
+    this.activity = activity;
+    this.plan = plan;
+    this.status = status;
+    this.seats = seats;
+    this.saver = saver;
+    this.output = output;
+    this.node = node;
+    this.durability = durability;
+    this.room = activity.room;
+    this.internals = activity.internals;
+    /** @type {PendingCalls} */
+    this.calls = new PendingCalls({ activity, status, seats, hasHooks, delivery: this });
     /** @type {Replay} */
-    this.replay = new Replay(this);
-    match.activity.inbox.gate = this;
+    this.replay = new Replay(this, activity, status, seats);
+    activity.inbox.gate = this;
   }
 
   get isInUse() {
@@ -79,7 +100,7 @@ class Delivery {
   }
 
   get #isExpected() {
-    return this.isInUse || expecting.has(this.match.plan);
+    return this.isInUse || expecting.has(this.plan);
   }
 
   /** @param {string} sessionId */
@@ -92,15 +113,9 @@ class Delivery {
     return this.#setBack.has(sessionId) && (!this.isReliable(sessionId) || this.#uncounted.has(sessionId));
   }
 
-  /** Returns the messages that wait for a player's connection. @param {string} sessionId */
-  queueOf(sessionId) {
-    const seat = this.match.seats.all.get(sessionId);
-    return seat && this.match.internals.queueOf(seat.client);
-  }
-
   /** Wraps the room's methods. It must be the last to do so, because its wrappers of a socket must be the innermost. */
   watch() {
-    const { room, internals, seats } = this.match;
+    const { room, internals, seats } = this;
     internals.divertJoins(room, (client, { reconnectionToken }, join) => {
       const from = returns.get(internals.socketOf(client));
       if (!from && !this.#isExpected) return join(client);
@@ -159,8 +174,8 @@ class Delivery {
       connection.passConfirmation = undefined;
       ref.off("pong", pass).off("close", pass);
       if (client.ref !== ref) return;
-      if (!this.match.room.state) connection.sendMissed();
-      this.hasChanged ||= Boolean(this.queueOf(sessionId)?.length);
+      if (!this.room.state) connection.sendMissed();
+      this.hasChanged ||= Boolean(this.seats.queueOf(sessionId)?.length);
       handle();
     };
     if (connection.ledger) return pass();
@@ -171,7 +186,7 @@ class Delivery {
 
   /** Warns after a crash if a game uses none of the ways to repeat or to hold its messages. */
   #warnOfStaleMessages() {
-    const { room, plan } = this.match;
+    const { room, plan } = this;
     if (plan.choosesOutput || this.#isExpected || room.onReconnect) return;
     warnOnce(
       "QUORATE_MESSAGES_NOT_UNDONE",
@@ -181,7 +196,7 @@ class Delivery {
 
   /** @param {Connection} connection */
   isSeated({ sessionId, socket }) {
-    return this.match.seats.all.get(sessionId)?.client.ref === socket;
+    return this.seats.all.get(sessionId)?.client.ref === socket;
   }
 
   /** @param {string} sessionId */
@@ -197,8 +212,8 @@ class Delivery {
   admit(connection, seen) {
     const { sessionId, page } = connection;
     const ledger = (connection.ledger = this.#ledgerOf(sessionId));
-    if (!expecting.has(this.match.plan)) this.secure();
-    expecting.add(this.match.plan);
+    if (!expecting.has(this.plan)) this.secure();
+    expecting.add(this.plan);
     this.hasChanged = true;
     if (!connection.isRepeating) this.noteCounted(sessionId);
     connection.isAfterCrash = this.#setBack.has(sessionId);
@@ -218,35 +233,35 @@ class Delivery {
   #warnOfLoss() {
     warnOnce(
       "QUORATE_MESSAGES_NOT_KEPT",
-      `a player of a room '${this.match.room.roomName}' misses messages, because more were under way than the room keeps`,
+      `a player of a room '${this.room.roomName}' misses messages, because more were under way than the room keeps`,
     );
   }
 
   /** @type {import("../tasks/inbox.cjs").Gate["mustWait"]} */
   mustWait({ sessionId }, ticket) {
-    if (!this.isInUse || this.match.status.stage !== "playing") return false;
+    if (!this.isInUse || this.status.stage !== "playing") return false;
     return this.calls.holdsInputs || this.replay.mustWait(this.ledgers.get(sessionId), ticket);
   }
 
   /** @type {import("../tasks/inbox.cjs").Gate["pass"]} */
   pass(client, ticket, handle) {
-    const { internals } = this.match;
+    const { internals } = this;
     const { LEAVING, RECONNECTED } = internals.core.ClientState;
     // The game has been told of the drop. The client repeats the input when it comes back.
     if (client.state === LEAVING || client.state === RECONNECTED) return;
     const ledger = this.#ledgerOf(client.sessionId);
     if (ticket.number !== ledger.handledOf(ticket.page) + 1) return;
-    if (ticket.time !== undefined) ledger.noteQueued(this.queueOf(client.sessionId)?.filter(isMessage).length ?? 0);
+    if (ticket.time !== undefined)
+      ledger.noteQueued(this.seats.queueOf(client.sessionId)?.filter(isMessage).length ?? 0);
     ledger.count(ticket.page, ticket.number);
     this.hasChanged = true;
-    if (ticket.time !== undefined && ledger.mayRepeat(this.match.room.maxMessagesPerSecond))
-      internals.forgetRate(client);
+    if (ticket.time !== undefined && ledger.mayRepeat(this.room.maxMessagesPerSecond)) internals.forgetRate(client);
     this.replay.run(ledger, ticket, handle);
   }
 
   /** Keeps the messages of a reliable player who is about to drop or leave. @param {Client} client @param {number} given the close code */
   noteLeave(client, given) {
-    const { fleet, room, internals, seats } = this.match;
+    const { node, room, internals, seats } = this;
     const ledger = this.ledgers.get(client.sessionId);
     const code = client.ref.closing?.[0] ?? given;
     if (isFinal(code)) this.#connections.get(client.ref)?.flush();
@@ -255,27 +270,28 @@ class Delivery {
     internals.queueOf(client)?.splice(0).forEach(keep);
     // A handler that is still running replies to this object, and Colyseus would drop that reply.
     internals.divertSends(client, (bytes, options) => {
-      const current = this.match.status.stage === "playing" && seats.all.get(client.sessionId)?.client;
+      const current = this.status.stage === "playing" && seats.all.get(client.sessionId)?.client;
       if (current === client) keep(bytes);
       else if (current) current.enqueueRaw(bytes, options);
       this.hasChanged = true;
     });
     // Colyseus also uses `WITH_ERROR` to close the old connection of a reloaded page.
-    if (!isFinal(code) || (code === WITH_ERROR && !client.ref.closing && !this.match.status.isEnding)) return;
+    if (!isFinal(code) || (code === WITH_ERROR && !client.ref.closing && !this.status.isEnding)) return;
     if (internals.hasPeerClosed(client.ref) && code === given) return;
     // The seat is about to go, but a crash or the network may yet lose the last messages and the close.
     const frames = [...ledger.unseen, ...ledger.waiting];
     for (const token of new Set([client.reconnectionToken, seats.all.get(client.sessionId)?.used]))
-      if (token) outside(() => leaveFarewell(fleet.node, room.roomId, token, frames, code));
+      if (token) outside(() => leaveFarewell(node, room.roomId, token, frames, code));
   }
 
   /** Returns whether a save must wait. Ask until it need not, and then capture the room at once. */
   delaysSave() {
-    const { room, activity } = this.match;
-    const { stage } = this.match.status;
+    const { room, activity } = this;
+    const { stage } = this.status;
     if (this.calls.delaysSave()) return true;
     if (!this.isInUse) return false;
-    if (stage !== "playing" || !room.patchRate || !(this.output || habitsOf(this.match).sendsAfterPatch)) return false;
+    if (stage !== "playing" || !room.patchRate || !(this.output || habitsOf(activity, this.plan).sendsAfterPatch))
+      return false;
     // The patch would need a save of its own, and no save holds the messages that wait for it.
     const wasPending = this.calls.isAnyPending;
     try {
@@ -290,18 +306,18 @@ class Delivery {
   /** Resolves to whether the committed saves are as safe as this room needs them for a player's seat and token. */
   async secure() {
     // Held output waits for the store anyway.
-    return !this.#isExpected || this.output !== undefined || outside(() => this.match.fleet.durability.uploadSoon());
+    return !this.#isExpected || this.output !== undefined || outside(() => this.durability.uploadSoon());
   }
 
   /** Saves a reservation. One of the room's own async calls may be waiting for it, while the save waits for that call. */
   saveReservation() {
-    const saving = this.match.saver.save();
+    const saving = this.saver.save();
     return this.isInUse ? within(saving, RESERVATION_MAX_MS) : saving;
   }
 
   /** @returns {SavedDelivery} */
   save() {
-    const { all } = this.match.seats;
+    const { all } = this.seats;
     for (const players of [this.ledgers, this.#setBack, this.#uncounted])
       for (const sessionId of players.keys()) if (!all.has(sessionId)) players.delete(sessionId);
     return {
@@ -314,7 +330,7 @@ class Delivery {
   /** @returns {SavedDelivery} */
   #saveMessages() {
     const queues = new Map(
-      [...this.match.seats.all.keys()].map((id) => [id, this.queueOf(id)?.filter(isMessage) ?? []]),
+      [...this.seats.all.keys()].map((id) => [id, this.seats.queueOf(id)?.filter(isMessage) ?? []]),
     );
     const lists = [
       ...queues.values(),
@@ -341,7 +357,7 @@ class Delivery {
   noteCapture() {
     this.hasChanged = false;
     if (!this.isInUse) return undefined;
-    const { output, match } = this;
+    const { output } = this;
     const last = output?.count ?? 0;
     const isWithinCall = this.calls.waitingForSave > 0 && this.calls.isAnyPending;
     const counts = Array.from(this.ledgers.values(), (ledger) => ({
@@ -352,8 +368,8 @@ class Delivery {
     return () => {
       output?.noteSave(last);
       // A restore from this save would lose the rest of that call, so replace it as soon as the call has ended.
-      if (isWithinCall) setImmediate(() => match.saver.save().then(() => this.secure()));
-      match.fleet.durability.eventually(match, () => {
+      if (isWithinCall) setImmediate(() => this.saver.save().then(() => this.secure()));
+      this.durability.eventually(this.status, () => {
         output?.noteSafe();
         for (const { connection, handled, sent } of counts) connection?.tellSafe(handled, sent);
       });
@@ -362,7 +378,7 @@ class Delivery {
 
   /** Call this once the restored players have their queues. @param {import("../save/format.cjs").Saved} saved @param {number} idleMs */
   restore({ delivery, isPlanned }, idleMs) {
-    const players = [...this.match.seats.all.keys()];
+    const players = [...this.seats.all.keys()];
     const { time = 0, ledgers = [], queues = [], uncounted, setBack } = delivery ?? {};
     this.#uncounted = new Map(delivery ? uncounted : players.map((sessionId) => [sessionId, this.#copy]));
     this.#setBack = new Set(isPlanned ? setBack : players);
@@ -370,7 +386,7 @@ class Delivery {
     this.replay.restore(time, idleMs);
     // In a planned move, the seats bring their queues.
     for (const [sessionId, frames, isCut] of isPlanned ? [] : queues) {
-      this.queueOf(sessionId)?.unshift(...frames);
+      this.seats.queueOf(sessionId)?.unshift(...frames);
       if (isCut) this.#warnOfLoss();
     }
   }

@@ -16,10 +16,10 @@ const SOON_MAX_MS = 2_000;
 const MOVE_WAIT_MS = 5_000;
 const LOOK_MS = 200;
 
-/** @typedef {import("../room/match.cjs").Match} Match */
+/** @typedef {import("../room/status.cjs").RoomStatus} RoomStatus */
 
 class Durability {
-  /** The latest callback of each room. @type {Map<Match, () => void>} */
+  /** The latest callback of each room. @type {Map<RoomStatus, () => void>} */
   #waiting = new Map();
   #isRunning = false;
   /** @type {Promise<boolean> | undefined} */
@@ -42,21 +42,21 @@ class Durability {
   /**
    * Like `node.durable()`, but goes on waiting while the upload is only slow.
    *
-   * @param {Match} [match] the room that waits. It stops when it has to move, because a deploy has a deadline.
+   * @param {RoomStatus} [status] that of the room that waits. It stops when it has to move, because a deploy has a deadline.
    */
-  async confirm(match) {
+  async confirm(status) {
     const stored = this.handle.awaitSlowUpload().then(() => true);
     for (let ms = MOVE_WAIT_MS; !(await within(stored, ms)); ms = LOOK_MS) {
-      if (this.lifecycle.isLeaving || match?.status.isAboutToMove)
+      if (this.lifecycle.isLeaving || status?.isAboutToMove)
         throw new QuorateError("NOTSTORED", "NOTSTORED the room has to move before a slow upload has ended");
     }
   }
 
-  /** Resolves to whether all committed saves have become safe. @param {Match} [match] */
-  async upload(match) {
+  /** Resolves to whether all committed saves have become safe. @param {RoomStatus} [status] */
+  async upload(status) {
     return (
       !this.needsUpload ||
-      this.confirm(match).then(
+      this.confirm(status).then(
         () => true,
         () => false,
       )
@@ -73,10 +73,10 @@ class Durability {
     return Boolean(await within(this.#soon, SOON_MAX_MS));
   }
 
-  /** Calls `done` some time after all committed saves are safe, unless a later call for that room replaces it. @param {Match} match @param {() => void} done */
-  eventually(match, done) {
+  /** Calls `done` some time after all committed saves are safe, unless a later call for that room replaces it. @param {RoomStatus} status @param {() => void} done */
+  eventually(status, done) {
     if (!this.needsUpload) return done();
-    this.#waiting.set(match, done);
+    this.#waiting.set(status, done);
     if (!this.#isRunning) this.#run();
   }
 
@@ -87,10 +87,9 @@ class Durability {
       const due = [...this.#waiting];
       // The node itself reports a store that is down.
       const isSafe = await this.upload();
-      for (const [match, done] of due) {
+      for (const [status, done] of due) {
         if (isSafe) done();
-        if (match.status.stage !== "playing" || (isSafe && this.#waiting.get(match) === done))
-          this.#waiting.delete(match);
+        if (status.stage !== "playing" || (isSafe && this.#waiting.get(status) === done)) this.#waiting.delete(status);
       }
     }
     this.#isRunning = false;

@@ -30,6 +30,18 @@ const RETRY_MS = 100;
 /** @param {Held} held */
 const sizeOf = ({ bytes }) => (bytes?.length ?? 0) + OVERHEAD;
 
+/**
+ * @typedef {object} HeldOutputOptions
+ * @property {import("../tasks/activity.cjs").Activity} activity
+ * @property {import("../room/status.cjs").RoomStatus} status
+ * @property {import("../players/seats.cjs").Seats} seats
+ * @property {import("../save/saver.cjs").Saver} saver
+ * @property {import("./durability.cjs").Durability} durability
+ * @property {import("../recovery/outage.cjs").Outage} outage
+ * @property {import("../lifecycle.cjs").Lifecycle} lifecycle
+ * @property {() => Promise<boolean>} owns resolves to whether this process owns the room
+ */
+
 class HeldOutput {
   /** The number of the latest frame. */
   count = 0;
@@ -45,23 +57,25 @@ class HeldOutput {
   /** Whether output passes unsaved, which it does until a save is safe again. */
   #playsOn = false;
 
-  /** @param {import("../room/match.cjs").Match} match */
-  constructor(match) {
-    this.match = match;
+  /** @param {HeldOutputOptions} options */
+  constructor({ activity, status, seats, saver, durability, outage, lifecycle, owns }) {
+    this.activity = activity;
+    this.status = status;
+    this.seats = seats;
+    this.saver = saver;
+    this.durability = durability;
+    this.outage = outage;
+    this.lifecycle = lifecycle;
+    this.owns = owns;
   }
 
   get isOn() {
     return !this.#playsOn;
   }
 
-  get #playsInHalt() {
-    const { outage, settings, aside } = this.match.fleet;
-    return outage.isHalted && (settings.playsWhenCutOff || aside.isAside);
-  }
-
   /** @param {Socket} socket @param {string} sessionId */
   wrap(socket, sessionId) {
-    const { internals, delivery } = this.match;
+    const { internals } = this.activity;
     const { send, close, ping } = socket;
     /** Runs a method of the socket, which would refuse if it saw itself as closing. */
     let unmasked = (/** @type {() => void} */ call) => call();
@@ -83,7 +97,7 @@ class HeldOutput {
       const messages = this.#take((held) => held.socket === socket).flatMap(({ bytes }) =>
         bytes && isMessage(bytes) ? [bytes] : [],
       );
-      const queue = delivery.queueOf(sessionId);
+      const queue = this.seats.queueOf(sessionId);
       for (const bytes of [...messages, ...(queue?.splice(0) ?? [])]) queue?.push(bytes);
       return closeWith(code);
     };
@@ -98,7 +112,7 @@ class HeldOutput {
 
   /** @param {Omit<Held, "number">} frame */
   #hold(frame, number = ++this.count) {
-    const { stage, isHandedOver } = this.match.status;
+    const { stage, isHandedOver } = this.status;
     if (stage === "moved" && !isHandedOver) return frame.cancel?.();
     if (this.#playsOn || stage === "moved") return frame.pass();
     const held = { ...frame, number };
@@ -129,7 +143,7 @@ class HeldOutput {
       } catch (error) {
         // The game has given an invalid close code.
         socket.terminate();
-        this.match.activity.raise(error);
+        this.activity.raise(error);
       }
     }
   }
@@ -137,7 +151,7 @@ class HeldOutput {
   /** @param {string} why */
   #playOn(why) {
     if (this.#held.length === 0) return;
-    const { roomName } = this.match.room;
+    const { roomName } = this.activity.room;
     warnOnce(
       "QUORATE_OUTPUT_NOT_HELD",
       `a room '${roomName}' sends output that a crash can undo, until it is saved again: ${why}`,
@@ -155,22 +169,21 @@ class HeldOutput {
     while (Number(this.#held.at(-1)?.number) > this.#committed) {
       const attempt = this.#attempt().then(() => true);
       while (!(await within(attempt, RETRY_MS)))
-        if (this.#playsInHalt) this.#playOn("this process cannot reach a majority of the cluster");
+        if (this.outage.playsInHalt) this.#playOn("this process cannot reach a majority of the cluster");
     }
     this.#isSaving = false;
   }
 
   async #attempt() {
-    const { match, count } = this;
-    const { saver } = match;
+    const { status, saver, count } = this;
     // The deletion of the save covers the end of a match.
-    if (match.status.stage === "over") return (await match.owns()) ? this.noteSave(count) : this.stop();
+    if (status.stage === "over") return (await this.owns()) ? this.noteSave(count) : this.stop();
     if (saver.isSaving) return saver.settled();
     if (saver.verify()) return void this.#cover(count);
-    if ((await saver.save()) && !match.status.isHandedOver) return undefined;
+    if ((await saver.save()) && !status.isHandedOver) return undefined;
     const isPassing = isOutage(saver.error) || Object(saver.error).code === "LOST";
-    if (match.status.stage === "playing" && !isPassing) return this.#playOn(messageOf(saver.error));
-    return match.status.isEnding && match.status.stage !== "playing" ? nextTurn() : sleep(2 * RETRY_MS);
+    if (status.stage === "playing" && !isPassing) return this.#playOn(messageOf(saver.error));
+    return status.isEnding && status.stage !== "playing" ? nextTurn() : sleep(2 * RETRY_MS);
   }
 
   /** Notes a committed save that was captured after the frame `last`. @param {number} last */
@@ -181,25 +194,25 @@ class HeldOutput {
 
   /** Notes that a save has become safe. */
   noteSafe() {
-    this.#playsOn &&= Boolean(this.match.saver.error);
+    this.#playsOn &&= Boolean(this.saver.error);
   }
 
   /** Releases the frames up to `last` once the committed saves are safe. @param {number} last */
   async #cover(last) {
-    const { durability, outage } = this.match.fleet;
+    const { durability, outage } = this;
     const { failovers } = outage;
     const saves = this.#saves;
     this.#committed = Math.max(this.#committed, last);
     if (!this.#holds(last)) return;
     for (let end = performance.now() + UPLOAD_MAX_MS; durability.needsUpload && this.#safeSaves < saves; ) {
-      if (await durability.upload(this.match)) break;
+      if (await durability.upload(this.status)) break;
       if (!this.#holds(last)) return;
       // The room pauses for a halt, which says nothing about the store.
-      if (outage.isHalted && !this.#playsInHalt) end = performance.now() + UPLOAD_MAX_MS;
+      if (outage.isHalted && !outage.playsInHalt) end = performance.now() + UPLOAD_MAX_MS;
       if (performance.now() >= end) return this.#playOn("the store does not take its save");
       await sleep(RETRY_MS);
     }
-    if (failovers !== outage.failovers && this.match.status.stage === "playing" && !this.match.status.frozen) {
+    if (failovers !== outage.failovers && this.status.stage === "playing" && !this.status.frozen) {
       // The failover may have undone the save before the upload began.
       this.#committed = 0;
       return void (this.#isSaving || this.#save());
@@ -211,7 +224,7 @@ class HeldOutput {
   /** Resolves when the frames up to `last` are sent, or when the store has had its time. A room that has to leave then sends them. */
   async flushed(last = Infinity) {
     if (await until(() => !this.#holds(last), UPLOAD_MAX_MS, 1, 25)) return;
-    if (this.match.status.isAboutToMove || this.match.fleet.lifecycle.isLeaving)
+    if (this.status.isAboutToMove || this.lifecycle.isLeaving)
       this.#playOn("it has to leave this process before its save is safe");
   }
 
@@ -226,10 +239,10 @@ class HeldOutput {
     const last = this.count;
     if (isSaved) this.noteSave(last);
     else {
-      const { isDisturbed } = this.match.status;
-      const writing = this.match.saver.write();
+      const { isDisturbed } = this.status;
+      const writing = this.saver.write();
       // The save has called `onCacheRoom`, which is no call from outside.
-      this.match.status.isDisturbed = isDisturbed;
+      this.status.isDisturbed = isDisturbed;
       await writing.catch((error) => this.#playOn(messageOf(error)));
     }
     await this.flushed(last);

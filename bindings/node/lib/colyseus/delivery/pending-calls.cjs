@@ -12,6 +12,15 @@ const WAIT_MAX_MS = 5_000;
 const OVERLAP_MS = 2_000;
 const URGENT_OVERLAP_MS = 100;
 
+/**
+ * @typedef {object} PendingCallsOptions
+ * @property {import("../tasks/activity.cjs").Activity} activity
+ * @property {import("../room/status.cjs").RoomStatus} status
+ * @property {import("../players/seats.cjs").Seats} seats
+ * @property {boolean} hasHooks whether the room has `onCacheRoom` or `onRestoreRoom`
+ * @property {{ isInUse: boolean, output?: { isOn: boolean } }} delivery
+ */
+
 class PendingCalls {
   /** How many calls of the game wait for a save, and so cannot end before it. */
   waitingForSave = 0;
@@ -20,31 +29,34 @@ class PendingCalls {
   /** Whether waiting has been of no use since the last save between calls. */
   #isFutile = false;
 
-  /** @param {import("../room/match.cjs").Match} match */
-  constructor(match) {
-    this.match = match;
+  /** @param {PendingCallsOptions} options */
+  constructor({ activity, status, seats, hasHooks, delivery }) {
+    this.activity = activity;
+    this.status = status;
+    this.seats = seats;
+    this.hasHooks = hasHooks;
+    this.delivery = delivery;
   }
 
   get #handlers() {
     const first = performance.now() - WAIT_MAX_MS;
-    return this.match.activity
+    return this.activity
       .work()
       .filter(({ what, since }) => typeof what === "object" && what.type === "handler" && since > first);
   }
 
   /** A room with `onCacheRoom` may have calls that last for the whole match, so only its message handlers count. */
   get isAnyPending() {
-    return this.match.hasHooks ? this.#handlers.length > 0 : workOf(this.match) !== undefined;
+    return this.hasHooks ? this.#handlers.length > 0 : workOf(this) !== undefined;
   }
 
   get holdsInputs() {
     if (this.#since === undefined) return false;
-    const { match } = this;
     const waitedMs = performance.now() - this.#since;
-    if (match.delivery.output?.isOn || match.status.isAboutToMove) return waitedMs >= URGENT_OVERLAP_MS;
+    if (this.delivery.output?.isOn || this.status.isAboutToMove) return waitedMs >= URGENT_OVERLAP_MS;
     if (waitedMs < OVERLAP_MS || waitedMs >= OVERLAP_MS + SHORT_MS) return false;
     // Nobody waits for this save, so one slow call must not stop the game.
-    return (workOf(match)?.ms ?? performance.now() - this.#handlers[0]?.since) < SHORT_MS;
+    return (workOf(this)?.ms ?? performance.now() - this.#handlers[0]?.since) < SHORT_MS;
   }
 
   /** Returns whether a save must wait. Ask until it need not, and then capture the room at once. */
@@ -57,8 +69,8 @@ class PendingCalls {
 
   /** @param {number} waitedMs */
   #isWorthWaiting(waitedMs) {
-    const { activity, room, delivery } = this.match;
-    const { stage } = this.match.status;
+    const { activity, delivery } = this;
+    const { stage } = this.status;
     if (!delivery.isInUse || stage !== "playing" || !this.isAnyPending) return (this.#isFutile = false);
     // A room that awaits a long timer cannot be saved, which the save reports.
     if (this.#isFutile || activity.sleeps().some((ms) => ms >= SHORT_MS)) return false;
@@ -67,7 +79,7 @@ class PendingCalls {
     this.#isFutile = true;
     warnOnce(
       "QUORATE_ROOM_NEVER_IDLE",
-      `a room '${room.roomName}' has had async calls under way for ${WAIT_MAX_MS / 1000} s without a break. A crash may cut one off`,
+      `a room '${activity.room.roomName}' has had async calls under way for ${WAIT_MAX_MS / 1000} s without a break. A crash may cut one off`,
     );
     return false;
   }

@@ -37,10 +37,17 @@ class Replay {
   /** The connections that are told which of their inputs the room answers. */
   #reporting = new WeakSet();
 
-  /** @param {import("./delivery.cjs").Delivery} delivery */
-  constructor(delivery) {
+  /**
+   * @param {import("./delivery.cjs").Delivery} delivery
+   * @param {import("../tasks/activity.cjs").Activity} activity
+   * @param {import("../room/status.cjs").RoomStatus} status
+   * @param {import("../players/seats.cjs").Seats} seats
+   */
+  constructor(delivery, activity, status, seats) {
     this.delivery = delivery;
-    this.match = delivery.match;
+    this.activity = activity;
+    this.status = status;
+    this.seats = seats;
   }
 
   get #now() {
@@ -66,20 +73,20 @@ class Replay {
 
   /** Whether a player may yet repeat inputs. A save from just after a join does not say whether that client is reliable. */
   get #isAnyMissing() {
-    const { absent } = this.match.seats.standIns;
+    const { absent } = this.seats.standIns;
     const isRepeating = [...this.delivery.ledgers.values()].some(({ connection }) => connection?.isRepeating);
     return isRepeating || this.#awaited.some((client) => absent.has(client));
   }
 
   /** Keeps a restored room paused while its timers could run ahead of repeated inputs. @param {() => void} resume */
   async begin(resume) {
-    const { delivery, match } = this;
-    const isAnyAhead = () => match.activity.inbox.tickets().some((ticket) => this.#isAhead(ticket));
+    const { delivery, activity, status, seats } = this;
+    const isAnyAhead = () => activity.inbox.tickets().some((ticket) => this.#isAhead(ticket));
     const isAnyBack = () => [...delivery.ledgers.values()].some(({ connection }) => connection?.isRepeating === false);
     if (delivery.isSetBack)
-      this.#awaited = [...match.room.clients].filter(({ sessionId }) => match.seats.isAwaited(sessionId));
+      this.#awaited = [...activity.room.clients].filter(({ sessionId }) => seats.isAwaited(sessionId));
     if (delivery.isSetBack && delivery.ledgers.size > 0)
-      await until(() => isAnyBack() || !this.#isAnyMissing || match.status.stage !== "playing", GRACE_MS);
+      await until(() => isAnyBack() || !this.#isAnyMissing || status.stage !== "playing", GRACE_MS);
     if (isAnyAhead()) await this.#gather();
     this.#offset = this.#stamp - performance.now();
     resume();
@@ -88,8 +95,8 @@ class Replay {
   /** Waits for the players whose inputs may have to come first, and puts all in order. */
   async #gather() {
     this.#endsAt = Infinity;
-    await until(() => !this.#isAnyMissing || this.match.status.stage !== "playing", GRACE_MS);
-    this.match.activity.inbox.sort((ticket) => ticket?.time ?? Number.MAX_VALUE);
+    await until(() => !this.#isAnyMissing || this.status.stage !== "playing", GRACE_MS);
+    this.activity.inbox.sort((ticket) => ticket?.time ?? Number.MAX_VALUE);
     this.#endsAt = performance.now() + REPLAY_MAX_MS;
   }
 
@@ -102,9 +109,11 @@ class Replay {
     if (performance.now() >= this.#endsAt) return false;
     const isBusy = this.delivery.calls.isAnyPending;
     // Without timers, nothing would happen in the wait.
-    if (!isBusy && !this.match.activity.active().some(({ type }) => /timer|loop/.test(type))) return false;
+    if (!isBusy && !this.activity.active().some(({ type }) => /timer|loop/.test(type))) return false;
     const lacksMessages = ticket.page === ledger.page && ledger.sent < Number(ticket.seen);
-    return this.#now < Number(ticket.time) + (isBusy || lacksMessages ? SLACK_MS : Number(this.match.room.patchRate));
+    return (
+      this.#now < Number(ticket.time) + (isBusy || lacksMessages ? SLACK_MS : Number(this.activity.room.patchRate))
+    );
   }
 
   /**
@@ -122,7 +131,7 @@ class Replay {
     }
     if (connection?.page !== page || !(connection.isRepeating || this.#reporting.has(connection))) return handle();
     /** @type {import("../tasks/scopes.cjs").Scope} */
-    const scope = { activity: this.match.activity };
+    const scope = { activity: this.activity };
     scope.onSend = () => {
       scope.onSend = undefined;
       connection.tell(ANSWERED, [number]);
@@ -136,12 +145,12 @@ class Replay {
 
   /** Tells a client when the room has handled all repeated inputs. @param {import("./connection.cjs").Connection} connection */
   reportTo(connection) {
-    const { match, delivery } = this;
+    const { delivery, activity, status } = this;
     const { ledger } = connection;
-    const isGone = () => ledger?.connection !== connection || match.status.stage !== "playing";
+    const isGone = () => ledger?.connection !== connection || status.stage !== "playing";
     this.#reporting.add(connection);
     outside(async () => {
-      await until(() => isGone() || !match.activity.inbox.isHolding, GRACE_MS + REPLAY_MAX_MS, LOOK_MS);
+      await until(() => isGone() || !activity.inbox.isHolding, GRACE_MS + REPLAY_MAX_MS, LOOK_MS);
       await sleep(AFTERMATH_MS, undefined, { ref: false });
       const handled = Number(ledger?.handledOf());
       await until(() => isGone() || !delivery.calls.isAnyPending, AFTERMATH_MS, LOOK_MS);

@@ -33,13 +33,19 @@ const STORE_MAX_MS = 2_000;
 const TRIAL_STORE_MAX_MS = 10_000;
 
 /** @typedef {import("../../../index.js").Node} Node */
-/** @typedef {import("../room/match.cjs").Match} Match */
+/**
+ * @typedef {object} Restored
+ * @property {import("../tasks/activity.cjs").Activity} activity
+ * @property {import("../room/status.cjs").RoomStatus} status
+ * @property {import("../players/seats.cjs").Seats} seats
+ * @property {number} saveEveryMs
+ */
 /** @typedef {import("./verdict.cjs").Suspicion} Suspicion */
 
 /** @param {string} roomId */
 const keyOf = (roomId) => `colyseus:suspect:${roomId}`;
 
-/** @param {Match} match */
+/** @param {Restored} restored */
 const catchUpMsOf = ({ saveEveryMs }) => Math.min((saveEveryMs || Infinity) + MARGIN_MS, CATCH_UP_MAX_MS);
 
 /** Reads a key that any client of the cluster may have written. @param {Node} node @param {string} key */
@@ -141,31 +147,32 @@ class Suspect {
     await this.#store({ ...this.#suspicion, stage: "waiting" });
   }
 
-  /** Lets an open room go on, and ends its probation. @param {Match} match @param {() => void} resume */
-  async play(match, resume) {
-    if (isOnTrial(this.#suspicion)) return this.#playOnTrial(match, resume);
+  /** Lets an open room go on, and ends its probation. @param {Restored} restored @param {() => void} resume */
+  async play(restored, resume) {
+    if (isOnTrial(this.#suspicion)) return this.#playOnTrial(restored, resume);
     resume();
     if (this.#suspicion.stage) {
-      await this.#awaitPlayers(match);
-      await this.#awaitInputs(match);
-      await this.#pass(match, catchUpMsOf(match) + STORE_LOSS_MS);
+      await this.#awaitPlayers(restored);
+      await this.#awaitInputs(restored);
+      await this.#pass(restored, catchUpMsOf(restored) + STORE_LOSS_MS);
     }
-    return this.#clear(match);
+    return this.#clear(restored);
   }
 
-  /** @param {Match} match @param {() => void} resume */
-  async #playOnTrial(match, resume) {
-    await this.#awaitPlayers(match);
+  /** @param {Restored} restored @param {() => void} resume */
+  async #playOnTrial(restored, resume) {
+    await this.#awaitPlayers(restored);
     await this.#waitAtRandom(PLAY_WAIT_MAX_MS);
-    if (this.#isHere(match)) await this.#store(this.#suspicion);
+    if (this.#isHere(restored)) await this.#store(this.#suspicion);
     // Nobody may see the trial begin. A script that kills each process once its rooms answer would end the room.
-    const sockets = match.room.clients.map((client) => match.internals.socketOf(client));
+    const { room, internals } = restored.activity;
+    const sockets = room.clients.map((client) => internals.socketOf(client));
     for (const socket of sockets) socket?.cork();
     resume();
     this.#endWait();
-    await this.#awaitInputs(match);
-    await this.#pass(match, catchUpMsOf(match));
-    await this.#clear(match);
+    await this.#awaitInputs(restored);
+    await this.#pass(restored, catchUpMsOf(restored));
+    await this.#clear(restored);
     for (const socket of sockets) socket?.uncork();
   }
 
@@ -174,43 +181,43 @@ class Suspect {
     this.#start.resolve();
   }
 
-  /** A player may return and send the fatal message again, or stay away and cause the fatal leave. @param {Match} match */
-  #awaitPlayers(match) {
-    return this.#pass(match, GRACE_MS, () => match.seats.standIns.absent.size === 0);
+  /** A player may return and send the fatal message again, or stay away and cause the fatal leave. @param {Restored} restored */
+  #awaitPlayers(restored) {
+    return this.#pass(restored, GRACE_MS, () => restored.seats.standIns.absent.size === 0);
   }
 
-  /** Waits until the room runs, and has handled the inputs that reliable clients repeat. @param {Match} match */
-  #awaitInputs(match) {
-    return until(() => !match.activity.inbox.isHolding || !this.#isHere(match), REPLAY_MS);
+  /** Waits until the room runs, and has handled the inputs that reliable clients repeat. @param {Restored} restored */
+  #awaitInputs(restored) {
+    return until(() => !restored.activity.inbox.isHolding || !this.#isHere(restored), REPLAY_MS);
   }
 
-  /** @param {Match} match */
-  #isHere(match) {
-    return match.status.stage === "playing" && !this.lifecycle.isLeaving;
+  /** @param {Restored} restored */
+  #isHere(restored) {
+    return restored.status.stage === "playing" && !this.lifecycle.isLeaving;
   }
 
   /**
    * Lets time pass, and keeps the store up to date, so that a next crash would repeat itself soon. A slow store or machine
    * stretches the time, because a crash has set the room back further there.
    *
-   * @param {Match} match
+   * @param {Restored} restored
    * @param {number} ms
    */
-  async #pass(match, ms, isDone = () => false) {
+  async #pass(restored, ms, isDone = () => false) {
     const store = async () => {
       // The node itself reports a store that fails.
       if (!this.lifecycle.isLeaving) await this.node.durable().catch(() => {});
       storing = undefined;
     };
-    for (let leftMs = ms; leftMs > 0 && this.#isHere(match) && !isDone(); leftMs -= STORE_EVERY_MS)
+    for (let leftMs = ms; leftMs > 0 && this.#isHere(restored) && !isDone(); leftMs -= STORE_EVERY_MS)
       await (storing ??= sleep(STORE_EVERY_MS, undefined, { ref: false }).then(store));
   }
 
-  /** Ends the room's probation. @param {Match} match */
-  async #clear(match) {
+  /** Ends the room's probation. @param {Restored} restored */
+  async #clear(restored) {
     const { wasAccused } = this.#suspicion;
     // The record of a room that was taken away is its next owner's.
-    if (!match.status.claim?.lost.aborted) await this.#store(wasAccused ? { wasAccused } : undefined);
+    if (!restored.status.claim?.lost.aborted) await this.#store(wasAccused ? { wasAccused } : undefined);
   }
 
   /** Drops the record of a room that is not restored here. */

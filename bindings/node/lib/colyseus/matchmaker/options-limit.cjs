@@ -19,7 +19,7 @@ const OBJECT_BYTES = 32;
 /** The HTTP status "Content Too Large". Colyseus answers with the code of an error. */
 const TOO_LARGE = 413;
 
-/** @typedef {import("../room/match.cjs").Match} Match */
+/** @typedef {import("../room/status.cjs").RoomStatus} RoomStatus */
 
 /** @param {string} name the room type @param {string} why @param {string} remedy */
 function refusal(name, why, remedy) {
@@ -29,7 +29,7 @@ function refusal(name, why, remedy) {
 }
 
 class OptionsLimit {
-  /** The rooms that were created with more than ordinary options, with their size. @type {Map<Match, number>} */
+  /** The rooms that were created with more than ordinary options, with their size. @type {Map<RoomStatus, number>} */
   #large = new Map();
 
   /**
@@ -71,12 +71,13 @@ class OptionsLimit {
   /**
    * Returns a copy of the options that a room must keep. Throws if a new room's do not fit into this process.
    *
-   * @param {Match} match
+   * @param {string} roomName
+   * @param {RoomStatus} status
    * @param {object} options those of `onCreate`
+   * @param {() => void} discard stops the room without its hooks
    */
-  keep(match, options) {
+  keep(roomName, status, options, discard) {
     const { limits, types } = this;
-    const { roomName } = match.room;
     const defaults = types.all().find(({ name }) => name === roomName)?.defaults ?? {};
     const entries = Object.entries(options).filter(([key]) => !Object.hasOwn(defaults, key));
     // Colyseus copies options by assignment, so one of this name has become the prototype.
@@ -87,26 +88,23 @@ class OptionsLimit {
     if (bytes > ORDINARY_BYTES) {
       limits.refresh();
       const bytesMax = limits.stateMax * STATE_SHARE;
-      if (
-        match.status.stage === "creating" &&
-        [...this.#large.values()].reduce((sum, one) => sum + one, bytes) > bytesMax
-      ) {
+      if (status.stage === "creating" && [...this.#large.values()].reduce((sum, one) => sum + one, bytes) > bytesMax) {
         // Keep Colyseus from calling the `onDispose` of a room whose `onCreate` has not run.
-        match.discard(true);
+        discard();
         throw refusal(
           roomName,
           `the rooms of this process would keep more than ${showBytes(bytesMax)} of options`,
           "Pass the id of large data instead, or raise cluster.state_max",
         );
       }
-      this.#large.set(match, bytes);
+      this.#large.set(status, bytes);
     }
     return structuredClone(given);
   }
 
-  /** @param {Match} match a room that has left this process, or was not created */
-  forget(match) {
-    this.#large.delete(match);
+  /** @param {RoomStatus} status that of a room that has left this process, or was not created */
+  forget(status) {
+    this.#large.delete(status);
   }
 }
 

@@ -15,8 +15,6 @@ const HELD_MAX = 10_000;
 const OVERLAP_MS = 10_000;
 const LOCAL_TIMEOUT_MS = 5_000;
 
-/** @typedef {import("../../internals/colyseus/core.cjs").Room} Room */
-
 class Calls {
   #held = 0;
   #calledAt = -Infinity;
@@ -25,15 +23,22 @@ class Calls {
   /** The ids of the calls that have run here. @type {Set<unknown> | undefined} */
   #seen;
 
-  /** @param {import("../room/match.cjs").Match} match */
-  constructor(match) {
-    this.match = match;
+  /**
+   * @param {import("../tasks/activity.cjs").Activity} activity
+   * @param {import("../room/status.cjs").RoomStatus} status
+   * @param {import("./listings.cjs").Listings} listings
+   */
+  constructor(activity, status, listings) {
+    this.activity = activity;
+    this.status = status;
+    this.listings = listings;
+    this.room = activity.room;
+    this.matchMaker = activity.internals.core.matchMaker;
   }
 
   /** Wraps the room's inherited Colyseus methods that can change it, so that they go through `defer`. */
   watch() {
-    /** @type {Room} */
-    const room = this.match.room;
+    const { room } = this;
     for (const name of REMOTE_METHODS.filter((one) => room[one])) {
       /** @type {Function} */
       const method = room[name];
@@ -56,15 +61,14 @@ class Calls {
    * @returns {Promise<unknown> | undefined}
    */
   defer(callee, name, words) {
-    const { match } = this;
-    match.activity.sleeper?.wake();
-    if (!match.status.frozen) return undefined;
+    this.activity.sleeper?.wake();
+    if (!this.status.frozen) return undefined;
     if (isRemoteRoomCall(callee)) {
-      return match.status.frozen.then(() =>
-        match.fleet.matchMaker.remoteRoomCall(match.room.roomId, name, words, LOCAL_TIMEOUT_MS),
+      return this.status.frozen.then(() =>
+        this.matchMaker.remoteRoomCall(this.room.roomId, name, words, LOCAL_TIMEOUT_MS),
       );
     }
-    match.status.isDisturbed = true;
+    this.status.isDisturbed = true;
     return undefined;
   }
 
@@ -80,7 +84,7 @@ class Calls {
   #announcePause() {
     if (performance.now() - Math.min(this.#calledAt, this.#pausedAt) > PAUSE_MAX_MS) return;
     this.#pausedAt = -Infinity;
-    this.match.fleet.listings.announcePause(this.match.room.roomId);
+    this.listings.announcePause(this.room.roomId);
   }
 
   /** Starts dropping duplicate calls for `OVERLAP_MS`. Called on a restored room that is still paused. */
@@ -98,18 +102,17 @@ class Calls {
    * @param {(message: unknown) => void} handle
    */
   receive(message, handle) {
-    const { match } = this;
     this.#calledAt = performance.now();
     this.#announcePause();
-    if (match.status.frozen) {
+    if (this.status.frozen) {
       if (this.#held >= HELD_MAX) return;
       this.#held++;
-      match.status.frozen.then(() => {
+      this.status.frozen.then(() => {
         this.#held--;
         this.receive(message, handle);
       });
-    } else if (match.status.stage === "moved") {
-      match.fleet.matchMaker.presence.publish(`$${match.room.roomId}`, message).catch(() => {});
+    } else if (this.status.stage === "moved") {
+      this.matchMaker.presence.publish(`$${this.room.roomId}`, message).catch(() => {});
     } else if (!this.#seen?.has(message?.[1])) {
       if (this.#seen && this.#seen.size < 10 * HELD_MAX) this.#seen.add(message?.[1]);
       handle(message);

@@ -46,22 +46,28 @@ class Singletons {
     this.key = KEY + namespace.tag;
   }
 
-  /** Calls `build` unless the room exists. @param {import("../room/match.cjs").Match} match @param {() => Promise<void>} build */
-  async create(match, build) {
+  /**
+   * Calls `build`, or `discard` if a room of this type exists.
+   *
+   * @param {Room} room
+   * @param {() => Promise<void>} build
+   * @param {() => void} discard
+   */
+  async create(room, build, discard) {
     const { node, listings } = this;
-    const name = match.room.roomName;
+    const name = room.roomName;
     const end = performance.now() + WAIT_MAX_MS;
     for (let pause = LOOK_MS; performance.now() < end; pause = await sleep(pause, backOff(pause))) {
       const lock = await node.claim(`${this.key}:${name}`);
       try {
         const listing = await listings.find({ name });
         if (listing) {
-          match.discard(true);
-          return void this.#surplus.set(match.room.roomId, listing);
+          discard();
+          return void this.#surplus.set(room.roomId, listing);
         }
         if (!lock || (await this.#isComing(name))) continue;
         await build();
-        return void (await node.hset(this.key, name, match.room.roomId));
+        return void (await node.hset(this.key, name, room.roomId));
       } finally {
         if (lock) await releaseClaim(lock, undefined, this.lifecycle);
       }

@@ -20,7 +20,8 @@ const LOOK_MS = 20;
 const LATER = "later";
 
 /** @typedef {import("../../internals/colyseus/core.cjs").Client} Client */
-/** @typedef {import("../room/match.cjs").Match} Match */
+/** @typedef {import("../tasks/activity.cjs").Activity} Activity */
+/** @typedef {import("../room/room-types.cjs").Plan} Plan */
 
 /** @type {WeakMap<object, { keepsSeats: boolean, unlocks: boolean, sendsAfterPatch: boolean }>} */
 const habits = new WeakMap();
@@ -35,9 +36,9 @@ function mentions(text, word) {
   }
 }
 
-/** Returns what the code of a room type may do. @param {Match} match */
-function habitsOf({ plan, internals, contents }) {
-  const { program } = contents.classes;
+/** Returns what the code of a room type may do. @param {Activity} activity @param {Plan} plan */
+function habitsOf({ internals, classes }, plan) {
+  const { program } = /** @type {NonNullable<typeof classes>} */ (classes);
   let known = habits.get(program);
   if (known) return known;
   const texts = [...program.homes.values()].map(({ text }) => text);
@@ -59,6 +60,15 @@ function identityOf(options, auth) {
   return auth ? `${ofOptions} ${digestOf(JSON.stringify(auth))}` : ofOptions;
 }
 
+/**
+ * @typedef {object} HeldSeatsOptions
+ * @property {Activity} activity
+ * @property {Plan} plan
+ * @property {import("../room/status.cjs").RoomStatus} status
+ * @property {import("./seats.cjs").Seats} seats
+ * @property {import("../matchmaker/locked-rooms.cjs").LockedRooms} lockedRooms
+ */
+
 class HeldSeats {
   /**
    * "untold": the game hears nothing until the seat is given up. "told": its `onDrop` runs at once, and quorate then
@@ -72,16 +82,23 @@ class HeldSeats {
   /** The sockets that have been silent since a player who seems to be the same has asked for a seat. */
   #replaced = new WeakSet();
 
-  /** @param {Match} match */
-  constructor(match) {
-    this.match = match;
+  /** @param {HeldSeatsOptions} options */
+  constructor({ activity, plan, status, seats, lockedRooms }) {
+    this.activity = activity;
+    this.plan = plan;
+    this.status = status;
+    this.seats = seats;
+    this.lockedRooms = lockedRooms;
+    this.room = activity.room;
+    this.internals = activity.internals;
   }
 
   /** Chooses the `way`. Must run before the game's hooks are wrapped. */
   watch() {
-    const { room, plan, internals, seats } = this.match;
+    const { room, plan, internals, seats } = this;
     // A queue would put an absent player into a group, whose match then cannot begin.
-    if (!plan.holdsSeats || room instanceof internals.core.QueueRoom || habitsOf(this.match).keepsSeats) return;
+    if (!plan.holdsSeats || room instanceof internals.core.QueueRoom || habitsOf(this.activity, plan).keepsSeats)
+      return;
     seats.standIns.mayHold = (client) => this.#begin(client);
     if (!room.onDrop) this.way = "untold";
     else if (room.onReconnect || plan.asksToHold) this.way = "told";
@@ -93,8 +110,8 @@ class HeldSeats {
 
   /** Keeps a player in the room if its connection has broken. Returns whether it does. @param {Client} client @param {number} code */
   hold(client, code) {
-    const { internals, seats } = this.match;
-    const { stage, isEnding } = this.match.status;
+    const { internals, seats } = this;
+    const { stage, isEnding } = this.status;
     if (this.way !== "untold" || stage !== "playing" || isEnding || this.#replaced.has(client.ref)) return false;
     if (client.state !== internals.core.ClientState.JOINED || !isBroken(client.ref, code)) return false;
     seats.standIns.hold(client, { isQuiet: false, awaitMs: 0 });
@@ -103,7 +120,7 @@ class HeldSeats {
 
   /** Keeps the seat of a player whose `onDrop` has ended. @param {Client} client @param {number} code */
   keepAfterDrop(client, code) {
-    const { seats, room, plan } = this.match;
+    const { seats, room, plan } = this;
     const seat = seats.all.get(client.sessionId);
     if (this.way !== "told" || seat?.client !== client || seat.leftMs || !isBroken(client.ref, code)) return;
     if (!this.#begin(client)) return;
@@ -114,17 +131,16 @@ class HeldSeats {
 
   /** Returns whether a seat is to be held. If so, lets its player find the room although it is locked. @param {Client} client */
   #begin(client) {
-    const { room, seats, fleet, plan } = this.match;
+    const { room, seats, lockedRooms, plan } = this;
     if (this.#replaced.has(client.ref)) return false;
     const identity = seats.all.get(client.sessionId)?.identity ?? "";
-    if (room.locked && this.#onlyWith(identity))
-      fleet.lockedRooms.announce(room, identity, plan.reconnectSeconds * 1000);
+    if (room.locked && this.#onlyWith(identity)) lockedRooms.announce(room, identity, plan.reconnectSeconds * 1000);
     return true;
   }
 
   /** Returns the client with an identity. Options that several players share, such as a game mode, are none. @param {string} identity */
   #onlyWith(identity) {
-    const alike = identity ? [...this.match.seats.all.values()].filter((seat) => seat.identity === identity) : [];
+    const alike = identity ? [...this.seats.all.values()].filter((seat) => seat.identity === identity) : [];
     return alike.length === 1 ? alike[0].client : undefined;
   }
 
@@ -138,7 +154,7 @@ class HeldSeats {
 
   /** Returns the clients of the held seats, the one with the least time left first. @returns {Client[]} */
   #all() {
-    const { seats } = this.match;
+    const { seats } = this;
     const leftMsOf = (/** @type {import("./seats.cjs").Seat} */ { client, reconnection, leftMs }) =>
       this.way === "told" && reconnection ? leftMs?.() : seats.standIns.heldMsOf(client);
     return [...seats.all.values()]
@@ -149,12 +165,12 @@ class HeldSeats {
 
   /** Whether a seat is held, or may be held soon. */
   get mayBeInTheWay() {
-    return MAKE_WAY in this.match.room && (this.match.seats.standIns.isAwaiting || this.#all().length > 0);
+    return MAKE_WAY in this.room && (this.seats.standIns.isAwaiting || this.#all().length > 0);
   }
 
   /** Gives a seat up, and waits for the game's `onLeave`. @param {Client} client */
   async #giveUp(client) {
-    const { seats } = this.match;
+    const { seats } = this;
     this.yielding++;
     try {
       if (!seats.isKept(client)) return await seats.standIns.giveUp(client);
@@ -177,21 +193,20 @@ class HeldSeats {
    *   `onAuth` and knows who the player is
    */
   async #unlock(isOffer) {
-    const { match } = this;
-    const { room, internals, seats } = match;
+    const { room, internals, seats } = this;
     const canYieldLater = () =>
       isOffer && !internals.isLockedByGame(room) && room.hasReachedMaxClients() && this.#all().length > 0;
     const isDecided = () => {
-      if (match.status.stage !== "playing") return true;
-      if (this.yielding > 0 || match.status.frozen) return false;
-      if (!room.locked || (internals.isLockedByGame(room) && !habitsOf(match).unlocks)) return true;
-      if (match.status.isLockedToStay || canYieldLater()) return true;
+      if (this.status.stage !== "playing") return true;
+      if (this.yielding > 0 || this.status.frozen) return false;
+      if (!room.locked || (internals.isLockedByGame(room) && !habitsOf(this.activity, this.plan).unlocks)) return true;
+      if (this.status.isLockedToStay || canYieldLater()) return true;
       const [client] = this.#all();
       if (client) this.#giveUp(client);
       return !client && !seats.standIns.isAwaiting;
     };
-    if (!(await until(isDecided, ANSWER_MS, LOOK_MS)) || match.status.stage === "moved") return LATER;
-    return (!room.locked || canYieldLater()) && !match.status.isEnding;
+    if (!(await until(isDecided, ANSWER_MS, LOOK_MS)) || this.status.stage === "moved") return LATER;
+    return (!room.locked || canYieldLater()) && !this.status.isEnding;
   }
 
   /**
@@ -204,7 +219,7 @@ class HeldSeats {
    * @param {unknown} auth
    */
   yieldTo(sessionId, options, auth) {
-    const { room, seats, internals } = this.match;
+    const { room, seats, internals } = this;
     if (!(MAKE_WAY in room) || seats.all.size === 0) return undefined;
     const held = this.#all();
     const own = seats.all.get(sessionId)?.client ?? this.#onlyWith(identityOf(options, auth));
@@ -219,7 +234,7 @@ class HeldSeats {
 
   /** Gives up all seats, because the game has refused a newcomer for an unknown reason. Returns whether it had any. */
   async yieldAll() {
-    await until(() => !this.match.seats.standIns.isAwaiting, WAIT_MAX_MS, LOOK_MS);
+    await until(() => !this.seats.standIns.isAwaiting, WAIT_MAX_MS, LOOK_MS);
     const held = this.#all();
     await within(this.#giveUpAll(held), WAIT_MAX_MS);
     return held.length > 0;

@@ -12,7 +12,6 @@ const { CLOSED, CONSENTED, NO_STATUS, WITH_ERROR, isBroken } = require("../../in
 /** A client may answer any close frame with one of these codes. */
 const REPLIES = [1000, NO_STATUS];
 
-/** @typedef {import("../../internals/colyseus/core.cjs").Room} Room */
 /** @typedef {import("../../internals/colyseus/core.cjs").Client} Client */
 
 /**
@@ -32,6 +31,18 @@ function follow(code, done) {
   }
 }
 
+/**
+ * @typedef {object} LeavesOptions
+ * @property {import("../tasks/activity.cjs").Activity} activity
+ * @property {import("../room/status.cjs").RoomStatus} status
+ * @property {import("./seats.cjs").Seats} seats
+ * @property {import("./held-seats.cjs").HeldSeats} held
+ * @property {import("../recovery/ownership.cjs").Ownership} ownership
+ * @property {import("../save/saver.cjs").Saver} saver
+ * @property {import("../delivery/delivery.cjs").Delivery} delivery
+ * @property {import("../../handle.cjs").Handle} handle that of the driver
+ */
+
 class Leaves {
   /**
    * The leaves that Colyseus has not heard of yet. Those with `begin` wait for the cluster, and the others for a pause.
@@ -48,16 +59,23 @@ class Leaves {
   /** Colyseus' own handling of a leave. @type {(client: Client, code: number) => Promise<void>} */
   #leave = async () => {};
 
-  /** @param {import("../room/match.cjs").Match} match */
-  constructor(match) {
-    this.match = match;
+  /** @param {LeavesOptions} options */
+  constructor({ activity, status, seats, held, ownership, saver, delivery, handle }) {
+    this.activity = activity;
+    this.status = status;
+    this.seats = seats;
+    this.held = held;
+    this.ownership = ownership;
+    this.saver = saver;
+    this.delivery = delivery;
+    this.handle = handle;
+    this.room = activity.room;
+    this.internals = activity.internals;
   }
 
   /** Wraps the room's methods. */
   watch() {
-    const { internals, seats } = this.match;
-    /** @type {Room} */
-    const room = this.match.room;
+    const { room, internals, seats } = this;
     const { onDrop, onLeave, allowReconnection } = room;
     if (onLeave) room.onLeave = this.#wrap("onLeave", onLeave);
     if (onDrop) room.onDrop = this.#wrap("onDrop", onDrop);
@@ -73,16 +91,14 @@ class Leaves {
     });
     // `disconnect` and `kickClient` call the hook before they return, so they wait only if there is a reason for doubt.
     this.#leave = internals.divertLeaves(room, (client, code) =>
-      this.#asking === client || this.match.ownership.isInDoubt
-        ? this.#postpone(client, code)
-        : this.#begin(client, code),
+      this.#asking === client || this.ownership.isInDoubt ? this.#postpone(client, code) : this.#begin(client, code),
     );
   }
 
   /** Handles the end of a joined player's connection. @param {Client} client @param {number} code */
   noteClose(client, code) {
-    const { activity, held, seats } = this.match;
-    const { frozen } = this.match.status;
+    const { activity, held, seats } = this;
+    const { frozen } = this.status;
     if (!frozen && (seats.standIns.awaitAgain(client, code) || held.hold(client, code))) return;
     if (!activity.inbox.isHolding) return void this.#postpone(client, code);
     // The player's last messages are in the inbox, and come first.
@@ -93,13 +109,13 @@ class Leaves {
   /** Ends a drop's wait for the cluster, because its player is back. `onLeave` must still wait. @param {Client} client */
   hurry(client) {
     const waiting = this.#waiting.get(client);
-    if (this.match.room.onDrop && waiting?.code !== CONSENTED) waiting?.begin?.();
+    if (this.room.onDrop && waiting?.code !== CONSENTED) waiting?.begin?.();
   }
 
   /** Whether a leave is under way, other than one whose hook awaits a reconnection. */
   get isBusy() {
     if ([...this.#waiting.values()].some(({ begin }) => begin)) return true;
-    return [...this.#running].some((client) => !this.match.seats.isKept(client));
+    return [...this.#running].some((client) => !this.seats.isKept(client));
   }
 
   /** Returns the connections that were closed on purpose, for the next owner. @returns {Array<[string, number]>} */
@@ -114,7 +130,7 @@ class Leaves {
 
   /** Takes over the previous owner's `untold` leaves. @param {Array<[string, number]>} leaves */
   inherit(leaves) {
-    const { activity, seats } = this.match;
+    const { activity, seats } = this;
     for (const [sessionId, code] of leaves) {
       const client = seats.all.get(sessionId)?.client;
       if (client && seats.standIns.dismiss(client)) activity.inbox.holdCall(() => this.#begin(client, code));
@@ -123,7 +139,7 @@ class Leaves {
 
   /** @param {Client} client @param {number} code @returns {Promise<void>} */
   #postpone(client, code) {
-    const { room, ownership } = this.match;
+    const { room, ownership } = this;
     if (!room.onDrop && !room.onLeave && !ownership.isInDoubt) return this.#begin(client, code);
     return new Promise((resolve) => {
       const begin = () => {
@@ -152,14 +168,14 @@ class Leaves {
 
   /** @param {Client} client @param {number} given */
   #begin(client, given) {
-    const { room, internals, seats } = this.match;
-    const { stage } = this.match.status;
+    const { room, internals, seats } = this;
+    const { stage } = this.status;
     const code = this.#codeFor(client, given);
     this.#waiting.delete(client);
     if (seats.standIns.awaitAgain(client, code)) return Promise.resolve();
     if (!room.clients.includes(client) || stage === "moved") return this.#leave(client, code);
     this.#due.add(client);
-    this.match.delivery.noteLeave(client, code);
+    this.delivery.noteLeave(client, code);
     seats.prepare(client, code);
     if (!internals.hasHookFor(room, client, code)) {
       seats.during("onLeave", client, code, () => {});
@@ -170,8 +186,7 @@ class Leaves {
 
   /** @param {"onDrop" | "onLeave"} name @param {Function} hook */
   #wrap(name, hook) {
-    const { match } = this;
-    const { room, seats, activity, ownership } = match;
+    const { room, seats, activity, ownership } = this;
     const call = (/** @type {Client} */ client, /** @type {number} */ code) => {
       this.#running.add(client);
       return follow(
@@ -183,11 +198,11 @@ class Leaves {
       );
     };
     const wrapper = (/** @type {any[]} */ ...words) => {
-      if (match.status.stage === "moved") return undefined;
+      if (this.status.stage === "moved") return undefined;
       const [client, code] = words;
       const isAfterDrop = seats.isTold(client);
       if ((isAfterDrop && seats.isKept(client)) || !this.#due.delete(client)) return hook.apply(room, words);
-      const mustWait = isAfterDrop && (ownership.isInDoubt || match.status.stage === "restoring");
+      const mustWait = isAfterDrop && (ownership.isInDoubt || this.status.stage === "restoring");
       return mustWait ? ownership.prove().then((isOwner) => isOwner && call(client, code)) : call(client, code);
     };
     // Colyseus logs this name with the hook's errors.
@@ -196,7 +211,7 @@ class Leaves {
 
   /** @param {"onDrop" | "onLeave"} name @param {Client} client @param {number} code */
   #end(name, client, code) {
-    const { room, seats, held } = this.match;
+    const { room, seats, held } = this;
     this.#running.delete(client);
     if (name === "onDrop") held.keepAfterDrop(client, code);
     if (name === "onDrop" && room.onLeave) {
@@ -211,13 +226,13 @@ class Leaves {
 
   /** @param {Client} client */
   #free(client) {
-    const { room, seats, saver, fleet } = this.match;
+    const { room, seats, saver } = this;
     seats.leave(client);
     // Colyseus is about to dispose of the empty room, which deletes its save. So defer the save: it is then written
     // only if the room has survived.
     if (seats.all.size === 0 && room.autoDispose) return void setImmediate(() => saver.save());
     // Colyseus writes the listing next, so batch that write with the save.
-    fleet.driver.handle.batchWithSaves();
+    this.handle.batchWithSaves();
     saver.save();
   }
 }

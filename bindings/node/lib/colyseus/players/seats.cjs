@@ -70,6 +70,19 @@ const LEFT_MIN_S = 1;
  * @property {Array<[string, unknown, unknown]>} reservations
  */
 
+/**
+ * @typedef {object} SeatsOptions
+ * @property {import("../tasks/activity.cjs").Activity} activity
+ * @property {import("../room/room-types.cjs").Plan} plan
+ * @property {import("../room/status.cjs").RoomStatus} status
+ * @property {import("../save/saver.cjs").Saver} saver
+ * @property {import("../recovery/ownership.cjs").Ownership} ownership
+ * @property {import("../../../index.js").Node} node
+ * @property {import("../recovery/outage.cjs").Outage} outage
+ * @property {() => Pick<import("../delivery/delivery.cjs").Delivery, "isReliable" | "secure">} delivery
+ * @property {() => Pick<import("./leaves.cjs").Leaves, "hurry">} leaves
+ */
+
 class Seats {
   /** @type {Map<string, Seat>} */
   all = new Map();
@@ -78,19 +91,24 @@ class Seats {
   /** The client objects that a reconnection has replaced. */
   #former = new WeakSet();
 
-  /** @param {import("../room/match.cjs").Match} match */
-  constructor(match) {
-    this.match = match;
-    this.fleet = match.fleet;
-    this.internals = match.internals;
-    /** @type {Room} */
-    this.room = match.room;
-    const { internals, node, outage } = match.fleet;
-    this.standIns = new StandIns(match.room, { internals, node, outage });
+  /** @param {SeatsOptions} options */
+  constructor({ activity, plan, status, saver, ownership, node, outage, delivery, leaves }) {
+    this.activity = activity;
+    this.plan = plan;
+    this.status = status;
+    this.saver = saver;
+    this.ownership = ownership;
+    this.outage = outage;
+    this.delivery = delivery;
+    this.leaves = leaves;
+    const { room, internals } = activity;
+    this.room = room;
+    this.internals = internals;
+    this.standIns = new StandIns(room, { internals, node, outage });
     this.standIns.onConfirmed = (client) => this.#confirm(client);
     this.standIns.copies.mayReturn = (sessionId) => this.all.has(sessionId);
-    this.standIns.mayDrop = () => this.#mayDrop();
-    this.standIns.isReliable = ({ sessionId }) => match.delivery.isReliable(sessionId);
+    this.standIns.mayDrop = () => this.ownership.mayDrop();
+    this.standIns.isReliable = ({ sessionId }) => delivery().isReliable(sessionId);
   }
 
   /** @param {Client} client @param {[string, unknown, unknown] | undefined} reservation */
@@ -104,7 +122,7 @@ class Seats {
    * must record.
    */
   #saveSoon() {
-    if (this.match.status.stage === "playing") setImmediate(() => this.match.saver.save());
+    if (this.status.stage === "playing") setImmediate(() => this.saver.save());
   }
 
   /**
@@ -145,6 +163,12 @@ class Seats {
   isAwaited(sessionId) {
     const seat = this.all.get(sessionId);
     return seat !== undefined && this.standIns.absent.get(seat.client)?.phase === "awaited";
+  }
+
+  /** Returns the messages that wait for a player's connection. @param {string} sessionId */
+  queueOf(sessionId) {
+    const seat = this.all.get(sessionId);
+    return seat && this.internals.queueOf(seat.client);
   }
 
   /** Whether a player is just connecting, or a kept seat is about to be given up. */
@@ -226,14 +250,14 @@ class Seats {
     const end = () => {
       if (seat.reconnection === reconnection)
         Object.assign(seat, { reconnection: undefined, hook: undefined, endsWithWait: false });
-      this.match.activity.restartWork(client.sessionId);
+      this.activity.restartWork(client.sessionId);
     };
     reconnection.promise.then(end, end);
     this.#saveSoon();
     for (const method of ["then", "catch"]) {
       reconnection[method] = (/** @type {any[]} */ ...handlers) => {
         const running = scopes.getStore()?.seat === client.sessionId ? seat.running : undefined;
-        const rest = running && continuationOf(handlers, this.match.plan.Game.prototype, running.name);
+        const rest = running && continuationOf(handlers, this.plan.Game.prototype, running.name);
         seat.endsWithWait ||= rest?.endsWithWait;
         if (running && rest?.goesOn) {
           seat.hook = { name: running.name, code: running.code };
@@ -260,15 +284,9 @@ class Seats {
     return leftMs;
   }
 
-  /** Resolves to whether the game may be told that a player has not come back. Its hook could be what crashes it. */
-  #mayDrop() {
-    const { fleet, ownership } = this.match;
-    return fleet.vacantRooms.startOf(this.room.roomId)?.then(() => ownership.prove()) ?? ownership.prove();
-  }
-
   /** Ends the wait for a reconnection, which lets the game's `onLeave` run. @param {any} reconnection */
   async giveUp(reconnection) {
-    if (await this.#mayDrop()) reconnection.reject(false);
+    if (await this.ownership.mayDrop()) reconnection.reject(false);
   }
 
   /** Notes that a player is back, and replaces the token that Colyseus has just made by a saved one. @param {Client} client */
@@ -289,7 +307,7 @@ class Seats {
   async saveNextToken(sessionId) {
     const next = { token: this.internals.core.generateId(), isSaved: false };
     Object.assign(this.all.get(sessionId) ?? {}, { next });
-    next.isSaved = (await this.match.saver.save()) && (await this.match.delivery.secure());
+    next.isSaved = (await this.saver.save()) && (await this.delivery().secure());
   }
 
   /** Returns the current token of the seat for which `token` is valid, or else `token`. @param {string} token */
@@ -354,9 +372,9 @@ class Seats {
     const { ref, state } = seat.client;
     // A reliable client must miss no broadcast, which it would between `onDrop` and `onReconnect`.
     const isPresent = ref.readyState === OPEN && state === this.internals.core.ClientState.JOINED;
-    if (isPresent && this.match.delivery.isReliable(sessionId)) this.standIns.reroute(seat.client, false, false);
+    if (isPresent && this.delivery().isReliable(sessionId)) this.standIns.reroute(seat.client, false, false);
     ref.terminate?.();
-    if (this.fleet.outage.isHalted) this.match.leaves.hurry(seat.client);
+    if (this.outage.isHalted) this.leaves().hurry(seat.client);
     return undefined;
   }
 
@@ -385,7 +403,7 @@ class Seats {
       const seconds = reconnection ? Math.max(LEFT_MIN_S, Number(leftMs?.()) / 1000) : undefined;
       const fields = { sessionId, id: sessionId, reconnectionToken, ...(withData && { auth, userData }) };
       // Only a planned move delivers the queue, and the room is paused for that.
-      const queue = this.match.activity.isPaused ? internals.queueOf(client) : undefined;
+      const queue = this.activity.isPaused ? internals.queueOf(client) : undefined;
       return {
         fields,
         // quorate 0.6 ignores `next`, but accepts `used`.
@@ -412,7 +430,7 @@ class Seats {
    */
   scanIfSettled(baseline) {
     const { room, standIns } = this;
-    if (standIns.absent.size > 0 || this.match.activity.isPaused || this.internals.hasReservations(room, this.all))
+    if (standIns.absent.size > 0 || this.activity.isPaused || this.internals.hasReservations(room, this.all))
       return false;
     baseline.noteEach(room.clients);
     for (const { client, used, next, identity, shape, reconnection } of this.all.values()) {
@@ -444,7 +462,7 @@ class Seats {
         Object.assign(player, { heldMs: player.seconds * 1000, seconds: undefined, hook: undefined });
       // This release of the game may have added code after the wait.
       const name = player.hasLeft ? "onLeave" : "onDrop";
-      if (player.endsWithWait && room[name] && continuationOfHook(this.match.plan.Game.prototype, name).goesOn)
+      if (player.endsWithWait && room[name] && continuationOfHook(this.plan.Game.prototype, name).goesOn)
         Object.assign(player, { endsWithWait: false, hook: { name, code: player.code } });
       const used = player.used === player.next ? undefined : player.used;
       const { fields, identity, seconds, hook, hasLeft, code = hook?.code, shape = olderShape } = player;
@@ -534,7 +552,7 @@ class Seats {
       if (isPlanned && !queue && heldMs === undefined) this.standIns.copies.presumeInSync(client);
       this.standIns.hold(client, {
         isQuiet: false,
-        awaitMs: heldMs === undefined ? Math.min(GRACE_MS, this.match.plan.reconnectSeconds * 1000) : 0,
+        awaitMs: heldMs === undefined ? Math.min(GRACE_MS, this.plan.reconnectSeconds * 1000) : 0,
         holdMs: heldMs === undefined ? undefined : Math.max(heldMs, isPlanned ? LEFT_MIN_S * 1000 : GRACE_MS),
       });
       for (const bytes of (isPlanned && queue) || []) client.raw(bytes);

@@ -72,6 +72,11 @@ class Outage {
       node.on(event, () => this.failovers++);
   }
 
+  /** Whether the node is halted, and the rooms of this process go on regardless. */
+  get playsInHalt() {
+    return this.isHalted && (this.playsWhenCutOff || this.aside.isAside);
+  }
+
   reset() {
     this.isHalted = this.isCutOff = false;
     this.#attempts.clear();

@@ -73,6 +73,12 @@ class Ownership {
     return (this.#proving ??= outside(() => this.#awaitProof()).finally(() => (this.#proving = undefined)));
   }
 
+  /** Like `prove`, for telling the game that a player has not come back. That hook could be what crashes a room on trial. */
+  mayDrop() {
+    const { fleet, room } = this.match;
+    return fleet.vacantRooms.startOf(room.roomId)?.then(() => this.prove()) ?? this.prove();
+  }
+
   async #awaitProof() {
     const { match } = this;
     const { outage, settings } = match.fleet;

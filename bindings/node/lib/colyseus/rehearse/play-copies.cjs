@@ -38,8 +38,8 @@ function hasNotNumber({ contents, state, cached }) {
   return values.has(NaN);
 }
 
-/** @param {import("../room/match.cjs").Match} match */
-const notNumbersIn = ({ contents }) => contents.holdings.primitives().filter(({ value }) => Number.isNaN(value));
+/** @param {import("../save/contents.cjs").Contents} contents */
+const notNumbersIn = (contents) => contents.holdings.primitives().filter(({ value }) => Number.isNaN(value));
 
 /** One room from its restore to the end of its play. */
 class Rehearsal {
@@ -72,11 +72,11 @@ class Rehearsal {
       await arrival.create(outcome.roomId, saved);
       const { room, hasHooks } = arrival.match;
       // The save of a room with hooks lacks the fields that `onCreate` sets.
-      const created = hasHooks ? notNumbersIn(arrival.match) : [];
+      const created = hasHooks ? notNumbersIn(arrival.match.contents) : [];
       await arrival.restore(bytes, true);
       Object.assign(room, { onDrop() {}, onLeave() {}, onDispose() {} });
       const hadAny = hasNotNumber(saved);
-      const old = notNumbersIn(arrival.match).filter(({ holder }) => hadAny || ArrayBuffer.isView(holder));
+      const old = notNumbersIn(arrival.match.contents).filter(({ holder }) => hadAny || ArrayBuffer.isView(holder));
       this.#oldNotNumbers = [...created, ...old].map(({ path }) => path);
       const claim = await fleet.node.claim(PREFIX + outcome.roomId);
       await arrival.open(/** @type {import("../../../index.js").Claim} */ (claim));
@@ -112,7 +112,7 @@ class Rehearsal {
   finish() {
     const { match } = this.arrival;
     match.activity.pause();
-    const paths = notNumbersIn(match).map(({ path }) => path);
+    const paths = notNumbersIn(match.contents).map(({ path }) => path);
     const added = paths.filter((path) => !this.#oldNotNumbers.includes(path));
     if (added.length > 0) this.outcome.notNumbers = added;
   }

@@ -14,6 +14,7 @@ const { Calls } = require("../matchmaker/remote-calls.cjs");
 const { Arrival } = require("../move/arrival.cjs");
 const { Contents } = require("../save/contents.cjs");
 const { Delivery } = require("../delivery/delivery.cjs");
+const { HeldOutput } = require("../delivery/held-output.cjs");
 const { HeldSeats } = require("../players/held-seats.cjs");
 const { Leaves } = require("../players/leaves.cjs");
 const { MAY_RECONNECT, WITH_ERROR } = require("../../internals/colyseus/player-socket.cjs");
@@ -80,17 +81,32 @@ class Match {
     watchPromises();
     this.family = familyFor(internals.line + fleet.namespace.tag, room.roomName, plan.version);
     this.shape = Shape.of(internals.trees, plan.State);
-    /** @type {Seats} */
-    this.seats = new Seats(this);
-    /** @type {HeldSeats} */
-    this.held = new HeldSeats(this);
-    /** @type {Leaves} */
-    this.leaves = new Leaves(this);
+    const { status, hasHooks } = this;
+    const { node, outage, lifecycle, durability } = fleet;
     /** @type {Ownership} */
     this.ownership = new Ownership(this);
+    /** @type {Saver} */
+    this.saver = new Saver(this);
+    const { ownership, saver } = this;
+    /** @type {Seats} */
+    this.seats = new Seats({
+      activity,
+      plan,
+      status,
+      saver,
+      ownership,
+      node,
+      outage,
+      delivery: () => this.delivery,
+      leaves: () => this.leaves,
+    });
+    const { seats } = this;
+    const held = new HeldSeats({ activity, plan, status, seats, lockedRooms: fleet.lockedRooms });
+    this.held = held;
     activity.isFrozen = () =>
       this.status.frozen !== undefined || (this.status.stage === "restoring" && activity.isPaused);
-    activity.classes = fleet.types.classesOf(room.roomName);
+    const classes = fleet.types.classesOf(room.roomName);
+    activity.classes = classes;
     this.sleepsDeeply = plan.sleepsDeeply && !this.hasHooks;
     if (plan.sleepsDeeply && this.hasHooks)
       warnOnce(
@@ -98,16 +114,28 @@ class Match {
         `'deepSleep' has no effect on the room '${room.roomName}', because it has onCacheRoom or onRestoreRoom. Remove the option or the hooks`,
       );
     activity.sleeper?.start(this.sleepsDeeply);
+    this.size = new SizeGuard(fleet.limits, hasHooks);
     /** @type {Contents} */
-    this.contents = new Contents(this, activity.classes);
-    /** @type {SizeGuard} */
-    this.size = new SizeGuard(this);
-    /** @type {Saver} */
-    this.saver = new Saver(this);
+    this.contents = new Contents({
+      activity,
+      plan,
+      status,
+      classes,
+      seats,
+      size: this.size,
+      hasHooks,
+      shape: () => this.shape,
+    });
     /** @type {Calls} */
-    this.calls = new Calls(this);
+    this.calls = new Calls(activity, status, fleet.listings);
+    const output = plan.holdsOutput
+      ? new HeldOutput({ activity, status, seats, saver, durability, outage, lifecycle, owns: () => this.owns() })
+      : undefined;
     /** @type {Delivery} */
-    this.delivery = new Delivery(this);
+    this.delivery = new Delivery({ activity, plan, status, seats, saver, hasHooks, output, node, durability });
+    const { handle } = fleet.driver;
+    /** @type {Leaves} */
+    this.leaves = new Leaves({ activity, status, seats, held, ownership, saver, delivery: this.delivery, handle });
   }
 
   get hasSchema() {
@@ -132,9 +160,10 @@ class Match {
     internals.keepDisposed(room);
     const givenId = room.roomId;
     let isIntercepted = false;
+    const discard = () => this.discard(true);
     const build = async () => {
       if (!fleet.limits.areKnown) await fleet.limits.refresh();
-      this.options = fleet.optionsLimit.keep(this, options);
+      this.options = fleet.optionsLimit.keep(room.roomName, this.status, options, discard);
       for (const task of this.activity.tasks) task.isFixed = task.type === "handler";
       fleet.monitor.noteRoom(this.activity);
       const run = () => this.activity.run("onCreate", () => onCreate(options, { restored: Boolean(arrival) }));
@@ -167,12 +196,12 @@ class Match {
       fleet.processes.noteLoad();
     };
     try {
-      await (plan.isSingleton && !arrival ? fleet.singletons.create(this, build) : build());
+      await (plan.isSingleton && !arrival ? fleet.singletons.create(room, build, discard) : build());
     } finally {
       // Colyseus calls `onDispose` even for a room whose `onCreate` has failed or was skipped.
       if (!isIntercepted) intercept();
       this.contents.endCreation();
-      if (this.status.stage !== "playing") fleet.optionsLimit.forget(this);
+      if (this.status.stage !== "playing") fleet.optionsLimit.forget(this.status);
       if (!this.status.claim) fleet.monitor.forget(this.activity);
     }
   }
@@ -339,7 +368,7 @@ class Match {
   /** Removes the room from the records of this process. */
   #forget() {
     const { optionsLimit, matches, monitor, processes } = this.fleet;
-    optionsLimit.forget(this);
+    optionsLimit.forget(this.status);
     if (matches.get(this.room.roomId) === this) matches.delete(this.room.roomId);
     monitor.forget(this.activity);
     processes.noteLoad();

@@ -22,13 +22,20 @@ const EXCUSE_MS = 1_000;
 /** @typedef {import("node:stream").Duplex & { peer?: string }} Stream */
 
 /**
+ * @typedef {object} Movable
+ * @property {import("../room/room-types.cjs").Plan} plan
+ * @property {import("../room/status.cjs").RoomStatus} status
+ * @property {import("../players/held-seats.cjs").HeldSeats} held
+ * @property {import("../delivery/delivery.cjs").Delivery} delivery
+ */
+/**
  * @typedef {object} ForwardedPlayersOptions
  * @property {import("../../internals/colyseus/core.cjs").Internals} internals
  * @property {import("../../../index.js").Node} node
  * @property {() => Promise<string>} nodeId
  * @property {import("../recovery/stalled-peers.cjs").Peers} peers
  * @property {import("../recovery/outage.cjs").Outage} outage
- * @property {ReadonlyMap<string, import("../room/match.cjs").Match>} matches
+ * @property {ReadonlyMap<string, Movable>} matches
  */
 
 class ForwardedPlayers {

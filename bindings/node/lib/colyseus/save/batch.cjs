@@ -21,10 +21,14 @@ class Batch {
     this.#handle = handle;
   }
 
-  /** Makes a room's next save a part of the batch. @param {import("../room/match.cjs").Match} match */
-  add({ status: { claim }, delivery }) {
-    // With `holdOutput`, players wait for the save.
-    if (!claim || delivery.output) return this.#handle.batchWithSaves();
+  /**
+   * Makes a room's next save a part of the batch.
+   *
+   * @param {import("../../../index.js").Claim | undefined} claim
+   * @param {boolean} isAwaited whether players wait for the save, as with `holdOutput`, so that it must not be delayed
+   */
+  add(claim, isAwaited) {
+    if (!claim || isAwaited) return this.#handle.batchWithSaves();
     if (!this.#sent) this.#dueAt = performance.now() + HOLD_MS;
     delayClaim(claim, (this.#sent ??= signal()).promise);
   }

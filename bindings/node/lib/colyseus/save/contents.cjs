@@ -50,6 +50,18 @@ const asTimerIfOfTasks = (difference) =>
     ? { ...difference, kind: "timer", objects: [] }
     : difference;
 
+/**
+ * @typedef {object} ContentsOptions
+ * @property {import("../tasks/activity.cjs").Activity} activity
+ * @property {import("../room/room-types.cjs").Plan} plan
+ * @property {import("../room/status.cjs").RoomStatus} status
+ * @property {import("../../graph/serialize/classes.cjs").Classes} classes
+ * @property {import("../players/seats.cjs").Seats} seats
+ * @property {import("./size-guard.cjs").SizeGuard} size
+ * @property {boolean} hasHooks whether the room has `onCacheRoom` or `onRestoreRoom`
+ * @property {() => import("../state/shape.cjs").Shape} shape returns the schema of the room's state, which `onCreate` may set
+ */
+
 class Contents {
   /**
    * How many element indexes a restored schema set skips, because clients may have seen indexes assigned after the
@@ -101,16 +113,22 @@ class Contents {
   /** @type {(() => void) | undefined} */
   #endCreation;
 
-  /** @param {import("../room/match.cjs").Match} match @param {import("../../graph/serialize/classes.cjs").Classes} classes */
-  constructor(match, classes) {
-    this.match = match;
+  /** @param {ContentsOptions} options */
+  constructor({ activity, plan, status, classes, seats, size, hasHooks, shape }) {
+    this.activity = activity;
+    this.plan = plan;
+    this.status = status;
     this.classes = classes;
-    this.self = match.room;
-    this.seats = match.seats;
-    this.leaveOut = match.plan.leaveOut;
-    this.hasMigrate = match.plan.migrate !== undefined;
+    this.seats = seats;
+    this.size = size;
+    this.hasHooks = hasHooks;
+    this.shape = shape;
+    this.self = activity.room;
+    this.internals = activity.internals;
+    this.leaveOut = plan.leaveOut;
+    this.hasMigrate = plan.migrate !== undefined;
     /** @type {import("../../graph/analyze/module-changes.cjs").ModuleChanges | undefined} */
-    this.moduleChanges = match.hasHooks ? undefined : classes.outside.changesFor(this.leaveOut);
+    this.moduleChanges = hasHooks ? undefined : classes.outside.changesFor(this.leaveOut);
     this.#endCreation = this.moduleChanges?.beginCreation(this.self);
   }
 
@@ -137,7 +155,7 @@ class Contents {
 
   /** @param {any} value */
   isService(value) {
-    const { Rewind } = this.match.internals.core;
+    const { Rewind } = this.internals.core;
     return (
       (Rewind && value instanceof Rewind) ||
       Object.getOwnPropertyDescriptor(value, "handle")?.value?.shared?.native !== undefined
@@ -156,7 +174,7 @@ class Contents {
 
   /** @param {Function} Class */
   numberOfClass(Class) {
-    return this.match.shape.numbers.get(Class);
+    return this.shape().numbers.get(Class);
   }
 
   /** @param {number} old @param {import("../../graph/serialize/missing-code.cjs").Losses} losses */
@@ -191,11 +209,11 @@ class Contents {
       !["timer", "loop"].includes(type) || this.isOtherRelease || String(twin?.settings) === String(settings);
     if (twin?.isActive && isSame && (type !== "listener" || twin.settings[1] === settings[1])) return twin;
     if (needsTwin && !this.gone.has(key ?? "")) throw new Error(`onCreate sets no handler for '${settings[0]}' here`);
-    return Object.assign(this.match.activity.start(type, settings, undefined), { key });
+    return Object.assign(this.activity.start(type, settings, undefined), { key });
   }
 
   #tasks() {
-    const { activity } = this.match;
+    const { activity } = this;
     const tasks = activity.active().filter((task) => !task.isFixed);
     // Whether a timer of Node.js is saved depends on what it has captured.
     const timers = tasks.filter(({ type }) => type === "timer").map(({ callback }) => callback);
@@ -229,18 +247,18 @@ class Contents {
   }
 
   #updateAnchors() {
-    const { self, match } = this;
+    const { self } = this;
     const left = [...this.leaveOut]
       .filter((name) => !this.classes.program.names.has(Reflect.get(self, name)))
       .map((name) => /** @type {[string, any]} */ ([`this.${name}`, Reflect.get(self, name)]));
-    this.anchors = new Map([...left, ...match.internals.belongingsOf(self), ["cancel", cancelTask]]);
+    this.anchors = new Map([...left, ...this.internals.belongingsOf(self), ["cancel", cancelTask]]);
   }
 
   /** @returns {Array<[string, any]>} */
   #roots(tasks = this.#tasks()) {
     const { self } = this;
     this.#updateAnchors();
-    this.attached = this.match.internals.trees.all(self.state);
+    this.attached = this.internals.trees.all(self.state);
     let count = 0;
     return /** @type {Array<[string, any]>} */ ([
       ["this.state", self.state],
@@ -274,8 +292,8 @@ class Contents {
       if (pairs.has(birth)) this.#paired.add(tasks[at].callback);
     });
     this.#born = new Map(tasks.map((task) => [String(task.key), task]));
-    this.#rewound = this.match.internals.rewoundCount(this.self) ?? 0;
-    this.match.size.begin(true);
+    this.#rewound = this.internals.rewoundCount(this.self) ?? 0;
+    this.size.begin(true);
     const first = this.#write(true);
     this.#firstOutline = outlineOf(first);
     if (saved?.leftOut?.length) {
@@ -287,7 +305,7 @@ class Contents {
     const hashes = first.writer.isTooLarge ? new Map() : withoutVarying(this.#hashData(), classes);
     this.#firsts = [...hashes.values()];
     // The restore replaces what was measured.
-    if (saved) this.match.size.reset();
+    if (saved) this.size.reset();
     if (saved) this.#hashes = hashes;
     else this.#origin.twins.clear();
   }
@@ -317,7 +335,7 @@ class Contents {
     this.#firsts = unchanged;
     this.#hashes = new Map();
     // The same release makes other data mostly by chance, but a singleton would keep old data for good.
-    if (paths.length === 0 || !(this.isOtherRelease || this.match.plan.isSingleton)) return;
+    if (paths.length === 0 || !(this.isOtherRelease || this.plan.isSingleton)) return;
     const more = paths.length > STALE_SHOWN_MAX ? ` and ${paths.length - STALE_SHOWN_MAX} more` : "";
     warnOnce(
       "QUORATE_STALE_ROOM_DATA",
@@ -354,7 +372,7 @@ class Contents {
   #beginWrite() {
     const roots = this.#roots();
     const writer = new Writer(this.classes, this.#origin, this);
-    this.match.size.watch(writer);
+    this.size.watch(writer);
     for (const { registry } of this.#entries()) writer.nameOf(registry);
     return { roots, writer };
   }
@@ -394,7 +412,7 @@ class Contents {
    */
   scan(baseline, written) {
     const { state } = this.self;
-    this.attached = this.match.internals.trees.all(state);
+    this.attached = this.internals.trees.all(state);
     baseline.note(state);
     for (const task of this.#tasks()) {
       baseline.note(task.key);
@@ -416,7 +434,7 @@ class Contents {
    * @param {boolean} isUnchanged whether a scan has found the saved fields as they were
    */
   obstaclesBeside(objects, isUnchanged = false) {
-    const { activity, internals } = this.match;
+    const { activity, internals } = this;
     if (!isUnchanged || this.#lastRewound !== undefined || this.leaveOut.size > 0)
       this.#lastRewound = internals.rewoundCount(this.self);
     const ofServices = activity
@@ -432,7 +450,7 @@ class Contents {
           (value) => this.classes.program.isRoomData(value) || this.classes.infoOf(value).kind.name === "client",
         ),
       ]);
-    const ofModules = this.moduleChanges?.obstacle(objects, this.self, this.match.status.isAboutToMove);
+    const ofModules = this.moduleChanges?.obstacle(objects, this.self, this.status.isAboutToMove);
     this.hasChangedModules = ofModules !== undefined;
     return [
       (this.#lastRewound ?? 0) > this.#rewound &&
@@ -459,9 +477,9 @@ class Contents {
    * @param {(() => Promise<void>) | undefined} replay runs hooks again, whose effects on the room are then undone
    */
   async restore({ graph, born, firsts }, { shape, nextId, gap, idleMs }, replay) {
-    const { self, match } = this;
+    const { self } = this;
     const [{ facts }, { code }] = comparable(this.classes, graph);
-    const schemaChanges = new SchemaChanges(match.shape, shape, facts, code?.facts);
+    const schemaChanges = new SchemaChanges(this.shape(), shape, facts, code?.facts);
     [this.gap, this.idleMs, this.schemaChanges] = [gap, idleMs, schemaChanges];
     const reader = new Reader(this.classes, this.#origin, this, {
       ...graph,
@@ -482,7 +500,7 @@ class Contents {
       }
       reader.finish();
       if (roots.get("this.state")) self.state = roots.get("this.state");
-      if (match.hasSchema) match.internals.trees.setNextId(self.state, nextId + gap);
+      if (self.state instanceof this.internals.schema.Schema) this.internals.trees.setNextId(self.state, nextId + gap);
       for (const { work, isLast } of this.#whenAttached.splice(0)) if (isFinal || !isLast) work();
       for (const [name, value] of roots) {
         const [, key, registry] = ENTRY.exec(name) ?? [];
@@ -504,19 +522,19 @@ class Contents {
       throw new Misfit(known, "Keep that in the release, or let its match finish", { cause });
     }
     // A room with hooks leaves out what they carry, but they have no part in this save.
-    if (match.hasHooks && reader.skippedFields.length > 0)
+    if (this.hasHooks && reader.skippedFields.length > 0)
       throw new Error(
         `it was saved without onCacheRoom, and the next release would lose its field '${reader.skippedFields[0].name}'. Add the hooks in one release, and 'leaveOut' in the next`,
       );
     if (schemaChanges.differences.length > 0) schemaChanges.dropObsolete(this.holdings);
     const ofData = misfits(reader, roots, this.seats.all.size > 0).map(asTimerIfOfTasks);
     const found = [...schemaChanges.differences, ...ofData, ...this.#doubts];
-    refuseMisfit(found, match.plan);
+    refuseMisfit(found, this.plan);
     if (replay) await replay().then(() => read(true));
     if (found.length > 0) await this.#migrate(reader, schemaChanges, found);
     this.schemaChanges = undefined;
     this.#reportStale(firsts);
-    this.leaveOut = match.plan.leaveOut;
+    this.leaveOut = this.plan.leaveOut;
     this.#paired.clear();
     this.#origin.twins.clear();
   }
@@ -534,9 +552,9 @@ class Contents {
     const lost = this.#tasks().filter(({ callback }) => reader.losses.has(callback));
     for (const task of lost) task.cancel();
     schemaChanges.watch();
-    await migrate(this.match, reader, found);
+    await migrate(this.activity, this.plan, reader, found);
     // It may have been written for an earlier release.
-    const isBlind = Number(this.match.plan.migrate?.length) < 3;
+    const isBlind = Number(this.plan.migrate?.length) < 3;
     if (isBlind && (lost.length > 0 || (schemaChanges.differences.length > 0 && !schemaChanges.isRead)))
       throw new Misfit(found, "'migrate' must take its third parameter, 'differences', and handle these");
     schemaChanges.finish((ref, key) => this.classes.infoOf(ref).written.has(key));
@@ -567,11 +585,11 @@ class Contents {
   differences(copy) {
     // A room with `onCacheRoom` or `onRestoreRoom` restarts its timers itself, so they are not compared.
     const [before, after] = [this, copy].map((host) => ({
-      roots: host.#roots(this.match.hasHooks ? [] : undefined),
+      roots: host.#roots(this.hasHooks ? [] : undefined),
       host,
     }));
     const isSkipped = (/** @type {any} */ value) =>
-      this.#origin.services.has(value) || (this.match.hasHooks && taskOf.has(value));
+      this.#origin.services.has(value) || (this.hasHooks && taskOf.has(value));
     return differences(this.classes, before, after, isSkipped);
   }
 }

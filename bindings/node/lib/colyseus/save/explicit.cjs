@@ -22,7 +22,7 @@ async function saveExplicitly(match, isStrict) {
     failovers = fleet.outage.failovers;
     await callClock.stopFor(match.saver.saveOrFail());
     try {
-      await callClock.stopFor(isStrict ? fleet.node.durable() : outside(() => fleet.durability.confirm(match)));
+      await callClock.stopFor(isStrict ? fleet.node.durable() : outside(() => fleet.durability.confirm(match.status)));
     } catch (error) {
       // A node that leaves passes its writes on, but can no longer confirm that.
       const isKept = error instanceof QuorateError && (error.code === "NOTSTORED" || error.code === "STOPPED");

@@ -35,8 +35,16 @@ function refuseMisfit(differences, { migrate }, hasHooks = false) {
   throw new Misfit(differences, `${advice}, or let its match finish`);
 }
 
-/** Calls the game's `migrate`. @param {import("../room/match.cjs").Match} match @param {import("../../graph/serialize/reader.cjs").Reader} reader @param {Difference[]} differences */
-async function migrate({ room, plan, activity, internals }, reader, differences) {
+/**
+ * Calls the game's `migrate`.
+ *
+ * @param {import("../tasks/activity.cjs").Activity} activity
+ * @param {import("../room/room-types.cjs").Plan} plan
+ * @param {import("../../graph/serialize/reader.cjs").Reader} reader
+ * @param {Difference[]} differences
+ */
+async function migrate(activity, plan, reader, differences) {
+  const { room, internals } = activity;
   const { saved, cellsByName } = reader.variables;
   const oldVariables = [...saved.values()]
     .filter(([, value]) => reader.peek(value)?.kind?.name !== "function")

@@ -25,17 +25,18 @@ const NAMED_FIELDS_MAX = 100;
 const UNUSUAL_SAVES = 15;
 
 /** @typedef {import("./format.cjs").Saved} Saved */
-/** @typedef {import("../room/match.cjs").Match} Match */
+/** @typedef {import("./size-guard.cjs").SizeGuard} SizeGuard */
 
 /**
  * Returns the reservations that a save has space for, which are the smallest. Anyone can reserve seats without taking
  * them, and that must not cost the match its save.
  *
- * @param {Match} match
  * @param {Saved["seats"]["reservations"]} reservations
+ * @param {number} valueMax the limit of the whole save
+ * @param {string} roomName
  */
-function fittingReservations({ fleet, room }, reservations) {
-  const bytesMax = fleet.limits.valueMax * RESERVATIONS_SHARE;
+function fittingReservations(reservations, valueMax, roomName) {
+  const bytesMax = valueMax * RESERVATIONS_SHARE;
   if (bytesLeftAfter(reservations, bytesMax) >= 0) return reservations;
   let total = 0;
   const fitting = reservations
@@ -46,7 +47,7 @@ function fittingReservations({ fleet, room }, reservations) {
   if (fitting.length === reservations.length) return reservations;
   warnOnce(
     "QUORATE_RESERVATIONS_NOT_SAVED",
-    `the pending reservations of a room '${room.roomName}' take more than ${showBytes(bytesMax)}, so the largest are not saved. Those joins fail if the room moves before they connect`,
+    `the pending reservations of a room '${roomName}' take more than ${showBytes(bytesMax)}, so the largest are not saved. Those joins fail if the room moves before they connect`,
   );
   return fitting;
 }
@@ -101,12 +102,12 @@ function checkReadable(saved) {
 /**
  * Returns a save with what V8 needs to restore it. Throws if it is too large.
  *
- * @param {Match} match
+ * @param {SizeGuard} size
  * @param {Saved} saved
  * @param {import("../../graph/serialize/writer.cjs").Writer} [writer] that of its object graph
  * @returns {Saved}
  */
-function prepare({ size }, saved, writer) {
+function prepare(size, saved, writer) {
   const { options, listing, cached, timers, seats, contents } = saved;
   const parts = [options, listing, cached, timers, seats.reservations];
   if (!contents) for (const { fields } of seats.players) parts.push(fields.auth, fields.userData);
@@ -130,23 +131,22 @@ function prepare({ size }, saved, writer) {
   return prepared;
 }
 
-/** How many of `UNUSUAL_SAVES` each room has left. @type {WeakMap<Match, number>} */
+/** How many of `UNUSUAL_SAVES` each room has left. @type {WeakMap<SizeGuard, number>} */
 const unusual = new WeakMap();
 
 /**
  * Like `pack` after `prepare`, but takes only one pass over ordinary data. Throws if the save is too large.
  *
- * @param {Match} match
+ * @param {SizeGuard} size
+ * @param {string} mark
  * @param {Saved} saved
  * @param {import("../../graph/serialize/writer.cjs").Writer} [writer]
  */
-function prepareAndPack(match, saved, writer) {
-  const { size } = match;
-  const mark = match.markFor(saved);
-  const savesLeft = unusual.get(match) ?? 0;
+function prepareAndPack(size, mark, saved, writer) {
+  const savesLeft = unusual.get(size) ?? 0;
   const pieces = savesLeft > 0 || size.isInDoubt ? undefined : cloneToPieces(saved, size.bytesMax);
-  if (!pieces) unusual.set(match, savesLeft > 0 ? savesLeft - 1 : UNUSUAL_SAVES);
-  const prepared = pieces ? saved : prepare(match, saved, writer);
+  if (!pieces) unusual.set(size, savesLeft > 0 ? savesLeft - 1 : UNUSUAL_SAVES);
+  const prepared = pieces ? saved : prepare(size, saved, writer);
   const bytes = pack(mark, prepared, pieces);
   size.check(bytes.length, () => fieldsOf(saved, size.bytesMax, writer));
   if (pieces) size.accept(bytes.length);

@@ -10,12 +10,12 @@ const STEP = 12;
 /**
  * Returns the steps that would spare the next save of a room from inspecting. The save does not depend on them.
  *
- * @param {import("../room/match.cjs").Match} match
+ * @param {import("../tasks/activity.cjs").Activity} activity
+ * @param {import("../../graph/serialize/classes.cjs").Classes} classes
  * @returns {Array<() => void>}
  */
-function stepsAhead({ activity, contents, hasHooks }) {
-  if (activity.tasks.size <= STEP || hasHooks) return [];
-  const { classes } = contents;
+function stepsAhead(activity, classes) {
+  if (activity.tasks.size <= STEP) return [];
   const tasks = activity.active().filter(({ isFixed }) => !isFixed);
   const callbacks = uninspected(
     tasks.map(({ callback }) => callback),

@@ -9,6 +9,7 @@ const { randomInt } = require("node:crypto");
 const { QuorateError } = require("../../error.cjs");
 const { outside } = require("../tasks/scopes.cjs");
 const { Changes } = require("./changes.cjs");
+const { stepsAhead } = require("./read-ahead.cjs");
 const { GAP, Obstacle, SHORT_MS, captureInPlay } = require("./snapshot.cjs");
 const { sleep, timeSlice } = require("../wait.cjs");
 const { messageOf, warn } = require("../../warnings.cjs");
@@ -44,12 +45,6 @@ class Saver {
   /** The savers of all running rooms, which share one timer. @type {Set<Saver>} */
   static #all = new Set();
   static #isPolling = false;
-  /**
-   * The accumulated time by which consecutive slow saves have exceeded one 60 Hz frame.
-   *
-   * @type {number | undefined}
-   */
-  overrunMs;
   /** Whether the room has ever been captured without an error. `write` captures it before its first `await`. */
   hasCaptured = false;
   /** Whether the cluster is known to have only a note, so that no other process can restore the room. */
@@ -113,6 +108,16 @@ class Saver {
     this.#schedule?.delete(this);
     Saver.#all.delete(this);
     this.#stored = undefined;
+  }
+
+  get roomId() {
+    return this.match.room.roomId;
+  }
+
+  /** Whether the room has stopped here without a final save. */
+  get isDiscarded() {
+    const { stage, isHandedOver } = this.match.status;
+    return stage === "moved" && !isHandedOver;
   }
 
   get isSaving() {
@@ -237,6 +242,18 @@ class Saver {
       this.#next = undefined;
       return this.save();
     }));
+  }
+
+  /** Starts a periodic save as a part of `batch`. @param {import("./batch.cjs").Batch} batch */
+  saveWith(batch) {
+    batch.add(this.match.status.claim, this.match.delivery.output !== undefined);
+    this.save();
+  }
+
+  /** Returns the steps that prepare a periodic save (see `read-ahead.cjs`). */
+  stepsAhead() {
+    const { activity, contents, hasHooks } = this.match;
+    return hasHooks ? [] : stepsAhead(activity, contents.classes);
   }
 
   /** Like `save`, for a caller that may be one of the room's own async calls. */

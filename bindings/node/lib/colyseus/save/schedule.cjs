@@ -12,7 +12,6 @@ const { randomBytes } = require("node:crypto");
 const { setImmediate: nextTurn } = require("node:timers/promises");
 const { outside } = require("../tasks/scopes.cjs");
 const { Batch } = require("./batch.cjs");
-const { stepsAhead } = require("./read-ahead.cjs");
 
 const PREFIX = "colyseus:heartbeat:";
 const ID_BYTES = 9;
@@ -80,16 +79,13 @@ class Schedule {
   /** @param {Saver} saver */
   add(saver) {
     this.#savers.add(saver);
-    this.#stopped.delete(saver.match.room.roomId);
+    this.#stopped.delete(saver.roomId);
     this.#timer ??= outside(() => setInterval(() => this.#isInRound || this.#runRound(), this.everyMs).unref());
   }
 
   /** @param {Saver} saver */
   delete(saver) {
-    const { room } = saver.match;
-    const { stage, isHandedOver } = saver.match.status;
-    if (this.#savers.delete(saver) && stage === "moved" && !isHandedOver)
-      this.#stopped.set(room.roomId, saver.verifiedAt);
+    if (this.#savers.delete(saver) && saver.isDiscarded) this.#stopped.set(saver.roomId, saver.verifiedAt);
     if (this.#savers.size > 0) return;
     clearInterval(this.#timer);
     this.#timer = undefined;
@@ -111,17 +107,14 @@ class Schedule {
     };
     const toScan = this.#skipDeepSleepers(at, noteUnchanged);
     for (const saver of toScan) {
-      for (const step of stepsAhead(saver.match)) {
+      for (const step of saver.stepsAhead()) {
         step();
         if (performance.now() >= this.#sliceEnd) await this.#nextSlice();
       }
     }
     await this.#inSlices(toScan, (saver) => (saver.verify() ? noteUnchanged(saver) : changed.push(saver)));
     // The saves come after all the scans, so that they share a log entry with each other and with the heartbeat.
-    await this.#inSlices(changed, (saver) => {
-      this.#batch.add(saver.match);
-      saver.save();
-    });
+    await this.#inSlices(changed, (saver) => saver.saveWith(this.#batch));
     this.#batch.send();
     this.#isInRound = false;
     if (isHeartbeatDue && !this.#isWriting && this.#savers.size > 0) this.#writeHeartbeat(at);
@@ -173,8 +166,8 @@ class Schedule {
     for (const [roomId, verifiedAt] of this.#stopped) if (at - verifiedAt > SAVE_KEPT_MS) this.#stopped.delete(roomId);
     /** @type {Heartbeat} */
     const heartbeat = { at, except: [...this.#stopped] };
-    for (const { match, verifiedAt, isUnrestorable } of this.#savers)
-      if (verifiedAt < at && !isUnrestorable) heartbeat.except.push([match.room.roomId, verifiedAt]);
+    for (const { roomId, verifiedAt, isUnrestorable } of this.#savers)
+      if (verifiedAt < at && !isUnrestorable) heartbeat.except.push([roomId, verifiedAt]);
     this.#isWriting = true;
     try {
       const claim = await (this.#claim ??= this.node.claim(this.heartbeat));

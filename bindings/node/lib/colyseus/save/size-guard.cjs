@@ -40,16 +40,21 @@ class SizeGuard {
   /** @type {NodeJS.CpuUsage | undefined} */
   #usage;
   #lastBytes = 0;
-  #match;
+  #limits;
+  #hasHooks;
 
-  /** @param {import("../room/match.cjs").Match} match */
-  constructor(match) {
-    this.#match = match;
+  /**
+   * @param {import("./cluster-limits.cjs").ClusterLimits} limits
+   * @param {boolean} hasHooks whether the room has `onCacheRoom` or `onRestoreRoom`
+   */
+  constructor(limits, hasHooks) {
+    this.#limits = limits;
+    this.#hasHooks = hasHooks;
   }
 
   /** The limit of the current attempt. */
   get bytesMax() {
-    return this.#match.fleet.limits.valueMax * SHARES[this.#step];
+    return this.#limits.valueMax * SHARES[this.#step];
   }
 
   /** The size up to which the room is saved without being measured. A room that was too large probably still is. */
@@ -111,7 +116,7 @@ class SizeGuard {
 
   /** Ends an attempt whose save fits. @param {number} bytes */
   accept(bytes) {
-    if (bytes > SMALL_BYTES) this.#match.fleet.limits.refresh();
+    if (bytes > SMALL_BYTES) this.#limits.refresh();
     this.#lastBytes = bytes;
     this.#refusal = undefined;
     this.#step = 0;
@@ -120,16 +125,15 @@ class SizeGuard {
 
   /** @param {Field[]} fields @param {boolean} hasTooManyObjects */
   #refuse(fields, hasTooManyObjects) {
-    const { fleet, hasHooks } = this.#match;
     this.#failures[this.#step] = { at: performance.now(), ms: this.spentMs };
     if (this.#step > 0 && this.#refusal) return this.#refusal;
-    fleet.limits.refresh();
+    this.#limits.refresh();
     const { name, bytes, objects } = largestOf(fields, (field) => (hasTooManyObjects ? field.objects : field.bytes));
     const cause = hasTooManyObjects
       ? `it has more than ${OBJECTS_MAX} objects. Its largest field is ${name}, with at least ${objects}`
       : `its save would exceed ${showBytes(this.bytesMax)} (cluster.value_max). Its largest field is ${name}, with at least ${showBytes(bytes)}`;
     // Like any failure of the hooks, this fails the creation of a room, and later leaves its last save in place.
-    return (this.#refusal = hasHooks
+    return (this.#refusal = this.#hasHooks
       ? new QuorateError("ERR", `${cause}. Keep less there`)
       : new Obstacle(
           `${cause}. If it never changes, and onCreate makes it without random values, name its field in 'leaveOut'; else keep less there, or save less with onCacheRoom and onRestoreRoom`,

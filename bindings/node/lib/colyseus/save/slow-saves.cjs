@@ -58,20 +58,33 @@ function causeOf(costs, ms) {
   return "It has to check the data and timers of the game's modules for changes. Keep less in modules that the room's code may change, or use onCacheRoom and onRestoreRoom";
 }
 
-/** Must be called at the end of each save of an object graph. @param {import("../room/match.cjs").Match} match @param {Costs} costs */
-function noteDuration({ room, saver, size }, costs) {
+/** @typedef {import("./size-guard.cjs").SizeGuard} SizeGuard */
+
+/** For each room, the total time by which consecutive slow saves have exceeded a frame. @type {WeakMap<SizeGuard, number>} */
+const overruns = new WeakMap();
+
+/**
+ * Must be called at the end of each save of an object graph.
+ *
+ * @param {string} roomName
+ * @param {SizeGuard} size that of the room, which has timed the save
+ * @param {Costs} costs
+ */
+function noteDuration(roomName, size, costs) {
   const { elapsedMs } = size;
   const ms = elapsedMs > FRAME_MS ? size.spentMs : elapsedMs;
   // Ignore the first save, which runs before JIT warm-up. Cap the others, so that one garbage collection cannot trigger
   // the warning.
   const overrunMs = Math.min(ms - FRAME_MS, OVERRUN_MAX_MS / 2);
-  saver.overrunMs = saver.overrunMs !== undefined && overrunMs > 0 ? saver.overrunMs + overrunMs : 0;
-  if (saver.overrunMs < OVERRUN_MAX_MS) return;
-  saver.overrunMs = -Infinity;
+  const earlierMs = overruns.get(size);
+  const totalMs = earlierMs !== undefined && overrunMs > 0 ? earlierMs + overrunMs : 0;
+  overruns.set(size, totalMs);
+  if (totalMs < OVERRUN_MAX_MS) return;
+  overruns.set(size, -Infinity);
   warnOnce(
     "QUORATE_SLOW_SAVE",
-    `a save of the room '${room.roomName}' blocks the event loop for ${Math.round(ms)} ms. ${causeOf(costs, elapsedMs)}`,
-    `slow ${room.roomName}`,
+    `a save of the room '${roomName}' blocks the event loop for ${Math.round(ms)} ms. ${causeOf(costs, elapsedMs)}`,
+    `slow ${roomName}`,
   );
 }
 

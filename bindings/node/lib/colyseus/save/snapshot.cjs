@@ -45,7 +45,7 @@ function titleOf(what) {
 /**
  * Returns the oldest async call of a room that a move would cut off. `ownMs` is its age without the waits for `save(room)`.
  *
- * @param {Match} match
+ * @param {Pick<Match, "activity" | "seats" | "hasHooks">} room
  */
 function workOf({ activity, seats, hasHooks }) {
   const work = hasHooks ? undefined : activity.work().find(({ seat }) => !seats.all.get(seat ?? "")?.reconnection);
@@ -74,7 +74,7 @@ function captureContents(match, inspections) {
   if (obstacles.length > 0)
     throw new Obstacle(obstacles.join(". Also, "), writer.isObstaclePending && obstacles.length === 1);
   match.activity.clocks.noteClasses(graph.classes);
-  noteDuration(match, { writer, inspections, besideMs: performance.now() - writtenAt });
+  noteDuration(match.room.roomName, match.size, { writer, inspections, besideMs: performance.now() - writtenAt });
   return { saved: { contents: bytes, underWay: work?.title }, writer };
 }
 
@@ -96,7 +96,7 @@ function captureState(match) {
 /** @param {Match} match @param {boolean} isOnlyState */
 function captureSeats(match, isOnlyState) {
   const seats = match.seats.save(isOnlyState);
-  seats.reservations = fittingReservations(match, seats.reservations);
+  seats.reservations = fittingReservations(seats.reservations, match.fleet.limits.valueMax, match.room.roomName);
   return seats;
 }
 
@@ -173,7 +173,7 @@ function captureParts(match, isOnlyState) {
 function capture(match, isOnlyState = match.hasHooks) {
   match.size.begin(true);
   const { saved, writer } = captureParts(match, isOnlyState);
-  return prepare(match, saved, writer);
+  return prepare(match.size, saved, writer);
 }
 
 /**
@@ -193,7 +193,7 @@ function captureInPlay(match, owner) {
     values: writer.values,
     constants: writer.constants,
   };
-  return { written, ...prepareAndPack(match, saved, writer) };
+  return { written, ...prepareAndPack(match.size, match.markFor(saved), saved, writer) };
 }
 
 /**
