@@ -111,9 +111,8 @@ class Replay {
     // Without timers, nothing would happen in the wait.
     if (!isBusy && !this.activity.active().some(({ type }) => /timer|loop/.test(type))) return false;
     const lacksMessages = ticket.page === ledger.page && ledger.sent < Number(ticket.seen);
-    return (
-      this.#now < Number(ticket.time) + (isBusy || lacksMessages ? SLACK_MS : Number(this.activity.room.patchRate))
-    );
+    const slackMs = isBusy || lacksMessages ? SLACK_MS : Number(this.activity.room.patchRate);
+    return this.#now < Number(ticket.time) + slackMs;
   }
 
   /**

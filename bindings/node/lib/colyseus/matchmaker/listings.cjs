@@ -25,6 +25,7 @@ const withTextId = (conditions) =>
   typeof conditions.roomId === "number" ? { ...conditions, roomId: String(conditions.roomId) } : conditions;
 
 /** @typedef {import("../room/room-types.cjs").RoomTypes} RoomTypes */
+/** @typedef {import("./reservations.cjs").Reservations} Reservations */
 /** @typedef {import("./singletons.cjs").Singletons} Singletons */
 /**
  * @typedef {object} ListingsOptions
@@ -35,7 +36,7 @@ const withTextId = (conditions) =>
  * @property {ReadonlyMap<string, import("../room/match.cjs").Match>} matches
  * @property {ReadonlyMap<string, unknown>} arrivals the rooms that are being restored
  * @property {import("./waiting-searches.cjs").Gaps} gaps
- * @property {import("./reservations.cjs").Reservations} reservations
+ * @property {Reservations} reservations
  * @property {() => import("../machinery.cjs").Machinery | undefined} machinery returns undefined until the game has a movable room
  */
 
@@ -204,7 +205,7 @@ class Listings {
     return now;
   }
 
-  /** @param {any} presence @param {ListingsOptions["reservations"]} reservations */
+  /** @param {any} presence @param {Reservations} reservations */
   #guardCalls(presence, reservations) {
     const [subscribe, publish] = [presence.subscribe, presence.publish].map((method) => method.bind(presence));
     const roomOf = (/** @type {unknown} */ topic) =>
@@ -252,12 +253,8 @@ class Listings {
       return true;
     } finally {
       // The room may have ended meanwhile, so that its removal has come before this write. Every join would then fail.
-      if (
-        match &&
-        match.status.stage !== "moved" &&
-        (match.status.isDisposed || this.internals.isDisposing(match.room))
-      )
-        await this.remove(row.roomId);
+      const hasEnded = match && (match.status.isDisposed || this.internals.isDisposing(match.room));
+      if (hasEnded && match.status.stage !== "moved") await this.remove(row.roomId);
     }
   }
 

@@ -37,6 +37,7 @@ const STARTING_MS = 3_000;
 /** How long the last save may take after the deadline. */
 const LAST_SAVE_MS = 3_000;
 
+/** @typedef {import("../fleet.cjs").Fleet} Fleet */
 /** @typedef {import("../room/match.cjs").Match} Match */
 /**
  * What the attempts to move one room have found so far.
@@ -54,17 +55,17 @@ const LAST_SAVE_MS = 3_000;
  * Returns whether a room should keep running although no other process is listed. A released room is lost if the next
  * process cannot restore it, whereas here it can finish.
  *
- * @param {Match} match
+ * @param {Fleet} fleet
  * @param {Attempts} attempts
  */
-async function isSaferHere({ fleet }, attempts) {
-  const end = fleet.lifecycle.deadline - RELEASE_MS;
-  if (fleet.lifecycle.hasCrashed || performance.now() >= end) return false;
+async function isSaferHere({ lifecycle, processes }, attempts) {
+  const end = lifecycle.deadline - RELEASE_MS;
+  if (lifecycle.hasCrashed || performance.now() >= end) return false;
   if (attempts.isMisfit) return true;
-  if (await within(fleet.processes.awaitsSuccessor(), end - performance.now())) attempts.awaitedAt = performance.now();
+  if (await within(processes.awaitsSuccessor(), end - performance.now())) attempts.awaitedAt = performance.now();
   if (performance.now() - attempts.awaitedAt < STARTING_MS) return true;
   const leftMs = Math.min(end, attempts.startedAt + HANG_MAX_MS) - performance.now();
-  return leftMs > 0 && within(fleet.processes.hasHidden(), leftMs);
+  return leftMs > 0 && within(processes.hasHidden(), leftMs);
 }
 
 /** Clears the room's obstacle if it can be saved now, so that an old one does not end its match. @param {Match} match */
@@ -112,16 +113,17 @@ function nextChance(deadline) {
 async function tryToMove(match, attempts) {
   const { refusals } = attempts;
   const { fleet, room } = match;
+  const { lifecycle } = fleet;
   const others = await within(
     fleet.processes.others().catch(() => undefined),
-    fleet.lifecycle.deadline - performance.now(),
+    lifecycle.deadline - performance.now(),
   );
   if (!others) return true;
   const ring = Ring.of(others, match.family);
   const heirs = ring.line(room.roomId);
   const { heir, areAllStalled } = await chooseHeir(heirs, others, attempts);
   const isAlone = others.size === 0 || areAllStalled;
-  if (isAlone && (await isSaferHere(match, attempts))) {
+  if (isAlone && (await isSaferHere(fleet, attempts))) {
     if (match.obstacle && match.status.isOpen && !attempts.isMisfit) recheckObstacle(match);
     return true;
   }
@@ -133,10 +135,8 @@ async function tryToMove(match, attempts) {
   const hasOlder = Ring.of(others, match.kind).ids.some((id) => !ring.indexes.has(id));
   try {
     if (heir)
-      await new Departure(match).to(
-        new RemoteArrival(fleet.node, fleet.lifecycle, heir, String(others.get(heir)?.node)),
-      );
-    else if (hasOlder || isAlone || (fleet.lifecycle.hasCrashed && heirs.length === 0))
+      await new Departure(match).to(new RemoteArrival(fleet.node, lifecycle, heir, String(others.get(heir)?.node)));
+    else if (hasOlder || isAlone || (lifecycle.hasCrashed && heirs.length === 0))
       await new Departure(match).release(hasOlder);
     else if (heirs.length === 0) {
       attempts.isMisfit = true;
@@ -152,7 +152,7 @@ async function tryToMove(match, attempts) {
       error instanceof Obstacle || isPassing ? 2 * RETRY_MS : Math.min(REFUSED_MS * 2 ** count, REFUSED_MAX_MS);
     if (heir) refusals.set(heir, { count: count + Number(ms >= REFUSED_MS), until: performance.now() + ms });
     if (heir && error instanceof Refusal && error.kind !== "other") {
-      const askAt = error.kind === "passing-misfit" ? performance.now() + ms : nextChance(fleet.lifecycle.deadline);
+      const askAt = error.kind === "passing-misfit" ? performance.now() + ms : nextChance(lifecycle.deadline);
       attempts.misfits.set(others.get(heir)?.release ?? heir, askAt);
     }
   }
@@ -200,15 +200,15 @@ async function stay(match, onBeforeShutdown) {
  * developer is waiting. In production even the last process drains fully, so that recently joined players reconnect
  * after the restart.
  *
- * @param {import("../fleet.cjs").Fleet} fleet
+ * @param {Fleet} fleet
  */
-async function isLastInDevelopment(fleet) {
-  if (isDeployed() || fleet.lifecycle.hasCrashed || fleet.outage.isHalted) return false;
-  const isLast = fleet.processes.others().then(
-    async ({ size }) => size === 0 && !(await fleet.processes.hasHidden()),
+async function isLastInDevelopment({ lifecycle, outage, processes }) {
+  if (isDeployed() || lifecycle.hasCrashed || outage.isHalted) return false;
+  const isLast = processes.others().then(
+    async ({ size }) => size === 0 && !(await processes.hasHidden()),
     () => false,
   );
-  return within(isLast, fleet.lifecycle.deadline - performance.now());
+  return within(isLast, lifecycle.deadline - performance.now());
 }
 
 /**
@@ -229,19 +229,20 @@ async function releaseAtOnce(match) {
  * @param {(() => unknown) | undefined} onBeforeShutdown the game's own hook, called if the room cannot move
  */
 async function drain(match, onBeforeShutdown) {
-  const { fleet } = match;
-  const isHere = () => match.status.stage === "playing" && !match.status.isEnding;
+  const { fleet, status } = match;
+  const { lifecycle } = fleet;
+  const isHere = () => status.stage === "playing" && !status.isEnding;
   const endAsColyseusDoes = async () =>
     void (await (onBeforeShutdown ?? (() => match.room.disconnect(SERVER_SHUTDOWN)))());
   if (!fleet.hasCluster) return endAsColyseusDoes();
-  fleet.lifecycle.allowTimeToMove();
+  lifecycle.allowTimeToMove();
   if (await isLastInDevelopment(fleet)) {
     // Do not save in tests, or the room would be restored in the next test suite.
     if (isHere() && !runsTests()) await releaseAtOnce(match);
     if (!isHere()) return;
-    if (!match.status.isAboutToMove) {
+    if (!status.isAboutToMove) {
       await endAsColyseusDoes();
-      await until(() => !isHere(), fleet.lifecycle.deadline - performance.now());
+      await until(() => !isHere(), lifecycle.deadline - performance.now());
     }
   }
   /** @type {Attempts} */
@@ -259,7 +260,7 @@ async function drain(match, onBeforeShutdown) {
   // another process.
   for (
     ;
-    isHere() && performance.now() < fleet.lifecycle.deadline && !(hasStayed && onBeforeShutdown);
+    isHere() && performance.now() < lifecycle.deadline && !(hasStayed && onBeforeShutdown);
     await sleep(RETRY_MS)
   ) {
     if (fleet.outage.isHalted) continue;
@@ -268,22 +269,22 @@ async function drain(match, onBeforeShutdown) {
     if (!isHere()) return;
     // The uncaught error may have corrupted the room, so release it without a new save. The next owner uses the
     // previous one.
-    if (fleet.lifecycle.hasCrashed && match.hasHooks) return match.stopAndRelease();
+    if (lifecycle.hasCrashed && match.hasHooks) return match.stopAndRelease();
     // The game's hook would end a match that only lacks a quick successor.
     if (attempts.isLate && onBeforeShutdown) continue;
     if (
       hasStayed ||
       !match.obstacle ||
-      (hasTaker && !fleet.lifecycle.hasCrashed && performance.now() - blockedAt < PATIENCE_MS)
+      (hasTaker && !lifecycle.hasCrashed && performance.now() - blockedAt < PATIENCE_MS)
     )
       continue;
     hasStayed = true;
     stay(match, onBeforeShutdown).catch((error) =>
       warn("QUORATE_ROOM_ERROR", `onBeforeShutdown of the room ${match.room.roomId} has thrown: ${messageOf(error)}`),
     );
-    if (fleet.lifecycle.hasCrashed && !onBeforeShutdown) break;
+    if (lifecycle.hasCrashed && !onBeforeShutdown) break;
   }
-  if (onBeforeShutdown) await until(() => !isHere(), fleet.lifecycle.deadline - performance.now(), RETRY_MS);
+  if (onBeforeShutdown) await until(() => !isHere(), lifecycle.deadline - performance.now(), RETRY_MS);
   if (isHere() && !attempts.isMisfit && !(hasStayed && onBeforeShutdown)) await leaveBehind(match);
   if (isHere())
     await match.end(SERVER_SHUTDOWN, "it could not move before its process ends. 'drainSeconds' gives it more time");

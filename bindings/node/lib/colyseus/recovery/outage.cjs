@@ -125,25 +125,19 @@ class Outage {
 
   /** @param {Match} match */
   async #pause(match) {
-    const { activity, seats } = match;
+    const { activity, status, seats } = match;
     // A move pauses and resumes the room by itself.
-    if (
-      this.#paused.has(match) ||
-      !match.status.isOpen ||
-      match.status.isEnding ||
-      match.status.isAboutToMove ||
-      activity.isPaused
-    )
+    if (this.#paused.has(match) || !status.isOpen || status.isEnding || status.isAboutToMove || activity.isPaused)
       return;
     this.#paused.add(match);
     activity.pause();
     do {
-      await until(() => !this.#stops(match) || match.status.stage !== "playing", Infinity, LOOK_MS);
+      await until(() => !this.#stops(match) || status.stage !== "playing", Infinity, LOOK_MS);
       if (!(await match.owns())) return;
       await until(() => !seats.standIns.isAwaiting || this.#stops(match), GRACE_MS);
     } while (this.#stops(match));
     this.#paused.delete(match);
-    if (!match.status.isEnding || match.internals.isDisposing(match.room)) activity.resume();
+    if (!status.isEnding || match.internals.isDisposing(match.room)) activity.resume();
   }
 
   /**

@@ -95,13 +95,8 @@ async function testMove(match, clients, target) {
   const copy = await new Departure(match)
     .inPlace({ checkSave, checkCopy })
     .catch((error) => Promise.reject(fail(messageOf(error))));
-  if (
-    !(await until(
-      () => !copy.seats.standIns.isAwaiting && (!copy.activity.isPaused || copy.status.isEnding),
-      GRACE_MS / 2,
-    ))
-  )
-    throw fail("a player did not reconnect");
+  const hasResumed = () => !copy.seats.standIns.isAwaiting && (!copy.activity.isPaused || copy.status.isEnding);
+  if (!(await until(hasResumed, GRACE_MS / 2))) throw fail("a player did not reconnect");
   return copy.room;
 }
 

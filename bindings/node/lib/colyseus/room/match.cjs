@@ -103,8 +103,7 @@ class Match {
     const { seats } = this;
     const held = new HeldSeats({ activity, plan, status, seats, lockedRooms: fleet.lockedRooms });
     this.held = held;
-    activity.isFrozen = () =>
-      this.status.frozen !== undefined || (this.status.stage === "restoring" && activity.isPaused);
+    activity.isFrozen = () => status.frozen !== undefined || (status.stage === "restoring" && activity.isPaused);
     const classes = fleet.types.classesOf(room.roomName);
     activity.classes = classes;
     this.sleepsDeeply = plan.sleepsDeeply && !this.hasHooks;
@@ -298,8 +297,8 @@ class Match {
    * @param {string | undefined} obstacle
    */
   report(obstacle) {
-    if (obstacle === this.obstacle || (obstacle && (this.status.stage === "moved" || this.status.stage === "over")))
-      return;
+    const { stage } = this.status;
+    if (obstacle === this.obstacle || (obstacle && (stage === "moved" || stage === "over"))) return;
     this.obstacle = obstacle;
     const { node } = this.fleet;
     const { roomId } = this.room;

@@ -168,11 +168,11 @@ class Router {
    * would not reconnect yet.
    */
   async drain() {
-    const { fleet } = this;
+    const { lifecycle } = this.fleet;
     const wait = (/** @type {() => boolean} */ isReady) =>
       until(
-        () => fleet.lifecycle.hasCrashed || isReady(),
-        Math.min(HOLD_MAX_MS, fleet.lifecycle.deadline - performance.now()),
+        () => lifecycle.hasCrashed || isReady(),
+        Math.min(HOLD_MAX_MS, lifecycle.deadline - performance.now()),
         LOOK_MS,
       );
     const young = () => [...this.#forwarded.values()].filter(({ from }) => from > performance.now());
@@ -187,7 +187,7 @@ class Router {
         // `isUnsure` client really has. If not, it reroutes the client now, and the closed socket leaves `young()`.
         await wait(() => young().every((player) => player.node !== node));
         if (hasAsked) await until(() => socketsTo(node).length === 0, REROUTE_MS, LOOK_MS);
-        else await Promise.all(socketsTo(node).map((socket) => fleet.lifecycle.inTurn(1, () => socket.destroy())));
+        else await Promise.all(socketsTo(node).map((socket) => lifecycle.inTurn(1, () => socket.destroy())));
       }),
     );
     await this.#freeFromStalledOwners();
@@ -196,14 +196,14 @@ class Router {
 
   /** Disconnects the passed players whose owner does not run. Once this process has ended, nothing else could. */
   async #freeFromStalledOwners() {
-    const { fleet } = this;
+    const { lifecycle, peers } = this.fleet;
     const free = async (/** @type {string} */ owner) => {
-      const isRunning = async () => ["running", "waking"].includes(await readSign(fleet.peers.signOf(owner)));
+      const isRunning = async () => ["running", "waking"].includes(await readSign(peers.signOf(owner)));
       const players = () => [...this.#passed].filter(([, { node }]) => node === owner);
       const lastFrom = players().reduce((latest, [, { from }]) => Math.max(latest, from), 0);
       const waitMs = Math.min(
         Math.max(REROUTE_MS, lastFrom - performance.now()),
-        fleet.lifecycle.deadline - performance.now(),
+        lifecycle.deadline - performance.now(),
       );
       if (await until(async () => players().length === 0 || isRunning(), waitMs, LOOK_MAX_MS)) return;
       for (const [socket] of players()) socket.end();

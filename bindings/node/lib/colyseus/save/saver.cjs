@@ -131,9 +131,8 @@ class Saver {
 
   /** @returns {Version} */
   get #version() {
-    const { fleet } = this.match;
-    const { claim } = this.match.status;
-    return { epoch: claim?.epoch, failovers: fleet.outage.failovers, heartbeat: this.#schedule?.heartbeat };
+    const { status, fleet } = this.match;
+    return { epoch: status.claim?.epoch, failovers: fleet.outage.failovers, heartbeat: this.#schedule?.heartbeat };
   }
 
   /** Whether the stored save is enough for a room that has not changed since. */
@@ -296,14 +295,11 @@ class Saver {
 
   /** Like `save`, but rejects on failure. */
   async saveOrFail() {
-    const { match } = this;
-    match.size.reset();
-    if (match.status.stage === "playing" && (await this.#saveForCall())) return;
-    if (match.status.stage === "playing") throw this.error;
-    throw new QuorateError(
-      "LOST",
-      `the room ${match.room.roomId} is ${match.status.stage}, so this process does not save it`,
-    );
+    const { room, status, size } = this.match;
+    size.reset();
+    if (status.stage === "playing" && (await this.#saveForCall())) return;
+    if (status.stage === "playing") throw this.error;
+    throw new QuorateError("LOST", `the room ${room.roomId} is ${status.stage}, so this process does not save it`);
   }
 
   /** Starts a save that is needed apart from the schedule, and returns whether it has. */
