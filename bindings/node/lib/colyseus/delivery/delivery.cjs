@@ -50,7 +50,7 @@ const expecting = new WeakSet();
  * @property {import("../room/status.cjs").RoomStatus} status
  * @property {import("../players/seats.cjs").Seats} seats
  * @property {import("../save/saver.cjs").Saver} saver
- * @property {boolean} hasHooks whether the room has `onCacheRoom` or `onRestoreRoom`
+ * @property {boolean} hasCacheHooks whether the room has `onCacheRoom` or `onRestoreRoom`
  * @property {import("./held-output.cjs").HeldOutput | undefined} output given for a room with `holdOutput`
  * @property {import("../../../index.js").Node} node
  * @property {import("./durability.cjs").Durability} durability
@@ -77,7 +77,7 @@ class Delivery {
   }
 
   /** @param {DeliveryOptions} options */
-  constructor({ activity, plan, status, seats, saver, hasHooks, output, node, durability }) {
+  constructor({ activity, plan, status, seats, saver, hasCacheHooks, output, node, durability }) {
     this.activity = activity;
     this.plan = plan;
     this.status = status;
@@ -89,7 +89,7 @@ class Delivery {
     this.room = activity.room;
     this.internals = activity.internals;
     /** @type {PendingCalls} */
-    this.calls = new PendingCalls({ activity, status, seats, hasHooks, delivery: this });
+    this.calls = new PendingCalls({ activity, status, seats, hasCacheHooks, delivery: this });
     /** @type {Replay} */
     this.replay = new Replay(this, activity, status, seats);
     activity.inbox.gate = this;

@@ -17,7 +17,7 @@ const URGENT_OVERLAP_MS = 100;
  * @property {import("../tasks/activity.cjs").Activity} activity
  * @property {import("../room/status.cjs").RoomStatus} status
  * @property {import("../players/seats.cjs").Seats} seats
- * @property {boolean} hasHooks whether the room has `onCacheRoom` or `onRestoreRoom`
+ * @property {boolean} hasCacheHooks whether the room has `onCacheRoom` or `onRestoreRoom`
  * @property {{ isInUse: boolean, output?: { isOn: boolean } }} delivery
  */
 
@@ -30,11 +30,11 @@ class PendingCalls {
   #isFutile = false;
 
   /** @param {PendingCallsOptions} options */
-  constructor({ activity, status, seats, hasHooks, delivery }) {
+  constructor({ activity, status, seats, hasCacheHooks, delivery }) {
     this.activity = activity;
     this.status = status;
     this.seats = seats;
-    this.hasHooks = hasHooks;
+    this.hasCacheHooks = hasCacheHooks;
     this.delivery = delivery;
   }
 
@@ -47,7 +47,7 @@ class PendingCalls {
 
   /** A room with `onCacheRoom` may have calls that last for the whole match, so only its message handlers count. */
   get isAnyPending() {
-    return this.hasHooks ? this.#handlers.length > 0 : workOf(this) !== undefined;
+    return this.hasCacheHooks ? this.#handlers.length > 0 : workOf(this) !== undefined;
   }
 
   get holdsInputs() {

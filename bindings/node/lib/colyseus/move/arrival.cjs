@@ -87,9 +87,9 @@ class Arrival {
     );
     await within(Promise.race([this.#created.promise, this.#creation]), STEP_MAX_MS);
     if (!this.match) throw new Error("onCreate does not end");
-    const { activity, shape, hasHooks } = this.match;
+    const { activity, shape, hasCacheHooks } = this.match;
     fleet.types.checkSchema(name, about.shape, shape);
-    if (hasHooks || !about.family) return;
+    if (hasCacheHooks || !about.family) return;
     // Wait for async calls that `onCreate` started without awaiting. They could otherwise overwrite restored data.
     const isLoaded = () => !workOf(this.match) || activity.sleeps().some((ms) => ms > NAP_MS);
     if (!(await until(isLoaded, LOADING_MS)))

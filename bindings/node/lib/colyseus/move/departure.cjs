@@ -50,7 +50,7 @@ class Departure {
     const { match, fleet } = this;
     if (match.status.isAboutToMove) throw new Busy();
     // A trial save throws if the room cannot move, before joins are delayed or another process does any work.
-    if (!match.hasHooks || match.saver.error) capture(match);
+    if (!match.hasCacheHooks || match.saver.error) capture(match);
     match.status.isAboutToMove = true;
     try {
       await this.#settle();
@@ -240,7 +240,7 @@ class Departure {
     const checkOlder = () => {
       if (
         isForOlder &&
-        !((match.hasHooks || match.contents.isOnlyState()) && match.markFor(capture(match, true)) === match.kind)
+        !((match.hasCacheHooks || match.contents.isOnlyState()) && match.markFor(capture(match, true)) === match.kind)
       ) {
         throw new Obstacle("the other processes run quorate 0.3, which would restore only a part of it");
       }

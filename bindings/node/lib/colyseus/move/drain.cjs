@@ -269,7 +269,7 @@ async function drain(match, onBeforeShutdown) {
     if (!isHere()) return;
     // The uncaught error may have corrupted the room, so release it without a new save. The next owner uses the
     // previous one.
-    if (lifecycle.hasCrashed && match.hasHooks) return match.stopAndRelease();
+    if (lifecycle.hasCrashed && match.hasCacheHooks) return match.stopAndRelease();
     // The game's hook would end a match that only lacks a quick successor.
     if (attempts.isLate && onBeforeShutdown) continue;
     if (

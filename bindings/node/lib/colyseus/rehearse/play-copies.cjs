@@ -70,9 +70,9 @@ class Rehearsal {
       const namesake = fleet.matches.get(outcome.roomId);
       await namesake?.stop().then(() => namesake.status.claim?.finish());
       await arrival.create(outcome.roomId, saved);
-      const { room, hasHooks } = arrival.match;
+      const { room, hasCacheHooks } = arrival.match;
       // The save of a room with hooks lacks the fields that `onCreate` sets.
-      const created = hasHooks ? notNumbersIn(arrival.match.contents) : [];
+      const created = hasCacheHooks ? notNumbersIn(arrival.match.contents) : [];
       await arrival.restore(bytes, true);
       Object.assign(room, { onDrop() {}, onLeave() {}, onDispose() {} });
       const hadAny = hasNotNumber(saved);

@@ -72,7 +72,7 @@ async function twinProcessOf(match, testFile) {
 async function testMove(match, clients, target) {
   const testFile = callingFile();
   const fail = (/** @type {string} */ why) => new QuorateError("ERR", match.refusal(why));
-  const isTried = !match.hasHooks && !process.env[VARIABLE];
+  const isTried = !match.hasCacheHooks && !process.env[VARIABLE];
   const other = target ? SecondProcess.of(pathOf(target)) : isTried && (await twinProcessOf(match, testFile));
   const { error } = target && other ? await other.ask(requestFor(match)) : {};
   if (error) throw new QuorateError("CONFIG", `testMove() cannot use its 'target': ${error}`);
@@ -87,7 +87,7 @@ async function testMove(match, clients, target) {
   const checkCopy = (/** @type {Match} */ copy) => {
     const found = match.contents.differences(copy.contents);
     if (found.length === 0) return;
-    const advice = match.hasHooks
+    const advice = match.hasCacheHooks
       ? "\nSave these fields in onCacheRoom. If one differs in every copy, as WebAssembly pointers do, name it in 'leaveOut'."
       : "";
     throw new Error(`its copy differs:\n  ${found.join("\n  ")}${advice}`);

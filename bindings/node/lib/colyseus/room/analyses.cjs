@@ -46,7 +46,7 @@ const COLLECTION_WAIT_MS = 5_000;
  */
 
 /** @param {any} Class */
-const usesHooks = ({ prototype }) => Boolean(prototype.onCacheRoom || prototype.onRestoreRoom);
+const usesCacheHooks = ({ prototype }) => Boolean(prototype.onCacheRoom || prototype.onRestoreRoom);
 
 /** Returns what decides the index of a type. @param {Type} type */
 const rootsOf = ({ Class, plan, defaults }) => [
@@ -138,15 +138,15 @@ class Analyses {
     }
     await this.#loadCache([...programs.values()]);
     for (const [group, program] of programs) {
-      const hasHooks = usesHooks(group.type.Class);
+      const hasCacheHooks = usesCacheHooks(group.type.Class);
       for (const home of program.gameHomes) {
-        analyzeFunction(home, program, hasHooks);
+        analyzeFunction(home, program, hasCacheHooks);
         if (performance.now() >= this.#sliceEnd) await this.#pause();
         if (this.lifecycle.isLeaving) return;
       }
       const classes = new Classes(program, roomKinds(this.internals));
       // Both fill the remembered results.
-      if (!hasHooks && classes.outside) receiversIn(program, this.internals.core.Room);
+      if (!hasCacheHooks && classes.outside) receiversIn(program, this.internals.core.Room);
       if (startValues === this.#startValues) group.early = classes;
     }
     if (programs.size > 0) this.#cache?.saveToFile();
@@ -194,7 +194,7 @@ class Analyses {
     const classes = early ?? new Classes(this.#index(group.type, startValues), roomKinds(this.internals));
     for (const value of classes.program.names.keys())
       if (value !== process && !types.isProxy(value) && value instanceof EventEmitter) watchEmitter(value);
-    if (!usesHooks(type.Class)) this.#watchModules(type, classes);
+    if (!usesCacheHooks(type.Class)) this.#watchModules(type, classes);
     group.early = undefined;
     group.classes.set(group.type.Class, classes);
     return classes;
@@ -206,7 +206,7 @@ class Analyses {
     const { classes } = this.#groupOf(type);
     if (!classes.has(type.Class)) {
       const own = new Classes(this.#index(type, first.program.startValues), roomKinds(this.internals), first);
-      if (!usesHooks(type.Class)) watchReceivers(own.program, this.internals.core.Room);
+      if (!usesCacheHooks(type.Class)) watchReceivers(own.program, this.internals.core.Room);
       classes.set(type.Class, own);
     }
     return /** @type {Classes} */ (classes.get(type.Class));
@@ -265,4 +265,4 @@ class Analyses {
   }
 }
 
-module.exports = { Analyses, usesHooks };
+module.exports = { Analyses, usesCacheHooks };

@@ -70,18 +70,18 @@ class Match {
     this.plan = plan;
     this.status = new RoomStatus(internals, room);
     this.saveEveryMs = plan.saveEveryMs ?? fleet.settings.saveEveryMs;
-    this.hasHooks = Boolean(room.onCacheRoom || room.onRestoreRoom);
+    this.hasCacheHooks = Boolean(room.onCacheRoom || room.onRestoreRoom);
     activity.strangers = new Set(
       internals
         .definitions()
         .map(([, Class]) => Class.name)
         .filter((name) => name && name !== room.constructor.name),
     );
-    activity.tracksPromises = !this.hasHooks;
+    activity.tracksPromises = !this.hasCacheHooks;
     watchPromises();
     this.family = familyFor(internals.line + fleet.namespace.tag, room.roomName, plan.version);
     this.shape = Shape.of(internals.trees, plan.State);
-    const { status, hasHooks } = this;
+    const { status, hasCacheHooks } = this;
     const { node, outage, lifecycle, durability } = fleet;
     /** @type {Ownership} */
     this.ownership = new Ownership(this);
@@ -106,14 +106,14 @@ class Match {
     activity.isFrozen = () => status.frozen !== undefined || (status.stage === "restoring" && activity.isPaused);
     const classes = fleet.types.classesOf(room.roomName);
     activity.classes = classes;
-    this.sleepsDeeply = plan.sleepsDeeply && !this.hasHooks;
-    if (plan.sleepsDeeply && this.hasHooks)
+    this.sleepsDeeply = plan.sleepsDeeply && !this.hasCacheHooks;
+    if (plan.sleepsDeeply && this.hasCacheHooks)
       warnOnce(
         "QUORATE_DEEP_SLEEP_IGNORED",
         `'deepSleep' has no effect on the room '${room.roomName}', because it has onCacheRoom or onRestoreRoom. Remove the option or the hooks`,
       );
     activity.sleeper?.start(this.sleepsDeeply);
-    this.size = new SizeGuard(fleet.limits, hasHooks);
+    this.size = new SizeGuard(fleet.limits, hasCacheHooks);
     /** @type {Contents} */
     this.contents = new Contents({
       activity,
@@ -122,7 +122,7 @@ class Match {
       classes,
       seats,
       size: this.size,
-      hasHooks,
+      hasCacheHooks,
       shape: () => this.shape,
     });
     /** @type {Calls} */
@@ -131,7 +131,7 @@ class Match {
       ? new HeldOutput({ activity, status, seats, saver, durability, outage, lifecycle, owns: () => this.owns() })
       : undefined;
     /** @type {Delivery} */
-    this.delivery = new Delivery({ activity, plan, status, seats, saver, hasHooks, output, node, durability });
+    this.delivery = new Delivery({ activity, plan, status, seats, saver, hasCacheHooks, output, node, durability });
     const { handle } = fleet.driver;
     /** @type {Leaves} */
     this.leaves = new Leaves({ activity, status, seats, held, ownership, saver, delivery: this.delivery, handle });
@@ -208,7 +208,7 @@ class Match {
   /** Claims and saves a new room. Returns false for a duplicate. @param {boolean} hasGivenId whether Colyseus has chosen its id */
   async #begin(hasGivenId) {
     const { room, fleet } = this;
-    if (!this.hasHooks) this.contents.noteOrigin();
+    if (!this.hasCacheHooks) this.contents.noteOrigin();
     const claim = await fleet.node.claim(PREFIX + room.roomId);
     // When a process is slow to create a room, Colyseus 0.18 creates it elsewhere too, with the same id.
     if (!claim && hasGivenId && (await fleet.listings.yieldToTwin(room))) return false;
@@ -344,7 +344,7 @@ class Match {
     this.activity.stop();
     this.delivery.output?.stop();
     this.seats.abandon();
-    if (!hasLocalTwin && !this.hasHooks) this.contents.unregister();
+    if (!hasLocalTwin && !this.hasCacheHooks) this.contents.unregister();
   }
 
   /** Stops the room in this process, and disconnects its players with a close code that makes them reconnect. */

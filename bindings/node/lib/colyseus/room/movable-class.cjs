@@ -37,7 +37,7 @@ function wrapMethods({ prototype }, names) {
       if (!match) return own.apply(this, words);
       const deferred = match.calls.defer(/** @type {Function} */ (entries.get(name)), name, words);
       if (deferred) return deferred;
-      if (match.status.stage === "moved" && !match.hasHooks)
+      if (match.status.stage === "moved" && !match.hasCacheHooks)
         return types.isAsyncFunction(own) ? Promise.resolve() : undefined;
       const { activity } = match;
       if (scopes.getStore()?.activity === activity) shortcuts.noteCall(shortcut, activity);

@@ -1,7 +1,7 @@
 // The movable room types that this process defines, and the saves that they can restore.
 "use strict";
 
-const { usesHooks } = require("./analyses.cjs");
+const { usesCacheHooks } = require("./analyses.cjs");
 const { digestOf } = require("../../graph/reflect/source.cjs");
 const { refuseMisfit } = require("../save/migration.cjs");
 const { familyFor, kindFor } = require("../save/format.cjs");
@@ -130,14 +130,14 @@ class RoomTypes {
     const { Class, plan } = /** @type {ReturnType<RoomTypes["all"]>[number]} */ (
       this.all().find((one) => one.name === name)
     );
-    const hasHooks = usesHooks(Class);
+    const hasCacheHooks = usesCacheHooks(Class);
     // A rehearsal goes on to the restore, which lists these differences together with all others.
-    if (this.lifecycle.isRehearsing && !hasHooks) return;
+    if (this.lifecycle.isRehearsing && !hasCacheHooks) return;
     // Without hooks, the restore decides about a removed field, unless its own class has gained one.
     const changes = own
       .changesSince(description)
-      .filter(({ kind, added }) => hasHooks || kind !== "removed" || added.length > 0);
-    refuseMisfit(changes, plan, hasHooks);
+      .filter(({ kind, added }) => hasCacheHooks || kind !== "removed" || added.length > 0);
+    refuseMisfit(changes, plan, hasCacheHooks);
   }
 
   /** @param {import("../save/format.cjs").Saved} saved */

@@ -58,7 +58,7 @@ const asTimerIfOfTasks = (difference) =>
  * @property {import("../../graph/serialize/classes.cjs").Classes} classes
  * @property {import("../players/seats.cjs").Seats} seats
  * @property {import("./size-guard.cjs").SizeGuard} size
- * @property {boolean} hasHooks whether the room has `onCacheRoom` or `onRestoreRoom`
+ * @property {boolean} hasCacheHooks whether the room has `onCacheRoom` or `onRestoreRoom`
  * @property {() => import("../state/shape.cjs").Shape} shape returns the schema of the room's state, which `onCreate` may set
  */
 
@@ -114,21 +114,21 @@ class Contents {
   #endCreation;
 
   /** @param {ContentsOptions} options */
-  constructor({ activity, plan, status, classes, seats, size, hasHooks, shape }) {
+  constructor({ activity, plan, status, classes, seats, size, hasCacheHooks, shape }) {
     this.activity = activity;
     this.plan = plan;
     this.status = status;
     this.classes = classes;
     this.seats = seats;
     this.size = size;
-    this.hasHooks = hasHooks;
+    this.hasCacheHooks = hasCacheHooks;
     this.shape = shape;
     this.self = activity.room;
     this.internals = activity.internals;
     this.leaveOut = plan.leaveOut;
     this.hasMigrate = plan.migrate !== undefined;
     /** @type {import("../../graph/analyze/module-changes.cjs").ModuleChanges | undefined} */
-    this.moduleChanges = hasHooks ? undefined : classes.outside.changesFor(this.leaveOut);
+    this.moduleChanges = hasCacheHooks ? undefined : classes.outside.changesFor(this.leaveOut);
     this.#endCreation = this.moduleChanges?.beginCreation(this.self);
   }
 
@@ -522,7 +522,7 @@ class Contents {
       throw new Misfit(known, "Keep that in the release, or let its match finish", { cause });
     }
     // A room with hooks leaves out what they carry, but they have no part in this save.
-    if (this.hasHooks && reader.skippedFields.length > 0)
+    if (this.hasCacheHooks && reader.skippedFields.length > 0)
       throw new Error(
         `it was saved without onCacheRoom, and the next release would lose its field '${reader.skippedFields[0].name}'. Add the hooks in one release, and 'leaveOut' in the next`,
       );
@@ -585,11 +585,11 @@ class Contents {
   differences(copy) {
     // A room with `onCacheRoom` or `onRestoreRoom` restarts its timers itself, so they are not compared.
     const [before, after] = [this, copy].map((host) => ({
-      roots: host.#roots(this.hasHooks ? [] : undefined),
+      roots: host.#roots(this.hasCacheHooks ? [] : undefined),
       host,
     }));
     const isSkipped = (/** @type {any} */ value) =>
-      this.#origin.services.has(value) || (this.hasHooks && taskOf.has(value));
+      this.#origin.services.has(value) || (this.hasCacheHooks && taskOf.has(value));
     return differences(this.classes, before, after, isSkipped);
   }
 }

@@ -27,11 +27,11 @@ class Misfit extends Error {
  *
  * @param {Described[]} differences
  * @param {import("../room/room-types.cjs").Plan} plan
- * @param {boolean} [hasHooks] whether the save was made with `onCacheRoom`, so that `migrate` does not run
+ * @param {boolean} [hasCacheHooks] whether the save was made with `onCacheRoom`, so that `migrate` does not run
  */
-function refuseMisfit(differences, { migrate }, hasHooks = false) {
-  if (differences.length === 0 || (migrate && !hasHooks)) return;
-  const advice = hasHooks ? "Keep those fields" : "Give movable() a 'migrate' that fixes the room";
+function refuseMisfit(differences, { migrate }, hasCacheHooks = false) {
+  if (differences.length === 0 || (migrate && !hasCacheHooks)) return;
+  const advice = hasCacheHooks ? "Keep those fields" : "Give movable() a 'migrate' that fixes the room";
   throw new Misfit(differences, `${advice}, or let its match finish`);
 }
 

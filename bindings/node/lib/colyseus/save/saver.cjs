@@ -205,7 +205,7 @@ class Saver {
       // fails the room's creation.
       if (
         !(error instanceof Obstacle) &&
-        (match.hasHooks || (error instanceof QuorateError && error.code !== "ERR" && error.code !== "TOOLARGE"))
+        (match.hasCacheHooks || (error instanceof QuorateError && error.code !== "ERR" && error.code !== "TOOLARGE"))
       )
         throw error;
       this.error = error;
@@ -251,8 +251,8 @@ class Saver {
 
   /** Returns the steps that prepare a periodic save (see `read-ahead.cjs`). */
   stepsAhead() {
-    const { activity, contents, hasHooks } = this.match;
-    return hasHooks ? [] : stepsAhead(activity, contents.classes);
+    const { activity, contents, hasCacheHooks } = this.match;
+    return hasCacheHooks ? [] : stepsAhead(activity, contents.classes);
   }
 
   /** Like `save`, for a caller that may be one of the room's own async calls. */

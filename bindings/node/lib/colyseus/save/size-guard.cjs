@@ -41,15 +41,15 @@ class SizeGuard {
   #usage;
   #lastBytes = 0;
   #limits;
-  #hasHooks;
+  #hasCacheHooks;
 
   /**
    * @param {import("./cluster-limits.cjs").ClusterLimits} limits
-   * @param {boolean} hasHooks whether the room has `onCacheRoom` or `onRestoreRoom`
+   * @param {boolean} hasCacheHooks whether the room has `onCacheRoom` or `onRestoreRoom`
    */
-  constructor(limits, hasHooks) {
+  constructor(limits, hasCacheHooks) {
     this.#limits = limits;
-    this.#hasHooks = hasHooks;
+    this.#hasCacheHooks = hasCacheHooks;
   }
 
   /** The limit of the current attempt. */
@@ -133,7 +133,7 @@ class SizeGuard {
       ? `it has more than ${OBJECTS_MAX} objects. Its largest field is ${name}, with at least ${objects}`
       : `its save would exceed ${showBytes(this.bytesMax)} (cluster.value_max). Its largest field is ${name}, with at least ${showBytes(bytes)}`;
     // Like any failure of the hooks, this fails the creation of a room, and later leaves its last save in place.
-    return (this.#refusal = this.#hasHooks
+    return (this.#refusal = this.#hasCacheHooks
       ? new QuorateError("ERR", `${cause}. Keep less there`)
       : new Obstacle(
           `${cause}. If it never changes, and onCreate makes it without random values, name its field in 'leaveOut'; else keep less there, or save less with onCacheRoom and onRestoreRoom`,

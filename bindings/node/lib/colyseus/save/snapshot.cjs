@@ -45,10 +45,10 @@ function titleOf(what) {
 /**
  * Returns the oldest async call of a room that a move would cut off. `ownMs` is its age without the waits for `save(room)`.
  *
- * @param {Pick<Match, "activity" | "seats" | "hasHooks">} room
+ * @param {Pick<Match, "activity" | "seats" | "hasCacheHooks">} room
  */
-function workOf({ activity, seats, hasHooks }) {
-  const work = hasHooks ? undefined : activity.work().find(({ seat }) => !seats.all.get(seat ?? "")?.reconnection);
+function workOf({ activity, seats, hasCacheHooks }) {
+  const work = hasCacheHooks ? undefined : activity.work().find(({ seat }) => !seats.all.get(seat ?? "")?.reconnection);
   return (
     work && {
       title: titleOf(work.what),
@@ -140,7 +140,8 @@ function scanCommon(baseline, match) {
   baseline.note(room.locked);
   baseline.note(room.maxClients);
   baseline.note(room.autoDispose);
-  if (match.hasHooks || !match.seats.scanIfSettled(baseline)) baseline.noteData(captureSeats(match, match.hasHooks), 1);
+  if (match.hasCacheHooks || !match.seats.scanIfSettled(baseline))
+    baseline.noteData(captureSeats(match, match.hasCacheHooks), 1);
 }
 
 /** @param {Match} match @param {boolean} isOnlyState */
@@ -170,7 +171,7 @@ function captureParts(match, isOnlyState) {
 }
 
 /** Captures a room for a move. @param {Match} match @param {boolean} isOnlyState */
-function capture(match, isOnlyState = match.hasHooks) {
+function capture(match, isOnlyState = match.hasCacheHooks) {
   match.size.begin(true);
   const { saved, writer } = captureParts(match, isOnlyState);
   return prepare(match.size, saved, writer);
@@ -185,7 +186,7 @@ function capture(match, isOnlyState = match.hasHooks) {
  */
 function captureInPlay(match, owner) {
   match.size.begin(false);
-  const { saved, writer } = captureParts(match, match.hasHooks);
+  const { saved, writer } = captureParts(match, match.hasCacheHooks);
   saved.owner = owner;
   const written = writer && {
     classes: writer.classes,
@@ -222,7 +223,7 @@ function keepPrimitives({ room, internals }) {
 /** @param {Match} match @param {Saved} saved @param {number} gap @param {number} idleMs */
 function restoreState(match, saved, gap, idleMs) {
   const { room, shape, activity } = match;
-  if (!match.hasHooks && !saved.family)
+  if (!match.hasCacheHooks && !saved.family)
     warnOnce(
       "QUORATE_OLD_SAVE",
       `rooms '${saved.name}' come from quorate 0.3, which saved only their typed state. Their other fields and their timers start anew`,
@@ -285,7 +286,7 @@ async function restore(match, saved, idleMs) {
       `rooms '${saved.name}' come from quorate 0.5 or older. If they have stored times from performance.now(), hrtime() or uptime(), those are wrong after this move`,
     );
   await room.setMatchmaking({ locked: false, maxClients: Infinity });
-  if (contents || !match.hasHooks) match.contents.noteOrigin(contents);
+  if (contents || !match.hasCacheHooks) match.contents.noteOrigin(contents);
   await seats.restore(saved.seats, saved.shape === match.shape.description ? undefined : saved.shape);
   const replay = saved.seats.players.some(({ hook }) => hook) ? () => seats.replay(match.activity) : undefined;
   if (contents) {

@@ -43,13 +43,13 @@ const { digestOf, isNative, textOf } = require("../reflect/source.cjs");
  *
  * @param {Home} home
  * @param {import("../analyze/program.cjs").Program} program
- * @param {boolean} hasHooks whether the room saves itself, and so needs only the index
+ * @param {boolean} hasCacheHooks whether the room saves itself, and so needs only the index
  */
-function analyzeFunction(home, program, hasHooks) {
+function analyzeFunction(home, program, hasCacheHooks) {
   try {
     const game = GameCode.of(program);
     game.keyOf(home);
-    if (hasHooks) return;
+    if (hasCacheHooks) return;
     home.formOf();
     packedFactsOf(home, game);
     usesOf(home, game);
