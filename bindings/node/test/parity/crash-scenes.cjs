@@ -57,7 +57,7 @@ function add(room, ms = 50, ...input) {
 
 async function awaitRestore(match) {
   await world.until("the restore", () => machine.match !== match);
-  await until(() => !machine.match.activity.inbox.isHolding && !machine.match.seats.standIns.isAwaiting);
+  await until(() => !machine.match.activity.inbox.isHolding && !machine.match.seats.absentPlayers.isAwaiting);
 }
 
 async function crash(edit) {

@@ -8,8 +8,8 @@
 const { randomInt } = require("node:crypto");
 const { NoSocket, OVERHEAD, WITH_ERROR } = require("../../internals/colyseus/player-socket.cjs");
 const { outside } = require("../tasks/scopes.cjs");
-const { habitsOf } = require("../players/held-seats.cjs");
-const { leaveFarewell } = require("../players/last-messages.cjs");
+const { apiUsageOf } = require("../players/held-seats.cjs");
+const { storeLastMessages } = require("../players/last-messages.cjs");
 const { Connection, isFinal } = require("./connection.cjs");
 const { JOIN, QUORATE, isMessage } = require("./frames.cjs");
 const { Ledger, lastOf } = require("./ledger.cjs");
@@ -281,7 +281,7 @@ class Delivery {
     // The seat is about to go, but a crash or the network may yet lose the last messages and the close.
     const frames = [...ledger.unseen, ...ledger.waiting];
     for (const token of new Set([client.reconnectionToken, seats.all.get(client.sessionId)?.used]))
-      if (token) outside(() => leaveFarewell(node, room.roomId, token, frames, code));
+      if (token) outside(() => storeLastMessages(node, room.roomId, token, frames, code));
   }
 
   /** Returns whether a save must wait. Ask until it need not, and then capture the room at once. */
@@ -290,7 +290,7 @@ class Delivery {
     const { stage } = this.status;
     if (this.calls.delaysSave()) return true;
     if (!this.isInUse) return false;
-    if (stage !== "playing" || !room.patchRate || !(this.output || habitsOf(activity, this.plan).sendsAfterPatch))
+    if (stage !== "playing" || !room.patchRate || !(this.output || apiUsageOf(activity, this.plan).sendsAfterPatch))
       return false;
     // The patch would need a save of its own, and no save holds the messages that wait for it.
     const wasPending = this.calls.isAnyPending;

@@ -73,7 +73,7 @@ class Replay {
 
   /** Whether a player may yet repeat inputs. A save from just after a join does not say whether that client is reliable. */
   get #isAnyMissing() {
-    const { absent } = this.seats.standIns;
+    const { absent } = this.seats.absentPlayers;
     const isRepeating = [...this.delivery.ledgers.values()].some(({ connection }) => connection?.isRepeating);
     return isRepeating || this.#awaited.some((client) => absent.has(client));
   }

@@ -183,7 +183,7 @@ class Suspect {
 
   /** A player may return and send the fatal message again, or stay away and cause the fatal leave. @param {Restored} restored */
   #awaitPlayers(restored) {
-    return this.#pass(restored, GRACE_MS, () => restored.seats.standIns.absent.size === 0);
+    return this.#pass(restored, GRACE_MS, () => restored.seats.absentPlayers.absent.size === 0);
   }
 
   /** Waits until the room runs, and has handled the inputs that reliable clients repeat. @param {Restored} restored */

@@ -213,7 +213,7 @@ class Listings {
     presence.subscribe = (/** @type {string} */ topic, /** @type {any} */ handle) => {
       if (String(topic).startsWith("ipc:") && !("listener" in handle))
         return subscribe(topic, reservations.patient(topic, handle));
-      const calls = this.matches.get(roomOf(topic))?.calls;
+      const calls = this.matches.get(roomOf(topic))?.remoteCalls;
       const isOfRoom = calls || (roomOf(topic) && this.matchMaker.getLocalRoomById(roomOf(topic)));
       if (!isOfRoom || "listener" in handle) return subscribe(topic, handle);
       const run = reservations.once(handle);

@@ -15,7 +15,7 @@ const HELD_MAX = 10_000;
 const OVERLAP_MS = 10_000;
 const LOCAL_TIMEOUT_MS = 5_000;
 
-class Calls {
+class RemoteCalls {
   #held = 0;
   #calledAt = -Infinity;
   /** When the room was last paused, or -Infinity once `#announcePause` has announced that pause. */
@@ -120,4 +120,4 @@ class Calls {
   }
 }
 
-module.exports = { Calls };
+module.exports = { RemoteCalls };

@@ -144,7 +144,7 @@ class Arrival {
     if (isPlanned) this.match.activity.inbox.clear();
     const restored = Promise.race([restore(this.match, this.#saved, idleMs), this.#creation]).then(() => true);
     if (!(await within(restored, STEP_MAX_MS))) throw new Error("onRestoreRoom does not end");
-    if (this.#saved.isPlanned && saved.copies) this.match.seats.standIns.copies.restore(saved.copies);
+    if (this.#saved.isPlanned && saved.copies) this.match.seats.absentPlayers.copies.restore(saved.copies);
   }
 
   /** Claims the room from an owner that has just released it, and opens it. */
@@ -173,7 +173,7 @@ class Arrival {
     // Save the advanced counter of schema object ids before clients see new ids. After another crash, the next owner
     // would otherwise reuse them.
     if (wasVacant) await match.saver.write();
-    match.calls.expectRepeats();
+    match.remoteCalls.expectRepeats();
     match.containErrors();
     this.#admitted.resolve();
     await this.#creation;
@@ -198,13 +198,13 @@ class Arrival {
     const { match } = this;
     this.#saved.tail = undefined;
     if (tail) {
-      match.seats.standIns.copies.confirm(tail.receipts);
+      match.seats.absentPlayers.copies.confirm(tail.receipts);
       match.leaves.inherit(tail.leaves ?? []);
       match.activity.inbox.prepend(tail);
     }
     if (this.#isFinished) return;
     this.#isFinished = true;
-    until(() => !match.seats.standIns.isAwaiting, RETURN_MS).then(() =>
+    until(() => !match.seats.absentPlayers.isAwaiting, RETURN_MS).then(() =>
       match.delivery.replay.begin(() => match.status.isEnding || match.activity.resume()),
     );
   }

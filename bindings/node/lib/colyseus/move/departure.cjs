@@ -69,8 +69,8 @@ class Departure {
   }
 
   get #isBusy() {
-    const { room, internals, seats, leaves, held } = this.match;
-    return internals.isJoining(room) || seats.isChanging || leaves.isBusy || held.yielding > 0;
+    const { room, internals, seats, leaves, heldSeats } = this.match;
+    return internals.isJoining(room) || seats.isChanging || leaves.isBusy || heldSeats.yielding > 0;
   }
 
   /**
@@ -101,7 +101,7 @@ class Departure {
     const { match } = this;
     const { room, activity } = match;
     activity.pause();
-    match.calls.notePause();
+    match.remoteCalls.notePause();
     this.#hasPaused = true;
     const end = activity.callClock.now + SHORT_MS;
     const spareMs = Math.max(0, Math.min(UPLOAD_MS, this.fleet.lifecycle.deadline - performance.now() - 2 * SHORT_MS));
@@ -110,7 +110,7 @@ class Departure {
     if (!match.status.isOpen || match.status.isEnding) throw new Busy();
     room.broadcastPatch();
     const saved = capture(match, isOnlyState);
-    const { bytes, receipts } = match.seats.standIns.copies.save();
+    const { bytes, receipts } = match.seats.absentPlayers.copies.save();
     this.#receipts = receipts;
     [match.status.frozen, match.status.isDisturbed] = [this.#thaw.promise, false];
     return { ...saved, copies: bytes };
@@ -128,7 +128,7 @@ class Departure {
   async #disconnect(waitMs = CLOSE_MS) {
     const { room, seats, activity, leaves } = this.match;
     const sockets = [...room.clients]
-      .filter((client) => !seats.standIns.waitingFor(client.reconnectionToken))
+      .filter((client) => !seats.absentPlayers.waitingFor(client.reconnectionToken))
       .map((client) => client.ref);
     for (const socket of sockets) socket.close(MAY_RECONNECT);
     await until(() => sockets.every((socket) => socket.readyState === CLOSED), waitMs, 5);

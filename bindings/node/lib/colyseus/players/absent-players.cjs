@@ -10,7 +10,7 @@
 const { outside } = require("../tasks/scopes.cjs");
 const { Copies } = require("../state/client-copies.cjs");
 const { GRACE_MS, countDown } = require("./reconnect-timeout.cjs");
-const { endsForGood, leaveFarewell } = require("./last-messages.cjs");
+const { endsForGood, storeLastMessages } = require("./last-messages.cjs");
 const {
   BROKEN,
   CLOSED,
@@ -108,17 +108,17 @@ class StandIn {
   }
 }
 
-/** @type {WeakMap<Room, StandIns>} */
+/** @type {WeakMap<Room, AbsentPlayers>} */
 const ofRooms = new WeakMap();
 
 /**
- * @typedef {object} StandInsOptions
+ * @typedef {object} AbsentPlayersOptions
  * @property {Internals} internals
  * @property {import("../../../index.js").Node} node
  * @property {import("../recovery/outage.cjs").Outage} outage
  */
 
-class StandIns {
+class AbsentPlayers {
   /**
    * The clients that are expected to reconnect. Each stays here until it acknowledges its join or leaves.
    *
@@ -146,12 +146,12 @@ class StandIns {
    */
   #credits = new WeakMap();
 
-  /** @param {Room} room @param {StandInsOptions} options */
+  /** @param {Room} room @param {AbsentPlayersOptions} options */
   static of(room, options) {
-    return ofRooms.get(room) ?? new StandIns(room, options).watch();
+    return ofRooms.get(room) ?? new AbsentPlayers(room, options).watch();
   }
 
-  /** @param {Room} room @param {StandInsOptions} options */
+  /** @param {Room} room @param {AbsentPlayersOptions} options */
   constructor(room, { internals, node, outage }) {
     this.internals = internals;
     this.node = node;
@@ -191,7 +191,7 @@ class StandIns {
       const isFinal = internals.isDisposing(room) && endsForGood(code);
       if (isFinal && this.waitingFor(client.reconnectionToken) && !this.isReliable(client))
         outside(() =>
-          leaveFarewell(this.node, room.roomId, client.reconnectionToken, internals.queueOf(client) ?? [], code),
+          storeLastMessages(this.node, room.roomId, client.reconnectionToken, internals.queueOf(client) ?? [], code),
         );
       if (this.#forget(client)) internals.countAsJoined(client);
       return leave(client, code);
@@ -339,4 +339,4 @@ class StandIns {
   }
 }
 
-module.exports = { StandIn, StandIns };
+module.exports = { StandIn, AbsentPlayers };

@@ -24,7 +24,7 @@ const LATER = "later";
 /** @typedef {import("../room/room-types.cjs").Plan} Plan */
 
 /** @type {WeakMap<object, { keepsSeats: boolean, unlocks: boolean, sendsAfterPatch: boolean }>} */
-const habits = new WeakMap();
+const apiUsage = new WeakMap();
 
 /** Returns whether source text has `word` outside its comments. @param {string} text @param {string} word */
 function mentions(text, word) {
@@ -37,9 +37,9 @@ function mentions(text, word) {
 }
 
 /** Returns what the code of a room type may do. @param {Activity} activity @param {Plan} plan */
-function habitsOf({ internals, classes }, plan) {
+function apiUsageOf({ internals, classes }, plan) {
   const { program } = /** @type {NonNullable<typeof classes>} */ (classes);
-  let known = habits.get(program);
+  let known = apiUsage.get(program);
   if (known) return known;
   const texts = [...program.homes.values()].map(({ text }) => text);
   for (let at = plan.Game.prototype; at !== internals.core.Room.prototype; at = Object.getPrototypeOf(at))
@@ -50,7 +50,7 @@ function habitsOf({ internals, classes }, plan) {
     unlocks: calls("unlock") || calls("setMatchmaking"),
     sendsAfterPatch: calls("afterNextPatch"),
   };
-  habits.set(program, known);
+  apiUsage.set(program, known);
   return known;
 }
 
@@ -76,7 +76,7 @@ class HeldSeats {
    *
    * @type {"untold" | "told" | "none"}
    */
-  way = "none";
+  mode = "none";
   /** How many seats are being given up for newcomers. */
   yielding = 0;
   /** The sockets that have been silent since a player who seems to be the same has asked for a seat. */
@@ -93,17 +93,17 @@ class HeldSeats {
     this.internals = activity.internals;
   }
 
-  /** Chooses the `way`. Must run before the game's hooks are wrapped. */
+  /** Chooses the `mode`. Must run before the game's hooks are wrapped. */
   watch() {
     const { room, plan, internals, seats } = this;
     // A queue would put an absent player into a group, whose match then cannot begin.
-    if (!plan.holdsSeats || room instanceof internals.core.QueueRoom || habitsOf(this.activity, plan).keepsSeats)
+    if (!plan.holdsSeats || room instanceof internals.core.QueueRoom || apiUsageOf(this.activity, plan).keepsSeats)
       return;
-    seats.standIns.mayHold = (client) => this.#begin(client);
-    if (!room.onDrop) this.way = "untold";
-    else if (room.onReconnect || plan.asksToHold) this.way = "told";
+    seats.absentPlayers.mayHold = (client) => this.#begin(client);
+    if (!room.onDrop) this.mode = "untold";
+    else if (room.onReconnect || plan.asksToHold) this.mode = "told";
     // After a move, even a game that ends a seat at a drop gives the player the whole time, because it was no drop.
-    if (this.way !== "told") seats.standIns.seatMs = plan.reconnectSeconds * 1000;
+    if (this.mode !== "told") seats.absentPlayers.seatMs = plan.reconnectSeconds * 1000;
     Object.defineProperty(room, MAKE_WAY, { value: () => outside(() => this.#unlock(false)) });
     Object.defineProperty(room, OFFER_WAY, { value: () => outside(() => this.#unlock(true)) });
   }
@@ -112,9 +112,9 @@ class HeldSeats {
   hold(client, code) {
     const { internals, seats } = this;
     const { stage, isEnding } = this.status;
-    if (this.way !== "untold" || stage !== "playing" || isEnding || this.#replaced.has(client.ref)) return false;
+    if (this.mode !== "untold" || stage !== "playing" || isEnding || this.#replaced.has(client.ref)) return false;
     if (client.state !== internals.core.ClientState.JOINED || !isBroken(client.ref, code)) return false;
-    seats.standIns.hold(client, { isQuiet: false, awaitMs: 0 });
+    seats.absentPlayers.hold(client, { isQuiet: false, awaitMs: 0 });
     return true;
   }
 
@@ -122,7 +122,7 @@ class HeldSeats {
   keepAfterDrop(client, code) {
     const { seats, room, plan } = this;
     const seat = seats.all.get(client.sessionId);
-    if (this.way !== "told" || seat?.client !== client || seat.leftMs || !isBroken(client.ref, code)) return;
+    if (this.mode !== "told" || seat?.client !== client || seat.leftMs || !isBroken(client.ref, code)) return;
     if (!this.#begin(client)) return;
     // A restored player has had the time of a stand-in already.
     const waited = Math.min(GRACE_MS, performance.now() - (seat.since ?? performance.now())) / 1000;
@@ -156,7 +156,7 @@ class HeldSeats {
   #all() {
     const { seats } = this;
     const leftMsOf = (/** @type {import("./seats.cjs").Seat} */ { client, reconnection, leftMs }) =>
-      this.way === "told" && reconnection ? leftMs?.() : seats.standIns.heldMsOf(client);
+      this.mode === "told" && reconnection ? leftMs?.() : seats.absentPlayers.heldMsOf(client);
     return [...seats.all.values()]
       .filter((seat) => leftMsOf(seat) !== undefined)
       .sort((a, b) => Number(leftMsOf(a)) - Number(leftMsOf(b)))
@@ -165,7 +165,7 @@ class HeldSeats {
 
   /** Whether a seat is held, or may be held soon. */
   get mayBeInTheWay() {
-    return MAKE_WAY in this.room && (this.seats.standIns.isAwaiting || this.#all().length > 0);
+    return MAKE_WAY in this.room && (this.seats.absentPlayers.isAwaiting || this.#all().length > 0);
   }
 
   /** Gives a seat up, and waits for the game's `onLeave`. @param {Client} client */
@@ -173,7 +173,7 @@ class HeldSeats {
     const { seats } = this;
     this.yielding++;
     try {
-      if (!seats.isKept(client)) return await seats.standIns.giveUp(client);
+      if (!seats.isKept(client)) return await seats.absentPlayers.giveUp(client);
       await seats.giveUp(seats.reconnectionOf(client.sessionId));
       await until(() => seats.all.get(client.sessionId)?.client !== client, WAIT_MAX_MS, LOOK_MS);
     } finally {
@@ -199,11 +199,12 @@ class HeldSeats {
     const isDecided = () => {
       if (this.status.stage !== "playing") return true;
       if (this.yielding > 0 || this.status.frozen) return false;
-      if (!room.locked || (internals.isLockedByGame(room) && !habitsOf(this.activity, this.plan).unlocks)) return true;
+      if (!room.locked || (internals.isLockedByGame(room) && !apiUsageOf(this.activity, this.plan).unlocks))
+        return true;
       if (this.status.isLockedToStay || canYieldLater()) return true;
       const [client] = this.#all();
       if (client) this.#giveUp(client);
-      return !client && !seats.standIns.isAwaiting;
+      return !client && !seats.absentPlayers.isAwaiting;
     };
     if (!(await until(isDecided, ANSWER_MS, LOOK_MS)) || this.status.stage === "moved") return LATER;
     return (!room.locked || canYieldLater()) && !this.status.isEnding;
@@ -234,11 +235,11 @@ class HeldSeats {
 
   /** Gives up all seats, because the game has refused a newcomer for an unknown reason. Returns whether it had any. */
   async yieldAll() {
-    await until(() => !this.seats.standIns.isAwaiting, WAIT_MAX_MS, LOOK_MS);
+    await until(() => !this.seats.absentPlayers.isAwaiting, WAIT_MAX_MS, LOOK_MS);
     const held = this.#all();
     await within(this.#giveUpAll(held), WAIT_MAX_MS);
     return held.length > 0;
   }
 }
 
-module.exports = { HeldSeats, LATER, WAIT_MAX_MS, habitsOf, identityOf };
+module.exports = { HeldSeats, LATER, WAIT_MAX_MS, apiUsageOf, identityOf };

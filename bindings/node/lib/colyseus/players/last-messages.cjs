@@ -23,7 +23,7 @@ const keyOf = (roomId, token) => `colyseus:farewell:${digestOf(`${roomId} ${toke
 const endsForGood = (code) => code === 1000 || (code >= 3000 && code < 5000 && code !== MAY_RECONNECT);
 
 /** @param {Node} node @param {string} roomId @param {string} token @param {Uint8Array[]} frames @param {number} code */
-function leaveFarewell(node, roomId, token, frames, code) {
+function storeLastMessages(node, roomId, token, frames, code) {
   let size = 0;
   const last = [...frames].reverse().filter(({ length }) => (size += length + OVERHEAD) <= BYTES_MAX);
   const messages = last.reverse().map((bytes) => Buffer.from(bytes).toString("base64"));
@@ -50,7 +50,7 @@ function tellOfSetAside(node, roomId) {
  * @param {import("../routing/router.cjs").Wish} wish
  * @param {(accepted: (socket: import("../../internals/colyseus/core.cjs").Socket & NodeJS.EventEmitter) => void) => void} upgrade
  */
-async function deliverFarewell(node, { roomId, token }, upgrade) {
+async function sendLastMessages(node, { roomId, token }, upgrade) {
   const text = token && ((await node.get(keyOf(roomId, token))) ?? (await node.get(keyOf(roomId, ANYONE))));
   if (!text) return false;
   const { code, reason, messages } = JSON.parse(text);
@@ -62,4 +62,4 @@ async function deliverFarewell(node, { roomId, token }, upgrade) {
   return true;
 }
 
-module.exports = { deliverFarewell, endsForGood, leaveFarewell, tellOfSetAside };
+module.exports = { sendLastMessages, endsForGood, storeLastMessages, tellOfSetAside };

@@ -36,7 +36,7 @@ function follow(code, done) {
  * @property {import("../tasks/activity.cjs").Activity} activity
  * @property {import("../room/status.cjs").RoomStatus} status
  * @property {import("./seats.cjs").Seats} seats
- * @property {import("./held-seats.cjs").HeldSeats} held
+ * @property {import("./held-seats.cjs").HeldSeats} heldSeats
  * @property {import("../recovery/ownership.cjs").Ownership} ownership
  * @property {import("../save/saver.cjs").Saver} saver
  * @property {import("../delivery/delivery.cjs").Delivery} delivery
@@ -60,11 +60,11 @@ class Leaves {
   #leave = async () => {};
 
   /** @param {LeavesOptions} options */
-  constructor({ activity, status, seats, held, ownership, saver, delivery, handle }) {
+  constructor({ activity, status, seats, heldSeats, ownership, saver, delivery, handle }) {
     this.activity = activity;
     this.status = status;
     this.seats = seats;
-    this.held = held;
+    this.heldSeats = heldSeats;
     this.ownership = ownership;
     this.saver = saver;
     this.delivery = delivery;
@@ -97,9 +97,9 @@ class Leaves {
 
   /** Handles the end of a joined player's connection. @param {Client} client @param {number} code */
   noteClose(client, code) {
-    const { activity, held, seats } = this;
+    const { activity, heldSeats, seats } = this;
     const { frozen } = this.status;
-    if (!frozen && (seats.standIns.awaitAgain(client, code) || held.hold(client, code))) return;
+    if (!frozen && (seats.absentPlayers.awaitAgain(client, code) || heldSeats.hold(client, code))) return;
     if (!activity.inbox.isHolding) return void this.#postpone(client, code);
     // The player's last messages are in the inbox, and come first.
     this.#waiting.set(client, { code, isClosed: true });
@@ -133,7 +133,7 @@ class Leaves {
     const { activity, seats } = this;
     for (const [sessionId, code] of leaves) {
       const client = seats.all.get(sessionId)?.client;
-      if (client && seats.standIns.dismiss(client)) activity.inbox.holdCall(() => this.#begin(client, code));
+      if (client && seats.absentPlayers.dismiss(client)) activity.inbox.holdCall(() => this.#begin(client, code));
     }
   }
 
@@ -172,7 +172,7 @@ class Leaves {
     const { stage } = this.status;
     const code = this.#codeFor(client, given);
     this.#waiting.delete(client);
-    if (seats.standIns.awaitAgain(client, code)) return Promise.resolve();
+    if (seats.absentPlayers.awaitAgain(client, code)) return Promise.resolve();
     if (!room.clients.includes(client) || stage === "moved") return this.#leave(client, code);
     this.#due.add(client);
     this.delivery.noteLeave(client, code);
@@ -211,9 +211,9 @@ class Leaves {
 
   /** @param {"onDrop" | "onLeave"} name @param {Client} client @param {number} code */
   #end(name, client, code) {
-    const { room, seats, held } = this;
+    const { room, seats, heldSeats } = this;
     this.#running.delete(client);
-    if (name === "onDrop") held.keepAfterDrop(client, code);
+    if (name === "onDrop") heldSeats.keepAfterDrop(client, code);
     if (name === "onDrop" && room.onLeave) {
       this.#due.add(client);
     } else if (seats.isKept(client)) {

@@ -9,7 +9,7 @@ const { GRACE_MS, countDown } = require("./reconnect-timeout.cjs");
 const { continuationOf, continuationOfHook, needsRemoved, waitFor } = require("./continuation.cjs");
 const { identityOf } = require("./held-seats.cjs");
 const { MAY_RECONNECT, OPEN, isBroken } = require("../../internals/colyseus/player-socket.cjs");
-const { StandIn, StandIns } = require("./absent-players.cjs");
+const { StandIn, AbsentPlayers } = require("./absent-players.cjs");
 const { until } = require("../wait.cjs");
 
 /** How long `replay` waits for a rerun `onDrop` or `onLeave` to call `allowReconnection`. */
@@ -104,11 +104,11 @@ class Seats {
     const { room, internals } = activity;
     this.room = room;
     this.internals = internals;
-    this.standIns = new StandIns(room, { internals, node, outage });
-    this.standIns.onConfirmed = (client) => this.#confirm(client);
-    this.standIns.copies.mayReturn = (sessionId) => this.all.has(sessionId);
-    this.standIns.mayDrop = () => this.ownership.mayDrop();
-    this.standIns.isReliable = ({ sessionId }) => delivery().isReliable(sessionId);
+    this.absentPlayers = new AbsentPlayers(room, { internals, node, outage });
+    this.absentPlayers.onConfirmed = (client) => this.#confirm(client);
+    this.absentPlayers.copies.mayReturn = (sessionId) => this.all.has(sessionId);
+    this.absentPlayers.mayDrop = () => this.ownership.mayDrop();
+    this.absentPlayers.isReliable = ({ sessionId }) => delivery().isReliable(sessionId);
   }
 
   /** @param {Client} client @param {[string, unknown, unknown] | undefined} reservation */
@@ -162,7 +162,7 @@ class Seats {
   /** Returns whether a player is on its way back from a reconnection that the fleet has caused. @param {string} sessionId */
   isAwaited(sessionId) {
     const seat = this.all.get(sessionId);
-    return seat !== undefined && this.standIns.absent.get(seat.client)?.phase === "awaited";
+    return seat !== undefined && this.absentPlayers.absent.get(seat.client)?.phase === "awaited";
   }
 
   /** Returns the messages that wait for a player's connection. @param {string} sessionId */
@@ -177,7 +177,7 @@ class Seats {
     return [...this.all.values()].some(({ client, reconnection, leftMs }) =>
       reconnection
         ? Number(leftMs?.()) < ENDING_MS
-        : client.state !== JOINED && !this.standIns.waitingFor(client.reconnectionToken),
+        : client.state !== JOINED && !this.absentPlayers.waitingFor(client.reconnectionToken),
     );
   }
 
@@ -278,7 +278,7 @@ class Seats {
    * @param {any} reconnection
    */
   #limit(client, ms, reconnection) {
-    const { timer, leftMs } = countDown(ms, this.standIns.keepsOut(client), () => this.giveUp(reconnection));
+    const { timer, leftMs } = countDown(ms, this.absentPlayers.keepsOut(client), () => this.giveUp(reconnection));
     this.internals.replaceSeatTimer(this.room, client.sessionId, timer);
     reconnection.promise.catch(() => clearTimeout(timer));
     return leftMs;
@@ -295,7 +295,7 @@ class Seats {
     if (!old) return;
     const { used, next, identity, shape } = old;
     this.all.set(client.sessionId, { client, used, next, identity, shape });
-    if (this.standIns.absent.get(client)?.phase === "held") this.#saveSoon();
+    if (this.absentPlayers.absent.get(client)?.phase === "held") this.#saveSoon();
     if (old.client === client) return;
     this.#former.add(old.client);
     client.reconnectionToken = next?.isSaved ? next.token : old.client.reconnectionToken;
@@ -363,7 +363,7 @@ class Seats {
     if (!this.knows(sessionId, token)) return null;
     if (
       this.internals.awaitsToken(this.room, seat.client.reconnectionToken) ||
-      this.standIns.waitingFor(seat.client.reconnectionToken)
+      this.absentPlayers.waitingFor(seat.client.reconnectionToken)
     ) {
       seat.used = token;
       return seat.client.reconnectionToken;
@@ -372,7 +372,7 @@ class Seats {
     const { ref, state } = seat.client;
     // A reliable client must miss no broadcast, which it would between `onDrop` and `onReconnect`.
     const isPresent = ref.readyState === OPEN && state === this.internals.core.ClientState.JOINED;
-    if (isPresent && this.delivery().isReliable(sessionId)) this.standIns.reroute(seat.client, false, false);
+    if (isPresent && this.delivery().isReliable(sessionId)) this.absentPlayers.reroute(seat.client, false, false);
     ref.terminate?.();
     if (this.outage.isHalted) this.leaves().hurry(seat.client);
     return undefined;
@@ -380,7 +380,7 @@ class Seats {
 
   /** Forgets the absent players of a room that stops here. */
   abandon() {
-    this.standIns.clear();
+    this.absentPlayers.clear();
     // After a leave or a kick, Colyseus closes the connection only when the hook has ended, which it now never does.
     for (const { client, code } of this.all.values()) if (code && client.readyState === OPEN) client.leave(code);
   }
@@ -409,14 +409,14 @@ class Seats {
         // quorate 0.6 ignores `next`, but accepts `used`.
         used: used ?? next?.token,
         next: next?.token,
-        isReflected: this.standIns.copies.reflected.has(sessionId),
+        isReflected: this.absentPlayers.copies.reflected.has(sessionId),
         identity,
         seconds,
         view: views.indexOf(client.view),
         shape,
         ...(reconnection
           ? { hook, hasLeft, code, ...(endsWithWait && { endsWithWait }) }
-          : { queue, closing: client.ref.closing, heldMs: this.standIns.savedMsOf(client) }),
+          : { queue, closing: client.ref.closing, heldMs: this.absentPlayers.savedMsOf(client) }),
       };
     });
     const reservations = internals.reservations(room).filter(([sessionId]) => !this.all.has(sessionId));
@@ -429,8 +429,8 @@ class Seats {
    * @param {import("../../graph/serialize/baseline.cjs").Baseline} baseline
    */
   scanIfSettled(baseline) {
-    const { room, standIns } = this;
-    if (standIns.absent.size > 0 || this.activity.isPaused || this.internals.hasReservations(room, this.all))
+    const { room, absentPlayers } = this;
+    if (absentPlayers.absent.size > 0 || this.activity.isPaused || this.internals.hasReservations(room, this.all))
       return false;
     baseline.noteEach(room.clients);
     for (const { client, used, next, identity, shape, reconnection } of this.all.values()) {
@@ -440,7 +440,7 @@ class Seats {
       baseline.note(client.reconnectionToken);
       baseline.note(used);
       baseline.note(next?.token);
-      baseline.note(standIns.copies.reflected.has(client.sessionId));
+      baseline.note(absentPlayers.copies.reflected.has(client.sessionId));
       baseline.note(identity);
       baseline.note(shape);
     }
@@ -470,7 +470,7 @@ class Seats {
       const next = player.next ? { token: player.next, isSaved: true } : undefined;
       const seat = { client, used, next, identity, seconds, hook, hasLeft, code, shape, since: performance.now() };
       this.all.set(client.sessionId, Object.assign(seat, { endsWithWait: player.endsWithWait }));
-      if (player.isReflected) this.standIns.copies.reflected.add(client.sessionId);
+      if (player.isReflected) this.absentPlayers.copies.reflected.add(client.sessionId);
       internals.seat(room, client);
       if (seconds === undefined || hook) continue;
       const dropped = this.#dropAgain(seat);
@@ -549,8 +549,8 @@ class Seats {
     if (players.length > 0) this.internals.endWaitForFirstPlayer(this.room);
     for (const { fields, queue, closing, heldMs } of players.filter(({ seconds }) => seconds === undefined)) {
       const client = this.#restored(fields);
-      if (isPlanned && !queue && heldMs === undefined) this.standIns.copies.presumeInSync(client);
-      this.standIns.hold(client, {
+      if (isPlanned && !queue && heldMs === undefined) this.absentPlayers.copies.presumeInSync(client);
+      this.absentPlayers.hold(client, {
         isQuiet: false,
         awaitMs: heldMs === undefined ? Math.min(GRACE_MS, this.plan.reconnectSeconds * 1000) : 0,
         holdMs: heldMs === undefined ? undefined : Math.max(heldMs, isPlanned ? LEFT_MIN_S * 1000 : GRACE_MS),

@@ -134,7 +134,7 @@ class Outage {
     do {
       await until(() => !this.#stops(match) || status.stage !== "playing", Infinity, LOOK_MS);
       if (!(await match.owns())) return;
-      await until(() => !seats.standIns.isAwaiting || this.#stops(match), GRACE_MS);
+      await until(() => !seats.absentPlayers.isAwaiting || this.#stops(match), GRACE_MS);
     } while (this.#stops(match));
     this.#paused.delete(match);
     if (!status.isEnding || match.internals.isDisposing(match.room)) activity.resume();

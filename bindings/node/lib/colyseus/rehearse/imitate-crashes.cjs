@@ -35,7 +35,7 @@ async function keepCrashing(byId, node, lifecycle, ms) {
     await sleep(ms, undefined, { ref: false });
     for (const match of lifecycle.isLeaving ? [] : matches) {
       // Each crash would restart the wait for the players, and the replay of their inputs.
-      const hasRecovered = !match.activity.inbox.isHolding && !match.seats.standIns.isAwaiting;
+      const hasRecovered = !match.activity.inbox.isHolding && !match.seats.absentPlayers.isAwaiting;
       if (match.status.isOpen && hasRecovered && !match.status.isAboutToMove && !match.status.isEnding)
         lifecycle.track(crash(match, node, lifecycle));
     }

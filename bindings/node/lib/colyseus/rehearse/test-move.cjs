@@ -95,7 +95,7 @@ async function testMove(match, clients, target) {
   const copy = await new Departure(match)
     .inPlace({ checkSave, checkCopy })
     .catch((error) => Promise.reject(fail(messageOf(error))));
-  const hasResumed = () => !copy.seats.standIns.isAwaiting && (!copy.activity.isPaused || copy.status.isEnding);
+  const hasResumed = () => !copy.seats.absentPlayers.isAwaiting && (!copy.activity.isPaused || copy.status.isEnding);
   if (!(await until(hasResumed, GRACE_MS / 2))) throw fail("a player did not reconnect");
   return copy.room;
 }
@@ -115,7 +115,7 @@ async function keepMoving(fleet, ms) {
     for (const match of fleet.lifecycle.isLeaving ? [] : matches) {
       // Skip rooms with players that have not reconnected. Each move would restart their timeout, so they might never
       // be dropped.
-      if (match.status.isOpen && !match.seats.standIns.isAwaiting)
+      if (match.status.isOpen && !match.seats.absentPlayers.isAwaiting)
         fleet.lifecycle.track(move(match)).catch((error) => error instanceof Busy || match.report(messageOf(error)));
     }
   }

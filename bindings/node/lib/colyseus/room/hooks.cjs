@@ -28,7 +28,7 @@ const RELOAD_MAX_MS = 1_000;
  * @returns {Promise<void>}
  */
 function admit(match, client, join) {
-  const { room, internals, seats, held } = match;
+  const { room, internals, seats, heldSeats } = match;
   const reservation = internals.reservationOf(room, client.sessionId);
   // Save before the client receives its reconnection token, so that the token works after a crash.
   const save = async () => {
@@ -37,17 +37,17 @@ function admit(match, client, join) {
     match.joinedAt = performance.now();
   };
   const release = delayConfirmation(internals, client, save);
-  if (!held.mayBeInTheWay) return join(client);
+  if (!heldSeats.mayBeInTheWay) return join(client);
   const canEnter = () => client.readyState === OPEN && match.status.isOpen && !match.status.frozen;
   const retry = async (/** @type {unknown} */ error) => {
     release();
     const isRefused = reservation && (client.readyState === OPEN || client.ref.isKicked);
-    if (!isRefused || !(await held.yieldAll()) || !canEnter()) throw error;
+    if (!isRefused || !(await heldSeats.yieldAll()) || !canEnter()) throw error;
     if (!(await internals.reserve(room, reservation)) || !canEnter()) throw error;
     return admit(match, internals.anew(client), join);
   };
   // A player whom the game refuses by closing its connection gets in at its own next attempt.
-  return join(client).then(() => void (client.ref.isKicked && held.yieldAll()), retry);
+  return join(client).then(() => void (client.ref.isKicked && heldSeats.yieldAll()), retry);
 }
 
 /**
@@ -148,8 +148,8 @@ function interceptEnd(match) {
 
 /** Wraps the room's hooks. Runs after the game's `onCreate`, which may set some. @param {Match} match */
 function intercept(match) {
-  match.held.watch();
-  match.seats.standIns.watch();
+  match.heldSeats.watch();
+  match.seats.absentPlayers.watch();
   match.leaves.watch();
   interceptArrivals(match);
   interceptEnd(match);

@@ -10,7 +10,7 @@ const { throwWithStatus } = require("../../internals/colyseus/matchmaker.cjs");
 const { checkRoomId } = require("../../matchmaking/room-id.cjs");
 const { outside } = require("../tasks/scopes.cjs");
 const { watchPromises } = require("../tasks/awaits.cjs");
-const { Calls } = require("../matchmaker/remote-calls.cjs");
+const { RemoteCalls } = require("../matchmaker/remote-calls.cjs");
 const { Arrival } = require("../move/arrival.cjs");
 const { Contents } = require("../save/contents.cjs");
 const { Delivery } = require("../delivery/delivery.cjs");
@@ -101,8 +101,8 @@ class Match {
       leaves: () => this.leaves,
     });
     const { seats } = this;
-    const held = new HeldSeats({ activity, plan, status, seats, lockedRooms: fleet.lockedRooms });
-    this.held = held;
+    const heldSeats = new HeldSeats({ activity, plan, status, seats, lockedRooms: fleet.lockedRooms });
+    this.heldSeats = heldSeats;
     activity.isFrozen = () => status.frozen !== undefined || (status.stage === "restoring" && activity.isPaused);
     const classes = fleet.types.classesOf(room.roomName);
     activity.classes = classes;
@@ -125,8 +125,8 @@ class Match {
       hasCacheHooks,
       shape: () => this.shape,
     });
-    /** @type {Calls} */
-    this.calls = new Calls(activity, status, fleet.listings);
+    /** @type {RemoteCalls} */
+    this.remoteCalls = new RemoteCalls(activity, status, fleet.listings);
     const output = plan.holdsOutput
       ? new HeldOutput({ activity, status, seats, saver, durability, outage, lifecycle, owns: () => this.owns() })
       : undefined;
@@ -134,7 +134,7 @@ class Match {
     this.delivery = new Delivery({ activity, plan, status, seats, saver, hasCacheHooks, output, node, durability });
     const { handle } = fleet.driver;
     /** @type {Leaves} */
-    this.leaves = new Leaves({ activity, status, seats, held, ownership, saver, delivery: this.delivery, handle });
+    this.leaves = new Leaves({ activity, status, seats, heldSeats, ownership, saver, delivery: this.delivery, handle });
   }
 
   get hasSchema() {
@@ -189,8 +189,8 @@ class Match {
         () => fleet.driver.handle.batchWithSaves(),
         () => this.delivery.saveReservation(),
       );
-      internals.delayReservations(room, (...words) => this.held.yieldTo(...words));
-      this.calls.watch();
+      internals.delayReservations(room, (...words) => this.heldSeats.yieldTo(...words));
+      this.remoteCalls.watch();
       this.saver.start();
       fleet.processes.noteLoad();
     };
@@ -384,7 +384,7 @@ class Match {
     this.status.cause = cause;
     warn("QUORATE_ROOM_ENDED", `the room ${this.room.roomId} ('${this.room.roomName}') ends: ${cause}`);
     if (code === WITH_ERROR) this.activity.pause();
-    await until(() => this.status.isOpen && !this.seats.standIns.isAwaiting, FAREWELL_MS);
+    await until(() => this.status.isOpen && !this.seats.absentPlayers.isAwaiting, FAREWELL_MS);
     await this.status.frozen;
     if (this.status.stage === "playing") await this.room.disconnect(code);
   }

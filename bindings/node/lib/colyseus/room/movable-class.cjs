@@ -35,7 +35,7 @@ function wrapMethods({ prototype }, names) {
       const match = matches.get(this);
       const own = prototype[name];
       if (!match) return own.apply(this, words);
-      const deferred = match.calls.defer(/** @type {Function} */ (entries.get(name)), name, words);
+      const deferred = match.remoteCalls.defer(/** @type {Function} */ (entries.get(name)), name, words);
       if (deferred) return deferred;
       if (match.status.stage === "moved" && !match.hasCacheHooks)
         return types.isAsyncFunction(own) ? Promise.resolve() : undefined;

@@ -5,7 +5,7 @@
 
 const { isWaiting, keep } = require("../../client/stream.cjs");
 const { outside } = require("../tasks/scopes.cjs");
-const { StandIns } = require("../players/absent-players.cjs");
+const { AbsentPlayers } = require("../players/absent-players.cjs");
 const { sleep, until } = require("../wait.cjs");
 
 const CHANNEL = "colyseus:detours:";
@@ -25,7 +25,7 @@ const EXCUSE_MS = 1_000;
  * @typedef {object} Movable
  * @property {import("../room/room-types.cjs").Plan} plan
  * @property {import("../room/status.cjs").RoomStatus} status
- * @property {import("../players/held-seats.cjs").HeldSeats} held
+ * @property {import("../players/held-seats.cjs").HeldSeats} heldSeats
  * @property {import("../delivery/delivery.cjs").Delivery} delivery
  */
 /**
@@ -133,7 +133,7 @@ class ForwardedPlayers {
       "error",
       (/** @type {any} */ { code }) =>
         code === "ECONNRESET" &&
-        (match?.held.way !== "told" || match.delivery.isReliable(player.sessionId)) &&
+        (match?.heldSeats.mode !== "told" || match.delivery.isReliable(player.sessionId)) &&
         this.#reroute(stream, false),
     );
   }
@@ -165,8 +165,8 @@ class ForwardedPlayers {
     if (!client) return false;
     // Messages may have been lost with the stream, so a game with `holdSeats` gets `onReconnect` to repeat them.
     const isQuiet = isReachable || !matches.get(player.roomId)?.plan.holdsSeats;
-    StandIns.of(room, { internals, node, outage }).reroute(client, isReachable, isQuiet);
-    // `StandIns` has wrapped `checkReconnectionToken`, and bypasses the inner method for its own tokens. Wrap it again
+    AbsentPlayers.of(room, { internals, node, outage }).reroute(client, isReachable, isQuiet);
+    // `AbsentPlayers` has wrapped `checkReconnectionToken`, and bypasses the inner method for its own tokens. Wrap it again
     // to see those too.
     this.#watchReloads(room);
     return true;

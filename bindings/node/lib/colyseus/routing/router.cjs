@@ -12,12 +12,12 @@ const { isStalled, readSign } = require("../../client/life-sign.cjs");
 const { machineIdOf, takeSocket } = require("../../forwarding/socket-passing.cjs");
 const { replayHere } = require("./fly-replay.cjs");
 const { ForwardedPlayers } = require("./forwarded-players.cjs");
-const { deliverFarewell } = require("../players/last-messages.cjs");
+const { sendLastMessages } = require("../players/last-messages.cjs");
 const { parseReturn } = require("../delivery/frames.cjs");
 const { PREFIX } = require("../save/format.cjs");
 const { Copies } = require("../state/client-copies.cjs");
 const { YOUNG_MS } = require("../players/reconnect-timeout.cjs");
-const { StandIns } = require("../players/absent-players.cjs");
+const { AbsentPlayers } = require("../players/absent-players.cjs");
 const { backOff, sleep, until, within } = require("../wait.cjs");
 
 const SERVICE = "colyseus";
@@ -222,7 +222,7 @@ class Router {
       this.#movable.delete(socket);
       const match = matches.get(roomId);
       const client = match?.status.isOpen && !match.status.frozen && internals.clientOn(match.room, sessionId, socket);
-      if (client) StandIns.of(match.room, { internals, node, outage }).reroute(client, true);
+      if (client) AbsentPlayers.of(match.room, { internals, node, outage }).reroute(client, true);
       else socket.destroy();
     }
   }
@@ -287,7 +287,7 @@ class Router {
   /** @param {Wish} wish @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head */
   #sendLastMessages(wish, request, socket, head) {
     const { fleet } = this;
-    return deliverFarewell(fleet.node, wish, (accepted) => {
+    return sendLastMessages(fleet.node, wish, (accepted) => {
       unmark(socket);
       fleet.internals.upgrade(fleet.server.transport, [request, socket, head], accepted);
     });

@@ -150,7 +150,7 @@ class Saver {
     const readAt = Math.max(this.#scannedAt, this.savedAt);
     if (activity.sleeper.since >= readAt || now - readAt >= this.#deepSleepMs || !this.#isStoredValid) return false;
     // The seat of an absent player counts down without waking the room.
-    if (seats.standIns.absent.size > 0 || seats.all.size !== room.clients.length) return false;
+    if (seats.absentPlayers.absent.size > 0 || seats.all.size !== room.clients.length) return false;
     this.verifiedAt = now;
     this.#busyRounds = 0;
     return true;
