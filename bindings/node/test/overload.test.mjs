@@ -51,7 +51,7 @@ test("a process of a large fleet reads no table, and only the saves of the rooms
     peers: { hasStalled: false },
     matchMaker: { processId: "n0" },
   });
-  await Promise.all(names(800).map((id) => vacantRooms.lookAfter(`room:${id}`)));
+  await Promise.all(names(800).map((id) => vacantRooms.restoreInTurn(`room:${id}`)));
   assert.ok(reads > 0 && reads < 40 && surveys < 400, `${reads} saves in ${surveys} surveys`);
 });
 

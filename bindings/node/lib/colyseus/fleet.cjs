@@ -327,11 +327,11 @@ class Fleet {
     this.#stops.push(outside(() => this.aside.join({ prepare, resume: () => this.#resume() })));
     // Machinery that is installed from now on is started in a step of its own.
     const { machinery } = this;
-    await Promise.all([this.begin(() => this.peers.open()), machinery?.start()]);
+    await Promise.all([this.startService(() => this.peers.open()), machinery?.start()]);
     if (this.hasCluster) this.#stops.push(...(await this.router.listen()));
-    await Promise.all([this.begin(() => this.listings.listen()), this.begin(() => this.peers.listen())]);
+    await Promise.all([this.startService(() => this.listings.listen()), this.startService(() => this.peers.listen())]);
     await this.processes.enter();
-    await (machinery?.watch() ?? this.begin(() => this.#watchForSaves()));
+    await (machinery?.watch() ?? this.startService(() => this.#watchForSaves()));
     await this.#finishStart();
   }
 
@@ -365,7 +365,7 @@ class Fleet {
     if (this.lifecycle.isLeaving) return;
     this.processes.enter();
     const watch = () => this.machinery?.vacantRooms.watch() ?? this.#watchForSaves();
-    this.begin(watch).catch((error) => this.#warnOfNoTakeover(error));
+    this.startService(watch).catch((error) => this.#warnOfNoTakeover(error));
   }
 
   /**
@@ -373,7 +373,7 @@ class Fleet {
    *
    * @param {() => Promise<() => void>} start returns the function that stops the service
    */
-  async begin(start) {
+  async startService(start) {
     for (; ; await sleep(RETRY_MS)) {
       try {
         return void this.#stops.push(await start());

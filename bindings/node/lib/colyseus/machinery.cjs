@@ -101,24 +101,24 @@ class Machinery {
     await this.#once("services", async () => {
       // The platform may stop the old process as soon as this one listens. That process must see a successor, or it
       // would release rooms that this release may be unable to restore.
-      if (fleet.hasCluster) await fleet.begin(() => acceptArrivals(node, lifecycle, newArrival, this.#ownsRoom));
-      if (fleet.hasCluster) await fleet.begin(() => offerSamples(node, fleet.matches, this.types));
+      if (fleet.hasCluster) await fleet.startService(() => acceptArrivals(node, lifecycle, newArrival, this.#ownsRoom));
+      if (fleet.hasCluster) await fleet.startService(() => offerSamples(node, fleet.matches, this.types));
     });
     if (fleet.takesRooms && fleet.hostsMovable) await this.#once("hosting", () => this.#prepareToHost());
-    await this.#once("listeners", () => fleet.begin(() => this.lockedRooms.listen()));
+    await this.#once("listeners", () => fleet.startService(() => this.lockedRooms.listen()));
   }
 
   async #prepareToHost() {
     const { fleet } = this;
-    await fleet.begin(() => this.monitor.start());
-    await fleet.begin(async () => injectFaults(fleet.matches));
+    await fleet.startService(() => this.monitor.start());
+    await fleet.startService(async () => injectFaults(fleet.matches));
     await this.types.analyses.complete();
   }
 
   /** Begins to restore the rooms that have no owner. */
   async watch() {
     const { fleet } = this;
-    await fleet.begin(() => this.vacantRooms.watch());
+    await fleet.startService(() => this.vacantRooms.watch());
     await this.#once("rehearsals", async () => {
       const { moveEveryMs, crashEveryMs } = fleet.settings;
       if (moveEveryMs > 0) keepMoving(fleet, moveEveryMs);
@@ -130,7 +130,7 @@ class Machinery {
   async #once(group, start) {
     if (this.#running.has(group)) return;
     this.#running.add(group);
-    await Promise.all([start(), this.fleet.begin(async () => () => void this.#running.delete(group))]);
+    await Promise.all([start(), this.fleet.startService(async () => () => void this.#running.delete(group))]);
   }
 
   /** @param {AbortSignal} cancelled */

@@ -33,9 +33,9 @@ class Machine {
     this.world = world;
     const machine = this;
     const { prototype } = world.part("room/match").Match;
-    const { own } = prototype;
-    prototype.own = function (claim) {
-      own.call(this, machine.#adopt(this, claim));
+    const { adoptClaim } = prototype;
+    prototype.adoptClaim = function (claim) {
+      adoptClaim.call(this, machine.#adopt(this, claim));
     };
   }
 

@@ -39,7 +39,7 @@ const sizeOf = ({ bytes }) => (bytes?.length ?? 0) + OVERHEAD;
  * @property {import("./durability.cjs").Durability} durability
  * @property {import("../recovery/outage.cjs").Outage} outage
  * @property {import("../lifecycle.cjs").Lifecycle} lifecycle
- * @property {() => Promise<boolean>} owns resolves to whether this process owns the room
+ * @property {() => Promise<boolean>} confirmOwnership resolves to whether this process owns the room
  */
 
 class HeldOutput {
@@ -58,7 +58,7 @@ class HeldOutput {
   #playsOn = false;
 
   /** @param {HeldOutputOptions} options */
-  constructor({ activity, status, seats, saver, durability, outage, lifecycle, owns }) {
+  constructor({ activity, status, seats, saver, durability, outage, lifecycle, confirmOwnership }) {
     this.activity = activity;
     this.status = status;
     this.seats = seats;
@@ -66,7 +66,7 @@ class HeldOutput {
     this.durability = durability;
     this.outage = outage;
     this.lifecycle = lifecycle;
-    this.owns = owns;
+    this.confirmOwnership = confirmOwnership;
   }
 
   get isOn() {
@@ -177,7 +177,7 @@ class HeldOutput {
   async #attempt() {
     const { status, saver, count } = this;
     // The deletion of the save covers the end of a match.
-    if (status.stage === "over") return (await this.owns()) ? this.noteSave(count) : this.stop();
+    if (status.stage === "over") return (await this.confirmOwnership()) ? this.noteSave(count) : this.stop();
     if (saver.isSaving) return saver.settled();
     if (saver.verify()) return void this.#cover(count);
     if ((await saver.save()) && !status.isHandedOver) return undefined;

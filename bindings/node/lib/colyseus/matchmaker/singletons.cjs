@@ -84,7 +84,7 @@ class Singletons {
     if (!(await vacantRooms.canBeRestored(unpack(await node.saved(PREFIX + roomId))))) return false;
     // Start the restore here. The game may create the room before its server listens, when nothing watches for
     // ownerless rooms yet.
-    vacantRooms.lookAfter(PREFIX + roomId);
+    vacantRooms.restoreInTurn(PREFIX + roomId);
     return true;
   }
 

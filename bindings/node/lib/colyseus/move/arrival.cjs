@@ -169,7 +169,7 @@ class Arrival {
   async open(claim, wasVacant) {
     const { match, fleet } = this;
     if (match.status.stage !== "restoring") throw new Error("it has ended while it was restored");
-    match.own(claim);
+    match.adoptClaim(claim);
     // Save the advanced counter of schema object ids before clients see new ids. After another crash, the next owner
     // would otherwise reuse them.
     if (wasVacant) await match.saver.write();

@@ -184,7 +184,7 @@ class Departure {
     if (await match.isOwner().catch(() => false)) return true;
     const claim = await fleet.node.claim(PREFIX + match.room.roomId).catch(() => null);
     if (claim?.saved?.equals(bytes)) {
-      match.own(claim);
+      match.adoptClaim(claim);
       await fleet.listings.replace(match.internals.listing(match.room)).catch(() => {});
       return true;
     }

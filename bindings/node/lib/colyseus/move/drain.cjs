@@ -72,9 +72,9 @@ async function isSaferHere({ lifecycle, processes }, attempts) {
 function recheckObstacle(match) {
   try {
     capture(match);
-    match.report(undefined);
+    match.reportObstacle(undefined);
   } catch (error) {
-    match.report(messageOf(error));
+    match.reportObstacle(messageOf(error));
   }
 }
 
@@ -140,11 +140,11 @@ async function tryToMove(match, attempts) {
       await new Departure(match).release(hasOlder);
     else if (heirs.length === 0) {
       attempts.isMisfit = true;
-      match.report("no other process has this type of room with the same 'version' and line of Colyseus");
+      match.reportObstacle("no other process has this type of room with the same 'version' and line of Colyseus");
     }
   } catch (error) {
     const isPassing = error instanceof Busy || isOutage(error);
-    if (!isPassing) match.report(messageOf(error));
+    if (!isPassing) match.reportObstacle(messageOf(error));
     if (!isPassing) attempts.isLate = error instanceof Timeout;
     attempts.isMisfit ||= error instanceof Refusal || (!heir && hasOlder && error instanceof Obstacle);
     const count = refusals.get(heir ?? "")?.count ?? 0;
@@ -220,7 +220,7 @@ async function releaseAtOnce(match) {
   // A room that was just restored is paused while its players return, and cannot be saved until then.
   await until(() => !match.activity.isPaused, RETURN_MS);
   await new Departure(match, true).release(false).catch((error) => {
-    if (!(error instanceof Busy)) match.report(messageOf(error));
+    if (!(error instanceof Busy)) match.reportObstacle(messageOf(error));
   });
 }
 

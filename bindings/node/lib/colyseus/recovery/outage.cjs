@@ -133,7 +133,7 @@ class Outage {
     activity.pause();
     do {
       await until(() => !this.#stops(match) || status.stage !== "playing", Infinity, LOOK_MS);
-      if (!(await match.owns())) return;
+      if (!(await match.confirmOwnership())) return;
       await until(() => !seats.absentPlayers.isAwaiting || this.#stops(match), GRACE_MS);
     } while (this.#stops(match));
     this.#paused.delete(match);

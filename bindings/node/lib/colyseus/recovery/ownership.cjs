@@ -85,8 +85,8 @@ class Ownership {
     for (; ; await sleep(RETRY_MS)) {
       const wake = lastWake();
       const playsOn = match.status.stage === "playing" && outage.isHalted && settings.playsWhenCutOff;
-      const isOwner = playsOn || (await match.owns());
-      if (match.status.stage === "moved" || match.status.stage === "over") return match.owns();
+      const isOwner = playsOn || (await match.confirmOwnership());
+      if (match.status.stage === "moved" || match.status.stage === "over") return match.confirmOwnership();
       if (!isOwner || match.status.frozen) continue;
       // An answer from before a stall proves nothing.
       if (!playsOn && (lastWake() !== wake || match.status.claim?.lost.aborted)) continue;
@@ -130,7 +130,7 @@ class Ownership {
       await releaseClaim(claim, undefined, fleet.lifecycle);
       return false;
     }
-    match.own(claim);
+    match.adoptClaim(claim);
     if (match.status.stage === "playing") {
       match.saver.renew();
       fleet.listings.replace(match.internals.listing(room)).catch(() => {});

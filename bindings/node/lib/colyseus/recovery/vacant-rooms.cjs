@@ -122,7 +122,7 @@ class VacantRooms {
   #note(name) {
     this.fleet.listings.expect(name.slice(PREFIX.length));
     const attempt = this.#vacant.get(name);
-    if (!attempt) return void this.lookAfter(name);
+    if (!attempt) return void this.restoreInTurn(name);
     attempt.isStale = true;
     attempt.wake?.();
   }
@@ -132,7 +132,7 @@ class VacantRooms {
    *
    * @param {string} name
    */
-  async lookAfter(name) {
+  async restoreInTurn(name) {
     if (this.#vacant.has(name) || !this.fleet.takesRooms) return;
     for (let pause = RETRY_MS; this.#mayTake; ) {
       const attempt = { isStale: false };

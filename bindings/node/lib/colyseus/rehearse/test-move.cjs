@@ -116,7 +116,9 @@ async function keepMoving(fleet, ms) {
       // Skip rooms with players that have not reconnected. Each move would restart their timeout, so they might never
       // be dropped.
       if (match.status.isOpen && !match.seats.absentPlayers.isAwaiting)
-        fleet.lifecycle.track(move(match)).catch((error) => error instanceof Busy || match.report(messageOf(error)));
+        fleet.lifecycle
+          .track(move(match))
+          .catch((error) => error instanceof Busy || match.reportObstacle(messageOf(error)));
     }
   }
 }

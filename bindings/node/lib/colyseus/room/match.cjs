@@ -128,7 +128,16 @@ class Match {
     /** @type {RemoteCalls} */
     this.remoteCalls = new RemoteCalls(activity, status, fleet.listings);
     const output = plan.holdsOutput
-      ? new HeldOutput({ activity, status, seats, saver, durability, outage, lifecycle, owns: () => this.owns() })
+      ? new HeldOutput({
+          activity,
+          status,
+          seats,
+          saver,
+          durability,
+          outage,
+          lifecycle,
+          confirmOwnership: () => this.confirmOwnership(),
+        })
       : undefined;
     /** @type {Delivery} */
     this.delivery = new Delivery({ activity, plan, status, seats, saver, hasCacheHooks, output, node, durability });
@@ -221,7 +230,7 @@ class Match {
     }
     if (claim.saved)
       warn("QUORATE_SAVE_REPLACED", `a new room ${room.roomId} replaces a save that no process can restore`);
-    this.own(claim);
+    this.adoptClaim(claim);
     // Save before any client sees the state. After a crash, the next owner needs the schema's id counter to avoid
     // reusing ids.
     const saving = this.saver.write();
@@ -249,7 +258,7 @@ class Match {
   }
 
   /** @param {Claim} claim */
-  own(claim) {
+  adoptClaim(claim) {
     this.status.claim = claim;
     this.fleet.matches.set(this.room.roomId, this);
     this.fleet.monitor.noteRoom(this.activity);
@@ -275,7 +284,7 @@ class Match {
    * @param {string} lacks
    * @param {import("../save/format.cjs").Saved["owner"]} [owner] given if the room plays on
    */
-  note(lacks, owner) {
+  packNote(lacks, owner) {
     const { family } = this;
     // Only a singleton is created anew from a note. The options may be what makes the room too large.
     const options = this.plan.isSingleton ? this.options : {};
@@ -296,7 +305,7 @@ class Match {
    *
    * @param {string | undefined} obstacle
    */
-  report(obstacle) {
+  reportObstacle(obstacle) {
     const { stage } = this.status;
     if (obstacle === this.obstacle || (obstacle && (stage === "moved" || stage === "over"))) return;
     this.obstacle = obstacle;
@@ -338,7 +347,7 @@ class Match {
    * @param {boolean} hasLocalTwin whether another instance in this process still needs the entries in module-level maps
    */
   discard(hasLocalTwin) {
-    this.report(undefined);
+    this.reportObstacle(undefined);
     this.status.stage = "moved";
     this.saver.stop();
     this.activity.stop();
@@ -419,7 +428,7 @@ class Match {
    * Like `isOwner`, but waits for a move in progress, retries until the cluster answers, and takes a lost claim back.
    * With `whenCutOff: "play"`, an error counts as still owning the room.
    */
-  async owns() {
+  async confirmOwnership() {
     while (this.status.stage === "playing") {
       try {
         await this.status.frozen;
@@ -465,7 +474,7 @@ class Match {
   /** Stops the room and deletes its claim, once. */
   #conclude() {
     if (this.#finished) return this.#finished;
-    this.report(undefined);
+    this.reportObstacle(undefined);
     this.status.stage = "over";
     this.saver.stop();
     this.activity.end(this.status.cause !== undefined);
@@ -479,7 +488,7 @@ class Match {
       this.plan.isSingleton && (this.status.cause || (this.fleet.lifecycle.isLeaving && "its process has ended"));
     for (let mayBeDone = false; ; await sleep(RETRY_MS)) {
       try {
-        await (note ? this.status.claim?.release(this.note(note)) : this.status.claim?.finish());
+        await (note ? this.status.claim?.release(this.packNote(note)) : this.status.claim?.finish());
         return true;
       } catch (error) {
         const { code } = /** @type {QuorateError} */ (error);

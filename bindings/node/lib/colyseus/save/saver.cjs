@@ -199,7 +199,7 @@ class Saver {
       [this.#stored, this.verifiedAt] = [stored, at];
       [this.#players, this.error] = [players, undefined];
       noteCommit?.();
-      if (!match.fleet.lifecycle.isLeaving) match.report(undefined);
+      if (!match.fleet.lifecycle.isLeaving) match.reportObstacle(undefined);
     } catch (error) {
       // Rethrow cluster errors, and errors in rooms with `onCacheRoom` or `onRestoreRoom`. On the first save, this
       // fails the room's creation.
@@ -215,7 +215,7 @@ class Saver {
         this.restsUntil = performance.now() + REST_FACTOR * match.size.spentMs;
       // A move waits for a short query, so that is no reason to say that the room cannot move.
       const mayPass = error instanceof Obstacle && error.isPending && performance.now() - this.#blockedAt < SHORT_MS;
-      if (!mayPass) match.report(messageOf(error));
+      if (!mayPass) match.reportObstacle(messageOf(error));
       // The cluster has refused the save, so it still has the note.
       if (this.#players === null && wasUnrestorable) this.isUnrestorable = true;
       const keepsLastSave =
@@ -223,7 +223,7 @@ class Saver {
         performance.now() - this.#blockedAt < STALE_MS &&
         !match.contents.hasChangedModules;
       if (this.#players === null || keepsLastSave) return;
-      await match.status.claim?.save(match.note(messageOf(error), match.ownership.owner));
+      await match.status.claim?.save(match.packNote(messageOf(error), match.ownership.owner));
       this.#players = null;
       this.isUnrestorable = true;
     }
@@ -274,7 +274,7 @@ class Saver {
     // Wait for a move in progress. Even without one, the `await` lets the caller's synchronous code finish before the
     // room is captured.
     await match.status.frozen;
-    if (match.status.claim?.lost.aborted) await match.owns();
+    if (match.status.claim?.lost.aborted) await match.confirmOwnership();
     while (match.delivery.delaysSave()) await sleep(CALLS_MS).then(() => match.status.frozen);
     if (match.status.stage !== "playing") return match.status.isHandedOver;
     try {
