@@ -29,7 +29,7 @@ const { Reservations } = require("./matchmaker/reservations.cjs");
 const { Gaps } = require("./matchmaker/waiting-searches.cjs");
 const { Outage } = require("./recovery/outage.cjs");
 const { Peers } = require("./recovery/stalled-peers.cjs");
-const { Processes } = require("./move/process-table.cjs");
+const { ProcessTable } = require("./move/process-table.cjs");
 const { Router } = require("./routing/router.cjs");
 const { PREFIX } = require("./save/format.cjs");
 const { Survey } = require("./save/lookup.cjs");
@@ -151,8 +151,8 @@ class Fleet {
     internals.onWaitForBoot(server, (isListen) => (isListen ? this.#prepareToListen() : servers.noteCall()));
     copyStateFrames(internals);
     this.survey = new Survey((names, tailLength) => survey(presence.handle.shared, names, tailLength));
-    /** @type {Processes} */
-    this.processes = new Processes(this);
+    /** @type {ProcessTable} */
+    this.processes = new ProcessTable(this);
     if (this.takesRooms) presence.roomCounts.createsOwnRooms = () => this.processes.isOnlyOfDeploy();
     const { node, aside, processes } = this;
     const { handle } = presence;

@@ -59,7 +59,7 @@ function isFound({ hasSeats, listing }, conditions) {
  * @property {import("../../../index.js").Node} node
  * @property {any} driver
  * @property {import("../save/lookup.cjs").Survey} survey
- * @property {import("../move/process-table.cjs").Processes} processes
+ * @property {import("../move/process-table.cjs").ProcessTable} processes
  * @property {import("../recovery/stalled-peers.cjs").Peers} peers
  * @property {import("../lifecycle.cjs").Lifecycle} lifecycle
  * @property {() => Restorers | undefined} machinery returns undefined until the game has a movable room

@@ -77,7 +77,7 @@ async function mayHostRooms(node, id) {
   }
 }
 
-class Processes {
+class ProcessTable {
   /** Returns the cached table, keyed by Colyseus process id. @type {() => Promise<Map<string, Row>>} */
   table = cached(
     () => this.#readTable(),
@@ -258,4 +258,4 @@ class Processes {
   }
 }
 
-module.exports = { MOVES_SERVICE, PROCESSES, Processes };
+module.exports = { MOVES_SERVICE, PROCESSES, ProcessTable };

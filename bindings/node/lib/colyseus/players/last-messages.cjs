@@ -47,7 +47,7 @@ function tellOfSetAside(node, roomId) {
  * Answers the automatic reconnection to a room or a seat that is gone. Returns false if nothing waits for this player.
  *
  * @param {Node} node
- * @param {import("../routing/router.cjs").Wish} wish
+ * @param {import("../routing/router.cjs").ConnectParams} params
  * @param {(accepted: (socket: import("../../internals/colyseus/core.cjs").Socket & NodeJS.EventEmitter) => void) => void} upgrade
  */
 async function sendLastMessages(node, { roomId, token }, upgrade) {

@@ -21,7 +21,7 @@ const TRIED_MAX = 16;
  * @property {import("../../../index.js").Node} node
  * @property {import("../../handle.cjs").Handle} handle that of the presence
  * @property {any} matchMaker
- * @property {import("../move/process-table.cjs").Processes} processes
+ * @property {import("../move/process-table.cjs").ProcessTable} processes
  */
 
 class Peers {

@@ -36,7 +36,7 @@ const REROUTE_MS = 2_500;
 /**
  * A parsed request to connect to a room.
  *
- * @typedef {object} Wish
+ * @typedef {object} ConnectParams
  * @property {string} processId the process that had the room when the player joined
  * @property {string} roomId
  * @property {string} sessionId
@@ -49,8 +49,8 @@ const REROUTE_MS = 2_500;
 /** @typedef {{ node: string, isMovable: boolean }} Place */
 /** @typedef {{ node: string, from: number, isUnsure: boolean }} Forwarded */
 
-/** Parses the URL of a request for a room. Returns nothing for any other. @param {string} url @returns {Wish | undefined} */
-function wishOf(url) {
+/** Parses the URL of a request for a room. Returns nothing for any other. @param {string} url @returns {ConnectParams | undefined} */
+function parseConnectParams(url) {
   const at = url.indexOf("?");
   const [, processId, roomId] = (at < 0 ? null : /\/([\w-]+)\/([\w-]{1,256})$/.exec(url.slice(0, at))) ?? [];
   const query = new URLSearchParams(url.slice(at + 1));
@@ -84,7 +84,7 @@ function withParameter(url = "", name, value) {
 /**
  * Returns the time after which a client that connects now reconnects automatically if disconnected.
  *
- * @param {Wish} wish
+ * @param {ConnectParams} params
  */
 const matureAt = ({ isYoung }) => (isYoung ? performance.now() + YOUNG_MS : 0);
 
@@ -98,10 +98,10 @@ class Router {
   /**
    * The connections to local or remote movable rooms, each with its `matureAt` time.
    *
-   * @type {Map<Duplex, Wish & { from: number }>}
+   * @type {Map<Duplex, ConnectParams & { from: number }>}
    */
   #movable = new Map();
-  /** The requests that have not reached their room yet. @type {Map<Duplex, Wish>} */
+  /** The requests that have not reached their room yet. @type {Map<Duplex, ConnectParams>} */
   #waiting = new Map();
   /** The connections that this process forwards, each with the node of its room. @type {Map<Duplex, Forwarded>} */
   #forwarded = new Map();
@@ -126,19 +126,19 @@ class Router {
     this.listeners = http.listeners("upgrade");
     this.http = http;
     http.removeAllListeners("upgrade").on("upgrade", (request, socket, head) => {
-      const wish = wishOf(request.url ?? "");
-      if (!wish) return this.#upgrade(request, socket, head);
+      const params = parseConnectParams(request.url ?? "");
+      if (!params) return this.#upgrade(request, socket, head);
       this.fleet.serverState.noteVisitor();
       markAsTaken(socket);
       socket.on("error", () => socket.destroy());
-      this.#accept(wish, request, socket, head);
+      this.#accept(params, request, socket, head);
     });
   }
 
-  /** @param {Wish} wish @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head */
-  #accept(wish, request, socket, head) {
-    this.#waiting.set(socket, wish);
-    this.#route(wish, request, socket, head)
+  /** @param {ConnectParams} params @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head */
+  #accept(params, request, socket, head) {
+    this.#waiting.set(socket, params);
+    this.#route(params, request, socket, head)
       .catch(() => socket.destroy())
       .finally(() => this.#waiting.delete(socket));
   }
@@ -227,10 +227,10 @@ class Router {
     }
   }
 
-  /** @param {Duplex} socket @param {Wish} wish */
-  #noteMovable(socket, wish) {
+  /** @param {Duplex} socket @param {ConnectParams} params */
+  #noteMovable(socket, params) {
     if (socket.destroyed) return;
-    this.#movable.set(socket, { ...wish, from: matureAt(wish) });
+    this.#movable.set(socket, { ...params, from: matureAt(params) });
     socket.once("close", () => this.#movable.delete(socket));
   }
 
@@ -240,8 +240,8 @@ class Router {
     for (const listener of this.listeners) listener.call(this.http, request, socket, head);
   }
 
-  /** @param {Wish} wish @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head */
-  async #route(wish, request, socket, head) {
+  /** @param {ConnectParams} params @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head */
+  async #route(params, request, socket, head) {
     const { fleet } = this;
     let end = performance.now() + HOLD_MAX_MS;
     for (
@@ -249,33 +249,33 @@ class Router {
       !socket.destroyed && performance.now() < end;
       pause = Math.min(Math.max(pause * 1.2, LOOK_MS), LOOK_MAX_MS)
     ) {
-      if (await this.#admit(wish, request, socket, head)) return;
+      if (await this.#admit(params, request, socket, head)) return;
       // A player that reconnects can try another process.
-      if ((wish.token && fleet.lifecycle.isLeaving) || fleet.aside.isAside) break;
-      if (wish.token && fleet.outage.isCutOff) {
-        if (!(await fleet.outage.hold(wish.sessionId, socket))) break;
+      if ((params.token && fleet.lifecycle.isLeaving) || fleet.aside.isAside) break;
+      if (params.token && fleet.outage.isCutOff) {
+        if (!(await fleet.outage.hold(params.sessionId, socket))) break;
         end = performance.now() + HOLD_MAX_MS;
         continue;
       }
-      const place = await this.#awaitPlace(wish);
-      if (place === null && !fleet.matchMaker.getLocalRoomById(wish.roomId)) {
-        if (await this.#sendLastMessages(wish, request, socket, head)) return;
-        const state = await this.#stateOfUnlisted(wish.processId);
+      const place = await this.#awaitPlace(params);
+      if (place === null && !fleet.matchMaker.getLocalRoomById(params.roomId)) {
+        if (await this.#sendLastMessages(params, request, socket, head)) return;
+        const state = await this.#stateOfUnlisted(params.processId);
         // The process is cut off from this one, but the player's next attempt may reach it.
         if (state === "running") break;
         if (!isStalled(state)) return this.#upgrade(request, socket, head);
       }
-      const outcome = place && (await this.#forward(place.node, request, socket, head, matureAt(wish)));
+      const outcome = place && (await this.#forward(place.node, request, socket, head, matureAt(params)));
       if (place && outcome === "passed") {
-        this.#passed.set(socket, { node: place.node, from: matureAt(wish) });
+        this.#passed.set(socket, { node: place.node, from: matureAt(params) });
         return void socket.once("close", () => this.#passed.delete(socket));
       }
       if (place && outcome) {
-        if (place.isMovable) this.#noteMovable(socket, wish);
+        if (place.isMovable) this.#noteMovable(socket, params);
         if (!socket.destroyed)
           this.#forwarded.set(
             socket.once("close", () => this.#forwarded.delete(socket)),
-            { node: place.node, from: matureAt(wish), isUnsure: wish.isUnsure },
+            { node: place.node, from: matureAt(params), isUnsure: params.isUnsure },
           );
         return;
       }
@@ -284,16 +284,16 @@ class Router {
     socket.destroy();
   }
 
-  /** @param {Wish} wish @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head */
-  #sendLastMessages(wish, request, socket, head) {
+  /** @param {ConnectParams} params @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head */
+  #sendLastMessages(params, request, socket, head) {
     const { fleet } = this;
-    return sendLastMessages(fleet.node, wish, (accepted) => {
+    return sendLastMessages(fleet.node, params, (accepted) => {
       unmark(socket);
       fleet.internals.upgrade(fleet.server.transport, [request, socket, head], accepted);
     });
   }
 
-  /** Like `#find`, but a reconnecting player does not wait for it once this process is cut off. @param {Wish} wish */
+  /** Like `#find`, but a reconnecting player does not wait for it once this process is cut off. @param {ConnectParams} params */
   async #awaitPlace({ roomId, token }) {
     const finding = this.#find(roomId).then((place) => ({ place }));
     for (;;) {
@@ -348,7 +348,7 @@ class Router {
    * Waits while a local room is moving, and then calls `enter` until that returns true. Returns false if the room cannot
    * take the request here.
    *
-   * @param {Wish} wish
+   * @param {ConnectParams} params
    * @param {Duplex} socket
    * @param {(match: import("../room/match.cjs").Match | undefined) => boolean} enter
    */
@@ -376,24 +376,24 @@ class Router {
   }
 
   /**
-   * Passes a request to a local room. Returns false if the room cannot take it here. If `wish.isUnsure`, also corrects
-   * `wish.isYoung`.
+   * Passes a request to a local room. Returns false if the room cannot take it here. If `params.isUnsure`, also corrects
+   * `params.isYoung`.
    *
-   * @param {Wish} wish
+   * @param {ConnectParams} params
    * @param {IncomingMessage} request
    * @param {Duplex} socket
    * @param {Buffer} head
    */
-  #admit(wish, request, socket, head) {
-    const { roomId, sessionId, token } = wish;
-    return this.#awaitRoom(wish, socket, (match) => {
-      if (match && wish.reliable && !match.seats.all.has(sessionId)) {
-        this.#sendLastMessages(wish, request, socket, head)
+  #admit(params, request, socket, head) {
+    const { roomId, sessionId, token } = params;
+    return this.#awaitRoom(params, socket, (match) => {
+      if (match && params.reliable && !match.seats.all.has(sessionId)) {
+        this.#sendLastMessages(params, request, socket, head)
           .then((isSent) => isSent || this.#upgrade(request, socket, head))
           .catch(() => socket.destroy());
         return true;
       }
-      if (wish.reliable) this.fleet.machinery?.noteReturn(socket, wish.reliable);
+      if (params.reliable) this.fleet.machinery?.noteReturn(socket, params.reliable);
       if (match && token) {
         const expected = match.seats.expect(sessionId, token);
         if (expected === undefined) return false;
@@ -405,9 +405,9 @@ class Router {
             : withParameter(request.url, "reconnectionToken", expected);
       }
       const isReload = this.forwardedPlayers.takeReload(this.fleet.matchMaker.getLocalRoomById(roomId), sessionId);
-      if (wish.isUnsure) wish.isYoung = isReload;
-      else if (!wish.isYoung) Copies.noteRetry(socket);
-      if (match) this.#noteMovable(socket, wish);
+      if (params.isUnsure) params.isYoung = isReload;
+      else if (!params.isYoung) Copies.noteRetry(socket);
+      if (match) this.#noteMovable(socket, params);
       this.#upgrade(request, socket, head);
       return true;
     });
@@ -430,26 +430,26 @@ class Router {
   /** Takes a connection that another process forwards. @param {Duplex & { peer?: string }} stream */
   async #receive(stream) {
     const { request, offer } = (await receiveUpgrade(stream)) ?? {};
-    const wish = wishOf(request?.url ?? "");
-    if (!request || !wish) return false;
+    const params = parseConnectParams(request?.url ?? "");
+    if (!request || !params) return false;
     if (offer && offer === this.machineId) {
       // Until the room is ready, the forwarder keeps the socket, so that it can try elsewhere if this process ends.
-      if (!(await this.#awaitRoom(wish, stream, () => true))) return false;
+      if (!(await this.#awaitRoom(params, stream, () => true))) return false;
       const socket = await takeSocket(stream, this.fleet.peers.signOf(stream.peer));
       if (socket) {
         replaceSocket(request, socket);
-        this.#accept(wish, request, socket, Buffer.alloc(0));
+        this.#accept(params, request, socket, Buffer.alloc(0));
         return true;
       }
     }
     const replay = this.fleet.settings.replaysOnFly && this.http?.listening && replayHere(request);
-    if (replay && !(await this.#awaitRoom(wish, stream, () => true))) return false;
+    if (replay && !(await this.#awaitRoom(params, stream, () => true))) return false;
     if (replay && !this.fleet.lifecycle.isLeaving) {
       stream.resume().end(replay);
       return true;
     }
-    if (!(await this.#admit(wish, request, stream, Buffer.alloc(0)))) return false;
-    this.forwardedPlayers.add(stream, { ...wish, from: matureAt(wish) });
+    if (!(await this.#admit(params, request, stream, Buffer.alloc(0)))) return false;
+    this.forwardedPlayers.add(stream, { ...params, from: matureAt(params) });
     return true;
   }
 }

@@ -43,7 +43,7 @@ const newName = () => PREFIX + randomBytes(ID_BYTES).toString("base64url");
  * @property {number} everyMs
  * @property {import("../../../index.js").Node} node
  * @property {import("../../handle.cjs").Handle} handle that of the driver
- * @property {import("../move/process-table.cjs").Processes} processes
+ * @property {import("../move/process-table.cjs").ProcessTable} processes
  * @property {import("../recovery/outage.cjs").Outage} outage
  */
 
