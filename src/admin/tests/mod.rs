@@ -283,13 +283,13 @@ fn backup_over_https_takes_the_token_or_the_password() {
     let node = machine.start("game", "one", Options::default());
     let file = |name: &str| Some(machine.folder.path().join(name));
     let mut ports = Ports::default().http(any_port());
-    ports.http_access.tls = Some(crate::net::transport::port_tls::issue(machine.folder.path()));
+    ports.http_access.tls = Some(crate::net::transport::fixtures::issue(machine.folder.path()));
     ports.http.as_mut().unwrap().password_file = file("right");
     for name in ["right", "wrong"] {
         std::fs::write(file(name).unwrap(), name).unwrap();
     }
     machine.runtime.block_on(ports.open(&node)).unwrap();
-    let foreign = crate::net::transport::port_tls::issue(other.path()).certificate_file;
+    let foreign = crate::net::transport::fixtures::issue(other.path()).certificate_file;
     let port = node.http_address().unwrap().port();
     for (trusted, password, error) in [
         (file("authorities.pem"), None, None),

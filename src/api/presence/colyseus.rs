@@ -370,7 +370,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_call_polls_only_its_receiver() {
-        use crate::net::pubsub::tests::{address, id, nodes};
+        use crate::net::pubsub::fixtures::{address, id, nodes};
 
         for dies in [false, true] {
             let network = crate::net::transport::MemoryNetwork::new(3);

@@ -15,6 +15,8 @@
 mod config;
 mod datagram;
 mod error;
+#[cfg(test)]
+pub(crate) mod fixtures;
 mod hub;
 mod interest;
 mod light;
@@ -27,7 +29,7 @@ mod report;
 mod requests;
 mod subscribers;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 mod traffic;
 
 use std::net::SocketAddr;

@@ -25,6 +25,8 @@ mod datagrams;
 mod dial;
 mod endpoint;
 mod error;
+#[cfg(test)]
+pub(crate) mod fixtures;
 mod frame;
 mod health;
 mod hello;

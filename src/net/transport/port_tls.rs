@@ -397,18 +397,12 @@ impl RecordLayer {
     }
 }
 
-/// Writes a server and client certificate for `localhost`, and a new CA in `authorities.pem`.
-#[cfg(test)]
-pub(crate) fn issue(folder: &Path) -> Tls {
-    super::tests::certificates::write(folder, &["localhost"], super::tests::certificates::EXPIRY);
-    Tls::new(folder.join("localhost.pem"), folder.join("localhost.key"))
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::net::transport::fixtures::issue;
 
     #[test]
     fn files_that_cannot_be_used_are_named_with_the_cause() {

@@ -6,30 +6,6 @@ use tokio::sync::watch;
 use super::super::hub::Hub;
 use super::*;
 
-/// Log positions that a test sets directly.
-#[derive(Debug, Default)]
-pub(super) struct MockPositions {
-    written: watch::Sender<u64>,
-    pub(super) applied: watch::Sender<u64>,
-}
-
-impl Positions for MockPositions {
-    fn written(&self) -> u64 {
-        *self.written.borrow()
-    }
-
-    fn applied(&self) -> u64 {
-        *self.applied.borrow()
-    }
-
-    fn reached(&self, position: u64) -> BoxFuture<'_, ()> {
-        let mut applied = self.applied.subscribe();
-        Box::pin(async move {
-            let _reached = applied.wait_for(|applied| *applied >= position).await;
-        })
-    }
-}
-
 struct Fixture {
     positions: Arc<MockPositions>,
     pubsub: PubSub,

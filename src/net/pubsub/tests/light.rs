@@ -1,94 +1,11 @@
-//! Tests of each call on light nodes, and a fleet whose roles a test sets directly.
+//! Tests of each call on light nodes.
 
 use std::collections::BTreeMap;
 
 use tokio::time::sleep;
 
-use super::causal::MockPositions;
 use super::*;
 use crate::net::transport::Peer;
-
-pub(crate) struct Fleet {
-    pub(crate) network: MemoryNetwork,
-    pub(super) nodes: BTreeMap<u8, (PubSub, Arc<MockPositions>)>,
-    /// The gateway of each node with a session. A replica has its own number.
-    pub(super) gateways: BTreeMap<u8, u8>,
-}
-
-impl Fleet {
-    /// Starts nodes 1, 2, … with the given gateways.
-    pub(crate) async fn start(rng_seed: u64, gateways: &[u8], config: Config) -> Self {
-        let network = MemoryNetwork::new(rng_seed);
-        let mut nodes = BTreeMap::new();
-        let gateways: BTreeMap<u8, u8> = (1..).zip(gateways.iter().copied()).collect();
-        for &number in gateways.keys() {
-            let (transport, mut incoming) = bare_transport(&network, number).await;
-            transport.set_in_mesh(gateways[&number] == number);
-            let log = Arc::new(MockPositions::default());
-            let pubsub = PubSub::start(config.clone(), transport, 1, log.clone());
-            nodes.insert(number, (pubsub.clone(), log));
-            tokio::spawn(async move {
-                while let Some(inbound) = incoming.accept().await {
-                    pubsub.handle(inbound);
-                }
-            });
-        }
-        let fleet = Self { network, nodes, gateways };
-        fleet.nodes.values().for_each(|(node, _)| node.begin_serving());
-        fleet.settle().await;
-        fleet
-    }
-
-    pub(crate) fn node(&self, number: u8) -> &PubSub {
-        &self.nodes[&number].0
-    }
-
-    pub(super) fn replicas(&self) -> Vec<u8> {
-        self.gateways.iter().filter(|(node, at)| node == at).map(|(node, _)| *node).collect()
-    }
-
-    pub(super) fn roster(&self, number: u8) -> Roster {
-        let gateway = Some(self.gateways[&number]).filter(|gateway| *gateway != number);
-        Roster {
-            replicas: self.replicas().into_iter().map(|it| (id(it), address(it))).collect(),
-            members: self.gateways.keys().copied().map(id).collect(),
-            is_light: gateway.is_some(),
-            gateway: gateway.map(|it| Peer { id: Some(id(it)), address: address(it) }),
-            has_stamps: true,
-        }
-    }
-
-    pub(super) fn tell_all(&self) {
-        self.gateways.keys().for_each(|it| self.node(*it).set_roster(self.roster(*it)));
-    }
-
-    /// Sets each node's roster, and waits until all are attached.
-    pub(super) async fn settle(&self) {
-        self.tell_all();
-        let settle = async {
-            for node in self.gateways.keys().map(|it| self.node(*it)) {
-                node.settled().await;
-                while !reach(node, "any").await.is_whole {
-                    sleep(Duration::from_millis(10)).await;
-                }
-            }
-        };
-        let links =
-            || Vec::from_iter(self.nodes.values().map(|it| it.0.peer_stream_report().len()));
-        assert!(
-            timeout(TIMEOUT, settle).await.is_ok(),
-            "unsettled: {:?} {:?}",
-            self.gateways,
-            links()
-        );
-    }
-
-    pub(super) async fn subscribe(&self, number: u8, kind: Kind, name: &str) -> Subscriber {
-        let subscriber = self.node(number).subscriber();
-        subscriber.subscribe(kind, name.as_bytes()).unwrap().in_effect().await;
-        subscriber
-    }
-}
 
 /// Applies an entry that publishes `0 <index>` to the channel `c`.
 pub(super) fn apply((node, log): &(PubSub, Arc<MockPositions>), index: u64) {
@@ -101,10 +18,6 @@ pub(super) fn apply((node, log): &(PubSub, Arc<MockPositions>), index: u64) {
 /// Starts replicas 1 and 2. Light nodes 3 and 5 use the first, and 4 uses the second.
 async fn fleet() -> Fleet {
     Fleet::start(1, &[1, 2, 1, 2, 1], Config::default()).await
-}
-
-async fn reach(node: &PubSub, channel: &'static str) -> Reach {
-    node.listeners(Kind::Channel, vec![channel.into()]).await[0]
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,7 +8,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
-use super::light::{Fleet, apply};
+use super::light::apply;
 use super::*;
 use crate::net::transport::Link;
 

@@ -140,7 +140,7 @@ async fn certificate_files_are_accepted_only_for_this_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let names = ["game.quorate.internal", "www.example.com"];
     let [valid, foreign] =
-        certificates::write(folder.path(), &names, certificates::EXPIRY).try_into().unwrap();
+        fixtures::write(folder.path(), &names, fixtures::EXPIRY).try_into().unwrap();
     let spec = |credentials: &Credentials| NodeSpec {
         credentials: Some(credentials.clone()),
         ..NodeSpec::default()

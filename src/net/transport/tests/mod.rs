@@ -4,7 +4,7 @@
 
 mod acks;
 mod calls;
-pub(super) mod certificates;
+mod certificates;
 mod datagrams;
 mod faults;
 mod handshake;

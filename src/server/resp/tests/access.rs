@@ -6,7 +6,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
 
 use super::*;
 use crate::net::transport::Tls;
-use crate::net::transport::port_tls::issue;
+use crate::net::transport::fixtures::issue;
 use crate::net::transport::tls_client::TlsClient;
 
 async fn open(access: Access, clients_max: usize) -> Result<Server, super::super::Error> {

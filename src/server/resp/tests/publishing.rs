@@ -1,7 +1,7 @@
 //! Checks a connection whose messages wait for the counts of another node.
 
 use super::*;
-use crate::net::pubsub::tests::{address, nodes};
+use crate::net::pubsub::fixtures::{address, nodes};
 use crate::net::transport::MemoryNetwork;
 
 /// Two nodes with a listener each. Nothing that the second one sends arrives.

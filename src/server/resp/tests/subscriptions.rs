@@ -4,8 +4,7 @@
 //! Source of replies: Redis 7.0.15, and 7.2 for a connection's own pushes.
 
 use super::*;
-use crate::net::pubsub::tests::count;
-use crate::net::pubsub::tests::light::Fleet;
+use crate::net::pubsub::fixtures::{Fleet, count};
 use crate::net::transport::Link;
 
 #[tokio::test]
