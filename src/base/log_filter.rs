@@ -19,7 +19,7 @@ const RENAMED: &[(&str, &[&str])] = &[
     ("rdb", &["data::rdb"]),
     ("rendezvous", &["node::rendezvous"]),
     ("resp", &["data::resp"]),
-    ("rooms", &["data::listings"]),
+    ("rooms", &["node::listings"]),
     ("scripts", &["data::lua"]),
     ("storage", &["disk::log"]),
     ("task", &["base::task"]),

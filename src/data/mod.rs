@@ -23,7 +23,7 @@
 //! | `keyspace/records` | how a database stores keys and values |
 //! | `keyspace/collections` | tables, trees and chunks that snapshots share with the state |
 //! | `lua` | the Lua sandbox: libraries, calls of commands, limits |
-//! | `listings` | the rows of game rooms: filters, sorting, and a cache that makes searches cheap |
+//! | `colyseus_keys.rs` | the warning about imported keys of Colyseus that have a prefix or another database |
 //!
 //! | where is | place |
 //! |---|---|
@@ -43,11 +43,11 @@
 //! | `PUBSUB` in a script | the exchange: `src/data/command/subscribers.rs`; the caller's node: `src/node/script_pubsub.rs`; the leader: `src/data/keyspace/lua/script_pubsub.rs` |
 //! | an RDB file, `DUMP`, `RESTORE` | the formats: `src/data/rdb`; values on their way in and out: `src/data/keyspace/keys/dump.rs` |
 
+pub(crate) mod colyseus_keys;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod command;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod keyspace;
-pub(crate) mod listings;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod lua;
 #[doc(hidden)]

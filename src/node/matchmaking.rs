@@ -23,7 +23,7 @@ use super::rooms::{Outcome, Rows};
 use super::{Error, Node};
 use crate::data::command::bound::Exchange;
 use crate::data::command::{self, BoundCommand, Command, HashCommand, Operation, Reply, Request};
-use crate::data::listings::{Row, Search, Table};
+use crate::node::listings::{Row, Search, Table};
 
 /// The counter of a lock that has one holder and no waiting joins of Colyseus.
 const HELD: Bytes = Bytes::from_static(b"1");

@@ -27,6 +27,7 @@
 // | `follow` | the snapshot and changes of a followed key, from this node's copy or its gateway |
 // | `hosting` | the health check, the grace period, the warning about the next deploy, and a game that steps aside |
 // | `overview` | the status page's data: reports of nodes, rooms, names of processes, recent events, and what light nodes tell their gateway |
+// | `listings` | the rows of game rooms: filters, sorting, and a cache that makes searches cheap |
 // | `deferred` | counts of clients that stay out of the log until somebody reads them |
 // | `config` | the settings of all modules as a TOML file, and the relations between them |
 // | `rendezvous` | processes of one user on one machine find each other and form one cluster, without configuration; with a URL they join a fleet |
@@ -72,6 +73,7 @@ mod leave_hook;
 mod life;
 mod life_watch;
 mod lifecycle;
+pub(crate) mod listings;
 mod local_claims;
 pub(crate) mod matchmaking;
 mod members;

@@ -24,7 +24,7 @@ use crate::base::time::Timestamp;
 use crate::cluster::Consensus;
 use crate::data::command::{self, Reply, Request};
 use crate::data::keyspace::Seen;
-use crate::data::listings::{ROOMS_KEY, access};
+use crate::node::listings::{ROOMS_KEY, access};
 
 /// How long a local read waits for the log to expire or extend an overdue key.
 const LOCAL_EXPIRY_TIMEOUT: Duration = Duration::from_millis(50);

@@ -27,7 +27,7 @@ use crate::cluster::{self, Client, Consensus, Receipt, Sequence};
 use crate::data::command::users::{self, Caller};
 use crate::data::command::{Command, ListCommand, Operation, Reply, Request};
 use crate::data::keyspace::{Keyspace, Size};
-use crate::data::listings::access;
+use crate::node::listings::access;
 
 /// Maximum bytes of one call's requests per log entry. A larger request is sent alone.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;

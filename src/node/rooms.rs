@@ -21,7 +21,7 @@ use crate::base::ids::SessionId;
 use crate::cluster::{Consensus, Filter, Target};
 use crate::data::command::{self, HashCommand, Level, Operation, Reply, Request};
 use crate::data::keyspace::{Hash, TakenWhat};
-use crate::data::listings::{Caches, Row, Search, Table};
+use crate::node::listings::{Caches, Row, Search, Table};
 
 /// The inner error is the reply to a key of the wrong type.
 pub(super) type Outcome<T> = Result<Result<T, command::Error>, Error>;

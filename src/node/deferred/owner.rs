@@ -18,8 +18,8 @@ use crate::data::command::bound::Exchange;
 use crate::data::command::entry::Binding;
 use crate::data::command::settings::Setting;
 use crate::data::command::{HashCommand, Operation, Reply, Request};
-use crate::data::listings::{ROOMS_KEY, Row, access};
 use crate::node::Error;
+use crate::node::listings::{ROOMS_KEY, Row, access};
 
 /// How often a busy owner asks the replicas whether the readers have gone.
 const START_INTERVAL: Duration = Duration::from_secs(10);

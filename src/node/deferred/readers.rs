@@ -20,7 +20,7 @@ use crate::base::ids::NodeId;
 use crate::data::command::bound::Exchange;
 use crate::data::command::{BoundCommand, Level, Operation, Request};
 use crate::data::keyspace::{Keyspace, Notification, What};
-use crate::data::listings::{ROOMS_KEY, access};
+use crate::node::listings::{ROOMS_KEY, access};
 use crate::node::queries::Query;
 use crate::node::{Error, Node};
 

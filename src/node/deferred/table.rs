@@ -16,7 +16,7 @@ use crate::base::ordered::OrdMap;
 use crate::data::command::bound::Exchange;
 use crate::data::command::entry::Binding;
 use crate::data::command::{BoundCommand, Operation, Request};
-use crate::data::listings::ROOMS_KEY;
+use crate::node::listings::ROOMS_KEY;
 
 /// The total size of deferred listings, so that one log entry holds them all. Beyond it, counts are
 /// written at once.

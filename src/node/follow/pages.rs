@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::{ChangeQueue, CopyGuard, EntryChanges};
 use crate::data::keyspace::follow::{Contents, FieldChange, FollowedKey};
-use crate::data::listings::ROOMS_KEY;
+use crate::node::listings::ROOMS_KEY;
 use crate::node::{Error, Node};
 
 /// A page ends once its fields have reached this size in memory.

@@ -72,7 +72,7 @@ pub(crate) async fn call_replica(node: &Node, call: &Call) -> Result<String, Str
 /// Reads the local state; call it only inside a query. Keys past their deadline count as missing,
 /// even if the log has not expired them yet.
 pub(super) async fn read(node: &Node, requests: &[Request]) -> Vec<Reply> {
-    if crate::data::listings::access::reads_counts(requests) {
+    if crate::node::listings::access::reads_counts(requests) {
         // The page must work without a leader, so it shows the counts that it can get.
         let _is_late =
             node.counts().await_counts(Instant::now() + super::REPLY_TIMEOUT / 4).await.is_err();

@@ -15,10 +15,10 @@ use super::{TEST_TIMEOUT, address, command, config, exec, parts};
 use crate::cluster::CopyMode;
 use crate::data::command::entry::{Binding, Watched};
 use crate::data::command::{Command, Operation, Reply, Request, ScriptCommand};
-use crate::data::listings::{Conditions, Order, Row, Search, Sort, Table};
 use crate::net::pubsub::Kind;
 use crate::net::transport::{Link, MemoryNetwork};
 use crate::node::functions::acknowledge_function;
+use crate::node::listings::{Conditions, Order, Row, Search, Sort, Table};
 use crate::node::rooms::RoomTable;
 use crate::node::*;
 

@@ -11,9 +11,9 @@ use super::error::Error;
 use super::link::Link;
 use super::switch::Switch;
 use crate::base::task;
+use crate::data::colyseus_keys::warning_of_unseen;
 use crate::data::command::bridge::BridgeMark;
 use crate::data::keyspace::Keyspace;
-use crate::data::listings::warning_of_unseen;
 use crate::node::Node;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

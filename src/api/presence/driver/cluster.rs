@@ -22,8 +22,8 @@ use crate::data::command::entry::Binding;
 use crate::data::command::{
     self, BoundCommand, Command, HashCommand, KeyCommand, Operation, Reply, Request,
 };
-use crate::data::listings::{Search, Table};
 use crate::net::pubsub::Kind;
+use crate::node::listings::{Search, Table};
 use crate::node::rooms::RoomTable;
 use crate::node::{self, Node};
 

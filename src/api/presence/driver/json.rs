@@ -1,6 +1,6 @@
 //! Reads rows, conditions and sort orders from a caller's JSON, and edits rows.
 //!
-//! The types belong to `data/listings`. These methods are here because they return the driver's error.
+//! The types belong to `node/listings`. These methods are here because they return the driver's error.
 //! Invariant: an edit keeps the exact text of all other fields.
 
 use bytes::Bytes;

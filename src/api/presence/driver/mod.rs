@@ -25,7 +25,7 @@ pub use self::local::LocalDriver;
 pub use self::redis::RedisDriver;
 #[doc(hidden)]
 pub use self::seats::Found;
-pub use crate::data::listings::{Conditions, Order, ROOMS_KEY, Row, Sort};
+pub use crate::node::listings::{Conditions, Order, ROOMS_KEY, Row, Sort};
 #[doc(hidden)]
 pub use crate::node::matchmaking::{Accuracy, CreationLock};
 

@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use super::cluster::{ClusterDriver, Retry};
 use super::{Conditions, Error, ROOMS_KEY, Row, Sort};
 use crate::data::command::Reply;
-use crate::data::listings::Search;
+use crate::node::listings::Search;
 use crate::node::matchmaking::{Accuracy, CreationLock, MatchRoom};
 
 /// The result of [`ClusterDriver::seek`].

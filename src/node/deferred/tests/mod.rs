@@ -16,9 +16,9 @@ use crate::cluster::CopyMode;
 use crate::data::command::entry::Watched;
 use crate::data::command::{Level, Operation, Reply, Request};
 use crate::data::keyspace::reserve_group;
-use crate::data::listings::{Conditions, Order, ROOMS_KEY, Row, Search, Sort, Table};
 use crate::net::transport::MemoryNetwork;
 use crate::node::Node;
+use crate::node::listings::{Conditions, Order, ROOMS_KEY, Row, Search, Sort, Table};
 use crate::node::rooms::RoomTable;
 use crate::node::tests::{TEST_TIMEOUT, address, command, config, exec, parts};
 

@@ -5,9 +5,10 @@
 
 use std::fmt::Write as _;
 
-use super::ROOMS_KEY;
 use crate::base::ordered::{OrdMap, OrdSet};
 
+/// The hash of listings by room id. Source: `@colyseus/redis-driver` 0.14 to 0.18.
+pub const ROOMS_KEY: &str = "roomcaches";
 /// The hashes that Colyseus has while a game runs. Whatever precedes such a name is a key prefix.
 const KEYS_OF_COLYSEUS: [&str; 2] = [ROOMS_KEY, "roomcount"];
 /// The most prefixes that are named for one database.

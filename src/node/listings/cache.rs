@@ -253,7 +253,7 @@ mod tests {
     use rand::{RngExt, SeedableRng};
 
     use super::*;
-    use crate::data::listings::{Conditions, Order, Sort};
+    use crate::node::listings::{Conditions, Order, Sort};
 
     const VALUES: [&str; 10] =
         ["0", "-0.0", "1", "2", "null", "true", "false", "\"1\"", "\"é\"", "{}"];

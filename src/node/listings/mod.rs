@@ -8,14 +8,10 @@ mod coercion;
 mod filter;
 mod row;
 mod table;
-mod unseen;
 
 pub(crate) use self::cache::Caches;
 pub(crate) use self::filter::Search;
 pub use self::filter::{Conditions, Order, Sort};
 pub use self::row::Row;
 pub(crate) use self::table::Table;
-pub(crate) use self::unseen::warning_of_unseen;
-
-/// The hash of listings by room id. Source: `@colyseus/redis-driver` 0.14 to 0.18.
-pub const ROOMS_KEY: &str = "roomcaches";
+pub use crate::data::colyseus_keys::ROOMS_KEY;
