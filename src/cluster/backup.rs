@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 
 use crate::base::codec;
@@ -277,9 +278,11 @@ impl Consensus {
     }
 
     /// Like [`Consensus::last_state`], even if another node has taken over.
-    pub(crate) async fn state_at_stop(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
-        self.shared.drain_log().await?;
-        Ok(self.encode_state(|_, _| {}))
+    pub(crate) fn state_at_stop(&self) -> BoxFuture<'_, Result<mpsc::Receiver<Bytes>, Error>> {
+        Box::pin(async move {
+            self.shared.drain_log().await?;
+            Ok(self.encode_state(|_, _| {}))
+        })
     }
 
     /// Encodes the current state as a backup. Calls `under_lock` with the applied index and the
@@ -316,8 +319,8 @@ impl Consensus {
     }
 
     /// Returns a copy of the state on this machine that is newer than this node's log.
-    pub(crate) async fn newer_copy(&self) -> Option<Record> {
-        self.shared.newer_copy().await
+    pub(crate) fn newer_copy(&self) -> BoxFuture<'_, Option<Record>> {
+        Box::pin(async move { self.shared.newer_copy().await })
     }
 
     /// Passes this stopped node's unapplied entries to the recorder, since another node may have

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -107,13 +108,18 @@ impl Consensus {
     }
 
     /// Like [`Self::await_durable`], but keeps waiting for a store that is only slow.
-    pub(crate) async fn await_slow_upload(&self, since: FormationId) -> Result<(), DurableError> {
-        let deadline = Instant::now() + UPLOAD_MAX;
-        loop {
-            if let Some(outcome) = self.await_slow_upload_once(since, deadline).await {
-                return outcome;
+    pub(crate) fn await_slow_upload(
+        &self,
+        since: FormationId,
+    ) -> BoxFuture<'_, Result<(), DurableError>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + UPLOAD_MAX;
+            loop {
+                if let Some(outcome) = self.await_slow_upload_once(since, deadline).await {
+                    return outcome;
+                }
             }
-        }
+        })
     }
 
     /// Returns `None` if the formation changes meanwhile, because its indexes then mean nothing.

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::recovery::machine::decision::Verdict;
@@ -116,26 +117,32 @@ impl Consensus {
     }
 
     /// Bootstraps an empty cluster if all `others` promise to join it.
-    pub(crate) async fn bootstrap(
-        &self,
-        others: &[Candidate],
+    pub(crate) fn bootstrap<'a>(
+        &'a self,
+        others: &'a [Candidate],
         origin: Origin,
-    ) -> Result<(), Error> {
-        formation::bootstrap(&self.shared, others, origin).await
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { formation::bootstrap(&self.shared, others, origin).await })
     }
 
     /// Starts a cluster from a backup, superseding every copy in the fleet.
-    pub(crate) async fn restore(&self, backup: Backup, others: &[Candidate]) -> Result<(), Error> {
-        let view = self.shared.gather(others.to_vec()).await;
-        if let Some((_, leader)) = view.others.iter().find_map(|it| it.report.leader.as_ref()) {
-            let address = leader.address;
-            return Err(Error::Fatal(format!(
-                "the fleet is running, with its leader at {address}; stop it before you restore a backup"
-            )));
-        }
-        // A restored cluster replaces only older ones, so it must be dated after all of them.
-        let latest = view.records().map(|it| it.formation().founded_at()).max();
-        formation::restore(&self.shared, backup.into_parts(), latest.unwrap_or(0)).await
+    pub(crate) fn restore<'a>(
+        &'a self,
+        backup: Backup,
+        others: &'a [Candidate],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let view = self.shared.gather(others.to_vec()).await;
+            if let Some((_, leader)) = view.others.iter().find_map(|it| it.report.leader.as_ref()) {
+                let address = leader.address;
+                return Err(Error::Fatal(format!(
+                    "the fleet is running, with its leader at {address}; stop it before you restore a backup"
+                )));
+            }
+            // A restored cluster replaces only older ones, so it must be dated after all of them.
+            let latest = view.records().map(|it| it.formation().founded_at()).max();
+            formation::restore(&self.shared, backup.into_parts(), latest.unwrap_or(0)).await
+        })
     }
 
     /// Returns the addresses of the machines that may have a newer copy than this one.
@@ -193,24 +200,28 @@ impl Consensus {
     }
 
     /// Reads a stored copy, and queues it for a merge into this node's cluster.
-    pub(crate) async fn queue_merge(&self, copy: &Record) -> Result<(), Error> {
-        let keyspace = self.shared.load_copy(copy).await?;
-        self.shared.merges.queue_merge(copy, keyspace, &self.history());
-        Ok(())
+    pub(crate) fn queue_merge<'a>(&'a self, copy: &'a Record) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let keyspace = self.shared.load_copy(copy).await?;
+            self.shared.merges.queue_merge(copy, keyspace, &self.history());
+            Ok(())
+        })
     }
 
     /// Keeps the users of a stored copy in effect on this node, if they are not open to all.
-    pub(crate) async fn withhold_open_users(&self, copy: &Record) {
-        // The merge reports a copy that cannot be read.
-        if let Ok(keyspace) = self.shared.load_copy(copy).await {
-            self.users().send_modify(|known| known.keep_closed(keyspace.users()));
-            self.shared.replica.state.drop_in_background(keyspace);
-        }
+    pub(crate) fn withhold_open_users<'a>(&'a self, copy: &'a Record) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            // The merge reports a copy that cannot be read.
+            if let Ok(keyspace) = self.shared.load_copy(copy).await {
+                self.users().send_modify(|known| known.keep_closed(keyspace.users()));
+                self.shared.replica.state.drop_in_background(keyspace);
+            }
+        })
     }
 
     /// Returns `true` if most voters of `record` confirm that their disks have the state.
-    pub(crate) async fn do_voters_keep_state(&self, record: &Record) -> bool {
-        self.shared.do_voters_keep_state(record).await
+    pub(crate) fn do_voters_keep_state<'a>(&'a self, record: &'a Record) -> BoxFuture<'a, bool> {
+        Box::pin(async move { self.shared.do_voters_keep_state(record).await })
     }
 
     /// Returns `true` if this node holds a diverged state that is not merged yet.
@@ -278,16 +289,18 @@ impl Consensus {
 }
 
 /// Asks `peer` for a report without joining its cluster, and asks it to dial `call_back`.
-pub(crate) async fn probe(
-    transport: &Transport,
-    peer: &Peer,
+pub(crate) fn probe<'a>(
+    transport: &'a Transport,
+    peer: &'a Peer,
     call_back: SocketAddr,
     deadline: Duration,
-) -> Option<Report> {
-    let purpose =
-        Purpose { class: Class::Control, group: GroupId(0), formation: FormationId::NONE };
-    let call = codec::encode(&Call::Probe { about: Vec::new(), call_back: Some(call_back) });
-    probes::parse_report(
-        codec::decode(&transport.call(peer, purpose, call, deadline).await.ok()?).ok()?,
-    )
+) -> BoxFuture<'a, Option<Report>> {
+    Box::pin(async move {
+        let purpose =
+            Purpose { class: Class::Control, group: GroupId(0), formation: FormationId::NONE };
+        let call = codec::encode(&Call::Probe { about: Vec::new(), call_back: Some(call_back) });
+        probes::parse_report(
+            codec::decode(&transport.call(peer, purpose, call, deadline).await.ok()?).ok()?,
+        )
+    })
 }

@@ -46,6 +46,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -250,51 +251,57 @@ impl Consensus {
     }
 
     /// Like [`Self::start`], but `local` overrides the timing, voting and limits in `parts`.
-    pub(crate) async fn start_with(parts: Parts, local: LocalSettings) -> Result<Self, Error> {
-        let Parts { config, store, placement, transport, clock, .. } = parts;
-        let Store { node, log, snapshots } = store;
-        if let Some(witness) = parts.witness {
-            let stored = snapshots.newest().and_then(|(meta, _)| meta.last_log_id);
-            log.attach_witness(witness, node, stored);
-        }
-        let clients = Clients::default();
-        let (outbox, notices) = notices::channel();
-        let pending = PendingWrites::new(node, clients.clone(), parts.submission_max, outbox);
-        let time = ClusterTime::new(clock.clone(), log.last_index());
-        let (followed, gate) = restore_settings(&log, &local);
-        let state = Arc::new(State::new(followed, pending, log.witness(), time));
-        let links = Arc::new(Links::new(transport, config.clone(), parts.host, log.clone()));
-        let lease = Arc::new(Lease::default());
-        let engines = Engines::new(Timing::from_settings(&followed.in_effect), Arc::clone(&lease));
-        let (engine, key) = engines.start_first(node, &links, &log, &snapshots, &state).await?;
-        let copy = CopyState::new(local.policy.copy == CopyMode::Always || log.is_durable());
-        let replica = Replica {
-            config,
-            local,
-            node,
-            placement,
-            clock,
-            links,
-            log,
-            snapshots,
-            engine,
-            engines,
-            state,
-            copy,
-            uplink: Uplink::default(),
-            yield_promise: YieldPromise::default(),
-            lease,
-            gate,
-            decode_failure: DecodeFailure::default(),
-            formation_lock: tokio::sync::RwLock::default(),
-            rng: Mutex::new(StdRng::from_seed(parts.rng_seed)),
-        };
-        replica.publish_settings();
-        // A sole voter has promised no lease to another node, so it may elect itself at once.
-        if replica.voters().iter().any(|voter| *voter != node) {
-            replica.gate.delay_elections(replica.raft(), replica.links.transport.task_owner());
-        }
-        Ok(Self::spawn(Arc::new(replica), key, clients, notices, parts.submission_max))
+    pub(crate) fn start_with(
+        parts: Parts,
+        local: LocalSettings,
+    ) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(async move {
+            let Parts { config, store, placement, transport, clock, .. } = parts;
+            let Store { node, log, snapshots } = store;
+            if let Some(witness) = parts.witness {
+                let stored = snapshots.newest().and_then(|(meta, _)| meta.last_log_id);
+                log.attach_witness(witness, node, stored);
+            }
+            let clients = Clients::default();
+            let (outbox, notices) = notices::channel();
+            let pending = PendingWrites::new(node, clients.clone(), parts.submission_max, outbox);
+            let time = ClusterTime::new(clock.clone(), log.last_index());
+            let (followed, gate) = restore_settings(&log, &local);
+            let state = Arc::new(State::new(followed, pending, log.witness(), time));
+            let links = Arc::new(Links::new(transport, config.clone(), parts.host, log.clone()));
+            let lease = Arc::new(Lease::default());
+            let engines =
+                Engines::new(Timing::from_settings(&followed.in_effect), Arc::clone(&lease));
+            let (engine, key) = engines.start_first(node, &links, &log, &snapshots, &state).await?;
+            let copy = CopyState::new(local.policy.copy == CopyMode::Always || log.is_durable());
+            let replica = Replica {
+                config,
+                local,
+                node,
+                placement,
+                clock,
+                links,
+                log,
+                snapshots,
+                engine,
+                engines,
+                state,
+                copy,
+                uplink: Uplink::default(),
+                yield_promise: YieldPromise::default(),
+                lease,
+                gate,
+                decode_failure: DecodeFailure::default(),
+                formation_lock: tokio::sync::RwLock::default(),
+                rng: Mutex::new(StdRng::from_seed(parts.rng_seed)),
+            };
+            replica.publish_settings();
+            // A sole voter has promised no lease to another node, so it may elect itself at once.
+            if replica.voters().iter().any(|voter| *voter != node) {
+                replica.gate.delay_elections(replica.raft(), replica.links.transport.task_owner());
+            }
+            Ok(Self::spawn(Arc::new(replica), key, clients, notices, parts.submission_max))
+        })
     }
 
     /// Builds the higher layers on `replica`, and starts their tasks.
@@ -521,20 +528,25 @@ impl Consensus {
     }
 
     /// Like [`Self::recover`], and describes the state that the cluster continues from.
-    pub(crate) async fn recover_with(&self, mode: RecoveryMode) -> Result<RecoveryReport, Refusal> {
-        if let Some(leader) = self.shared.replica.light_leader() {
-            return Err(Refusal::Led { leader: format!("node {leader}") });
-        }
-        if self.is_light() {
-            light::roles::prepare_recovery(&self.light).await.map_err(Error::Fatal)?;
-        }
-        // Spawned, so that a caller that gives up cannot cancel the recovery halfway.
-        let shared = Arc::clone(&self.shared);
-        let task = shared
-            .replica
-            .task("manual recovery")
-            .spawn(async move { manual_recovery::recover(&shared, mode, true).await });
-        task.await.map_err(|error| Error::Fatal(error.to_string()))?
+    pub(crate) fn recover_with(
+        &self,
+        mode: RecoveryMode,
+    ) -> BoxFuture<'_, Result<RecoveryReport, Refusal>> {
+        Box::pin(async move {
+            if let Some(leader) = self.shared.replica.light_leader() {
+                return Err(Refusal::Led { leader: format!("node {leader}") });
+            }
+            if self.is_light() {
+                light::roles::prepare_recovery(&self.light).await.map_err(Error::Fatal)?;
+            }
+            // Spawned, so that a caller that gives up cannot cancel the recovery halfway.
+            let shared = Arc::clone(&self.shared);
+            let task = shared
+                .replica
+                .task("manual recovery")
+                .spawn(async move { manual_recovery::recover(&shared, mode, true).await });
+            task.await.map_err(|error| Error::Fatal(error.to_string()))?
+        })
     }
 
     /// Waits until consensus fails and returns the cause. The node must then stop.
@@ -546,13 +558,15 @@ impl Consensus {
     ///
     /// The released lock proves to the other processes that this node is dead and its journal is
     /// final. So it is released last, when nothing can apply an entry or start an engine.
-    pub(crate) async fn abort(&self) {
-        let replica = &self.shared.replica;
-        self.stop_tasks().await;
-        replica.state.pending.fail_all();
-        replica.fail("this node has failed".to_owned()).await;
-        replica.engines.gate.lock().close();
-        self.release_host(false);
+    pub(crate) fn abort(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let replica = &self.shared.replica;
+            self.stop_tasks().await;
+            replica.state.pending.fail_all();
+            replica.fail("this node has failed".to_owned()).await;
+            replica.engines.gate.lock().close();
+            self.release_host(false);
+        })
     }
 
     /// Releases this process's lock, once its engine has stopped.

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::sync::{broadcast, watch};
 use tokio::time::{Instant, sleep};
 
@@ -163,14 +164,16 @@ impl Consensus {
     }
 
     /// Asks `peer` which role this node should take. Returns `None` without an answer.
-    pub(crate) async fn look_up(&self, peer: &Peer) -> Option<Directions> {
-        let replica = &self.shared.replica;
-        let call = Call::Lookup(self.light.lookup());
-        let answer = replica
-            .links
-            .call_unformed(peer, &call, replica.stretched(timeouts::CALL_TIMEOUT))
-            .await;
-        if let Answer::Directed(directions) = answer.ok()? { Some(*directions) } else { None }
+    pub(crate) fn look_up<'a>(&'a self, peer: &'a Peer) -> BoxFuture<'a, Option<Directions>> {
+        Box::pin(async move {
+            let replica = &self.shared.replica;
+            let call = Call::Lookup(self.light.lookup());
+            let answer = replica
+                .links
+                .call_unformed(peer, &call, replica.stretched(timeouts::CALL_TIMEOUT))
+                .await;
+            if let Answer::Directed(directions) = answer.ok()? { Some(*directions) } else { None }
+        })
     }
 
     /// Acts on the answer to a lookup. Returns the advice that this node has taken.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use tokio::sync::mpsc;
 
@@ -33,59 +34,63 @@ const CALLS_MAX: usize = 256;
 /// Maximum number of AppendEntries per stream that await the engine's reply.
 const APPENDS_MAX: usize = 64;
 
-pub(super) async fn serve(light: Arc<Light>, inbound: Inbound) {
-    let shared = Arc::clone(&light.recovery);
-    let formation = inbound.purpose.formation;
-    if inbound.is_calls {
-        let serving = serve_calls(inbound, CALLS_MAX, move |_, request| {
-            let light = Arc::clone(&light);
-            let task = light.replica.task("incoming call");
-            task.watch(async move { answer_bytes(&light, formation, &request).await })
-        });
-        if let Err(error) = serving.await {
-            tracing::debug!(%error, "a peer's calls ended");
+pub(super) fn serve(light: Arc<Light>, inbound: Inbound) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let shared = Arc::clone(&light.recovery);
+        let formation = inbound.purpose.formation;
+        if inbound.is_calls {
+            let serving = serve_calls(inbound, CALLS_MAX, move |_, request| {
+                let light = Arc::clone(&light);
+                let task = light.replica.task("incoming call");
+                task.watch(async move { answer_bytes(&light, formation, &request).await })
+            });
+            if let Err(error) = serving.await {
+                tracing::debug!(%error, "a peer's calls ended");
+            }
+            return;
         }
-        return;
-    }
-    if !shared.replica.links.is_formation(formation) {
-        tracing::debug!(peer = %inbound.remote.address, %formation, "stream of another formation");
-        return;
-    }
-    let class = inbound.purpose.class;
-    let is_light = inbound.purpose.group == LIGHT_GROUP;
-    let serving = async {
-        // An empty node must not switch formations while this stream writes to its engine.
-        let _guard = if matches!(class, Class::Append | Class::Snapshot) {
-            let Some(guard) = shared.replica.hold_formation(formation).await else { return Ok(()) };
-            Some(guard)
-        } else {
-            None
+        if !shared.replica.links.is_formation(formation) {
+            tracing::debug!(peer = %inbound.remote.address, %formation, "stream of another formation");
+            return;
+        }
+        let class = inbound.purpose.class;
+        let is_light = inbound.purpose.group == LIGHT_GROUP;
+        let serving = async {
+            // An empty node must not switch formations while this stream writes to its engine.
+            let _guard = if matches!(class, Class::Append | Class::Snapshot) {
+                let Some(guard) = shared.replica.hold_formation(formation).await else {
+                    return Ok(());
+                };
+                Some(guard)
+            } else {
+                None
+            };
+            match class {
+                Class::Append | Class::Snapshot if !accepts_raft(&shared) => Ok(()),
+                Class::Append => serve_append(&shared, inbound).await,
+                Class::Snapshot => serve_snapshot(&shared, inbound).await,
+                Class::Forward if is_light => route::serve(&light, inbound).await,
+                Class::Follow if is_light => gateway::serve(&light, inbound).await,
+                Class::Forward => propose::serve(&shared.requests, inbound).await,
+                Class::Follow => relay::serve(&shared.observers, inbound).await,
+                Class::Gossip | Class::Control | Class::Publish | Class::Tunnel => Ok(()),
+            }
         };
-        match class {
-            Class::Append | Class::Snapshot if !accepts_raft(&shared) => Ok(()),
-            Class::Append => serve_append(&shared, inbound).await,
-            Class::Snapshot => serve_snapshot(&shared, inbound).await,
-            Class::Forward if is_light => route::serve(&light, inbound).await,
-            Class::Follow if is_light => gateway::serve(&light, inbound).await,
-            Class::Forward => propose::serve(&shared.requests, inbound).await,
-            Class::Follow => relay::serve(&shared.observers, inbound).await,
-            Class::Gossip | Class::Control | Class::Publish | Class::Tunnel => Ok(()),
+        // A stream's data is valid only in the formation in which it was opened.
+        let mut following = shared.replica.state.role.watch_following();
+        let result = tokio::select! {
+            biased;
+            () = shared.replica.links.wait_left(formation) => Ok(()),
+            _ = following.wait_for(|is_following| !is_following) => Ok(()),
+            result = serving => result,
+        };
+        if let Err(error) = result {
+            if class == Class::Snapshot {
+                shared.replica.record_error(&error);
+            }
+            tracing::debug!(%class, %error, "a peer's stream ended");
         }
-    };
-    // A stream's data is valid only in the formation in which it was opened.
-    let mut following = shared.replica.state.role.watch_following();
-    let result = tokio::select! {
-        biased;
-        () = shared.replica.links.wait_left(formation) => Ok(()),
-        _ = following.wait_for(|is_following| !is_following) => Ok(()),
-        result = serving => result,
-    };
-    if let Err(error) = result {
-        if class == Class::Snapshot {
-            shared.replica.record_error(&error);
-        }
-        tracing::debug!(%class, %error, "a peer's stream ended");
-    }
+    })
 }
 
 /// Returns `true` if this node accepts Raft messages. A node that must not vote refuses them, so it

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -113,12 +114,15 @@ impl Consensus {
         self.shared.store.activity.lock().is_held = is_held;
     }
 
-    pub(crate) async fn read_cache(&self) -> Result<Option<Bytes>, Error> {
-        self.shared.store.read_cache().await
+    pub(crate) fn read_cache(&self) -> BoxFuture<'_, Result<Option<Bytes>, Error>> {
+        Box::pin(async move { self.shared.store.read_cache().await })
     }
 
-    pub(crate) async fn write_cache(&self, contents: &[u8]) -> Result<(), Error> {
-        self.shared.store.write_cache(contents).await
+    pub(crate) fn write_cache<'a>(
+        &'a self,
+        contents: &'a [u8],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.shared.store.write_cache(contents).await })
     }
 
     pub(crate) fn record_server(&self, state: ServerState) {
@@ -171,47 +175,56 @@ impl Consensus {
 impl Remote {
     /// Reads the stored copy as a backup, with the writes up to `time` if there is one. Also returns
     /// up to when that is complete. Changes nothing, so its fleet may be running.
-    pub(crate) async fn read_backup(
+    pub(crate) fn read_backup(
         &self,
         time: Option<Timestamp>,
         limits: Limits,
-    ) -> Result<(Backup, Timestamp), Error> {
-        let head = self.read_head().await?;
-        let (chain, mut keyspace) = match time {
-            Some(time) => self.load_at(&head, time, limits).await?,
-            None => self.load(&head.chain, limits, Extent::Whole).await?,
-        };
-        keyspace.end_all_sessions();
-        keyspace.set_attachment(None);
-        Ok((Backup::new(chain.position.index, keyspace), chain.complete_at))
+    ) -> BoxFuture<'_, Result<(Backup, Timestamp), Error>> {
+        Box::pin(async move {
+            let head = self.read_head().await?;
+            let (chain, mut keyspace) = match time {
+                Some(time) => self.load_at(&head, time, limits).await?,
+                None => self.load(&head.chain, limits, Extent::Whole).await?,
+            };
+            keyspace.end_all_sessions();
+            keyspace.set_attachment(None);
+            Ok((Backup::new(chain.position.index, keyspace), chain.complete_at))
+        })
     }
 
     /// Tries each kind of request, checks the copy, and describes what the store has. It loads the
     /// copy as a start would if that is quick, or if `verifies`.
-    pub(crate) async fn examine(&self, random: u64, verifies: bool) -> Result<String, Error> {
-        self.bucket.check_conditions(random.into()).await?;
-        self.bucket.list("check/", None).await?;
-        if matches!(self.read().await?, Found::Absent) {
-            return Ok("it has no state yet".to_owned());
-        }
-        let head = self.read_head().await?;
-        let checked = if verifies || head.chain.is_small() {
-            self.load(&head.chain, Limits::default(), Extent::Whole).await?;
-            "all objects of the current copy are intact"
-        } else {
-            self.audit(&head.chain, false).await?;
-            "all objects of the current copy are listed (--verify reads them)"
-        };
-        let hold = match head.hold {
-            Hold::Held => "its lease is held",
-            Hold::Released => "its fleet has stopped in order",
-            Hold::Retired => "its fleet has gone on without it",
-        };
-        let names = head.owners.as_ref().map(|it| it.names.join(",")).filter(|it| !it.is_empty());
-        let owners = names.map(|it| format!("it belongs to {it}; ")).unwrap_or_default();
-        Ok(format!(
-            "{owners}{checked}; its copy is complete up to {}, and {hold}",
-            head.chain.complete_at.to_utc_text()
-        ))
+    pub(crate) fn examine(
+        &self,
+        random: u64,
+        verifies: bool,
+    ) -> BoxFuture<'_, Result<String, Error>> {
+        Box::pin(async move {
+            self.bucket.check_conditions(random.into()).await?;
+            self.bucket.list("check/", None).await?;
+            if matches!(self.read().await?, Found::Absent) {
+                return Ok("it has no state yet".to_owned());
+            }
+            let head = self.read_head().await?;
+            let checked = if verifies || head.chain.is_small() {
+                self.load(&head.chain, Limits::default(), Extent::Whole).await?;
+                "all objects of the current copy are intact"
+            } else {
+                self.audit(&head.chain, false).await?;
+                "all objects of the current copy are listed (--verify reads them)"
+            };
+            let hold = match head.hold {
+                Hold::Held => "its lease is held",
+                Hold::Released => "its fleet has stopped in order",
+                Hold::Retired => "its fleet has gone on without it",
+            };
+            let names =
+                head.owners.as_ref().map(|it| it.names.join(",")).filter(|it| !it.is_empty());
+            let owners = names.map(|it| format!("it belongs to {it}; ")).unwrap_or_default();
+            Ok(format!(
+                "{owners}{checked}; its copy is complete up to {}, and {hold}",
+                head.chain.complete_at.to_utc_text()
+            ))
+        })
     }
 }

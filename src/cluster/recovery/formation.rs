@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
@@ -45,13 +46,15 @@ pub struct Expect {
 
 /// Starts an empty cluster with this node as sole voter, without asking any other node. Does
 /// nothing if this node already has entries.
-pub(crate) async fn form_alone(shared: &Recovery) -> Result<(), Error> {
-    if shared.replica.has_entries() {
-        return Ok(());
-    }
-    let formation = shared.new_formation();
-    let members = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
-    initialize(shared, formation, Origin::Established, members).await
+pub(crate) fn form_alone(shared: &Recovery) -> BoxFuture<'_, Result<(), Error>> {
+    Box::pin(async move {
+        if shared.replica.has_entries() {
+            return Ok(());
+        }
+        let formation = shared.new_formation();
+        let members = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
+        initialize(shared, formation, Origin::Established, members).await
+    })
 }
 
 /// Enters `formation` and writes its first log entry, which makes `members` the voters.
@@ -84,49 +87,51 @@ async fn initialize(
 ///
 /// A restored cluster replaces only clusters that began before it. So it is dated after `latest`,
 /// the start of the newest known cluster in Unix milliseconds, even if the local clock is behind.
-pub(crate) async fn restore(
+pub(crate) fn restore(
     shared: &Recovery,
     (index, mut keyspace): (u64, Keyspace),
     mut latest: u64,
-) -> Result<(), Error> {
-    let replica = &shared.replica;
-    if replica.has_entries() {
-        let what =
-            "a backup is restored into a new cluster only, and this node's data folder holds one";
-        return Err(Error::Fatal(what.to_owned()));
-    }
-    // No session opens before index 2, so this is a Redis RDB file and the cluster is new.
-    if index <= 1 {
-        shared.requests.features.skip_wait(&shared.replica);
-    }
-    let failed = |error: crate::disk::object_store::Error| {
-        Error::Fatal(format!("cannot restore into the store: {error}"))
-    };
-    let mut store = None;
-    if let Some(remote) = shared.store.setting() {
-        let found = lease::await_lapse(remote).await.map_err(failed)?;
-        latest = latest.max(found.head().map_or(0, |it| it.tenure.founded_at()));
-        store = Some((remote, found));
-    }
-    let now = replica.clock.now().as_millis().max(latest.saturating_add(1_000));
-    let formation = FormationId::restored(now, replica.random_u64());
-    let history = History::new(formation, Origin::Established);
-    let position = Position { index, ..Position::default() };
-    let copy = Record::new(replica.node, Kind::Memory, history, position);
-    if let Some((remote, found)) = &store {
-        remote.keep_history(true);
-        Box::pin(lease::store_first_state(shared, remote, found, &copy, &mut keyspace))
-            .await
-            .map_err(failed)?;
-        remote.keep_history(false);
-    }
-    let start = Start { before: replica.links.formation(), next: formation, ..Start::default() };
-    let basis = Basis::detached(copy, keyspace);
-    if !shared.driver.change_with(Change::Found(Box::new(start)), basis).await? {
-        return Err(Error::Fatal("a cluster began while the backup was restored".to_owned()));
-    }
-    tracing::info!(%formation, index, "formed a cluster with the state of a backup");
-    Ok(())
+) -> BoxFuture<'_, Result<(), Error>> {
+    Box::pin(async move {
+        let replica = &shared.replica;
+        if replica.has_entries() {
+            let what = "a backup is restored into a new cluster only, and this node's data folder holds one";
+            return Err(Error::Fatal(what.to_owned()));
+        }
+        // No session opens before index 2, so this is a Redis RDB file and the cluster is new.
+        if index <= 1 {
+            shared.requests.features.skip_wait(&shared.replica);
+        }
+        let failed = |error: crate::disk::object_store::Error| {
+            Error::Fatal(format!("cannot restore into the store: {error}"))
+        };
+        let mut store = None;
+        if let Some(remote) = shared.store.setting() {
+            let found = lease::await_lapse(remote).await.map_err(failed)?;
+            latest = latest.max(found.head().map_or(0, |it| it.tenure.founded_at()));
+            store = Some((remote, found));
+        }
+        let now = replica.clock.now().as_millis().max(latest.saturating_add(1_000));
+        let formation = FormationId::restored(now, replica.random_u64());
+        let history = History::new(formation, Origin::Established);
+        let position = Position { index, ..Position::default() };
+        let copy = Record::new(replica.node, Kind::Memory, history, position);
+        if let Some((remote, found)) = &store {
+            remote.keep_history(true);
+            Box::pin(lease::store_first_state(shared, remote, found, &copy, &mut keyspace))
+                .await
+                .map_err(failed)?;
+            remote.keep_history(false);
+        }
+        let start =
+            Start { before: replica.links.formation(), next: formation, ..Start::default() };
+        let basis = Basis::detached(copy, keyspace);
+        if !shared.driver.change_with(Change::Found(Box::new(start)), basis).await? {
+            return Err(Error::Fatal("a cluster began while the backup was restored".to_owned()));
+        }
+        tracing::info!(%formation, index, "formed a cluster with the state of a backup");
+        Ok(())
+    })
 }
 
 /// Bootstraps an empty cluster with this node as sole voter, unless one of `others` refuses.
@@ -191,16 +196,18 @@ fn check_empty_start(shared: &Recovery) {
 }
 
 /// Tells the machine what gossip shows, and follows a successor of this node's formation.
-pub(crate) async fn see(shared: &Recovery, others: &[Candidate]) {
-    let facts = &shared.facts();
-    let now = Instant::now();
-    shared.observe(Observation::Gossiped { now, facts, others });
-    let successor = shared.machine().successor(now, facts);
-    if let Some(next) = successor {
-        // The machine logs a failure.
-        let seen = Event::SuccessorSeen { next, members: others.to_vec() };
-        let _has_failed = shared.driver.ask(seen).await.is_err();
-    }
+pub(crate) fn see<'a>(shared: &'a Recovery, others: &'a [Candidate]) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let facts = &shared.facts();
+        let now = Instant::now();
+        shared.observe(Observation::Gossiped { now, facts, others });
+        let successor = shared.machine().successor(now, facts);
+        if let Some(next) = successor {
+            // The machine logs a failure.
+            let seen = Event::SuccessorSeen { next, members: others.to_vec() };
+            let _has_failed = shared.driver.ask(seen).await.is_err();
+        }
+    })
 }
 
 /// Follows `next`, which `founder` has begun, without waiting for gossip.
@@ -213,49 +220,57 @@ pub(super) async fn follow(shared: &Recovery, next: FormationId, founder: (NodeI
 }
 
 /// Tries to join or bootstrap a cluster. Call this every few hundred milliseconds.
-pub(crate) async fn step(shared: &Recovery, others: &[Candidate], expect: Option<Expect>) {
-    discover_members(shared, others).await;
-    if shared.replica.is_member() || shared.replica.light_leader().is_some() {
-        return;
-    }
-    // Nodes of an older epoch may not know yet that the cluster has moved on.
-    let current = shared.replica.links.formation();
-    let formed: OrdMap<_, _> = others.iter().filter_map(|it| Some((it.formation?, it))).collect();
-    let is_allowed =
-        |(it, member): &(FormationId, &Candidate)| *it == current || may_join(shared, member, *it);
-    let formed = formed.into_iter().filter(is_allowed).map(|(formation, _)| formation);
-    let formed = formed.max_by_key(|formation| (*formation == current, formation.rank()));
-    if let Some(formation) = formed {
-        join(shared, others, formation).await;
+pub(crate) fn step<'a>(
+    shared: &'a Recovery,
+    others: &'a [Candidate],
+    expect: Option<Expect>,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
         discover_members(shared, others).await;
-        return;
-    }
-    let Some(expect) = expect.filter(|_| current.epoch <= 1) else {
-        return;
-    };
-    if shared.replica.has_entries() {
-        renew_promises(shared, others, expect).await;
-        return;
-    }
-    let waiting: OrdMap<_, _> = others
-        .iter()
-        .filter(|other| other.is_forming)
-        .map(|other| (other.node, other.placement.clone()))
-        .chain([(shared.replica.node, shared.replica.placement.clone())])
-        .collect();
-    // Only the lowest id initiates, so that waiting nodes do not compete for promises.
-    let is_first = waiting.keys().next() == Some(&shared.replica.node);
-    let is_free =
-        shared.bootstrap_promise.holder().is_none_or(|holder| holder == shared.replica.node);
-    if waiting.len() >= expect.nodes && is_first && is_free {
-        let members: BTreeMap<_, _> = waiting.into_iter().take(expect.nodes.max(1)).collect();
-        let Some(formation) = gather_promises(shared, others, &members).await else { return };
-        let Some(_guard) = shared.replica.hold_formation(formation).await else { return };
-        let voters = members.into_iter().take(expect.voters.max(1)).collect();
-        if let Err(error) = initialize(shared, formation, Origin::Established, voters).await {
-            tracing::error!(%error, "could not form a cluster");
+        if shared.replica.is_member() || shared.replica.light_leader().is_some() {
+            return;
         }
-    }
+        // Nodes of an older epoch may not know yet that the cluster has moved on.
+        let current = shared.replica.links.formation();
+        let formed: OrdMap<_, _> =
+            others.iter().filter_map(|it| Some((it.formation?, it))).collect();
+        let is_allowed = |(it, member): &(FormationId, &Candidate)| {
+            *it == current || may_join(shared, member, *it)
+        };
+        let formed = formed.into_iter().filter(is_allowed).map(|(formation, _)| formation);
+        let formed = formed.max_by_key(|formation| (*formation == current, formation.rank()));
+        if let Some(formation) = formed {
+            join(shared, others, formation).await;
+            discover_members(shared, others).await;
+            return;
+        }
+        let Some(expect) = expect.filter(|_| current.epoch <= 1) else {
+            return;
+        };
+        if shared.replica.has_entries() {
+            renew_promises(shared, others, expect).await;
+            return;
+        }
+        let waiting: OrdMap<_, _> = others
+            .iter()
+            .filter(|other| other.is_forming)
+            .map(|other| (other.node, other.placement.clone()))
+            .chain([(shared.replica.node, shared.replica.placement.clone())])
+            .collect();
+        // Only the lowest id initiates, so that waiting nodes do not compete for promises.
+        let is_first = waiting.keys().next() == Some(&shared.replica.node);
+        let is_free =
+            shared.bootstrap_promise.holder().is_none_or(|holder| holder == shared.replica.node);
+        if waiting.len() >= expect.nodes && is_first && is_free {
+            let members: BTreeMap<_, _> = waiting.into_iter().take(expect.nodes.max(1)).collect();
+            let Some(formation) = gather_promises(shared, others, &members).await else { return };
+            let Some(_guard) = shared.replica.hold_formation(formation).await else { return };
+            let voters = members.into_iter().take(expect.voters.max(1)).collect();
+            if let Err(error) = initialize(shared, formation, Origin::Established, voters).await {
+                tracing::error!(%error, "could not form a cluster");
+            }
+        }
+    })
 }
 
 /// Asks the voters of a bootstrap that has stalled for their promises again.

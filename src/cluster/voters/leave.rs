@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -39,51 +40,55 @@ const ANY_SESSION: Option<SessionId> = Some(SessionId(u64::MAX));
 ///
 /// # Cancel safety
 /// Cancel safe. A hand-over that has started continues.
-pub(crate) async fn hand_over(shared: &Arc<Voters>) {
-    resign(shared).await;
-    if shared.replica.state.is_light() {
-        shared.request_leave(false, Instant::now() + ANNOUNCE_TIMEOUT.duration(shared)).await;
-        return;
-    }
-    let feeds = &shared.replica.state.feeds;
-    let deadline = Instant::now() + MOVE_TIMEOUT;
-    let can_move = || {
-        shared.observers.has_live_leader()
-            && (shared.has_other_gateway(true) || shared.has_successor())
-    };
-    while !feeds.is_empty() && Instant::now() < deadline && can_move() {
-        sleep(timeouts::FAST_POLL_INTERVAL).await;
-    }
-    shared.run_hand_over_hook().await;
+pub(crate) fn hand_over(shared: &Arc<Voters>) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        resign(shared).await;
+        if shared.replica.state.is_light() {
+            shared.request_leave(false, Instant::now() + ANNOUNCE_TIMEOUT.duration(shared)).await;
+            return;
+        }
+        let feeds = &shared.replica.state.feeds;
+        let deadline = Instant::now() + MOVE_TIMEOUT;
+        let can_move = || {
+            shared.observers.has_live_leader()
+                && (shared.has_other_gateway(true) || shared.has_successor())
+        };
+        while !feeds.is_empty() && Instant::now() < deadline && can_move() {
+            sleep(timeouts::FAST_POLL_INTERVAL).await;
+        }
+        shared.run_hand_over_hook().await;
+    })
 }
 
 /// Announces the leave, and waits until this node's vote and copy are no longer needed.
 ///
 /// The node keeps serving meanwhile. The wait has no time limit: a successor may need minutes to
 /// receive a large state, and the replicas that leave may have its only copies.
-pub(crate) async fn resign(shared: &Voters) {
-    let started = shared.departure.lock().get_or_insert_with(Departure::new).started;
-    shared.tracker.record_leaver(shared.replica.node, ANY_SESSION);
-    let keep_announcing = async {
-        loop {
-            sleep(ANNOUNCE_INTERVAL).await;
-            announce_if_due(shared).await;
+pub(crate) fn resign(shared: &Voters) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        let started = shared.departure.lock().get_or_insert_with(Departure::new).started;
+        shared.tracker.record_leaver(shared.replica.node, ANY_SESSION);
+        let keep_announcing = async {
+            loop {
+                sleep(ANNOUNCE_INTERVAL).await;
+                announce_if_due(shared).await;
+            }
+        };
+        let wait = async {
+            tokio::select! {
+                biased;
+                () = wait_while_needed(shared, started) => {}
+                () = keep_announcing => {}
+            }
+            shared.replica.votes()
+        };
+        // Observers announce their leave too, so that they are not promoted.
+        let ((), votes) = tokio::join!(announce_if_due(shared), wait);
+        if let Some(departure) = &mut *shared.departure.lock() {
+            departure.has_resigned = true;
+            departure.resigned_with_vote = votes;
         }
-    };
-    let wait = async {
-        tokio::select! {
-            biased;
-            () = wait_while_needed(shared, started) => {}
-            () = keep_announcing => {}
-        }
-        shared.replica.votes()
-    };
-    // Observers announce their leave too, so that they are not promoted.
-    let ((), votes) = tokio::join!(announce_if_due(shared), wait);
-    if let Some(departure) = &mut *shared.departure.lock() {
-        departure.has_resigned = true;
-        departure.resigned_with_vote = votes;
-    }
+    })
 }
 
 async fn wait_while_needed(shared: &Voters, started: Instant) {
@@ -153,50 +158,56 @@ async fn ask_for_demotion(shared: &Voters, reason: Reason) -> bool {
 
 /// Waits up to `max_wait` until the other nodes of this host have exited and lost their votes and
 /// sessions, and a leader is known. This node then holds every write they acknowledged.
-pub(crate) async fn wait_until_last(shared: &Voters, max_wait: Duration) {
-    let others = || {
-        let sessions = shared.replica.state.sessions().borrow().clone();
-        let with_session = sessions.into_values().map(|peer| peer.node);
-        let all =
-            with_session.chain(shared.replica.voters()).filter(|node| *node != shared.replica.node);
-        all.collect::<BTreeSet<_>>()
-    };
-    let evidence = |node: &NodeId| shared.replica.links.host.evidence(*node);
-    let initial_peers = others();
-    let is_done = || {
-        // A leaving node whose session has already ended may still await this node's reply.
-        let mut leaving = shared.leavers();
-        leaving.remove(&shared.replica.node);
-        let is_alive = |node: &NodeId| matches!(evidence(node), Evidence::Alive);
-        let any_alive = initial_peers.iter().any(is_alive) || leaving.iter().any(is_alive);
-        let any_member = others().iter().any(|node| !matches!(evidence(node), Evidence::Unknown));
-        shared.replica.state.is_light()
-            || !any_alive && !any_member && shared.observers.leader().is_some()
-    };
-    let deadline = Instant::now() + max_wait;
-    while !is_done() && Instant::now() < deadline {
-        sleep(timeouts::FAST_POLL_INTERVAL).await;
-    }
+pub(crate) fn wait_until_last(shared: &Voters, max_wait: Duration) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        let others = || {
+            let sessions = shared.replica.state.sessions().borrow().clone();
+            let with_session = sessions.into_values().map(|peer| peer.node);
+            let all = with_session
+                .chain(shared.replica.voters())
+                .filter(|node| *node != shared.replica.node);
+            all.collect::<BTreeSet<_>>()
+        };
+        let evidence = |node: &NodeId| shared.replica.links.host.evidence(*node);
+        let initial_peers = others();
+        let is_done = || {
+            // A leaving node whose session has already ended may still await this node's reply.
+            let mut leaving = shared.leavers();
+            leaving.remove(&shared.replica.node);
+            let is_alive = |node: &NodeId| matches!(evidence(node), Evidence::Alive);
+            let any_alive = initial_peers.iter().any(is_alive) || leaving.iter().any(is_alive);
+            let any_member =
+                others().iter().any(|node| !matches!(evidence(node), Evidence::Unknown));
+            shared.replica.state.is_light()
+                || !any_alive && !any_member && shared.observers.leader().is_some()
+        };
+        let deadline = Instant::now() + max_wait;
+        while !is_done() && Instant::now() < deadline {
+            sleep(timeouts::FAST_POLL_INTERVAL).await;
+        }
+    })
 }
 
 /// Hands any leader, voter or gateway role to other nodes, then ends the session.
-pub(crate) async fn leave(shared: &Arc<Voters>) {
-    shared.replica.state.pending.retire();
-    hand_over(shared).await;
-    let replica = &shared.replica;
-    let is_promoted = replica.state.is_light()
-        && replica.recorded_role().is_some_and(|(_, role)| role.has_copy());
-    end_session(shared).await;
-    let is_confirmed = shared.has_confirmation();
-    let knew_of_vote = shared.departure.lock().as_ref().is_some_and(|it| it.resigned_with_vote);
-    if replica.votes() && !(knew_of_vote && is_confirmed) {
-        // A leader that heard of the leave late may have given this node a vote meanwhile, or the
-        // node was cut off when it got one. The leader ends a session even if the vote cannot move.
-        resign(shared).await;
-    } else if is_promoted || !is_confirmed {
-        // Voters that leave too would otherwise await this node as their successor for ever.
-        notify_members(shared, &shared.leave_call(false), END_SESSION_TIMEOUT).await;
-    }
+pub(crate) fn leave(shared: &Arc<Voters>) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        shared.replica.state.pending.retire();
+        hand_over(shared).await;
+        let replica = &shared.replica;
+        let is_promoted = replica.state.is_light()
+            && replica.recorded_role().is_some_and(|(_, role)| role.has_copy());
+        end_session(shared).await;
+        let is_confirmed = shared.has_confirmation();
+        let knew_of_vote = shared.departure.lock().as_ref().is_some_and(|it| it.resigned_with_vote);
+        if replica.votes() && !(knew_of_vote && is_confirmed) {
+            // A leader that heard of the leave late may have given this node a vote meanwhile, or the
+            // node was cut off when it got one. The leader ends a session even if the vote cannot move.
+            resign(shared).await;
+        } else if is_promoted || !is_confirmed {
+            // Voters that leave too would otherwise await this node as their successor for ever.
+            notify_members(shared, &shared.leave_call(false), END_SESSION_TIMEOUT).await;
+        }
+    })
 }
 
 async fn end_session(shared: &Voters) {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::RaftError;
 use openraft::metrics::RaftServerMetrics;
@@ -104,41 +105,43 @@ impl Engines {
     /// Starts an engine on the existing log and state, with the current timing.
     ///
     /// Returns once the engine's metrics describe that log.
-    async fn start(
-        &self,
+    fn start<'a>(
+        &'a self,
         node: NodeId,
-        links: &Arc<Links>,
-        log: &LogStore,
-        snapshots: &Snapshots,
-        state: &Arc<State>,
-    ) -> Result<Raft, Error> {
-        let timing = state.timing();
-        let settings = Arc::new(settings(&links.config, &timing)?);
-        *self.timing.lock() = timing;
-        let gate = ApplyGate::default();
-        *self.gate.lock() = gate.clone();
-        let machine = StateMachine::new(Arc::clone(state), gate, snapshots.clone());
-        let lease = Arc::clone(&self.lease);
-        let network = Network { links: Arc::clone(links), state: Arc::clone(state), lease };
-        let started = async {
-            let raft = Raft::new(node, settings, network, log.clone(), machine).await?;
-            ignore_leader_contacts(&raft.server_metrics());
-            // Until the engine's task has run, its metrics show no vote and no members.
-            raft.with_raft_state(|_| ()).await.map(|()| raft).map_err(RaftError::Fatal)
-        };
-        let raft = started.boxed().await;
-        *self.started_at.lock() = Instant::now();
-        let raft = raft.map_err(|error| {
-            disk_error(log, snapshots).unwrap_or_else(|| Error::Fatal(error.to_string()))
-        })?;
-        // A sole voter would elect itself before the caller could prevent it.
-        elections::hold(&raft, Hold::Start, true);
-        let started = raft.clone();
-        links.transport.task("first election").spawn(async move {
-            tokio::time::sleep(timing.heartbeat * 2 / 5).await;
-            elections::hold(&started, Hold::Start, false);
-        });
-        Ok(raft)
+        links: &'a Arc<Links>,
+        log: &'a LogStore,
+        snapshots: &'a Snapshots,
+        state: &'a Arc<State>,
+    ) -> BoxFuture<'a, Result<Raft, Error>> {
+        Box::pin(async move {
+            let timing = state.timing();
+            let settings = Arc::new(settings(&links.config, &timing)?);
+            *self.timing.lock() = timing;
+            let gate = ApplyGate::default();
+            *self.gate.lock() = gate.clone();
+            let machine = StateMachine::new(Arc::clone(state), gate, snapshots.clone());
+            let lease = Arc::clone(&self.lease);
+            let network = Network { links: Arc::clone(links), state: Arc::clone(state), lease };
+            let started = async {
+                let raft = Raft::new(node, settings, network, log.clone(), machine).await?;
+                ignore_leader_contacts(&raft.server_metrics());
+                // Until the engine's task has run, its metrics show no vote and no members.
+                raft.with_raft_state(|_| ()).await.map(|()| raft).map_err(RaftError::Fatal)
+            };
+            let raft = started.boxed().await;
+            *self.started_at.lock() = Instant::now();
+            let raft = raft.map_err(|error| {
+                disk_error(log, snapshots).unwrap_or_else(|| Error::Fatal(error.to_string()))
+            })?;
+            // A sole voter would elect itself before the caller could prevent it.
+            elections::hold(&raft, Hold::Start, true);
+            let started = raft.clone();
+            links.transport.task("first election").spawn(async move {
+                tokio::time::sleep(timing.heartbeat * 2 / 5).await;
+                elections::hold(&started, Hold::Start, false);
+            });
+            Ok(raft)
+        })
     }
 }
 
