@@ -41,12 +41,19 @@
 #[doc(hidden)]
 pub mod admin;
 mod api;
+#[path = "base/lib.rs"]
 mod base;
+#[path = "cluster/lib.rs"]
 mod cluster;
+#[path = "data/lib.rs"]
 mod data;
+#[path = "disk/lib.rs"]
 mod disk;
+#[path = "net/lib.rs"]
 mod net;
+mod log_filter;
 pub mod node;
+#[path = "raft/lib.rs"]
 mod raft;
 mod server;
 
@@ -81,7 +88,7 @@ pub use self::api::{
     Arg, Args, Builder, Call, Calls, Change, Db, Effect, Error, ErrorKind, Follower, FromValue,
     Json, Message, Pending, Result, Subscription, TickHandle, Ttl, Value, Watch,
 };
-pub use self::base::log_filter::log_filter;
+pub use self::log_filter::log_filter;
 #[doc(inline)]
 pub use self::command::StreamId;
 #[doc(inline)]

@@ -10,7 +10,6 @@
 //! | `codec` | the encoding of values as bytes |
 //! | `ordered` | ordered maps, sets and sorting that generate little code |
 //! | `variables` | environment variables: those of the process, or JavaScript's `process.env` |
-//! | `log_filter.rs` | the targets of log filters that earlier releases had |
 //! | `signals.rs` | the signals that end a program |
 //!
 //! | where is | place |
@@ -22,7 +21,6 @@ pub mod codec;
 #[cfg(test)]
 pub(crate) mod diagram;
 pub mod ids;
-pub(crate) mod log_filter;
 pub(crate) mod ordered;
 pub(crate) mod signals;
 pub(crate) mod task;
