@@ -1,4 +1,4 @@
-"""The steps of `.ci/api` that work on rustdoc's JSON: `reveal FROM TO` and `compare RELEASED CURRENT`."""
+"""The steps of `.ci/api` that work on rustdoc's JSON: `merge TO FROM...` and `compare RELEASED CURRENT`."""
 
 import gc
 import json
@@ -8,15 +8,19 @@ from pathlib import Path
 HIDDEN = {"other": "#[doc(hidden)]"}
 # No program on stable Rust depends on these.
 IGNORED_TRAITS = {"Drop", "Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"}
+# The keys under which a number, or a list of numbers, is the id of an item.
+ID_KEYS = {"id", "items", "impls", "implementations", "variants", "fields", "tuple"}
 
 
 def load(path):
     return json.loads(Path(path).read_text())
 
 
-def reveal(source, destination):
-    """Removes `doc(hidden)`, which exempts an item from the comparison. Earlier releases showed what is hidden now."""
-    crate = load(source)
+def reveal(crate):
+    """Removes `doc(hidden)`, which exempts an item from the comparison. Earlier releases showed what `quorate` hides now.
+
+    The layers under it keep the attribute, which there marks what is public only for the layers above.
+    """
     hidden = [item for item in crate["index"].values() if HIDDEN in item["attrs"]]
     if not hidden:
         sys.exit("no item is hidden: has the format of rustdoc changed?")
@@ -24,7 +28,64 @@ def reveal(source, destination):
         # Only the program and the addon use this module.
         if not (item["name"] == "admin" and "module" in item["inner"]):
             item["attrs"].remove(HIDDEN)
-    Path(destination).write_text(json.dumps(crate))
+
+
+def renumber(value, new_id, new_crate_id, key=None):
+    """Returns a copy of a part of rustdoc's JSON with other ids of items and crates."""
+    if isinstance(value, dict):
+        return {name: renumber(inner, new_id, new_crate_id, "id" if key == "links" else name) for name, inner in value.items()}
+    if isinstance(value, list):
+        return [renumber(inner, new_id, new_crate_id, key) for inner in value]
+    if value is not None and key == "crate_id":
+        return new_crate_id(value)
+    return new_id(value) if isinstance(value, int) and key in ID_KEYS else value
+
+
+def link_implementations(index):
+    """Lists each implementation at its type and at its trait's arguments, as rustdoc does only within one crate."""
+    for item in index.values():
+        block = item["inner"].get("impl")
+        if block is None or block["blanket_impl"]:
+            continue
+        arguments = ((block["trait"] or {}).get("args") or {}).get("angle_bracketed", {}).get("args", [])
+        for named in [block["for"], *(argument.get("type", {}) for argument in arguments)]:
+            if "borrowed_ref" in named:
+                named = named["borrowed_ref"]["type"]
+            target = index.get(named["resolved_path"]["id"]) if "resolved_path" in named else None
+            if target is not None:
+                blocks = next(iter(target["inner"].values())).get("impls", [])
+                if item["id"] not in blocks:
+                    blocks.append(item["id"])
+
+
+def merge(destination, *sources):
+    """Describes `quorate` and its layers as one crate, because rustdoc's JSON does not follow a re-export into another crate."""
+    crates = {Path(source).stem: load(source) for source in sources}
+    reveal(crates["quorate"])
+    merged = crates["quorate"] | {"index": {}, "paths": {}, "external_crates": {}}
+    ids, crate_ids = {}, {}
+    for name, crate in crates.items():
+
+        def new_id(old, name=name, paths=crate["paths"]):
+            # An item has another id in each crate that names it, but the same path.
+            summary = paths.get(str(old))
+            return ids.setdefault((summary["kind"], *summary["path"]) if summary else (name, old), len(ids))
+
+        def new_crate_id(old, others=crate["external_crates"]):
+            if old == 0 or others[str(old)]["name"] in crates:
+                return 0
+            new = crate_ids.setdefault(others[str(old)]["name"], len(crate_ids) + 1)
+            merged["external_crates"][new] = others[str(old)]
+            return new
+
+        for table in ("index", "paths"):
+            for old, entry in crate[table].items():
+                if entry["crate_id"] == 0 or new_id(int(old)) not in merged[table]:
+                    merged[table][new_id(int(old))] = renumber(entry, new_id, new_crate_id)
+        if name == "quorate":
+            merged["root"] = new_id(crate["root"])
+    link_implementations(merged["index"])
+    Path(destination).write_text(json.dumps(merged))
 
 
 def public_items(index, item_id, path):
@@ -36,7 +97,7 @@ def public_items(index, item_id, path):
     yield path, item
     for child_id in inner.get("module", {}).get("items", []):
         child = index[str(child_id)]
-        if child["visibility"] == "public":
+        if is_public(index, child_id):
             target = child["inner"].get("use", child)
             yield from public_items(index, target["id"], path if target.get("is_glob") else f"{path}::{target['name']}")
 
@@ -51,7 +112,8 @@ def fields_of(item):
 
 
 def is_public(index, item_id):
-    return item_id is not None and index[str(item_id)]["visibility"] in ("public", "default")
+    item = index.get(str(item_id))
+    return item is not None and item["visibility"] in ("public", "default") and HIDDEN not in item["attrs"]
 
 
 def can_grow(index, item):
@@ -82,7 +144,7 @@ def promises(index, path, item):
         members += inner["variants"] if kind == "enum" else fields_of(item)
         if not can_grow(index, item):
             yield f"{path} has only {sorted(index[str(one)]['name'] for one in members)}"
-        for block in (index[str(one)]["inner"]["impl"] for one in inner.get("impls", [])):
+        for block in (index[str(one)]["inner"]["impl"] for one in inner.get("impls", []) if is_public(index, one)):
             if block["trait"] is None:
                 members += block["items"]
             elif not (block["is_negative"] or block["blanket_impl"]):
@@ -114,4 +176,4 @@ def compare(released, current):
 if __name__ == "__main__":
     # The collector would walk the loaded JSON again and again.
     gc.disable()
-    {"reveal": reveal, "compare": compare}[sys.argv[1]](*sys.argv[2:])
+    {"merge": merge, "compare": compare}[sys.argv[1]](*sys.argv[2:])

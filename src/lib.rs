@@ -41,21 +41,15 @@
 #[doc(hidden)]
 pub mod admin;
 mod api;
-#[path = "base/lib.rs"]
-mod base;
-#[path = "cluster/lib.rs"]
-mod cluster;
-#[path = "data/lib.rs"]
-mod data;
-#[path = "disk/lib.rs"]
-mod disk;
-#[path = "net/lib.rs"]
-mod net;
 mod log_filter;
 pub mod node;
-#[path = "raft/lib.rs"]
-mod raft;
 mod server;
+
+use quorate_base as base;
+use quorate_cluster as cluster;
+use quorate_data as data;
+use quorate_disk as disk;
+use quorate_net as net;
 
 // The paths that were released. The API docs show only what a game needs: hidden modules stay
 // public for compatibility, and `cfg_attr` lets Clippy still check their docs.
@@ -88,11 +82,11 @@ pub use self::api::{
     Arg, Args, Builder, Call, Calls, Change, Db, Effect, Error, ErrorKind, Follower, FromValue,
     Json, Message, Pending, Result, Subscription, TickHandle, Ttl, Value, Watch,
 };
-pub use self::log_filter::log_filter;
 #[doc(inline)]
 pub use self::command::StreamId;
 #[doc(inline)]
 pub use self::consensus::Receipt;
+pub use self::log_filter::log_filter;
 #[doc(inline)]
 pub use self::node::{Config, Node};
 #[doc(inline)]

@@ -1,6 +1,9 @@
-//! Keeps log filters working that name the modules of release 0.5.0 and earlier.
+//! Keeps log filters working that name modules as earlier releases did.
+//!
+//! The target of a log line is the path of its module, which changes when the code moves.
 
-/// Each released module of the crate, and the modules that log in its place. The first match counts.
+/// Each released module, and the paths in `src` of the modules that log in its place.
+/// The first match counts.
 const RENAMED: &[(&str, &[&str])] = &[
     ("adapters::http", &["server::http"]),
     ("adapters::ports", &["server::ports"]),
@@ -29,11 +32,14 @@ const RENAMED: &[(&str, &[&str])] = &[
     ("tunnel", &["net::tunnel"]),
 ];
 
+/// The folders of `src` that are crates of their own, such as `quorate_net`.
+const CRATES: &[&str] = &["base", "data", "net", "disk", "raft", "cluster"];
+
 /// Returns a filter of `tracing-subscriber` with today's targets in place of the released ones.
 ///
 /// ```
 /// let filter = quorate::log_filter("warn,quorate::consensus=debug");
-/// assert_eq!(filter, "warn,quorate::cluster=debug,quorate::raft=debug");
+/// assert_eq!(filter, "warn,quorate_cluster=debug,quorate_raft=debug");
 /// ```
 #[must_use]
 pub fn log_filter(filter: &str) -> String {
@@ -43,16 +49,29 @@ pub fn log_filter(filter: &str) -> String {
 
 fn rename(directive: &str) -> Option<String> {
     let path = directive.strip_prefix("quorate::")?;
-    if let Some(rest) = path.strip_prefix("consensus::survival") {
+    if let Some(rest) = strip_module(path, "consensus::survival") {
         // Its files are divided differently now, so a filter for one of them selects all.
         let level = rest.find(['=', '[']).map_or("", |at| &rest[at..]);
-        return Some(format!("quorate::cluster::recovery{level}"));
+        return Some(target(&format!("cluster::recovery{level}")));
     }
-    RENAMED.iter().find_map(|(released, modules)| {
-        let is_whole = |rest: &&str| rest.is_empty() || rest.starts_with([':', '=', '[']);
-        let rest = path.strip_prefix(released).filter(is_whole)?;
-        Some(modules.iter().map(|it| format!("quorate::{it}{rest}")).collect::<Vec<_>>().join(","))
-    })
+    let renamed = RENAMED.iter().find_map(|(released, modules)| {
+        let rest = strip_module(path, released)?;
+        let targets: Vec<_> = modules.iter().map(|it| target(&format!("{it}{rest}"))).collect();
+        Some(targets.join(","))
+    });
+    Some(renamed.unwrap_or_else(|| target(path)))
+}
+
+/// Puts the name of the crate in front of a path in `src`.
+fn target(path: &str) -> String {
+    let is_own_crate = CRATES.iter().any(|folder| strip_module(path, folder).is_some());
+    format!("quorate{}{path}", if is_own_crate { "_" } else { "::" })
+}
+
+/// Returns what follows `module` in a directive, if the directive begins with that whole name.
+fn strip_module<'a>(directive: &'a str, module: &str) -> Option<&'a str> {
+    let rest = directive.strip_prefix(module)?;
+    (rest.is_empty() || rest.starts_with([':', '=', '['])).then_some(rest)
 }
 
 #[cfg(test)]
@@ -62,15 +81,23 @@ mod tests {
     #[test]
     fn released_targets_select_the_modules_in_their_place() {
         for (released, today) in [
-            ("info,quorate::membership=trace", "info,quorate::net::gossip=trace"),
-            ("quorate::pubsub::hub", "quorate::net::pubsub::hub"),
-            ("quorate::consensus::vault::term=off", "quorate::cluster::store::term=off"),
-            ("quorate::consensus::survival::take=info", "quorate::cluster::recovery=info"),
+            ("info,quorate::membership=trace", "info,quorate_net::gossip=trace"),
+            ("quorate::pubsub::hub", "quorate_net::pubsub::hub"),
+            ("quorate::consensus::vault::term=off", "quorate_cluster::store::term=off"),
+            ("quorate::consensus::survival::take=info", "quorate_cluster::recovery=info"),
+            ("quorate::net::gossip=info", "quorate_net::gossip=info"),
+            ("quorate::raft[write]=trace", "quorate_raft[write]=trace"),
+            ("quorate::adapters::resp=info", "quorate::server::resp=info"),
         ] {
             assert_eq!(log_filter(released), today);
         }
-        for kept in ["", "quorate=debug", "quorate::hostile", "quorate::net::gossip=info,openraft"]
-        {
+        for kept in [
+            "",
+            "quorate=debug",
+            "quorate::hostile",
+            "quorate_net::gossip=info,openraft",
+            "quorate::node=off",
+        ] {
             assert_eq!(log_filter(kept), kept);
         }
     }

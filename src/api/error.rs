@@ -261,6 +261,7 @@ impl From<tunnel::Error> for Error {
                 Self::new(ErrorKind::Refused, text)
             }
             tunnel::Error::Unreachable(text) => Self::new(ErrorKind::Unavailable, text),
+            other => Self::new(ErrorKind::Unavailable, other.to_string()),
         }
     }
 }

@@ -16,16 +16,27 @@
 //! |---|---|
 //! | the timeouts of start, roles and recovery | `src/base/time/timeouts.rs` |
 
-#[doc(hidden)]
+#![expect(
+    missing_debug_implementations,
+    unnameable_types,
+    reason = "some types are public only for the layers above"
+)]
+
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod codec;
-#[cfg(test)]
-pub(crate) mod diagram;
-pub mod ids;
-pub(crate) mod ordered;
-pub(crate) mod signals;
-pub(crate) mod task;
-#[cfg(test)]
-pub(crate) mod tier;
-pub mod time;
+#[cfg(feature = "testing")]
 #[doc(hidden)]
+pub mod diagram;
+pub mod ids;
+#[doc(hidden)]
+pub mod ordered;
+#[doc(hidden)]
+pub mod signals;
+#[doc(hidden)]
+pub mod task;
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub mod tier;
+pub mod time;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod variables;

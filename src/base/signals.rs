@@ -28,7 +28,8 @@ impl Signals {
         })
     }
 
-    pub(crate) async fn next(&mut self) {
+    #[doc(hidden)]
+    pub async fn next(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
             _ = self.interrupt.recv() => {}

@@ -10,24 +10,24 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quorate_base::codec;
+use quorate_base::ids::NodeId;
+use quorate_base::task;
+use quorate_base::time::{Timestamp, UnixOffset};
+use quorate_data::colyseus_keys::warning_of_unseen;
+use quorate_data::command::{self, Action, Entry, Level};
+use quorate_data::keyspace::{self, Keyspace, Limits, Restore, Snapshot};
+use quorate_data::rdb::{self, FileReader, LeftOut};
+use quorate_disk::log::{self, BackupFile, Encoder};
+use quorate_raft::error::Error;
+use quorate_raft::replica::history::History;
+use quorate_raft::replica::raft::{SnapshotMeta, foreign_id};
+use quorate_raft::replica::record::{Position, Record};
+use quorate_raft::replica::recorder::Recorder;
 use tokio::sync::{mpsc, watch};
 
-use crate::base::codec;
-use crate::base::ids::NodeId;
-use crate::base::task;
-use crate::base::time::{Timestamp, UnixOffset};
-use crate::cluster::Consensus;
-use crate::cluster::recovery::formation;
-use crate::data::colyseus_keys::warning_of_unseen;
-use crate::data::command::{self, Action, Entry, Level};
-use crate::data::keyspace::{self, Keyspace, Limits, Restore, Snapshot};
-use crate::data::rdb::{self, FileReader, LeftOut};
-use crate::disk::log::{self, BackupFile, Encoder};
-use crate::raft::error::Error;
-use crate::raft::replica::history::History;
-use crate::raft::replica::raft::{SnapshotMeta, foreign_id};
-use crate::raft::replica::record::{Position, Record};
-use crate::raft::replica::recorder::Recorder;
+use crate::Consensus;
+use crate::recovery::formation;
 
 const BUFFERED_CHUNKS: usize = 2;
 
@@ -108,7 +108,8 @@ impl Backup {
         Ok(backup)
     }
 
-    pub(crate) fn read_with_sessions(path: &Path, limits: Limits) -> Result<Self, BackupError> {
+    #[doc(hidden)]
+    pub fn read_with_sessions(path: &Path, limits: Limits) -> Result<Self, BackupError> {
         let place = || path.display().to_string();
         let mut chunks = BackupFile::open(path)?;
         let head = chunks.next().transpose()?.unwrap_or_default();
@@ -125,7 +126,8 @@ impl Backup {
 
     /// Reads the log position from a saved state's header. Lists the voters, which may have later
     /// entries, only if there were several.
-    pub(crate) fn position_of(path: &Path) -> Option<Position> {
+    #[doc(hidden)]
+    pub fn position_of(path: &Path) -> Option<Position> {
         let meta: SnapshotMeta = codec::decode(&BackupFile::open(path).ok()?.next()?.ok()?).ok()?;
         let last = meta.last_log_id?;
         let members = meta.last_membership.membership();
@@ -137,31 +139,36 @@ impl Backup {
         Some(Position { leader: None, ..position })
     }
 
-    pub(crate) const fn new(index: u64, keyspace: Keyspace) -> Self {
+    #[doc(hidden)]
+    pub const fn new(index: u64, keyspace: Keyspace) -> Self {
         Self { index, keyspace }
     }
 
-    pub(crate) fn apply(&mut self, index: u64, entry: &Entry) {
+    #[doc(hidden)]
+    pub fn apply(&mut self, index: u64, entry: &Entry) {
         self.keyspace.apply(index, entry);
         self.index = index;
     }
 
-    pub(crate) const fn level(&self) -> Level {
+    #[doc(hidden)]
+    pub const fn level(&self) -> Level {
         self.keyspace.level()
     }
 
-    pub(crate) fn into_parts(self) -> (u64, Keyspace) {
+    #[doc(hidden)]
+    pub fn into_parts(self) -> (u64, Keyspace) {
         (self.index, self.keyspace)
     }
 
-    pub(crate) fn to_chunks(&self) -> mpsc::Receiver<Bytes> {
+    #[doc(hidden)]
+    pub fn to_chunks(&self) -> mpsc::Receiver<Bytes> {
         let last_log_id = Some(foreign_id(NodeId::from_random(0), self.index));
         encode(SnapshotMeta { last_log_id, ..SnapshotMeta::default() }, self.keyspace.snapshot())
     }
 
     /// Returns the contents of a backup file, or of an RDB file.
-    #[cfg(feature = "admin")]
-    pub(crate) fn into_file(self, is_rdb: bool) -> Vec<u8> {
+    #[doc(hidden)]
+    pub fn into_file(self, is_rdb: bool) -> Vec<u8> {
         let snapshot = self.keyspace.snapshot().without_bridge();
         let mut file = Vec::new();
         if is_rdb {
@@ -199,7 +206,7 @@ impl Backup {
                 source,
             })?;
         }
-        for library in crate::data::lua::read_libraries(reader.take_libraries()) {
+        for library in quorate_data::lua::read_libraries(reader.take_libraries()) {
             let loaded = library.and_then(|library| keyspace.load_library(library));
             loaded.map_err(|source| BackupError::Library { place: place(), source })?;
         }
@@ -278,7 +285,8 @@ impl Consensus {
     }
 
     /// Like [`Consensus::last_state`], even if another node has taken over.
-    pub(crate) fn state_at_stop(&self) -> BoxFuture<'_, Result<mpsc::Receiver<Bytes>, Error>> {
+    #[doc(hidden)]
+    pub fn state_at_stop(&self) -> BoxFuture<'_, Result<mpsc::Receiver<Bytes>, Error>> {
         Box::pin(async move {
             self.shared.drain_log().await?;
             Ok(self.encode_state(|_, _| {}))
@@ -287,10 +295,8 @@ impl Consensus {
 
     /// Encodes the current state as a backup. Calls `under_lock` with the applied index and the
     /// feature level while no entry can be applied.
-    pub(crate) fn encode_state(
-        &self,
-        under_lock: impl FnOnce(u64, Level),
-    ) -> mpsc::Receiver<Bytes> {
+    #[doc(hidden)]
+    pub fn encode_state(&self, under_lock: impl FnOnce(u64, Level)) -> mpsc::Receiver<Bytes> {
         let state = &self.shared.replica.state;
         let snapshot = state.with(|keyspace| {
             under_lock(state.applied_index(), keyspace.level());
@@ -300,12 +306,14 @@ impl Consensus {
         encode(state.snapshot_meta(), snapshot)
     }
 
-    pub(crate) fn with_state<R>(&self, read: impl FnOnce(&Keyspace) -> R) -> R {
+    #[doc(hidden)]
+    pub fn with_state<R>(&self, read: impl FnOnce(&Keyspace) -> R) -> R {
         self.shared.replica.state.with(read)
     }
 
     /// Reports all further state changes to `recorder`, unless a recorder is already set.
-    pub(crate) fn set_recorder(&self, recorder: &Arc<dyn Recorder>) {
+    #[doc(hidden)]
+    pub fn set_recorder(&self, recorder: &Arc<dyn Recorder>) {
         let state = &self.shared.replica.state;
         state.recorder.get_or_init(|| Arc::clone(recorder));
         if let Some(trace) = self.shared.replica.light_trace() {
@@ -314,18 +322,21 @@ impl Consensus {
         state.record_position(&**recorder);
     }
 
-    pub(crate) fn watch_history(&self) -> watch::Receiver<History> {
+    #[doc(hidden)]
+    pub fn watch_history(&self) -> watch::Receiver<History> {
         self.shared.replica.links.watch_history()
     }
 
     /// Returns a copy of the state on this machine that is newer than this node's log.
-    pub(crate) fn newer_copy(&self) -> BoxFuture<'_, Option<Record>> {
+    #[doc(hidden)]
+    pub fn newer_copy(&self) -> BoxFuture<'_, Option<Record>> {
         Box::pin(async move { self.shared.newer_copy().await })
     }
 
     /// Passes this stopped node's unapplied entries to the recorder, since another node may have
     /// acknowledged them. They stay unapplied, so no local caller treats them as committed.
-    pub(crate) fn record_unapplied(&self) {
+    #[doc(hidden)]
+    pub fn record_unapplied(&self) {
         let replica = &self.shared.replica;
         // Stop applying first, so that the applied index cannot move during the copy.
         replica.engines.gate.lock().close();
@@ -345,13 +356,15 @@ impl Consensus {
     }
 
     /// The lock of this node, for tests that kill it within their own process.
-    #[cfg(test)]
-    pub(crate) fn host(&self) -> crate::disk::locks::Host {
+    #[cfg(any(test, feature = "testing"))]
+    #[doc(hidden)]
+    pub fn host(&self) -> quorate_disk::locks::Host {
         self.shared.replica.links.host.clone()
     }
 
     /// Returns `true` if this node is a voter in the applied membership.
-    pub(crate) fn votes(&self) -> bool {
+    #[doc(hidden)]
+    pub fn votes(&self) -> bool {
         self.shared.replica.state.votes(self.shared.replica.node)
     }
 

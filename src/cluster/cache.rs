@@ -6,42 +6,44 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::Consensus;
-use crate::data::command::eviction::{EvictionPolicy, UsedKey};
-use crate::data::keyspace::Keyspace;
-use crate::raft::session::tracking::Trackers;
+use quorate_data::command::eviction::{EvictionPolicy, UsedKey};
+use quorate_data::keyspace::Keyspace;
+use quorate_raft::session::tracking::Trackers;
 
+use super::Consensus;
+
+#[doc(hidden)]
 impl Consensus {
-    pub(crate) fn trackers(&self) -> &Arc<Trackers> {
+    pub fn trackers(&self) -> &Arc<Trackers> {
         &self.shared.replica.state.trackers
     }
 
-    pub(crate) fn eviction_policy(&self) -> EvictionPolicy {
+    pub fn eviction_policy(&self) -> EvictionPolicy {
         self.shared.replica.state.with(Keyspace::eviction_policy)
     }
 
     /// Returns `true` if the configured policy evicts keys. Does not lock the state.
-    pub(crate) fn is_eviction_enabled(&self) -> bool {
+    pub fn is_eviction_enabled(&self) -> bool {
         self.shared.requests.is_eviction_enabled()
     }
 
     /// Returns `true` if a write at the memory limit would find a key to evict.
-    pub(crate) fn is_evictable(&self) -> bool {
+    pub fn is_evictable(&self) -> bool {
         self.figures().map_or_else(|| self.with_state(Keyspace::is_evictable), |it| it.is_evictable)
     }
 
     /// Returns the number of keys evicted by entries that this process has applied.
-    pub(crate) fn evicted_keys(&self) -> u64 {
+    pub fn evicted_keys(&self) -> u64 {
         self.shared.replica.state.evicted.load(Ordering::Relaxed)
     }
 
     /// Takes the keys that were read at this node since the last call.
-    pub(crate) fn take_unreported(&self) -> Vec<UsedKey> {
+    pub fn take_unreported(&self) -> Vec<UsedKey> {
         self.shared.replica.state.with(Keyspace::take_unreported)
     }
 
     /// On the leader, evicts some keys if the state is over its limit. Returns `true` if it did.
-    pub(crate) async fn evict_beyond_limit(&self) -> bool {
+    pub async fn evict_beyond_limit(&self) -> bool {
         self.shared.requests.evict_beyond_limit().await
     }
 }

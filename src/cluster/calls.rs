@@ -4,19 +4,19 @@
 //! `requests/reads.rs`. Invariant: an error says whether the call may have had an effect.
 
 use futures_util::FutureExt;
+use quorate_base::codec;
+use quorate_base::ids::WaitId;
+use quorate_base::time::Timestamp;
+use quorate_data::command::users::Caller;
+use quorate_data::command::{Command, ListCommand, Operation, Reply, Request};
+use quorate_raft::error::Error;
+use quorate_raft::replica::feed_wire::Question;
+use quorate_raft::requests::{reads, submit};
+use quorate_raft::session::batch::Sequence;
+use quorate_raft::session::receipts::Receipt;
 use tokio::time::Instant;
 
 use super::Consensus;
-use crate::base::codec;
-use crate::base::ids::WaitId;
-use crate::base::time::Timestamp;
-use crate::data::command::users::Caller;
-use crate::data::command::{Command, ListCommand, Operation, Reply, Request};
-use crate::raft::error::Error;
-use crate::raft::replica::feed_wire::Question;
-use crate::raft::requests::{reads, submit};
-use crate::raft::session::batch::Sequence;
-use crate::raft::session::receipts::Receipt;
 
 impl Consensus {
     /// Submits requests that take effect consecutively and in order, and returns their replies.
@@ -50,7 +50,8 @@ impl Consensus {
 
     /// Like [`Consensus::submit_by`], but the requests have their place in the order of this node's
     /// writes on return. Returns `None`, without any effect, if that would need a wait.
-    pub(crate) fn try_submit(
+    #[doc(hidden)]
+    pub fn try_submit(
         &self,
         requests: Vec<Request>,
         deadline: Instant,
@@ -78,7 +79,8 @@ impl Consensus {
     }
 
     /// Like [`Consensus::claim`], but checks the permissions of `caller`, if given.
-    pub(crate) async fn claim_for(
+    #[doc(hidden)]
+    pub async fn claim_for(
         &self,
         caller: Option<&Caller>,
         mut operation: Operation,

@@ -6,14 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use quorate_base::ids::SessionId;
+use quorate_data::keyspace::{Claims, Excerpt, Session};
 use tokio::sync::watch;
 
 use super::{Consensus, Vacancies};
-use crate::base::ids::SessionId;
-use crate::data::keyspace::{Claims, Excerpt, Session};
 
+#[doc(hidden)]
 impl Consensus {
-    pub(crate) fn with_claims<R>(
+    pub fn with_claims<R>(
         &self,
         read: impl FnOnce(&Claims, &BTreeMap<SessionId, Session>) -> R,
     ) -> R {
@@ -38,7 +39,7 @@ impl Consensus {
     }
 
     /// Returns the epoch under which this node's session owns `name`.
-    pub(crate) fn owned_epoch(&self, name: &[u8]) -> Option<u64> {
+    pub fn owned_epoch(&self, name: &[u8]) -> Option<u64> {
         self.with_own_claims(
             |excerpt| Some(excerpt.claims.get(name)?.0),
             |claims, session| Some(claims.owner(name).filter(|(owner, _)| *owner == session)?.1),
@@ -46,7 +47,7 @@ impl Consensus {
     }
 
     /// Returns a field of a hash, if it is bound to this node's session. The read is local.
-    pub(crate) fn owned_field(&self, key: &'static str, field: Bytes) -> Option<Bytes> {
+    pub fn owned_field(&self, key: &'static str, field: Bytes) -> Option<Bytes> {
         let session = self.session()?;
         let mirrored =
             self.shared.replica.with_mirror(|it| it.excerpt.owned_field(key, field.clone()));
@@ -54,7 +55,7 @@ impl Consensus {
     }
 
     /// Returns the names that this node's session owns, and whether each is on probation.
-    pub(crate) fn owned_claims(&self) -> Vec<(Bytes, bool)> {
+    pub fn owned_claims(&self) -> Vec<(Bytes, bool)> {
         let mirrored = |excerpt: &Excerpt| {
             excerpt.claims.iter().map(|(name, it)| (name.clone(), it.1)).collect()
         };
@@ -69,13 +70,13 @@ impl Consensus {
     }
 
     /// Returns a lower bound that all future epochs of this cluster exceed.
-    pub(crate) fn last_epoch(&self) -> u64 {
+    pub fn last_epoch(&self) -> u64 {
         let mirrored = self.shared.replica.with_mirror(|it| it.excerpt.last_epoch);
         mirrored.unwrap_or_else(|| self.with_claims(|claims, _| claims.last_epoch()))
     }
 
     /// Returns a receiver that is notified when a claimed name becomes vacant.
-    pub(crate) fn vacancies(&self) -> watch::Receiver<Vacancies> {
+    pub fn vacancies(&self) -> watch::Receiver<Vacancies> {
         self.shared.replica.state.vacancies.subscribe()
     }
 }

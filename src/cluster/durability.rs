@@ -9,13 +9,13 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_base::ids::FormationId;
+use quorate_base::time::timeouts;
+use quorate_raft::replica::wire::Durability;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Consensus;
 use super::store::demand::STORE_TIMEOUT;
-use crate::base::ids::FormationId;
-use crate::base::time::timeouts;
-use crate::raft::replica::wire::Durability;
 
 /// Long enough for the request that is under way, and for the caller's own.
 const WAIT_MAX: Duration = STORE_TIMEOUT.saturating_mul(2).saturating_add(timeouts::CALL_TIMEOUT);
@@ -60,14 +60,15 @@ fn keeps_writes(later: FormationId, earlier: FormationId) -> bool {
             && later.epoch - earlier.epoch < LOSSY_EPOCHS_MIN
 }
 
+#[doc(hidden)]
 impl Consensus {
     /// Returns the formation that answers this node's calls, in either role.
-    pub(crate) fn serving_formation(&self) -> FormationId {
+    pub fn serving_formation(&self) -> FormationId {
         self.shared.replica.serving_formation()
     }
 
     /// Returns `true` if [`Self::await_durable`] would depend on the store now.
-    pub(crate) fn needs_upload(&self) -> bool {
+    pub fn needs_upload(&self) -> bool {
         let uploaded_at = *self.durable_requests.uploaded_at.lock();
         self.shared.store.needs_upload()
             || self.is_light()
@@ -76,7 +77,7 @@ impl Consensus {
 
     /// Waits until all that was committed, from the formation `since` on, is on two machines or in
     /// the store.
-    pub(crate) async fn await_durable(&self, since: FormationId) -> Result<(), DurableError> {
+    pub async fn await_durable(&self, since: FormationId) -> Result<(), DurableError> {
         let store = &self.shared.store;
         let wait = async {
             loop {
@@ -108,10 +109,7 @@ impl Consensus {
     }
 
     /// Like [`Self::await_durable`], but keeps waiting for a store that is only slow.
-    pub(crate) fn await_slow_upload(
-        &self,
-        since: FormationId,
-    ) -> BoxFuture<'_, Result<(), DurableError>> {
+    pub fn await_slow_upload(&self, since: FormationId) -> BoxFuture<'_, Result<(), DurableError>> {
         Box::pin(async move {
             let deadline = Instant::now() + UPLOAD_MAX;
             loop {
@@ -167,7 +165,7 @@ impl Consensus {
         None
     }
 
-    pub(crate) fn is_store_failing(&self) -> bool {
+    pub fn is_store_failing(&self) -> bool {
         self.shared.store.is_failing()
     }
 

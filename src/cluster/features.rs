@@ -5,10 +5,11 @@
 
 use std::sync::Arc;
 
+use quorate_data::command::Level;
+use quorate_data::command::settings::Settings;
+use quorate_raft::replica::shared::Replica;
+
 use super::Consensus;
-use crate::data::command::Level;
-use crate::data::command::settings::Settings;
-use crate::raft::replica::shared::Replica;
 
 impl Consensus {
     /// The feature level of this node's state.
@@ -17,7 +18,8 @@ impl Consensus {
         self.shared.replica.state.level()
     }
 
-    pub(crate) fn watch_level(&self) -> tokio::sync::watch::Receiver<Level> {
+    #[doc(hidden)]
+    pub fn watch_level(&self) -> tokio::sync::watch::Receiver<Level> {
         self.shared.replica.state.level.subscribe()
     }
 
@@ -28,11 +30,13 @@ impl Consensus {
     }
 
     /// On the leader, returns the reason why the feature level is not being raised.
-    pub(crate) fn level_outlook(&self) -> Option<String> {
+    #[doc(hidden)]
+    pub fn level_outlook(&self) -> Option<String> {
         self.shared.requests.features.outlook()
     }
 
-    pub(crate) fn stuck_reason(&self) -> Option<String> {
+    #[doc(hidden)]
+    pub fn stuck_reason(&self) -> Option<String> {
         self.shared.replica.stuck_reason()
     }
 }

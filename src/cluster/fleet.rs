@@ -7,6 +7,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use quorate_base::codec;
+use quorate_base::ids::{FormationId, GroupId, NodeId};
+use quorate_base::ordered::{ColdSort, OrdMap};
+use quorate_base::time::Reading;
+use quorate_disk::locks::Evidence;
+use quorate_net::transport::{Class, Peer, Purpose, Transport};
+use quorate_raft::replica::elections::{self, Hold};
+use quorate_raft::replica::wire::Call;
 use tokio::time::Instant;
 
 use super::recovery::machine::decision::Verdict;
@@ -17,25 +25,18 @@ use super::{
     Backup, Candidate, Consensus, DiscoveryState, DivergedState, Error, History, NodeTraits,
     Origin, Record, newest,
 };
-use crate::base::codec;
-use crate::base::ids::{FormationId, GroupId, NodeId};
-use crate::base::ordered::{ColdSort, OrdMap};
-use crate::base::time::Reading;
-use crate::disk::locks::Evidence;
-use crate::net::transport::{Class, Peer, Purpose, Transport};
-use crate::raft::replica::elections::{self, Hold};
-use crate::raft::replica::wire::Call;
 
+#[doc(hidden)]
 impl Consensus {
     /// Records the traits that each node advertises, including this one.
-    pub(crate) fn set_traits(&self, traits: OrdMap<NodeId, NodeTraits>) {
+    pub fn set_traits(&self, traits: OrdMap<NodeId, NodeTraits>) {
         let mut members = self.shared.requests.members();
         members.extend(self.shared.with_machine(|it, facts| it.members_of_move(facts)));
         self.shared.replica.links.peers.update_traits(traits, |node| members.contains_key(&node));
     }
 
     /// Records the machines of the nodes that gossip does not reach.
-    pub(crate) fn set_claimed_machines(&self, mut machines: OrdMap<NodeId, u64>) {
+    pub fn set_claimed_machines(&self, mut machines: OrdMap<NodeId, u64>) {
         let replica = &self.shared.replica;
         // A full state refuses claims. If a demoted node's machine were forgotten then, the node
         // would count as a machine of its own, and be promoted again.
@@ -49,28 +50,28 @@ impl Consensus {
     }
 
     /// Describes a machine or zone with a majority of the votes, if they could be spread.
-    pub(crate) fn vote_concentration(&self) -> Option<String> {
+    pub fn vote_concentration(&self) -> Option<String> {
         (!self.is_light() && self.has_leader()).then(|| self.shared.voters.vote_concentration())?
     }
 
     /// Returns `true` if this new node expects votes that let it go on without the older nodes.
-    pub(crate) fn awaits_equal_votes(&self) -> bool {
+    pub fn awaits_equal_votes(&self) -> bool {
         self.shared.voters.awaits_equal_votes()
     }
 
     /// Returns `true` if DNS lists a container that is still starting, and the state needs it.
-    pub(crate) fn has_starting_successor(&self) -> bool {
+    pub fn has_starting_successor(&self) -> bool {
         self.shared.voters.starting_successor().is_some()
     }
 
-    #[cfg(test)]
-    pub(crate) fn pause_voter_changes(&self, is_paused: bool) {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn pause_voter_changes(&self, is_paused: bool) {
         let tracker = &self.shared.voters.tracker;
         if is_paused { tracker.pause() } else { tracker.resume() }
     }
 
     /// Returns the median round-trip time to the nodes with a session.
-    pub(crate) fn distance(&self) -> Duration {
+    pub fn distance(&self) -> Duration {
         let sessions = self.replicas();
         let peers = &self.shared.replica.links.peers;
         let mut all: Vec<_> =
@@ -79,21 +80,21 @@ impl Consensus {
         all.get(all.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
-    pub(crate) fn set_fleet_size(&self, size: usize) {
+    pub fn set_fleet_size(&self, size: usize) {
         self.shared.replica.links.peers.set_fleet_size(size);
     }
 
-    pub(crate) fn pace(&self) -> u32 {
+    pub fn pace(&self) -> u32 {
         self.shared.replica.pace()
     }
 
-    pub(crate) fn set_surroundings(&self, discovery: DiscoveryState) {
+    pub fn set_surroundings(&self, discovery: DiscoveryState) {
         self.shared.observe(Observation::Discovered(Box::new(discovery)));
     }
 
     /// Waits until this node has a reason to look for a cluster: it has none, has lost its leader,
     /// has seen another cluster, has changed its formation, or has a state to merge.
-    pub(crate) async fn disturbed(&self, formation: FormationId) {
+    pub async fn disturbed(&self, formation: FormationId) {
         while self.shared.is_at_rest() {
             tokio::select! {
                 biased;
@@ -104,7 +105,7 @@ impl Consensus {
     }
 
     /// Returns the highest log index recorded on this machine, or zero if no state is known.
-    pub(crate) fn remembered_index(&self) -> u64 {
+    pub fn remembered_index(&self) -> u64 {
         let mut records = self.shared.machine_records();
         records.extend(self.shared.replica.light_trace());
         let index = records.iter().map(|it| it.position.index.max(1)).max();
@@ -112,12 +113,12 @@ impl Consensus {
     }
 
     /// Returns `true` if no reachable node knows of an existing state.
-    pub(crate) fn may_bootstrap(&self) -> bool {
+    pub fn may_bootstrap(&self) -> bool {
         self.shared.machine().verdict() == Some(&Verdict::Bootstrap)
     }
 
     /// Bootstraps an empty cluster if all `others` promise to join it.
-    pub(crate) fn bootstrap<'a>(
+    pub fn bootstrap<'a>(
         &'a self,
         others: &'a [Candidate],
         origin: Origin,
@@ -126,7 +127,7 @@ impl Consensus {
     }
 
     /// Starts a cluster from a backup, superseding every copy in the fleet.
-    pub(crate) fn restore<'a>(
+    pub fn restore<'a>(
         &'a self,
         backup: Backup,
         others: &'a [Candidate],
@@ -146,18 +147,18 @@ impl Consensus {
     }
 
     /// Returns the addresses of the machines that may have a newer copy than this one.
-    pub(crate) fn holders(&self) -> Vec<SocketAddr> {
+    pub fn holders(&self) -> Vec<SocketAddr> {
         let records = self.shared.machine_records();
         let holders = newest(&records).into_iter().flat_map(|it| &it.position.holders);
         let remote = holders.filter(|(node, _)| records.iter().all(|it| it.node != *node));
         remote.map(|(_, placement)| placement.address).collect()
     }
 
-    pub(crate) fn is_durable(&self) -> bool {
+    pub fn is_durable(&self) -> bool {
         self.shared.replica.log.is_durable()
     }
 
-    pub(crate) fn has_in_memory_voter(&self) -> bool {
+    pub fn has_in_memory_voter(&self) -> bool {
         let replica = &self.shared.replica;
         replica
             .voters()
@@ -166,17 +167,17 @@ impl Consensus {
             .any(|it| !it.is_durable)
     }
 
-    pub(crate) fn history(&self) -> History {
+    pub fn history(&self) -> History {
         self.shared.replica.links.history()
     }
 
     /// Marks this node's cluster as confirmed by the seeds, so that it is no longer provisional.
-    pub(crate) fn establish(&self) {
+    pub fn establish(&self) {
         self.shared.learn_history(&History { origin: Origin::Established, ..self.history() });
     }
 
     /// Blocks or allows a sole voter's election. Returns `true` if this node is the sole voter.
-    pub(crate) fn hold_election(&self, is_held: bool) -> bool {
+    pub fn hold_election(&self, is_held: bool) -> bool {
         let replica = &self.shared.replica;
         let is_alone = replica.voters() == [replica.node].into();
         if is_alone || !is_held {
@@ -187,20 +188,20 @@ impl Consensus {
     }
 
     /// Takes the pending warning that this node resumed from a possibly stale state.
-    pub(crate) fn take_warning(&self) -> Option<String> {
+    pub fn take_warning(&self) -> Option<String> {
         let warning = self.shared.machine().warning.clone()?;
         self.shared.observe(Observation::WarningTaken(&warning));
         Some(warning)
     }
 
-    pub(crate) fn wait_reason(&self) -> Option<String> {
+    pub fn wait_reason(&self) -> Option<String> {
         let is_member = self.shared.replica.is_member();
         let machine = self.shared.machine();
         if is_member { machine.outranked_reason() } else { machine.wait().map(ToString::to_string) }
     }
 
     /// Reads a stored copy, and queues it for a merge into this node's cluster.
-    pub(crate) fn queue_merge<'a>(&'a self, copy: &'a Record) -> BoxFuture<'a, Result<(), Error>> {
+    pub fn queue_merge<'a>(&'a self, copy: &'a Record) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let keyspace = self.shared.load_copy(copy).await?;
             self.shared.merges.queue_merge(copy, keyspace, &self.history());
@@ -209,7 +210,7 @@ impl Consensus {
     }
 
     /// Keeps the users of a stored copy in effect on this node, if they are not open to all.
-    pub(crate) fn withhold_open_users<'a>(&'a self, copy: &'a Record) -> BoxFuture<'a, ()> {
+    pub fn withhold_open_users<'a>(&'a self, copy: &'a Record) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             // The merge reports a copy that cannot be read.
             if let Ok(keyspace) = self.shared.load_copy(copy).await {
@@ -220,57 +221,57 @@ impl Consensus {
     }
 
     /// Returns `true` if most voters of `record` confirm that their disks have the state.
-    pub(crate) fn do_voters_keep_state<'a>(&'a self, record: &'a Record) -> BoxFuture<'a, bool> {
+    pub fn do_voters_keep_state<'a>(&'a self, record: &'a Record) -> BoxFuture<'a, bool> {
         Box::pin(async move { self.shared.do_voters_keep_state(record).await })
     }
 
     /// Returns `true` if this node holds a diverged state that is not merged yet.
-    pub(crate) fn is_merging(&self) -> bool {
+    pub fn is_merging(&self) -> bool {
         self.shared.merges.is_merging()
     }
 
     /// Returns `true` if this node has left a formation and awaits a snapshot of the next.
-    pub(crate) fn is_between_clusters(&self) -> bool {
+    pub fn is_between_clusters(&self) -> bool {
         self.shared.replica.state.awaited_snapshot().is_some() && !self.is_light()
     }
 
     /// Returns `true` if some node with a session has no lock file on this machine.
-    pub(crate) fn has_other_machines(&self) -> bool {
+    pub fn has_other_machines(&self) -> bool {
         let is_elsewhere =
             |node| self.shared.replica.links.host.evidence(node) == Evidence::Unknown;
         self.sessions().borrow().values().any(|peer| is_elsewhere(peer.node))
     }
 
     /// Returns `true` if this node has a leader with a quorum.
-    pub(crate) fn has_leader(&self) -> bool {
+    pub fn has_leader(&self) -> bool {
         self.shared.has_leader() || self.shared.replica.light_leader().is_some()
     }
 
     /// Returns the interval for a task on a replica that polls for the loss of the leader.
-    pub(crate) fn poll_interval(&self) -> Duration {
+    pub fn poll_interval(&self) -> Duration {
         self.shared.observers.poll_interval()
     }
 
     /// Returns the formation of which this node has a copy.
-    pub(crate) fn formation_of_copy(&self) -> Option<FormationId> {
+    pub fn formation_of_copy(&self) -> Option<FormationId> {
         self.shared.replica.is_member().then(|| self.shared.replica.links.formation())
     }
 
-    pub(crate) fn read_clock(&self) -> Reading {
+    pub fn read_clock(&self) -> Reading {
         self.shared.replica.clock.read()
     }
 
-    pub(crate) fn applied_index(&self) -> u64 {
+    pub fn applied_index(&self) -> u64 {
         self.shared.replica.state.applied_index()
     }
 
     /// Takes the state that this node kept when its previous cluster yielded.
-    pub(crate) fn take_diverged(&self) -> Option<DivergedState> {
+    pub fn take_diverged(&self) -> Option<DivergedState> {
         self.shared.merges.take_diverged()
     }
 
     /// Describes each other cluster that has coexisted with this one for a long time.
-    pub(crate) fn lasting_splits(&self) -> Vec<(FormationId, String)> {
+    pub fn lasting_splits(&self) -> Vec<(FormationId, String)> {
         let ours = self.shared.replica.links.formation();
         let rivals = self.shared.machine().lasting_rivals(Instant::now());
         let remedy = if self.shared.is_pinned() {
@@ -289,7 +290,7 @@ impl Consensus {
 }
 
 /// Asks `peer` for a report without joining its cluster, and asks it to dial `call_back`.
-pub(crate) fn probe<'a>(
+pub fn probe<'a>(
     transport: &'a Transport,
     peer: &'a Peer,
     call_back: SocketAddr,

@@ -5,10 +5,11 @@
 
 use super::Consensus;
 
+#[doc(hidden)]
 impl Consensus {
     /// Replaces the session, restoring only state bound to clients. Returns `true` if this call
     /// started the replacement.
-    pub(crate) fn hide_bound(&self) -> bool {
+    pub fn hide_bound(&self) -> bool {
         let Some(session) = self.session() else { return false };
         let mirrored = self
             .shared
@@ -24,7 +25,7 @@ impl Consensus {
     }
 
     /// Restores the hidden state before any later write. Returns `true` if it was hidden.
-    pub(crate) fn show_bound(&self) -> bool {
+    pub fn show_bound(&self) -> bool {
         self.shared.replica.state.pending.show_bound()
     }
 }

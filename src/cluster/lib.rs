@@ -18,6 +18,14 @@
 //! | a light node | who is one: `src/cluster/voters/copies.rs`; its start: `src/node/fleet/lookup.rs`; its reads: `src/node/queries.rs`; its replies: `src/raft/replica/feeds.rs`, `src/raft/replica/mirror.rs` |
 //! | a backup | `src/cluster/backup.rs`, `src/disk/log/file.rs`, `src/admin/backup.rs` |
 
+#![expect(
+    missing_docs,
+    unnameable_types,
+    clippy::missing_errors_doc,
+    clippy::missing_panics_doc,
+    reason = "most items are public only for the layers above"
+)]
+
 mod backup;
 mod cache;
 mod calls;
@@ -48,6 +56,87 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_base::ids::{FormationId, NodeId, Placement, SessionId};
+use quorate_base::time::{Clock, Timestamp};
+use quorate_data::command::Level;
+use quorate_data::command::cluster::Capacity;
+use quorate_data::keyspace::Limits;
+use quorate_disk::locks::Host;
+use quorate_net::transport::{Inbound, Transport};
+pub use quorate_raft::config::{Config, Timing, Voting};
+pub use quorate_raft::error::Error;
+pub use quorate_raft::observers::lag::Lag;
+use quorate_raft::observers::shared::Observers;
+#[doc(hidden)]
+pub use quorate_raft::replica::budget::Budget;
+use quorate_raft::replica::cluster_time::ClusterTime;
+#[doc(hidden)]
+pub use quorate_raft::replica::copy::CopyGuard;
+pub use quorate_raft::replica::copy::CopyMode;
+use quorate_raft::replica::copy::CopyState;
+use quorate_raft::replica::engine::{EngineKey, Engines};
+#[doc(hidden)]
+pub use quorate_raft::replica::history::{History, Origin};
+#[doc(hidden)]
+pub use quorate_raft::replica::known_users::KnownUsers;
+use quorate_raft::replica::lease::Lease;
+use quorate_raft::replica::links::Links;
+#[doc(hidden)]
+pub use quorate_raft::replica::peers::{NodeTraits, with_hysteresis};
+#[doc(hidden)]
+pub use quorate_raft::replica::record::{ALL_LOST, Completeness, Kind, Position, Record, newest};
+#[doc(hidden)]
+pub use quorate_raft::replica::recorder::Recorder;
+use quorate_raft::replica::restart::{PROMISE_MAX, VoteGate};
+use quorate_raft::replica::role::RoleEvent;
+pub use quorate_raft::replica::roster::{SessionPeer, SessionPeers};
+use quorate_raft::replica::settings::AdoptedSettings;
+#[doc(hidden)]
+pub use quorate_raft::replica::settings::{FleetPolicy, LocalSettings, handshake_settings};
+use quorate_raft::replica::shared::Replica;
+use quorate_raft::replica::state::State;
+#[doc(hidden)]
+pub use quorate_raft::replica::state::Vacancies;
+pub use quorate_raft::replica::store::Store;
+use quorate_raft::replica::unreadable::DecodeFailure;
+use quorate_raft::replica::uplink::Uplink;
+#[doc(hidden)]
+pub use quorate_raft::replica::wire::{Advice, Directions};
+pub use quorate_raft::replica::witness;
+use quorate_raft::replica::yield_promise::YieldPromise;
+use quorate_raft::requests::departed::Departed;
+#[doc(hidden)]
+pub use quorate_raft::requests::departed::SessionTimeout;
+use quorate_raft::requests::features::Features;
+use quorate_raft::requests::index_queue::ReadIndexQueue;
+use quorate_raft::requests::session_clocks::SessionClocks;
+use quorate_raft::requests::shared::Requests;
+use quorate_raft::requests::speculative::Sequencer;
+pub use quorate_raft::requests::speculative::Settings as ScriptSettings;
+#[doc(hidden)]
+pub use quorate_raft::session::batch::Sequence;
+use quorate_raft::session::batch::Submission;
+pub use quorate_raft::session::clients::{BOUND_MAX, Client, Clients};
+#[doc(hidden)]
+pub use quorate_raft::session::followers::{ChangeQueue, EntryChanges};
+#[doc(hidden)]
+pub use quorate_raft::session::lost_bindings::BoundItem;
+use quorate_raft::session::notices;
+pub use quorate_raft::session::notices::Notice;
+/// The earlier name of [`Announcement`].
+pub use quorate_raft::session::notifications::Announcement as Told;
+pub use quorate_raft::session::notifications::{Announcement, Notifications};
+use quorate_raft::session::pending::PendingWrites;
+pub use quorate_raft::session::progress::Progress;
+pub use quorate_raft::session::readers::StreamWait;
+pub use quorate_raft::session::receipts::Receipt;
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub use quorate_raft::session::receipts::Receipts;
+#[doc(hidden)]
+pub use quorate_raft::session::removals::{Filter, Target};
+#[doc(hidden)]
+pub use quorate_raft::session::tracking::{Inbox, Invalidations, Tracker, Trackers};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::{mpsc, watch};
@@ -56,103 +145,46 @@ use tokio::time::Instant;
 
 pub use self::backup::{Backup, BackupError};
 pub use self::durability::DurableError;
-pub(crate) use self::fleet::probe;
+#[doc(hidden)]
+pub use self::fleet::probe;
 use self::light::shared::Light;
 pub use self::recovery::formation::Expect;
-pub(crate) use self::recovery::machine::decision::decide_alone;
+#[doc(hidden)]
+pub use self::recovery::machine::decision::decide_alone;
 pub use self::recovery::machine::facts::Candidate;
-pub(crate) use self::recovery::machine::facts::{
-    Arrival, DiscoveryState, DnsView, SeedView, Seniority,
-};
-pub(crate) use self::recovery::manual_recovery::{KeptState, RecoveryMode, RecoveryReport};
+#[doc(hidden)]
+pub use self::recovery::machine::facts::{Arrival, DiscoveryState, DnsView, SeedView, Seniority};
+#[doc(hidden)]
+pub use self::recovery::manual_recovery::{KeptState, RecoveryMode, RecoveryReport};
 pub use self::recovery::manual_recovery::{Recovered, Refusal};
-pub(crate) use self::recovery::merges::DivergedState;
+#[doc(hidden)]
+pub use self::recovery::merges::DivergedState;
 use self::recovery::shared::Recovery;
 use self::recovery::{driver, formation, manual_recovery};
 pub use self::status::{Role, Status};
-#[doc(hidden)]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub use self::store::activity::ServerState;
 pub use self::store::hand_over::Stance;
-#[cfg(feature = "admin")]
-pub(crate) use self::store::head::Hold;
-pub(crate) use self::store::options::{Instance, StoreOptions};
-pub(crate) use self::store::owners::{OWNER_VARIABLE, Service, ServiceKind};
-pub(crate) use self::store::remote::{Remote, StoreAccess};
-pub(crate) use self::store_status::StoreStatus;
+#[doc(hidden)]
+pub use self::store::head::Hold;
+#[doc(hidden)]
+pub use self::store::options::{Instance, StoreOptions};
+#[doc(hidden)]
+pub use self::store::owners::{OWNER_VARIABLE, Service, ServiceKind};
+#[doc(hidden)]
+pub use self::store::remote::{Remote, StoreAccess};
+#[doc(hidden)]
+pub use self::store_status::StoreStatus;
 use self::tasks::Inboxes;
 use self::voters::leave;
 use self::voters::shared::Voters;
 pub use self::voters::tracker::LastDecision;
-pub(crate) use self::voters::tracker::Turnover;
-use crate::base::ids::{FormationId, NodeId, Placement, SessionId};
-use crate::base::time::{Clock, Timestamp};
-use crate::data::command::Level;
-use crate::data::command::cluster::Capacity;
-use crate::data::keyspace::Limits;
-use crate::disk::locks::Host;
-use crate::net::transport::{Inbound, Transport};
-pub use crate::raft::config::{Config, Timing, Voting};
-pub use crate::raft::error::Error;
-pub use crate::raft::observers::lag::Lag;
-use crate::raft::observers::shared::Observers;
-pub(crate) use crate::raft::replica::budget::Budget;
-use crate::raft::replica::cluster_time::ClusterTime;
-pub(crate) use crate::raft::replica::copy::CopyGuard;
-pub use crate::raft::replica::copy::CopyMode;
-use crate::raft::replica::copy::CopyState;
-use crate::raft::replica::engine::{EngineKey, Engines};
-pub(crate) use crate::raft::replica::history::{History, Origin};
-pub(crate) use crate::raft::replica::known_users::KnownUsers;
-use crate::raft::replica::lease::Lease;
-use crate::raft::replica::links::Links;
-pub(crate) use crate::raft::replica::peers::{NodeTraits, with_hysteresis};
-pub(crate) use crate::raft::replica::record::{
-    ALL_LOST, Completeness, Kind, Position, Record, newest,
-};
-pub(crate) use crate::raft::replica::recorder::Recorder;
-use crate::raft::replica::restart::{PROMISE_MAX, VoteGate};
-use crate::raft::replica::role::RoleEvent;
-pub use crate::raft::replica::roster::{SessionPeer, SessionPeers};
-use crate::raft::replica::settings::AdoptedSettings;
-pub(crate) use crate::raft::replica::settings::{FleetPolicy, LocalSettings, handshake_settings};
-use crate::raft::replica::shared::Replica;
-use crate::raft::replica::state::State;
-pub(crate) use crate::raft::replica::state::Vacancies;
-pub use crate::raft::replica::store::Store;
-use crate::raft::replica::unreadable::DecodeFailure;
-use crate::raft::replica::uplink::Uplink;
-pub(crate) use crate::raft::replica::wire::{Advice, Directions};
-pub use crate::raft::replica::witness;
-use crate::raft::replica::yield_promise::YieldPromise;
-use crate::raft::requests::departed::Departed;
-pub(crate) use crate::raft::requests::departed::SessionTimeout;
-use crate::raft::requests::features::Features;
-use crate::raft::requests::index_queue::ReadIndexQueue;
-use crate::raft::requests::session_clocks::SessionClocks;
-use crate::raft::requests::shared::Requests;
-use crate::raft::requests::speculative::Sequencer;
-pub use crate::raft::requests::speculative::Settings as ScriptSettings;
-pub(crate) use crate::raft::session::batch::Sequence;
-use crate::raft::session::batch::Submission;
-pub use crate::raft::session::clients::{BOUND_MAX, Client, Clients};
-pub(crate) use crate::raft::session::followers::{ChangeQueue, EntryChanges};
-pub(crate) use crate::raft::session::lost_bindings::BoundItem;
-use crate::raft::session::notices;
-pub use crate::raft::session::notices::Notice;
-/// The earlier name of [`Announcement`].
-pub use crate::raft::session::notifications::Announcement as Told;
-pub use crate::raft::session::notifications::{Announcement, Notifications};
-use crate::raft::session::pending::PendingWrites;
-pub use crate::raft::session::progress::Progress;
-pub use crate::raft::session::readers::StreamWait;
-pub use crate::raft::session::receipts::Receipt;
-#[cfg(test)]
-pub(crate) use crate::raft::session::receipts::Receipts;
-pub(crate) use crate::raft::session::removals::{Filter, Target};
-pub(crate) use crate::raft::session::tracking::{Inbox, Invalidations, Tracker, Trackers};
+#[doc(hidden)]
+pub use self::voters::tracker::Turnover;
 
 /// Delay before the cluster automatically moves to a feature level that all members support.
-pub(crate) const LEVEL_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
+#[doc(hidden)]
+pub const LEVEL_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The inputs of [`Consensus::start`].
 #[derive(Debug)]
@@ -203,23 +235,27 @@ impl std::fmt::Debug for Consensus {
     }
 }
 
-impl LocalSettings {
-    fn from_parts(timing: &Timing, voting: &Voting, limits: Limits, submission_max: usize) -> Self {
-        Self {
-            configured: crate::raft::config::settings(timing, voting, limits.value_max),
-            capacity: Capacity { value_max: submission_max as u64, state_max: u64::MAX },
-            budget: Budget::default(),
-            supported: Level::NEWEST,
-            allowed: Level::NEWEST,
-            level_wait: LEVEL_WAIT,
-            policy: FleetPolicy::default(),
-        }
+/// Returns the settings of a node that [`Consensus::start`] starts.
+fn local_settings(
+    timing: &Timing,
+    voting: &Voting,
+    limits: Limits,
+    submission_max: usize,
+) -> LocalSettings {
+    LocalSettings {
+        configured: quorate_raft::config::settings(timing, voting, limits.value_max),
+        capacity: Capacity { value_max: submission_max as u64, state_max: u64::MAX },
+        budget: Budget::default(),
+        supported: Level::NEWEST,
+        allowed: Level::NEWEST,
+        level_wait: LEVEL_WAIT,
+        policy: FleetPolicy::default(),
     }
 }
 
 /// Returns the initial settings, and a gate that honours the previous process's lease promises.
 fn restore_settings(
-    log: &crate::raft::replica::log::LogStore,
+    log: &quorate_raft::replica::log::LogStore,
     local: &LocalSettings,
 ) -> (AdoptedSettings, VoteGate) {
     let configured = AdoptedSettings::new(local.configured);
@@ -241,17 +277,14 @@ impl Consensus {
     /// # Errors
     /// [`Error::Fatal`] when the engine refuses the configuration.
     pub async fn start(parts: Parts) -> Result<Self, Error> {
-        let local = LocalSettings::from_parts(
-            &parts.timing,
-            &parts.voting,
-            parts.limits,
-            parts.submission_max,
-        );
+        let local =
+            local_settings(&parts.timing, &parts.voting, parts.limits, parts.submission_max);
         Self::start_with(parts, local).await
     }
 
     /// Like [`Self::start`], but `local` overrides the timing, voting and limits in `parts`.
-    pub(crate) fn start_with(
+    #[doc(hidden)]
+    pub fn start_with(
         parts: Parts,
         local: LocalSettings,
     ) -> BoxFuture<'static, Result<Self, Error>> {
@@ -380,10 +413,10 @@ impl Consensus {
         self.shared.replica.state.time.now()
     }
 
-    /// Returns the revision of this node's state; see [`crate::data::command::Watched`].
+    /// Returns the revision of this node's state; see [`quorate_data::command::Watched`].
     #[must_use]
     pub fn revision(&self) -> u64 {
-        self.shared.replica.state.with(crate::data::keyspace::Keyspace::revision)
+        self.shared.replica.state.with(quorate_data::keyspace::Keyspace::revision)
     }
 
     /// Sets the limits for scripts that run while this node leads.
@@ -422,13 +455,15 @@ impl Consensus {
     }
 
     /// Returns `true` once this node ends its session in order to leave. It opens no other.
-    pub(crate) fn is_retired(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_retired(&self) -> bool {
         self.shared.replica.state.pending.is_retired()
     }
 
     /// Stops opening sessions, as the first step of a leave does.
-    #[cfg(test)]
-    pub(crate) fn retire(&self) {
+    #[cfg(any(test, feature = "testing"))]
+    #[doc(hidden)]
+    pub fn retire(&self) {
         self.shared.replica.state.pending.retire();
     }
 
@@ -469,7 +504,8 @@ impl Consensus {
     }
 
     /// The first part of [`Self::hand_over`]: waits until this node's vote and copy are not needed.
-    pub(crate) async fn resign(&self) {
+    #[doc(hidden)]
+    pub async fn resign(&self) {
         leave::resign(&self.shared.voters).await;
         if self.await_take().await {
             leave::resign(&self.shared.voters).await;
@@ -478,22 +514,26 @@ impl Consensus {
 
     /// Sets the draining nodes, which are chosen as voters only as a last resort, and those of them
     /// that cannot keep a vote while another node stays.
-    pub(crate) fn set_draining(&self, nodes: &[NodeId], awaiting_demotion: BTreeSet<NodeId>) {
+    #[doc(hidden)]
+    pub fn set_draining(&self, nodes: &[NodeId], awaiting_demotion: BTreeSet<NodeId>) {
         self.shared.voters.tracker.set_draining(nodes, awaiting_demotion);
     }
 
     /// Returns the draining nodes whose votes stay where they are, while this node leads.
-    pub(crate) fn kept_drainers(&self) -> watch::Receiver<BTreeSet<NodeId>> {
+    #[doc(hidden)]
+    pub fn kept_drainers(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.shared.voters.tracker.kept_drainers.subscribe()
     }
 
     /// Sets the nodes that a leaving node waits for, and those that it need not wait for.
-    pub(crate) fn set_turnover(&self, turnover: Turnover) {
+    #[doc(hidden)]
+    pub fn set_turnover(&self, turnover: Turnover) {
         self.shared.voters.tracker.lock().gossip = turnover;
     }
 
     /// Returns the sessions that this node has ended for their silence, for other nodes' [`Turnover`].
-    pub(crate) fn timed_out_sessions(&self) -> Vec<SessionTimeout> {
+    #[doc(hidden)]
+    pub fn timed_out_sessions(&self) -> Vec<SessionTimeout> {
         let listed = self.shared.voters.tracker.lock().gossip.listed.clone();
         self.shared.requests.departed.timeouts(&listed)
     }
@@ -528,7 +568,8 @@ impl Consensus {
     }
 
     /// Like [`Self::recover`], and describes the state that the cluster continues from.
-    pub(crate) fn recover_with(
+    #[doc(hidden)]
+    pub fn recover_with(
         &self,
         mode: RecoveryMode,
     ) -> BoxFuture<'_, Result<RecoveryReport, Refusal>> {
@@ -558,7 +599,8 @@ impl Consensus {
     ///
     /// The released lock proves to the other processes that this node is dead and its journal is
     /// final. So it is released last, when nothing can apply an entry or start an engine.
-    pub(crate) fn abort(&self) -> BoxFuture<'_, ()> {
+    #[doc(hidden)]
+    pub fn abort(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let replica = &self.shared.replica;
             self.stop_tasks().await;
@@ -606,7 +648,8 @@ impl Consensus {
 
     /// Closes the journal and the data folder of a node that has stopped, so that another node of
     /// this process can use the folder while handles of this one remain.
-    pub(crate) fn close_files(&self) {
+    #[doc(hidden)]
+    pub fn close_files(&self) {
         let replica = &self.shared.replica;
         replica.state.record(|recorder| recorder.close_files());
         replica.log.close();

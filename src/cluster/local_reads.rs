@@ -7,17 +7,17 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use quorate_base::time::Timestamp;
+use quorate_data::command::{Operation, Reply, Request};
+use quorate_data::keyspace::follow::{Contents, FollowedKey};
+use quorate_data::keyspace::{
+    Answer, ELEMENTS_MAX, KeyStats, Notification, Seen, too_many_elements,
+};
+use quorate_raft::error::Error;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::base::time::Timestamp;
-use crate::cluster::{ChangeQueue, Consensus, StreamWait};
-use crate::data::command::{Operation, Reply, Request};
-use crate::data::keyspace::follow::{Contents, FollowedKey};
-use crate::data::keyspace::{
-    Answer, ELEMENTS_MAX, KeyStats, Notification, Seen, too_many_elements,
-};
-use crate::raft::error::Error;
+use crate::{ChangeQueue, Consensus, StreamWait};
 
 impl Consensus {
     /// Answers read-only requests from one instant of this node's state.
@@ -51,7 +51,8 @@ impl Consensus {
         self.shared.replica.state.read(at, requests, seen)
     }
 
-    pub(crate) fn key_stats(&self) -> KeyStats {
+    #[doc(hidden)]
+    pub fn key_stats(&self) -> KeyStats {
         *self.shared.replica.state.tally.lock()
     }
 
@@ -76,7 +77,8 @@ impl Consensus {
     }
 
     /// Returns a channel with the index of the last entry that this node has applied.
-    pub(crate) fn watch_applied(&self) -> watch::Receiver<u64> {
+    #[doc(hidden)]
+    pub fn watch_applied(&self) -> watch::Receiver<u64> {
         self.shared.replica.state.applied()
     }
 
@@ -92,13 +94,15 @@ impl Consensus {
     }
 
     /// Returns the contents of `key` in this node's state, and a queue of its later changes.
-    pub(crate) fn follow_key(&self, key: FollowedKey) -> (Contents, ChangeQueue) {
+    #[doc(hidden)]
+    pub fn follow_key(&self, key: FollowedKey) -> (Contents, ChangeQueue) {
         let state = &self.shared.replica.state;
         state.with(|keyspace| state.key_followers.add(keyspace, key))
     }
 
     /// Returns `true` if `key` has a follower that reads from this node's state.
-    pub(crate) fn is_followed(&self, key: &FollowedKey) -> bool {
+    #[doc(hidden)]
+    pub fn is_followed(&self, key: &FollowedKey) -> bool {
         self.shared.replica.state.key_followers.contains(key)
     }
 
@@ -117,10 +121,11 @@ impl Consensus {
     }
 }
 
-#[cfg(test)]
+#[cfg(feature = "testing")]
 impl Consensus {
     /// Returns the numbers of blocked clients and of unconfirmed pops in the cluster.
-    pub(crate) fn wait_counts(&self) -> (usize, usize) {
+    #[doc(hidden)]
+    pub fn wait_counts(&self) -> (usize, usize) {
         self.shared.replica.state.with(|keyspace| (keyspace.waiting(), keyspace.unconfirmed()))
     }
 }
@@ -151,9 +156,10 @@ async fn complete(answers: Vec<Answer>, elements_max: usize) -> Vec<Reply> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_data::command::{Command, Operation};
+    use quorate_data::keyspace::{Keyspace, Limits};
+
     use super::*;
-    use crate::data::command::{Command, Operation};
-    use crate::data::keyspace::{Keyspace, Limits};
 
     #[tokio::test]
     async fn replies_of_one_read_share_an_element_limit() {

@@ -1,23 +1,25 @@
 //! Gives the node access to the removals that have failed; see `session/failed_removals.rs`.
 
-use super::{BoundItem, Consensus};
-use crate::base::ids::SessionId;
-use crate::data::command::Request;
-use crate::raft::session::pending::PendingWrites;
+use quorate_base::ids::SessionId;
+use quorate_data::command::Request;
+use quorate_raft::session::pending::PendingWrites;
 
+use super::{BoundItem, Consensus};
+
+#[doc(hidden)]
 impl Consensus {
-    pub(crate) fn pending_writes(&self) -> &PendingWrites {
+    pub fn pending_writes(&self) -> &PendingWrites {
         &self.shared.replica.state.pending
     }
 
     /// Records the removals among `requests`, which have failed before they were submitted.
-    pub(crate) fn record_failed(&self, requests: &[Request]) {
+    pub fn record_failed(&self, requests: &[Request]) {
         let pending = self.pending_writes();
         pending.record_failed(pending.next_number(), requests);
     }
 
     /// Returns this node's session and all its bound values, if it is open in the local state.
-    pub(crate) fn owned_values(&self) -> Option<(SessionId, Vec<BoundItem>)> {
+    pub fn owned_values(&self) -> Option<(SessionId, Vec<BoundItem>)> {
         let session = self.session()?;
         let mirrored = self.shared.replica.with_mirror(|it| {
             (it.excerpt.session.as_ref()?.0 == session).then(|| it.excerpt.bound())

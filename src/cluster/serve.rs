@@ -11,23 +11,23 @@ use futures_util::FutureExt;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use quorate_base::codec;
+use quorate_base::ids::FormationId;
+use quorate_net::transport::{Class, Inbound, serve_calls};
+use quorate_raft::observers::intake::Intake;
+use quorate_raft::observers::relay;
+use quorate_raft::replica::feed_wire::LIGHT_GROUP;
+use quorate_raft::replica::raft::Types;
+use quorate_raft::replica::wire::{Answer, COMMIT_NEXT, Call, SnapshotDone, SnapshotHeader};
+use quorate_raft::requests::{clearance, propose, read_index};
 use tokio::sync::mpsc;
 
-use crate::base::codec;
-use crate::base::ids::FormationId;
-use crate::cluster::light::shared::Light;
-use crate::cluster::light::{gateway, leader, route};
-use crate::cluster::recovery::manual_recovery::RecoveryMode::{self, DryRun, Execute};
-use crate::cluster::recovery::shared::Recovery;
-use crate::cluster::recovery::{answers, manual_recovery};
-use crate::cluster::users;
-use crate::net::transport::{Class, Inbound, serve_calls};
-use crate::raft::observers::intake::Intake;
-use crate::raft::observers::relay;
-use crate::raft::replica::feed_wire::LIGHT_GROUP;
-use crate::raft::replica::raft::Types;
-use crate::raft::replica::wire::{Answer, COMMIT_NEXT, Call, SnapshotDone, SnapshotHeader};
-use crate::raft::requests::{clearance, propose, read_index};
+use crate::light::shared::Light;
+use crate::light::{gateway, leader, route};
+use crate::recovery::manual_recovery::RecoveryMode::{self, DryRun, Execute};
+use crate::recovery::shared::Recovery;
+use crate::recovery::{answers, manual_recovery};
+use crate::users;
 
 /// Maximum number of concurrent calls from one peer.
 const CALLS_MAX: usize = 256;
@@ -241,7 +241,7 @@ async fn answer_raft(shared: &Recovery, call: Call) -> Answer {
 async fn serve_append(
     shared: &Arc<Recovery>,
     inbound: Inbound,
-) -> Result<(), crate::net::transport::Error> {
+) -> Result<(), quorate_net::transport::Error> {
     let Inbound { mut sender, receiver, .. } = inbound;
     // Holds one item per request in flight: `Some(vote)` if this node may commit it on its own.
     let (commit, mut commits) = mpsc::channel(APPENDS_MAX);
@@ -288,7 +288,7 @@ async fn serve_append(
 async fn serve_snapshot(
     shared: &Arc<Recovery>,
     inbound: Inbound,
-) -> Result<(), crate::net::transport::Error> {
+) -> Result<(), quorate_net::transport::Error> {
     let Inbound { mut sender, mut receiver, .. } = inbound;
     let Some(first) = receiver.receive().await? else {
         return Ok(());

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
+use quorate_base::ids::{FormationId, NodeId, Placement, SessionId};
+use quorate_data::keyspace::{AllKeys, Keyspace, Owner, Size, Usage};
+use quorate_raft::observers::lag::Lag;
+use quorate_raft::replica::feed_wire::Figures;
 
-use crate::base::ids::{FormationId, NodeId, Placement, SessionId};
-use crate::cluster::Consensus;
-use crate::cluster::voters::tracker::LastDecision;
-use crate::data::keyspace::{AllKeys, Keyspace, Owner, Size, Usage};
-use crate::raft::observers::lag::Lag;
-use crate::raft::replica::feed_wire::Figures;
+use crate::Consensus;
+use crate::voters::tracker::LastDecision;
 
 /// A node's role in the Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,12 +106,14 @@ impl Consensus {
     }
 
     /// Returns the largest state that this node has memory for.
-    pub(crate) fn own_capacity(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn own_capacity(&self) -> u64 {
         self.shared.requests.own_capacity()
     }
 
     /// The largest state that the smallest member can hold.
-    pub(crate) fn state_capacity(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn state_capacity(&self) -> u64 {
         self.shared
             .replica
             .state
@@ -120,7 +122,8 @@ impl Consensus {
     }
 
     /// Returns a snapshot of all keys that shares its data with the state.
-    pub(crate) fn all_keys(&self) -> AllKeys {
+    #[doc(hidden)]
+    pub fn all_keys(&self) -> AllKeys {
         self.shared.replica.state.with(Keyspace::all_keys)
     }
 
@@ -162,7 +165,8 @@ impl Consensus {
     }
 
     /// Like [`Consensus::status`], but does not count the bound state of every session.
-    pub(crate) fn brief_status(&self) -> Status {
+    #[doc(hidden)]
+    pub fn brief_status(&self) -> Status {
         let status = self.replica_status();
         let replica = &self.shared.replica;
         let Some(trace) = replica.light_trace() else { return status };

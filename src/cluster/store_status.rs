@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quorate_base::time::{Timestamp, timeouts};
+use quorate_data::keyspace::Limits;
+use quorate_disk::object_store::Error;
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -15,37 +18,34 @@ use super::store::head::Hold;
 use super::store::lone_holder::MARK_TIME;
 use super::store::remote::Found;
 use super::{Backup, Consensus, Remote, ServerState, Stance, StoreAccess};
-use crate::base::time::{Timestamp, timeouts};
-use crate::data::keyspace::Limits;
-use crate::disk::object_store::Error;
 
 /// The store as one node sees it. The counters are those of this process.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct StoreStatus {
-    pub(crate) address: String,
+pub struct StoreStatus {
+    pub address: String,
     /// `None` on a light node, and until the store has a copy.
-    pub(crate) copy_age_ms: Option<u64>,
-    pub(crate) reads: u64,
-    pub(crate) writes: u64,
-    pub(crate) lists: u64,
-    pub(crate) deletes: u64,
-    pub(crate) sent_bytes: u64,
-    pub(crate) received_bytes: u64,
+    pub copy_age_ms: Option<u64>,
+    pub reads: u64,
+    pub writes: u64,
+    pub lists: u64,
+    pub deletes: u64,
+    pub sent_bytes: u64,
+    pub received_bytes: u64,
 }
 
+#[doc(hidden)]
 impl Consensus {
     /// Passes on the store of this node's setting, and the means to open one that the state names.
-    pub(crate) fn set_store(&self, access: StoreAccess, remote: Option<Arc<Remote>>) {
+    pub fn set_store(&self, access: StoreAccess, remote: Option<Arc<Remote>>) {
         self.shared.store.configure(access, remote);
     }
 
-    pub(crate) fn set_restored_up_to(&self, time: Option<Timestamp>) {
+    pub fn set_restored_up_to(&self, time: Option<Timestamp>) {
         self.shared.store.notes.lock().restored_up_to = time;
     }
 
     /// Returns up to when the state is complete that this node has restored from a store.
-    #[cfg(feature = "admin")]
-    pub(crate) fn restored_up_to(&self) -> Option<Timestamp> {
+    pub fn restored_up_to(&self) -> Option<Timestamp> {
         self.shared.store.notes.lock().restored_up_to
     }
 
@@ -72,70 +72,67 @@ impl Consensus {
     }
 
     /// Returns `true` if the store is known to have the newest copy outside this machine.
-    pub(crate) fn has_store_newest_copy(&self) -> bool {
+    pub fn has_store_newest_copy(&self) -> bool {
         self.shared.store.has_newest_copy()
     }
 
     /// Returns the addresses at which the store says that the fleet runs.
-    pub(crate) fn stored_addresses(&self) -> Vec<SocketAddr> {
+    pub fn stored_addresses(&self) -> Vec<SocketAddr> {
         self.shared.store.notes.lock().addresses.replicas.clone()
     }
 
     /// Makes a hand-over through the store wait for [`Self::end_preparation`], and watches for one.
-    pub(crate) fn accept_hand_overs(&self) -> watch::Receiver<Stance> {
+    pub fn accept_hand_overs(&self) -> watch::Receiver<Stance> {
         self.end_preparation();
         self.shared.store.stance.subscribe()
     }
 
     /// Restarts the time for which a hand-over waits for the program.
-    pub(crate) fn prolong_preparation(&self) {
+    pub fn prolong_preparation(&self) {
         self.shared.store.is_prepared.send_modify(|_| {});
     }
 
-    pub(crate) fn end_preparation(&self) {
+    pub fn end_preparation(&self) {
         self.shared.store.is_prepared.send_replace(Some(true));
     }
 
-    pub(crate) fn record_visitor(&self) {
+    pub fn record_visitor(&self) {
         self.shared.store.activity.lock().record_arrival(Instant::now());
     }
 
-    pub(crate) fn record_client(&self) {
+    pub fn record_client(&self) {
         self.shared.store.activity.lock().has_client = true;
     }
 
     /// Returns how long the leader may still have to withhold a vote, because its store fails.
-    pub(crate) fn time_of_withheld_vote(&self) -> Duration {
+    pub fn time_of_withheld_vote(&self) -> Duration {
         let permit = self.shared.store.permit();
         if permit.is_attached() && !permit.was_granted() { MARK_TIME } else { Duration::ZERO }
     }
 
-    pub(crate) fn hold_requests_for_lease(&self, is_held: bool) {
+    pub fn hold_requests_for_lease(&self, is_held: bool) {
         self.shared.store.activity.lock().is_held = is_held;
     }
 
-    pub(crate) fn read_cache(&self) -> BoxFuture<'_, Result<Option<Bytes>, Error>> {
+    pub fn read_cache(&self) -> BoxFuture<'_, Result<Option<Bytes>, Error>> {
         Box::pin(async move { self.shared.store.read_cache().await })
     }
 
-    pub(crate) fn write_cache<'a>(
-        &'a self,
-        contents: &'a [u8],
-    ) -> BoxFuture<'a, Result<(), Error>> {
+    pub fn write_cache<'a>(&'a self, contents: &'a [u8]) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move { self.shared.store.write_cache(contents).await })
     }
 
-    pub(crate) fn record_server(&self, state: ServerState) {
+    pub fn record_server(&self, state: ServerState) {
         self.shared.store.activity.lock().record_server(Instant::now(), state);
     }
 
     /// Waits while this node cannot use a store that its leader can.
-    pub(crate) async fn await_store_access(&self) {
+    pub async fn await_store_access(&self) {
         Box::pin(super::store::access::await_access(&self.shared.store)).await;
     }
 
     /// Returns whether this process is a stranger to its store, or `None` if that has not answered.
-    pub(crate) fn is_stranger(&self) -> Option<bool> {
+    pub fn is_stranger(&self) -> Option<bool> {
         let store = &self.shared.store;
         if store.setting().is_none() || store.permit().is_attached() {
             return Some(false);
@@ -143,19 +140,19 @@ impl Consensus {
         store.notes.lock().is_stranger
     }
 
-    pub(crate) fn store_problem(&self) -> Option<String> {
+    pub fn store_problem(&self) -> Option<String> {
         self.shared.store.problem().or_else(|| self.shared.store.history_problem())
     }
 
     /// Returns the report of a take that the node has yet to pick up, so that it never serves
     /// without listing it. Always `None` without a store.
-    pub(crate) fn store_warning(&self) -> Option<String> {
+    pub fn store_warning(&self) -> Option<String> {
         self.shared.store.address()?;
         self.shared.machine().warning.clone()
     }
 
     /// Returns `None` without a store.
-    pub(crate) fn store_status(&self) -> Option<StoreStatus> {
+    pub fn store_status(&self) -> Option<StoreStatus> {
         let store = &self.shared.store;
         let address = store.address()?;
         let counters = store.counters();
@@ -175,7 +172,7 @@ impl Consensus {
 impl Remote {
     /// Reads the stored copy as a backup, with the writes up to `time` if there is one. Also returns
     /// up to when that is complete. Changes nothing, so its fleet may be running.
-    pub(crate) fn read_backup(
+    pub fn read_backup(
         &self,
         time: Option<Timestamp>,
         limits: Limits,
@@ -194,11 +191,7 @@ impl Remote {
 
     /// Tries each kind of request, checks the copy, and describes what the store has. It loads the
     /// copy as a start would if that is quick, or if `verifies`.
-    pub(crate) fn examine(
-        &self,
-        random: u64,
-        verifies: bool,
-    ) -> BoxFuture<'_, Result<String, Error>> {
+    pub fn examine(&self, random: u64, verifies: bool) -> BoxFuture<'_, Result<String, Error>> {
         Box::pin(async move {
             self.bucket.check_conditions(random.into()).await?;
             self.bucket.list("check/", None).await?;

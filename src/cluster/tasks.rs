@@ -7,6 +7,15 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
+use quorate_base::task::Owner;
+use quorate_raft::error::Error;
+use quorate_raft::observers::{follow, idle_timer, relay};
+use quorate_raft::replica::engine::{Phase, disk_error};
+use quorate_raft::requests::features::review;
+use quorate_raft::requests::index_queue::IndexWaiter;
+use quorate_raft::requests::reads::{self, PendingRead};
+use quorate_raft::requests::{clearance, read_index, sessions, submit, unix_time, writer};
+use quorate_raft::session::batch::Submission;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -16,15 +25,6 @@ use super::light::{attach, gateway, roles, route};
 use super::recovery::shared::Recovery;
 use super::recovery::{deaths, driver, moved_nodes, quorum, retiming, store_watch};
 use super::voters::{copies, manager};
-use crate::base::task::Owner;
-use crate::raft::error::Error;
-use crate::raft::observers::{follow, idle_timer, relay};
-use crate::raft::replica::engine::{Phase, disk_error};
-use crate::raft::requests::features::review;
-use crate::raft::requests::index_queue::IndexWaiter;
-use crate::raft::requests::reads::{self, PendingRead};
-use crate::raft::requests::{clearance, read_index, sessions, submit, unix_time, writer};
-use crate::raft::session::batch::Submission;
 
 pub(super) struct Inboxes {
     pub(super) submissions: mpsc::Receiver<Submission>,

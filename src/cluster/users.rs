@@ -6,16 +6,16 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use quorate_base::codec;
+use quorate_base::time::Timestamp;
+use quorate_raft::replica::feed_wire::Question;
+use quorate_raft::replica::known_users::KnownUsers;
+use quorate_raft::replica::shared::Replica;
+use quorate_raft::replica::wire::{Answer, Call};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::Consensus;
-use crate::base::codec;
-use crate::base::time::Timestamp;
-use crate::raft::replica::feed_wire::Question;
-use crate::raft::replica::known_users::KnownUsers;
-use crate::raft::replica::shared::Replica;
-use crate::raft::replica::wire::{Answer, Call};
 
 /// Timeout for a peer to apply a committed entry.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,14 +23,15 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of nodes that are asked at a time. A light node must be dialled first.
 const CALLS_MAX: usize = 32;
 
+#[doc(hidden)]
 impl Consensus {
-    pub(crate) fn users(&self) -> &watch::Sender<KnownUsers> {
+    pub fn users(&self) -> &watch::Sender<KnownUsers> {
         &self.shared.replica.state.users
     }
 
     /// Waits until every node with a session has applied all committed entries. Returns the names
     /// of the nodes that did not confirm in time. Requires feature level 3.
-    pub(crate) async fn wait_all_applied(&self) -> Vec<String> {
+    pub async fn wait_all_applied(&self) -> Vec<String> {
         let replica = &self.shared.replica;
         // A write's reply can arrive before the applied index includes that write.
         let _unconfirmed = self.confirm_read().await;

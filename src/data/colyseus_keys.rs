@@ -1,13 +1,15 @@
-//! Finds the data of a Redis that a presence with the default options would not see.
+//! Recognizes the keys of Colyseus, to warn of data that a presence with the default options would
+//! not see.
 //!
 //! A Redis client may have a database number or a key prefix. A game that replaces it with a
 //! presence must pass the same options, or it finds neither its rooms nor its keys.
 
 use std::fmt::Write as _;
 
-use crate::base::ordered::{OrdMap, OrdSet};
+use quorate_base::ordered::{OrdMap, OrdSet};
 
 /// The hash of listings by room id. Source: `@colyseus/redis-driver` 0.14 to 0.18.
+#[doc(hidden)]
 pub const ROOMS_KEY: &str = "roomcaches";
 /// The hashes that Colyseus has while a game runs. Whatever precedes such a name is a key prefix.
 const KEYS_OF_COLYSEUS: [&str; 2] = [ROOMS_KEY, "roomcount"];
@@ -65,7 +67,7 @@ impl<'a> Database<'a> {
 }
 
 /// Returns a warning if some of `keys`, each with its database, need options of the presence.
-pub(crate) fn warning_of_unseen<'a>(keys: impl Iterator<Item = (u8, &'a [u8])>) -> Option<String> {
+pub fn warning_of_unseen<'a>(keys: impl Iterator<Item = (u8, &'a [u8])>) -> Option<String> {
     let mut databases = OrdMap::<u8, Database<'a>>::new();
     keys.for_each(|(database, key)| databases.entry(database).or_default().add(key));
     let mut findings = databases.iter().flat_map(|(number, it)| it.findings(*number));

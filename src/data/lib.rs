@@ -43,14 +43,21 @@
 //! | `PUBSUB` in a script | the exchange: `src/data/command/subscribers.rs`; the caller's node: `src/node/script_pubsub.rs`; the leader: `src/data/keyspace/lua/script_pubsub.rs` |
 //! | an RDB file, `DUMP`, `RESTORE` | the formats: `src/data/rdb`; values on their way in and out: `src/data/keyspace/keys/dump.rs` |
 
-pub(crate) mod colyseus_keys;
+#![expect(
+    missing_debug_implementations,
+    unnameable_types,
+    reason = "some types are public only for the layers above"
+)]
+
+#[doc(hidden)]
+pub mod colyseus_keys;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod command;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod keyspace;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod lua;
-#[doc(hidden)]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod rdb;
-#[doc(hidden)]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod resp;

@@ -23,6 +23,12 @@
 //! | a request and its reply | `src/net/pubsub/requests/pending.rs` |
 //! | TLS for clients | files and records: `src/net/transport/port_tls.rs`; the ports: `src/server/resp/handshake.rs`, `src/server/http/access.rs` |
 
+#![expect(
+    missing_debug_implementations,
+    unnameable_types,
+    reason = "some types are public only for the layers above"
+)]
+
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod gossip;
 pub mod pubsub;

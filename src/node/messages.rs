@@ -225,10 +225,10 @@ impl Node {
     /// # Cancel safety
     /// This method is cancel safe, though the peer may see a stream that closes immediately.
     pub async fn connect(&self, node: NodeId, service: &[u8]) -> Result<ByteStream, tunnel::Error> {
-        self.connect_with_cause(node, service).await.map_err(|error| match error {
-            tunnel::Error::NoListener(text) => tunnel::Error::Refused(text),
-            tunnel::Error::Refused(_) | tunnel::Error::Unreachable(_) => error,
-        })
+        match self.connect_with_cause(node, service).await {
+            Err(tunnel::Error::NoListener(text)) => Err(tunnel::Error::Refused(text)),
+            other => other,
+        }
     }
 
     /// Like [`Node::connect`], but tells a missing listener from other refusals.

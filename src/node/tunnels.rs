@@ -93,7 +93,7 @@ impl ByteStreams {
             Ok(stream) => stream,
             // The node does not listen, or runs release 0.2.0.
             Err(Error::Refused(_) | Error::NoListener(_)) => return Ok(Vec::new()),
-            Err(error @ Error::Unreachable(_)) => return Err(io::Error::other(error)),
+            Err(error) => return Err(io::Error::other(error)),
         };
         stream.write_all(query).await?;
         stream.shutdown().await?;

@@ -6,10 +6,9 @@
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use quorate_base::time::duration_text;
+use quorate_data::command::settings::{Setting, Settings, nanoseconds};
 use serde::{Deserialize, Serialize};
-
-use crate::base::time::duration_text;
-use crate::data::command::settings::{Setting, Settings, nanoseconds};
 
 /// Timeouts shared by all nodes. Requires `heartbeat < election_min < election_max`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,8 +34,9 @@ impl Default for Timing {
     }
 }
 
+#[doc(hidden)]
 impl Timing {
-    pub(crate) const fn from_settings(settings: &Settings) -> Self {
+    pub const fn from_settings(settings: &Settings) -> Self {
         Self {
             heartbeat: settings.duration(Setting::HeartbeatInterval),
             election_min: settings.duration(Setting::ElectionTimeoutMin),
@@ -58,14 +58,14 @@ impl Timing {
         Self { heartbeat, election_min, election_max, session_timeout }
     }
 
-    pub(crate) fn same_for_engine(&self, other: &Self) -> bool {
+    pub fn same_for_engine(&self, other: &Self) -> bool {
         *other == Self { session_timeout: other.session_timeout, ..*self }
     }
 }
 
 /// Returns the shortest usable heartbeat interval for `round_trip`. The steps are coarse because
 /// each change restarts the engine.
-pub(crate) fn min_heartbeat(round_trip: Duration) -> Duration {
+pub fn min_heartbeat(round_trip: Duration) -> Duration {
     const MILLIS: [u64; 6] = [100, 150, 200, 300, 450, 700];
     if round_trip <= Duration::from_millis(35) {
         return Duration::ZERO;
@@ -74,7 +74,7 @@ pub(crate) fn min_heartbeat(round_trip: Duration) -> Duration {
     steps.find(|step| *step >= round_trip * 4 / 3).unwrap_or(Duration::from_secs(1))
 }
 
-pub(crate) fn settings(timing: &Timing, voting: &Voting, value_max: u64) -> Settings {
+pub fn settings(timing: &Timing, voting: &Voting, value_max: u64) -> Settings {
     let key_max = Settings::default().get(Setting::KeyMax).min(value_max);
     Settings::default().with([
         (Setting::VotersTarget, voting.target as u64),
@@ -97,17 +97,18 @@ pub struct Voting {
     pub replace_after: Duration,
 }
 
+#[doc(hidden)]
 impl Voting {
     /// The value that `"auto"` parses to. Earlier releases treat it as a plain duration.
-    pub(crate) const REPLACE_AUTO: Duration = Duration::from_secs(10);
+    pub const REPLACE_AUTO: Duration = Duration::from_secs(10);
 
-    pub(crate) fn from_settings(settings: &Settings) -> Self {
+    pub fn from_settings(settings: &Settings) -> Self {
         let replace_after = settings.duration(Setting::VoterReplaceAfter);
         Self { target: settings.count(Setting::VotersTarget), replace_after }
     }
 
     /// Returns how long a voter may be silent if a spare node is available.
-    pub(crate) fn replace_by_spare_after(&self, timing: &Timing) -> Duration {
+    pub fn replace_by_spare_after(&self, timing: &Timing) -> Duration {
         if self.replace_after != Self::REPLACE_AUTO {
             return self.replace_after;
         }

@@ -29,9 +29,18 @@
 //! | what happens when two clusters meet | who yields: `src/raft/replica/history.rs`; how: `src/cluster/recovery/machine/moves.rs`; the merge: `src/node/fleet/merge.rs`; what is safe to carry over: `src/data/keyspace/snapshot/merge.rs` |
 //! | what a test can watch | `src/raft/replica/witness.rs` |
 
-pub(crate) mod config;
-pub(crate) mod error;
-pub(crate) mod observers;
-pub(crate) mod replica;
-pub(crate) mod requests;
-pub(crate) mod session;
+#![expect(
+    missing_docs,
+    missing_debug_implementations,
+    unnameable_types,
+    clippy::missing_errors_doc,
+    clippy::len_without_is_empty,
+    reason = "most items are public only for the layers above"
+)]
+
+pub mod config;
+pub mod error;
+pub mod observers;
+pub mod replica;
+pub mod requests;
+pub mod session;

@@ -1,4 +1,5 @@
-//! Checks module layering, which modules use each external crate, and the map in ARCHITECTURE.md.
+//! Checks the order of the modules inside each crate, which of them use certain external crates, and
+//! the map in ARCHITECTURE.md. Between crates, Cargo enforces the order.
 //!
 //! Paths to a higher layer are detected anywhere in the code, not only in `use` declarations.
 
@@ -6,6 +7,9 @@ use std::collections::BTreeSet;
 
 use super::finding::{Finding, Source};
 use super::tokens::{PathUse, Token, paths};
+
+/// The folders of `src` that are crates of their own.
+const CRATES: &[&str] = &["base", "data", "net", "disk", "raft", "cluster"];
 
 /// The layers, the lowest first. A module may name only modules of lower layers. A folder's own
 /// entry stands for its files that have none.
@@ -29,7 +33,7 @@ const LAYERS: &[&[&str]] = &[
     &["cluster/light"],
     &["cluster"],
     &["node/listings"],
-    &["node"],
+    &["node", "log_filter"],
     &["node/rendezvous", "server/migration", "api/testbed"],
     &["server/resp", "server/http", "api/presence"],
     &["server"],
@@ -41,39 +45,19 @@ const LAYERS: &[&[&str]] = &[
 const MACHINE: &str = "src/cluster/recovery/machine/";
 const IMPURE: &[&str] = &["async", "await", "Mutex", "RwLock", "watch", "Clock", "Recovery"];
 
-/// Each outside crate, or part of the standard library, and the only modules that may name it.
+/// Outside crates, or parts of the standard library, and the only modules that may name them.
 const OWNERS: &[(&str, &[&str])] = &[
     ("quinn", &["net/transport"]),
-    ("quinn_proto", &["net/transport"]),
-    ("rustc_hash", &["net/transport"]),
     ("rustls", &["net/transport"]),
-    ("rustls_native_certs", &["net/transport"]),
     ("tokio_rustls", &["net/transport"]),
-    ("rcgen", &["net/transport"]),
-    ("ring", &["net/transport", "data/command", "disk/object_store"]),
-    ("rusty_s3", &["disk/object_store"]),
-    ("jiff", &["disk/object_store"]),
-    ("roxmltree", &["disk/object_store"]),
-    ("ureq_proto", &["disk/object_store"]),
     ("chitchat", &["net/gossip"]),
-    ("openraft", &["raft", "cluster"]),
-    ("openraft_rt_tokio", &["raft", "cluster"]),
-    ("bincode", &["base/codec"]),
-    ("humantime", &["base/time"]),
-    ("boot_time", &["base/time"]),
     ("toml", &["node"]),
     ("redis", &["api/presence"]),
-    ("napi", &["bindings/node"]),
     ("mlua", &["data/lua"]),
-    ("sha1_smol", &["data/command"]),
-    ("xxhash_rust", &["data/command", "data/keyspace", "api"]),
-    ("crc", &["data/rdb"]),
-    ("crc32c", &["disk/log"]),
     ("axum", &["server/http"]),
     ("tower_service", &["server/http"]),
-    ("base64", &["disk/object_store", "server/http", "admin"]),
     ("clap", &["main", "cli", "admin"]),
-    ("tracing_subscriber", &["main", "cli", "bindings/node"]),
+    ("tracing_subscriber", &["main", "cli"]),
     ("ureq", &["admin"]),
     ("std::env::var", &["base/variables", "main", "base"]),
     ("std::env::var_os", &["base/variables", "main", "base"]),
@@ -132,9 +116,6 @@ fn layer_advice(top: &str, target: &[&str]) -> Option<String> {
             "'crate::{text}' goes through the root; name the module that owns it"
         ));
     };
-    if target_top.starts_with("raft") && !top.starts_with("raft") && !top.starts_with("cluster") {
-        return Some(format!("'{top}' names '{target_top}'; go through 'cluster'"));
-    }
     let layer = |name| LAYERS.iter().position(|layer| layer.contains(&name));
     (target_top != top && layer(target_top) >= layer(top)).then(|| {
         format!("'{top}' names '{target_top}', which is not below it; pass it in or move it down")
@@ -169,9 +150,7 @@ fn owner_advice(top: &str, parts: &[&str]) -> Option<String> {
         path == *dependency
             || path.strip_prefix(dependency).is_some_and(|rest| rest.starts_with("::"))
     })?;
-    // The two folders of consensus count as a whole.
-    let whole = ["raft", "cluster"].into_iter().find(|folder| top.starts_with(folder));
-    if owners.contains(&whole.unwrap_or(top)) {
+    if owners.contains(&top) {
         return None;
     }
     Some(match *owners {
@@ -194,7 +173,8 @@ pub(super) fn check_map(sources: &[Source]) -> Vec<Finding> {
         .collect();
     let is_map = |source: &&Source| {
         source.path.ends_with("ARCHITECTURE.md")
-            || source.path.starts_with("src/") && source.path.ends_with("/mod.rs")
+            || source.path.starts_with("src/")
+                && (source.path.ends_with("/mod.rs") || source.path.ends_with("/lib.rs"))
     };
     let mut findings = Vec::new();
     for map in sources.iter().filter(is_map) {
@@ -232,7 +212,7 @@ fn top_module_of(module: &[&str]) -> Option<&'static str> {
     nested.or_else(|| module.first().and_then(|first| known(first)))
 }
 
-/// Resolves a `crate`, `self` or `super` path from the crate root. Returns `None` for other paths.
+/// Resolves a `crate`, `self` or `super` path from `src`. Returns `None` for other paths.
 pub(super) fn resolve<'a>(home: &[&'a str], path: &PathUse<'a>) -> Option<Vec<&'a str>> {
     let mut at: Vec<&str> = home.to_vec();
     at.extend(std::iter::repeat_n("inline", path.inline_depth));
@@ -240,7 +220,7 @@ pub(super) fn resolve<'a>(home: &[&'a str], path: &PathUse<'a>) -> Option<Vec<&'
     let (first, tail) = rest.split_first()?;
     match *first {
         "crate" => {
-            at.clear();
+            at.truncate(usize::from(home.first().is_some_and(|folder| CRATES.contains(folder))));
             rest = tail;
         }
         "self" => rest = tail,

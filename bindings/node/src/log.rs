@@ -33,6 +33,6 @@ fn install(level: Option<String>) {
     // Another subscriber may already be installed.
     let _first = tracing_subscriber::registry().with(lines).with(filter).try_init();
     if let Some(error) = parse_error {
-        tracing::warn!(%error, level, "QUORATE_LOG is no level, such as `info` or `warn,quorate::cluster=debug`");
+        tracing::warn!(%error, level, "QUORATE_LOG is no level, such as `info` or `warn,quorate_cluster=debug`");
     }
 }

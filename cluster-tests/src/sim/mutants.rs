@@ -17,7 +17,7 @@ use crate::harness::failure::{Failure, Outcome, ensure};
 /// Relative to the repository root.
 const LIST_PATH: &str = "cluster-tests/sim/mutants/mutants.toml";
 const SCENARIOS_DIR: &str = "cluster-tests/sim/scenarios";
-/// The module added to the copy to select the active mutant.
+/// The module added to the lowest crate of the copy, to select the active mutant.
 const SELECTOR_PATH: &str = "cluster-tests/sim/mutants/awake.rs";
 
 /// Plants known bugs in a copy of the sources, and counts how many seeds it takes to catch each.
@@ -65,7 +65,7 @@ struct Mutant {
     scenario: Option<String>,
     /// The same for a plan of `sim --restarts`.
     plan: Option<String>,
-    /// Full name of a library test that catches a bug in code that the simulator does not run.
+    /// Full name, without its crate, of a library test that catches a bug in code that the simulator does not run.
     test: Option<String>,
     /// Whether to run the seeds with `--fleet`.
     #[serde(default)]
@@ -176,7 +176,7 @@ fn plant_all(sources: &Path, copy: &Path, list: &MutantList) -> Outcome {
             missing.remove(name);
             bytes = plant(name, String::from_utf8_lossy(&bytes).into_owned(), list)?.into_bytes();
         }
-        if name == "src/lib.rs" {
+        if name == "src/base/lib.rs" {
             bytes.extend_from_slice(b"\n#[allow(missing_docs)]\npub mod mutants;\n");
         }
         write_if_changed(&copy.join(name), &bytes)?;
@@ -184,7 +184,10 @@ fn plant_all(sources: &Path, copy: &Path, list: &MutantList) -> Outcome {
     if let Some(file) = missing.first() {
         return Err(Failure::new(format!("{LIST_PATH} names the file {file}, which is not there")));
     }
-    write_if_changed(&copy.join("src/mutants.rs"), &std::fs::read(sources.join(SELECTOR_PATH))?)
+    write_if_changed(
+        &copy.join("src/base/mutants.rs"),
+        &std::fs::read(sources.join(SELECTOR_PATH))?,
+    )
 }
 
 /// Applies all edits for one file.
@@ -237,7 +240,7 @@ fn share_builds(sources: &Path, copy: &Path) -> Outcome {
         let mut cp = Command::new("cp");
         cp.arg("-a").args([".fingerprint", "build", "deps"].map(|it| from.join(it))).arg(&to);
         ensure(cp.status()?.success(), || format!("cannot copy {}", from.display()))?;
-        for root in ["src/lib.rs", "cluster-tests/src/lib.rs"] {
+        for root in ["src/base/lib.rs", "cluster-tests/src/lib.rs"] {
             // Writing the file makes it newer than the build.
             std::fs::write(copy.join(root), std::fs::read(copy.join(root))?)?;
         }

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 
-const ARCHITECTURE: &str = include_str!("../../../ARCHITECTURE.md");
+/// It is read when a test runs. To include it would rebuild every crate after each edit.
+const ARCHITECTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ARCHITECTURE.md");
 
 /// Tries every event in every state that can be reached from `first`, and panics unless the
 /// diagram that begins with `first` has exactly these transitions.
 ///
 /// `source` is the file that declares the events. It shows whether `events` is complete, so that a
 /// new event cannot escape the check.
-pub(crate) fn check<S: Clone + Debug + PartialEq, E: Debug>(
+pub fn check<S: Clone + Debug + PartialEq, E: Debug>(
     source: &str,
     first: S,
     events: &[E],
@@ -44,7 +45,8 @@ pub(crate) fn check<S: Clone + Debug + PartialEq, E: Debug>(
 /// Returns the arrows of a diagram, once for each event in their labels.
 fn drawn_transitions(first: &str) -> BTreeSet<String> {
     let start = format!("[*] --> {first}");
-    let lines = ARCHITECTURE.lines().map(str::trim).skip_while(|line| *line != start);
+    let text = std::fs::read_to_string(ARCHITECTURE).expect("the tests run in the repository");
+    let lines = text.lines().map(str::trim).skip_while(|line| *line != start);
     let mut transitions = BTreeSet::new();
     for (arrow, label) in lines.skip(1).map_while(|line| line.split_once(": ")) {
         transitions.extend(label.split(", ").map(|event| format!("{arrow}: {event}")));

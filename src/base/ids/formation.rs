@@ -30,7 +30,7 @@ const RESTORED_DATE_MASK: u64 = (1 << 35) - 1;
 
 /// A chain of formations in which each holds every write that its predecessor acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Branch {
+pub struct Branch {
     lineage: u64,
     /// The non-random bits of `draw`, or zero for the lineage's original branch.
     bits: u64,
@@ -38,7 +38,7 @@ pub(crate) struct Branch {
 
 impl Branch {
     /// Parses a branch and returns its lowest possible formation in `epoch`.
-    pub(crate) fn parse_at(text: &str, epoch: u64) -> Option<FormationId> {
+    pub fn parse_at(text: &str, epoch: u64) -> Option<FormationId> {
         let (lineage, bits) = text.split_once('-')?;
         format!("{lineage}.{epoch}.{bits}").parse().ok()
     }
@@ -86,23 +86,27 @@ impl FormationId {
     }
 
     /// Like [`Self::first`], but encodes `now` (Unix ms) so that the older cluster ranks higher.
-    pub(crate) fn founded(now: u64, draw: u64) -> Self {
+    #[doc(hidden)]
+    pub fn founded(now: u64, draw: u64) -> Self {
         let lineage = TAG | ((now / 125) << 16 & !TAG) | draw & RANDOM_MASK;
         Self { lineage, epoch: 1, draw: untagged(draw) }
     }
 
     /// Returns the first formation of a restored cluster, which outranks all founded before `now`.
-    pub(crate) fn restored(now: u64, draw: u64) -> Self {
+    #[doc(hidden)]
+    pub fn restored(now: u64, draw: u64) -> Self {
         let lineage = RESTORED_TAG | (!(now / 125) & RESTORED_DATE_MASK) << 8 | draw & 0xff;
         Self { lineage, epoch: 1, draw: untagged(draw) }
     }
 
-    pub(crate) const fn is_restored(self) -> bool {
+    #[doc(hidden)]
+    pub const fn is_restored(self) -> bool {
         self.lineage / RESTORED_TAG == 1
     }
 
     /// Returns when the lineage began, in milliseconds since 1970, or zero if it has no date.
-    pub(crate) const fn founded_at(self) -> u64 {
+    #[doc(hidden)]
+    pub const fn founded_at(self) -> u64 {
         if self.is_restored() {
             (!(self.lineage >> 8) & RESTORED_DATE_MASK) * 125
         } else if self.lineage & TAG == TAG {
@@ -113,12 +117,14 @@ impl FormationId {
     }
 
     /// Like [`Self::next`], but outranks any successor that survivors choose by themselves.
-    pub(crate) fn recovered(self, draw: u64) -> Self {
+    #[doc(hidden)]
+    pub fn recovered(self, draw: u64) -> Self {
         self.next(!(1 << 52) & !0xff | draw & 0xff)
     }
 
     /// Returns `true` if this may be the result of [`Self::recovered`].
-    pub(crate) fn is_recovered(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_recovered(self) -> bool {
         self.recovered(self.draw).draw == self.draw
     }
 
@@ -133,14 +139,16 @@ impl FormationId {
     }
 
     /// Returns a successor on a new branch, for use when other nodes may continue too.
-    pub(crate) fn branch_off(self, survivors: usize, draw: u64) -> Self {
+    #[doc(hidden)]
+    pub fn branch_off(self, survivors: usize, draw: u64) -> Self {
         let depth = self.branch().depth().saturating_add(1).min(0xfff);
         let survivors = u64::from(u8::try_from(survivors).unwrap_or(u8::MAX));
         let draw = TAG | depth << 40 | survivors << 32 | draw & 0xffff_ffff;
         Self { draw, ..self.next(0) }
     }
 
-    pub(crate) const fn branch(self) -> Branch {
+    #[doc(hidden)]
+    pub const fn branch(self) -> Branch {
         let has_branch = self.epoch > 1 && self.draw & TAG == TAG;
         Branch {
             lineage: self.lineage,
@@ -163,7 +171,8 @@ impl FormationId {
         self.rank() > other.rank()
     }
 
-    pub(crate) const fn rank(self) -> (Reverse<u64>, Reverse<u64>, u64, u64, u64) {
+    #[doc(hidden)]
+    pub const fn rank(self) -> (Reverse<u64>, Reverse<u64>, u64, u64, u64) {
         let branch = self.branch();
         (Reverse(self.lineage), Reverse(branch.depth()), branch.bits, self.epoch, self.draw)
     }

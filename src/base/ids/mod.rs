@@ -10,7 +10,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::formation::Branch;
+#[doc(hidden)]
+pub use self::formation::Branch;
 pub use self::formation::FormationId;
 pub use self::placement::Placement;
 
@@ -42,7 +43,7 @@ impl NodeId {
 }
 
 /// For openraft's own tests, which number their nodes from zero.
-#[cfg(test)]
+#[cfg(feature = "testing")]
 impl From<u64> for NodeId {
     fn from(number: u64) -> Self {
         Self(number)

@@ -28,7 +28,7 @@ impl Placement {
 }
 
 /// For openraft's own tests, which do not care where their nodes are.
-#[cfg(test)]
+#[cfg(feature = "testing")]
 impl Default for Placement {
     fn default() -> Self {
         Self::new("", SocketAddr::from(([127, 0, 0, 1], 1)))

@@ -13,7 +13,7 @@ pub(super) struct Position {
 
 /// The entries from `front` up to, but not including, `back`.
 #[derive(Debug)]
-pub(crate) struct Range<'a, K, V> {
+pub struct Range<'a, K, V> {
     pub(super) chunks: &'a [Vec<(K, V)>],
     pub(super) front: Position,
     pub(super) back: Position,
@@ -59,7 +59,7 @@ impl<K, V> DoubleEndedIterator for Range<'_, K, V> {
 
 /// All entries of a map. Unlike a [`Range`], it knows its length.
 #[derive(Debug)]
-pub(crate) struct Iter<'a, K, V> {
+pub struct Iter<'a, K, V> {
     pub(super) entries: Range<'a, K, V>,
     pub(super) len: usize,
 }
@@ -94,7 +94,7 @@ impl<K, V> ExactSizeIterator for Iter<'_, K, V> {}
 
 /// The first halves of an iterator's pairs.
 #[derive(Clone, Debug)]
-pub(crate) struct Keys<I>(pub(super) I);
+pub struct Keys<I>(pub I);
 
 impl<K, V, I: Iterator<Item = (K, V)>> Iterator for Keys<I> {
     type Item = K;
@@ -120,7 +120,7 @@ impl<K, V, I: DoubleEndedIterator<Item = (K, V)>> DoubleEndedIterator for Keys<I
 
 /// The second halves of an iterator's pairs.
 #[derive(Clone, Debug)]
-pub(crate) struct Values<I>(pub(super) I);
+pub struct Values<I>(pub(super) I);
 
 impl<K, V, I: Iterator<Item = (K, V)>> Iterator for Values<I> {
     type Item = V;
@@ -145,7 +145,7 @@ impl<K, V, I: DoubleEndedIterator<Item = (K, V)>> DoubleEndedIterator for Values
 }
 
 #[derive(Debug)]
-pub(crate) struct IterMut<'a, K, V> {
+pub struct IterMut<'a, K, V> {
     pub(super) chunks: slice::IterMut<'a, Vec<(K, V)>>,
     pub(super) current: slice::IterMut<'a, (K, V)>,
 }
@@ -164,7 +164,7 @@ impl<'a, K, V> Iterator for IterMut<'a, K, V> {
 }
 
 #[derive(Debug)]
-pub(crate) struct IntoIter<K, V> {
+pub struct IntoIter<K, V> {
     pub(super) current: vec::IntoIter<(K, V)>,
     pub(super) chunks: vec::IntoIter<Vec<(K, V)>>,
 }

@@ -23,29 +23,29 @@ pub(super) const CHUNK_MAX: usize = 128;
 
 /// A map whose methods behave like those of `BTreeMap`.
 #[derive(Clone)]
-pub(crate) struct OrdMap<K, V> {
+pub struct OrdMap<K, V> {
     chunks: Vec<Vec<(K, V)>>,
     len: usize,
 }
 
 impl<K, V> OrdMap<K, V> {
-    pub(crate) const fn new() -> Self {
+    pub const fn new() -> Self {
         Self { chunks: Vec::new(), len: 0 }
     }
 
-    pub(crate) const fn len(&self) -> usize {
+    pub const fn len(&self) -> usize {
         self.len
     }
 
-    pub(crate) const fn is_empty(&self) -> bool {
+    pub const fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         *self = Self::new();
     }
 
-    pub(crate) const fn iter(&self) -> Iter<'_, K, V> {
+    pub const fn iter(&self) -> Iter<'_, K, V> {
         Iter { entries: self.full_range(), len: self.len }
     }
 
@@ -55,48 +55,48 @@ impl<K, V> OrdMap<K, V> {
         Range { chunks, front, back: Position { chunk: chunks.len(), offset: 0 } }
     }
 
-    pub(crate) fn iter_mut(&mut self) -> IterMut<'_, K, V> {
+    pub fn iter_mut(&mut self) -> IterMut<'_, K, V> {
         IterMut { chunks: self.chunks.iter_mut(), current: [].iter_mut() }
     }
 
-    pub(crate) const fn keys(&self) -> Keys<Iter<'_, K, V>> {
+    pub const fn keys(&self) -> Keys<Iter<'_, K, V>> {
         Keys(self.iter())
     }
 
-    pub(crate) const fn values(&self) -> Values<Iter<'_, K, V>> {
+    pub const fn values(&self) -> Values<Iter<'_, K, V>> {
         Values(self.iter())
     }
 
-    pub(crate) fn values_mut(&mut self) -> Values<IterMut<'_, K, V>> {
+    pub fn values_mut(&mut self) -> Values<IterMut<'_, K, V>> {
         Values(self.iter_mut())
     }
 
-    pub(crate) fn into_keys(self) -> Keys<IntoIter<K, V>> {
+    pub fn into_keys(self) -> Keys<IntoIter<K, V>> {
         Keys(self.into_iter())
     }
 
-    pub(crate) fn into_values(self) -> Values<IntoIter<K, V>> {
+    pub fn into_values(self) -> Values<IntoIter<K, V>> {
         Values(self.into_iter())
     }
 
-    pub(crate) fn first_key_value(&self) -> Option<(&K, &V)> {
+    pub fn first_key_value(&self) -> Option<(&K, &V)> {
         self.iter().next()
     }
 
-    pub(crate) fn last_key_value(&self) -> Option<(&K, &V)> {
+    pub fn last_key_value(&self) -> Option<(&K, &V)> {
         self.iter().next_back()
     }
 
-    pub(crate) fn pop_first(&mut self) -> Option<(K, V)> {
+    pub fn pop_first(&mut self) -> Option<(K, V)> {
         if self.is_empty() { None } else { Some(self.remove_at(Position::default())) }
     }
 
-    pub(crate) fn pop_last(&mut self) -> Option<(K, V)> {
+    pub fn pop_last(&mut self) -> Option<(K, V)> {
         let offset = self.chunks.last()?.len().checked_sub(1)?;
         Some(self.remove_at(Position { chunk: self.chunks.len() - 1, offset }))
     }
 
-    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&K, &mut V) -> bool) {
+    pub fn retain(&mut self, mut keep: impl FnMut(&K, &mut V) -> bool) {
         self.retain_dyn(&mut keep);
     }
 
@@ -196,14 +196,14 @@ impl<K: Ord, V> OrdMap<K, V> {
         Err(Position { chunk, offset })
     }
 
-    pub(crate) fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
+    pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
     where
         K: Borrow<Q>,
     {
         self.search(key).is_ok()
     }
 
-    pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
     {
@@ -211,7 +211,7 @@ impl<K: Ord, V> OrdMap<K, V> {
         Some(&self.at(position).1)
     }
 
-    pub(crate) fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    pub fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
     where
         K: Borrow<Q>,
     {
@@ -220,7 +220,7 @@ impl<K: Ord, V> OrdMap<K, V> {
         Some((key, value))
     }
 
-    pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
+    pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
     {
@@ -228,7 +228,7 @@ impl<K: Ord, V> OrdMap<K, V> {
         Some(self.value_at(position))
     }
 
-    pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
+    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         match self.search(&key) {
             Ok(position) => Some(mem::replace(self.value_at(position), value)),
             Err(position) => {
@@ -238,7 +238,7 @@ impl<K: Ord, V> OrdMap<K, V> {
         }
     }
 
-    pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
     {
@@ -246,7 +246,7 @@ impl<K: Ord, V> OrdMap<K, V> {
         Some(self.remove_at(position).1)
     }
 
-    pub(crate) fn remove_entry<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<(K, V)>
+    pub fn remove_entry<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<(K, V)>
     where
         K: Borrow<Q>,
     {
@@ -254,12 +254,12 @@ impl<K: Ord, V> OrdMap<K, V> {
         Some(self.remove_at(position))
     }
 
-    pub(crate) const fn entry(&mut self, key: K) -> Entry<'_, K, V> {
+    pub const fn entry(&mut self, key: K) -> Entry<'_, K, V> {
         Entry { map: self, key }
     }
 
     /// Returns the entries in `range`. A range that ends before its start is empty.
-    pub(crate) fn range<Q: Ord + ?Sized, R: RangeBounds<Q>>(&self, range: R) -> Range<'_, K, V>
+    pub fn range<Q: Ord + ?Sized, R: RangeBounds<Q>>(&self, range: R) -> Range<'_, K, V>
     where
         K: Borrow<Q>,
     {
@@ -283,20 +283,20 @@ impl<K: Ord, V> OrdMap<K, V> {
 }
 
 /// A key of a map, which may or may not have a value.
-pub(crate) struct Entry<'a, K, V> {
+pub struct Entry<'a, K, V> {
     map: &'a mut OrdMap<K, V>,
     key: K,
 }
 
 impl<'a, K: Ord, V> Entry<'a, K, V> {
-    pub(crate) fn and_modify(self, modify: impl FnOnce(&mut V)) -> Self {
+    pub fn and_modify(self, modify: impl FnOnce(&mut V)) -> Self {
         if let Some(value) = self.map.get_mut(&self.key) {
             modify(value);
         }
         self
     }
 
-    pub(crate) fn or_insert_with_key(self, default: impl FnOnce(&K) -> V) -> &'a mut V {
+    pub fn or_insert_with_key(self, default: impl FnOnce(&K) -> V) -> &'a mut V {
         match self.map.search(&self.key) {
             Ok(position) => self.map.value_at(position),
             Err(position) => {
@@ -306,15 +306,15 @@ impl<'a, K: Ord, V> Entry<'a, K, V> {
         }
     }
 
-    pub(crate) fn or_insert_with(self, default: impl FnOnce() -> V) -> &'a mut V {
+    pub fn or_insert_with(self, default: impl FnOnce() -> V) -> &'a mut V {
         self.or_insert_with_key(|_| default())
     }
 
-    pub(crate) fn or_insert(self, default: V) -> &'a mut V {
+    pub fn or_insert(self, default: V) -> &'a mut V {
         self.or_insert_with_key(|_| default)
     }
 
-    pub(crate) fn or_default(self) -> &'a mut V
+    pub fn or_default(self) -> &'a mut V
     where
         V: Default,
     {

@@ -12,6 +12,6 @@ mod sort;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::map::OrdMap;
-pub(crate) use self::set::OrdSet;
-pub(crate) use self::sort::ColdSort;
+pub use self::map::OrdMap;
+pub use self::set::OrdSet;
+pub use self::sort::ColdSort;

@@ -11,40 +11,40 @@ use super::map::OrdMap;
 
 /// A set whose methods behave like those of `BTreeSet`.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct OrdSet<T>(OrdMap<T, ()>);
+pub struct OrdSet<T>(OrdMap<T, ()>);
 
 impl<T> OrdSet<T> {
-    pub(crate) const fn new() -> Self {
+    pub const fn new() -> Self {
         Self(OrdMap::new())
     }
 
-    pub(crate) const fn len(&self) -> usize {
+    pub const fn len(&self) -> usize {
         self.0.len()
     }
 
-    pub(crate) const fn is_empty(&self) -> bool {
+    pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.0.clear();
     }
 
-    pub(crate) const fn iter(&self) -> Keys<Iter<'_, T, ()>> {
+    pub const fn iter(&self) -> Keys<Iter<'_, T, ()>> {
         self.0.keys()
     }
 
-    pub(crate) fn pop_first(&mut self) -> Option<T> {
+    pub fn pop_first(&mut self) -> Option<T> {
         Some(self.0.pop_first()?.0)
     }
 
-    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
+    pub fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
         self.0.retain(|item, ()| keep(item));
     }
 }
 
 impl<T: Ord> OrdSet<T> {
-    pub(crate) fn contains<Q: Ord + ?Sized>(&self, item: &Q) -> bool
+    pub fn contains<Q: Ord + ?Sized>(&self, item: &Q) -> bool
     where
         T: Borrow<Q>,
     {
@@ -52,19 +52,19 @@ impl<T: Ord> OrdSet<T> {
     }
 
     /// Returns `true` if the item is new.
-    pub(crate) fn insert(&mut self, item: T) -> bool {
+    pub fn insert(&mut self, item: T) -> bool {
         self.0.insert(item, ()).is_none()
     }
 
     /// Returns `true` if the item was in the set.
-    pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, item: &Q) -> bool
+    pub fn remove<Q: Ord + ?Sized>(&mut self, item: &Q) -> bool
     where
         T: Borrow<Q>,
     {
         self.0.remove(item).is_some()
     }
 
-    pub(crate) fn difference<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a T> {
+    pub fn difference<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a T> {
         self.iter().filter(|item| !other.contains(item))
     }
 }

@@ -6,7 +6,7 @@
 use std::cmp::Ordering;
 
 /// Stable sorts for cold paths, with the results of `sort`, `sort_by` and `sort_by_key`.
-pub(crate) trait ColdSort<T> {
+pub trait ColdSort<T> {
     fn cold_sort_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
 
     fn cold_sort(&mut self)

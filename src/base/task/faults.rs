@@ -1,6 +1,7 @@
 //! Lets a test list the running tasks of a node, and make one of them panic.
 
 use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
 use futures_util::FutureExt;
@@ -8,17 +9,28 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+/// Every build of this workspace has the feature `testing`, so tasks are listed only on request.
+static IS_ENABLED: AtomicBool = AtomicBool::new(false);
+
 /// The name of each task, and a channel that makes it panic. The channel closes with the task.
 #[derive(Debug, Default)]
-pub(crate) struct Faults(Mutex<Vec<(&'static str, oneshot::Sender<()>)>>);
+pub struct Faults(Mutex<Vec<(&'static str, oneshot::Sender<()>)>>);
 
 impl Faults {
+    /// Lists the tasks that start from now on, of all nodes in this process.
+    pub fn enable() {
+        IS_ENABLED.store(true, Ordering::Relaxed);
+    }
+
     /// Returns a future that runs `work` until a panic is planted under `name`.
     pub(super) fn register<T: 'static>(
         &self,
         name: &'static str,
         mut work: BoxFuture<'static, T>,
     ) -> BoxFuture<'static, T> {
+        if !IS_ENABLED.load(Ordering::Relaxed) {
+            return work;
+        }
         let (trigger, planted) = oneshot::channel::<()>();
         let mut planted = planted.fuse();
         let mut tasks = self.0.lock();
@@ -36,13 +48,13 @@ impl Faults {
     }
 
     /// Returns the names of the tasks that have not ended.
-    pub(crate) fn running(&self) -> Vec<&'static str> {
+    pub fn running(&self) -> Vec<&'static str> {
         let tasks = self.0.lock();
         tasks.iter().filter(|(_, trigger)| !trigger.is_closed()).map(|(name, _)| *name).collect()
     }
 
     /// Makes every running task with this name panic.
-    pub(crate) fn plant_panic(&self, name: &str) {
+    pub fn plant_panic(&self, name: &str) {
         let mut tasks = self.0.lock();
         for (_, trigger) in tasks.extract_if(.., |(other, _)| *other == name) {
             let _ended = trigger.send(());

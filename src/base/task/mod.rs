@@ -3,7 +3,7 @@
 //! Tokio generates about fifty functions for each type of future and each scheduler. These wrappers
 //! erase the type first, at the price of one allocation.
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 mod faults;
 mod owner;
 mod pool;
@@ -19,30 +19,28 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::task::{JoinError, JoinHandle};
 
-pub(crate) use self::owner::{Owner, Task};
-pub(crate) use self::threads::Threads;
-pub(crate) use self::woken::when_woken;
+#[cfg(any(test, feature = "testing"))]
+pub use self::faults::Faults;
+pub use self::owner::{Owner, Task};
+pub use self::threads::Threads;
+pub use self::woken::when_woken;
 
 type AnyOutput = Box<dyn Any + Send>;
 
 /// Runs `work` as a new task, like `tokio::spawn`. The tasks of a node use [`Task::spawn`] instead.
-pub(crate) fn spawn<T: Send + 'static>(
-    work: impl Future<Output = T> + Send + 'static,
-) -> JoinHandle<T> {
+pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     tokio::spawn::<BoxFuture<'static, T>>(Box::pin(work))
 }
 
 /// Runs `work` on a thread that may block, like `tokio::task::spawn_blocking`.
-pub(crate) fn spawn_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Blocking<T> {
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
     let work: Box<dyn FnOnce() -> AnyOutput + Send> = Box::new(|| Box::new(work()));
     Blocking { handle: tokio::task::spawn_blocking(work), output: PhantomData }
 }
 
 /// Resolves if blocking work cannot run, because the process may create no further thread. Tokio
 /// would panic, or leave that work in its queue without an error.
-pub(crate) async fn lack_of_threads() -> std::io::Error {
+pub async fn lack_of_threads() -> std::io::Error {
     const INTERVAL: Duration = Duration::from_secs(1);
     loop {
         // The thread of this test ends before any other work needs its place.
@@ -57,7 +55,7 @@ pub(crate) async fn lack_of_threads() -> std::io::Error {
 
 /// The result of [`spawn_blocking`]. The work goes on if this is dropped.
 #[derive(Debug)]
-pub(crate) struct Blocking<T> {
+pub struct Blocking<T> {
     handle: JoinHandle<AnyOutput>,
     output: PhantomData<fn() -> T>,
 }

@@ -19,12 +19,12 @@ type Handler = Box<dyn FnOnce(&'static str) + Send>;
 
 /// Hears of the panics in one node's tasks. Without a handler, it only logs them.
 #[derive(Clone)]
-pub(crate) struct Owner {
+pub struct Owner {
     /// Is set if the node has started on these threads. Its tasks run there, whoever spawns them.
     threads: Option<&'static Threads>,
     state: Arc<Mutex<State>>,
-    #[cfg(test)]
-    pub(crate) faults: Arc<super::faults::Faults>,
+    #[cfg(any(test, feature = "testing"))]
+    pub faults: Arc<super::Faults>,
 }
 
 #[derive(Default)]
@@ -38,7 +38,7 @@ impl Default for Owner {
         Self {
             threads: Threads::current(),
             state: Arc::default(),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             faults: Arc::default(),
         }
     }
@@ -52,12 +52,12 @@ impl fmt::Debug for Owner {
 
 impl Owner {
     /// Prepares a task whose panic is reported under `name`.
-    pub(crate) fn task(&self, name: &'static str) -> Task {
+    pub fn task(&self, name: &'static str) -> Task {
         Task { owner: self.clone(), name }
     }
 
     /// Calls `handler` with the name of the first task that panics, or that has panicked already.
-    pub(crate) fn on_panic(&self, handler: impl FnOnce(&'static str) + Send + 'static) {
+    pub fn on_panic(&self, handler: impl FnOnce(&'static str) + Send + 'static) {
         self.state.lock().handler = Some(Box::new(handler));
         self.call_handler();
     }
@@ -80,14 +80,14 @@ impl Owner {
 /// The name and the owner of a task that is about to start.
 #[derive(Debug)]
 #[must_use]
-pub(crate) struct Task {
+pub struct Task {
     owner: Owner,
     name: &'static str,
 }
 
 impl Task {
     /// Runs `work` as a new task. It may return or be aborted; only a panic is reported.
-    pub(crate) fn spawn<T: Send + 'static>(
+    pub fn spawn<T: Send + 'static>(
         self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
@@ -98,7 +98,7 @@ impl Task {
     }
 
     /// Like [`Self::spawn`], for a game's code. If that blocks its thread, the log names `label`.
-    pub(crate) fn spawn_game(self, label: String, work: BoxFuture<'static, ()>) {
+    pub fn spawn_game(self, label: String, work: BoxFuture<'static, ()>) {
         match self.owner.threads {
             Some(threads) => threads.pool.spawn(label, self.watch_boxed(work)),
             None => drop(tokio::spawn(self.watch_boxed(work))),
@@ -106,7 +106,7 @@ impl Task {
     }
 
     /// Like [`Self::spawn`], but returns the future, for example to spawn it in a `JoinSet`.
-    pub(crate) fn watch<T: Send + 'static>(
+    pub fn watch<T: Send + 'static>(
         self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> BoxFuture<'static, T> {
@@ -114,7 +114,7 @@ impl Task {
     }
 
     fn watch_boxed<T: Send + 'static>(self, work: BoxFuture<'static, T>) -> BoxFuture<'static, T> {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         let work = self.owner.faults.register(self.name, work);
         // The panic continues after the report, so whoever joins the task still sees it.
         let watched = AssertUnwindSafe(work).catch_unwind().map(move |result| {
@@ -135,6 +135,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_late_handler_hears_of_the_first_panic_and_of_no_other_end() {
+        crate::task::Faults::enable();
         let owner = Owner::default();
         assert_eq!(owner.task("returns").spawn(async { 7 }).await.unwrap(), 7);
         let aborted = owner.task("aborted").spawn(std::future::pending::<()>());

@@ -29,7 +29,7 @@ const SPARES_MAX: usize = 256;
 const WOKEN: u8 = 1;
 const RUNNING: u8 = 2;
 
-pub(crate) struct Pool {
+pub struct Pool {
     /// How many threads it keeps that are not blocked.
     size: usize,
     /// The runtime in whose context the tasks run.
@@ -194,7 +194,7 @@ impl Pool {
     }
 
     /// Returns `true` if tasks wait, and every thread has been blocked for seconds.
-    pub(crate) fn is_stuck(&self) -> bool {
+    pub fn is_stuck(&self) -> bool {
         let state = self.state.lock();
         let is_lost = |it: &Option<Turn>| it.as_ref().is_some_and(|it| it.checks > REPORTED_CHECKS);
         !state.queue.is_empty() && state.threads.values().all(is_lost)

@@ -12,18 +12,18 @@ use super::pool::Pool;
 
 static THREADS: LazyLock<io::Result<Threads>> = LazyLock::new(Threads::start);
 
-pub(crate) struct Threads {
+pub struct Threads {
     /// Runs the tasks of the nodes.
-    pub(crate) node: Runtime,
+    pub node: Runtime,
     /// Drives the timers and sockets of the pool's tasks, and runs the tasks that they spawn.
-    pub(crate) game: Runtime,
+    pub game: Runtime,
     /// Runs rooms and singletons.
-    pub(crate) pool: Arc<Pool>,
+    pub pool: Arc<Pool>,
 }
 
 impl Threads {
     /// Returns the threads, which the first call starts.
-    pub(crate) fn get() -> Result<&'static Self, &'static io::Error> {
+    pub fn get() -> Result<&'static Self, &'static io::Error> {
         THREADS.as_ref()
     }
 

@@ -23,7 +23,7 @@ impl Wake for Flag {
 }
 
 /// Polls `future` again only after it has woken the task. It allocates, so it suits long waits.
-pub(crate) async fn when_woken<T>(future: impl Future<Output = T>) -> T {
+pub async fn when_woken<T>(future: impl Future<Output = T>) -> T {
     let flag = Arc::new(Flag { is_woken: AtomicBool::new(true), task: AtomicWaker::new() });
     let waker = Waker::from(Arc::clone(&flag));
     let mut future = pin!(future);

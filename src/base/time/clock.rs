@@ -100,16 +100,16 @@ impl fmt::Debug for Clock {
     }
 }
 
+#[doc(hidden)]
 impl Timestamp {
     /// Formats a Unix time as in `2026-01-31T12:00:00.000Z`. The format ends with the year 9999.
-    pub(crate) fn to_utc_text(self) -> String {
+    pub fn to_utc_text(self) -> String {
         let since_1970 = Duration::from_millis(self.as_millis().min(253_402_300_799_999));
         humantime::format_rfc3339_millis(UNIX_EPOCH + since_1970).to_string()
     }
 
     /// Parses a date and a time that end with `Z` or with an offset such as `+01:00`.
-    #[cfg(feature = "admin")]
-    pub(crate) fn from_rfc3339(text: &str) -> Option<Self> {
+    pub fn from_rfc3339(text: &str) -> Option<Self> {
         let (local, zone) = text.split_at(text.rfind(['Z', '+', '-']).filter(|at| *at > 10)?);
         let digits = if zone == "Z" { "0000".to_owned() } else { zone[1..].replace(':', "") };
         let (hours, minutes) = digits.split_at_checked(2)?;

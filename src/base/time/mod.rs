@@ -3,11 +3,13 @@
 //! Keeps Unix time and monotonic time apart. Invariant: the replicated state never reads a clock;
 //! it is given a [`Timestamp`].
 
-#[doc(hidden)]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod beat;
 mod clock;
-pub(crate) mod timeouts;
-pub(crate) mod work;
+#[doc(hidden)]
+pub mod timeouts;
+#[doc(hidden)]
+pub mod work;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -16,19 +18,23 @@ use serde::{Deserialize, Serialize};
 pub use self::clock::{Clock, Reading};
 
 /// For implementing the traits of libraries. Get its values from Tokio, whose clock can be paused.
-pub(crate) type StdInstant = std::time::Instant;
+#[doc(hidden)]
+pub type StdInstant = std::time::Instant;
 
 /// An instant for libraries that accept only a `SystemTime`. See [`monotonic_moment`].
-pub(crate) type Moment = SystemTime;
+#[doc(hidden)]
+pub type Moment = SystemTime;
 
 /// Converts a monotonic clock reading to a [`Moment`]. The result is not a real time of day.
 #[must_use]
-pub(crate) fn monotonic_moment(elapsed: Duration) -> Moment {
+#[doc(hidden)]
+pub fn monotonic_moment(elapsed: Duration) -> Moment {
     UNIX_EPOCH + elapsed
 }
 
 /// Sleeps until `deadline`, or forever if it is `None`.
-pub(crate) async fn until(deadline: Option<tokio::time::Instant>) {
+#[doc(hidden)]
+pub async fn until(deadline: Option<tokio::time::Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
@@ -36,7 +42,8 @@ pub(crate) async fn until(deadline: Option<tokio::time::Instant>) {
 }
 
 /// Sleeps for `duration`, or forever if it is `None`.
-pub(crate) async fn after(duration: Option<Duration>) {
+#[doc(hidden)]
+pub async fn after(duration: Option<Duration>) {
     match duration {
         Some(duration) => tokio::time::sleep(duration).await,
         None => std::future::pending().await,
@@ -80,7 +87,8 @@ impl Timestamp {
 
 /// How far the state's Unix time may drift from the wall clock before it is corrected. Large enough
 /// to ignore jitter between readings, and too small for clients to notice.
-pub(crate) const DRIFT_TOLERANCE: Duration = Duration::from_millis(5);
+#[doc(hidden)]
+pub const DRIFT_TOLERANCE: Duration = Duration::from_millis(5);
 
 /// Unix time minus monotonic time, in milliseconds. May be negative.
 #[derive(
@@ -129,7 +137,7 @@ impl UnixOffset {
 
 /// Reads and writes a [`Duration`] as text with its unit (`"300ms"`, `"2s"`), for
 /// `#[serde(with = "…")]`.
-#[doc(hidden)]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod duration_text {
     use std::time::Duration;
 
@@ -151,7 +159,8 @@ pub mod duration_text {
         parse(&String::deserialize(input)?).map_err(de::Error::custom)
     }
 
-    pub(crate) fn parse(text: &str) -> Result<Duration, String> {
+    #[doc(hidden)]
+    pub fn parse(text: &str) -> Result<Duration, String> {
         humantime::parse_duration(text)
             .map_err(|e| format!("'{text}' is not a duration such as \"300ms\" or \"2s\": {e}"))
     }

@@ -9,48 +9,48 @@ use std::time::Duration;
 /// How often a task checks a condition that no event signals, such as the silence of a node.
 ///
 /// The longer intervals are multiples of this one, so that they share its wakeups; see `beat`.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Replaces [`POLL_INTERVAL`] while a node has just heard from its leader, so that no failure can
 /// be due before the next check.
-pub(crate) const REST_INTERVAL: Duration = POLL_INTERVAL.saturating_mul(2);
+pub const REST_INTERVAL: Duration = POLL_INTERVAL.saturating_mul(2);
 /// The pause before a failed dial or call is repeated.
-pub(crate) const RETRY_INTERVAL: Duration = POLL_INTERVAL.saturating_mul(2);
+pub const RETRY_INTERVAL: Duration = POLL_INTERVAL.saturating_mul(2);
 /// How often a task checks a condition that rarely changes, and for which no caller is waiting.
-pub(crate) const IDLE_INTERVAL: Duration = POLL_INTERVAL.saturating_mul(5);
+pub const IDLE_INTERVAL: Duration = POLL_INTERVAL.saturating_mul(5);
 /// How often a node updates its distances and problems, and looks up its seeds while it joins.
-pub(crate) const REVIEW_INTERVAL: Duration = POLL_INTERVAL.saturating_mul(10);
+pub const REVIEW_INTERVAL: Duration = POLL_INTERVAL.saturating_mul(10);
 /// How often a node checks for missing files and freed ports.
-pub(crate) const UPKEEP_INTERVAL: Duration = POLL_INTERVAL.saturating_mul(20);
+pub const UPKEEP_INTERVAL: Duration = POLL_INTERVAL.saturating_mul(20);
 
 /// How often a task checks a condition for which a caller is waiting, such as a free file lock.
-pub(crate) const FAST_POLL_INTERVAL: Duration = Duration::from_millis(10);
+pub const FAST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The pause between two steps while a role or a vote changes.
-pub(crate) const STEP_INTERVAL: Duration = FAST_POLL_INTERVAL.saturating_mul(2);
+pub const STEP_INTERVAL: Duration = FAST_POLL_INTERVAL.saturating_mul(2);
 
 /// How often a warning about a lasting problem is logged again.
-pub(crate) const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+pub const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// How often unchanged files are written again, because cleaners remove old temporary files.
-pub(crate) const TOUCH_INTERVAL: Duration = Duration::from_secs(3600);
+pub const TOUCH_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// How long a process on the same machine may take to answer.
-pub(crate) const LOCAL_CALL_TIMEOUT: Duration = Duration::from_millis(300);
+pub const LOCAL_CALL_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a healthy node may take to answer on an open link. When voters are chosen, a node that
 /// is silent for longer does not count towards a quorum.
-pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a call may take that needs a handshake first, or the commit of an entry.
-pub(crate) const CALL_TIMEOUT: Duration = RESPONSE_TIMEOUT.saturating_mul(2);
+pub const CALL_TIMEOUT: Duration = RESPONSE_TIMEOUT.saturating_mul(2);
 /// How long nodes that have just started need to find each other, and to be dialled by existing
 /// members, which retry at least every 1.2 s. A node that began a cluster sooner could split the fleet.
-pub(crate) const MEETING_TIME: Duration = RESPONSE_TIMEOUT.saturating_mul(2);
+pub const MEETING_TIME: Duration = RESPONSE_TIMEOUT.saturating_mul(2);
 /// How long a seed or a leader must be silent before a node tries something else.
 ///
 /// This is no proof of death, so whatever follows must be safe if the silent node returns.
-pub(crate) const SILENCE_TIMEOUT: Duration = RESPONSE_TIMEOUT.saturating_mul(5);
+pub const SILENCE_TIMEOUT: Duration = RESPONSE_TIMEOUT.saturating_mul(5);
 /// How long a node that is about to lead may take to fetch the entries that it lacks.
-pub(crate) const CATCH_UP_TIMEOUT: Duration = RESPONSE_TIMEOUT.saturating_mul(10);
+pub const CATCH_UP_TIMEOUT: Duration = RESPONSE_TIMEOUT.saturating_mul(10);
 /// How long a node may take to receive the state before another one is tried too. It ends no
 /// transfer, since a large state may need longer.
-pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
+pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 // A seed that is merely slow must not count as silent.
 const _: () =

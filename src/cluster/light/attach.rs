@@ -11,19 +11,19 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use quorate_base::codec;
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::{beat, timeouts};
+use quorate_net::transport::{Class, Error, FrameSender, Peer, Purpose};
+use quorate_raft::replica::feed_wire::{Down, LIGHT_GROUP, MessageReader, Up, closed};
+use quorate_raft::replica::peers::REGION_RTT_MAX;
+use quorate_raft::replica::uplink::{Attachment, Uplink};
+use quorate_raft::replica::wire::{Call, LightCall};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::shared::{CROWD, Light};
-use crate::base::codec;
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::base::ordered::OrdMap;
-use crate::base::time::{beat, timeouts};
-use crate::cluster::recovery::machine::observation::Observation;
-use crate::net::transport::{Class, Error, FrameSender, Peer, Purpose};
-use crate::raft::replica::feed_wire::{Down, LIGHT_GROUP, MessageReader, Up, closed};
-use crate::raft::replica::peers::REGION_RTT_MAX;
-use crate::raft::replica::uplink::{Attachment, Uplink};
-use crate::raft::replica::wire::{Call, LightCall};
+use crate::recovery::machine::observation::Observation;
 
 /// Delay before the next replica is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(250);

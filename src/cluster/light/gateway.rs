@@ -15,24 +15,24 @@ use futures_util::FutureExt;
 use futures_util::StreamExt;
 use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::FuturesUnordered;
+use quorate_base::codec;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::{beat, timeouts};
+use quorate_data::command::Level;
+use quorate_net::transport::{Error, FrameSender, Inbound};
+use quorate_raft::replica::engine::Phase;
+use quorate_raft::replica::feed_wire::{
+    Beginning, Cursor, Down, Figures, GatewayStatus, MessageReader, QUESTIONS_MAX, Question, Up,
+    closed,
+};
+use quorate_raft::replica::feeds::{Feed, Feeds};
+use quorate_raft::replica::role::LocalRole;
+use quorate_raft::requests::reads;
 use tokio::time::{Instant, timeout};
 
 use super::leader;
 use super::shared::{CROWD, Light};
-use crate::base::codec;
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::ordered::OrdMap;
-use crate::base::time::{beat, timeouts};
-use crate::data::command::Level;
-use crate::net::transport::{Error, FrameSender, Inbound};
-use crate::raft::replica::engine::Phase;
-use crate::raft::replica::feed_wire::{
-    Beginning, Cursor, Down, Figures, GatewayStatus, MessageReader, QUESTIONS_MAX, Question, Up,
-    closed,
-};
-use crate::raft::replica::feeds::{Feed, Feeds};
-use crate::raft::replica::role::LocalRole;
-use crate::raft::requests::reads;
 
 /// How long a light node may take to start its feed, and this node to catch up with it.
 const START_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT;

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use quorate_base::ids::{NodeId, SessionId};
+use quorate_data::command::entry::SessionRole;
+use quorate_data::command::{Action, Level};
+use quorate_raft::replica::wire::{Answer, Call, LightCall};
+use quorate_raft::requests::features::review;
+use quorate_raft::requests::read_index;
 use tokio::time::{Instant, timeout};
 
 use super::shared::Light;
-use crate::base::ids::{NodeId, SessionId};
-use crate::cluster::recovery::deaths;
-use crate::cluster::voters::leave;
-use crate::data::command::entry::SessionRole;
-use crate::data::command::{Action, Level};
-use crate::raft::replica::wire::{Answer, Call, LightCall};
-use crate::raft::requests::features::review;
-use crate::raft::requests::read_index;
+use crate::recovery::deaths;
+use crate::voters::leave;
 
 /// Pause after a promotion for a far region, in which that region's other nodes find the replica.
 const REGIONAL_PAUSE: Duration = Duration::from_secs(25);

@@ -5,20 +5,20 @@
 
 use std::time::Duration;
 
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_base::time::timeouts;
+use quorate_data::command::Level;
+use quorate_disk::locks::Evidence;
+use quorate_raft::replica::copy::CopyMode;
+use quorate_raft::replica::history::History;
+use quorate_raft::replica::record::{Kind, Record, newest};
+use quorate_raft::replica::wire::{Advice, Directions, Lookup};
 use tokio::time::Instant;
 
 use super::roles;
 use super::shared::Light;
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::base::time::timeouts;
-use crate::cluster::recovery::machine::decision::Wait;
-use crate::cluster::recovery::machine::report::is_same_machine;
-use crate::data::command::Level;
-use crate::disk::locks::Evidence;
-use crate::raft::replica::copy::CopyMode;
-use crate::raft::replica::history::History;
-use crate::raft::replica::record::{Kind, Record, newest};
-use crate::raft::replica::wire::{Advice, Directions, Lookup};
+use crate::recovery::machine::decision::Wait;
+use crate::recovery::machine::report::is_same_machine;
 
 /// How long an admitted node counts before gossip shows it.
 const ADMISSION_TTL: Duration = timeouts::MEETING_TIME.saturating_mul(2);

@@ -12,19 +12,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use quorate_base::time::{beat, timeouts};
+use quorate_data::command::Level;
+use quorate_data::command::entry::SessionRole;
+use quorate_raft::replica::budget::Demand;
+use quorate_raft::replica::peers::REGION_RTT_MAX;
+use quorate_raft::replica::role::{LocalRole, RoleEvent};
+use quorate_raft::replica::wire::{Call, LightCall};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::leader;
 use super::shared::Light;
-use crate::base::time::{beat, timeouts};
-use crate::cluster::recovery::machine::change::Change;
-use crate::cluster::recovery::machine::observation::Observation;
-use crate::data::command::Level;
-use crate::data::command::entry::SessionRole;
-use crate::raft::replica::budget::Demand;
-use crate::raft::replica::peers::REGION_RTT_MAX;
-use crate::raft::replica::role::{LocalRole, RoleEvent};
-use crate::raft::replica::wire::{Call, LightCall};
+use crate::recovery::machine::change::Change;
+use crate::recovery::machine::observation::Observation;
 
 /// How long calls may be held up for one attempt to switch.
 const SWITCH_TIMEOUT: Duration = Duration::from_millis(200);

@@ -8,17 +8,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use quorate_base::codec;
+use quorate_base::ids::NodeId;
+use quorate_base::time::{beat, timeouts};
+use quorate_net::transport::{Class, Error, Inbound};
+use quorate_raft::replica::wire::{Answer, BatchRejection, Call, ForwardedBatch, LightCall};
+use quorate_raft::requests::{propose, writer};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use super::leader;
 use super::shared::Light;
-use crate::base::codec;
-use crate::base::ids::NodeId;
-use crate::base::time::{beat, timeouts};
-use crate::net::transport::{Class, Error, Inbound};
-use crate::raft::replica::wire::{Answer, BatchRejection, Call, ForwardedBatch, LightCall};
-use crate::raft::requests::{propose, writer};
 
 const QUEUE_MAX: usize = 16;
 const BACKOFF_MIN: Duration = Duration::from_millis(5);

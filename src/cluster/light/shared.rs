@@ -8,19 +8,19 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::ordered::OrdMap;
+use quorate_raft::replica::copy::CopyMode;
+use quorate_raft::replica::feed_wire::{Figures, GatewayStatus};
+use quorate_raft::replica::role::LocalRole;
+use quorate_raft::replica::shared::Replica;
+use quorate_raft::replica::wire::{ForwardedBatch, Lookup};
+use quorate_raft::requests::reads::PendingRead;
+use quorate_raft::requests::shared::Requests;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::ordered::OrdMap;
-use crate::cluster::recovery::shared::Recovery;
-use crate::raft::replica::copy::CopyMode;
-use crate::raft::replica::feed_wire::{Figures, GatewayStatus};
-use crate::raft::replica::role::LocalRole;
-use crate::raft::replica::shared::Replica;
-use crate::raft::replica::wire::{ForwardedBatch, Lookup};
-use crate::raft::requests::reads::PendingRead;
-use crate::raft::requests::shared::Requests;
+use crate::recovery::shared::Recovery;
 
 /// Above this many sessions, news of light nodes travel more slowly and timeouts are longer.
 pub(super) const CROWD: usize = 64;
@@ -65,12 +65,10 @@ impl Light {
 
     /// Returns the reason why this node cannot take a copy, if any.
     pub(crate) fn copy_obstacle(&self) -> Option<String> {
-        match self.replica.local.policy.copy {
-            CopyMode::Never => Some("this node has copy=never".to_owned()),
-            CopyMode::Always | CopyMode::Auto | CopyMode::Count(_) => {
-                self.replica.copy.too_small.lock().clone()
-            }
+        if self.replica.local.policy.copy == CopyMode::Never {
+            return Some("this node has copy=never".to_owned());
         }
+        self.replica.copy.too_small.lock().clone()
     }
 
     pub(super) fn is_leaving(&self) -> bool {

@@ -5,16 +5,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_data::command::Action;
+use quorate_raft::replica::settings::AdoptedSettings;
+use quorate_raft::replica::wire::Answer;
+use quorate_raft::requests::read_index;
 use tokio::time::timeout;
 
 use super::formation;
 use super::machine::Event;
 use super::shared::Recovery;
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::data::command::Action;
-use crate::raft::replica::settings::AdoptedSettings;
-use crate::raft::replica::wire::Answer;
-use crate::raft::requests::read_index;
 
 /// Timeout for each of the leader's steps in a `Return` call.
 const STEP_TIMEOUT: Duration = Duration::from_millis(500);

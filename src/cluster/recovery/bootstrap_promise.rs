@@ -6,13 +6,12 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::time::timeouts;
+use quorate_raft::replica::settings::AdoptedSettings;
+use quorate_raft::replica::shared::Replica;
+use quorate_raft::replica::wire::Answer;
 use tokio::time::Instant;
-
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::time::timeouts;
-use crate::raft::replica::settings::AdoptedSettings;
-use crate::raft::replica::shared::Replica;
-use crate::raft::replica::wire::Answer;
 
 /// How long a promise to an initiator that has gone silent is kept.
 const PROMISE_TTL: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(2);

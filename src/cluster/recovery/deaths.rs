@@ -13,21 +13,21 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
+use quorate_base::ids::{NodeId, SessionId};
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_base::time::{beat, timeouts};
+use quorate_data::command::{Action, Level};
+use quorate_data::keyspace::Keyspace;
+use quorate_disk::locks::{self, Evidence, OpenLocks};
+use quorate_raft::replica::raft::Vote;
+use quorate_raft::replica::roster::{SessionPeer, SessionPeers};
+use quorate_raft::replica::wire::{Answer, Call};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::machine::silence::POLL_INTERVAL;
 use super::moved_nodes;
 use super::shared::Recovery;
-use crate::base::ids::{NodeId, SessionId};
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::base::time::{beat, timeouts};
-use crate::data::command::{Action, Level};
-use crate::data::keyspace::Keyspace;
-use crate::disk::locks::{self, Evidence, OpenLocks};
-use crate::raft::replica::raft::Vote;
-use crate::raft::replica::roster::{SessionPeer, SessionPeers};
-use crate::raft::replica::wire::{Answer, Call};
 
 /// Timeout and retry interval for reporting a death to the same leader.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);

@@ -11,6 +11,14 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::timeouts;
+use quorate_data::keyspace::Keyspace;
+use quorate_raft::error::Error;
+use quorate_raft::replica::history::{History, Origin};
+use quorate_raft::replica::record::{ALL_LOST, Kind, Position, Record};
+use quorate_raft::replica::wire::{Answer, Call};
 use tokio::time::Instant;
 
 use super::driver::copies::Basis;
@@ -22,15 +30,7 @@ use super::machine::facts::Candidate;
 use super::machine::founding::{Asker, Failure, Founding, Grounds};
 use super::machine::observation::Observation;
 use super::shared::Recovery;
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::base::ordered::OrdMap;
-use crate::base::time::timeouts;
-use crate::cluster::store::remote::Remote;
-use crate::data::keyspace::Keyspace;
-use crate::raft::error::Error;
-use crate::raft::replica::history::{History, Origin};
-use crate::raft::replica::record::{ALL_LOST, Kind, Position, Record};
-use crate::raft::replica::wire::{Answer, Call};
+use crate::store::remote::Remote;
 
 /// How many members are asked for the settings of their cluster at once.
 const SETTINGS_FANOUT: usize = 16;
@@ -102,7 +102,7 @@ pub(crate) fn restore(
         if index <= 1 {
             shared.requests.features.skip_wait(&shared.replica);
         }
-        let failed = |error: crate::disk::object_store::Error| {
+        let failed = |error: quorate_disk::object_store::Error| {
             Error::Fatal(format!("cannot restore into the store: {error}"))
         };
         let mut store = None;

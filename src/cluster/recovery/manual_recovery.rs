@@ -11,6 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_data::keyspace::Keyspace;
+use quorate_disk::locks::Evidence;
+use quorate_raft::error::Error;
+use quorate_raft::replica::wire::{Answer, Call, FailureKind};
 use serde::{Deserialize, Serialize};
 
 use super::driver::copies::Basis;
@@ -23,12 +28,7 @@ use super::machine::founding::{Asker, Failure, Founding, Grounds, Source};
 use super::machine::observation::Observation;
 use super::machine::take::Sighting;
 use super::shared::Recovery;
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::cluster::store::shared::NEWER_CHAIN;
-use crate::data::keyspace::Keyspace;
-use crate::disk::locks::Evidence;
-use crate::raft::error::Error;
-use crate::raft::replica::wire::{Answer, Call, FailureKind};
+use crate::store::shared::NEWER_CHAIN;
 
 /// Long, because the other node may have to read a large journal. Its death ends the call at once.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(540);
@@ -66,7 +66,7 @@ pub enum Refusal {
 
 /// Whether a recovery takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RecoveryMode {
+pub enum RecoveryMode {
     Execute,
     /// Only finds out which state the cluster would continue from.
     DryRun,
@@ -74,20 +74,20 @@ pub(crate) enum RecoveryMode {
 
 /// A [`Recovered`] with what an operator must know about the state. Sent as JSON.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct RecoveryReport {
-    pub(crate) before: FormationId,
+pub struct RecoveryReport {
+    pub before: FormationId,
     /// `None` after a dry run.
-    pub(crate) formation: Option<FormationId>,
-    pub(crate) last: u64,
-    pub(crate) voters: usize,
+    pub formation: Option<FormationId>,
+    pub last: u64,
+    pub voters: usize,
     /// The node that continues.
-    pub(crate) address: SocketAddr,
-    pub(crate) state: KeptState,
+    pub address: SocketAddr,
+    pub state: KeptState,
 }
 
 /// The state from which a recovery continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum KeptState {
+pub enum KeptState {
     Copy {
         keys: usize,
         /// The time since its last entry was written.
@@ -416,7 +416,7 @@ async fn forward(
     let call = Call::RecoverWithReport { is_dry_run: mode == RecoveryMode::DryRun };
     let mut answer = links.call_unformed(&peer, &call, FORWARD_TIMEOUT).await;
     // An earlier release declines that call.
-    if matches!(answer, Err(crate::net::transport::Error::NoAnswer))
+    if matches!(answer, Err(quorate_net::transport::Error::NoAnswer))
         && mode == RecoveryMode::Execute
     {
         answer = links.call_unformed(&peer, &Call::Recover, FORWARD_TIMEOUT).await;

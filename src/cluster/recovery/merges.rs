@@ -3,24 +3,23 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-
-use crate::base::ids::FormationId;
-use crate::data::keyspace::Keyspace;
-use crate::raft::replica::history::History;
-use crate::raft::replica::record::Record;
+use quorate_base::ids::FormationId;
+use quorate_data::keyspace::Keyspace;
+use quorate_raft::replica::history::History;
+use quorate_raft::replica::record::Record;
 
 /// The state of a former formation, to be merged into the current cluster.
 #[derive(Debug)]
-pub(crate) struct DivergedState {
-    pub(crate) formation: FormationId,
-    pub(crate) applied: u64,
+pub struct DivergedState {
+    pub formation: FormationId,
+    pub applied: u64,
     /// The last revision that both clusters share.
-    pub(crate) since: u64,
+    pub since: u64,
     /// Whether the differences are only saved instead of merged.
-    pub(crate) is_replaced: bool,
-    pub(crate) keyspace: Keyspace,
+    pub is_replaced: bool,
+    pub keyspace: Keyspace,
     /// Keeps the journals of this state until the merge has ended.
-    pub(crate) _guard: Arc<()>,
+    pub _guard: Arc<()>,
 }
 
 #[derive(Debug, Default)]

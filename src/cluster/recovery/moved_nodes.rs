@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use quorate_base::ids::NodeId;
+use quorate_base::time::{beat, timeouts};
+use quorate_disk::locks::Evidence;
+use quorate_raft::replica::wire::{Answer, Call};
 
 use super::shared::Recovery;
-use crate::base::ids::NodeId;
-use crate::base::time::{beat, timeouts};
-use crate::disk::locks::Evidence;
-use crate::raft::replica::wire::{Answer, Call};
 
 /// Voids the locks of moved nodes, so that they do not look dead. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Recovery>) {

@@ -9,6 +9,12 @@ use std::slice;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_base::ordered::OrdMap;
+use quorate_disk::locks::Evidence;
+use quorate_raft::replica::peers::NodeTraits;
+use quorate_raft::replica::record::{Kind, Position, Record, newest};
+use quorate_raft::replica::wire::{Answer, Call};
 use tokio::time::{Instant, timeout};
 
 use super::machine::decision::{Peer, View};
@@ -17,12 +23,6 @@ use super::machine::observation::Observation;
 use super::machine::proof::{Replies, SUSPECTS_MAX};
 use super::machine::report::{Report, is_same_machine};
 use super::shared::Recovery;
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::base::ordered::OrdMap;
-use crate::disk::locks::Evidence;
-use crate::raft::replica::peers::NodeTraits;
-use crate::raft::replica::record::{Kind, Position, Record, newest};
-use crate::raft::replica::wire::{Answer, Call};
 
 /// How long a node may take to answer, dialling included.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -152,7 +152,7 @@ impl Recovery {
             displaced: about.iter().filter(has_port).take(SUSPECTS_MAX).map(|it| it.0).collect(),
             is_light,
             ticket: (reads_store && !self.store.keeps_out()).then(|| self.store.ticket()),
-            awaits_lapse: unchanged_for < Some(crate::cluster::store::LAPSE_TIME),
+            awaits_lapse: unchanged_for < Some(crate::store::LAPSE_TIME),
             has_empty_roll: self.store.permit().attachment().is_some_and(|it| it.roll.is_empty()),
             is_journal_behind: recorder.is_some_and(|it| it.is_behind()),
             leader: self.observers.leader().filter(|_| self.has_leader()).or(light_leader),

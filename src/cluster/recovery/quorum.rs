@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use quorate_base::time::{beat, timeouts};
+use quorate_raft::replica::wire::Call;
 
 use super::machine::silence;
 use super::shared::Recovery;
-use crate::base::time::{beat, timeouts};
-use crate::raft::replica::wire::Call;
 
 /// Tells the followers when this leader loses or regains its quorum. Heartbeats do not show that.
 pub(crate) async fn run(shared: Arc<Recovery>) {

@@ -8,15 +8,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use quorate_base::time::beat;
+use quorate_raft::config::{Timing, min_heartbeat};
+use quorate_raft::replica::peers::SAMPLE_INTERVAL;
+use quorate_raft::replica::restart::PROMISE_MAX;
 use tokio::time::{Instant, sleep};
 
 use super::machine::change::Change;
 use super::shared::Recovery;
-use crate::base::time::beat;
-use crate::cluster::voters::manager::hand_over;
-use crate::raft::config::{Timing, min_heartbeat};
-use crate::raft::replica::peers::SAMPLE_INTERVAL;
-use crate::raft::replica::restart::PROMISE_MAX;
+use crate::voters::manager::hand_over;
 
 /// Time that the leader allows for the followers' engine restarts.
 const RESTART_GRACE: Duration = Duration::from_millis(100);

@@ -5,6 +5,14 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_data::command::Level;
+use quorate_raft::observers::shared::Observers;
+use quorate_raft::replica::history::History;
+use quorate_raft::replica::record::Record;
+use quorate_raft::replica::role::RoleEvent;
+use quorate_raft::replica::shared::Replica;
+use quorate_raft::requests::shared::Requests;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -16,16 +24,8 @@ use super::machine::facts::{Candidate, Facts, StoreFacts};
 use super::machine::observation::Observation;
 use super::machine::take::Sighting;
 use super::merges::Merges;
-use crate::base::ids::{FormationId, NodeId};
-use crate::cluster::store::shared::FleetStore;
-use crate::cluster::voters::shared::Voters;
-use crate::data::command::Level;
-use crate::raft::observers::shared::Observers;
-use crate::raft::replica::history::History;
-use crate::raft::replica::record::Record;
-use crate::raft::replica::role::RoleEvent;
-use crate::raft::replica::shared::Replica;
-use crate::raft::requests::shared::Requests;
+use crate::store::shared::FleetStore;
+use crate::voters::shared::Voters;
 
 pub(crate) struct Recovery {
     pub(crate) replica: Arc<Replica>,

@@ -5,17 +5,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use quorate_base::time::{beat, timeouts};
 use tokio::time::{sleep, sleep_until};
 
 use super::machine::change::{Change, Move};
 use super::shared::Recovery;
-use crate::base::time::{beat, timeouts};
-use crate::cluster::store::head::Head;
-use crate::cluster::store::owners::Standing;
-use crate::cluster::store::remote::Found;
-use crate::cluster::store::request::{ASK_INTERVAL, Asker};
-use crate::cluster::store::shared::Sight;
-use crate::cluster::store::{access, hand_over, member, term};
+use crate::store::head::Head;
+use crate::store::owners::Standing;
+use crate::store::remote::Found;
+use crate::store::request::{ASK_INTERVAL, Asker};
+use crate::store::shared::Sight;
+use crate::store::{access, hand_over, member, term};
 
 /// Runs all tasks of the store. Sleeps for ever on a node that never hears of one.
 pub(crate) async fn run(shared: Arc<Recovery>) {

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_base::ids::NodeId;
+use quorate_base::time::timeouts;
+use quorate_disk::locks::Evidence;
+use quorate_raft::replica::wire::{Answer, Call};
 
 use super::machine::arbiter::{PeerStatus, SurveyAnswer, View};
 use super::machine::survey::Locks;
 use super::shared::Recovery;
-use crate::base::ids::NodeId;
-use crate::base::time::timeouts;
-use crate::disk::locks::Evidence;
-use crate::raft::replica::wire::{Answer, Call};
 
 impl Recovery {
     pub(crate) fn call_timeout(&self) -> Duration {

@@ -5,14 +5,14 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
+use quorate_base::time::{beat, timeouts};
+use quorate_disk::object_store::Error;
+use quorate_raft::replica::copy::CopyMode;
 use tokio::time::{Instant, sleep};
 
 use super::shared::FleetStore;
-use crate::base::ids::NodeId;
-use crate::base::time::{beat, timeouts};
-use crate::cluster::voters::manager;
-use crate::disk::object_store::Error;
-use crate::raft::replica::copy::CopyMode;
+use crate::voters::manager;
 
 /// How often a voter checks that it may still write.
 const WRITE_CHECK_INTERVAL: Duration = timeouts::TOUCH_INTERVAL;

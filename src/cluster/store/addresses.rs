@@ -4,6 +4,10 @@
 
 use std::net::SocketAddr;
 
+use quorate_base::codec;
+use quorate_base::ids::FormationId;
+use quorate_base::time::{beat, timeouts};
+use quorate_disk::object_store::Error;
 use serde::{Deserialize, Serialize};
 
 use super::head::{Head, Hold};
@@ -11,10 +15,6 @@ use super::owners::Standing;
 use super::remote::Remote;
 use super::shared::FleetStore;
 use super::term::Term;
-use crate::base::codec;
-use crate::base::ids::FormationId;
-use crate::base::time::{beat, timeouts};
-use crate::disk::object_store::Error;
 
 const NAME: &str = "head.seeds";
 const ADDRESSES_MAX: usize = 8;
@@ -81,7 +81,7 @@ impl Remote {
     }
 
     /// Fails if the store belongs to a fleet that this process may not join.
-    pub(crate) async fn refuse_stranger(&self) -> Result<(), Error> {
+    pub async fn refuse_stranger(&self) -> Result<(), Error> {
         let found = self.read().await?;
         let Some(head) = found.head() else { return Ok(()) };
         if self.read_standing(head).await?.0 == Standing::Stranger {

@@ -5,6 +5,9 @@
 //! milliseconds. It expires that many seconds later, whatever a later leader's settings say.
 //! Invariant: a chain's record is written before any head replaces the chain, if it has room.
 
+use quorate_base::time::{Timestamp, timeouts};
+use quorate_data::keyspace::{Keyspace, Limits};
+use quorate_disk::object_store::{Condition, DataKey, Error};
 use tokio::time::sleep;
 
 use super::chain::Extent;
@@ -12,9 +15,6 @@ use super::format::{decode_head, has_layout};
 use super::head::{Chain, DATA_PREFIX, Head, Run};
 use super::remote::{Found, HEAD, Remote};
 use super::space::FULL;
-use crate::base::time::{Timestamp, timeouts};
-use crate::data::keyspace::{Keyspace, Limits};
-use crate::disk::object_store::{Condition, DataKey, Error};
 
 const PREFIX: &str = "history/";
 

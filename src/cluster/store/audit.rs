@@ -7,15 +7,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use quorate_base::time::{Timestamp, beat, timeouts};
+use quorate_disk::object_store::Error;
+use quorate_raft::replica::wire::Stored;
 use tokio::time::{Instant, sleep};
 
 use super::head::{Chain, Run};
 use super::remote::Remote;
 use super::shared::FleetStore;
 use super::term::Term;
-use crate::base::time::{Timestamp, beat, timeouts};
-use crate::disk::object_store::Error;
-use crate::raft::replica::wire::Stored;
 
 /// The highest average traffic for reading the copy back.
 const READ_BYTES_PER_SECOND: u64 = 1_000;

@@ -4,9 +4,9 @@
 //! store that is full.
 
 use bytes::Bytes;
+use quorate_disk::object_store::{Condition, Error};
 
 use super::shared::FleetStore;
-use crate::disk::object_store::{Condition, Error};
 
 /// It is written without a condition, so it must not have the name of another program's file.
 const NAME: &str = "head.analysis";

@@ -6,19 +6,19 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::{FutureExt, StreamExt, stream};
+use quorate_base::codec;
+use quorate_base::time::{Timestamp, timeouts};
+use quorate_data::command::{Action, Entry, Level};
+use quorate_data::keyspace::{Keyspace, Limits, Restore, Snapshot};
+use quorate_disk::object_store::{Bucket, Condition, DataKey, Error, LARGE_BYTES};
+use quorate_raft::replica::history::History;
+use quorate_raft::replica::long_entry::run_blocking;
+use quorate_raft::replica::record::Position;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
 use super::head::{Chain, Extension, Head, Run};
 use super::remote::Remote;
-use crate::base::codec;
-use crate::base::time::{Timestamp, timeouts};
-use crate::data::command::{Action, Entry, Level};
-use crate::data::keyspace::{Keyspace, Limits, Restore, Snapshot};
-use crate::disk::object_store::{Bucket, Condition, DataKey, Error, LARGE_BYTES};
-use crate::raft::replica::history::History;
-use crate::raft::replica::long_entry::run_blocking;
-use crate::raft::replica::record::Position;
 
 pub(super) const OBJECT_BYTES: usize = 4 << 20;
 /// The number of objects that a load requests at once.

@@ -6,17 +6,17 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_base::time::timeouts;
+use quorate_net::transport;
+use quorate_raft::replica::raft::{StoredMembership, Vote};
+use quorate_raft::replica::wire::{Answer, Call, Durability};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::head::Head;
 use super::shared::FleetStore;
 use super::state::Target;
 use super::term::Term;
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::base::time::timeouts;
-use crate::net::transport;
-use crate::raft::replica::raft::{StoredMembership, Vote};
-use crate::raft::replica::wire::{Answer, Call, Durability};
 
 /// How long a caller waits for the store.
 pub(crate) const STORE_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT;

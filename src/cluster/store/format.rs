@@ -13,12 +13,12 @@
 //! the same with what follows an `Extension`, and 0.7.0 with the mark.
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_disk::object_store::{Condition, DataKey, Error};
 use serde::de::DeserializeOwned;
 
 use super::head::{Chain, Head};
 use super::remote::Remote;
-use crate::base::codec;
-use crate::disk::object_store::{Condition, DataKey, Error};
 
 const FORMAT: u16 = 1;
 

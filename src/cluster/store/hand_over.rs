@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
+use quorate_base::time::{beat, timeouts};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::request::{ASK_INTERVAL, Reader};
 use super::shared::FleetStore;
 use super::turn::{Arrivals, Demand, Holder, Need};
-use crate::base::ids::NodeId;
-use crate::base::time::{beat, timeouts};
 
 /// How long the program may prepare without a sign of life.
 pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_secs(15);

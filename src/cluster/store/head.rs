@@ -4,15 +4,15 @@
 
 use std::time::Duration;
 
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::time::Timestamp;
+use quorate_data::command::entry::{Attachment, Ticket};
+use quorate_disk::locks::LockMark;
+use quorate_raft::replica::history::History;
+use quorate_raft::replica::record::{Kind, Position, Record};
 use serde::{Deserialize, Serialize};
 
 use super::owners::Owners;
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::time::Timestamp;
-use crate::data::command::entry::{Attachment, Ticket};
-use crate::disk::locks::LockMark;
-use crate::raft::replica::history::History;
-use crate::raft::replica::record::{Kind, Position, Record};
 
 pub(super) const DATA_PREFIX: &str = "data/";
 /// A start may spend this long on replaying entries, and as much again for each [`REPLAY_BYTES`]
@@ -21,7 +21,7 @@ const REPLAY_TIME: Duration = Duration::from_millis(500);
 const REPLAY_BYTES: u64 = 2 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Hold {
+pub enum Hold {
     /// A cluster may be serving, and may have writes that the chain lacks.
     Held,
     /// The cluster has stopped, and the chain has all of its writes.
@@ -31,10 +31,10 @@ pub(crate) enum Hold {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Head {
+pub struct Head {
     /// Grows with each write, except an extra upload for a caller, so it does not identify a
     /// version. A first head begins at the Unix time in milliseconds.
-    pub(crate) sequence: u64,
+    pub sequence: u64,
     /// A random number, by which a taker that got no reply recognizes its write.
     pub(crate) nonce: u64,
     /// The formation that began with the last take.
@@ -43,11 +43,11 @@ pub(crate) struct Head {
     pub(crate) history: History,
     /// The writer's term and id. `None` after a take.
     pub(crate) leader: Option<(u64, NodeId)>,
-    pub(crate) hold: Hold,
+    pub hold: Hold,
     /// The number of takes of a held head.
     pub(crate) takes: u64,
     pub(crate) roll: Vec<Ticket>,
-    pub(crate) chain: Chain,
+    pub chain: Chain,
     /// Kept in case an object of `chain` is damaged.
     pub(crate) previous: Option<Chain>,
     /// `None` if a release up to 0.6 has written the head.
@@ -58,12 +58,12 @@ pub(crate) struct Head {
     pub(crate) is_unused: bool,
     /// The writer's locks, if it is the only replica; see `lone_holder.rs`.
     #[serde(skip)]
-    pub(crate) mark: Option<LockMark>,
+    pub mark: Option<LockMark>,
 }
 
 /// A snapshot and the committed entries after it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Chain {
+pub struct Chain {
     /// The key of the objects, encrypted with the fleet's secrets.
     pub(crate) key: Vec<u8>,
     pub(crate) history: History,
@@ -73,7 +73,7 @@ pub(crate) struct Chain {
     pub(crate) complete_at: Timestamp,
     pub(crate) snapshot: Run,
     pub(crate) snapshot_index: u64,
-    pub(crate) entries: Vec<Run>,
+    pub entries: Vec<Run>,
     #[serde(skip)]
     pub(crate) extension: Extension,
 }
@@ -102,11 +102,11 @@ pub(crate) struct Inline {
 
 /// Consecutive objects of one writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Run {
+pub struct Run {
     /// The sequence number of the newest head that the writer knew when it began.
     pub(crate) sequence: u64,
     pub(crate) id: u64,
-    pub(crate) objects: u64,
+    pub objects: u64,
     pub(crate) bytes: u64,
 }
 
@@ -265,8 +265,9 @@ impl Head {
 
 #[cfg(test)]
 mod tests {
+    use quorate_raft::replica::history::Origin;
+
     use super::*;
-    use crate::raft::replica::history::Origin;
 
     fn chain(sequence: u64) -> Chain {
         Chain {
@@ -285,7 +286,7 @@ mod tests {
     fn the_stored_format_is_stable() {
         let roll = vec![Ticket { node: NodeId::default(), process: 8, serial: 9 }];
         let head = Head { hold: Hold::Released, takes: 3, roll, ..Head::first(chain(20)) };
-        let bytes = crate::base::codec::encode(&head);
+        let bytes = quorate_base::codec::encode(&head);
         let fields: [&[u8]; 6] = [
             &[20, 1, 0, 0, 0],
             &[0, 0, 0, 2, 0],

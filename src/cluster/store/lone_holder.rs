@@ -12,15 +12,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
+use quorate_base::task::spawn_blocking;
+use quorate_disk::locks::{KernelLocks, LockMark};
+use quorate_disk::object_store::Location;
 use tokio::time::Instant;
 
 use super::LAPSE_TIME;
 use super::head::{Chain, Head, Hold};
 use super::shared::FleetStore;
-use crate::base::ids::NodeId;
-use crate::base::task::spawn_blocking;
-use crate::disk::locks::{KernelLocks, LockMark};
-use crate::disk::object_store::Location;
 
 /// Long enough for a renewal's interval, a platform's pause before a restart, and a slow start.
 pub(crate) const MARK_TIME: Duration = Duration::from_secs(30);

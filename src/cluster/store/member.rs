@@ -5,17 +5,17 @@
 
 use std::time::Duration;
 
+use quorate_base::time::{beat, timeouts};
+use quorate_data::command::Level;
+use quorate_net::transport;
+use quorate_raft::replica::wire::{
+    Answer, Call, PermitReply, PermitRequest, StoreFailure, StoreState,
+};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::head::Chain;
 use super::shared::FleetStore;
-use crate::base::time::{beat, timeouts};
-use crate::cluster::voters::leave;
-use crate::data::command::Level;
-use crate::net::transport;
-use crate::raft::replica::wire::{
-    Answer, Call, PermitReply, PermitRequest, StoreFailure, StoreState,
-};
+use crate::voters::leave;
 
 pub(super) const NEEDS_LEVEL: &str =
     "it needs feature level 5: upgrade all nodes, and run QUORATE.UPGRADE";
@@ -100,7 +100,7 @@ impl FleetStore {
             .ok()?
         };
         if let Answer::Permit(reply) = answer {
-            let state = StoreState::of_old_leader(&reply);
+            let state = super::old_leader::state_of(&reply);
             return Some((*reply, state));
         }
         if let Answer::PermitWithState(both) = answer { Some(*both) } else { None }

@@ -37,7 +37,7 @@ mod upload;
 
 use std::time::Duration;
 
-use crate::base::time::timeouts::RESPONSE_TIMEOUT;
+use quorate_base::time::timeouts::RESPONSE_TIMEOUT;
 
 /// How long a permit lasts, from before the request that has earned it.
 const PERMIT_TIME: Duration = RESPONSE_TIMEOUT.saturating_mul(7);

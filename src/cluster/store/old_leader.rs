@@ -2,9 +2,10 @@
 //!
 //! Invariant: no other code reads the text of a store's failure.
 
+use quorate_disk::object_store::Error;
+use quorate_raft::replica::wire::{FailureKind, PermitReply, StoreFailure, StoreState, Stored};
+
 use super::shared::FleetStore;
-use crate::disk::object_store::Error;
-use crate::raft::replica::wire::{FailureKind, PermitReply, StoreFailure, StoreState, Stored};
 
 /// The words by which those releases tell their failures apart, in the order in which they count.
 const PHRASES: [(&str, FailureKind); 5] = [
@@ -21,14 +22,13 @@ fn read_failure(text: &str) -> StoreFailure {
     StoreFailure::new(known.map_or(FailureKind::Unusable, |it| it.1), text)
 }
 
-impl StoreState {
-    pub(super) fn of_old_leader(reply: &PermitReply) -> Self {
-        Self {
-            failure: reply.failure.as_deref().map(read_failure),
-            stored: Stored::Untold,
-            complete_at: reply.complete_at,
-            ignores_refused_key: false,
-        }
+/// Returns the store's state as far as an old leader's reply tells it.
+pub(super) fn state_of(reply: &PermitReply) -> StoreState {
+    StoreState {
+        failure: reply.failure.as_deref().map(read_failure),
+        stored: Stored::Untold,
+        complete_at: reply.complete_at,
+        ignores_refused_key: false,
     }
 }
 
@@ -44,17 +44,18 @@ impl FleetStore {
     pub(super) async fn read_stored(&self) -> Result<Stored, Error> {
         let unset = || Error::Failed("this node does not have the store's setting".to_owned());
         let remote = self.remote(&self.address().ok_or_else(unset)?)?;
-        Ok(Stored::of(&*remote.read_head().await?))
+        Ok(remote.read_head().await?.stored())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_disk::object_store::Cause;
+
     use super::super::renewal::NO_SNAPSHOT_YET;
     use super::super::shared::NEWER_CHAIN;
     use super::super::upload::not_pruned;
     use super::*;
-    use crate::disk::object_store::Cause;
 
     /// Followers of 0.7 read this release's texts in the same way.
     #[test]

@@ -4,9 +4,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use quorate_base::time::timeouts;
 use serde::{Deserialize, Serialize};
-
-use crate::base::time::timeouts;
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// The time that the requests of one upload may take without exceeding the loss.
@@ -17,34 +16,34 @@ const LONE_RENEWAL_INTERVAL: Duration = Duration::from_millis(5_500);
 
 /// Where a process runs, as hashes of what its platform says.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Instance {
-    pub(crate) service: Option<u64>,
-    pub(crate) deployment: Option<u64>,
+pub struct Instance {
+    pub service: Option<u64>,
+    pub deployment: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct StoreOptions {
+pub struct StoreOptions {
     /// How much a crash of all machines may lose.
-    pub(crate) loss: Option<Duration>,
+    pub loss: Option<Duration>,
     /// How long earlier states can be restored.
-    pub(crate) history: Option<Duration>,
+    pub history: Option<Duration>,
     /// How much room they may take.
-    pub(crate) history_max: Option<ByteSize>,
+    pub history_max: Option<ByteSize>,
     /// Whether the nodes find each other through the store.
-    pub(crate) shares_addresses: bool,
+    pub shares_addresses: bool,
     /// Whether the URL names no other machine.
-    pub(crate) names_no_hosts: bool,
+    pub names_no_hosts: bool,
     /// Whether a new container is not known to reach this one.
-    pub(crate) may_be_unreachable: bool,
+    pub may_be_unreachable: bool,
     /// The service to which this process belongs, as in [`Instance`].
-    pub(crate) service: Option<u64>,
+    pub service: Option<u64>,
     /// Set if this process asks for the lease, and hands it over, when it reaches no other.
-    pub(crate) instance: Option<Instance>,
+    pub instance: Option<Instance>,
 }
 
 impl StoreOptions {
     /// A longer time would save nothing, because the lease needs its renewals in any case.
-    pub(crate) const LOSS_RANGE: RangeInclusive<Duration> =
+    pub const LOSS_RANGE: RangeInclusive<Duration> =
         Duration::from_secs(2)..=Duration::from_secs(5);
 
     fn loss(self) -> Duration {

@@ -6,21 +6,21 @@
 use serde::{Deserialize, Serialize};
 
 /// Lists the services that own the store, in place of those that its head names.
-pub(crate) const OWNER_VARIABLE: &str = "QUORATE_STORE_OWNER";
+pub const OWNER_VARIABLE: &str = "QUORATE_STORE_OWNER";
 const OWNERS_MAX: usize = 16;
 
 /// The service to which this process belongs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Service {
+pub struct Service {
     /// `PLATFORM/SERVICE[@ENVIRONMENT]`, or one word off the known platforms.
-    pub(crate) name: String,
-    pub(crate) kind: ServiceKind,
+    pub name: String,
+    pub kind: ServiceKind,
     /// The names in [`OWNER_VARIABLE`].
-    pub(crate) declared: Vec<String>,
+    pub declared: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum ServiceKind {
+pub enum ServiceKind {
     /// It becomes an owner of the store that it uses.
     Server,
     /// Perhaps a developer's machine or a one-off job, which must not lock the game out.

@@ -6,6 +6,10 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_base::time::{Clock, timeouts};
+use quorate_base::variables::{TEST_FLEET, Variables};
+use quorate_disk::object_store::{Bucket, Condition, DataKey, Error, Location, Version};
+use quorate_net::transport::Secret;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep_until};
 
@@ -14,10 +18,6 @@ use super::head::{Head, Hold};
 use super::options::StoreOptions;
 use super::owners::Service;
 use super::space::Space;
-use crate::base::time::{Clock, timeouts};
-use crate::base::variables::{TEST_FLEET, Variables};
-use crate::disk::object_store::{Bucket, Condition, DataKey, Error, Location, Version};
-use crate::net::transport::Secret;
 
 pub(super) const HEAD: &str = "head";
 /// An earlier head, which an operator can copy over a damaged one.
@@ -25,22 +25,22 @@ pub(super) const SPARE_HEAD: &str = "head.spare";
 
 /// The settings and secrets with which a node opens a store.
 #[derive(Clone, Debug)]
-pub(crate) struct StoreAccess {
+pub struct StoreAccess {
     /// The name that the head must have. `None` accepts any, for a command that only reads.
-    pub(crate) cluster: Option<String>,
-    pub(crate) secrets: Vec<Secret>,
-    pub(crate) options: StoreOptions,
-    pub(crate) service: Service,
-    pub(crate) clock: Clock,
+    pub cluster: Option<String>,
+    pub secrets: Vec<Secret>,
+    pub options: StoreOptions,
+    pub service: Service,
+    pub clock: Clock,
     /// The source of the credentials.
-    pub(crate) variables: Variables,
+    pub variables: Variables,
     /// Stands for every address in a simulation.
-    pub(crate) simulated: Option<Bucket>,
+    pub simulated: Option<Bucket>,
 }
 
 impl StoreAccess {
     /// Reads the credentials for `address`. Sends no request.
-    pub(crate) fn open(&self, address: &str) -> Result<Arc<Remote>, Error> {
+    pub fn open(&self, address: &str) -> Result<Arc<Remote>, Error> {
         if self.secrets.is_empty() {
             return Err(Error::Invalid("the store is encrypted with the cluster's secret, and this node has none; set QUORATE_URL".to_owned()));
         }
@@ -101,8 +101,8 @@ impl Found {
 
 /// An open store.
 #[derive(Debug)]
-pub(crate) struct Remote {
-    pub(crate) address: String,
+pub struct Remote {
+    pub address: String,
     pub(crate) bucket: Bucket,
     pub(super) access: StoreAccess,
     checked: OnceCell<()>,
@@ -175,7 +175,7 @@ impl Remote {
     }
 
     /// Reads the head, and fails if there is none.
-    pub(crate) async fn read_head(&self) -> Result<Arc<Head>, Error> {
+    pub async fn read_head(&self) -> Result<Arc<Head>, Error> {
         let why = match self.read().await? {
             Found::Head(head, _) => return Ok(head),
             Found::Absent => Found::ABSENT,
@@ -218,5 +218,16 @@ impl Remote {
             self.put(SPARE_HEAD, sealed, condition).await?;
         }
         Ok(stored)
+    }
+}
+
+#[cfg(feature = "testing")]
+impl Remote {
+    /// Returns the state that a start from the store would have now.
+    pub async fn load_newest(&self) -> quorate_data::keyspace::Keyspace {
+        let head = self.read_head().await.expect("the store has a head");
+        let limits = quorate_data::keyspace::Limits::default();
+        let loaded = self.load(&head.chain, limits, super::chain::Extent::Whole).await;
+        loaded.expect("the stored copy is intact").1
     }
 }

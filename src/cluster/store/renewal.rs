@@ -9,6 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use quorate_base::time::{beat, timeouts};
+use quorate_data::command::Level;
+use quorate_disk::object_store::Error;
+use quorate_raft::replica::record::Position;
+use quorate_raft::replica::wire::{FailureKind, StoreFailure};
 use tokio::time::{Instant, sleep};
 
 use super::head::{Head, Hold, Run};
@@ -16,11 +21,6 @@ use super::remote::{Found, Remote};
 use super::shared::{FleetStore, NEWER_CHAIN};
 use super::term::{Term, no_majority};
 use super::{LAPSE_TIME, PERMIT_LOW, PERMIT_TIME, upload};
-use crate::base::time::{beat, timeouts};
-use crate::data::command::Level;
-use crate::disk::object_store::Error;
-use crate::raft::replica::record::Position;
-use crate::raft::replica::wire::{FailureKind, StoreFailure};
 
 /// How long a renewal that is due waits for the upload that would start it.
 const UPLOAD_GRACE: Duration = timeouts::RETRY_INTERVAL;

@@ -6,6 +6,10 @@
 
 use std::time::Duration;
 
+use quorate_base::codec;
+use quorate_base::ids::NodeId;
+use quorate_base::time::timeouts;
+use quorate_disk::object_store::Error;
 use tokio::time::Instant;
 
 use super::activity::QUIET_TIME;
@@ -15,10 +19,6 @@ use super::head::{Head, Hold};
 use super::options::Instance;
 use super::shared::FleetStore;
 use super::turn::{Demand, Request};
-use crate::base::codec;
-use crate::base::ids::NodeId;
-use crate::base::time::timeouts;
-use crate::disk::object_store::Error;
 
 const NAME: &str = "head.asking";
 /// The longest time between two writes of a request.
@@ -228,8 +228,9 @@ impl Asker {
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::ids::FormationId;
+
     use super::*;
-    use crate::base::ids::FormationId;
 
     #[test]
     fn a_request_is_read_with_its_demand_or_as_the_last_release_writes_it() {

@@ -8,16 +8,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::time::{beat, timeouts};
+use quorate_data::command::entry::Ticket;
+use quorate_disk::object_store::Error;
+use quorate_raft::replica::wire::{Answer, Call};
 use tokio::time::Instant;
 
 use super::shared::FleetStore;
 use super::term::Term;
 use super::{LAPSE_TIME, PERMIT_LOW, PERMIT_TIME};
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::time::{beat, timeouts};
-use crate::data::command::entry::Ticket;
-use crate::disk::object_store::Error;
-use crate::raft::replica::wire::{Answer, Call};
 
 /// This process's ticket and promises.
 #[derive(Debug, Default)]

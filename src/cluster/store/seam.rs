@@ -4,10 +4,11 @@
 //! entries, which the chain then gets before those of the new log. Invariant: replaying the chain
 //! with these entries gives exactly the state that the formation has begun with.
 
+use quorate_data::command::{Action, Entry};
+use quorate_data::keyspace::Keyspace;
+use quorate_raft::replica::record::Record;
+
 use super::head::Chain;
-use crate::data::command::{Action, Entry};
-use crate::data::keyspace::Keyspace;
-use crate::raft::replica::record::Record;
 
 /// The entries between a copy and the log of the formation that continues it.
 #[derive(Clone, Debug)]

@@ -5,6 +5,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::{Timestamp, timeouts};
+use quorate_disk::locks::KernelLocks;
+use quorate_disk::object_store::{Counters, Error};
+use quorate_raft::replica::permit::Permit;
+use quorate_raft::replica::shared::Replica;
+use quorate_raft::replica::wire::{PermitRequest, StoreFailure, StoreState, Stored};
+use quorate_raft::requests::shared::Requests;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -22,16 +31,7 @@ use super::remote::{Found, Remote, StoreAccess};
 use super::request::Waiting;
 use super::roll::Pledges;
 use super::seam::Seam;
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::ordered::OrdMap;
-use crate::base::time::{Timestamp, timeouts};
-use crate::cluster::voters::shared::Voters;
-use crate::disk::locks::KernelLocks;
-use crate::disk::object_store::{Counters, Error};
-use crate::raft::replica::permit::Permit;
-use crate::raft::replica::shared::Replica;
-use crate::raft::replica::wire::{PermitRequest, StoreFailure, StoreState, Stored};
-use crate::raft::requests::shared::Requests;
+use crate::voters::shared::Voters;
 
 /// A stored copy that is this much older than the time between renewals is reported as a problem.
 const DELAY_MAX: Duration = timeouts::RESPONSE_TIMEOUT.saturating_mul(3);
@@ -314,7 +314,7 @@ impl FleetStore {
         let mut notes = self.notes.lock();
         notes.sequence = head.sequence;
         let is_damaged = notes.damage.as_ref().is_some_and(|it| it.snapshot == head.chain.snapshot);
-        notes.state.stored = if is_damaged { Stored::Unconfirmed } else { Stored::of(head) };
+        notes.state.stored = if is_damaged { Stored::Unconfirmed } else { head.stored() };
         notes.state.complete_at = Some(head.chain.complete_at);
         notes.is_flushed = is_flushed;
         notes.has_outlasted_lease = false;

@@ -9,15 +9,15 @@ use bytes::Bytes;
 use bytesize::ByteSize;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::timeouts;
+use quorate_disk::object_store::{Condition, Error, Pending, Version};
 use tokio::time::Instant;
 
 use super::archive::RecordName;
 use super::head::{Chain, DATA_PREFIX, Head, Run};
 use super::remote::{Found, Remote};
 use super::shared::FleetStore;
-use crate::base::ordered::OrdMap;
-use crate::base::time::timeouts;
-use crate::disk::object_store::{Condition, Error, Pending, Version};
 
 /// The default of `store_history_max`, unless the user has chosen how long history is kept.
 const HISTORY_MAX: ByteSize = ByteSize::gib(4);

@@ -4,51 +4,30 @@
 //! with each permit, and a gateway passes it on to light nodes. Readiness, the waits for an upload
 //! and the status all read this copy. A node without a leader records its own reads instead.
 
-use std::fmt::Display;
 use std::sync::Arc;
 
+use quorate_base::ids::FormationId;
+use quorate_base::time::{beat, timeouts};
+use quorate_disk::object_store::Error;
+use quorate_net::transport;
+use quorate_raft::replica::wire::{Answer, Call, FailureKind, StoreFailure, StoreState, Stored};
 use tokio::time::Instant;
 
 use super::head::{Head, Hold};
 use super::shared::FleetStore;
-use crate::base::ids::FormationId;
-use crate::base::time::{beat, timeouts};
-use crate::disk::object_store::Error;
-use crate::net::transport;
-use crate::raft::replica::wire::{Answer, Call, FailureKind, StoreFailure, StoreState, Stored};
 
 /// A formation, and an index of its log.
 pub(super) type Target = (FormationId, u64);
 
-impl StoreFailure {
-    pub(super) fn new(kind: FailureKind, text: impl Display) -> Self {
-        Self { kind, text: text.to_string() }
-    }
-
-    pub(super) fn unusable(text: impl Display) -> Self {
-        Self::new(FailureKind::Unusable, text)
-    }
-}
-
-impl From<&Error> for StoreFailure {
-    fn from(error: &Error) -> Self {
-        let is_refused = error.is_access_refused();
-        Self::new(if is_refused { FailureKind::KeyRefused } else { FailureKind::Unusable }, error)
-    }
-}
-
-impl Stored {
-    pub(super) fn of(head: &Head) -> Self {
-        match head.hold {
-            Hold::Retired => Self::Unconfirmed,
+impl Head {
+    /// Returns how far a start from this head would have the log.
+    pub(super) fn stored(&self) -> Stored {
+        match self.hold {
+            Hold::Retired => Stored::Unconfirmed,
             Hold::Held | Hold::Released => {
-                Self::UpTo(head.chain.history.formation, head.chain.position.index)
+                Stored::UpTo(self.chain.history.formation, self.chain.position.index)
             }
         }
-    }
-
-    pub(super) fn has(self, (formation, index): Target) -> bool {
-        matches!(self, Self::UpTo(stored, end) if stored == formation && end >= index)
     }
 }
 

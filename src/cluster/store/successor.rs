@@ -4,16 +4,16 @@
 //! object `head.waiting`. Invariant: a leader that has read a current notice serves only on the
 //! permits of its renewals, which end before the lease lapses.
 
+use quorate_base::codec;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::time::{beat, timeouts};
+use quorate_disk::object_store::Error;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::head::{Head, Hold};
 use super::shared::FleetStore;
 use super::term::Term;
-use crate::base::codec;
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::time::{beat, timeouts};
-use crate::disk::object_store::Error;
 
 const NAME: &str = "head.waiting";
 /// A waiting node repeats its notice after this many writes of the head.

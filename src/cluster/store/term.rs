@@ -8,19 +8,19 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use parking_lot::Mutex;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::time::{beat, timeouts};
+use quorate_data::command::Action;
+use quorate_data::command::entry::Attachment;
+use quorate_disk::object_store::Error;
+use quorate_raft::replica::raft::Vote;
+use quorate_raft::replica::wire::{StoreFailure, Stored};
 use tokio::sync::{Notify, watch};
 
 use super::head::{Chain, Head, Run};
 use super::shared::FleetStore;
 use super::successor::Notice;
 use super::{access, addresses, audit, renewal, roll, successor, upload};
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::time::{beat, timeouts};
-use crate::data::command::Action;
-use crate::data::command::entry::Attachment;
-use crate::disk::object_store::Error;
-use crate::raft::replica::raft::Vote;
-use crate::raft::replica::wire::{StoreFailure, Stored};
 
 /// A renewal that takes longer counts as late.
 const RENEWAL_TIME: Duration = Duration::from_millis(750);

@@ -3,10 +3,10 @@
 //! docs/internals/hand-over.md has the rules. Invariant: they decide only who serves. The lease
 //! keeps two processes from serving, whatever is decided here.
 
+use quorate_base::ids::{FormationId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::options::Instance;
-use crate::base::ids::{FormationId, NodeId};
 
 /// A request for the lease. The order of the fields is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

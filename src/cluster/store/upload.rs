@@ -9,6 +9,11 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use openraft::EntryPayload;
+use quorate_base::time::{beat, timeouts};
+use quorate_data::command::Entry;
+use quorate_disk::object_store::Error;
+use quorate_raft::replica::record::Position;
+use quorate_raft::replica::wire::{FailureKind, StoreFailure};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::chain::{OBJECT_BYTES, push_entry};
@@ -16,11 +21,6 @@ use super::demand;
 use super::head::{Chain, Head, Run};
 use super::remote::Remote;
 use super::term::{Term, no_majority};
-use crate::base::time::{beat, timeouts};
-use crate::data::command::Entry;
-use crate::disk::object_store::Error;
-use crate::raft::replica::record::Position;
-use crate::raft::replica::wire::{FailureKind, StoreFailure};
 
 /// A snapshot is due after this many objects of entries, which bounds the requests of a start.
 const OBJECTS_MAX: u64 = 2_000;

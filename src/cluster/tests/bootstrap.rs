@@ -3,13 +3,13 @@
 //! Every wait has a deadline.
 
 use openraft::raft::VoteRequest;
+use quorate_disk::log::{SimDisk, Survival as PowerCut};
+use quorate_raft::replica::raft::Vote;
+use quorate_raft::replica::wire::Call;
 
 use super::*;
-use crate::cluster::recovery::machine::change::Change;
-use crate::cluster::recovery::machine::destination::Destination;
-use crate::disk::log::{SimDisk, Survival as PowerCut};
-use crate::raft::replica::raft::Vote;
-use crate::raft::replica::wire::Call;
+use crate::recovery::machine::change::Change;
+use crate::recovery::machine::destination::Destination;
 
 const EXPECT_THREE: Option<Expect> = Some(Expect { nodes: 3, voters: 3 });
 
@@ -184,7 +184,7 @@ async fn a_withdrawn_promise_does_not_take_a_node_out_of_the_cluster_that_it_has
 
 #[tokio::test(start_paused = true)]
 async fn a_promise_to_a_founder_that_loads_for_long_is_reported_to_its_rival() {
-    use crate::cluster::recovery::{answers, probe};
+    use crate::recovery::{answers, probe};
     let network = MemoryNetwork::new(1);
     let holder = node(&network, 1).await;
     let from = FormationId::first(7);

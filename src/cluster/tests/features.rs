@@ -1,11 +1,12 @@
 //! Cluster-wide tests of the feature level, shared settings and undecodable messages.
 
+use quorate_base::codec;
+use quorate_data::command::settings::{Setting, Settings};
+use quorate_net::transport::Class;
+use quorate_raft::replica::wire::BatchRejection;
+
 use super::lease::{group, leads};
 use super::*;
-use crate::base::codec;
-use crate::data::command::settings::{Setting, Settings};
-use crate::net::transport::Class;
-use crate::raft::replica::wire::BatchRejection;
 
 const DAY: Duration = LEVEL_WAIT;
 
@@ -316,7 +317,7 @@ async fn a_newcomer_never_lowers_the_limit_below_the_state() {
 
 #[tokio::test(start_paused = true)]
 async fn a_refused_upgrade_does_not_pass_its_guard_on_to_the_next_request() {
-    use crate::data::command::users::{Caller, User, outdated};
+    use quorate_data::command::users::{Caller, User, outdated};
     let network = MemoryNetwork::new(1);
     let new = supporting(Level::NEWEST);
     let nodes = fleet(&network, &[supporting(Level::V0_3), new, new]).await;

@@ -1,12 +1,12 @@
 //! A gateway's replies to the writes of a light node.
 
+use quorate_net::transport::{Class, MemoryNetwork, Purpose};
+use quorate_raft::replica::feed_wire::LIGHT_GROUP;
+use quorate_raft::replica::wire::ForwardedBatch;
+use quorate_raft::requests::writer;
 use tokio::sync::mpsc;
 
 use super::{form, hset, node, until};
-use crate::net::transport::{Class, MemoryNetwork, Purpose};
-use crate::raft::replica::feed_wire::LIGHT_GROUP;
-use crate::raft::replica::wire::ForwardedBatch;
-use crate::raft::requests::writer;
 
 #[tokio::test(start_paused = true)]
 async fn a_gateway_refuses_no_batch_that_it_has_passed_on() {

@@ -8,17 +8,17 @@ use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
     TransferLeaderRequest, VoteRequest, VoteResponse,
 };
-
-use super::*;
-use crate::base::codec::encode;
-use crate::data::command::Entry;
-use crate::raft::replica::raft::{
+use quorate_base::codec::encode;
+use quorate_data::command::Entry;
+use quorate_raft::replica::raft::{
     LogEntry, LogId, Membership, Proposal, SnapshotMeta, StoredMembership, Types, Vote,
 };
-use crate::raft::replica::wire::{
+use quorate_raft::replica::wire::{
     AppendResponse, Call, FollowRequest, RelayFrame, ResumePoint, SnapshotDone, SnapshotHeader,
     SourceStatus, Support, Urgency,
 };
+
+use super::*;
 
 fn encoded_messages() -> Vec<(&'static str, Bytes)> {
     let node = NodeId::from_random(4_660);
@@ -71,7 +71,7 @@ fn encoded_messages() -> Vec<(&'static str, Bytes)> {
 #[test]
 fn messages_match_the_golden_bytes() {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
-    let path = path.join("src/cluster/tests/golden.txt");
+    let path = path.join("tests/golden.txt");
     let mut text = "# Golden bytes of messages between members. See golden.rs.\n".to_owned();
     for (name, bytes) in encoded_messages() {
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -90,7 +90,7 @@ fn check<T: serde::Serialize + serde::de::DeserializeOwned>(message: &T, hex: &s
     let bytes = encode(message);
     let actual: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(actual, hex.replace(' ', ""));
-    assert_eq!(encode(&crate::base::codec::decode::<T>(&bytes).unwrap()), bytes);
+    assert_eq!(encode(&quorate_base::codec::decode::<T>(&bytes).unwrap()), bytes);
 }
 
 /// The bytes are derived from the types of release 0.5.0, so nothing rewrites them.

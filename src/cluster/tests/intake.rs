@@ -5,14 +5,14 @@
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::vote::RaftLeaderId;
+use quorate_disk::log::SimDisk;
+use quorate_raft::observers::intake::Intake;
+use quorate_raft::observers::relay::fill_ring;
+use quorate_raft::observers::ring::Lookup;
+use quorate_raft::replica::raft::{LogEntry, LogId, SnapshotMeta, Types, Vote};
 
 use super::*;
-use crate::cluster::witness::{Look, Seen, Witness};
-use crate::disk::log::SimDisk;
-use crate::raft::observers::intake::Intake;
-use crate::raft::observers::relay::fill_ring;
-use crate::raft::observers::ring::Lookup;
-use crate::raft::replica::raft::{LogEntry, LogId, SnapshotMeta, Types, Vote};
+use crate::witness::{Look, Seen, Witness};
 
 type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>;
 
@@ -51,7 +51,7 @@ async fn a_snapshot_covered_by_the_log_truncates_nothing() {
     until("the entries", || shared.replica.log.last_index() == 10).await;
     let meta = SnapshotMeta { last_log_id: Some(id(3, 5)), ..SnapshotMeta::default() };
     intake.begin_snapshot(vote, meta, 0).unwrap();
-    for chunk in shared.replica.state.with(crate::data::keyspace::Keyspace::snapshot).chunks() {
+    for chunk in shared.replica.state.with(quorate_data::keyspace::Keyspace::snapshot).chunks() {
         intake.add_chunk(&chunk).unwrap();
     }
     intake.install().await.unwrap();
@@ -83,7 +83,7 @@ async fn a_snapshot_covered_by_the_log_is_accepted_only_if_the_log_is_durable() 
     until("the entries", || shared.replica.log.last_index() == 10).await;
     let meta = SnapshotMeta { last_log_id: Some(id(3, 5)), ..SnapshotMeta::default() };
     intake.begin_snapshot(vote, meta, 0).unwrap();
-    for chunk in shared.replica.state.with(crate::data::keyspace::Keyspace::snapshot).chunks() {
+    for chunk in shared.replica.state.with(quorate_data::keyspace::Keyspace::snapshot).chunks() {
         intake.add_chunk(&chunk).unwrap();
     }
     assert!(intake.install().await.is_err());
@@ -124,7 +124,7 @@ async fn possibly_committed_entries_stay_until_a_snapshot_covers_them() {
     let vote = Vote { leader_id: leader(5), committed: true };
     let meta = SnapshotMeta { last_log_id: Some(id(5, 9)), ..SnapshotMeta::default() };
     intake.begin_snapshot(vote, meta, 0).unwrap();
-    for chunk in shared.replica.state.with(crate::data::keyspace::Keyspace::snapshot).chunks() {
+    for chunk in shared.replica.state.with(quorate_data::keyspace::Keyspace::snapshot).chunks() {
         intake.add_chunk(&chunk).unwrap();
     }
     intake.install().await.unwrap();

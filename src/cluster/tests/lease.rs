@@ -1,7 +1,8 @@
 //! Lease reads need no round trip and are never stale after another leader is elected.
 
+use quorate_raft::replica::wire::{Call, VoteRequest};
+
 use super::*;
-use crate::raft::replica::wire::{Call, VoteRequest};
 
 pub(super) async fn group(network: &MemoryNetwork) -> Vec<TestNode> {
     let mut nodes = Vec::new();
@@ -52,7 +53,7 @@ async fn a_leader_confirms_reads_locally_while_its_lease_holds() {
 
 #[tokio::test(start_paused = true)]
 async fn the_lease_of_an_isolated_leader_expires_before_another_is_elected() {
-    for seed in crate::base::tier::seeds(10) {
+    for seed in quorate_base::tier::seeds(10) {
         let network = MemoryNetwork::new(seed);
         let nodes = group(&network).await;
         let old = nodes.iter().find(leads).unwrap();

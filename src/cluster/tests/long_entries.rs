@@ -4,10 +4,11 @@
 
 use std::sync::atomic::Ordering;
 
+use quorate_raft::replica::long_entry::LONG_EFFORT;
+use quorate_raft::requests::clearance::answer;
+
 use super::*;
-use crate::cluster::recovery::shared::Recovery;
-use crate::raft::replica::long_entry::LONG_EFFORT;
-use crate::raft::requests::clearance::answer;
+use crate::recovery::shared::Recovery;
 
 /// Builds an `HSET` of `f` and enough other fields to make a long entry.
 fn long_write(value: &str) -> Request {

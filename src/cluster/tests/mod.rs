@@ -28,14 +28,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_data::command::{Action, Command, HashCommand, Operation, Reply, Request};
+use quorate_disk::locks::Place;
+use quorate_net::transport::{Credentials, Identity, Link, MemoryNetwork, Secret, Socket};
+use quorate_raft::replica::elections::{self, Hold};
+use quorate_raft::replica::wire::Answer;
 use tokio::time::{Instant, timeout};
 
 use super::*;
-use crate::data::command::{Action, Command, HashCommand, Operation, Reply, Request};
-use crate::disk::locks::Place;
-use crate::net::transport::{Credentials, Identity, Link, MemoryNetwork, Secret, Socket};
-use crate::raft::replica::elections::{self, Hold};
-use crate::raft::replica::wire::Answer;
 
 pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -86,7 +86,7 @@ pub(super) async fn start(
     store: Store,
     (voting, host): (Voting, &str),
 ) -> TestNode {
-    let local = LocalSettings::from_parts(&Timing::default(), &voting, Limits::default(), 16 << 20);
+    let local = local_settings(&Timing::default(), &voting, Limits::default(), 16 << 20);
     start_as(network, number, config, locks, store, (local, host)).await
 }
 
@@ -107,9 +107,9 @@ async fn start_as(
     let identity =
         Identity { cluster, node: id, name: name.clone(), advertise: None, settings: Vec::new() };
     let socket = Socket::Simulated(network.socket(address(number)));
-    let parts = crate::net::transport::Parts { socket, rng_seed: [number; 32] };
+    let parts = quorate_net::transport::Parts { socket, rng_seed: [number; 32] };
     let (transport, mut incoming) =
-        Transport::start(crate::net::transport::Config::default(), credentials, identity, parts)
+        Transport::start(quorate_net::transport::Config::default(), credentials, identity, parts)
             .await
             .unwrap();
     let placement = Placement { host: host.to_owned(), ..Placement::new(name, address(number)) };
@@ -539,7 +539,7 @@ async fn a_restarted_engine_knows_its_voters_at_once() {
     until("the follower votes", || shared.replica.voters().len() == 3).await;
     shared.replica.state.round_trip.send_replace(Duration::from_millis(200));
     let before = shared.replica.engines.phase();
-    shared.driver.change(crate::cluster::recovery::machine::change::Change::Retime).await.unwrap();
+    shared.driver.change(crate::recovery::machine::change::Change::Retime).await.unwrap();
     assert_ne!(shared.replica.engines.phase(), before);
     assert_eq!(shared.replica.voters().len(), 3);
 }

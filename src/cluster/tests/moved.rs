@@ -1,11 +1,12 @@
 //! A killed node restarts on another host while a former neighbour still sees its old lock.
 
+use quorate_data::command::Level;
+use quorate_data::keyspace::Keyspace;
+use quorate_disk::locks::{Evidence, MemoryHost};
+use quorate_disk::log::{SimDisk, Survival as PowerCut};
+
 use super::*;
-use crate::cluster::recovery::deaths;
-use crate::data::command::Level;
-use crate::data::keyspace::Keyspace;
-use crate::disk::locks::{Evidence, MemoryHost};
-use crate::disk::log::{SimDisk, Survival as PowerCut};
+use crate::recovery::deaths;
 
 async fn durable_node(
     network: &MemoryNetwork,

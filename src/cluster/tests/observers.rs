@@ -2,19 +2,18 @@
 //!
 //! Every scenario ends with equal states on all nodes.
 
-use std::time::Duration;
-
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use openraft::ChangeMembers;
+use quorate_net::transport::{Link, MemoryNetwork};
+use quorate_raft::replica::wire::Call;
 use tokio::time::timeout;
 
 use super::*;
-use crate::net::transport::{Link, MemoryNetwork};
-use crate::raft::replica::wire::Call;
 
 /// Starts a node that joins the cluster of `member`.
 async fn join(network: &MemoryNetwork, number: u8, member: &TestNode, config: Config) -> TestNode {

@@ -2,13 +2,13 @@
 
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
+use quorate_data::command::Entry;
+use quorate_raft::replica::outbox::Outbox;
+use quorate_raft::replica::raft::{LogEntry, LogId, Proposal, Types, Vote};
+use quorate_raft::replica::wire::COMMIT_NEXT;
 
 use super::lease::{group, leads};
 use super::*;
-use crate::data::command::Entry;
-use crate::raft::replica::outbox::Outbox;
-use crate::raft::replica::raft::{LogEntry, LogId, Proposal, Types, Vote};
-use crate::raft::replica::wire::COMMIT_NEXT;
 
 /// The two outboxes of a three-voter leader, fed from a synthetic log that starts at 1000.
 struct Fixture {

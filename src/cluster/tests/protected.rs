@@ -1,8 +1,9 @@
 //! The records of Socket.IO and Colyseus at the limit, under eviction, and in a flush.
 
+use quorate_data::command::entry::Binding;
+
 use super::scripts::{submit, three_voters, until_equal};
 use super::*;
-use crate::data::command::entry::Binding;
 
 const REGISTER: &str = r#"bound HSET chat:servers a {"hasLog":true}"#;
 const SESSION: &str = "HSETEX chat:session:1 EX 900 FIELDS 1 a b";

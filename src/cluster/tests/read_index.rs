@@ -2,12 +2,13 @@
 //!
 //! Only the current leader may return a read index.
 
+use quorate_data::keyspace::Keyspace;
+use quorate_raft::replica::raft::Vote;
+use quorate_raft::replica::wire::Answer;
+use quorate_raft::requests::read_index;
+
 use super::*;
-use crate::cluster::recovery::shared::Recovery;
-use crate::data::keyspace::Keyspace;
-use crate::raft::replica::raft::Vote;
-use crate::raft::replica::wire::Answer;
-use crate::raft::requests::read_index;
+use crate::recovery::shared::Recovery;
 
 async fn group(network: &MemoryNetwork, size: u8) -> Vec<TestNode> {
     let mut nodes = Vec::new();

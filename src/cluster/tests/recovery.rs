@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
+use quorate_data::command::{Command, Operation};
+use quorate_disk::locks::{MemoryHost, Place};
+use quorate_net::transport::{Link, MemoryNetwork};
 use tokio::time::Instant;
 
 use super::*;
-use crate::data::command::{Command, Operation};
-use crate::disk::locks::{MemoryHost, Place};
-use crate::net::transport::{Link, MemoryNetwork};
 
 pub(super) struct World {
     pub(super) network: MemoryNetwork,

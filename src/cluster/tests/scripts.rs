@@ -74,7 +74,7 @@ async fn scripts_and_writes_of_all_nodes_take_effect_once_and_in_one_order() {
 /// A leader rejects entries while its lease is expired, and resumes when its voters return.
 #[tokio::test(start_paused = true)]
 async fn scripts_stay_consistent_with_the_log_after_a_brief_leader_partition() {
-    for seed in crate::base::tier::seeds(8) {
+    for seed in quorate_base::tier::seeds(8) {
         let network = MemoryNetwork::new(seed);
         let nodes = three_voters(&network).await;
         let leader = nodes[0].consensus.status().leader.unwrap();
@@ -120,7 +120,7 @@ async fn an_aborted_script_has_no_effect_and_keeps_the_other_writes_of_its_batch
     let nodes = three_voters(&network).await;
     for node in &nodes {
         let time_max = Duration::from_millis(5);
-        let lua = crate::data::lua::Config { time_max, ..Default::default() };
+        let lua = quorate_data::lua::Config { time_max, ..Default::default() };
         node.consensus.set_script_settings(ScriptSettings { lua, ..Default::default() });
     }
     let endless = "redis.call('hset', 'h', 'endless', 1) while true do end";
@@ -154,7 +154,7 @@ async fn a_script_run_on_one_node_is_cached_on_all() {
     let network = MemoryNetwork::new(1);
     let nodes = three_voters(&network).await;
     assert_eq!(submit(&nodes[0], eval("return 7", "")).await, Reply::Integer(7));
-    let name = crate::data::command::script::ScriptName::of(b"return 7").to_string();
+    let name = quorate_data::command::script::ScriptName::of(b"return 7").to_string();
     let words = ["EVALSHA".into(), Bytes::from(name), "0".into()];
     for node in &nodes {
         let request = Request::One(Operation::new(0, Command::parse(&words).unwrap()));

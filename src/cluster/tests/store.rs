@@ -9,26 +9,26 @@ use openraft::raft::VoteRequest;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::vote::RaftLeaderId;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::time::Clock;
+use quorate_data::keyspace::{Keyspace, Limits};
+use quorate_disk::locks::Place;
+use quorate_disk::log::{Disk, Error, SimDisk, Survival};
+use quorate_net::transport::MemoryNetwork;
+use quorate_raft::replica::cluster_time::ClusterTime;
+use quorate_raft::replica::log::LogStore;
+use quorate_raft::replica::machine::{ApplyGate, StateMachine};
+use quorate_raft::replica::raft::{LogEntry, LogId, SnapshotMeta, Types, Vote};
+use quorate_raft::replica::state::State;
+use quorate_raft::replica::store::Store;
+use quorate_raft::replica::wire::{Answer, Call};
+use quorate_raft::replica::witness::WitnessHook;
+use quorate_raft::session::clients::Clients;
+use quorate_raft::session::notices;
+use quorate_raft::session::pending::PendingWrites;
 
 use super::{TEST_TIMEOUT, address, node, node_with_store, until};
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::time::Clock;
-use crate::cluster::{Config, Timing};
-use crate::data::keyspace::{Keyspace, Limits};
-use crate::disk::locks::Place;
-use crate::disk::log::{Disk, Error, SimDisk, Survival};
-use crate::net::transport::MemoryNetwork;
-use crate::raft::replica::cluster_time::ClusterTime;
-use crate::raft::replica::log::LogStore;
-use crate::raft::replica::machine::{ApplyGate, StateMachine};
-use crate::raft::replica::raft::{LogEntry, LogId, SnapshotMeta, Types, Vote};
-use crate::raft::replica::state::State;
-use crate::raft::replica::store::Store;
-use crate::raft::replica::wire::{Answer, Call};
-use crate::raft::replica::witness::WitnessHook;
-use crate::raft::session::clients::Clients;
-use crate::raft::session::notices;
-use crate::raft::session::pending::PendingWrites;
+use crate::{Config, Timing};
 
 struct Builder {
     is_on_disk: bool,
@@ -45,9 +45,7 @@ impl StoreBuilder<Types, LogStore, StateMachine> for Builder {
         let (outbox, _) = notices::channel();
         let pending = PendingWrites::new(node, Clients::default(), 1 << 20, outbox);
         let state = Arc::new(State::new(
-            crate::cluster::AdoptedSettings::new(
-                crate::data::command::settings::Settings::default(),
-            ),
+            crate::AdoptedSettings::new(quorate_data::command::settings::Settings::default()),
             pending,
             WitnessHook::default(),
             ClusterTime::new(Clock::system(), 0),

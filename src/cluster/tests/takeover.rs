@@ -4,16 +4,16 @@
 
 use std::time::Duration;
 
+use quorate_disk::locks::Place;
+use quorate_net::transport::Link;
 use tokio::time::Instant;
 
 use super::recovery::{World, epoch, gossip_until};
 use super::*;
-use crate::cluster::DiscoveryState;
-use crate::cluster::recovery::machine::Event;
-use crate::cluster::recovery::machine::change::{Change, Start};
-use crate::cluster::recovery::machine::observation::Observation;
-use crate::disk::locks::Place;
-use crate::net::transport::Link;
+use crate::DiscoveryState;
+use crate::recovery::machine::Event;
+use crate::recovery::machine::change::{Change, Start};
+use crate::recovery::machine::observation::Observation;
 
 async fn take_over(shared: &Recovery, other: NodeId, next: FormationId) -> Result<bool, Error> {
     let before = shared.replica.links.formation();
@@ -245,7 +245,7 @@ async fn two_on_different_hosts_wait_for_each_other() {
     let network = MemoryNetwork::new(1);
     let mut nodes = Vec::new();
     for number in 1..=2 {
-        let address_of = Place::Memory(crate::disk::locks::MemoryHost::default());
+        let address_of = Place::Memory(quorate_disk::locks::MemoryHost::default());
         nodes.push(node_on(&network, number, Config::default(), &address_of).await);
     }
     form(&nodes).await;

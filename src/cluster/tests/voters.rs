@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
+use quorate_disk::locks::Place;
+use quorate_net::transport::MemoryNetwork;
+use quorate_raft::replica::raft::Membership;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::*;
-use crate::disk::locks::Place;
-use crate::net::transport::MemoryNetwork;
-use crate::raft::replica::raft::Membership;
 
 /// A test cluster whose nodes join one at a time.
 struct Fleet {

@@ -7,16 +7,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::ids::{Placement, SessionId};
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::{beat, timeouts};
+use quorate_data::command::Action;
+use quorate_data::command::entry::SessionRole;
+use quorate_raft::replica::copy::CopyMode;
 use tokio::time::{Instant, timeout};
 
 use super::machines::{Machines, can_spread};
 use super::shared::Voters;
-use crate::base::ids::{Placement, SessionId};
-use crate::base::ordered::OrdMap;
-use crate::base::time::{beat, timeouts};
-use crate::data::command::Action;
-use crate::data::command::entry::SessionRole;
-use crate::raft::replica::copy::CopyMode;
 
 /// Number of replicas beside the voters.
 const SPARES: usize = 2;
@@ -294,11 +294,10 @@ fn next_change(
     }
     let small_fleet = mode.small_fleet();
     let voters = group.voter_ids().count().min(5).max(replica.voting().target);
-    let goal = match mode {
-        CopyMode::Count(replicas) => Goal { voters, replicas, small_fleet, surge: small_fleet },
-        CopyMode::Always | CopyMode::Auto | CopyMode::Never => {
-            Goal { voters, replicas: voters + SPARES, small_fleet, surge: small_fleet + SURGE }
-        }
+    let goal = if let CopyMode::Count(replicas) = mode {
+        Goal { voters, replicas, small_fleet, surge: small_fleet }
+    } else {
+        Goal { voters, replicas: voters + SPARES, small_fleet, surge: small_fleet + SURGE }
     };
     let Change { session, role, .. } = timers.after_delay(plan(&nodes, goal))?;
     Some((session, *roles.get(&session)?, role))

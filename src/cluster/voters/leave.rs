@@ -9,17 +9,17 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
+use quorate_base::ids::{NodeId, Placement, SessionId};
+use quorate_base::time::timeouts;
+use quorate_data::command::Action;
+use quorate_disk::locks::Evidence;
+use quorate_raft::replica::engine::Phase;
+use quorate_raft::replica::raft::StoredMembership;
+use quorate_raft::replica::wire::{Answer, Call};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::shared::Voters;
 use super::stay::{Departure, LEADER_TIMEOUT, Reason, ScaledTimeout};
-use crate::base::ids::{NodeId, Placement, SessionId};
-use crate::base::time::timeouts;
-use crate::data::command::Action;
-use crate::disk::locks::Evidence;
-use crate::raft::replica::engine::Phase;
-use crate::raft::replica::raft::StoredMembership;
-use crate::raft::replica::wire::{Answer, Call};
 
 /// After this, the session is left to expire.
 const END_SESSION_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 1_000, round_trips: 10 };

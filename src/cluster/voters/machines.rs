@@ -6,12 +6,13 @@
 
 use std::collections::BTreeSet;
 
+use quorate_base::ids::{NodeId, Placement};
+use quorate_base::ordered::OrdMap;
+use quorate_data::command::entry::SessionRole;
+use quorate_raft::replica::peers::Peers;
+use quorate_raft::replica::roster::SessionPeers;
+
 use super::shared::Voters;
-use crate::base::ids::{NodeId, Placement};
-use crate::base::ordered::OrdMap;
-use crate::data::command::entry::SessionRole;
-use crate::raft::replica::peers::Peers;
-use crate::raft::replica::roster::SessionPeers;
 
 /// The machines that are known by their boot id.
 ///

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, Precondition, RaftMetrics};
+use quorate_base::ids::NodeId;
+use quorate_base::time::{beat, timeouts};
+use quorate_raft::replica::raft::Types;
 use tokio::time::{Instant, timeout};
 
 use super::observation::Observation;
 use super::plan::{Decision, Step, dispensable_voters, plan};
 use super::shared::Voters;
-use crate::base::ids::NodeId;
-use crate::base::time::{beat, timeouts};
-use crate::raft::replica::raft::Types;
 
 /// Poll interval during [`Step::Wait`].
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(5);

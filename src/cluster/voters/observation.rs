@@ -8,19 +8,19 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics};
+use quorate_base::ids::{NodeId, Placement, SessionId};
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::timeouts;
+use quorate_disk::locks::Evidence;
+use quorate_raft::replica::peers::REGION_RTT_MAX;
+use quorate_raft::replica::raft::{LogId, Membership, Types};
+use quorate_raft::replica::roster::SessionPeers;
 use tokio::time::Instant;
 
 use super::machines::Machines;
 use super::plan::{Decision, NodeView, View, plan};
 use super::shared::Voters;
 use super::tracker::Inner;
-use crate::base::ids::{NodeId, Placement, SessionId};
-use crate::base::ordered::OrdMap;
-use crate::base::time::timeouts;
-use crate::disk::locks::Evidence;
-use crate::raft::replica::peers::REGION_RTT_MAX;
-use crate::raft::replica::raft::{LogId, Membership, Types};
-use crate::raft::replica::roster::SessionPeers;
 
 /// The shortest silence that the planner treats as unresponsive.
 const SILENCE_THRESHOLD: Duration = Duration::from_millis(1_001);

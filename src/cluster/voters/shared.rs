@@ -5,14 +5,14 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
+use quorate_disk::locks::Evidence;
+use quorate_raft::observers::shared::Observers;
+use quorate_raft::replica::shared::Replica;
+use quorate_raft::requests::shared::Requests;
 
 use super::stay::Departure;
 use super::tracker::VoterTracker;
-use crate::base::ids::NodeId;
-use crate::disk::locks::Evidence;
-use crate::raft::observers::shared::Observers;
-use crate::raft::replica::shared::Replica;
-use crate::raft::requests::shared::Requests;
 
 /// Completes the hand-over of messages, while this node still applies entries.
 pub(crate) type HandOverHook = Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;

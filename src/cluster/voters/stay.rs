@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
+use quorate_data::command::entry::SessionRole;
+use quorate_disk::locks::Evidence;
 use tokio::time::Instant;
 
 use super::plan::Step;
 use super::shared::Voters;
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
-use crate::data::command::entry::SessionRole;
-use crate::disk::locks::Evidence;
 
 /// How long a voter waits for a leader, if nothing else keeps it. Covers an election.
 pub(super) const LEADER_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 1_500, round_trips: 25 };

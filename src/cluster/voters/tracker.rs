@@ -8,15 +8,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use quorate_base::ids::{NodeId, SessionId};
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::{Timestamp, timeouts};
+use quorate_raft::replica::roster::SessionPeers;
+use quorate_raft::requests::departed::SessionTimeout;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::plan::Step;
-use crate::base::ids::{NodeId, SessionId};
-use crate::base::ordered::OrdMap;
-use crate::base::time::{Timestamp, timeouts};
-use crate::raft::replica::roster::SessionPeers;
-use crate::raft::requests::departed::SessionTimeout;
 
 /// A longer gap between polls means that the leader was stalled.
 const STALL_THRESHOLD: Duration = timeouts::POLL_INTERVAL.saturating_mul(5);
@@ -45,22 +45,22 @@ pub(crate) struct LeaderTimers {
 
 /// What gossip and DNS say about the nodes that come and go.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Turnover {
+pub struct Turnover {
     /// The live nodes that are receiving this cluster's state, and have no session yet.
-    pub(crate) fetching: BTreeSet<NodeId>,
-    pub(crate) leaving: BTreeSet<NodeId>,
+    pub fetching: BTreeSet<NodeId>,
+    pub leaving: BTreeSet<NodeId>,
     /// The members that have fallen silent without draining or leaving.
-    pub(crate) silent: BTreeSet<NodeId>,
+    pub silent: BTreeSet<NodeId>,
     /// The sessions that the leaders of this formation have ended for their silence, if DNS lists
     /// their addresses.
-    pub(crate) timeouts: Vec<SessionTimeout>,
+    pub timeouts: Vec<SessionTimeout>,
     /// The addresses of the DNS names among the seeds.
-    pub(crate) listed: Vec<IpAddr>,
+    pub listed: Vec<IpAddr>,
     /// The addresses that DNS has listed lately, and at which no node has joined yet.
-    pub(crate) starting: Vec<IpAddr>,
-    pub(crate) trusts_dns: bool,
+    pub starting: Vec<IpAddr>,
+    pub trusts_dns: bool,
     /// The addresses whose end DNS would show to this node. Empty unless it lists this node too.
-    pub(crate) watched: Vec<IpAddr>,
+    pub watched: Vec<IpAddr>,
 }
 
 impl Turnover {
@@ -150,12 +150,12 @@ impl VoterTracker {
         self.kept_drainers.send_if_modified(|kept| std::mem::replace(kept, nodes) != *kept);
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn pause(&self) {
         self.is_paused.store(true, Ordering::SeqCst);
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn resume(&self) {
         self.is_paused.store(false, Ordering::SeqCst);
     }

@@ -141,7 +141,8 @@ impl BlockingCommand {
     }
 
     /// Returns `true` if the command takes elements that are put back unless they are confirmed.
-    pub(crate) const fn is_pop(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn is_pop(&self) -> bool {
         matches!(self, Self::Pop { .. } | Self::PopFirst { .. } | Self::PopSorted { .. })
     }
 

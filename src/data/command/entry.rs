@@ -6,16 +6,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ids::{NodeId, Placement, SessionId};
+use quorate_base::time::{Timestamp, UnixOffset};
 use serde::{Deserialize, Serialize};
 
 use super::cluster::Agreement;
 use super::eviction::Victim;
 pub use super::extensions::attachment::Attachment;
-pub(crate) use super::extensions::attachment::Ticket;
+#[doc(hidden)]
+pub use super::extensions::attachment::Ticket;
 pub use super::extensions::session::{SessionChange, SessionRole};
 use super::{Command, Level};
-use crate::base::ids::{NodeId, Placement, SessionId};
-use crate::base::time::{Timestamp, UnixOffset};
 
 /// The number of databases; `SELECT` accepts 0 to 15.
 pub const DATABASES: u8 = 16;
@@ -110,7 +111,8 @@ pub struct Entry {
 }
 
 impl Entry {
-    pub(crate) fn requests(&self) -> &[Request] {
+    #[doc(hidden)]
+    pub fn requests(&self) -> &[Request] {
         match &self.action {
             Action::Batch { requests, .. } => requests,
             Action::Open { .. }

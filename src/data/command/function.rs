@@ -12,7 +12,7 @@ use super::reply::Error;
 use super::script::{self, ScriptName};
 use super::table::{Rows, Spec};
 use super::{Command, ScriptCommand};
-use crate::data::rdb;
+use crate::rdb;
 
 /// The maximum number of functions across all libraries.
 pub const FUNCTIONS_MAX: usize = 10_000;
@@ -203,7 +203,8 @@ pub fn too_many() -> Error {
 }
 
 /// Builds an error that quotes a client's argument, truncated and without line breaks.
-pub(crate) fn error_quoting(before: &str, word: &[u8], after: &str) -> Error {
+#[doc(hidden)]
+pub fn error_quoting(before: &str, word: &[u8], after: &str) -> Error {
     let word = String::from_utf8_lossy(word.get(..NAME_MAX).unwrap_or(word));
     Error::Text(format!("ERR {before}{}{after}", word.replace(['\r', '\n'], " ")).into())
 }
@@ -317,7 +318,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::data::command::Level;
+    use crate::command::Level;
 
     fn word() -> impl Strategy<Value = Bytes> {
         let known = "load restore delete flush list dump stats replace append withcode libraryname 0 1 -1 sync";

@@ -18,7 +18,8 @@ mod port;
 pub mod publish;
 pub mod reply;
 pub mod script;
-pub(crate) mod script_notes;
+#[doc(hidden)]
+pub mod script_notes;
 mod sets;
 mod sorted_sets;
 mod streams;

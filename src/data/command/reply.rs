@@ -5,11 +5,11 @@
 //! read it.
 
 use bytes::Bytes;
+use quorate_base::ids::WaitId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::inspect::{MEMORY_HELP, OBJECT_HELP};
 use super::stream_group::{GROUP_HELP, INFO_HELP};
-use crate::base::ids::WaitId;
 
 /// The reply to one command, independent of the protocol version.
 #[derive(Clone, Debug, PartialEq)]
@@ -126,7 +126,8 @@ impl Reply {
     }
 
     /// Returns the elements of an aggregate. Any other reply has none.
-    pub(crate) fn items(&self) -> &[Self] {
+    #[doc(hidden)]
+    pub fn items(&self) -> &[Self] {
         match self {
             Self::Array(items)
             | Self::Set(items)
@@ -365,8 +366,9 @@ fn known_status(text: &str) -> Result<&'static str, &'static str> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::codec;
+
     use super::*;
-    use crate::base::codec;
 
     #[test]
     fn a_nested_reply_survives_the_wire() {

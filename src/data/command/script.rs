@@ -371,8 +371,9 @@ fn flush(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::codec;
+
     use super::*;
-    use crate::base::codec;
 
     #[test]
     fn a_script_is_named_by_the_sha1_of_its_text() {

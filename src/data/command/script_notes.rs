@@ -4,12 +4,12 @@
 //! reply. Reusing these types keeps the format compatible with nodes of older releases.
 
 use bytes::Bytes;
+use quorate_base::codec;
 use serde::{Deserialize, Serialize};
 
 use super::entry::Binding;
 use super::script::Run;
 use super::{Command, Operation, Reply, Request, ScriptCommand};
-use crate::base::codec;
 
 const WRITER: &str = "\0quorate.writer ";
 const TRACE: &[u8] = b"\0quorate.trace";
@@ -19,15 +19,16 @@ const WORD_COST: usize = 8;
 /// Traced arguments are truncated to this length.
 const WORD_BYTES_MAX: usize = 1000;
 
+#[doc(hidden)]
 impl Request {
-    pub(crate) fn as_slice(&self) -> &[Operation] {
+    pub fn as_slice(&self) -> &[Operation] {
         match self {
             Self::One(operation) => std::slice::from_ref(operation),
             Self::Transaction { operations, .. } => operations,
         }
     }
 
-    pub(crate) fn as_mut_slice(&mut self) -> &mut [Operation] {
+    pub fn as_mut_slice(&mut self) -> &mut [Operation] {
         match self {
             Self::One(operation) => std::slice::from_mut(operation),
             Self::Transaction { operations, .. } => operations,
@@ -36,7 +37,7 @@ impl Request {
 
     /// Tags the first script with `id`, which identifies its caller for `CLIENT TRACKING … NOLOOP`.
     /// Returns `false` if there is no script.
-    pub(crate) fn set_script_writer(&mut self, id: u64) -> bool {
+    pub fn set_script_writer(&mut self, id: u64) -> bool {
         self.as_mut_slice().iter_mut().any(|operation| {
             let Command::Script(ScriptCommand::Run(run)) = &mut operation.command else {
                 return false;
@@ -46,7 +47,7 @@ impl Request {
         })
     }
 
-    pub(crate) fn script_writer(&self) -> Option<u64> {
+    pub fn script_writer(&self) -> Option<u64> {
         self.as_slice().iter().find_map(|operation| {
             let Command::Script(ScriptCommand::Run(run)) = &operation.command else { return None };
             let id = run.bindings.iter().find_map(|(it, _)| it.strip_prefix(WRITER.as_bytes()))?;
@@ -58,7 +59,8 @@ impl Request {
 impl Run {
     /// Asks the leader to wrap the reply in a [`Trace`], and returns the tag that will mark it.
     /// `nonce` must be random, so that no reply of a script can pass for a trace.
-    pub(crate) fn request_trace(&mut self, nonce: u64) -> Bytes {
+    #[doc(hidden)]
+    pub fn request_trace(&mut self, nonce: u64) -> Bytes {
         let tag = Bytes::from([TRACE, nonce.to_string().as_bytes()].concat());
         self.bindings.push((tag.clone(), Binding::None));
         tag
@@ -71,11 +73,11 @@ impl Run {
 
 /// The commands that a script has called.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Trace {
+pub struct Trace {
     /// The database and the words of each call.
-    pub(crate) calls: Vec<(u8, Vec<Bytes>)>,
+    pub calls: Vec<(u8, Vec<Bytes>)>,
     /// The number of calls that did not fit.
-    pub(crate) lost: u64,
+    pub lost: u64,
     #[serde(skip)]
     budget: usize,
     #[serde(skip)]
@@ -110,7 +112,7 @@ impl Trace {
     }
 
     /// Undoes [`Trace::attach`]. Leaves any other reply as it is.
-    pub(crate) fn detach(reply: &mut Reply, tag: &[u8]) -> Option<Self> {
+    pub fn detach(reply: &mut Reply, tag: &[u8]) -> Option<Self> {
         if let Reply::Published(_, reply) = reply {
             return Self::detach(reply, tag);
         }

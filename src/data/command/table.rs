@@ -7,6 +7,9 @@
 use std::ops::Bound;
 use std::sync::{LazyLock, OnceLock};
 
+use bytes::Bytes;
+use quorate_base::ordered::{OrdMap, OrdSet};
+
 use super::arguments::{Arguments, parse_integer};
 use super::reply::Error;
 use super::{
@@ -15,8 +18,6 @@ use super::{
     stream_group, string, unknown_command,
 };
 use super::{conditional, geo, hyperloglog, removal};
-use crate::base::ordered::{OrdMap, OrdSet};
-use bytes::Bytes;
 
 /// A parser from a command's arguments to a [`Command`].
 pub type Parse = fn(&mut Arguments<'_>) -> Result<Command, Error>;
@@ -119,7 +120,8 @@ impl Spec {
     }
 
     /// Parses a request that [`resolve`] has matched to this row.
-    pub(crate) fn parse_request(&self, words: &[Bytes]) -> Result<Command, Error> {
+    #[doc(hidden)]
+    pub fn parse_request(&self, words: &[Bytes]) -> Result<Command, Error> {
         let parse = self.parse.ok_or_else(|| Error::Text(unknown_command(words).into()))?;
         let name_words = if self.name.contains('|') { 2 } else { 1 };
         parse(&mut Arguments::new(self.name, words.get(name_words..).unwrap_or_default()))

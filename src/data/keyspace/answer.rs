@@ -7,8 +7,8 @@ use std::ops::ControlFlow;
 
 use super::records::access::Reader;
 use super::records::deferred_drop::elements_of;
-use crate::data::command::hyperloglog::HyperLogLogCommand;
-use crate::data::command::{
+use crate::command::hyperloglog::HyperLogLogCommand;
+use crate::command::{
     Command, DatabaseCommand, Error, KeyCommand, ListCommand, Reply, SortCommand, StringCommand,
 };
 

@@ -6,9 +6,9 @@
 //! deadline may still be on its way.
 
 use super::{Effects, Keyspace};
-use crate::data::command::bridge::{BridgeMark, Primary};
-use crate::data::command::script::ScriptName;
-use crate::data::command::{BoundCommand, Command, Error, ListCommand, Operation, Reply};
+use crate::command::bridge::{BridgeMark, Primary};
+use crate::command::script::ScriptName;
+use crate::command::{BoundCommand, Command, Error, ListCommand, Operation, Reply};
 
 pub(super) const READ_ONLY: Error = Error::text(
     "READONLY the cluster follows a Redis; write to the node that follows, or run `quorate follow --promote`",
@@ -22,7 +22,8 @@ impl Keyspace {
         self.bridge.as_ref()
     }
 
-    pub(crate) fn has_script(&self, name: ScriptName) -> bool {
+    #[doc(hidden)]
+    pub fn has_script(&self, name: ScriptName) -> bool {
         self.scripts.get(name).is_some()
     }
 

@@ -12,12 +12,13 @@ const BYTES_MAX: usize = 8 * 1024 * 1024;
 const KEY_OVERHEAD: usize = 48;
 
 #[derive(Debug, Default)]
-pub(crate) struct Changes {
+#[doc(hidden)]
+pub struct Changes {
     /// Changed keys of any database, each with the position of the request that changed it. The
     /// position is `None` for expiry, eviction and the release of bound state.
-    pub(crate) keys: Vec<(Option<usize>, Bytes)>,
+    pub keys: Vec<(Option<usize>, Bytes)>,
     /// Set when all keys must be treated as changed, whatever `keys` holds.
-    pub(crate) is_all: bool,
+    pub is_all: bool,
     /// The position of the current request in its entry.
     pub(super) request: Option<usize>,
     is_enabled: bool,
@@ -39,16 +40,17 @@ impl Changes {
     }
 }
 
+#[doc(hidden)]
 impl Keyspace {
     /// Marks the next entry as committed rather than speculative, and resets change tracking.
-    pub(crate) fn begin_committed(&mut self, track_changes: bool) {
+    pub fn begin_committed(&mut self, track_changes: bool) {
         self.changes = Changes { is_enabled: track_changes, ..Changes::default() };
         self.eviction.is_speculative = false;
         self.start_last_uses();
     }
 
     /// Takes the changes of the last entry, if they were tracked.
-    pub(crate) fn take_changes(&mut self) -> Option<Changes> {
+    pub fn take_changes(&mut self) -> Option<Changes> {
         self.changes.is_enabled.then(|| std::mem::take(&mut self.changes))
     }
 }

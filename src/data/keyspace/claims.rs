@@ -13,6 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::{NodeId, SessionId};
+use quorate_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::Keyspace;
@@ -20,13 +22,11 @@ use super::collections::sorted_map::SortedMap;
 use super::cost::footprint::{CLAIM_COST, Footprint, cost_of, is_reserved};
 use super::cost::quota::RESERVE_DIVISOR;
 use super::edits::{Item, Stamp, Tombstone};
-use crate::base::ids::{NodeId, SessionId};
-use crate::base::time::Timestamp;
-use crate::data::command::entry::Attachment;
-use crate::data::command::{ClaimCommand, Error, Level, Reply};
+use crate::command::entry::Attachment;
+use crate::command::{ClaimCommand, Error, Level, Reply};
 
 /// Saved state is discarded after this many consecutive owners have failed with it.
-pub(crate) const FAILURES_MAX: u8 = 5;
+pub const FAILURES_MAX: u8 = 5;
 /// An owner counts as failed if its session ends this soon after a takeover, without a save. Until
 /// its first save it is *on probation*. Counting failures keeps a bad saved state from crashing one
 /// process after another forever.
@@ -127,16 +127,19 @@ impl Claims {
     }
 
     /// Returns a lower bound that all future epochs exceed.
-    pub(crate) const fn last_epoch(&self) -> u64 {
+    #[doc(hidden)]
+    pub const fn last_epoch(&self) -> u64 {
         self.epochs.last
     }
 
-    pub(crate) fn saved(&self, name: &[u8]) -> Option<Bytes> {
+    #[doc(hidden)]
+    pub fn saved(&self, name: &[u8]) -> Option<Bytes> {
         self.get(name)?.saved.clone()
     }
 
     /// Returns the owned names that start with `prefix`, each with its owner.
-    pub(crate) fn owned_with_prefix(
+    #[doc(hidden)]
+    pub fn owned_with_prefix(
         &self,
         prefix: &'static [u8],
     ) -> impl Iterator<Item = (&Bytes, SessionId)> {
@@ -145,23 +148,27 @@ impl Claims {
         under.filter_map(|(name, (claim, _))| Some((name, claim.session()?)))
     }
 
-    pub(crate) fn owned_by(&self, session: SessionId) -> impl Iterator<Item = &Bytes> {
+    #[doc(hidden)]
+    pub fn owned_by(&self, session: SessionId) -> impl Iterator<Item = &Bytes> {
         let from = self.owned.iter_from((session, Bytes::new())).map(|(key, ())| key);
         from.take_while(move |(owner, _)| *owner == session).map(|(_, name)| name)
     }
 
     /// Returns the names for which the end of `session` could count as a failure of their owner.
-    pub(crate) fn on_probation(&self, session: SessionId) -> impl Iterator<Item = &Bytes> {
+    #[doc(hidden)]
+    pub fn on_probation(&self, session: SessionId) -> impl Iterator<Item = &Bytes> {
         self.owned_by(session).filter(|name| self.get(name).is_some_and(|it| it.attempts > 0))
     }
 
     /// Returns the sequence number of the latest vacancy.
-    pub(crate) const fn last_vacancy(&self) -> u64 {
+    #[doc(hidden)]
+    pub const fn last_vacancy(&self) -> u64 {
         self.last_vacancy
     }
 
     /// Returns the still vacant names whose sequence number is greater than `after`.
-    pub(crate) fn vacant(&self, after: u64) -> impl Iterator<Item = (u64, &Bytes)> {
+    #[doc(hidden)]
+    pub fn vacant(&self, after: u64) -> impl Iterator<Item = (u64, &Bytes)> {
         self.vacant.iter_from(after.saturating_add(1)).map(|(number, name)| (*number, name))
     }
 

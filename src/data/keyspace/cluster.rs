@@ -11,19 +11,19 @@ use serde::{Deserialize, Serialize};
 
 use super::edits::Item;
 use super::{Keyspace, Limits};
-use crate::data::command::cluster::{Agreement, Capacity, ClusterCommand};
-use crate::data::command::entry::Attachment;
-use crate::data::command::settings::{Setting, Settings};
-use crate::data::command::{Command, Error, Level, Reply};
+use crate::command::cluster::{Agreement, Capacity, ClusterCommand};
+use crate::command::entry::Attachment;
+use crate::command::settings::{Setting, Settings};
+use crate::command::{Command, Error, Level, Reply};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SharedSettings {
+pub struct SharedSettings {
     /// The settings that all nodes use.
-    pub(crate) in_effect: Settings,
+    pub in_effect: Settings,
     /// The last configuration common to all members. A runtime override stays in effect until the
     /// configured value of that setting changes.
-    pub(crate) configured: Settings,
-    pub(crate) capacity: Capacity,
+    pub configured: Settings,
+    pub capacity: Capacity,
 }
 
 impl Keyspace {
@@ -40,21 +40,25 @@ impl Keyspace {
     }
 
     /// Returns the shared settings, once the log has them.
-    pub(crate) const fn shared(&self) -> Option<SharedSettings> {
+    #[doc(hidden)]
+    pub const fn shared(&self) -> Option<SharedSettings> {
         self.shared
     }
 
     /// Returns the cluster-wide notification flags and the revision at which they were set.
-    pub(crate) const fn notify_choice(&self) -> Option<(u16, u64)> {
+    #[doc(hidden)]
+    pub const fn notify_choice(&self) -> Option<(u16, u64)> {
         self.notify
     }
 
-    pub(crate) fn attachment(&self) -> Option<&Arc<Attachment>> {
+    #[doc(hidden)]
+    pub fn attachment(&self) -> Option<&Arc<Attachment>> {
         self.claims.attachment.as_ref()
     }
 
     /// Also raises the level of a new or restored state that begins with a store.
-    pub(crate) fn set_attachment(&mut self, attachment: Option<Attachment>) {
+    #[doc(hidden)]
+    pub fn set_attachment(&mut self, attachment: Option<Attachment>) {
         if attachment.is_some() {
             self.level = self.level.max(Level::V0_5);
         }
@@ -68,7 +72,8 @@ impl Keyspace {
     }
 
     /// Sets the limits that apply until the log has settings.
-    pub(crate) const fn set_first_limits(&mut self, limits: Limits) {
+    #[doc(hidden)]
+    pub const fn set_first_limits(&mut self, limits: Limits) {
         if self.shared.is_none() {
             self.limits = limits;
         }

@@ -8,11 +8,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ordered::OrdMap;
 
 use super::records::shards::hash_of;
 use super::{Keyspace, Libraries, Users};
-use crate::base::ordered::OrdMap;
-use crate::data::command::settings::Setting;
+use crate::command::settings::Setting;
 
 /// Maximum number of deletions that are remembered for claims, and again for the other items.
 const TOMBSTONES_MAX: usize = 1024;
@@ -20,7 +20,8 @@ const TOMBSTONES_MAX: usize = 1024;
 /// A part of the state that the merge after a split treats as a whole. Items are copied into the
 /// winning cluster in the order of these variants.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Item {
+#[doc(hidden)]
+pub enum Item {
     User(Bytes),
     Setting(Setting),
     NotifyFlags,

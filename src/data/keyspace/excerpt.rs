@@ -5,32 +5,34 @@
 //! changes of all later entries has the same claims and bound values as a new excerpt.
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_base::ids::{NodeId, SessionId, WaitId};
+use quorate_base::ordered::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::bound::stakes::ValuePath;
 use super::records::shards::hash_of;
 use super::{Keyspace, Left, Outcome, Owner, Session, Taken, TakenWhat};
-use crate::base::codec;
-use crate::base::ids::{NodeId, SessionId, WaitId};
-use crate::base::ordered::{OrdMap, OrdSet};
 
 /// The state of one session. An `ExcerptChange` never updates `session` or `waits`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Excerpt {
-    pub(crate) session: Option<(SessionId, Session)>,
-    pub(crate) waits: OrdSet<WaitId>,
+#[doc(hidden)]
+pub struct Excerpt {
+    pub session: Option<(SessionId, Session)>,
+    pub waits: OrdSet<WaitId>,
     /// The epoch of each owned name, and whether the end of the session could count as a failure of
     /// its owner (see `PROBATION` in `claims.rs`).
-    pub(crate) claims: OrdMap<Bytes, (u64, bool)>,
+    pub claims: OrdMap<Bytes, (u64, bool)>,
     /// A lower bound that all future epochs exceed.
-    pub(crate) last_epoch: u64,
+    pub last_epoch: u64,
     /// The bound values, by owner and location. Includes expired ones that are not removed yet.
     values: OrdMap<(Owner, ValuePath), TakenWhat>,
 }
 
 /// The new contents of a part of an [`Excerpt`]. `None` removes the part.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum ExcerptChange {
+#[doc(hidden)]
+pub enum ExcerptChange {
     Value(Owner, ValuePath, Option<TakenWhat>),
     Claim(Bytes, Option<(u64, bool)>),
     LastEpoch(u64),
@@ -38,9 +40,10 @@ pub(crate) enum ExcerptChange {
 
 pub(super) type ExcerptChanges = OrdMap<SessionId, Vec<ExcerptChange>>;
 
+#[doc(hidden)]
 impl Excerpt {
     /// Returns the bound values, in the form of [`Keyspace::bound_by`].
-    pub(crate) fn bound(&self) -> Vec<(Owner, Vec<Taken>)> {
+    pub fn bound(&self) -> Vec<(Owner, Vec<Taken>)> {
         let mut owners = OrdMap::<_, Vec<_>>::new();
         for ((owner, path), what) in &self.values {
             let database = path.database;
@@ -52,16 +55,16 @@ impl Excerpt {
     }
 
     /// Like [`Keyspace::owned_field`], for the session of this excerpt.
-    pub(crate) fn owned_field(&self, key: &'static str, field: Bytes) -> Option<Bytes> {
+    pub fn owned_field(&self, key: &'static str, field: Bytes) -> Option<Bytes> {
         let place = field_place(self.session.as_ref()?.0, key, field);
         field_value(self.values.get(&place)?)
     }
 
-    pub(crate) fn bound_len(&self) -> usize {
+    pub fn bound_len(&self) -> usize {
         self.values.len()
     }
 
-    pub(crate) fn apply(&mut self, changes: Vec<ExcerptChange>) {
+    pub fn apply(&mut self, changes: Vec<ExcerptChange>) {
         for change in changes {
             match change {
                 ExcerptChange::Value(owner, path, what) => {
@@ -74,7 +77,7 @@ impl Excerpt {
     }
 
     /// Removes everything that ends with the session.
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         *self = Self { last_epoch: self.last_epoch, ..Self::default() };
     }
 }
@@ -82,7 +85,8 @@ impl Excerpt {
 impl Taken {
     /// Returns a hash of `client` and of this value's database, key and field or member. It is
     /// equal on all nodes.
-    pub(crate) fn fingerprint(&self, client: u64) -> u64 {
+    #[doc(hidden)]
+    pub fn fingerprint(&self, client: u64) -> u64 {
         let part = match &self.what {
             TakenWhat::Key { .. } | TakenWhat::Share { .. } => None,
             TakenWhat::Field { field, .. }
@@ -96,7 +100,8 @@ impl Taken {
 
 impl Outcome {
     /// Returns the fingerprints of the bound values of `session` that the entry has removed.
-    pub(crate) fn fingerprints(&self, session: SessionId) -> Vec<u64> {
+    #[doc(hidden)]
+    pub fn fingerprints(&self, session: SessionId) -> Vec<u64> {
         let owners = self.taken.iter().filter(|(owner, _)| owner.session == session);
         owners.flat_map(|(owner, all)| all.iter().map(|it| it.fingerprint(owner.client))).collect()
     }
@@ -117,10 +122,11 @@ fn update<K: Ord, V>(map: &mut OrdMap<K, V>, key: K, value: Option<V>) {
     };
 }
 
+#[doc(hidden)]
 impl Keyspace {
     /// Returns a field of a hash in database 0, if it is bound to the node of `session` and has no
     /// deadline.
-    pub(crate) fn owned_field(
+    pub fn owned_field(
         &self,
         session: SessionId,
         key: &'static str,
@@ -131,7 +137,7 @@ impl Keyspace {
     }
 
     /// Returns the excerpt of the open session of `node`. It is empty if there is none.
-    pub(crate) fn excerpt(&self, node: NodeId) -> Excerpt {
+    pub fn excerpt(&self, node: NodeId) -> Excerpt {
         let last_epoch = self.claims.last_epoch();
         let Some((id, session)) = self.session_of(node) else {
             return Excerpt { last_epoch, ..Excerpt::default() };
@@ -153,13 +159,13 @@ impl Keyspace {
     }
 
     /// Sets whether the next entry records its changes to excerpts.
-    pub(crate) fn track_excerpts(&mut self, is_enabled: bool) {
+    pub fn track_excerpts(&mut self, is_enabled: bool) {
         self.bound.touched = is_enabled.then(OrdSet::new);
         self.excerpt_changes = is_enabled.then(OrdMap::new);
     }
 
     /// Takes the last entry's changes to the excerpts of open sessions, and ends the tracking.
-    pub(crate) fn take_excerpt_changes(&mut self) -> ExcerptChanges {
+    pub fn take_excerpt_changes(&mut self) -> ExcerptChanges {
         let mut changes = self.excerpt_changes.take().unwrap_or_default();
         for (owner, path) in self.bound.touched.take().into_iter().flatten() {
             if self.sessions.contains_key(&owner.session) {

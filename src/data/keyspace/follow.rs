@@ -12,14 +12,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use indexmap::IndexMap;
+use quorate_base::ordered::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::Keyspace;
 use super::records::access::Writer;
 use super::records::shards::Database;
 use super::records::value::{Record, Value};
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::data::command::entry::DATABASES;
+use crate::command::entry::DATABASES;
 
 /// How many fields of deleted or replaced keys one entry compares. Beyond that it records a gap,
 /// or deleting a large hash would hold the state's lock for as long as it takes to list it.
@@ -28,43 +28,43 @@ const REPLACED_FIELDS_MAX: usize = 16_384;
 const CHANGE_COST: usize = 96;
 
 /// A database and a key in it.
-pub(crate) type FollowedKey = (u8, Bytes);
+pub type FollowedKey = (u8, Bytes);
 
 /// The followed keys of each database.
-pub(crate) type FollowedKeys = [OrdSet<Bytes>; DATABASES as usize];
+pub type FollowedKeys = [OrdSet<Bytes>; DATABASES as usize];
 
 /// The values that fields had before the current request, in the order of their first change.
 type OldValues = IndexMap<Bytes, Option<Bytes>>;
 
 /// The new value of one field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FieldChange {
-    pub(crate) field: Bytes,
+pub struct FieldChange {
+    pub field: Bytes,
     /// `None` if the field was removed.
-    pub(crate) value: Option<Bytes>,
+    pub value: Option<Bytes>,
     /// Whether the next change belongs to the same atomic write.
-    pub(crate) has_more: bool,
+    pub has_more: bool,
 }
 
 impl FieldChange {
     /// Returns the estimated memory in bytes.
-    pub(crate) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         CHANGE_COST + self.field.len() + self.value.as_ref().map_or(0, Bytes::len)
     }
 }
 
 /// A key's value at one instant. It shares memory with the state, and is read without its lock.
 #[derive(Debug)]
-pub(crate) struct Contents(Option<Value>);
+pub struct Contents(Option<Value>);
 
 impl Contents {
     /// Returns `true` if the key holds something other than a hash or a set.
-    pub(crate) const fn is_wrong_type(&self) -> bool {
+    pub const fn is_wrong_type(&self) -> bool {
         !matches!(self.0, None | Some(Value::Hash(_) | Value::Set(_)))
     }
 
     /// Returns the field at `position` with its value.
-    pub(crate) fn at(&self, position: usize) -> Option<(Bytes, Bytes)> {
+    pub fn at(&self, position: usize) -> Option<(Bytes, Bytes)> {
         field_at(self.0.as_ref(), position)
     }
 }
@@ -100,21 +100,21 @@ fn stored<'a>(databases: &'a [Database], database: u8, key: &[u8]) -> Option<&'a
 
 /// The current entry's changes to the followed keys.
 #[derive(Debug, Default)]
-pub(crate) struct Recording {
+pub struct Recording {
     /// `None` if nothing is followed, which costs a write one branch.
     keys: Option<Arc<FollowedKeys>>,
     touched: OrdMap<FollowedKey, OldValues>,
     replaced_fields: usize,
     /// The changes of the finished requests, in order. Incomplete for a key in `gaps`.
-    pub(crate) changes: OrdMap<FollowedKey, Vec<FieldChange>>,
+    pub changes: OrdMap<FollowedKey, Vec<FieldChange>>,
     /// The keys whose followers need a new snapshot.
-    pub(crate) gaps: OrdSet<FollowedKey>,
+    pub gaps: OrdSet<FollowedKey>,
 }
 
 impl Recording {
     /// Returns `true` if the changes of `key` are recorded.
     #[inline]
-    pub(crate) fn covers(&self, database: u8, key: &[u8]) -> bool {
+    pub fn covers(&self, database: u8, key: &[u8]) -> bool {
         let keys = self.keys.as_ref().and_then(|keys| keys.get(usize::from(database)));
         keys.is_some_and(|keys| keys.contains(key))
     }
@@ -187,22 +187,23 @@ impl Recording {
     }
 }
 
+#[doc(hidden)]
 impl Keyspace {
     /// Records the changes of `keys` until [`Self::take_recording`].
-    pub(crate) fn start_recording(&mut self, keys: Arc<FollowedKeys>) {
+    pub fn start_recording(&mut self, keys: Arc<FollowedKeys>) {
         self.follows.keys = Some(keys);
     }
 
     /// Ends the recording and returns it, if one was started.
     #[inline]
-    pub(crate) fn take_recording(&mut self) -> Option<Recording> {
+    pub fn take_recording(&mut self) -> Option<Recording> {
         self.follows.keys.as_ref()?;
         self.end_followed_write();
         Some(std::mem::take(&mut self.follows))
     }
 
     /// Returns the value that later recordings of `key` build on. Cost: O(1).
-    pub(crate) fn contents(&self, (database, key): &FollowedKey) -> Contents {
+    pub fn contents(&self, (database, key): &FollowedKey) -> Contents {
         Contents(stored(&self.databases, *database, key).cloned())
     }
 

@@ -7,12 +7,12 @@
 use serde::{Deserialize, Serialize};
 
 use super::Keyspace;
-use crate::data::command::reply::Message;
-use crate::data::command::{PublishCommand, Reply};
+use crate::command::reply::Message;
+use crate::command::{PublishCommand, Reply};
 
 /// The number of messages published through the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MessageCount {
+pub struct MessageCount {
     count: u64,
     /// The revision of the last message. Distinguishes two histories with the same count.
     revision: u64,
@@ -24,7 +24,7 @@ impl MessageCount {
     }
 
     /// Returns the number of messages since `before`, or `None` if `self` cannot follow it.
-    pub(crate) fn since(self, before: Self) -> Option<u64> {
+    pub fn since(self, before: Self) -> Option<u64> {
         let is_later = self.count > before.count && self.revision > before.revision;
         (is_later || self == before).then(|| self.count.saturating_sub(before.count))
     }
@@ -32,12 +32,14 @@ impl MessageCount {
 
 /// A message published by the last applied entry.
 #[derive(Debug)]
-pub(crate) struct LoggedMessage {
+#[doc(hidden)]
+pub struct LoggedMessage {
     /// The number of the entry's keyspace notifications that precede this message.
-    pub(crate) after: usize,
-    pub(crate) message: Message,
+    pub after: usize,
+    pub message: Message,
 }
 
+#[doc(hidden)]
 impl Keyspace {
     pub(super) fn publish(&mut self, command: &PublishCommand) -> Reply {
         let PublishCommand::Send(message) = command;
@@ -47,11 +49,11 @@ impl Keyspace {
         Reply::Integer(0)
     }
 
-    pub(crate) const fn message_count(&self) -> MessageCount {
+    pub const fn message_count(&self) -> MessageCount {
         self.messages
     }
 
-    pub(crate) fn take_published(&mut self) -> Vec<LoggedMessage> {
+    pub fn take_published(&mut self) -> Vec<LoggedMessage> {
         self.notifications.take_published()
     }
 }

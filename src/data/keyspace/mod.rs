@@ -18,7 +18,8 @@ mod edits;
 mod eviction;
 mod excerpt;
 mod expiry;
-pub(crate) mod follow;
+#[doc(hidden)]
+pub mod follow;
 mod fork;
 mod hashes;
 mod keys;
@@ -47,31 +48,43 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ids::{NodeId, SessionId, WaitId};
+use quorate_base::time::{Timestamp, UnixOffset};
 use serde::{Deserialize, Serialize};
 
 pub use self::answer::{Answer, ELEMENTS_MAX, too_many_elements};
 pub use self::bound::released::{Left, Owner, Taken, TakenWhat};
 use self::bound::stakes::StakeTable;
-pub(crate) use self::changes::Changes;
+#[doc(hidden)]
+pub use self::changes::Changes;
 pub use self::claims::Claims;
-pub(crate) use self::claims::FAILURES_MAX;
+#[doc(hidden)]
+pub use self::claims::FAILURES_MAX;
 pub(crate) use self::cluster::SharedSettings;
-pub(crate) use self::collections::chunks::{Part, PartVersion};
-pub(crate) use self::cost::footprint::{AllKeys, KeySize};
+#[doc(hidden)]
+pub use self::collections::chunks::{Part, PartVersion};
+#[doc(hidden)]
+pub use self::cost::footprint::{AllKeys, KeySize};
 use self::cost::quota::Allowance;
 pub use self::cost::quota::Usage;
 use self::eviction::Eviction;
-pub(crate) use self::excerpt::{Excerpt, ExcerptChange};
-pub(crate) use self::hashes::fields::Hash;
+#[doc(hidden)]
+pub use self::excerpt::{Excerpt, ExcerptChange};
+#[doc(hidden)]
+pub use self::hashes::fields::Hash;
 use self::lua::interpreter::SpeculativeRun;
 pub use self::lua::interpreter::{Calls, Interpreter, ScriptLimits, Stopped};
-pub(crate) use self::lua::libraries::Libraries;
+#[doc(hidden)]
+pub use self::lua::libraries::Libraries;
 pub use self::lua::speculative_run::Rehearsed;
 use self::lua::store::ScriptStore;
-pub(crate) use self::messages::{LoggedMessage, MessageCount};
+#[doc(hidden)]
+pub use self::messages::LoggedMessage;
+pub(crate) use self::messages::MessageCount;
 use self::notifications::Notifications;
 pub use self::notifications::{Flags, Notification, UnknownFlag, What};
-pub(crate) use self::protected::{COUNT_MARKERS_KEY, may_need_protection, reserve_group};
+#[doc(hidden)]
+pub use self::protected::{COUNT_MARKERS_KEY, may_need_protection, reserve_group};
 pub use self::read::Seen;
 use self::records::access::Writer;
 pub use self::records::deferred_drop::Removed;
@@ -82,20 +95,22 @@ use self::records::value::Record;
 pub use self::session::Session;
 use self::session::{SerialStatus, ServedWait, Sessions};
 pub use self::snapshot::Snapshot;
-pub(crate) use self::snapshot::diff::Change;
-pub(crate) use self::snapshot::merge;
+#[doc(hidden)]
+pub use self::snapshot::diff::Change;
+#[doc(hidden)]
+pub use self::snapshot::merge;
 pub use self::snapshot::restore::{Error, Restore};
-pub(crate) use self::stats::KeyStats;
+#[doc(hidden)]
+pub use self::stats::KeyStats;
 pub use self::streams::appended::Grown;
 use self::users::Guard;
-pub(crate) use self::users::Users;
+#[doc(hidden)]
+pub use self::users::Users;
 use self::waits::unconfirmed::UnconfirmedByWait;
 use self::waits::wait::Waits;
-use crate::base::ids::{NodeId, SessionId, WaitId};
-use crate::base::time::{Timestamp, UnixOffset};
-use crate::data::command::bridge::BridgeMark;
-use crate::data::command::entry::{Binding, DATABASES, SessionRole};
-use crate::data::command::{
+use crate::command::bridge::BridgeMark;
+use crate::command::entry::{Binding, DATABASES, SessionRole};
+use crate::command::{
     Action, Command, Entry, Level, Operation, Reply, Request, ScriptCommand, Watched,
 };
 
@@ -326,7 +341,8 @@ impl Keyspace {
     }
 
     /// Returns `name` as it appears in [`Self::kinds`], if it names a type.
-    pub(crate) fn kind_name(name: &str) -> Option<&'static str> {
+    #[doc(hidden)]
+    pub fn kind_name(name: &str) -> Option<&'static str> {
         ["string", "list", "set", "zset", "hash", "stream"].into_iter().find(|it| *it == name)
     }
 
@@ -533,7 +549,7 @@ impl Keyspace {
         effects: &mut Effects,
     ) -> Reply {
         if usize::from(operation.database) >= self.databases.len() {
-            return crate::data::command::Error::DatabaseOutOfRange.into();
+            return crate::command::Error::DatabaseOutOfRange.into();
         }
         let is_counted = !operation.command.is_write() || operation.command.gives_entries();
         if is_counted && self.reply_elements > ELEMENTS_MAX {

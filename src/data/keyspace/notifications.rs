@@ -9,11 +9,11 @@ use std::fmt;
 use std::str::FromStr;
 
 use bytes::Bytes;
+use quorate_base::ordered::OrdSet;
 use serde::{Deserialize, Serialize};
 
 use super::{KeyStats, Left, LoggedMessage, Taken, TakenWhat};
-use crate::base::ordered::OrdSet;
-use crate::data::command::reply::Message;
+use crate::command::reply::Message;
 
 /// The enabled events and channels, written as in Redis' `notify-keyspace-events`.
 ///

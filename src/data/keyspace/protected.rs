@@ -8,17 +8,17 @@
 //! releases may differ in the other rules.
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_base::ids::SessionId;
 
 use super::cost::footprint::is_reserved;
 use super::cost::quota::{Allowance, RESERVE_DIVISOR, growth_of_all};
 use super::records::value::Value;
 use super::{Effects, Keyspace};
-use crate::base::codec;
-use crate::base::ids::SessionId;
-use crate::data::command::entry::{Binding, DATABASES};
-use crate::data::command::field_expire::FieldCommand;
-use crate::data::command::script::{Ran, Write, Written};
-use crate::data::command::{
+use crate::command::entry::{Binding, DATABASES};
+use crate::command::field_expire::FieldCommand;
+use crate::command::script::{Ran, Write, Written};
+use crate::command::{
     Command, DatabaseCommand, HashCommand, KeyCommand, Operation, Reply, Request, SetCommand,
     StreamCommand, StringCommand,
 };
@@ -119,18 +119,18 @@ const fn is_flush(operation: &Operation) -> bool {
 }
 
 /// A check that needs no state. If it returns `false`, so does [`Keyspace::needs_protection`].
-pub(crate) fn may_need_protection(requests: &[Request]) -> bool {
+pub fn may_need_protection(requests: &[Request]) -> bool {
     requests.iter().flat_map(Request::as_slice).any(|it| is_flush(it) || written_key(it).is_some())
 }
 
 /// The hash in which a node marks that its listings have outdated counts (see `node/deferred`).
-pub(crate) const COUNT_MARKERS_KEY: &str = "colyseus:deferred";
+pub const COUNT_MARKERS_KEY: &str = "colyseus:deferred";
 
 /// Returns a sort key that groups bound keys by the reserve that they may use, for restoring them
 /// after a lost session. A full state refuses a transaction as a whole, so groups must not be mixed
 /// in one. A table of servers sorts before the keys that depend on it, and keys without a reserve
 /// last.
-pub(crate) fn reserve_group(key: &[u8]) -> impl Ord + use<> {
+pub fn reserve_group(key: &[u8]) -> impl Ord + use<> {
     let adapter = parse(key).filter(|(_, kind)| *kind != Kind::Session && !is_reserved(key));
     (!is_reserved(key), adapter.is_none(), adapter.map(|(prefix, kind)| (kind, prefix.to_vec())))
 }
@@ -182,7 +182,8 @@ impl Keyspace {
     }
 
     /// Returns `true` if the leader should run `requests` on its fork before it logs them.
-    pub(crate) fn needs_protection(&self, requests: &[Request]) -> bool {
+    #[doc(hidden)]
+    pub fn needs_protection(&self, requests: &[Request]) -> bool {
         let all = || requests.iter().flat_map(Request::as_slice);
         // Count the state as full one reserve early, because it lacks the writes in flight.
         let is_nearly_full = |limit: u64| {

@@ -8,6 +8,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::time::Timestamp;
 
 use super::answer::Answer;
 use super::eviction::access_stats::is_access;
@@ -17,8 +18,7 @@ use super::random::Random;
 use super::records::access::{ReadContext, Reader};
 use super::records::value::Collection as _;
 use super::{KeyStats, Keyspace, Notification, What};
-use crate::base::time::Timestamp;
-use crate::data::command::{Command, Operation, Reply, Request};
+use crate::command::{Command, Operation, Reply, Request};
 
 /// Side results of a read: the keys it missed, and whether it must be retried.
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ impl Keyspace {
         let database = operation.database;
         let at = at.max(self.now);
         if usize::from(operation.database) >= self.databases.len() {
-            return Reply::from(crate::data::command::Error::DatabaseOutOfRange).into();
+            return Reply::from(crate::command::Error::DatabaseOutOfRange).into();
         }
         Reader { keyspace: self, database, at, context }.answer(&operation.command)
     }
@@ -87,7 +87,8 @@ impl Keyspace {
     }
 
     /// Like [`Self::answer_seeded`], but also adds hits and misses to `stats`.
-    pub(crate) fn answer_counted(
+    #[doc(hidden)]
+    pub fn answer_counted(
         &self,
         at: Timestamp,
         request: &Request,
@@ -126,7 +127,8 @@ impl Keyspace {
 
     /// Returns a hash to read outside the state's lock, or `None` if it or any field has a
     /// deadline.
-    pub(crate) fn persistent_hash(&self, database: u8, key: &[u8]) -> Option<Arc<Hash>> {
+    #[doc(hidden)]
+    pub fn persistent_hash(&self, database: u8, key: &[u8]) -> Option<Arc<Hash>> {
         let record = self.databases.get(usize::from(database))?.get(key)?;
         let hash = Hash::shared(&record.value)?;
         (record.deadline().is_none() && !hash.has_deadlines()).then(|| Arc::clone(hash))
@@ -134,7 +136,8 @@ impl Keyspace {
 
     /// Returns up to `limit` keys that end with `suffix` and have something bound, each with its
     /// database, in no order. Cost: O(bound keys).
-    pub(crate) fn bound_keys_ending_with(&self, suffix: &[u8], limit: usize) -> Vec<(u8, Bytes)> {
+    #[doc(hidden)]
+    pub fn bound_keys_ending_with(&self, suffix: &[u8], limit: usize) -> Vec<(u8, Bytes)> {
         let databases = (0..=u8::MAX).zip(self.bound.databases());
         let keys = databases.flat_map(|(database, shards)| {
             shards.iter().flat_map(|shard| shard.keys()).map(move |key| (database, key))
@@ -160,10 +163,8 @@ impl Keyspace {
 impl Reader<'_> {
     pub(super) fn command(&self, command: &Command) -> Reply {
         if command.is_write() {
-            return crate::data::command::Error::text(
-                "ERR a read cannot carry a command that writes",
-            )
-            .into();
+            return crate::command::Error::text("ERR a read cannot carry a command that writes")
+                .into();
         }
         Reply::from_result(match command {
             Command::String(command) => self.string(command),

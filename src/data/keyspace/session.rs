@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use quorate_base::ids::{NodeId, Placement, SessionId, WaitId};
 use serde::{Deserialize, Serialize};
 
 use super::{Effects, Event, Keyspace, Removed};
-use crate::base::ids::{NodeId, Placement, SessionId, WaitId};
-use crate::data::command::entry::{SessionChange, SessionRole};
-use crate::data::command::{Level, Reply};
+use crate::command::entry::{SessionChange, SessionRole};
+use crate::command::{Level, Reply};
 
 /// Maximum number of batches with cached replies per session. A node has fewer in flight.
 pub(crate) const CACHED_MAX: usize = 1024;
@@ -26,7 +26,8 @@ pub struct Session {
     pub placement: Placement,
     /// Random number chosen by the node, which identifies a duplicate `Open`.
     pub(crate) nonce: u64,
-    pub(crate) role: SessionRole,
+    #[doc(hidden)]
+    pub role: SessionRole,
     last_serial: u64,
     replies: VecDeque<(u64, Arc<[Reply]>)>,
     /// The replies to this session's blocking commands, the oldest first.
@@ -59,7 +60,8 @@ pub(crate) enum SerialStatus {
 pub(crate) type Sessions = BTreeMap<SessionId, Session>;
 
 impl Session {
-    pub(crate) const fn new(node: NodeId, placement: Placement, nonce: u64) -> Self {
+    #[doc(hidden)]
+    pub const fn new(node: NodeId, placement: Placement, nonce: u64) -> Self {
         Self {
             node,
             placement,

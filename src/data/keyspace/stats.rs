@@ -8,12 +8,13 @@ use std::ops::AddAssign;
 use super::Keyspace;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct KeyStats {
+#[doc(hidden)]
+pub struct KeyStats {
     /// Lookups by reads that found the key.
-    pub(crate) hits: u64,
+    pub hits: u64,
     /// Lookups by reads that did not find the key.
-    pub(crate) misses: u64,
-    pub(crate) expired: u64,
+    pub misses: u64,
+    pub expired: u64,
 }
 
 impl KeyStats {
@@ -32,7 +33,8 @@ impl AddAssign for KeyStats {
 
 impl Keyspace {
     /// Takes the counts accumulated since the last call.
-    pub(crate) fn take_stats(&mut self) -> KeyStats {
+    #[doc(hidden)]
+    pub fn take_stats(&mut self) -> KeyStats {
         std::mem::take(&mut self.notifications.stats)
     }
 }

@@ -8,14 +8,14 @@
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
+use quorate_base::ordered::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::random::Random;
 use super::{Effects, Keyspace};
-use crate::base::ordered::OrdMap;
-use crate::data::command::table::Spec;
-use crate::data::command::users::{self, Caller, DEFAULT, USERS_MAX, User, UsersChange, UsersFile};
-use crate::data::command::{ClusterCommand, Command, Error, Operation, Reply, Request};
+use crate::command::table::Spec;
+use crate::command::users::{self, Caller, DEFAULT, USERS_MAX, User, UsersChange, UsersFile};
+use crate::command::{ClusterCommand, Command, Error, Operation, Reply, Request};
 
 /// Maximum length of [`Users::files`].
 const FILES_MAX: usize = 1024;
@@ -23,43 +23,45 @@ const FILES_MAX: usize = 1024;
 static UNCHANGED_DEFAULT: LazyLock<Arc<User>> = LazyLock::new(|| Arc::new(User::unrestricted()));
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Users {
+#[doc(hidden)]
+pub struct Users {
     /// Contains `default` only after it has been modified.
     pub(super) stored: OrdMap<Bytes, Arc<User>>,
     /// Digests of the users files applied so far, oldest first.
-    pub(crate) files: Vec<u64>,
+    pub files: Vec<u64>,
 }
 
+#[doc(hidden)]
 impl Users {
-    pub(crate) fn get(&self, name: &[u8]) -> Option<&Arc<User>> {
+    pub fn get(&self, name: &[u8]) -> Option<&Arc<User>> {
         self.stored.get(name).or_else(|| (name == b"default").then(|| &*UNCHANGED_DEFAULT))
     }
 
     /// Returns the user `default`, which always exists.
-    pub(crate) fn default_user(&self) -> &Arc<User> {
+    pub fn default_user(&self) -> &Arc<User> {
         self.stored.get(&b"default"[..]).unwrap_or_else(|| &UNCHANGED_DEFAULT)
     }
 
     /// Returns all users, including `default`.
-    pub(crate) fn all(&self) -> OrdMap<Bytes, Arc<User>> {
+    pub fn all(&self) -> OrdMap<Bytes, Arc<User>> {
         let mut all = self.stored.clone();
         all.insert(DEFAULT, Arc::clone(self.default_user()));
         all
     }
 
     /// Returns `true` if any user was added or `default` was modified.
-    pub(crate) fn is_customized(&self) -> bool {
+    pub fn is_customized(&self) -> bool {
         !self.stored.is_empty()
     }
 
     /// Returns `true` if a client may do everything without a password.
-    pub(crate) fn is_open(&self) -> bool {
+    pub fn is_open(&self) -> bool {
         let default = self.default_user();
         default.accepts(None, None) && default.is_unrestricted()
     }
 
     /// Returns the caller's user, or `None` if it has since been changed or deleted.
-    pub(crate) fn for_caller(&self, caller: &Caller) -> Option<&Arc<User>> {
+    pub fn for_caller(&self, caller: &Caller) -> Option<&Arc<User>> {
         self.get(caller.name()).filter(|user| user.version == caller.version)
     }
 
@@ -140,7 +142,8 @@ impl Guard {
 
 impl Keyspace {
     /// Returns the users. Each change allocates a new `Arc`, so equal pointers mean equal users.
-    pub(crate) const fn users(&self) -> &Arc<Users> {
+    #[doc(hidden)]
+    pub const fn users(&self) -> &Arc<Users> {
         &self.users
     }
 

@@ -5,7 +5,7 @@
 use super::Effects;
 use super::eviction::access_stats::is_access;
 use super::records::access::{ReadContext, Reader, Writer};
-use crate::data::command::{Command, Reply};
+use crate::command::{Command, Reply};
 
 impl Writer<'_> {
     pub(super) fn command(&mut self, command: &Command, effects: &mut Effects) -> Reply {
@@ -41,7 +41,7 @@ impl Writer<'_> {
             Command::Cluster(command) => self.keyspace.cluster(command),
             Command::Publish(command) => Ok(self.keyspace.publish(command)),
             Command::Claim(command) => self.keyspace.claim(self.session, command),
-            Command::Bridge(_) => Err(crate::data::command::Error::Syntax),
+            Command::Bridge(_) => Err(crate::command::Error::Syntax),
         })
     }
 }

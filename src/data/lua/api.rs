@@ -10,9 +10,9 @@ use mlua::{Lua, MultiValue, Table, Value};
 
 use super::fault::ScriptError;
 use super::value::{Version, check_copies, integer, text};
-use crate::data::command::script::ScriptName;
-use crate::data::command::table;
-use crate::data::command::users::User;
+use crate::command::script::ScriptName;
+use crate::command::table;
+use crate::command::users::User;
 
 pub(super) const MISSING_COMMAND: &str =
     "ERR Please specify at least one argument for this redis lib call";

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use mlua::{Error, Lua, Value};
 use parking_lot::Mutex;
 
-use crate::data::keyspace::Stopped;
+use crate::keyspace::Stopped;
 
 /// An error that a script may catch.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -10,19 +10,17 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
 use mlua::{MultiValue, Table, Value};
+use quorate_base::ordered::OrdMap;
 
 use super::fault::ScriptError;
 use super::limits::{Config, Limits, Watch, out_of_memory};
 use super::registration::{Header, Registry};
 use super::sandbox::Sandbox;
 use super::{Engine, value};
-use crate::base::ordered::OrdMap;
-use crate::data::command::function::{
-    BYTES_MAX, FUNCTIONS_MAX, Function, Library, not_found, too_many,
-};
-use crate::data::command::script::Run;
-use crate::data::command::{Error, Reply};
-use crate::data::keyspace::{Calls, Stopped};
+use crate::command::function::{BYTES_MAX, FUNCTIONS_MAX, Function, Library, not_found, too_many};
+use crate::command::script::Run;
+use crate::command::{Error, Reply};
+use crate::keyspace::{Calls, Stopped};
 
 enum Failure {
     Refused(Error),
@@ -221,7 +219,7 @@ impl Watch for InstructionCounter {
 }
 
 /// Evaluates the libraries of a file locally. The iterator blocks while Lua runs.
-pub(crate) fn read_libraries(codes: Vec<Bytes>) -> impl Iterator<Item = Result<Library, Error>> {
+pub fn read_libraries(codes: Vec<Bytes>) -> impl Iterator<Item = Result<Library, Error>> {
     let mut engine =
         Engine::new(Limits::new(&Config::default(), Arc::new(InstructionCounter::default())));
     let check =

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use quorate_base::time::duration_text;
 use serde::{Deserialize, Serialize};
 
-use crate::base::time::duration_text;
-use crate::data::command::Error;
-use crate::data::keyspace::Stopped;
+use crate::command::Error;
+use crate::keyspace::Stopped;
 
 /// Enforces the time limit of scripts.
 pub trait Watch: std::fmt::Debug + Send + Sync {

@@ -31,14 +31,15 @@ mod value;
 use bytes::Bytes;
 
 use self::library::LibraryCache;
-pub(crate) use self::library::read_libraries;
+#[doc(hidden)]
+pub use self::library::read_libraries;
 pub use self::limits::{Config, Limits, Watch};
 use self::sandbox::Sandbox;
 use self::shebang::Shebang;
-use crate::data::command::function::Library;
-use crate::data::command::script::{Run, ScriptName};
-use crate::data::command::{Error, Reply};
-use crate::data::keyspace::{Calls, Interpreter, Stopped};
+use crate::command::function::Library;
+use crate::command::script::{Run, ScriptName};
+use crate::command::{Error, Reply};
+use crate::keyspace::{Calls, Interpreter, Stopped};
 
 /// Runs scripts, one after the other.
 #[derive(Debug)]

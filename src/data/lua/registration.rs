@@ -5,14 +5,14 @@
 
 use bytes::Bytes;
 use mlua::{MultiValue, Table, Value};
+use quorate_base::ordered::OrdSet;
 
 use super::value::text;
-use crate::base::ordered::OrdSet;
-use crate::data::command::Error;
-use crate::data::command::function::{
+use crate::command::Error;
+use crate::command::function::{
     BYTES_MAX, FLAGS, FUNCTIONS_MAX, Function, NAME_MAX, error_quoting, too_many,
 };
-use crate::data::resp::split_words;
+use crate::resp::split_words;
 
 const LINE_MAX: usize = 4 * NAME_MAX;
 

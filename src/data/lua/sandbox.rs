@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use mlua::chunk::ChunkMode;
 use mlua::debug::DebugEvent;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState};
+use quorate_base::ordered::OrdMap;
 
 use super::api::{self, MISSING_COMMAND, Protocol};
 use super::fault::{self, NO_MEMORY, ScriptError, StopFlag};
@@ -17,10 +18,9 @@ use super::limits::{Limits, out_of_memory};
 use super::random::Random;
 use super::value::{self, to_lua, to_reply};
 use super::{bits, message_pack, string_lib, struct_pack};
-use crate::base::ordered::OrdMap;
-use crate::data::command::script::{Run, ScriptName};
-use crate::data::command::{Error, Reply};
-use crate::data::keyspace::{Calls, Stopped};
+use crate::command::script::{Run, ScriptName};
+use crate::command::{Error, Reply};
+use crate::keyspace::{Calls, Stopped};
 
 /// Instructions between limit checks; small, since one instruction can copy megabytes. Every call
 /// is checked too, because a C function counts as one instruction however long it runs.

@@ -2,7 +2,7 @@
 //!
 //! Source: Redis 7.2, `evalExtractShebangFlags`.
 
-use crate::data::command::Error;
+use crate::command::Error;
 
 /// The parsed `#!lua` line of a script.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

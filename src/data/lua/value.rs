@@ -4,11 +4,11 @@
 
 use bytes::Bytes;
 use mlua::{Lua, MultiValue, Table, Value};
+use quorate_base::codec::double;
 
 use super::fault::{NO_MEMORY, ScriptError};
-use crate::base::codec::double;
-use crate::data::command::reply::SCRIPT_DEPTH_MAX;
-use crate::data::command::{Error, Reply};
+use crate::command::reply::SCRIPT_DEPTH_MAX;
+use crate::command::{Error, Reply};
 
 /// The RESP version used to convert command replies and the script's return value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

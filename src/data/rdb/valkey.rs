@@ -16,7 +16,7 @@ pub(super) const VERSION: u16 = 80;
 pub(super) const EXPIRING_HASH: u8 = 22;
 
 /// Converts a payload of `DUMP` so that Valkey 9 restores it.
-pub(crate) fn payload_for_valkey(payload: Vec<u8>) -> Vec<u8> {
+pub fn payload_for_valkey(payload: Vec<u8>) -> Vec<u8> {
     if payload.first() != Some(&Kind::ExpiringHash.number()) {
         return payload;
     }

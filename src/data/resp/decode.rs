@@ -10,9 +10,9 @@
 //! the whole is taken without another copy.
 
 use bytes::{Buf, Bytes, BytesMut};
+use quorate_base::codec::parse_integer;
 
 use super::inline;
-use crate::base::codec::parse_integer;
 
 /// Minimum size at which a partly received argument gets its own buffer, to avoid a copy.
 pub(super) const LARGE_BULK: usize = 32 * 1024;
@@ -179,7 +179,8 @@ impl Decoder {
     }
 
     /// Returns the buffer size needed for the large argument being received, if any.
-    pub(crate) fn pending_bulk_len(&self) -> Option<usize> {
+    #[doc(hidden)]
+    pub fn pending_bulk_len(&self) -> Option<usize> {
         self.bulk.filter(|_| self.has_own_buffer).map(|length| length.saturating_add(2))
     }
 

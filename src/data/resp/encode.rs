@@ -4,8 +4,7 @@
 //! so that no text can inject an extra reply.
 
 use bytes::{BufMut, BytesMut};
-
-use crate::base::codec::double;
+use quorate_base::codec::double;
 
 /// A version of the protocol, as `HELLO` chooses it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,7 +63,8 @@ impl<'a> Encoder<'a> {
     }
 
     /// Writes an unsigned integer, saturating at `i64::MAX`.
-    pub(crate) fn unsigned(&mut self, number: impl TryInto<i64>) {
+    #[doc(hidden)]
+    pub fn unsigned(&mut self, number: impl TryInto<i64>) {
         self.integer(number.try_into().unwrap_or(i64::MAX));
     }
 
@@ -109,7 +109,8 @@ impl<'a> Encoder<'a> {
     }
 
     /// Writes a complete array of bulk strings.
-    pub(crate) fn bulk_array(&mut self, items: impl ExactSizeIterator<Item = impl AsRef<[u8]>>) {
+    #[doc(hidden)]
+    pub fn bulk_array(&mut self, items: impl ExactSizeIterator<Item = impl AsRef<[u8]>>) {
         self.array(items.len());
         items.for_each(|item| self.bulk(item.as_ref()));
     }
@@ -123,13 +124,15 @@ impl<'a> Encoder<'a> {
     }
 
     /// Writes a map entry whose value is a bulk string.
-    pub(crate) fn field(&mut self, name: &str, value: impl AsRef<[u8]>) {
+    #[doc(hidden)]
+    pub fn field(&mut self, name: &str, value: impl AsRef<[u8]>) {
         self.bulk(name.as_bytes());
         self.bulk(value.as_ref());
     }
 
     /// Writes a map entry whose value is an unsigned integer.
-    pub(crate) fn unsigned_field(&mut self, name: &str, number: impl TryInto<i64>) {
+    #[doc(hidden)]
+    pub fn unsigned_field(&mut self, name: &str, number: impl TryInto<i64>) {
         self.bulk(name.as_bytes());
         self.unsigned(number);
     }

@@ -4,8 +4,7 @@
 //! have arrived; nesting and length are bounded.
 
 use bytes::{Bytes, BytesMut};
-
-use crate::base::codec::parse_integer;
+use quorate_base::codec::parse_integer;
 
 pub(super) const DEPTH_MAX: usize = 32;
 const LENGTH_MAX: usize = 1024 * 1024 * 1024;
@@ -87,7 +86,8 @@ pub fn decode_value(buffer: &mut BytesMut) -> Result<Option<Value>, ValueError> 
 }
 
 /// Like [`decode_value`], but returns the reply's raw bytes.
-pub(crate) fn split_reply(buffer: &mut BytesMut) -> Result<Option<BytesMut>, ValueError> {
+#[doc(hidden)]
+pub fn split_reply(buffer: &mut BytesMut) -> Result<Option<BytesMut>, ValueError> {
     Ok(measure(buffer)?.map(|length| buffer.split_to(length)))
 }
 

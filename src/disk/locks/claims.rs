@@ -13,9 +13,10 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
+use quorate_base::ids::{FormationId, NodeId};
+
 use super::temp_file::{STALE_FILE_RETENTION, create_new};
 use super::{Claim, Evidence, is_own_file, is_own_text};
-use crate::base::ids::{FormationId, NodeId};
 
 const EXTENSION: &str = "claim";
 const FIRST_LINE: &str = "quorate 1";

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::base::ids::NodeId;
+use quorate_base::ids::NodeId;
 
 /// An error from acquiring or inspecting a host lock.
 #[derive(Debug, thiserror::Error)]

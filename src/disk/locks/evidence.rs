@@ -2,7 +2,7 @@
 //!
 //! Invariant: any doubt counts as unknown.
 
-use crate::base::ids::{FormationId, NodeId};
+use quorate_base::ids::{FormationId, NodeId};
 
 /// The state of a node's process, as proven by its lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

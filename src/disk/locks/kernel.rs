@@ -10,14 +10,14 @@
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
 use serde::{Deserialize, Serialize};
-
-use crate::base::ids::NodeId;
 
 /// Says which locks a process holds. The order of the fields is a stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LockMark {
-    pub(crate) node: NodeId,
+#[doc(hidden)]
+pub struct LockMark {
+    pub node: NodeId,
     /// The boot id, and what else must be equal for two processes to read the same `uptime`.
     pub(super) kernel: String,
     /// The inode of the network namespace in which it has bound a name, and its host and address.
@@ -29,7 +29,7 @@ pub(crate) struct LockMark {
 }
 
 #[cfg(target_os = "linux")]
-pub(crate) use self::linux::KernelLocks;
+pub use self::linux::KernelLocks;
 
 #[cfg(target_os = "linux")]
 mod linux {
@@ -54,7 +54,7 @@ mod linux {
 
     /// The locks of this process. They are released when this is dropped.
     #[derive(Debug, Default)]
-    pub(crate) struct KernelLocks {
+    pub struct KernelLocks {
         socket: Option<UnixDatagram>,
         file: Option<File>,
     }
@@ -100,7 +100,7 @@ mod linux {
 
     impl KernelLocks {
         /// Takes the locks that are free, and returns the mark for those that this process holds.
-        pub(crate) fn hold(
+        pub fn hold(
             &mut self,
             node: NodeId,
             place: &str,
@@ -116,11 +116,7 @@ mod linux {
         }
 
         /// Returns the age of `mark` at a time by which its process had ended, if that is proven.
-        pub(crate) fn age_at_end(
-            mark: &LockMark,
-            place: &str,
-            folder: Option<&Path>,
-        ) -> Option<Duration> {
+        pub fn age_at_end(mark: &LockMark, place: &str, folder: Option<&Path>) -> Option<Duration> {
             kernel().filter(|it| *it == mark.kernel)?;
             let is_same_namespace = mark.namespace.is_some() && namespace(place) == mark.namespace;
             let is_file_free = |file: File| {
@@ -176,16 +172,16 @@ mod linux {
 /// Other systems have no such locks.
 #[cfg(not(target_os = "linux"))]
 #[derive(Debug, Default)]
-pub(crate) struct KernelLocks;
+pub struct KernelLocks;
 
 #[cfg(not(target_os = "linux"))]
 impl KernelLocks {
     #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "as on Linux")]
-    pub(crate) fn hold(&mut self, _: NodeId, _: &str, _: Option<&Path>) -> Option<LockMark> {
+    pub fn hold(&mut self, _: NodeId, _: &str, _: Option<&Path>) -> Option<LockMark> {
         None
     }
 
-    pub(crate) const fn age_at_end(_: &LockMark, _: &str, _: Option<&Path>) -> Option<Duration> {
+    pub const fn age_at_end(_: &LockMark, _: &str, _: Option<&Path>) -> Option<Duration> {
         None
     }
 }

@@ -12,14 +12,14 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::time::timeouts::WARNING_INTERVAL;
+use quorate_base::variables;
 use tokio::time::Instant;
 
 use super::temp_file::{STALE_FILE_RETENTION, create_new, is_temporary};
 use super::watch::Watch;
 use super::{Claim, Error, Evidence, claims, is_own_file, is_own_text};
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::time::timeouts::WARNING_INTERVAL;
-use crate::base::variables;
 
 const EXTENSION: &str = "lock";
 const READ_BYTES_MAX: u64 = 512;

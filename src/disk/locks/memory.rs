@@ -5,10 +5,10 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::ordered::OrdMap;
 
 use super::{Claim, Error, Evidence};
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::ordered::OrdMap;
 
 #[derive(Clone, Copy, Debug)]
 struct Process {

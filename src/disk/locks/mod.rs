@@ -23,16 +23,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::Timestamp;
+
 pub use self::error::Error;
 pub use self::evidence::{Claim, Evidence};
 pub use self::folder::{Folder, Share, Turn};
-pub(crate) use self::kernel::{KernelLocks, LockMark};
+#[doc(hidden)]
+pub use self::kernel::{KernelLocks, LockMark};
 pub use self::memory::MemoryHost;
-pub(crate) use self::origin::{check_replaceable, is_own_file, is_own_text};
+#[doc(hidden)]
+pub use self::origin::{check_replaceable, is_own_file, is_own_text};
 pub use self::watch::Watch;
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::ordered::OrdMap;
-use crate::base::time::Timestamp;
 
 /// Where processes hold their locks.
 #[derive(Clone, Debug)]
@@ -60,13 +63,14 @@ enum Backend {
 
 /// The lock files that were held at their last probe. To probe an open file is far cheaper.
 #[derive(Debug, Default)]
-pub(crate) struct OpenLocks(OrdMap<NodeId, File>);
+#[doc(hidden)]
+pub struct OpenLocks(OrdMap<NodeId, File>);
 
 impl OpenLocks {
     const FILES_MAX: usize = 32;
 
     /// Like [`Host::evidence`], for a caller that asks about the same nodes again and again.
-    pub(crate) fn evidence(&mut self, host: &Host, node: NodeId) -> Evidence {
+    pub fn evidence(&mut self, host: &Host, node: NodeId) -> Evidence {
         if self.0.get(&node).is_some_and(lock_file::is_locked) {
             return Evidence::Alive;
         }
@@ -82,7 +86,7 @@ impl OpenLocks {
     }
 
     /// Closes the files of all other nodes.
-    pub(crate) fn retain(&mut self, is_watched: &dyn Fn(NodeId) -> bool) {
+    pub fn retain(&mut self, is_watched: &dyn Fn(NodeId) -> bool) {
         self.0.retain(|node, _| is_watched(*node));
     }
 }
@@ -125,7 +129,8 @@ impl Place {
     }
 
     /// Returns the machine's boot id, if the OS provides one.
-    pub(crate) fn boot_id(&self) -> Option<String> {
+    #[doc(hidden)]
+    pub fn boot_id(&self) -> Option<String> {
         match self {
             Self::Folder(_) => lock_file::boot_id().ok().filter(|id| id != lock_file::NO_BOOT_ID),
             Self::Nowhere => None,
@@ -134,7 +139,8 @@ impl Place {
     }
 
     /// Returns `true` if `node` has a lock file that may predate this boot. Opens one file.
-    pub(crate) fn is_from_earlier_boot(&self, node: NodeId) -> bool {
+    #[doc(hidden)]
+    pub fn is_from_earlier_boot(&self, node: NodeId) -> bool {
         match self {
             Self::Folder(folder) => lock_file::is_from_earlier_boot(folder, node),
             Self::Memory(_) | Self::Nowhere => false,
@@ -160,19 +166,22 @@ impl Host {
     }
 
     /// Returns `true` if this is a real machine, whose kernel has [`KernelLocks`].
-    pub(crate) fn is_real(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_real(&self) -> bool {
         matches!(&*self.0, Backend::File(_))
     }
 
     /// Stands for [`KernelLocks::hold`] on a host in memory.
-    pub(crate) fn simulated_mark(&self, node: NodeId, now: Timestamp) -> Option<LockMark> {
+    #[doc(hidden)]
+    pub fn simulated_mark(&self, node: NodeId, now: Timestamp) -> Option<LockMark> {
         let Backend::Memory(lock) = &*self.0 else { return None };
         let uptime = now.since(Timestamp::ZERO);
         Some(LockMark { node, kernel: lock.boot_id()?, namespace: None, file: None, uptime })
     }
 
     /// Stands for [`KernelLocks::age_at_end`] on a host in memory.
-    pub(crate) fn simulated_age_at_end(&self, mark: &LockMark, now: Timestamp) -> Option<Duration> {
+    #[doc(hidden)]
+    pub fn simulated_age_at_end(&self, mark: &LockMark, now: Timestamp) -> Option<Duration> {
         let own = self.simulated_mark(mark.node, now).filter(|it| it.kernel == mark.kernel)?;
         let has_ended = matches!(self.evidence(mark.node), Evidence::Dead { .. });
         own.uptime.checked_sub(mark.uptime).filter(|_| has_ended)
@@ -180,12 +189,14 @@ impl Host {
 
     /// Returns `true` if an in-memory `node` left a lock file with a different boot id. This proves
     /// its exit only if it ran on this machine, since the folder may be copied or shared.
-    pub(crate) fn is_from_other_boot(&self, node: NodeId) -> bool {
+    #[doc(hidden)]
+    pub fn is_from_other_boot(&self, node: NodeId) -> bool {
         matches!(&*self.0, Backend::File(file) if file.is_from_other_boot(node))
     }
 
     /// Invalidates the stale lock file of a node that now runs elsewhere. A held lock is untouched.
-    pub(crate) fn invalidate(&self, node: NodeId) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub fn invalidate(&self, node: NodeId) -> Result<(), Error> {
         match &*self.0 {
             Backend::File(file) => file.invalidate(node),
             Backend::Memory(lock) => {
@@ -283,7 +294,8 @@ impl Host {
     }
 
     /// Recreates the lock file and its folder if they were removed.
-    pub(crate) fn repair(&self, is_durable: bool) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub fn repair(&self, is_durable: bool) -> Result<(), Error> {
         if let Backend::File(file) = &*self.0 { file.repair(is_durable) } else { Ok(()) }
     }
 

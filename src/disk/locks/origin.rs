@@ -13,7 +13,7 @@ const READ_BYTES_MAX: u64 = 512;
 ///
 /// A crash can leave a new file empty or with only zeros. Such a file counts if it is private to
 /// its owner, as all of quorate's are.
-pub(crate) fn is_own_file(path: &Path, is_format: &dyn Fn(&[u8]) -> bool) -> bool {
+pub fn is_own_file(path: &Path, is_format: &dyn Fn(&[u8]) -> bool) -> bool {
     let Some(metadata) = fs::symlink_metadata(path).ok().filter(fs::Metadata::is_file) else {
         return false;
     };
@@ -25,7 +25,8 @@ pub(crate) fn is_own_file(path: &Path, is_format: &dyn Fn(&[u8]) -> bool) -> boo
 }
 
 /// Fails if writing to `path` would replace a file for which [`is_own_file`] is `false`.
-pub(crate) fn check_replaceable(path: &Path, is_format: &dyn Fn(&[u8]) -> bool) -> io::Result<()> {
+#[doc(hidden)]
+pub fn check_replaceable(path: &Path, is_format: &dyn Fn(&[u8]) -> bool) -> io::Result<()> {
     // In this order, because another process may remove the file meanwhile.
     let is_free = || is_own_file(path, is_format) || fs::symlink_metadata(path).is_err();
     // Another process may also have created it between the two checks.
@@ -37,7 +38,7 @@ pub(crate) fn check_replaceable(path: &Path, is_format: &dyn Fn(&[u8]) -> bool) 
 }
 
 /// Returns `true` for the text files of locks, claims and members, of any release.
-pub(crate) fn is_own_text(start: &[u8]) -> bool {
+pub fn is_own_text(start: &[u8]) -> bool {
     matches!(start.strip_prefix(b"quorate "), Some([b'1'..=b'9', b'\n', ..]))
 }
 

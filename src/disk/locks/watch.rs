@@ -30,7 +30,8 @@ impl Watch {
     }
 
     /// Returns `true` if [`Watch::changed`] is only a timer.
-    pub(crate) const fn is_polling(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn is_polling(&self) -> bool {
         self.0.is_none()
     }
 

@@ -37,7 +37,7 @@ pub(super) fn begin(disk: &dyn Disk) -> Result<(), Error> {
 }
 
 /// Completes an interrupted [`begin`], if there was one.
-pub(crate) fn finish(disk: &dyn Disk) -> Result<(), Error> {
+pub fn finish(disk: &dyn Disk) -> Result<(), Error> {
     let names = disk.list().map_err(Error::io(disk.place(""), "list the folder"))?;
     if !names.iter().any(|it| it == MARKER) {
         return Ok(());
@@ -66,7 +66,7 @@ pub(crate) fn finish(disk: &dyn Disk) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::log::SimDisk;
+    use crate::log::SimDisk;
 
     #[test]
     fn finish_only_completes_an_interrupted_move() {

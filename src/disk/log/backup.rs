@@ -38,7 +38,8 @@ impl BackupFile {
     }
 
     /// Opens an append-only file. A torn last chunk counts as the end; other damage is an error.
-    pub(crate) fn open_appended(path: &Path) -> Result<Self, Error> {
+    #[doc(hidden)]
+    pub fn open_appended(path: &Path) -> Result<Self, Error> {
         Ok(Self { is_append_only: true, ..Self::open(path)? })
     }
 

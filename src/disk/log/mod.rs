@@ -3,7 +3,8 @@
 //! Entries are opaque to this module. Invariants: data reported as durable survives a power cut;
 //! corruption causes an error that names the file and offset, never wrong data.
 
-pub(crate) mod aside;
+#[doc(hidden)]
+pub mod aside;
 mod backup;
 mod crc;
 mod disk;

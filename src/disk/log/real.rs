@@ -6,10 +6,11 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use quorate_base::ordered::ColdSort;
+
 use super::disk::{Disk, DiskFile};
 use super::error::Error;
 use super::positioned_io::{read_at, write_all_at};
-use crate::base::ordered::ColdSort;
 
 const LOCK_FILE: &str = "lock";
 

@@ -8,11 +8,11 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_base::ordered::OrdMap;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::disk::{Disk, DiskFile};
-use crate::base::ordered::OrdMap;
 
 /// The unit of an atomic write, in bytes.
 const SECTOR: usize = 512;

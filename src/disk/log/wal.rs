@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use quorate_base::ordered::ColdSort;
 
 use super::disk::{Disk, DiskFile};
 use super::error::Error;
 use super::format::{self, Record, SECTOR};
 use super::scan::{Replay, Scan, Segment, Span};
 use super::series::SEGMENTS;
-use crate::base::ordered::ColdSort;
 
 const FIRST_SEGMENT: u64 = 1;
 /// Segments are preallocated in steps of this many bytes, so a sync rarely updates the length.

@@ -6,12 +6,12 @@ use std::io::Read;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_base::task::spawn_blocking;
+use quorate_base::time::timeouts::{CATCH_UP_TIMEOUT, RESPONSE_TIMEOUT, SILENCE_TIMEOUT};
+use quorate_base::time::{Clock, Timestamp};
 
 use super::http::{Endpoint, element};
 use super::{Environment, Error};
-use crate::base::task::spawn_blocking;
-use crate::base::time::timeouts::{CATCH_UP_TIMEOUT, RESPONSE_TIMEOUT, SILENCE_TIMEOUT};
-use crate::base::time::{Clock, Timestamp};
 
 /// The agents of ECS and of EKS Pod Identity, which are on the same host and have no TLS.
 const AGENTS: [&str; 3] =

@@ -54,7 +54,8 @@ pub enum Cause {
 
 impl Error {
     /// Returns the error for a request that the store has rejected without any effect.
-    pub(crate) fn rejected(cause: Cause, text: impl Display) -> Self {
+    #[doc(hidden)]
+    pub fn rejected(cause: Cause, text: impl Display) -> Self {
         // Followers of 0.7.0 recognize a refused key by these words.
         let text = match cause {
             Cause::Busy => format!("{text}; it asks to try again later"),
@@ -85,20 +86,24 @@ impl Error {
         if let Self::Rejected { cause, .. } = self { Some(*cause) } else { None }
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_full(&self) -> bool {
         self.cause() == Some(Cause::Full)
     }
 
-    pub(crate) fn is_too_large(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_too_large(&self) -> bool {
         self.cause() == Some(Cause::TooLarge)
     }
 
-    pub(crate) fn is_access_refused(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_access_refused(&self) -> bool {
         self.cause() == Some(Cause::KeyRefused)
     }
 
     /// Returns this error for a write that may have taken effect, as through an earlier attempt.
-    pub(crate) fn in_doubt(self) -> Self {
+    #[doc(hidden)]
+    pub fn in_doubt(self) -> Self {
         let is_in_doubt = true;
         match self {
             Self::ConditionFailed => {
@@ -128,7 +133,8 @@ impl Error {
     }
 
     /// Returns a failure without effect that has this error's cause, and `context` before its text.
-    pub(crate) fn failed_with(self, context: &str) -> Self {
+    #[doc(hidden)]
+    pub fn failed_with(self, context: &str) -> Self {
         let error = self.without_effect();
         let text = format!("{context}{error}");
         match error.cause() {

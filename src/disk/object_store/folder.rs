@@ -21,6 +21,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::task::spawn_blocking;
+use quorate_base::time::timeouts::{
+    FAST_POLL_INTERVAL, RESPONSE_TIMEOUT, SILENCE_TIMEOUT, TOUCH_INTERVAL,
+};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -28,10 +32,6 @@ use super::error::is_volume_full;
 use super::{
     Backend, Condition, Error, OBJECT_BYTES_MAX, PAGE_NAMES_MAX, Page, Pending, Version, hex,
     random, too_large,
-};
-use crate::base::task::spawn_blocking;
-use crate::base::time::timeouts::{
-    FAST_POLL_INTERVAL, RESPONSE_TIMEOUT, SILENCE_TIMEOUT, TOUCH_INTERVAL,
 };
 
 /// Limits the threads that a hanging file system can occupy.

@@ -8,6 +8,8 @@ use std::path::Path;
 
 use futures_util::FutureExt;
 use parking_lot::Mutex;
+use quorate_base::time::timeouts::SILENCE_TIMEOUT;
+use quorate_net::transport::tls_client::{TlsClient, is_untrusted};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -18,8 +20,6 @@ use ureq_proto::http::{Request, Response};
 use url::{Host, Url};
 
 use super::{Environment, Error, OBJECT_BYTES_MAX, too_large};
-use crate::base::time::timeouts::SILENCE_TIMEOUT;
-use crate::net::transport::tls_client::{TlsClient, is_untrusted};
 
 const HEAD_BYTES_MAX: usize = 64 << 10;
 const IDLE_CONNECTIONS_MAX: usize = 8;

@@ -25,6 +25,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_base::time::Clock;
+use quorate_base::time::timeouts::TRANSFER_TIMEOUT;
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::sync::OnceCell;
@@ -32,11 +34,10 @@ use tokio::sync::OnceCell;
 pub use self::error::{Cause, Error};
 pub use self::location::Location;
 pub use self::memory::{Fault, Memory};
-pub(crate) use self::retry::LARGE_BYTES;
+#[doc(hidden)]
+pub use self::retry::LARGE_BYTES;
 use self::retry::{Failure, Speed};
 pub use self::seal::DataKey;
-use crate::base::time::Clock;
-use crate::base::time::timeouts::TRANSFER_TIMEOUT;
 
 /// The size limit of an object, and of any reply.
 pub const OBJECT_BYTES_MAX: usize = 16 << 20;
@@ -188,7 +189,8 @@ impl Bucket {
     ///
     /// The contents of each conditional write must be unique, because they show whether it has landed.
     #[must_use]
-    pub(crate) fn with_retries(&self, bytes: usize) -> Self {
+    #[doc(hidden)]
+    pub fn with_retries(&self, bytes: usize) -> Self {
         Self { repeats_for: Some(bytes), ..self.with_causes() }
     }
 
@@ -201,12 +203,14 @@ impl Bucket {
 
     /// Returns the time to leave between two writes of one object. It is zero unless the store has
     /// lately asked for a pause.
-    pub(crate) fn rewrite_pause(&self) -> Duration {
+    #[doc(hidden)]
+    pub fn rewrite_pause(&self) -> Duration {
         self.shared.upstream.lock().rewrite_pause()
     }
 
     /// Returns the room that is left, if the store tells it in time.
-    pub(crate) async fn free_bytes(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub async fn free_bytes(&self) -> Option<u64> {
         tokio::time::timeout(self.timeout, self.backend.free_bytes()).await.ok()?.ok()?
     }
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
+use quorate_base::time::timeouts::RESPONSE_TIMEOUT;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Cause, Error, Pending};
-use crate::base::time::timeouts::RESPONSE_TIMEOUT;
 
 const ATTEMPTS_MAX: u32 = 6;
 /// The pause after the first failure. It doubles with each further attempt.
@@ -22,7 +22,7 @@ const BUSY_PAUSE: Duration = Duration::from_millis(1_050);
 /// How long writes keep that pause without being asked again.
 const BUSY_RETENTION: Duration = Duration::from_secs(600);
 /// From this size on, the duration of a request depends on the bandwidth.
-pub(crate) const LARGE_BYTES: usize = 256 << 10;
+pub const LARGE_BYTES: usize = 256 << 10;
 
 /// The speed of the last successful requests in one direction.
 #[derive(Debug)]

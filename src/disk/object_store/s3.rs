@@ -7,13 +7,13 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use md5::{Digest, Md5};
 use parking_lot::Mutex;
+use quorate_base::time::Clock;
 use rusty_s3::Method;
 
 use super::credentials::Provider;
 use super::http::{Endpoint, Reply, element, header, xml};
 use super::service::{self, Dialect, GENERATION_HEADER};
 use super::{Backend, Cause, Condition, Environment, Error, Page, Pending, Version};
-use crate::base::time::Clock;
 
 /// How long a signature is valid. It equals the clock skew that S3 tolerates.
 const SIGNATURE_SECONDS: u64 = 900;

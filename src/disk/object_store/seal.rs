@@ -7,11 +7,11 @@
 use std::fmt;
 
 use bytes::Bytes;
+use quorate_net::transport::Secret;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce};
 use ring::hkdf::{HKDF_SHA256, Salt};
 
 use super::{Error, random, too_large};
-use crate::net::transport::Secret;
 
 const FORMAT: u8 = 1;
 const HEADER_BYTES: usize = 1 + 32;
@@ -27,7 +27,8 @@ impl DataKey {
     /// The bytes that sealing adds to an object.
     pub const OVERHEAD: usize = HEADER_BYTES + 16;
     /// The bytes of a wrap for each secret. Such a part never begins with 0.
-    pub(crate) const WRAP_PART_BYTES: usize = KEY_BYTES + Self::OVERHEAD;
+    #[doc(hidden)]
+    pub const WRAP_PART_BYTES: usize = KEY_BYTES + Self::OVERHEAD;
 
     /// Creates a key.
     ///
@@ -47,7 +48,8 @@ impl DataKey {
 
     /// Returns `true` if `bytes` has the layout of a sealed object, under whichever key: the format
     /// byte, a salt that looks random, and room for a tag. Real ones fail less than once in 2^48.
-    pub(crate) fn has_seal(bytes: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn has_seal(bytes: &[u8]) -> bool {
         let Some([FORMAT, salt @ ..]) = bytes.get(..HEADER_BYTES) else { return false };
         let is_first = |at: &usize| !salt[..*at].contains(&salt[*at]);
         let distinct = (0..salt.len()).filter(is_first).count();

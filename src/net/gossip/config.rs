@@ -12,7 +12,7 @@ use super::Error;
 pub struct Config {
     /// Interval between gossip rounds during changes; 25 times longer when idle. Default 200 ms. A
     /// higher value reduces traffic but spreads joins and facts proportionally slower.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub gossip_interval: Duration,
     /// Silence after which a node without a link is considered dead, in units of half a
     /// `gossip_interval`. Default 16, or 1.6 s; doubled above 16 nodes. A higher value detects
@@ -20,11 +20,11 @@ pub struct Config {
     pub phi_threshold: f64,
     /// How long a dead node stays listed and is still dialled. Default 10 min. Below a minute, a
     /// partitioned node may be forgotten.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub dead_grace: Duration,
     /// Interval between resolutions of seed host names. Default 5 s, or one second while the node
     /// is in no cluster. A lower value notices DNS changes sooner but sends more queries.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub resolve_interval: Duration,
 }
 

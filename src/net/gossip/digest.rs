@@ -17,8 +17,7 @@
 use std::borrow::Cow;
 
 use parking_lot::Mutex;
-
-use crate::base::ordered::OrdSet;
+use quorate_base::ordered::OrdSet;
 
 const KIND_OFFSET: usize = 3;
 const DIGEST_OFFSET: usize = 4;

@@ -7,7 +7,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
-use crate::base::ids::{FormationId, NodeId};
+use quorate_base::ids::{FormationId, NodeId};
 
 /// The small, rarely changing metadata that a node gossips about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub struct Facts {
     /// The node's quorate version.
     pub version: String,
     /// An optional application-defined label. For the Raft role, see `Node::status`.
-    #[doc(hidden)]
+    #[cfg_attr(not(clippy), doc(hidden))]
     pub role: String,
     /// The node's lifecycle state.
     pub state: State,
@@ -103,7 +103,7 @@ pub(super) const STATE: &str = "state";
 pub(super) const FORMATION: &str = "formation";
 pub(super) const ROLE: &str = "role";
 /// Marks a node without seeds, which bootstraps anew after a restart unless a member dials it.
-pub(crate) const SEEDLESS: &str = "seedless";
+pub const SEEDLESS: &str = "seedless";
 
 impl Facts {
     /// Creates facts with the given name, address and state, and this crate's version.

@@ -26,25 +26,27 @@ use std::time::Duration;
 
 use chitchat::{ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig};
 use parking_lot::Mutex;
+use quorate_base::ids::{FormationId, Label, NodeId};
+use quorate_base::ordered::OrdSet;
+use quorate_base::task;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 pub use self::config::Config;
 pub use self::error::Error;
-pub(crate) use self::facts::SEEDLESS;
+#[doc(hidden)]
+pub use self::facts::SEEDLESS;
 pub use self::facts::{Facts, Member, State, UnknownState, View};
 pub use self::link::Wire;
 use self::link::{GossipTransport, Inbox};
 use self::recent::Recent;
 use self::rounds::{PartnerSelector, Signals};
-#[doc(hidden)]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub use self::seeds::Resolver;
 use self::seeds::Seeds;
-pub(crate) use self::seeds::{LookupError, resolve, resolve_all};
+#[doc(hidden)]
+pub use self::seeds::{LookupError, resolve, resolve_all};
 use self::view::Roster;
-use crate::base::ids::{FormationId, Label, NodeId};
-use crate::base::ordered::OrdSet;
-use crate::base::task;
 
 /// Maximum length of a fact's key in bytes.
 const KEY_MAX: usize = 64;
@@ -148,7 +150,8 @@ impl Membership {
 
     /// Like [`Membership::start`], but does not gossip until [`Membership::set_active`].
     #[expect(clippy::unused_async, reason = "it stands in for `start`")]
-    pub(crate) async fn start_inactive(
+    #[doc(hidden)]
+    pub async fn start_inactive(
         config: Config,
         local: Own,
         wire: Wire,
@@ -182,14 +185,16 @@ impl Membership {
     }
 
     /// Reports the panics of tasks that start from now on to `owner`.
-    pub(crate) fn owned_by(mut self, owner: &task::Owner) -> Self {
+    #[doc(hidden)]
+    pub fn owned_by(mut self, owner: &task::Owner) -> Self {
         self.owner = owner.clone();
         self
     }
 
     /// Switches gossip on or off. An inactive node has no timers, neither sends nor reads messages,
     /// and sees only itself.
-    pub(crate) async fn set_active(&self, is_active: bool) {
+    #[doc(hidden)]
+    pub async fn set_active(&self, is_active: bool) {
         if !is_active {
             self.deactivate().await;
         } else if let Err(error) = self.activate().await {
@@ -300,13 +305,15 @@ impl Membership {
     }
 
     /// Sets the peers with links in both directions. They count as alive without heartbeats.
-    pub(crate) fn set_linked(&self, linked: &BTreeSet<NodeId>) {
+    #[doc(hidden)]
+    pub fn set_linked(&self, linked: &BTreeSet<NodeId>) {
         self.signals.linked.lock().clone_from(linked);
         self.signals.changed.notify_one();
     }
 
     /// Removes a member that has switched its gossip off from the view. It may come back.
-    pub(crate) fn withdraw(&self, member: &Member) {
+    #[doc(hidden)]
+    pub fn withdraw(&self, member: &Member) {
         self.senders.lock().remove(member.facts.address);
         let mut linked = self.signals.linked.lock();
         linked.remove(&member.id);
@@ -315,23 +322,27 @@ impl Membership {
     }
 
     /// Sets the addresses of the light nodes. A dead member at one of them is not dialled.
-    pub(crate) fn set_light(&self, addresses: OrdSet<SocketAddr>) {
+    #[doc(hidden)]
+    pub fn set_light(&self, addresses: OrdSet<SocketAddr>) {
         self.signals.filter.lock().light = addresses;
     }
 
     /// Returns the advertised addresses that gossip has come from lately, even while inactive.
-    pub(crate) fn recent_senders(&self) -> OrdSet<SocketAddr> {
+    #[doc(hidden)]
+    pub fn recent_senders(&self) -> OrdSet<SocketAddr> {
         self.senders.lock().addresses()
     }
 
     /// Multiplies the interval of the extra gossip rounds during changes (`rounds.rs`) and the
     /// heartbeat timeout by `factor`.
-    pub(crate) fn set_slowdown(&self, factor: u32) {
+    #[doc(hidden)]
+    pub fn set_slowdown(&self, factor: u32) {
         self.signals.slowdown.store(factor, std::sync::atomic::Ordering::Relaxed);
     }
 
     /// Gossips once with whichever node is at `address`.
-    pub(crate) fn contact(&self, address: SocketAddr) {
+    #[doc(hidden)]
+    pub fn contact(&self, address: SocketAddr) {
         let running = self.running.lock();
         let Some(running) = &*running else { return self.deferred.lock().insert(address) };
         self.signals.filter.lock().requested.insert(address);
@@ -340,7 +351,8 @@ impl Membership {
     }
 
     /// Sets a built-in fact, skipping the size checks.
-    pub(crate) async fn put(&self, key: &str, value: &str) {
+    #[doc(hidden)]
+    pub async fn put(&self, key: &str, value: &str) {
         let mut local = self.local.lock().await;
         let engine = self.engine();
         if let Some(engine) = &engine {
@@ -358,7 +370,8 @@ impl Membership {
     }
 
     /// Removes a fact that [`Self::put`] has set.
-    pub(crate) async fn remove(&self, key: &str) {
+    #[doc(hidden)]
+    pub async fn remove(&self, key: &str) {
         let mut local = self.local.lock().await;
         let Some(index) = local.pairs.iter().position(|(other, _)| other == key) else { return };
         local.pairs.remove(index);
@@ -384,7 +397,7 @@ impl Membership {
     ///
     /// # Errors
     /// See [`Membership::set_fact`].
-    #[doc(hidden)]
+    #[cfg_attr(not(clippy), doc(hidden))]
     pub async fn set_role(&self, role: &str) -> Result<(), Error> {
         self.set_fact(facts::ROLE, role).await
     }

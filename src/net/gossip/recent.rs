@@ -3,9 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use quorate_base::ordered::{OrdMap, OrdSet};
 use tokio::time::Instant;
-
-use crate::base::ordered::{OrdMap, OrdSet};
 
 const ADDRESSES_MAX: usize = 1_024;
 

@@ -8,6 +8,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdSet;
+use quorate_base::time::beat;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -16,9 +19,6 @@ use tokio::time::{Instant, sleep};
 
 use super::view::{Candidates, Roster, SMALL_FLEET};
 use super::{Config, Engine, SLOW_ROUNDS, View};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdSet;
-use crate::base::time::beat;
 
 /// Number of live partners in a quick round.
 const FANOUT: usize = 3;

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_base::ordered::OrdSet;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::Error;
-use crate::base::ordered::OrdSet;
 
 /// Timeout for resolving one name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,7 +35,7 @@ impl Resolver {
 
     /// Creates a resolver whose `lookup` returns `None` if the name server does not answer.
     /// `refuses` stands for the ICMP message of a machine on which the port is closed.
-    #[doc(hidden)]
+    #[cfg_attr(not(clippy), doc(hidden))]
     pub fn with_faults(
         lookup: impl Fn(&str) -> Option<Vec<SocketAddr>> + Send + Sync + 'static,
         refuses: impl Fn(SocketAddr) -> bool + Send + Sync + 'static,
@@ -44,14 +44,16 @@ impl Resolver {
     }
 
     /// Returns whether `address` refuses packets, or `None` if the simulation does not tell.
-    pub(crate) fn refuses(&self, address: SocketAddr) -> Option<bool> {
+    #[doc(hidden)]
+    pub fn refuses(&self, address: SocketAddr) -> Option<bool> {
         self.refuses.as_ref().map(|refuses| refuses(address))
     }
 }
 
 /// Why a seed has no address.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum LookupError {
+#[doc(hidden)]
+pub enum LookupError {
     /// The name server has answered that the name does not exist, or has no address.
     #[error("{0}")]
     Absent(String),
@@ -102,7 +104,8 @@ async fn lookup_host(seed: &str) -> Result<Vec<SocketAddr>, LookupError> {
 }
 
 /// Resolves a seed to at least one address.
-pub(crate) async fn resolve(
+#[doc(hidden)]
+pub async fn resolve(
     seed: &str,
     resolver: Option<&Resolver>,
 ) -> Result<Vec<SocketAddr>, LookupError> {
@@ -122,7 +125,7 @@ pub(crate) async fn resolve(
 }
 
 /// Resolves the seeds concurrently. Returns their addresses, and a message for each failure.
-pub(crate) async fn resolve_all(seeds: &[String]) -> (Vec<SocketAddr>, Vec<String>) {
+pub async fn resolve_all(seeds: &[String]) -> (Vec<SocketAddr>, Vec<String>) {
     let mut addresses = Vec::new();
     let mut failures = Vec::new();
     let results = join_all(seeds.iter().map(|seed| resolve(seed, None))).await;

@@ -14,11 +14,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use chitchat::{ChitchatId, NodeState};
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::{ColdSort, OrdMap};
 use tokio::time::Instant;
 
 use super::{Config, Facts, Member, SEEDLESS, View};
-use crate::base::ids::NodeId;
-use crate::base::ordered::{ColdSort, OrdMap};
 
 /// Above this many nodes the fanout is reduced, because each message lists all nodes and each new
 /// partner costs two handshakes.

@@ -55,31 +55,31 @@ pub struct Config {
     /// its stream is dropped. Default 5 s; detection may take twice that. A higher value lets a
     /// hung node block subscribers longer. A lower value drops streams and messages on a slow
     /// network.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub graft_timeout: Duration,
     /// How long a publish or query waits for a connected peer's count. Default 5 s. The wait also
     /// ends when the link breaks or hits `transport.idle_timeout`. With a higher value, a hung peer
     /// delays publishers longer before it is skipped. A lower value leaves busy peers out of the
     /// count.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub count_timeout: Duration,
     /// Maximum time a causal subscriber's message is held while this node's state catches up.
     /// Default 1 s. A higher value delays messages longer on a lagging node. A lower value delivers
     /// more messages early, marked as ahead.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub causal_wait_max: Duration,
     /// How long a joining node waits for a member's peer stream. Default 5 s. A higher value lets a
     /// hung member delay startup longer. A lower value fails startup on a slow network.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub attach_timeout: Duration,
     /// Initial delay before redialling a broken peer stream, doubled on each failure. Default 20
     /// ms. A higher value queues more messages meanwhile. A lower value dials dead peers more
     /// often.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub redial_min: Duration,
     /// Maximum delay between redials. Default 1 s. A higher value notices a recovered link later. A
     /// lower value dials dead peers more often.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub redial_max: Duration,
 }
 
@@ -155,7 +155,7 @@ pub struct QueueLimits {
     /// `soft_time`. Default 8 MiB. A value of at least `hard` disables the limit.
     pub soft: ByteSize,
     /// How long a subscriber may stay above `soft`. Default 60 s.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub soft_time: Duration,
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::base::ids::NodeId;
+use quorate_base::ids::NodeId;
 
 /// An error from subscribing, publishing or attaching to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

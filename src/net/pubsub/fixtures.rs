@@ -1,5 +1,7 @@
 //! Starts pub/sub nodes on the memory network, for the tests of this layer and of those above it.
 
+#![expect(clippy::unwrap_used, reason = "only tests call this")]
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,23 +9,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quorate_base::ids::NodeId;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::{Config, Kind, Positions, PubSub, Reach, Roster, Stateless, Subscriber};
-use crate::base::ids::NodeId;
-use crate::net::transport::{
+use crate::transport::{
     Class, Credentials, Identity, Incoming, MemoryNetwork, Parts, Peer, Secret, Socket, Transport,
 };
 
 /// Generous timeout for events that are expected to happen.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(crate) fn id(number: u8) -> NodeId {
+pub fn id(number: u8) -> NodeId {
     NodeId::from_random(number.into())
 }
 
-pub(crate) fn address(number: u8) -> SocketAddr {
+pub fn address(number: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, number], 7_400))
 }
 
@@ -40,7 +42,7 @@ pub(super) async fn bare_transport(network: &MemoryNetwork, number: u8) -> (Tran
     };
     let parts = Parts { socket, rng_seed: [number; 32] };
     let started =
-        Transport::start(crate::net::transport::Config::default(), credentials, identity, parts);
+        Transport::start(crate::transport::Config::default(), credentials, identity, parts);
     started.await.unwrap()
 }
 
@@ -69,7 +71,7 @@ pub(super) async fn node(network: &MemoryNetwork, number: u8) -> PubSub {
 }
 
 /// Starts nodes 1 to `count`, each with a peer stream to each other.
-pub(crate) async fn nodes(network: &MemoryNetwork, count: u8) -> Vec<PubSub> {
+pub async fn nodes(network: &MemoryNetwork, count: u8) -> Vec<PubSub> {
     let mut nodes = Vec::new();
     for number in 1..=count {
         nodes.push(node(network, number).await);
@@ -83,7 +85,7 @@ pub(crate) async fn nodes(network: &MemoryNetwork, count: u8) -> Vec<PubSub> {
 }
 
 /// Publishes to a channel and waits for the count.
-pub(crate) async fn count(node: &PubSub, kind: Kind, channel: &str) -> u64 {
+pub async fn count(node: &PubSub, kind: Kind, channel: &str) -> u64 {
     node.publish(kind, channel.as_bytes(), Bytes::from_static(b"x"), true).unwrap().await
 }
 
@@ -117,8 +119,8 @@ impl Positions for MockPositions {
 
 /// Replicas and light nodes whose roles a test sets directly.
 #[derive(Debug)]
-pub(crate) struct Fleet {
-    pub(crate) network: MemoryNetwork,
+pub struct Fleet {
+    pub network: MemoryNetwork,
     pub(super) nodes: BTreeMap<u8, (PubSub, Arc<MockPositions>)>,
     /// The gateway of each node with a session. A replica has its own number.
     pub(super) gateways: BTreeMap<u8, u8>,
@@ -126,7 +128,7 @@ pub(crate) struct Fleet {
 
 impl Fleet {
     /// Starts nodes 1, 2, … with the given gateways.
-    pub(crate) async fn start(rng_seed: u64, gateways: &[u8], config: Config) -> Self {
+    pub async fn start(rng_seed: u64, gateways: &[u8], config: Config) -> Self {
         let network = MemoryNetwork::new(rng_seed);
         let mut nodes = BTreeMap::new();
         let gateways: BTreeMap<u8, u8> = (1..).zip(gateways.iter().copied()).collect();
@@ -148,7 +150,7 @@ impl Fleet {
         fleet
     }
 
-    pub(crate) fn node(&self, number: u8) -> &PubSub {
+    pub fn node(&self, number: u8) -> &PubSub {
         &self.nodes[&number].0
     }
 
@@ -192,7 +194,7 @@ impl Fleet {
         );
     }
 
-    pub(super) async fn subscribe(&self, number: u8, kind: Kind, name: &str) -> Subscriber {
+    pub async fn subscribe(&self, number: u8, kind: Kind, name: &str) -> Subscriber {
         let subscriber = self.node(number).subscriber();
         subscriber.subscribe(kind, name.as_bytes()).unwrap().in_effect().await;
         subscriber

@@ -7,6 +7,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
+use quorate_base::task;
 use tokio::sync::{oneshot, watch};
 
 use super::interest::actions::ReturnPath;
@@ -29,9 +32,6 @@ use super::subscribers::subscriber::Subscriber;
 use super::subscribers::table::{Limits, Table};
 use super::traffic::Traffic;
 use super::{Config, Policy, QueueLimits};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
-use crate::base::task;
 
 /// State shared by all pub/sub handles and tasks of a node.
 pub(super) struct Hub {

@@ -3,9 +3,8 @@
 //! Invariant: a large payload is shared, never copied per subscriber.
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
 use serde::{Deserialize, Serialize};
-
-use crate::base::ids::NodeId;
 
 /// The kind of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -15,8 +15,9 @@
 mod config;
 mod datagram;
 mod error;
-#[cfg(test)]
-pub(crate) mod fixtures;
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub mod fixtures;
 mod hub;
 mod interest;
 mod light;
@@ -38,39 +39,42 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use quorate_base::ids::NodeId;
+use quorate_base::task;
 use tokio::time::{Instant, timeout, timeout_at};
 
 pub use self::config::{Config, Policy, QueueLimits};
 pub use self::datagram::UNRELIABLE_MAX;
-#[doc(hidden)]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub use self::datagram::UnreliableReport;
 pub use self::error::Error;
 use self::hub::{Hub, State};
-pub(crate) use self::light::roster::Roster;
-pub(crate) use self::light::stamp::LogPlace;
 #[doc(hidden)]
+pub use self::light::roster::Roster;
+#[doc(hidden)]
+pub use self::light::stamp::LogPlace;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub use self::message::Draft;
 pub use self::message::{Cause, Delivery, Kind, Lost, Message};
 use self::peers::peer_stream::{Links, PeerStream};
-pub(crate) use self::queries::count::Counts;
 #[doc(hidden)]
+pub use self::queries::count::Counts;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub use self::queries::reach::Reach;
 /// The former name of [`PeerStreamReport`].
-#[doc(hidden)]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub use self::report::PeerStreamReport as LaneReport;
-#[doc(hidden)]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub use self::report::{PeerStreamReport, SlowSubscriber, SubscribersReport};
 pub use self::requests::{Request, RequestError, Responder, Unit};
-#[doc(hidden)]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub use self::subscribers::causal::Positions;
 use self::subscribers::causal::Stateless;
 pub use self::subscribers::queue::{Counters, QueueReport};
 pub use self::subscribers::subscriber::{Meter, Subscriber, Subscription};
-#[doc(hidden)]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub use self::traffic::Traffic;
-use crate::base::ids::NodeId;
-use crate::base::task;
-use crate::net::transport::{Inbound, Transport};
+use crate::transport::{Inbound, Transport};
 
 /// How long [`PubSub::stop`] waits for the peer streams to flush.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -103,7 +107,7 @@ impl PubSub {
     /// `frame_max.publish` must exceed `message_max` by 64 bytes. `positions` reports this node's
     /// log progress, for [causal](Subscriber::causal) subscribers.
     ///
-    /// Pass incoming [`Class::Publish`](crate::net::transport::Class::Publish) streams to
+    /// Pass incoming [`Class::Publish`](crate::transport::Class::Publish) streams to
     /// [`PubSub::handle`].
     #[must_use]
     pub fn start(
@@ -122,7 +126,8 @@ impl PubSub {
     }
 
     /// Prepares a task whose panic fails the node.
-    pub(crate) fn task(&self, name: &'static str) -> task::Task {
+    #[doc(hidden)]
+    pub fn task(&self, name: &'static str) -> task::Task {
         self.hub().task(name)
     }
 
@@ -185,7 +190,8 @@ impl PubSub {
     }
 
     /// Like [`PubSub::publish_all`], but with one result per run of messages to the same channel.
-    pub(crate) fn publish_runs(&self, drafts: &[Draft]) -> Vec<Result<Counts, Error>> {
+    #[doc(hidden)]
+    pub fn publish_runs(&self, drafts: &[Draft]) -> Vec<Result<Counts, Error>> {
         self.hub().publish_all(drafts, true)
     }
 
@@ -280,7 +286,8 @@ impl PubSub {
     }
 
     /// Like [`PubSub::attach`], but does nothing unless `peer` is linked.
-    pub(crate) async fn attach_linked(&self, peer: NodeId) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub async fn attach_linked(&self, peer: NodeId) -> Result<(), Error> {
         let outbox = self.hub().state().peer_streams.get(&peer).map(|it| Arc::clone(&it.outbox));
         let Some(outbox) = outbox else { return Ok(()) };
         self.hub().attach(peer, &outbox).await
@@ -304,7 +311,8 @@ impl PubSub {
     }
 
     /// Like [`PubSub::channels`], but returns `None` unless every peer has replied.
-    pub(crate) async fn all_names(&self, kind: Kind, pattern: Option<Bytes>) -> Option<Vec<Bytes>> {
+    #[doc(hidden)]
+    pub async fn all_names(&self, kind: Kind, pattern: Option<Bytes>) -> Option<Vec<Bytes>> {
         let (names, is_complete) = self.hub().names(kind, pattern).await;
         is_complete.then(|| names.into_iter().collect())
     }
@@ -318,7 +326,8 @@ impl PubSub {
 
     /// Returns how many subscriptions in the cluster each message would reach. A peer replies only
     /// after it has delivered the messages that this node published through the log.
-    pub(crate) async fn receivers(&self, drafts: &[Draft]) -> Vec<u64> {
+    #[doc(hidden)]
+    pub async fn receivers(&self, drafts: &[Draft]) -> Vec<u64> {
         self.hub().receivers(drafts.iter().map(|it| (it.kind, it.channel.clone())).collect()).await
     }
 
@@ -379,7 +388,8 @@ impl PubSub {
     }
 
     /// Waits until pub/sub has stopped.
-    pub(crate) async fn stopped(&self) {
+    #[doc(hidden)]
+    pub async fn stopped(&self) {
         self.hub().stopped().await;
     }
 

@@ -7,6 +7,7 @@ use std::cell::LazyCell;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
 
 use super::hub::{Hub, State};
 use super::light::intake::Path;
@@ -18,7 +19,6 @@ use super::queries::gather::Aggregate;
 use super::queries::tally::Tally;
 use super::subscribers::deliver::{MessageRef, detach_run};
 use super::{Draft, Error, Kind};
-use crate::base::ids::NodeId;
 
 /// Maximum number of runs awaiting counts. Beyond it, publishers get only the local count.
 pub(super) const COUNTS_MAX: usize = 65_536;

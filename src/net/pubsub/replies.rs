@@ -4,9 +4,8 @@
 //! on an evicted channel goes to all peers.
 
 use bytes::Bytes;
-
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 
 const CHANNELS_MAX: usize = 8_192;
 const NAME_MAX: usize = 256;

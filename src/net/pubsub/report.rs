@@ -7,12 +7,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::ColdSort;
 
 use super::hub::{Hub, State};
 use super::subscribers::queue::{Queue, QueueReport};
 use super::{Kind, UnreliableReport};
-use crate::base::ids::NodeId;
-use crate::base::ordered::ColdSort;
 
 /// Statistics of the peer streams to and from one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,6 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::{OrdMap, OrdSet};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -27,8 +29,6 @@ use super::monitor::Dialler;
 use super::notice::Kind;
 use super::stream::{self, StreamHeader};
 use super::{Class, Config, Error, Inbound, Remote, Shared, hello};
-use crate::base::ids::NodeId;
-use crate::base::ordered::{OrdMap, OrdSet};
 
 /// How long duplicates of a dial's first packet are ignored.
 const REPEAT_WINDOW: Duration = Duration::from_millis(100);

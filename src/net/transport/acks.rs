@@ -13,8 +13,7 @@ use std::sync::Arc;
 use quinn::congestion::{Controller, ControllerFactory, CubicConfig};
 use quinn::{AckFrequencyConfig, TransportConfig, VarInt};
 use quinn_proto::RttEstimator;
-
-use crate::base::time::StdInstant as Instant;
+use quorate_base::time::StdInstant as Instant;
 
 /// A peer acknowledges at once when it has more unacknowledged packets than this, or sees a gap.
 /// Otherwise it waits up to 25 ms.

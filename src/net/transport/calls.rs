@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
+use quorate_base::ordered::OrdMap;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -23,7 +24,6 @@ use super::frame::{FrameReceiver, FrameSender};
 use super::health::IdleTimer;
 use super::stream::StreamHeader;
 use super::{Error, Inbound, Peer, Purpose, Remote, Shared};
-use crate::base::ordered::OrdMap;
 
 /// Maximum framing overhead of a call, in bytes.
 pub(super) const HEADER_LEN: usize = 9;

@@ -9,24 +9,25 @@ const LEGACY_PEER: (u16, &str) = (2, "0.2.0");
 
 /// The versions and settings that a node announces on each link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Capabilities {
-    pub(crate) release: String,
+#[doc(hidden)]
+pub struct Capabilities {
+    pub release: String,
     /// The highest feature level that the node supports.
-    pub(crate) supported: u16,
+    pub supported: u16,
     /// The feature level of the node's state.
-    pub(crate) level: u16,
+    pub level: u16,
     /// The cluster's initial settings, in the form that release 0.2.0 compares.
-    pub(crate) settings: Vec<(String, String)>,
+    pub settings: Vec<(String, String)>,
     /// `false` while the node is in no cluster and can still adopt a cluster's settings.
-    pub(crate) is_settled: bool,
+    pub is_settled: bool,
     /// The address of the node's store, if it has one and tells it. It follows the other fields.
     #[serde(skip)]
-    pub(crate) store: Option<String>,
+    pub store: Option<String>,
 }
 
 impl Capabilities {
     /// Returns the capabilities of a node with only fixed settings, as in release 0.2.0.
-    pub(crate) fn fixed(settings: Vec<(String, String)>) -> Self {
+    pub fn fixed(settings: Vec<(String, String)>) -> Self {
         let (level, release) = LEGACY_PEER;
         let release = release.to_owned();
         Self { release, supported: level, level, settings, is_settled: true, store: None }

@@ -111,7 +111,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::net::transport::endpoint::register_socket;
+    use crate::transport::endpoint::register_socket;
 
     #[tokio::test]
     async fn senders_wait_while_the_socket_is_full_and_do_not_keep_its_port() {

@@ -16,16 +16,16 @@ pub struct Config {
     /// Interval between probes of the two peers that a node monitors. Other idle links wait up to
     /// 20 times as long. Default 500 ms; must be below `idle_timeout`. A higher value reduces idle
     /// traffic but detects failures later.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub keep_alive: Duration,
     /// Time without a response after which a connection's streams fail. The connection itself
     /// closes after 20 times this timeout. Default 1.5 s. A higher value detects dead peers later.
     /// A lower value interrupts the traffic of peers that are only paused.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub idle_timeout: Duration,
     /// Timeout for a connection's handshake and hello, and for a stream's header. Default 3 s. A
     /// higher value keeps half-open attempts in memory longer. A lower value locks out slow peers.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub handshake_timeout: Duration,
     /// Maximum number of concurrent incoming handshakes. Default 256. A higher value lets a flood
     /// use more memory and CPU. With a lower value, a large fleet starting at once needs more

@@ -5,8 +5,9 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use quorate_base::codec;
+
 use super::Error;
-use crate::base::codec;
 
 /// The credentials with which nodes authenticate each other.
 #[derive(Clone, Debug)]
@@ -101,25 +102,30 @@ impl Secret {
 
     /// Like [`Self::from_text`], but hashes any other text that is long enough, such as the secrets
     /// that hosting platforms generate.
-    pub(crate) fn from_any_text(text: &str) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn from_any_text(text: &str) -> Option<Self> {
         let hashed = || Self::generate(super::tls::derive(text.as_bytes(), "quorate text v1", b""));
         Self::from_text(text).ok().or_else(|| (text.len() >= Self::LENGTH_MIN).then(hashed))
     }
 
-    pub(crate) fn with_second(self, second: Self) -> Self {
+    #[doc(hidden)]
+    pub fn with_second(self, second: Self) -> Self {
         Self { second: Some(Box::new(second)), ..self }
     }
 
-    pub(crate) fn second(&self) -> Option<&Self> {
+    #[doc(hidden)]
+    pub fn second(&self) -> Option<&Self> {
         self.second.as_deref()
     }
 
-    pub(crate) fn tags(&self) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn tags(&self) -> Vec<String> {
         std::iter::once(self).chain(self.second()).map(Self::tag).collect()
     }
 
     /// Returns eight hexadecimal digits that identify the secret without revealing it.
-    pub(crate) fn tag(&self) -> String {
+    #[doc(hidden)]
+    pub fn tag(&self) -> String {
         let [a, b, c, d, ..] = super::tls::derive(&self.bytes, "quorate tag v1", b"");
         format!("{:08x}", u32::from_be_bytes([a, b, c, d]))
     }

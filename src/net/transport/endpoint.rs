@@ -16,6 +16,7 @@ use quinn::{
     AsyncUdpSocket, ClientConfig, Endpoint, EndpointConfig, IdleTimeout, ServerConfig, TimeSource,
     TransportConfig, VarInt,
 };
+use quorate_base::time::{Moment, monotonic_moment};
 use ring::{hkdf, hmac};
 use tokio::time::Instant;
 
@@ -25,7 +26,6 @@ use super::monitor::Dialler;
 use super::runtime::QuicRuntime;
 use super::tls::{Tls, derive};
 use super::{Config, Error, Parts, acks, liveness};
-use crate::base::time::{Moment, monotonic_moment};
 
 /// Maximum loopback packet size. quinn sends ten packets per system call, limited to 64 KiB.
 const LOOPBACK_PACKET_MAX: u16 = 6_400;

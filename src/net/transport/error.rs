@@ -109,13 +109,15 @@ impl Error {
 /// The error of a dial, with what the dialler can learn from it about the address.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{error}")]
-pub(crate) struct DialError {
-    pub(crate) error: Error,
-    pub(crate) kind: DialErrorKind,
+#[doc(hidden)]
+pub struct DialError {
+    pub error: Error,
+    pub kind: DialErrorKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DialErrorKind {
+#[doc(hidden)]
+pub enum DialErrorKind {
     /// A node is there, but has too many handshakes under way.
     Busy,
     /// The address is this node's own.

@@ -2,6 +2,8 @@
 //!
 //! Each call creates a new, independent certificate authority.
 
+#![expect(clippy::unwrap_used, reason = "only tests call this")]
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -39,7 +41,7 @@ pub(crate) fn write(folder: &Path, names: &[&str], expiry: u64) -> Vec<Credentia
 }
 
 /// Writes a server and client certificate for `localhost`, and a new CA in `authorities.pem`.
-pub(crate) fn issue(folder: &Path) -> Tls {
+pub fn issue(folder: &Path) -> Tls {
     write(folder, &["localhost"], EXPIRY);
     Tls::new(folder.join("localhost.pem"), folder.join("localhost.key"))
 }

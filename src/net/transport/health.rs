@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::time::beat;
 use tokio::sync::{Notify, watch};
 
 use super::Error;
-use crate::base::time::beat;
 
 /// Interval between checks for unused streams and connections outside the mesh, which consists of
 /// the lasting links between replicas.

@@ -11,17 +11,17 @@
 use std::net::SocketAddr;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use quorate_base::codec;
+use quorate_base::ids::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::capabilities::{Capabilities, difference};
 use super::{Identity, Remote};
-use crate::base::codec;
-use crate::base::ids::NodeId;
 
 /// Oldest and newest supported protocol version. The feature level governs log contents.
 const VERSIONS: (u16, u16) = (2, 6);
 /// The first protocol version that exchanges [`Capabilities`].
-pub(crate) const CAPABILITIES_SINCE: u16 = 4;
+pub const CAPABILITIES_SINCE: u16 = 4;
 /// The first protocol version in which messages and byte streams resume after a broken stream.
 pub(crate) const RESUMPTION_SINCE: u16 = 5;
 /// The first protocol version in which a node names its store, and a refused byte stream its cause.

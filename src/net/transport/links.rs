@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -15,8 +17,6 @@ use super::datagrams::DatagramSender;
 use super::health::Health;
 use super::mesh::HelloStream;
 use super::{Capabilities, DialError, Peer, Remote};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
 
 /// Once the table has this many addresses, adding another first prunes the unused ones.
 const SWEEP_THRESHOLD: usize = 64;
@@ -45,20 +45,22 @@ pub(super) struct Link {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct LinkInfo {
-    pub(crate) remote: Remote,
-    pub(crate) capabilities: Capabilities,
-    pub(crate) round_trip: Duration,
+#[doc(hidden)]
+pub struct LinkInfo {
+    pub remote: Remote,
+    pub capabilities: Capabilities,
+    pub round_trip: Duration,
     /// The current path MTU in bytes.
-    pub(crate) packet_max: u16,
+    pub packet_max: u16,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RoundTrips {
-    pub(crate) shortest: Duration,
-    pub(crate) smoothed: Duration,
+#[doc(hidden)]
+pub struct RoundTrips {
+    pub shortest: Duration,
+    pub smoothed: Duration,
     /// Whether CPU overload at either end may have inflated these times.
-    pub(crate) is_loaded: bool,
+    pub is_loaded: bool,
 }
 
 impl Link {

@@ -23,6 +23,8 @@ use std::time::Duration;
 use bytes::{BufMut, BytesMut};
 use parking_lot::Mutex;
 use quinn::{Connection, ConnectionError};
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -30,8 +32,6 @@ use super::health::Health;
 use super::load::Load;
 use super::monitor::{Change, Dialler, Monitor, PROBE_TAG, Round};
 use super::{Config, DATAGRAM_MAX};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
 
 /// Number of successors by id that each node probes frequently.
 const MONITORED_PEERS: usize = 2;

@@ -28,7 +28,7 @@ const GRACE_FACTOR_MAX: u32 = 4;
 
 /// This process's recent timer lag and outages.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Load {
+pub struct Load {
     lag: Duration,
     last_late: Option<Instant>,
     last_outage: Option<Instant>,
@@ -49,14 +49,14 @@ impl Load {
     }
 
     /// Returns the factor by which to stretch timeouts and intervals. It is 1 for a healthy node.
-    pub(crate) fn slowdown(&self) -> u32 {
+    pub fn slowdown(&self) -> u32 {
         1 + u32::try_from(self.lag.as_micros() / LAG_STEP.as_micros()).unwrap_or(0)
     }
 
     /// Returns the factor by which to space out polls, retries and gossip in a fleet of `nodes`.
     ///
     /// Each node's retries go to the same few voters, and each gossip message lists all nodes.
-    pub(crate) fn pace(&self, nodes: usize) -> u32 {
+    pub fn pace(&self, nodes: usize) -> u32 {
         if nodes <= SMALL_FLEET {
             return 1;
         }
@@ -65,12 +65,12 @@ impl Load {
     }
 
     /// Returns the average lag in units of [`PACE_STEP`].
-    pub(crate) fn pressure(&self) -> u32 {
+    pub fn pressure(&self) -> u32 {
         u32::try_from(self.lag.as_micros() / PACE_STEP.as_micros()).unwrap_or(0)
     }
 
     /// Returns the factor by which a leader extends its grace periods for silent nodes.
-    pub(crate) fn grace_factor(&self) -> u32 {
+    pub fn grace_factor(&self) -> u32 {
         // After an outage, the other nodes first have to find this one again.
         if self.is_recovering() { GRACE_FACTOR_MAX } else { self.slowdown().min(GRACE_FACTOR_MAX) }
     }

@@ -16,12 +16,12 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quinn::udp::{EcnCodepoint, RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
+use quorate_base::ordered::{OrdMap, OrdSet};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, Sleep};
 
 use super::link_faults::{Arrival, Link, RandomDraws};
-use crate::base::ordered::{OrdMap, OrdSet};
 
 /// Maximum number of datagrams queued per socket. Further ones are dropped, as in a kernel.
 const QUEUED_MAX: usize = 4_096;

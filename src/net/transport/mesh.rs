@@ -15,13 +15,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quinn::Connection;
+use quorate_base::ids::NodeId;
 
 use super::close::UNUSED;
 use super::frame::{FrameReceiver, FrameSender};
 use super::health::Health;
 use super::monitor::Dialler;
 use super::{Class, Error, Shared, hello};
-use crate::base::ids::NodeId;
 
 const INSIDE: &[u8] = &[0];
 const OUTSIDE: &[u8] = &[1];

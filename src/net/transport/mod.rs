@@ -25,8 +25,9 @@ mod datagrams;
 mod dial;
 mod endpoint;
 mod error;
-#[cfg(test)]
-pub(crate) mod fixtures;
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub mod fixtures;
 mod frame;
 mod health;
 mod hello;
@@ -40,10 +41,12 @@ mod monitor;
 mod notice;
 mod pace;
 mod peer;
-pub(crate) mod port_tls;
-pub(crate) mod provider;
-#[cfg(feature = "admin")]
-pub(crate) mod relay;
+#[doc(hidden)]
+pub mod port_tls;
+#[doc(hidden)]
+pub mod provider;
+#[doc(hidden)]
+pub mod relay;
 mod renewal;
 mod runtime;
 mod second_port;
@@ -55,9 +58,10 @@ mod stream;
 #[cfg(test)]
 mod tests;
 mod tls;
-#[cfg(feature = "admin")]
-pub(crate) mod tls_blocking;
-pub(crate) mod tls_client;
+#[doc(hidden)]
+pub mod tls_blocking;
+#[doc(hidden)]
+pub mod tls_client;
 mod verify;
 mod watchdog;
 
@@ -69,20 +73,29 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdSet;
+use quorate_base::task;
+use quorate_base::time::{Clock, Timestamp};
 use tokio::sync::{mpsc, watch};
 
 pub use self::calls::serve_calls;
-pub(crate) use self::capabilities::Capabilities;
+#[doc(hidden)]
+pub use self::capabilities::Capabilities;
 pub use self::config::{Config, FrameMax};
 pub use self::credentials::{Credentials, Secret};
 pub use self::datagrams::{DATAGRAM_MAX, Datagram, DatagramReport, Datagrams};
 pub use self::endpoint::Socket;
 pub use self::error::Error;
-pub(crate) use self::error::{DialError, DialErrorKind};
+#[doc(hidden)]
+pub use self::error::{DialError, DialErrorKind};
 pub use self::frame::{FrameReceiver, FrameSender};
-pub(crate) use self::hello::{CAPABILITIES_SINCE, RESUMPTION_SINCE, STORE_SINCE};
+#[doc(hidden)]
+pub use self::hello::CAPABILITIES_SINCE;
+pub(crate) use self::hello::{RESUMPTION_SINCE, STORE_SINCE};
 pub use self::link_faults::Link;
-pub(crate) use self::links::{LinkInfo, RoundTrips};
+#[doc(hidden)]
+pub use self::links::{LinkInfo, RoundTrips};
 use self::load::Load;
 pub use self::memory::{MemoryNetwork, Trace};
 pub use self::peer::{Class, Identity, Peer, Purpose, Remote};
@@ -91,10 +104,6 @@ pub use self::send_queues::SendQueues;
 /// The former name of [`SendQueues`].
 pub use self::send_queues::SendQueues as Lanes;
 use self::stream::StreamHeader;
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdSet;
-use crate::base::task;
-use crate::base::time::{Clock, Timestamp};
 
 /// Maximum number of streams queued for [`Incoming::accept`] before backpressure applies.
 const INCOMING_MAX: usize = 256;
@@ -258,12 +267,14 @@ impl Transport {
     }
 
     /// Returns the owner of the node's tasks. It is kept here because the transport starts first.
-    pub(crate) fn task_owner(&self) -> &task::Owner {
+    #[doc(hidden)]
+    pub fn task_owner(&self) -> &task::Owner {
         &self.0.0.owner
     }
 
     /// Prepares a task whose panic fails the node.
-    pub(crate) fn task(&self, name: &'static str) -> task::Task {
+    #[doc(hidden)]
+    pub fn task(&self, name: &'static str) -> task::Task {
         self.task_owner().task(name)
     }
 
@@ -286,14 +297,16 @@ impl Transport {
     }
 
     /// Updates this node's capabilities, except for its store.
-    pub(crate) fn set_capabilities(&self, caps: Capabilities) {
+    #[doc(hidden)]
+    pub fn set_capabilities(&self, caps: Capabilities) {
         self.edit_capabilities(&|own| {
             *own = Capabilities { store: own.store.take(), ..caps.clone() }
         });
     }
 
     /// Sets the address of this node's store. It has no links with nodes that name another.
-    pub(crate) fn set_store(&self, store: Option<String>) {
+    #[doc(hidden)]
+    pub fn set_store(&self, store: Option<String>) {
         if self.0.0.capabilities.borrow().store != store {
             self.edit_capabilities(&|own| own.store.clone_from(&store));
         }
@@ -315,17 +328,20 @@ impl Transport {
 
     /// Enters or leaves the mesh, the lasting links between replicas. The links of a node outside
     /// it are not probed while idle, and close when unused. A transport starts in the mesh.
-    pub(crate) fn set_in_mesh(&self, value: bool) {
+    #[doc(hidden)]
+    pub fn set_in_mesh(&self, value: bool) {
         self.0.0.in_mesh.send_if_modified(|it| std::mem::replace(it, value) != value);
     }
 
     /// Returns `true` if a connection with `node` is up, but outside the mesh.
-    pub(crate) fn is_outside_mesh(&self, node: NodeId) -> bool {
+    #[doc(hidden)]
+    pub fn is_outside_mesh(&self, node: NodeId) -> bool {
         self.0.0.liveness.is_on_demand(node)
     }
 
     /// Returns the reason why a recent dial was refused, if any.
-    pub(crate) fn refusal(&self) -> Option<String> {
+    #[doc(hidden)]
+    pub fn refusal(&self) -> Option<String> {
         self.0.0.warnings.refusal()
     }
 
@@ -362,7 +378,8 @@ impl Transport {
     }
 
     /// Dials whichever node is at `address`, or reuses its link. Returns `None` if it is this node.
-    pub(crate) async fn reach(&self, address: SocketAddr) -> Result<Option<LinkInfo>, DialError> {
+    #[doc(hidden)]
+    pub async fn reach(&self, address: SocketAddr) -> Result<Option<LinkInfo>, DialError> {
         if address == self.advertised() || self.0.0.second_port.address() == Some(address) {
             return Ok(None);
         }
@@ -374,21 +391,21 @@ impl Transport {
     }
 
     /// Returns the nodes that have dialled this node, each with its observed source address.
-    pub(crate) fn callers(&self) -> Vec<(Remote, SocketAddr)> {
+    #[doc(hidden)]
+    pub fn callers(&self) -> Vec<(Remote, SocketAddr)> {
         self.0.0.inbound.callers(|_| true)
     }
 
     /// Returns the callers that advertise one of `addresses`, each with its source address.
-    pub(crate) fn callers_among(
-        &self,
-        addresses: &OrdSet<SocketAddr>,
-    ) -> Vec<(Remote, SocketAddr)> {
+    #[doc(hidden)]
+    pub fn callers_among(&self, addresses: &OrdSet<SocketAddr>) -> Vec<(Remote, SocketAddr)> {
         self.0.0.inbound.callers(|remote| addresses.contains(&remote.address))
     }
 
     /// Returns the minimum and the smoothed round-trip time to each linked node. A node in the
     /// mesh omits the nodes outside it.
-    pub(crate) fn round_trips(&self) -> Vec<(NodeId, RoundTrips)> {
+    #[doc(hidden)]
+    pub fn round_trips(&self) -> Vec<(NodeId, RoundTrips)> {
         let rtts = |link: &Arc<links::Link>| {
             let shortest = link.connection.min_rtt();
             let smoothed = link.connection.rtt();
@@ -401,22 +418,26 @@ impl Transport {
     }
 
     /// Returns how overloaded this process is.
-    pub(crate) fn load(&self) -> Load {
+    #[doc(hidden)]
+    pub fn load(&self) -> Load {
         self.0.0.load()
     }
 
     /// Returns the minimum round-trip time to `peer`, if a link is up.
-    pub(crate) fn min_rtt(&self, peer: &Peer) -> Option<Duration> {
+    #[doc(hidden)]
+    pub fn min_rtt(&self, peer: &Peer) -> Option<Duration> {
         self.0.0.links.get(peer).map(|link| link.connection.min_rtt())
     }
 
     /// Watches the mesh nodes connected in both directions. Never includes 0.2.0 nodes.
-    pub(crate) fn linked(&self) -> watch::Receiver<BTreeSet<NodeId>> {
+    #[doc(hidden)]
+    pub fn linked(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.0.0.liveness.linked()
     }
 
     /// Returns the protocol version negotiated with `peer`, if a link is up.
-    pub(crate) fn version(&self, peer: &Peer) -> Option<u16> {
+    #[doc(hidden)]
+    pub fn version(&self, peer: &Peer) -> Option<u16> {
         self.0.0.links.get(peer).map(|link| link.version)
     }
 

@@ -6,9 +6,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::ordered::OrdMap;
 use tokio::time::Instant;
-
-use crate::base::ordered::OrdMap;
 
 /// Minimum interval between warnings of one kind about one address.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);

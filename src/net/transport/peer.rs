@@ -5,9 +5,8 @@
 use std::fmt;
 use std::net::SocketAddr;
 
+use quorate_base::ids::{FormationId, GroupId, Label, NodeId};
 use serde::{Deserialize, Serialize};
-
-use crate::base::ids::{FormationId, GroupId, Label, NodeId};
 
 /// This node's identity, as sent in its hello.
 #[derive(Clone, Debug)]

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
+use quorate_base::task;
 use ring::digest;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -23,7 +24,6 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::tls_client::{certified_key, explain, parse_pem};
-use crate::base::task;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -49,7 +49,7 @@ pub struct Tls {
     pub client_certificate_optional: bool,
     /// Timeout for the TLS handshake. Default 10 s. A higher value lets a silent client hold a
     /// connection slot longer. A lower value fails slow clients.
-    #[serde(default = "handshake_timeout", with = "crate::base::time::duration_text")]
+    #[serde(default = "handshake_timeout", with = "quorate_base::time::duration_text")]
     pub handshake_timeout: Duration,
 }
 
@@ -69,7 +69,8 @@ impl Tls {
         }
     }
 
-    pub(crate) const fn requires_certificate(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn requires_certificate(&self) -> bool {
         self.authorities_file.is_some() && !self.client_certificate_optional
     }
 }
@@ -167,14 +168,14 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 #[derive(Debug)]
-pub(crate) struct TlsServer {
+pub struct TlsServer {
     tls: Tls,
     initial_digest: Vec<u8>,
     current: Mutex<Arc<ServerConfig>>,
 }
 
 /// An accepted client connection, with or without TLS.
-pub(crate) enum MaybeTlsStream {
+pub enum MaybeTlsStream {
     Secure(TlsConnection),
     /// The client did not start a TLS handshake. No bytes have been consumed.
     Plain(TcpStream),
@@ -182,18 +183,18 @@ pub(crate) enum MaybeTlsStream {
 
 impl TlsServer {
     /// Reads the files. The error names the file that cannot be used.
-    pub(crate) fn new(tls: &Tls) -> io::Result<Arc<Self>> {
+    pub fn new(tls: &Tls) -> io::Result<Arc<Self>> {
         let contents = PemFiles::read(tls)?;
         let current = Mutex::new(contents.server_config(tls)?);
         Ok(Arc::new(Self { tls: tls.clone(), initial_digest: contents.digest(), current }))
     }
 
-    pub(crate) const fn settings(&self) -> &Tls {
+    pub const fn settings(&self) -> &Tls {
         &self.tls
     }
 
     /// Reloads changed files for new connections. Runs until dropped.
-    pub(crate) async fn watch(self: Arc<Self>, port: &'static str) {
+    pub async fn watch(self: Arc<Self>, port: &'static str) {
         let mut last_tried: Fingerprint = Ok(self.initial_digest.clone());
         let mut last_seen = last_tried.clone();
         loop {
@@ -222,7 +223,7 @@ impl TlsServer {
 
     /// Performs the handshake. Fails with [`ErrorKind::UnexpectedEof`] if the client closes without
     /// sending anything.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<MaybeTlsStream> {
+    pub async fn accept(&self, stream: TcpStream) -> io::Result<MaybeTlsStream> {
         let handshake = async {
             let mut first = [0];
             if stream.peek(&mut first).await? == 0 {
@@ -250,10 +251,7 @@ impl TlsServer {
 }
 
 /// Sends a final message, then briefly drains the input: unread bytes would cause a TCP reset.
-pub(crate) async fn send_and_close(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    message: &[u8],
-) {
+pub async fn send_and_close(mut stream: impl AsyncRead + AsyncWrite + Unpin, message: &[u8]) {
     let close = async {
         stream.write_all(message).await?;
         stream.shutdown().await?;
@@ -263,22 +261,22 @@ pub(crate) async fn send_and_close(
 }
 
 /// A connection that has completed its TLS handshake.
-pub(crate) struct TlsConnection(Box<TlsStream<TcpStream>>);
+pub struct TlsConnection(Box<TlsStream<TcpStream>>);
 
 impl TlsConnection {
-    pub(crate) fn into_stream(self) -> impl AsyncRead + AsyncWrite + Send + Unpin + use<> {
+    pub fn into_stream(self) -> impl AsyncRead + AsyncWrite + Send + Unpin + use<> {
         self.0
     }
 
     /// Splits into socket and TLS state, for a caller that polls the socket's readiness itself.
-    pub(crate) fn into_parts(self) -> (TcpStream, Box<RecordLayer>) {
+    pub fn into_parts(self) -> (TcpStream, Box<RecordLayer>) {
         let (stream, session) = self.0.into_inner();
         (stream, Box::new(RecordLayer { session, unsent: 0, should_yield: false, failure: None }))
     }
 }
 
 /// Encrypts and decrypts TLS records on a non-blocking socket.
-pub(crate) struct RecordLayer {
+pub struct RecordLayer {
     session: ServerConnection,
     /// Plaintext bytes that are encrypted but not yet fully written to the socket.
     unsent: usize,
@@ -313,18 +311,18 @@ impl Write for NonBlocking<'_> {
 
 impl RecordLayer {
     /// Returns `true` if data, EOF or an error is pending, so a read need not wait for the socket.
-    pub(crate) fn has_input(&self) -> bool {
+    pub fn has_input(&self) -> bool {
         !self.session.wants_read() || self.failure.is_some()
     }
 
     /// Returns `true` if the caller should yield before reading again. Empty or padded records cost
     /// CPU time without producing any bytes.
-    pub(crate) const fn should_yield(&self) -> bool {
+    pub const fn should_yield(&self) -> bool {
         self.should_yield
     }
 
     /// Appends up to `limit` bytes to `buffer` and returns their number, or 0 at end of stream.
-    pub(crate) fn read(
+    pub fn read(
         &mut self,
         stream: &TcpStream,
         buffer: &mut BytesMut,
@@ -371,7 +369,7 @@ impl RecordLayer {
 
     /// Writes a prefix of `bytes` and returns its length once all its records are flushed. After
     /// [`ErrorKind::WouldBlock`], the next call must begin with the same bytes.
-    pub(crate) fn write(&mut self, stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
+    pub fn write(&mut self, stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
         if self.unsent == 0 {
             self.unsent = self.session.writer().write(bytes)?;
         }
@@ -391,7 +389,7 @@ impl RecordLayer {
     }
 
     /// Sends `close_notify` if that is possible without blocking.
-    pub(crate) fn close(&mut self, stream: &TcpStream) {
+    pub fn close(&mut self, stream: &TcpStream) {
         self.session.send_close_notify();
         let _ignored = self.flush(stream);
     }
@@ -402,7 +400,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::net::transport::fixtures::issue;
+    use crate::transport::fixtures::issue;
 
     #[test]
     fn files_that_cannot_be_used_are_named_with_the_cause() {

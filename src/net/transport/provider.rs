@@ -14,15 +14,14 @@ pub(super) fn ring() -> CryptoProvider {
 }
 
 /// Installs a default provider if there is none. Otherwise `rustls` panics if two are compiled in.
-#[cfg(feature = "redis")]
-pub(crate) fn install() {
+pub fn install() {
     if CryptoProvider::get_default().is_none() {
         // Losing a race with another thread is fine: any provider will do.
         let _already_installed = ring().install_default();
     }
 }
 
-#[cfg(all(test, feature = "redis"))]
-pub(crate) fn is_installed() -> bool {
+#[cfg(feature = "testing")]
+pub fn is_installed() -> bool {
     CryptoProvider::get_default().is_some()
 }

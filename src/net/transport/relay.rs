@@ -28,14 +28,14 @@ const RECEIVE_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
 /// One node's place at the relay.
 #[derive(Debug)]
-pub(crate) struct RelayPort {
+pub struct RelayPort {
     socket: UdpSocket,
-    pub(crate) public: SocketAddr,
-    pub(crate) private: SocketAddr,
+    pub public: SocketAddr,
+    pub private: SocketAddr,
 }
 
 impl RelayPort {
-    pub(crate) fn new(socket: std::net::UdpSocket, private: SocketAddr) -> io::Result<Self> {
+    pub fn new(socket: std::net::UdpSocket, private: SocketAddr) -> io::Result<Self> {
         // A smaller buffer only loses more packets of a burst, which QUIC sends again.
         let _refused = socket2::SockRef::from(&socket).set_recv_buffer_size(RECEIVE_BUFFER_BYTES);
         socket.set_nonblocking(true)?;
@@ -44,7 +44,7 @@ impl RelayPort {
 }
 
 /// Relays between `ports` until a socket fails.
-pub(crate) async fn run(network: MemoryNetwork, ports: Vec<RelayPort>) -> Option<io::Error> {
+pub async fn run(network: MemoryNetwork, ports: Vec<RelayPort>) -> Option<io::Error> {
     let mut loops: FuturesUnordered<BoxFuture<'_, io::Result<Infallible>>> =
         FuturesUnordered::new();
     for port in &ports {

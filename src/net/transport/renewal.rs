@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::ClientConfig;
+use quorate_base::task;
+use quorate_base::time::{Clock, Timestamp};
 use ring::digest;
 
 use super::endpoint::QuicConfigs;
 use super::tls::{self, Tls};
 use super::{Credentials, Error, Shared};
-use crate::base::task;
-use crate::base::time::{Clock, Timestamp};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// How long files must be stable before use, since certificate and key are replaced separately.

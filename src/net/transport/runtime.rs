@@ -12,9 +12,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
+use quorate_base::time::StdInstant as Instant;
 use tokio::time::{Sleep, sleep_until};
-
-use crate::base::time::StdInstant as Instant;
 
 /// Smaller postponements stay lazy, which needs no lock. A busy connection makes one per packet.
 const LAZY_MAX: Duration = Duration::from_millis(1);

@@ -36,7 +36,8 @@ impl SecondPort {
 
 impl Transport {
     /// Also accepts connections on the socket in `parts`, which peers reach at `address`.
-    pub(crate) fn listen_also(
+    #[doc(hidden)]
+    pub fn listen_also(
         &self,
         credentials: &Credentials,
         parts: Parts,

@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::ordered::OrdMap;
 use tokio::sync::mpsc;
 
 use super::frame::FrameSender;
 use super::stream::StreamHeader;
 use super::{Error, Peer, Purpose, Shared};
-use crate::base::ordered::OrdMap;
 
 const QUEUE_MAX: usize = 64;
 const QUEUES_MAX: usize = 4_096;

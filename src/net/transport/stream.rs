@@ -3,13 +3,13 @@
 //! Every stream except the hello stream begins with a header.
 
 use bytes::Bytes;
+use quorate_base::codec;
 use serde::{Deserialize, Serialize};
 
 use super::calls::HEADER_LEN;
 use super::frame::{FrameReceiver, FrameSender};
 use super::health::Breaker;
 use super::{Config, Error, Purpose};
-use crate::base::codec;
 
 pub(super) const HEADER_BYTES_MAX: usize = 64;
 

@@ -12,6 +12,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::ids::{Label, NodeId};
+use quorate_base::time::Timestamp;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, SerialNumber,
@@ -25,8 +27,6 @@ use rustls::{CertificateError, RootCertStore};
 
 use super::verify::PeerVerifier;
 use super::{Credentials, Error, Identity, Secret};
-use crate::base::ids::{Label, NodeId};
-use crate::base::time::Timestamp;
 
 /// The ALPN protocol name. Protocol versions are negotiated in the hello.
 const ALPN: &[u8] = b"quorate";

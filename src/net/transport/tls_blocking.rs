@@ -17,14 +17,11 @@ use rustls::{
 
 use super::tls_client::{TlsClient, explain, public_key, read};
 
-pub(crate) type BlockingTls<S> = StreamOwned<ClientConnection, S>;
+pub type BlockingTls<S> = StreamOwned<ClientConnection, S>;
 
 impl TlsClient {
     /// Like [`TlsClient::new`], but `trusted` may also hold the server's own certificate.
-    pub(crate) fn with_pins(
-        trusted: Option<&Path>,
-        identity: Option<(&Path, &Path)>,
-    ) -> io::Result<Self> {
+    pub fn with_pins(trusted: Option<&Path>, identity: Option<(&Path, &Path)>) -> io::Result<Self> {
         let mut client = Self::new(trusted, identity)?;
         let Some(path) = trusted else { return Ok(client) };
         let pins = read::<CertificateDer<'static>>(path)?;
@@ -39,7 +36,7 @@ impl TlsClient {
         Ok(client)
     }
 
-    pub(crate) fn connect_blocking<S: Read + Write>(
+    pub fn connect_blocking<S: Read + Write>(
         &self,
         host: &str,
         mut stream: S,

@@ -6,6 +6,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use quorate_base::codec;
+use quorate_base::variables;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -14,19 +16,13 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::base::codec;
-use crate::base::variables;
-
 #[derive(Clone, Debug)]
-pub(crate) struct TlsClient(pub(super) Arc<ClientConfig>);
+pub struct TlsClient(pub(super) Arc<ClientConfig>);
 
 impl TlsClient {
     /// Trusts the authorities in a PEM file, or else those of the system. `identity` is a
     /// certificate and its key.
-    pub(crate) fn new(
-        authorities: Option<&Path>,
-        identity: Option<(&Path, &Path)>,
-    ) -> io::Result<Self> {
+    pub fn new(authorities: Option<&Path>, identity: Option<(&Path, &Path)>) -> io::Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(match authorities {
             Some(path) => read::<CertificateDer<'_>>(path)?,
@@ -47,7 +43,7 @@ impl TlsClient {
         })))
     }
 
-    pub(crate) async fn connect(
+    pub async fn connect(
         &self,
         host: &str,
         stream: TcpStream,
@@ -102,13 +98,13 @@ pub(super) fn certified_key(
 }
 
 /// Returns why the peer's certificate was rejected, if that is the cause of `error`.
-pub(crate) fn certificate_error(error: &io::Error) -> Option<&rustls::CertificateError> {
+pub fn certificate_error(error: &io::Error) -> Option<&rustls::CertificateError> {
     let error = error.get_ref()?.downcast_ref()?;
     if let rustls::Error::InvalidCertificate(why) = error { Some(why) } else { None }
 }
 
 /// Returns `true` if no known authority has signed the peer's certificate.
-pub(crate) fn is_untrusted(error: &io::Error) -> bool {
+pub fn is_untrusted(error: &io::Error) -> bool {
     certificate_error(error) == Some(&rustls::CertificateError::UnknownIssuer)
 }
 

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use quorate_base::ids::Label;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
@@ -19,7 +20,6 @@ use rustls::{
 
 use super::Error;
 use super::tls::DOMAIN;
-use crate::base::ids::Label;
 
 #[derive(Debug)]
 pub(super) struct PeerVerifier {

@@ -3,11 +3,11 @@
 use std::sync::Weak;
 use std::time::Duration;
 
+use quorate_base::time::beat;
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
 use super::{Shared, liveness};
-use crate::base::time::beat;
 
 /// Runs until the transport is dropped. A light node, which keeps no probed links, wakes less
 /// often.

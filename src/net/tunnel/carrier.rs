@@ -16,13 +16,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
+use quorate_base::codec;
 use tokio::sync::mpsc;
 
 use super::frame::{Frame, Message};
 use super::link::Link;
 use super::{PURPOSE, Services};
-use crate::base::codec;
-use crate::net::transport::{FrameReceiver, FrameSender, Peer, Transport};
+use crate::transport::{FrameReceiver, FrameSender, Peer, Transport};
 
 /// The receiver confirms frames once they add up to this many bytes.
 const CONFIRM_BYTES: usize = 32 * 1024;

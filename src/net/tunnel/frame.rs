@@ -10,7 +10,7 @@ pub(super) const WINDOW: usize = 64 * 1024;
 /// The window of a stream that carries the traffic of many players.
 pub(super) const WIDE_WINDOW: usize = 4 * 1024 * 1024;
 /// A stream is wide if the name of its service begins with this. Release 0.6 has no such service.
-pub(crate) const WIDE_PREFIX: &str = "quorate:wide:";
+pub const WIDE_PREFIX: &str = "quorate:wide:";
 /// Maximum bytes that a stream sends per round-robin turn.
 pub(super) const DATA_MAX: usize = 16 * 1024;
 
@@ -51,8 +51,9 @@ pub(super) enum Message {
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::codec;
+
     use super::*;
-    use crate::base::codec;
 
     #[test]
     fn the_bytes_of_frames_never_change() {

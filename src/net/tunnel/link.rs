@@ -13,13 +13,13 @@ use std::{fmt, io};
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 use tokio::io::ReadBuf;
 use tokio::sync::{Notify, watch};
 
 use super::frame::{DATA_MAX, Frame, Message, WIDE_PREFIX, WIDE_WINDOW, WINDOW};
 use super::{ByteStream, Error, Refusal, SERVICE_LEN_MAX, Services};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
 
 /// How many streams one node may have open to another.
 const STREAMS_MAX: usize = 16_384;

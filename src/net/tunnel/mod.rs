@@ -20,18 +20,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::codec;
+use quorate_base::ids::{FormationId, GroupId, NodeId};
+use quorate_base::ordered::OrdMap;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use self::carrier::{Carrier, End, Resumption};
-pub(crate) use self::frame::WIDE_PREFIX;
+#[doc(hidden)]
+pub use self::frame::WIDE_PREFIX;
 use self::frame::{Frame, Message};
 use self::link::Link;
 pub use self::stream::ByteStream;
-use crate::base::codec;
-use crate::base::ids::{FormationId, GroupId, NodeId};
-use crate::base::ordered::OrdMap;
-use crate::net::transport::{self, Class, Inbound, Peer, Purpose, RESUMPTION_SINCE, Transport};
+use crate::transport::{self, Class, Inbound, Peer, Purpose, RESUMPTION_SINCE, Transport};
 
 const PURPOSE: Purpose =
     Purpose { class: Class::Tunnel, group: GroupId(0), formation: FormationId::NONE };
@@ -54,7 +55,7 @@ pub enum Error {
     #[error("{0}")]
     Unreachable(String),
     /// The service has no listener. `Node::connect` reports this as [`Self::Refused`].
-    #[doc(hidden)]
+    #[cfg_attr(not(clippy), doc(hidden))]
     #[error("{0}")]
     NoListener(String),
 }
@@ -132,7 +133,8 @@ struct InboundLink {
 }
 
 #[derive(Debug)]
-pub(crate) struct Tunnels {
+#[doc(hidden)]
+pub struct Tunnels {
     transport: Arc<Transport>,
     services: Arc<Services>,
     outbound: Mutex<OrdMap<NodeId, OutboundLink>>,
@@ -154,8 +156,9 @@ fn check_service(service: &[u8]) -> Result<Bytes, Error> {
     Ok(Bytes::copy_from_slice(service))
 }
 
+#[doc(hidden)]
 impl Tunnels {
-    pub(crate) fn new(transport: Transport) -> Self {
+    pub fn new(transport: Transport) -> Self {
         Self {
             transport: Arc::new(transport),
             services: Arc::default(),
@@ -166,7 +169,7 @@ impl Tunnels {
         }
     }
 
-    pub(crate) fn listen(&self, service: &[u8]) -> Result<Listener, Error> {
+    pub fn listen(&self, service: &[u8]) -> Result<Listener, Error> {
         let service = check_service(service)?;
         let mut services = self.services.0.lock();
         if services.contains_key(&service) {
@@ -178,7 +181,7 @@ impl Tunnels {
         Ok(Listener { service, inbox, services: Arc::clone(&self.services) })
     }
 
-    pub(crate) async fn connect(
+    pub async fn connect(
         &self,
         node: NodeId,
         peer: &Peer,
@@ -247,7 +250,7 @@ impl Tunnels {
     }
 
     /// Serves a link that another node has dialled, until it ends.
-    pub(crate) async fn serve(&self, inbound: Inbound) {
+    pub async fn serve(&self, inbound: Inbound) {
         let Inbound { remote, sender, mut receiver, .. } = inbound;
         let Ok(Some(first)) = receiver.receive().await else { return };
         let Ok(first) = codec::decode::<Frame>(&first) else { return };
@@ -284,7 +287,7 @@ impl Tunnels {
 
     /// Interrupts the links to and from the nodes for which `is_gone` returns `true`. Their streams
     /// fail, unless they are resumable.
-    pub(crate) fn disconnect(&self, is_gone: impl Fn(NodeId) -> bool, reason: &str) {
+    pub fn disconnect(&self, is_gone: impl Fn(NodeId) -> bool, reason: &str) {
         let links = self.all_links();
         links.iter().filter(|link| is_gone(link.node)).for_each(|link| link.interrupt(reason));
         // A paused link stays the only one to its node, so that it can resume.
@@ -297,7 +300,7 @@ impl Tunnels {
         outbound.retain(|node, link| is_paused(*node) || !is_gone(*node) && !is_unused(link));
     }
 
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         self.services.0.lock().clear();
         self.outbound.lock().clear();
         self.all_links().iter().for_each(|link| link.fail("this node has stopped"));

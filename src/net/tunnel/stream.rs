@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
+use quorate_base::ids::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::link::{GiveUp, Link};
-use crate::base::ids::NodeId;
 
 /// A byte stream to another node, similar to a TCP connection.
 ///

@@ -75,6 +75,7 @@ impl From<Mistake> for Error {
             Mistake::Relation { key, found, rule, other, other_found } => {
                 Self::Relation { key, found, rule, other, other_found }
             }
+            other => Self::Room(other.to_string()),
         }
     }
 }

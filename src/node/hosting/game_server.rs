@@ -108,7 +108,7 @@ impl GameServer {
         self.start.advance(match state {
             ServerState::Starting => StartStage::Held,
             ServerState::Waiting => StartStage::Calling,
-            ServerState::Listening | ServerState::Playing => StartStage::Done,
+            ServerState::Listening | ServerState::Playing | _ => StartStage::Done,
         });
     }
 

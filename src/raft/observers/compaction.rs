@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
 use tokio::time::Instant;
 
 use super::shared::Observers;
-use crate::base::ids::NodeId;
-use crate::raft::replica::shared::Replica;
+use crate::replica::shared::Replica;
 
 /// Lower bound of [`retained_max`]. This much can be in flight to a healthy node.
 const RETAINED_BYTES_MIN: usize = 8 << 20;

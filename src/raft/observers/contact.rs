@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::raft::replica::raft::Vote;
+use crate::replica::raft::Vote;
 
 /// How long a leader's report of a lost quorum is valid. It is repeated twice a second.
 const QUORUM_LOSS_TTL: Duration = Duration::from_secs(2);
@@ -16,7 +16,7 @@ const QUORUM_LOSS_TTL: Duration = Duration::from_secs(2);
 const AGE_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Debug)]
-pub(crate) struct LeaderContact {
+pub struct LeaderContact {
     last_direct: Mutex<Instant>,
     /// When this node last had a leader with a quorum.
     last_quorum: Mutex<Option<Instant>>,
@@ -35,12 +35,12 @@ impl Default for LeaderContact {
 }
 
 impl LeaderContact {
-    pub(crate) fn set_quorum_lost(&self, vote: Vote, is_lost: bool) {
+    pub fn set_quorum_lost(&self, vote: Vote, is_lost: bool) {
         *self.quorum_loss.lock() = is_lost.then(|| (vote, Instant::now()));
     }
 
     /// Records a message from a leader, unless that leader has lost its quorum.
-    pub(crate) fn record_direct(&self, vote: impl FnOnce() -> Option<Vote>) {
+    pub fn record_direct(&self, vote: impl FnOnce() -> Option<Vote>) {
         let loss = self.quorum_loss.lock().filter(|(_, at)| at.elapsed() < QUORUM_LOSS_TTL);
         if loss.is_some_and(|(leader, _)| Some(leader) == vote()) {
             return;
@@ -50,7 +50,7 @@ impl LeaderContact {
     }
 
     /// Records that a leader has a quorum now.
-    pub(crate) fn renew(&self) {
+    pub fn renew(&self) {
         let mut last = self.last_quorum.lock();
         // Read under the lock, or another thread could store a later time in between.
         let now = Some(Instant::now());
@@ -59,7 +59,7 @@ impl LeaderContact {
     }
 
     /// Records that a leader had a quorum `age` ago.
-    pub(crate) fn record_indirect(&self, age: Duration) {
+    pub fn record_indirect(&self, age: Duration) {
         let at = Instant::now().checked_sub(age).filter(|_| age < AGE_MAX);
         let mut last = self.last_quorum.lock();
         *last = (*last).max(at);
@@ -69,7 +69,7 @@ impl LeaderContact {
         self.last_direct.lock().elapsed()
     }
 
-    pub(crate) fn last_quorum(&self) -> Option<Instant> {
+    pub fn last_quorum(&self) -> Option<Instant> {
         *self.last_quorum.lock()
     }
 }

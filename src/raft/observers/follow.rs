@@ -15,6 +15,11 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
+use quorate_base::codec;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::time::beat;
+use quorate_disk::locks::Evidence;
+use quorate_net::transport::{Class, FrameReceiver, Peer};
 use tokio::sync::RwLockReadGuard;
 use tokio::time::{Instant, timeout};
 
@@ -22,16 +27,11 @@ use super::idle_timer;
 use super::intake::{Intake, PartialSnapshot};
 use super::shared::Observers;
 use super::sources::{self, Attempt, Candidates, RoleStatus};
-use crate::base::codec;
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::time::beat;
-use crate::disk::locks::Evidence;
-use crate::net::transport::{Class, FrameReceiver, Peer};
-use crate::raft::config::Timing;
-use crate::raft::replica::peers::REGION_RTT_MAX;
-use crate::raft::replica::raft::{Vote, foreign_id};
-use crate::raft::replica::settings::Ticker;
-use crate::raft::replica::wire::{
+use crate::config::Timing;
+use crate::replica::peers::REGION_RTT_MAX;
+use crate::replica::raft::{Vote, foreign_id};
+use crate::replica::settings::Ticker;
+use crate::replica::wire::{
     Answer, Call, FollowRequest, RelayFrame, ResumePoint, SourceStatus, Urgency,
 };
 
@@ -67,7 +67,7 @@ impl Observers {
     /// Transfers leadership to start a new term, because a removed node has voted in a later one.
     /// That node rejects entries from older terms, and Raft cannot notice as it no longer contacts
     /// it.
-    pub(crate) async fn advance_term(&self, node: NodeId, vote: Vote) -> Answer {
+    pub async fn advance_term(&self, node: NodeId, vote: Vote) -> Answer {
         let own_vote = self.replica.raft().server_metrics().borrow_watched().vote;
         if !self.replica.is_leader()
             || self.replica.is_voter(node)
@@ -159,7 +159,7 @@ enum FollowEnd {
 }
 
 /// Follows a source whenever this node needs one, until the node is dropped.
-pub(crate) async fn run(shared: Arc<Observers>) {
+pub async fn run(shared: Arc<Observers>) {
     let mut partial = None;
     let mut lost = None;
     let mut formation = shared.replica.links.formation();

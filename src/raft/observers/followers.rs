@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::ring::Ring;
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
-use crate::raft::replica::raft::SnapshotMeta;
-use crate::raft::replica::snapshots::SnapshotData;
+use crate::replica::raft::SnapshotMeta;
+use crate::replica::snapshots::SnapshotData;
 
 /// How long an unused snapshot is cached, so that a follower can resume its transfer.
 pub(crate) const SNAPSHOT_TTL: Duration = Duration::from_secs(30);
@@ -35,8 +35,8 @@ pub(crate) struct SnapshotInUse {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Followers {
-    pub(crate) ring: Mutex<Ring>,
+pub struct Followers {
+    pub ring: Mutex<Ring>,
     /// Index of the last entry in the ring. Changes with each new frame.
     pub(crate) head: watch::Sender<u64>,
     /// The followers by slot number.
@@ -65,7 +65,7 @@ impl Drop for FollowerSlot<'_> {
 }
 
 impl Followers {
-    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+    pub fn nodes(&self) -> Vec<NodeId> {
         self.slots.lock().values().map(|follower| follower.node).collect()
     }
 
@@ -73,12 +73,12 @@ impl Followers {
         self.slots.lock().get(&number).map(|follower| follower.node)
     }
 
-    pub(crate) fn active_count(&self) -> usize {
+    pub fn active_count(&self) -> usize {
         self.slots.lock().len()
     }
 
     /// Returns when this node has last had a follower, if ever.
-    pub(crate) fn served_at(&self) -> Option<Instant> {
+    pub fn served_at(&self) -> Option<Instant> {
         if self.active_count() > 0 { Some(Instant::now()) } else { *self.left_at.lock() }
     }
 
@@ -119,7 +119,7 @@ impl Followers {
         slot.map(|follower| follower.next = next).is_some()
     }
 
-    pub(crate) fn clear_cache(&self, applied: u64) {
+    pub fn clear_cache(&self, applied: u64) {
         *self.snapshot.lock() = None;
         self.ring.lock().reset(Some(applied));
     }

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use quorate_base::time::{beat, timeouts};
 use tokio::time::Instant;
 
 use super::shared::Observers;
-use crate::base::time::{beat, timeouts};
-use crate::raft::config::Timing;
-use crate::raft::replica::elections::{self, Hold};
+use crate::config::Timing;
+use crate::replica::elections::{self, Hold};
 
 /// Returns the heartbeat interval used while a majority replies in time.
 pub(super) fn period(timing: &Timing) -> Duration {
@@ -63,7 +63,7 @@ async fn next_check(shared: &Observers, may_rest: bool, unanswered_since: Option
 }
 
 /// Toggles the engine's timers and triggers heartbeats, until the node is dropped.
-pub(crate) async fn run(shared: Arc<Observers>) {
+pub async fn run(shared: Arc<Observers>) {
     let mut beats = shared.replica.ticker(period);
     let mut leader_since: Option<Instant> = None;
     // When the leader sent the first heartbeat that a majority has not answered.

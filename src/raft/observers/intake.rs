@@ -14,17 +14,17 @@ use openraft::entry::RaftEntry;
 use openraft::raft::{AppendEntriesRequest, AppendError};
 use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
+use quorate_base::ids::FormationId;
+use quorate_base::time::Timestamp;
+use quorate_data::keyspace::Restore;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::base::ids::FormationId;
-use crate::base::time::Timestamp;
-use crate::data::keyspace::Restore;
-use crate::raft::replica::raft::{LogEntry, LogId, SnapshotMeta, Types, Vote};
-use crate::raft::replica::shared::Replica;
-use crate::raft::replica::snapshots::{PendingFile, ReceivedSnapshot, SnapshotData};
-use crate::raft::replica::wire::ResumePoint;
+use crate::replica::raft::{LogEntry, LogId, SnapshotMeta, Types, Vote};
+use crate::replica::shared::Replica;
+use crate::replica::snapshots::{PendingFile, ReceivedSnapshot, SnapshotData};
+use crate::replica::wire::ResumePoint;
 
 /// Maximum number of entry frames queued for the engine.
 const QUEUE_MAX: usize = 16;
@@ -33,7 +33,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A snapshot that is being received. It outlives its stream, so that a broken transfer can resume.
 #[derive(Debug)]
-pub(crate) struct PartialSnapshot {
+pub struct PartialSnapshot {
     vote: Vote,
     meta: SnapshotMeta,
     restore: Restore,
@@ -63,14 +63,14 @@ impl Drop for EngineInput {
 }
 
 /// Validates the frames of one stream and passes them to the engine.
-pub(crate) struct Intake<'a> {
+pub struct Intake<'a> {
     shared: &'a Replica,
     partial: &'a mut Option<PartialSnapshot>,
     input: Option<EngineInput>,
 }
 
 impl<'a> Intake<'a> {
-    pub(crate) const fn new(shared: &'a Replica, partial: &'a mut Option<PartialSnapshot>) -> Self {
+    pub const fn new(shared: &'a Replica, partial: &'a mut Option<PartialSnapshot>) -> Self {
         Self { shared, partial, input: None }
     }
 
@@ -102,10 +102,7 @@ impl<'a> Intake<'a> {
 
     /// Validates `request` and queues it for the engine. `Ok` does not mean that the engine has
     /// accepted it: [`Self::failed`] reports a rejection.
-    pub(crate) async fn append(
-        &mut self,
-        mut request: AppendEntriesRequest<Types>,
-    ) -> Result<(), String> {
+    pub async fn append(&mut self, mut request: AppendEntriesRequest<Types>) -> Result<(), String> {
         if request.vote.leader_id.node_id == self.shared.node {
             return Err("it has no newer leader than this node was".to_owned());
         }
@@ -140,7 +137,7 @@ impl<'a> Intake<'a> {
     }
 
     /// Starts receiving a snapshot, or resumes the partial one at chunk `from`.
-    pub(crate) fn begin_snapshot(
+    pub fn begin_snapshot(
         &mut self,
         vote: Vote,
         meta: SnapshotMeta,
@@ -176,7 +173,7 @@ impl<'a> Intake<'a> {
         Ok(())
     }
 
-    pub(crate) fn add_chunk(&mut self, add_chunk: &[u8]) -> Result<(), String> {
+    pub fn add_chunk(&mut self, add_chunk: &[u8]) -> Result<(), String> {
         let partial = self.partial.as_mut().ok_or("it sent a chunk of no snapshot")?;
         partial.chunks = partial.chunks.saturating_add(1);
         let decoded =
@@ -190,7 +187,7 @@ impl<'a> Intake<'a> {
     }
 
     /// Installs the received snapshot, after all entries queued before it.
-    pub(crate) async fn install(&mut self) -> Result<(), String> {
+    pub async fn install(&mut self) -> Result<(), String> {
         self.close().await;
         let partial = self.partial.take().ok_or("it ended no snapshot")?;
         let PartialSnapshot { vote, meta, restore, file, chunks } = partial;
@@ -221,7 +218,7 @@ impl<'a> Intake<'a> {
     }
 
     /// Waits until the engine has processed all queued entries.
-    pub(crate) async fn close(&mut self) {
+    pub async fn close(&mut self) {
         if let Some(mut input) = self.input.take() {
             input.outbox = None;
             // Abort on timeout, unless the node still looks empty: a slow disk may be writing its
@@ -313,9 +310,9 @@ fn is_valid(request: &AppendEntriesRequest<Types>) -> bool {
 #[cfg(test)]
 mod tests {
     use openraft::vote::RaftLeaderId;
+    use quorate_base::ids::NodeId;
 
     use super::*;
-    use crate::base::ids::NodeId;
 
     type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>;
 

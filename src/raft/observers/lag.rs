@@ -7,10 +7,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use quorate_base::ordered::ColdSort;
+use quorate_base::time::Timestamp;
 use tokio::time::Instant;
-
-use crate::base::ordered::ColdSort;
-use crate::base::time::Timestamp;
 
 /// Maximum number of pending announcements. Further ones are merged into the last.
 const MARKS_MAX: usize = 1024;

@@ -5,13 +5,13 @@
 
 pub(crate) mod compaction;
 pub(crate) mod contact;
-pub(crate) mod follow;
+pub mod follow;
 pub(crate) mod followers;
-pub(crate) mod idle_timer;
-pub(crate) mod intake;
-pub(crate) mod lag;
-pub(crate) mod relay;
-pub(crate) mod ring;
-pub(crate) mod shared;
-pub(crate) mod sources;
+pub mod idle_timer;
+pub mod intake;
+pub mod lag;
+pub mod relay;
+pub mod ring;
+pub mod shared;
+pub mod sources;
 pub(crate) mod upstream;

@@ -17,6 +17,10 @@ use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::entry::RaftEntry;
 use openraft::raft::AppendEntriesRequest;
+use quorate_base::codec;
+use quorate_base::ids::{NodeId, Placement};
+use quorate_base::time::{beat, timeouts};
+use quorate_net::transport::{Error, FrameSender, Inbound};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -25,12 +29,8 @@ use super::idle_timer;
 use super::ring::Lookup;
 use super::shared::Observers;
 use super::sources::{self, SourceLoad};
-use crate::base::codec;
-use crate::base::ids::{NodeId, Placement};
-use crate::base::time::{beat, timeouts};
-use crate::net::transport::{Error, FrameSender, Inbound};
-use crate::raft::replica::raft::{LogId, SnapshotMeta, Types, Vote};
-use crate::raft::replica::wire::{FollowRequest, RelayFrame, ResumePoint, SourceStatus};
+use crate::replica::raft::{LogId, SnapshotMeta, Types, Vote};
+use crate::replica::wire::{FollowRequest, RelayFrame, ResumePoint, SourceStatus};
 
 /// Approximate maximum size of a frame, unless a single entry is larger.
 const FRAME_BYTES: usize = 1024 * 1024;
@@ -117,7 +117,7 @@ fn encode(shared: &Observers, from: u64, to: u64) -> Option<(Bytes, u64)> {
 }
 
 /// Encodes applied entries into the ring while there are followers, until the node is dropped.
-pub(crate) async fn run(shared: Arc<Observers>) {
+pub async fn run(shared: Arc<Observers>) {
     let followers = &shared.followers;
     let mut applied = shared.replica.state.applied();
     let mut count = followers.count.subscribe();
@@ -153,7 +153,7 @@ pub(crate) async fn run(shared: Arc<Observers>) {
 
 /// Encodes the newly applied entries into the ring, a bounded cache of frames that all followers
 /// share, and wakes their streams.
-pub(crate) fn fill_ring(shared: &Observers) {
+pub fn fill_ring(shared: &Observers) {
     let bytes_max =
         usize::try_from(shared.replica.config.relay_bytes.as_u64()).unwrap_or(usize::MAX);
     let applied = shared.replica.state.applied_index();
@@ -185,7 +185,7 @@ pub(crate) fn fill_ring(shared: &Observers) {
 }
 
 /// Serves a follower until it disconnects or stalls.
-pub(crate) async fn serve(shared: &Observers, inbound: Inbound) -> Result<(), Error> {
+pub async fn serve(shared: &Observers, inbound: Inbound) -> Result<(), Error> {
     let Inbound { mut sender, mut receiver, .. } = inbound;
     let Ok(first) = timeout(SETUP_TIMEOUT, receiver.receive()).await else {
         return Ok(());

@@ -5,8 +5,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-
-use crate::base::ids::NodeId;
+use quorate_base::ids::NodeId;
 
 const BATCH_FRAMES_MAX: usize = 16;
 /// Maximum size of one write, unless a single frame is larger.
@@ -20,7 +19,7 @@ struct Frame {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Ring {
+pub struct Ring {
     frames: VecDeque<Frame>,
     bytes: usize,
     /// Index after which the next frame starts. `None` before the first reset.
@@ -30,7 +29,7 @@ pub(crate) struct Ring {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Lookup {
+pub enum Lookup {
     /// Frames that start at the requested index, and the index that follows them.
     Frames {
         frames: Vec<Bytes>,
@@ -45,7 +44,7 @@ pub(crate) enum Lookup {
 
 impl Ring {
     /// Empties the ring. The next frame starts after `head`.
-    pub(crate) fn reset(&mut self, head: Option<u64>) {
+    pub fn reset(&mut self, head: Option<u64>) {
         *self = Self { head, leader: self.leader, ..Self::default() };
     }
 
@@ -79,7 +78,7 @@ impl Ring {
         }
     }
 
-    pub(crate) fn find(&self, next: u64) -> Lookup {
+    pub fn find(&self, next: u64) -> Lookup {
         let Some(head) = self.head.filter(|head| next <= *head) else {
             return Lookup::UpToDate;
         };

@@ -7,37 +7,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use quorate_base::ids::{NodeId, Placement};
+use quorate_base::time::timeouts;
 use tokio::time::{sleep, timeout};
 
 use super::contact::LeaderContact;
 use super::followers::Followers;
 use super::sources;
 use super::upstream::Upstream;
-use crate::base::ids::{NodeId, Placement};
-use crate::base::time::timeouts;
-use crate::raft::replica::raft::Vote;
-use crate::raft::replica::shared::Replica;
+use crate::replica::raft::Vote;
+use crate::replica::shared::Replica;
 
 /// Interval for polling the leader, since a source's report triggers no event.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Most calls to the leader end within this time, and then cost no wakeup for that poll.
 const FIRST_POLL_DELAY: Duration = Duration::from_millis(40);
 
-pub(crate) struct Observers {
-    pub(crate) replica: Arc<Replica>,
-    pub(crate) contact: LeaderContact,
-    pub(crate) upstream: Upstream,
-    pub(crate) followers: Followers,
+pub struct Observers {
+    pub replica: Arc<Replica>,
+    pub contact: LeaderContact,
+    pub upstream: Upstream,
+    pub followers: Followers,
 }
 
 impl Observers {
-    pub(crate) fn new(replica: Arc<Replica>) -> Self {
+    pub fn new(replica: Arc<Replica>) -> Self {
         let contact = LeaderContact::default();
         let upstream = Upstream::default();
         Self { replica, contact, upstream, followers: Followers::default() }
     }
 
-    pub(crate) fn leader(&self) -> Option<(NodeId, Placement)> {
+    pub fn leader(&self) -> Option<(NodeId, Placement)> {
         let metrics = self.replica.raft().server_metrics();
         let metrics = metrics.borrow_watched();
         let leader = match self.newer_leader(metrics.vote) {
@@ -79,7 +79,7 @@ impl Observers {
     }
 
     /// Returns `true` if a leader with a quorum was seen recently.
-    pub(crate) fn has_live_leader(&self) -> bool {
+    pub fn has_live_leader(&self) -> bool {
         self.has_live_leader_for(Duration::ZERO)
     }
 
@@ -95,7 +95,7 @@ impl Observers {
 
     /// Returns the interval for a task that polls for the loss of the leader. It skips a poll that
     /// could not find one.
-    pub(crate) fn poll_interval(&self) -> Duration {
+    pub fn poll_interval(&self) -> Duration {
         // On an observer, the poll itself renews the time of the last quorum.
         let margin =
             if self.replica.votes() { timeouts::POLL_INTERVAL } else { timeouts::REST_INTERVAL };
@@ -105,7 +105,7 @@ impl Observers {
 
     /// Returns the time since the voter at the start of this node's relay chain heard from a
     /// leader, and the number of hops to that voter (zero if it is this node).
-    pub(crate) fn freshness(&self) -> (Duration, u8) {
+    pub fn freshness(&self) -> (Duration, u8) {
         if self.replica.is_leader() {
             // A sole voter is its own quorum. A leader that has lost its vote is not.
             let alone = self.replica.is_sole_voter();
@@ -118,7 +118,7 @@ impl Observers {
         best.unwrap_or((Duration::MAX, u8::MAX))
     }
 
-    pub(crate) fn placement_of(&self, node: NodeId) -> Option<Placement> {
+    pub fn placement_of(&self, node: NodeId) -> Option<Placement> {
         if let Some(placement) = self.replica.membership().get_node(&node) {
             return Some(placement.clone());
         }

@@ -6,9 +6,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::base::ids::NodeId;
-use crate::base::ordered::ColdSort;
-use crate::raft::replica::wire::Urgency;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::ColdSort;
+
+use crate::replica::wire::Urgency;
 
 /// Maximum length of a chain of observers.
 pub(crate) const DEPTH_MAX: u8 = 8;
@@ -39,7 +40,7 @@ pub(crate) struct Candidates {
     /// Nodes known to be in another region.
     pub(crate) far: BTreeSet<NodeId>,
     /// Nodes with a session that are known to be in this region.
-    pub(crate) close: BTreeSet<NodeId>,
+    pub close: BTreeSet<NodeId>,
     /// Connected nodes. Tried first, since dialing a dead node costs a one-second timeout.
     pub(crate) linked: BTreeSet<NodeId>,
 }
@@ -207,7 +208,7 @@ pub(crate) fn must_follow(role: &RoleStatus) -> bool {
 }
 
 /// Returns how long a source may be without direct or relayed leader contact.
-pub(crate) const fn stale_after(election_max: Duration) -> Duration {
+pub const fn stale_after(election_max: Duration) -> Duration {
     election_max.saturating_mul(STALE_ELECTIONS)
 }
 

@@ -6,14 +6,14 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::Timestamp;
 use tokio::time::Instant;
 
 use super::lag::{Lag, LagTracker};
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::base::ordered::OrdMap;
-use crate::base::time::Timestamp;
-use crate::raft::replica::raft::Vote;
-use crate::raft::replica::wire::SourceStatus;
+use crate::replica::raft::Vote;
+use crate::replica::wire::SourceStatus;
 
 /// Maximum number of possible sources remembered in addition to the voters.
 const KNOWN_MAX: usize = 1024;
@@ -46,7 +46,7 @@ struct Inner {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Upstream(Mutex<Inner>);
+pub struct Upstream(Mutex<Inner>);
 
 impl Upstream {
     pub(crate) fn set_source(&self, source: NodeId) {
@@ -98,7 +98,7 @@ impl Upstream {
         true
     }
 
-    pub(crate) fn known_nodes(&self) -> Vec<NodeId> {
+    pub fn known_nodes(&self) -> Vec<NodeId> {
         self.0.lock().known.keys().copied().collect()
     }
 
@@ -107,7 +107,7 @@ impl Upstream {
     }
 
     /// Adds possible sources of this formation. Returns `true` if any is new.
-    pub(crate) fn add_known(&self, nodes: impl IntoIterator<Item = (NodeId, Placement)>) -> bool {
+    pub fn add_known(&self, nodes: impl IntoIterator<Item = (NodeId, Placement)>) -> bool {
         let mut inner = self.0.lock();
         let now = Instant::now();
         inner.known.retain(|_, (_, at)| now.duration_since(*at) < KNOWN_TTL);
@@ -121,18 +121,18 @@ impl Upstream {
         inner.known.len() > before
     }
 
-    pub(crate) fn forget_known(&self) {
+    pub fn forget_known(&self) {
         self.0.lock().known.clear();
     }
 
     /// Returns the highest commit index that a source has reported in `formation`.
-    pub(crate) fn max_commit(&self, formation: FormationId) -> u64 {
+    pub fn max_commit(&self, formation: FormationId) -> u64 {
         let (reported_in, index) = self.0.lock().max_commit;
         if reported_in == formation { index } else { 0 }
     }
 
     /// Returns the current source, once it has accepted this node.
-    pub(crate) fn node(&self) -> Option<NodeId> {
+    pub fn node(&self) -> Option<NodeId> {
         self.0.lock().source.filter(|up| up.status.is_some()).map(|up| up.node)
     }
 
@@ -141,7 +141,7 @@ impl Upstream {
         inner.chunks = inner.chunks.saturating_add(1);
     }
 
-    pub(crate) fn chunks(&self) -> u64 {
+    pub fn chunks(&self) -> u64 {
         self.0.lock().chunks
     }
 
@@ -149,15 +149,15 @@ impl Upstream {
         self.0.lock().last_transfer = Some((bytes, time));
     }
 
-    pub(crate) fn last_transfer(&self) -> Option<(u64, Duration)> {
+    pub fn last_transfer(&self) -> Option<(u64, Duration)> {
         self.0.lock().last_transfer
     }
 
-    pub(crate) fn lag(&self, applied: u64) -> Lag {
+    pub fn lag(&self, applied: u64) -> Lag {
         self.0.lock().lag.lag(Instant::now(), applied)
     }
 
-    pub(crate) fn clear_source(&self) -> Option<(Instant, SourceStatus)> {
+    pub fn clear_source(&self) -> Option<(Instant, SourceStatus)> {
         let mut inner = self.0.lock();
         inner.lag.clear_pending();
         inner.source.take()?.status
@@ -171,7 +171,7 @@ impl Upstream {
     }
 
     /// The newest vote that the source knows of.
-    pub(crate) fn vote(&self) -> Option<Vote> {
+    pub fn vote(&self) -> Option<Vote> {
         let (_, alive) = self.0.lock().source?.status?;
         Some(alive.vote)
     }

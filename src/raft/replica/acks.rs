@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 use tokio::time::Instant;
 
 use super::log::LogStore;
 use super::raft::{LogId, Vote};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
 
 /// While reads go on, a leader renews its lease more often than this.
 const READ_PAUSE: Duration = Duration::from_millis(200);

@@ -12,6 +12,8 @@ use futures_util::{Stream, StreamExt};
 use openraft::base::BoxStream;
 use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use quorate_base::codec;
+use quorate_net::transport::{FrameReceiver, FrameSender};
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
@@ -19,8 +21,6 @@ use super::links::Links;
 use super::log::LogStore;
 use super::outbox::{BATCH_DELAY, Outbox};
 use super::raft::Types;
-use crate::base::codec;
-use crate::net::transport::{FrameReceiver, FrameSender};
 
 /// How long a stream waits for a reply while it reads nothing from the engine. A follower whose
 /// disk hangs would otherwise keep the task of a replaced engine alive.
@@ -49,7 +49,7 @@ pub(super) struct AppendStream<S> {
 enum NextStep {
     Send(Option<AppendEntriesRequest<Types>>),
     Flush,
-    Answer(Result<Option<Bytes>, crate::net::transport::Error>),
+    Answer(Result<Option<Bytes>, quorate_net::transport::Error>),
 }
 
 pub(super) fn unreachable(error: &(impl std::error::Error + 'static)) -> RpcError {

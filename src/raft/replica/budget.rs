@@ -18,7 +18,7 @@ pub(crate) const fn with_headroom(bytes: u64) -> u64 {
 
 /// The state's size and limit in bytes, as reported to a joining node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Demand {
+pub struct Demand {
     pub(crate) used: u64,
     /// The largest state that the members have memory for.
     pub(crate) capacity: u64,
@@ -26,20 +26,20 @@ pub(crate) struct Demand {
 
 /// A node's memory limits in bytes. A limit is `None` if the system does not report it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Budget {
+pub struct Budget {
     /// The lowest per-process limit.
-    pub(crate) process: Option<u64>,
+    pub process: Option<u64>,
     /// The lowest cgroup limit, and the maximum number of processes that share it.
-    pub(crate) group: Option<(u64, u64)>,
-    pub(crate) machine: Option<u64>,
+    pub group: Option<(u64, u64)>,
+    pub machine: Option<u64>,
     /// Memory reserved for the log.
-    pub(crate) log: u64,
+    pub log: u64,
 }
 
 impl Budget {
     /// Returns the state limit for one of `nodes` on this machine, rounded down to a MiB, or
     /// `u64::MAX` if no memory limit is known.
-    pub(crate) fn state_max(self, nodes: usize) -> u64 {
+    pub fn state_max(self, nodes: usize) -> u64 {
         // Round up to a power of two, so that most joins and leaves need no new log entry.
         let share = |bytes: u64, nodes: u64| bytes / nodes.max(1).next_power_of_two();
         let nodes = nodes as u64;
@@ -56,7 +56,7 @@ impl Budget {
     ///
     /// Lenient, so that a full state cannot block a rolling deploy: a node with as much memory as
     /// the members always passes, even while the number of processes on its machine is doubled.
-    pub(crate) fn check(self, nodes: usize, demand: Demand) -> Result<(), String> {
+    pub fn check(self, nodes: usize, demand: Demand) -> Result<(), String> {
         if with_headroom(self.state_max(nodes.div_ceil(2))) >= demand.used.min(demand.capacity) {
             return Ok(());
         }

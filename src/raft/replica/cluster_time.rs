@@ -14,8 +14,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-
-use crate::base::time::{Clock, DRIFT_TOLERANCE, Reading, Timestamp, UnixOffset};
+use quorate_base::time::{Clock, DRIFT_TOLERANCE, Reading, Timestamp, UnixOffset};
 
 /// A timestamp up to this far behind the estimate counts as transit delay, not as drift.
 const TRANSIT_DELAY_MAX: Duration = Duration::from_secs(1);
@@ -27,7 +26,7 @@ const SLEW: u32 = 1000;
 pub(crate) const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub(crate) struct ClusterTime {
+pub struct ClusterTime {
     clock: Clock,
     /// Entries up to this index predate this process, so their timestamps are ignored.
     live_after: u64,
@@ -85,7 +84,7 @@ impl Inner {
 }
 
 impl ClusterTime {
-    pub(crate) fn new(clock: Clock, live_after: u64) -> Self {
+    pub fn new(clock: Clock, live_after: u64) -> Self {
         let update_lock = tokio::sync::Mutex::default();
         Self { clock, live_after, inner: Mutex::default(), update_lock }
     }
@@ -108,7 +107,7 @@ impl ClusterTime {
         inner.estimate = Some(Estimate { at, steady_at: steady });
     }
 
-    pub(crate) fn reset(&self) {
+    pub fn reset(&self) {
         self.inner.lock().estimate = None;
     }
 
@@ -117,14 +116,14 @@ impl ClusterTime {
     }
 
     /// Returns the estimated cluster time, or the wall clock if there is no estimate yet.
-    pub(crate) fn now(&self) -> Timestamp {
+    pub fn now(&self) -> Timestamp {
         let estimate = self.inner.lock().estimate;
         let now = |estimate: Estimate| timestamp(estimate.now(self.clock.elapsed()));
         estimate.map_or_else(|| self.clock.now(), now)
     }
 
     /// Returns the wall clock's Unix time, or the replicated one if the two are far apart.
-    pub(crate) fn unix(&self) -> Timestamp {
+    pub fn unix(&self) -> Timestamp {
         let reading = self.clock.read();
         let inner = self.inner.lock();
         let (Some(measured), Some(offset)) = (inner.wall_offset(reading), inner.offset) else {

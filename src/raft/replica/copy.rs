@@ -35,7 +35,8 @@ pub enum CopyMode {
 
 impl CopyMode {
     /// Returns the size up to which all nodes of a fleet have a copy.
-    pub(crate) const fn small_fleet(self) -> usize {
+    #[doc(hidden)]
+    pub const fn small_fleet(self) -> usize {
         if let Self::Count(count) = self { count } else { SMALL_FLEET }
     }
 }
@@ -65,9 +66,9 @@ struct Holds {
 
 /// Keeps this node serving from its copy.
 #[derive(Debug)]
-pub(crate) struct CopyGuard {
+pub struct CopyGuard {
     holds: Arc<Holds>,
-    pub(crate) wish: Option<CopyWish>,
+    pub wish: Option<CopyWish>,
 }
 
 impl Drop for CopyGuard {
@@ -79,7 +80,7 @@ impl Drop for CopyGuard {
 /// Makes this node ask the leader for a copy, until [`KEEP_FOR`] after it is dropped. Unlike a
 /// [`CopyGuard`], it does not mean that the node has one.
 #[derive(Debug)]
-pub(crate) struct CopyWish(Arc<Holds>);
+pub struct CopyWish(Arc<Holds>);
 
 impl Drop for CopyWish {
     fn drop(&mut self) {
@@ -90,21 +91,21 @@ impl Drop for CopyWish {
 
 /// This node's local reasons to keep or give up its copy. Not replicated.
 #[derive(Debug)]
-pub(crate) struct CopyState {
+pub struct CopyState {
     holds: Arc<Holds>,
     /// Whether this node wants a copy for as long as it runs: it has `copy=always` or a data
     /// folder, or `keep_copy` was called.
-    pub(crate) is_permanent: AtomicBool,
+    pub is_permanent: AtomicBool,
     /// Whether the program has begun to shut down, which makes this node the last choice for a copy.
-    pub(crate) is_draining: AtomicBool,
+    pub is_draining: AtomicBool,
     /// Why this process has too little memory for the state, if so.
-    pub(crate) too_small: Mutex<Option<String>>,
+    pub too_small: Mutex<Option<String>>,
     /// Wakes the task that changes this node's role.
-    pub(crate) changed: Notify,
+    pub changed: Notify,
 }
 
 impl CopyState {
-    pub(crate) fn new(is_permanent: bool) -> Self {
+    pub fn new(is_permanent: bool) -> Self {
         Self {
             holds: Arc::default(),
             is_permanent: AtomicBool::new(is_permanent),
@@ -115,7 +116,7 @@ impl CopyState {
     }
 
     /// Returns a guard, unless this node is light or about to be.
-    pub(crate) fn hold(&self) -> Option<CopyGuard> {
+    pub fn hold(&self) -> Option<CopyGuard> {
         let add = |count| (count & BLOCKED == 0).then(|| count + 1);
         self.holds.count.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add).ok()?;
         Some(CopyGuard { holds: Arc::clone(&self.holds), wish: None })
@@ -126,7 +127,7 @@ impl CopyState {
     /// The flag and the count share one atomic, so no guard can appear after this returns `true`.
     /// Guards stay refused whatever the result, so a caller that gives up must call
     /// [`Self::unblock`].
-    pub(crate) fn block(&self) -> bool {
+    pub fn block(&self) -> bool {
         self.holds.count.fetch_or(BLOCKED, Ordering::SeqCst) & !BLOCKED == 0
     }
 
@@ -135,18 +136,18 @@ impl CopyState {
         self.holds.count.load(Ordering::SeqCst) == BLOCKED
     }
 
-    pub(crate) fn unblock(&self) {
+    pub fn unblock(&self) {
         self.holds.count.fetch_and(!BLOCKED, Ordering::SeqCst);
     }
 
-    pub(crate) fn wish(&self) -> CopyWish {
+    pub fn wish(&self) -> CopyWish {
         self.holds.wishes.lock().0 += 1;
         self.changed.notify_one();
         CopyWish(Arc::clone(&self.holds))
     }
 
     /// Returns `true` if the configuration or a call needs a copy on this node.
-    pub(crate) fn is_needed(&self) -> bool {
+    pub fn is_needed(&self) -> bool {
         let (count, last) = *self.holds.wishes.lock();
         count > 0
             || last.is_some_and(|at| at.elapsed() < KEEP_FOR)

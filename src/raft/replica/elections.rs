@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::engine::Raft;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Hold {
+pub enum Hold {
     /// The engine has just started, and the other holds may not be set yet.
     Start,
     /// A lease that an earlier engine has promised may still hold; see `restart.rs`.
@@ -27,7 +27,7 @@ pub(crate) enum Hold {
 struct Holds(Arc<Mutex<[bool; 4]>>);
 
 /// Sets or releases one hold on the elections of `raft`.
-pub(crate) fn hold(raft: &Raft, reason: Hold, is_held: bool) {
+pub fn hold(raft: &Raft, reason: Hold, is_held: bool) {
     let holds = raft.extension::<Holds>();
     let mut holds = holds.0.lock();
     holds[reason as usize] = is_held;

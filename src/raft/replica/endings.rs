@@ -8,10 +8,9 @@ use std::collections::VecDeque;
 use std::ops::Bound;
 
 use parking_lot::Mutex;
+use quorate_base::ids::{NodeId, SessionId};
+use quorate_base::ordered::OrdMap;
 use serde::{Deserialize, Serialize};
-
-use crate::base::ids::{NodeId, SessionId};
-use crate::base::ordered::OrdMap;
 
 /// How many fingerprints are remembered, at 8 bytes each.
 const FINGERPRINTS_MAX: usize = 2 * 1024 * 1024;
@@ -27,7 +26,7 @@ pub(crate) type EndingId = (SessionId, NodeId);
 pub(crate) type Ending = (EndingId, Vec<u64>);
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) enum EndingQuery {
+pub enum EndingQuery {
     Of(EndingId),
     /// The next page of all endings. An empty page is the last.
     After(Option<EndingId>),
@@ -42,7 +41,7 @@ struct Inner {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Endings(Mutex<Inner>);
+pub struct Endings(Mutex<Inner>);
 
 impl Endings {
     pub(crate) fn remember(&self, (id, owned): Ending) {
@@ -58,7 +57,7 @@ impl Endings {
         }
     }
 
-    pub(crate) fn answer(&self, query: EndingQuery) -> Vec<Ending> {
+    pub fn answer(&self, query: EndingQuery) -> Vec<Ending> {
         match query {
             EndingQuery::Of(id) => {
                 Vec::from_iter(self.0.lock().owned.get(&id).map(|owned| (id, owned.clone())))

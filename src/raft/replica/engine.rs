@@ -13,6 +13,7 @@ use openraft::errors::RaftError;
 use openraft::metrics::RaftServerMetrics;
 use openraft::type_config::alias::WatchReceiverOf;
 use parking_lot::RwLock;
+use quorate_base::ids::NodeId;
 use tokio::sync::{MutexGuard, watch};
 use tokio::time::Instant;
 
@@ -27,14 +28,13 @@ use super::shared::Replica;
 use super::snapshots::Snapshots;
 use super::state::State;
 use super::witness::Seen;
-use crate::base::ids::NodeId;
-use crate::raft::config::{Config, Timing};
-use crate::raft::error::Error;
+use crate::config::{Config, Timing};
+use crate::error::Error;
 
 pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub enum Phase {
     /// Running, with a number that identifies this engine instance.
     Running(u64),
     Restarting,
@@ -44,20 +44,20 @@ pub(crate) enum Phase {
 
 /// State that outlives engine restarts.
 #[derive(Debug)]
-pub(crate) struct Engines {
+pub struct Engines {
     /// The timing that the current engine was started with.
     timing: parking_lot::Mutex<Timing>,
     started_at: parking_lot::Mutex<Instant>,
     lease: Arc<Lease>,
     phase: watch::Sender<Phase>,
     /// Guards the current engine's access to the state.
-    pub(crate) gate: parking_lot::Mutex<ApplyGate>,
+    pub gate: parking_lot::Mutex<ApplyGate>,
     /// Held while the engine is replaced.
     restart_lock: tokio::sync::Mutex<()>,
 }
 
 impl Engines {
-    pub(crate) fn new(timing: Timing, lease: Arc<Lease>) -> Self {
+    pub fn new(timing: Timing, lease: Arc<Lease>) -> Self {
         Self {
             timing: parking_lot::Mutex::new(timing),
             started_at: parking_lot::Mutex::new(Instant::now()),
@@ -68,7 +68,7 @@ impl Engines {
         }
     }
 
-    pub(crate) fn timing(&self) -> Timing {
+    pub fn timing(&self) -> Timing {
         *self.timing.lock()
     }
 
@@ -76,21 +76,21 @@ impl Engines {
         self.started_at.lock().elapsed()
     }
 
-    pub(crate) fn phase(&self) -> Phase {
+    pub fn phase(&self) -> Phase {
         self.phase.borrow().clone()
     }
 
-    pub(crate) fn watch_phase(&self) -> watch::Receiver<Phase> {
+    pub fn watch_phase(&self) -> watch::Receiver<Phase> {
         self.phase.subscribe()
     }
 
     /// Waits until no engine is being replaced, and keeps it so while the guard exists.
-    pub(crate) async fn hold(&self) -> MutexGuard<'_, ()> {
+    pub async fn hold(&self) -> MutexGuard<'_, ()> {
         self.restart_lock.lock().await
     }
 
     /// Starts a node's first engine, and returns it with the only key that can replace it.
-    pub(crate) async fn start_first(
+    pub async fn start_first(
         &self,
         node: NodeId,
         links: &Arc<Links>,
@@ -146,7 +146,7 @@ impl Engines {
 }
 
 /// A node's current engine.
-pub(crate) struct Engine(Arc<RwLock<Raft>>);
+pub struct Engine(Arc<RwLock<Raft>>);
 
 impl Engine {
     pub(super) fn get(&self) -> Raft {
@@ -155,24 +155,24 @@ impl Engine {
 }
 
 /// The right to replace an [`Engine`]. It cannot be cloned.
-pub(crate) struct EngineKey {
+pub struct EngineKey {
     slot: Arc<RwLock<Raft>>,
     /// The number of the current engine.
     number: u64,
 }
 
 /// A node between two engines.
-pub(crate) struct Stopped<'a> {
+pub struct Stopped<'a> {
     key: &'a mut EngineKey,
     replica: &'a Replica,
     _guard: MutexGuard<'a, ()>,
     /// The last term of the old engine.
-    pub(crate) term: u64,
+    pub term: u64,
 }
 
 impl EngineKey {
     /// Stops the engine, and fences it off from the state. Fails if the node has failed.
-    pub(crate) async fn stop<'a>(&'a mut self, replica: &'a Replica) -> Result<Stopped<'a>, Error> {
+    pub async fn stop<'a>(&'a mut self, replica: &'a Replica) -> Result<Stopped<'a>, Error> {
         let engines = &replica.engines;
         let guard = engines.hold().await;
         if let Phase::Failed(reason) = engines.phase() {
@@ -195,7 +195,7 @@ impl EngineKey {
 impl Stopped<'_> {
     /// Starts the next engine, unless `changed` is an error. An error leaves the node without an
     /// engine, so it is final.
-    pub(crate) async fn restart(self, changed: Result<bool, Error>) -> Result<bool, Error> {
+    pub async fn restart(self, changed: Result<bool, Error>) -> Result<bool, Error> {
         let Replica { engines, node, links, log, snapshots, state, .. } = self.replica;
         let fail =
             |error: &Error| drop(engines.phase.send_replace(Phase::Failed(error.to_string())));
@@ -211,7 +211,7 @@ impl Stopped<'_> {
 
 impl Replica {
     /// Stops this node for good, and reports `reason` to its program.
-    pub(crate) async fn fail(&self, reason: String) {
+    pub async fn fail(&self, reason: String) {
         let _guard = self.engines.hold().await;
         self.engines.phase.send_replace(Phase::Failed(reason));
         // The embedding program may keep running, and must get no further write acknowledged.
@@ -238,7 +238,7 @@ fn ignore_leader_contacts(changes: &RoleChanges) {
     }));
 }
 
-pub(crate) fn disk_error(log: &LogStore, snapshots: &Snapshots) -> Option<Error> {
+pub fn disk_error(log: &LogStore, snapshots: &Snapshots) -> Option<Error> {
     log.failure().or_else(|| snapshots.failure()).map(|error| Error::Disk(error.to_string()))
 }
 

@@ -15,6 +15,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use quorate_base::codec;
+use quorate_base::ids::{GroupId, NodeId, Placement, SessionId, WaitId};
+use quorate_base::ordered::OrdSet;
+use quorate_base::time::{Timestamp, UnixOffset};
+use quorate_data::command::entry::SessionRole;
+use quorate_data::command::{Level, Reply};
+use quorate_data::keyspace::{Event, Excerpt, ExcerptChange, Owner, Size, Taken, Usage, Users};
+use quorate_net::transport::{Error, FrameReceiver};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -22,25 +30,17 @@ use super::budget::Demand;
 use super::history::History;
 use super::record::Position;
 use super::settings::AdoptedSettings;
-use crate::base::codec;
-use crate::base::ids::{GroupId, NodeId, Placement, SessionId, WaitId};
-use crate::base::ordered::OrdSet;
-use crate::base::time::{Timestamp, UnixOffset};
-use crate::data::command::entry::SessionRole;
-use crate::data::command::{Level, Reply};
-use crate::data::keyspace::{Event, Excerpt, ExcerptChange, Owner, Size, Taken, Usage, Users};
-use crate::net::transport::{Error, FrameReceiver};
 
 /// Marks the streams of a light node: its feed (`Class::Follow`) and its writes (`Class::Forward`).
-pub(crate) const LIGHT_GROUP: GroupId = GroupId(1);
+pub const LIGHT_GROUP: GroupId = GroupId(1);
 /// Maximum number of unanswered questions on one feed.
-pub(crate) const QUESTIONS_MAX: usize = 16_384;
+pub const QUESTIONS_MAX: usize = 16_384;
 /// A message is sent in frames of this size. A shorter frame ends it.
 const PIECE_LEN: usize = 32 * 1024;
 
 /// A message from a light node to its gateway.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Up {
+pub enum Up {
     /// With `is_urgent`, a gateway accepts even if it has no leader or is about to leave.
     Hello {
         is_urgent: bool,
@@ -61,18 +61,18 @@ pub(crate) enum Up {
 
 /// The state that a light node already has.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Cursor {
+pub struct Cursor {
     /// The gateway must have applied this entry.
-    pub(crate) index: u64,
+    pub index: u64,
     /// The session that the node last saw open. If it has ended, the gateway sends its final state,
     /// provided that it remembers it.
-    pub(crate) session: Option<SessionId>,
+    pub session: Option<SessionId>,
     /// The newest session in the node's roster.
-    pub(crate) roster: SessionId,
+    pub roster: SessionId,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Question {
+pub enum Question {
     /// For the query handler of the gateway's node.
     Query(Bytes),
     /// Confirms a read and updates the roster. The answer is an `Option<Timestamp>`.
@@ -83,7 +83,7 @@ pub(crate) enum Question {
 
 /// A message from a gateway to a light node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Down {
+pub enum Down {
     Ready,
     Begin(Box<Beginning>),
     Status(GatewayStatus, Timestamp),
@@ -105,37 +105,37 @@ pub(crate) enum Down {
 /// The node may have missed entries since its last feed. It completes its pending calls from this
 /// message, as a replica does from a snapshot.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Beginning {
-    pub(crate) index: u64,
-    pub(crate) history: History,
-    pub(crate) config: ClusterConfig,
+pub struct Beginning {
+    pub index: u64,
+    pub history: History,
+    pub config: ClusterConfig,
     /// The last excerpt of the cursor's session, if that has ended and is still remembered.
-    pub(crate) ended: Option<Excerpt>,
-    pub(crate) excerpt: Excerpt,
+    pub ended: Option<Excerpt>,
+    pub excerpt: Excerpt,
     /// The open sessions up to the cursor's newest. The node removes the others that it knows, and
     /// `roster` adds the newer ones.
-    pub(crate) kept: OrdSet<SessionId>,
-    pub(crate) roster: RosterUpdate,
+    pub kept: OrdSet<SessionId>,
+    pub roster: RosterUpdate,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct GatewayStatus {
+pub struct GatewayStatus {
     /// The leader, if it has a quorum.
-    pub(crate) leader: Option<NodeId>,
-    pub(crate) term: u64,
+    pub leader: Option<NodeId>,
+    pub term: u64,
     /// Whether the gateway can pass writes to the leader.
-    pub(crate) has_route: bool,
+    pub has_route: bool,
     /// Whether the light node should move to another gateway.
-    pub(crate) is_closing: bool,
+    pub is_closing: bool,
     /// Whether the gateway is in another region than the leader.
-    pub(crate) is_far: bool,
-    pub(crate) halted: Option<String>,
-    pub(crate) offset: Option<UnixOffset>,
+    pub is_far: bool,
+    pub halted: Option<String>,
+    pub offset: Option<UnixOffset>,
 }
 
 /// The effect of one entry on one node's session.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct EntryOutcome {
+pub struct EntryOutcome {
     pub(crate) index: u64,
     pub(crate) event: Option<Event>,
     /// The replies to this node's blocked commands that the entry has completed.
@@ -151,22 +151,22 @@ pub(crate) struct EntryOutcome {
 
 /// The sessions that have opened and ended, and the complete list of those with a copy.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct RosterUpdate {
+pub struct RosterUpdate {
     pub(crate) opened: Vec<(SessionId, NodeId, Placement)>,
     pub(crate) ended: Vec<EndedSession>,
     pub(crate) replicas: Vec<SessionId>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct EndedSession {
-    pub(crate) session: SessionId,
-    pub(crate) node: NodeId,
+pub struct EndedSession {
+    pub session: SessionId,
+    pub node: NodeId,
     /// Number of bound values that were removed with the session.
-    pub(crate) bound: usize,
+    pub bound: usize,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct ClusterConfig {
+pub struct ClusterConfig {
     pub(crate) level: Level,
     pub(crate) settings: AdoptedSettings,
     pub(crate) notify: Option<(u16, u64)>,
@@ -175,13 +175,13 @@ pub(crate) struct ClusterConfig {
 
 /// The size of the state, for a light node's status.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Figures {
-    pub(crate) usage: Usage,
-    pub(crate) demand: Demand,
-    pub(crate) sizes: Vec<Size>,
-    pub(crate) kinds: Vec<(String, usize)>,
-    pub(crate) waiting: usize,
-    pub(crate) is_evictable: bool,
+pub struct Figures {
+    pub usage: Usage,
+    pub demand: Demand,
+    pub sizes: Vec<Size>,
+    pub kinds: Vec<(String, usize)>,
+    pub waiting: usize,
+    pub is_evictable: bool,
 }
 
 /// Encodes `message` and appends its frames.
@@ -195,21 +195,18 @@ pub(crate) fn append_frames(frames: &mut Vec<Bytes>, message: &impl Serialize) {
 
 /// Reassembles messages from their frames.
 #[derive(Debug)]
-pub(crate) struct MessageReader {
+pub struct MessageReader {
     receiver: FrameReceiver,
     pieces: BytesMut,
 }
 
 impl MessageReader {
-    pub(crate) fn new(receiver: FrameReceiver) -> Self {
+    pub fn new(receiver: FrameReceiver) -> Self {
         Self { receiver, pieces: BytesMut::new() }
     }
 
     /// Returns the next message, and calls `on_frame` for each of its frames. Cancel safe.
-    pub(crate) async fn next<T: DeserializeOwned>(
-        &mut self,
-        on_frame: impl Fn(),
-    ) -> Result<T, Error> {
+    pub async fn next<T: DeserializeOwned>(&mut self, on_frame: impl Fn()) -> Result<T, Error> {
         let malformed = || Error::Malformed { what: "message of a feed" };
         loop {
             let frame = self.receiver.receive().await?;
@@ -229,6 +226,6 @@ impl MessageReader {
     }
 }
 
-pub(crate) fn closed(reason: &str) -> Error {
+pub fn closed(reason: &str) -> Error {
     Error::Closed { reason: reason.to_owned() }
 }

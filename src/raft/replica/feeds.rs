@@ -14,16 +14,16 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::codec;
+use quorate_base::ids::{NodeId, SessionId};
+use quorate_base::ordered::OrdMap;
+use quorate_data::command::Action;
+use quorate_data::command::entry::SessionRole;
+use quorate_data::keyspace::{Event, Excerpt, ExcerptChange, Keyspace, Outcome};
 use tokio::sync::{Notify, watch};
 
 use super::feed_wire::{Down, EndedSession, EntryOutcome, RosterUpdate, append_frames};
 use super::roster::Roster;
-use crate::base::codec;
-use crate::base::ids::{NodeId, SessionId};
-use crate::base::ordered::OrdMap;
-use crate::data::command::Action;
-use crate::data::command::entry::SessionRole;
-use crate::data::keyspace::{Event, Excerpt, ExcerptChange, Keyspace, Outcome};
 
 /// Once all queues together exceed this size, each one above [`BACKLOG_MIN`] is closed.
 const QUEUED_MAX: usize = 256 * 1024 * 1024;
@@ -44,18 +44,18 @@ struct Queue {
 
 /// The queue to one light node.
 #[derive(Debug)]
-pub(crate) struct Feed {
+pub struct Feed {
     queue: Mutex<Queue>,
     filled: Notify,
     /// The size of all queues of this gateway.
     total: Arc<AtomicUsize>,
     /// The newest session sent to the node.
     roster: Mutex<SessionId>,
-    pub(crate) session: Mutex<Option<SessionId>>,
+    pub session: Mutex<Option<SessionId>>,
     /// Whether a frame has arrived from the node since the last renewal.
-    pub(crate) is_heard: AtomicBool,
+    pub is_heard: AtomicBool,
     /// Whether the node's last ping reported a lack of processor time. Set until the first ping.
-    pub(crate) is_late: AtomicBool,
+    pub is_late: AtomicBool,
 }
 
 impl Feed {
@@ -63,7 +63,7 @@ impl Feed {
     ///
     /// The apply task calls this, so it cannot wait for a slow node. Skipping a message would leave
     /// the node with a wrong state, whereas a closed feed makes it start a new one.
-    pub(crate) fn push(&self, message: &Down) {
+    pub fn push(&self, message: &Down) {
         let mut frames = Vec::new();
         append_frames(&mut frames, message);
         let bytes = frames.iter().map(Bytes::len).sum();
@@ -79,7 +79,7 @@ impl Feed {
     }
 
     /// Waits for frames to send. Returns `None` once the feed is closed.
-    pub(crate) async fn take(&self) -> Option<Vec<Bytes>> {
+    pub async fn take(&self) -> Option<Vec<Bytes>> {
         self.filled.notified().await;
         let mut queue = self.queue.lock();
         self.total.fetch_sub(std::mem::take(&mut queue.bytes), Ordering::Relaxed);
@@ -92,12 +92,12 @@ impl Feed {
     }
 
     /// Returns `true` if `session` has not been sent to the node yet.
-    pub(crate) fn is_behind(&self, session: SessionId) -> bool {
+    pub fn is_behind(&self, session: SessionId) -> bool {
         *self.roster.lock() < session
     }
 
     /// Queues the roster's changes, using `wrap` to build the message.
-    pub(crate) fn push_roster(
+    pub fn push_roster(
         &self,
         roster: &Roster,
         ended: &[EndedSession],
@@ -143,26 +143,26 @@ struct Remembered {
 
 /// All feeds of this gateway, by light node.
 #[derive(Debug, Default)]
-pub(crate) struct Feeds {
-    pub(crate) open: watch::Sender<OrdMap<NodeId, Arc<Feed>>>,
+pub struct Feeds {
+    pub open: watch::Sender<OrdMap<NodeId, Arc<Feed>>>,
     total: Arc<AtomicUsize>,
     /// Ended sessions that have not yet been reported to all light nodes.
-    pub(crate) ended: Mutex<Vec<EndedSession>>,
+    pub ended: Mutex<Vec<EndedSession>>,
     /// The last excerpts of ended sessions, oldest first, and their total size.
     remembered: Mutex<(VecDeque<Remembered>, usize)>,
 }
 
 impl Feeds {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.open.borrow().is_empty()
     }
 
-    pub(crate) fn all(&self) -> Vec<Arc<Feed>> {
+    pub fn all(&self) -> Vec<Arc<Feed>> {
         self.open.borrow().values().cloned().collect()
     }
 
     /// Creates a feed, which gets no outcomes until it is passed to [`Self::insert`].
-    pub(crate) fn create(&self, session: Option<SessionId>, roster: SessionId) -> Arc<Feed> {
+    pub fn create(&self, session: Option<SessionId>, roster: SessionId) -> Arc<Feed> {
         Arc::new(Feed {
             queue: Mutex::default(),
             filled: Notify::new(),
@@ -175,12 +175,12 @@ impl Feeds {
     }
 
     /// Registers `feed` for the outcomes of later entries, and closes the node's previous feed.
-    pub(crate) fn insert(&self, node: NodeId, feed: Arc<Feed>) {
+    pub fn insert(&self, node: NodeId, feed: Arc<Feed>) {
         self.open.send_modify(|open| open.insert(node, feed).iter().for_each(|old| old.close()));
     }
 
     /// Unregisters `feed`, unless a newer feed of the same node has replaced it.
-    pub(crate) fn remove(&self, node: NodeId, feed: &Arc<Feed>) {
+    pub fn remove(&self, node: NodeId, feed: &Arc<Feed>) {
         self.open.send_if_modified(|open| {
             open.get(&node).is_some_and(|it| Arc::ptr_eq(it, feed)) && open.remove(&node).is_some()
         });
@@ -191,7 +191,7 @@ impl Feeds {
         }
     }
 
-    pub(crate) fn close_all(&self) {
+    pub fn close_all(&self) {
         self.open.send_replace(OrdMap::new()).values().for_each(|feed| feed.close());
         self.ended.lock().clear();
     }
@@ -202,12 +202,12 @@ impl Feeds {
         *self.remembered.lock() = Default::default();
     }
 
-    pub(crate) fn push_to_all(&self, message: &Down) {
+    pub fn push_to_all(&self, message: &Down) {
         self.open.borrow().values().for_each(|feed| feed.push(message));
     }
 
     /// Returns the last excerpt of an ended session of `node`.
-    pub(crate) fn recall(&self, node: NodeId, session: SessionId) -> Option<Excerpt> {
+    pub fn recall(&self, node: NodeId, session: SessionId) -> Option<Excerpt> {
         let is_wanted = |it: &&Excerpt| {
             it.session.as_ref().is_some_and(|(id, it)| (*id, it.node) == (session, node))
         };
@@ -345,9 +345,10 @@ pub(super) fn excerpt_before(keyspace: &Keyspace, action: &Action) -> Option<Box
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::ids::Placement;
+    use quorate_data::keyspace::Session;
+
     use super::*;
-    use crate::base::ids::Placement;
-    use crate::data::keyspace::Session;
 
     #[test]
     fn an_excerpt_stays_while_its_end_is_in_the_log_up_to_a_limit() {

@@ -7,16 +7,15 @@
 //! begins a new *formation* of it, with a higher epoch. If the old formation may have continued
 //! elsewhere, the new one also begins a *branch*, whose writes can diverge from its parent's.
 
+use quorate_base::ids::{Branch, FormationId};
 use serde::{Deserialize, Serialize};
-
-use crate::base::ids::{Branch, FormationId};
 
 /// How many forks a history remembers. The oldest are dropped.
 const FORKS_MAX: usize = 16;
 
 /// How a lineage began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Origin {
+pub enum Origin {
     /// Bootstrapped while a seed was silent, so the fleet may have another state.
     Provisional,
     /// Confirmed by the seeds, or restored from a backup.
@@ -29,7 +28,7 @@ pub(crate) enum Origin {
 
 /// The point where a branch left its parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Fork {
+pub struct Fork {
     pub(crate) parent: Branch,
     /// The last revision of the keyspace that both share.
     pub(crate) revision: u64,
@@ -37,20 +36,20 @@ pub(crate) struct Fork {
 
 /// A formation and its ancestry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct History {
-    pub(crate) formation: FormationId,
-    pub(crate) origin: Origin,
+pub struct History {
+    pub formation: FormationId,
+    pub origin: Origin,
     /// The forks that lead to the formation's branch, oldest first.
-    pub(crate) forks: Vec<Fork>,
+    pub forks: Vec<Fork>,
 }
 
 impl History {
-    pub(crate) const fn new(formation: FormationId, origin: Origin) -> Self {
+    pub const fn new(formation: FormationId, origin: Origin) -> Self {
         Self { formation, origin, forks: Vec::new() }
     }
 
     /// Returns the history of `formation`, keeping as much of this ancestry as applies to it.
-    pub(crate) fn for_formation(&self, formation: FormationId) -> Self {
+    pub fn for_formation(&self, formation: FormationId) -> Self {
         if formation.branch() == self.formation.branch() {
             return Self { formation, ..self.clone() };
         }
@@ -59,7 +58,7 @@ impl History {
     }
 
     /// Returns the history of `next`, which begins with this history's state at `revision`.
-    pub(crate) fn continued_as(&self, next: FormationId, revision: u64) -> Self {
+    pub fn continued_as(&self, next: FormationId, revision: u64) -> Self {
         let mut history = self.for_formation(next);
         let parent = self.formation.branch();
         if next.follows(self.formation) && next.branch() != parent {
@@ -69,13 +68,13 @@ impl History {
         history
     }
 
-    pub(crate) fn is_provisional(&self) -> bool {
+    pub fn is_provisional(&self) -> bool {
         self.origin == Origin::Provisional
     }
 
     /// Returns `true` if `other` is obsolete: `self` is a later formation of the same branch, or
     /// was restored from a backup after `other` began.
-    pub(crate) fn replaces(&self, other: &Self) -> bool {
+    pub fn replaces(&self, other: &Self) -> bool {
         let ours = self.formation;
         let other = other.formation;
         if ours.lineage == other.lineage {
@@ -85,7 +84,7 @@ impl History {
     }
 
     /// Returns `true` if `other` must yield to this history when both clusters are running.
-    pub(crate) fn outranks(&self, other: &Self) -> bool {
+    pub fn outranks(&self, other: &Self) -> bool {
         debug_assert!(
             !(self.replaces(other) && other.replaces(self)),
             "two histories must not replace each other"
@@ -103,7 +102,7 @@ impl History {
     /// Returns the revision after which this history's changes can be merged into `winner`.
     ///
     /// Returns `None` if that could revive something that `winner` has deleted.
-    pub(crate) fn diverged_at(&self, winner: &Self) -> Option<u64> {
+    pub fn diverged_at(&self, winner: &Self) -> Option<u64> {
         if winner.replaces(self) || winner.formation.branch() == self.formation.branch() {
             return None;
         }

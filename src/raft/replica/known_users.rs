@@ -6,23 +6,23 @@
 
 use std::sync::Arc;
 
-use crate::data::keyspace::Users;
+use quorate_data::keyspace::Users;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct KnownUsers {
-    pub(crate) users: Arc<Users>,
+pub struct KnownUsers {
+    pub users: Arc<Users>,
     /// Whether the copy is recent enough to serve clients.
-    pub(crate) is_current: bool,
+    pub is_current: bool,
     /// The cluster's users, while they are open to all and this node keeps earlier ones in effect.
     /// `node/users.rs` ends that.
-    pub(crate) withheld: Option<Arc<Users>>,
+    pub withheld: Option<Arc<Users>>,
     /// Whether `users` is from the stored copy of another cluster.
-    pub(crate) is_foreign: bool,
+    pub is_foreign: bool,
 }
 
 impl KnownUsers {
     /// Returns the users that the cluster has.
-    pub(crate) fn of_cluster(&self) -> &Arc<Users> {
+    pub fn of_cluster(&self) -> &Arc<Users> {
         self.withheld.as_ref().unwrap_or(&self.users)
     }
 
@@ -45,7 +45,7 @@ impl KnownUsers {
     }
 
     /// Puts `users` into effect on this node, if they are closed and the present ones are open.
-    pub(crate) fn keep_closed(&mut self, users: &Arc<Users>) {
+    pub fn keep_closed(&mut self, users: &Arc<Users>) {
         if self.users.is_open() && !users.is_open() {
             self.withheld = Some(std::mem::replace(&mut self.users, Arc::clone(users)));
             self.is_current = false;
@@ -54,7 +54,7 @@ impl KnownUsers {
     }
 
     /// Puts the cluster's users into effect, although they are open to all.
-    pub(crate) fn release(&mut self) {
+    pub fn release(&mut self) {
         *self = Self { users: Arc::clone(self.of_cluster()), ..Self::default() };
     }
 }

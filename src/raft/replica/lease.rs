@@ -15,9 +15,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
 
 use super::raft::Vote;
-use crate::base::ids::NodeId;
 
 /// A lease lasts a fifth of the promised time, so clock rates may differ by a factor of five.
 const SAFETY_DIVISOR: u32 = 5;
@@ -55,7 +55,7 @@ struct Inner {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Lease(Mutex<Inner>);
+pub struct Lease(Mutex<Inner>);
 
 impl Lease {
     /// Acquires a lease for a fraction of the time that a majority has promised.
@@ -92,7 +92,7 @@ impl Lease {
     }
 
     /// Returns the voters that confirmed this leader last. It only decides whom to ask first.
-    pub(crate) fn last_majority(&self) -> BTreeSet<NodeId> {
+    pub fn last_majority(&self) -> BTreeSet<NodeId> {
         self.0.lock().last_majority.clone()
     }
 
@@ -101,7 +101,7 @@ impl Lease {
     }
 
     /// Drops the lease, and refuses new ones under `vote`.
-    pub(crate) fn renounce(&self, vote: Option<Vote>) {
+    pub fn renounce(&self, vote: Option<Vote>) {
         *self.0.lock() = Inner { renounced: vote, ..Inner::default() };
     }
 

@@ -10,6 +10,10 @@ use std::time::Duration;
 
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
+use quorate_base::codec;
+use quorate_base::ids::{FormationId, GroupId, NodeId, Placement};
+use quorate_disk::locks::Host;
+use quorate_net::transport::{self, CAPABILITIES_SINCE, Class, Peer, Purpose, Transport};
 use tokio::sync::watch;
 
 use super::acks::Acks;
@@ -18,23 +22,19 @@ use super::log;
 use super::peers::Peers;
 use super::raft::Types;
 use super::wire::{Answer, Call, DELEGATION_SINCE};
-use crate::base::codec;
-use crate::base::ids::{FormationId, GroupId, NodeId, Placement};
-use crate::disk::locks::Host;
-use crate::net::transport::{self, CAPABILITIES_SINCE, Class, Peer, Purpose, Transport};
-use crate::raft::config::Config;
+use crate::config::Config;
 
 /// The only Raft group.
 const GROUP: GroupId = GroupId(0);
 
 /// Connections to the other members of the current formation.
 #[derive(Debug)]
-pub(crate) struct Links {
-    pub(crate) transport: Transport,
+pub struct Links {
+    pub transport: Transport,
     pub(crate) config: Config,
-    pub(crate) host: Host,
+    pub host: Host,
     pub(crate) acks: Acks,
-    pub(crate) peers: Peers,
+    pub peers: Peers,
     formation: watch::Sender<FormationId>,
     history: watch::Sender<History>,
     /// Persists the formation.
@@ -51,12 +51,7 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    pub(crate) fn new(
-        transport: Transport,
-        config: Config,
-        host: Host,
-        log: log::LogStore,
-    ) -> Self {
+    pub fn new(transport: Transport, config: Config, host: Host, log: log::LogStore) -> Self {
         let formation = if log.is_used() { log.formation() } else { FormationId::NONE };
         let is_provisional = log.provisional() == Some(formation.lineage);
         let origin = if is_provisional { Origin::Provisional } else { Origin::Unknown };
@@ -87,20 +82,20 @@ impl Links {
         &self.log
     }
 
-    pub(crate) fn formation(&self) -> FormationId {
+    pub fn formation(&self) -> FormationId {
         *self.formation.borrow()
     }
 
-    pub(crate) fn history(&self) -> History {
+    pub fn history(&self) -> History {
         self.history.borrow().clone()
     }
 
-    pub(crate) fn watch_history(&self) -> watch::Receiver<History> {
+    pub fn watch_history(&self) -> watch::Receiver<History> {
         self.history.subscribe()
     }
 
     /// Adopts the ancestry of `known` if it is on this node's branch.
-    pub(crate) fn set_history(&self, known: &History) {
+    pub fn set_history(&self, known: &History) {
         self.history.send_modify(|current| {
             if current.formation.branch() == known.formation.branch() {
                 *current = known.for_formation(current.formation);
@@ -110,7 +105,7 @@ impl Links {
         });
     }
 
-    pub(crate) fn set_formation(&self, formation: FormationId) {
+    pub fn set_formation(&self, formation: FormationId) {
         self.log.set_formation(formation);
         self.history.send_modify(|history| *history = history.for_formation(formation));
         self.formation.send_replace(formation);
@@ -151,11 +146,11 @@ impl Links {
         self.purges.subscribe()
     }
 
-    pub(crate) fn set_addresses(&self, addresses: BTreeMap<NodeId, SocketAddr>) {
+    pub fn set_addresses(&self, addresses: BTreeMap<NodeId, SocketAddr>) {
         *self.addresses.lock() = addresses;
     }
 
-    pub(crate) fn peer(&self, node: NodeId, placement: &Placement) -> Peer {
+    pub fn peer(&self, node: NodeId, placement: &Placement) -> Peer {
         let address = self.addresses.lock().get(&node).copied();
         Peer { id: Some(node), address: address.unwrap_or(placement.address) }
     }
@@ -165,25 +160,25 @@ impl Links {
     }
 
     /// Returns `true` unless the peer's protocol version is known to predate feature levels.
-    pub(crate) fn supports_levels(&self, peer: &Peer) -> bool {
+    pub fn supports_levels(&self, peer: &Peer) -> bool {
         self.transport.version(peer).is_none_or(|version| version >= CAPABILITIES_SINCE)
     }
 
-    pub(crate) fn is_formation(&self, formation: FormationId) -> bool {
+    pub fn is_formation(&self, formation: FormationId) -> bool {
         formation.is_some() && formation == self.formation()
     }
 
-    pub(crate) async fn wait_left(&self, formation: FormationId) {
+    pub async fn wait_left(&self, formation: FormationId) {
         let mut formations = self.formation.subscribe();
         // Cannot fail: `self` owns the sender.
         let _left = formations.wait_for(|now| *now != formation).await.is_ok();
     }
 
-    pub(crate) fn purpose(&self, class: Class) -> Purpose {
+    pub fn purpose(&self, class: Class) -> Purpose {
         Purpose { class, group: GROUP, formation: self.formation() }
     }
 
-    pub(crate) async fn call(
+    pub async fn call(
         &self,
         peer: &Peer,
         call: &Call,
@@ -194,7 +189,7 @@ impl Links {
 
     /// Calls a peer outside any formation. These calls share one stream, so failed bootstrap
     /// attempts do not leak streams.
-    pub(crate) async fn call_unformed(
+    pub async fn call_unformed(
         &self,
         peer: &Peer,
         call: &Call,
@@ -203,7 +198,7 @@ impl Links {
         self.call_in(FormationId::NONE, peer, call, deadline).await
     }
 
-    pub(crate) async fn call_in(
+    pub async fn call_in(
         &self,
         formation: FormationId,
         peer: &Peer,

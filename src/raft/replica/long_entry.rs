@@ -7,23 +7,22 @@ use std::io;
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 
+use quorate_base::task;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::base::task;
-
 /// An entry with this many elements is long: it takes a few milliseconds to apply.
-pub(crate) const LONG_EFFORT: usize = 8192;
+pub const LONG_EFFORT: usize = 8192;
 
 /// Tracks which long entries are cleared to become visible; see `requests/clearance.rs`.
 #[derive(Debug, Default)]
-pub(crate) struct Clearance {
+pub struct Clearance {
     /// Unset while the engine replays the log at startup.
     pub(crate) requests: OnceLock<mpsc::Sender<(u64, oneshot::Sender<()>)>>,
     /// The index of the last long entry that was cleared.
-    pub(crate) cleared: watch::Sender<u64>,
+    pub cleared: watch::Sender<u64>,
     /// The lowest valid read index: that of the last snapshot or uncleared long entry.
-    pub(crate) read_floor: AtomicU64,
+    pub read_floor: AtomicU64,
 }
 
 impl Clearance {
@@ -39,7 +38,7 @@ impl Clearance {
 }
 
 /// Runs `work` on a blocking thread, or inline on a single-threaded runtime.
-pub(crate) async fn run_blocking<T: Send + 'static>(
+pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {

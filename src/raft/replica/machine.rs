@@ -14,6 +14,8 @@ use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotOf;
+use quorate_data::command::{Action, Entry};
+use quorate_data::keyspace::{Keyspace, Restore, Snapshot};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
@@ -23,15 +25,13 @@ use super::raft::{LogEntry, LogId, SnapshotMeta, StoredMembership, Types};
 use super::snapshots::{PendingFile, ReceivedSnapshot, SnapshotData, Snapshots};
 use super::state::State;
 use super::witness::{self, Applied, Deed, Seen};
-use crate::data::command::{Action, Entry};
-use crate::data::keyspace::{Keyspace, Restore, Snapshot};
 
 /// A long entry waits for clearance this long, plus twice the time it took to apply. The wait must
 /// be bounded: an engine whose apply queue is full cannot vote for a new leader.
 const CLEARANCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
-pub(crate) struct StateMachine {
+pub struct StateMachine {
     state: Arc<State>,
     gate: ApplyGate,
     snapshots: Snapshots,
@@ -44,7 +44,7 @@ pub(crate) struct StateMachine {
 /// openraft's apply task can outlive the shutdown of its engine. Without the fence, it could apply
 /// an entry while a recovery or the next engine changes the same state.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ApplyGate {
+pub struct ApplyGate {
     is_closed: Arc<watch::Sender<bool>>,
     /// Stays set if a change panics.
     is_changing: Arc<AtomicBool>,
@@ -52,12 +52,12 @@ pub(crate) struct ApplyGate {
 
 impl ApplyGate {
     /// Closes the gate, blocking until a change in progress has finished.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         self.is_closed.send_replace(true);
     }
 
     /// Runs `change`, or fails if the gate is closed.
-    pub(crate) fn if_open(&self, change: impl FnOnce()) -> Result<(), io::Error> {
+    pub fn if_open(&self, change: impl FnOnce()) -> Result<(), io::Error> {
         // The borrow holds a read lock, so `close` blocks until `change` returns.
         let is_closed = self.is_closed.borrow();
         if *is_closed {
@@ -70,7 +70,7 @@ impl ApplyGate {
     }
 
     /// Returns `true` if a panic has left the state half changed. Call this after [`Self::close`].
-    pub(crate) fn is_poisoned(&self) -> bool {
+    pub fn is_poisoned(&self) -> bool {
         self.is_changing.load(Ordering::Relaxed)
     }
 
@@ -92,7 +92,7 @@ impl ApplyGate {
 }
 
 impl StateMachine {
-    pub(crate) fn new(state: Arc<State>, gate: ApplyGate, snapshots: Snapshots) -> Self {
+    pub fn new(state: Arc<State>, gate: ApplyGate, snapshots: Snapshots) -> Self {
         Self { state, gate, snapshots, has_snapshot: Arc::default() }
     }
 
@@ -144,7 +144,7 @@ impl StateMachine {
     }
 }
 
-pub(crate) fn apply_one(state: &State, entry: &LogEntry) {
+pub fn apply_one(state: &State, entry: &LogEntry) {
     let id = entry.log_id();
     let (membership, deed) = match &entry.payload {
         EntryPayload::Blank => (None, None),
@@ -278,7 +278,7 @@ impl RaftStateMachine<Types> for StateMachine {
 
 /// Stores a snapshot that was already taken. openraft runs this on another task.
 #[derive(Debug)]
-pub(crate) struct Builder {
+pub struct Builder {
     meta: SnapshotMeta,
     /// `None` after the build, or without a disk.
     snapshot: Option<Arc<Snapshot>>,

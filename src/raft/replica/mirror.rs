@@ -5,6 +5,10 @@
 
 use std::sync::Arc;
 
+use quorate_base::ids::{FormationId, SessionId};
+use quorate_data::command::entry::SessionRole;
+use quorate_data::keyspace::{Event, Excerpt, Keyspace, Outcome, Session};
+
 use super::feed_wire::{Beginning, ClusterConfig, Cursor, Down, EntryOutcome, Figures};
 use super::feeds::ended_session;
 use super::history::History;
@@ -12,31 +16,28 @@ use super::record::{Kind, Position, Record};
 use super::role::RoleEvent;
 use super::shared::Replica;
 use super::state::State;
-use crate::base::ids::{FormationId, SessionId};
-use crate::data::command::entry::SessionRole;
-use crate::data::keyspace::{Event, Excerpt, Keyspace, Outcome, Session};
 
 /// What a light node keeps in place of a copy: the state of its own session, and its log position.
 ///
 /// The feed, an ordered stream from the replica that serves this node, keeps it current. The node
 /// needs it to resume at another gateway, and to restore its bound values after losing its session.
 #[derive(Debug, Default)]
-pub(crate) struct Mirror {
+pub struct Mirror {
     /// This node's session, with its claims and bound values.
-    pub(crate) excerpt: Excerpt,
+    pub excerpt: Excerpt,
     /// Has no formation until the node has first reached a gateway.
-    pub(crate) history: History,
+    pub history: History,
     /// The last entry that this node has seen.
-    pub(crate) index: u64,
+    pub index: u64,
     /// The voters and learners, as the gateway last reported them.
-    pub(crate) position: Position,
-    pub(crate) figures: Option<Figures>,
+    pub position: Position,
+    pub figures: Option<Figures>,
     /// The last entry of this node that has published messages.
-    pub(crate) logged_message_index: u64,
+    pub logged_message_index: u64,
 }
 
 impl State {
-    pub(crate) fn cluster_config(&self) -> ClusterConfig {
+    pub fn cluster_config(&self) -> ClusterConfig {
         let (level, notify, users) =
             self.with(|it| (it.level(), it.notify_choice(), Arc::clone(it.users())));
         ClusterConfig { level, settings: *self.settings.borrow(), notify, users }
@@ -57,13 +58,13 @@ impl Replica {
     /// Runs `read` on the mirror, or returns `None` if this node serves from its copy.
     ///
     /// The node switches between the two only under this lock, so it stays light during `read`.
-    pub(crate) fn with_mirror<R>(&self, read: impl FnOnce(&mut Mirror) -> R) -> Option<R> {
+    pub fn with_mirror<R>(&self, read: impl FnOnce(&mut Mirror) -> R) -> Option<R> {
         let mut mirror = self.state.mirror.lock();
         self.state.is_light().then(|| read(&mut mirror))
     }
 
     /// Returns this node's session and its recorded role.
-    pub(crate) fn recorded_role(&self) -> Option<(SessionId, SessionRole)> {
+    pub fn recorded_role(&self) -> Option<(SessionId, SessionRole)> {
         let session = self.state.pending.session()?;
         let mirrored =
             self.with_mirror(|it| it.excerpt.session.as_ref().map(|(_, open)| open.role));
@@ -74,7 +75,7 @@ impl Replica {
     ///
     /// The record has no state, but shows a recovery how far the log went and which nodes may have
     /// it. Returns `None` on a replica, and before the node has been in a cluster.
-    pub(crate) fn light_trace(&self) -> Option<Record> {
+    pub fn light_trace(&self) -> Option<Record> {
         let trace = self.with_mirror(|it| {
             let position = Position { index: it.index, ..it.position.clone() };
             Record::new(self.node, Kind::Trace, it.history.clone(), position)
@@ -83,7 +84,7 @@ impl Replica {
     }
 
     /// Returns where a feed of `formation` must begin.
-    pub(crate) fn cursor(&self, formation: FormationId) -> Cursor {
+    pub fn cursor(&self, formation: FormationId) -> Cursor {
         let mirror = self.state.mirror.lock();
         let session = mirror.excerpt.session.as_ref().map(|(id, _)| *id);
         // Indexes and session ids cannot be compared across formations.
@@ -95,7 +96,7 @@ impl Replica {
     }
 
     /// Applies a message of the feed. Returns `None` if this node has stopped being light.
-    pub(crate) fn apply_feed(&self, message: Down) -> Option<()> {
+    pub fn apply_feed(&self, message: Down) -> Option<()> {
         self.with_mirror(|mirror| match message {
             Down::Begin(beginning) => self.begin_feed(mirror, *beginning),
             Down::Applied(outcome) => self.apply_outcome(mirror, *outcome),
@@ -188,13 +189,13 @@ impl Replica {
     }
 
     /// Runs `work` while no entry is being applied. Returns `None` if the engine is being replaced.
-    pub(crate) fn between_entries<R>(&self, work: impl FnOnce() -> R) -> Option<R> {
+    pub fn between_entries<R>(&self, work: impl FnOnce() -> R) -> Option<R> {
         let gate = self.engines.gate.lock().clone();
         gate.exclusive(work)
     }
 
     /// Returns `true` if this node's session has ended in the copy, but not yet in the mirror.
-    pub(crate) fn has_missed_session_end(&self) -> bool {
+    pub fn has_missed_session_end(&self) -> bool {
         let has_missed = |mirror: &mut Mirror| {
             let has_ended = |id: &SessionId| self.state.with(|it| !it.sessions().contains_key(id));
             self.links.is_formation(mirror.history.formation)
@@ -209,7 +210,7 @@ impl Replica {
     /// A light node applies entries to its copy without notifying callers. So the switch happens
     /// between two entries, and completes the pending calls from the state at that point. An entry
     /// that was applied during the switch could leave its caller without a reply.
-    pub(crate) fn switch_to_copy(&self) -> bool {
+    pub fn switch_to_copy(&self) -> bool {
         let state = &self.state;
         let switch = |mirror: &mut Mirror| {
             let index = state.applied_index();
@@ -231,7 +232,7 @@ impl Replica {
     }
 
     /// Stops serving from the copy. Returns `false` if the engine is being replaced.
-    pub(crate) fn switch_to_light(&self) -> bool {
+    pub fn switch_to_light(&self) -> bool {
         let state = &self.state;
         let switch = || {
             let mut mirror = state.mirror.lock();
@@ -253,7 +254,7 @@ impl Replica {
     }
 
     /// Frees the copy of a light node whose engine has stopped.
-    pub(crate) fn free_copy(&self) {
+    pub fn free_copy(&self) {
         debug_assert!(self.copy.is_unused(), "a copy that is in use must not be freed");
         self.state.forget_position();
         let empty = Keyspace::at_start_of_log(self.state.limits());

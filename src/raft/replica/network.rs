@@ -16,6 +16,9 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
+use quorate_base::codec;
+use quorate_base::ids::{NodeId, Placement};
+use quorate_net::transport::{Class, Peer};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
@@ -27,9 +30,6 @@ use super::raft::{LogId, Types, Vote};
 use super::snapshots::SnapshotData;
 use super::state::State;
 use super::wire::{Answer, AppendResponse, Call, SnapshotDone, SnapshotHeader};
-use crate::base::codec;
-use crate::base::ids::{NodeId, Placement};
-use crate::net::transport::{Class, Peer};
 
 /// How late a heartbeat may be acknowledged, in heartbeat intervals.
 const LATE_HEARTBEATS_MAX: u32 = 10;
@@ -272,7 +272,7 @@ impl Client {
         vote: Vote,
         snapshot: SnapshotOf<Types, SnapshotData>,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let failed = |error: &crate::net::transport::Error| {
+        let failed = |error: &quorate_net::transport::Error| {
             StreamingError::Unreachable(Unreachable::new(error))
         };
         let failure = |text: &str| StreamingError::Unreachable(Unreachable::from_string(text));

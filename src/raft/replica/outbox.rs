@@ -16,6 +16,9 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::raft::AppendEntriesRequest;
+use quorate_base::codec;
+use quorate_base::ids::NodeId;
+use quorate_data::command::Action;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -23,9 +26,6 @@ use super::links::Links;
 use super::raft::{LogEntry, LogId, Types};
 use super::state::State;
 use super::wire::COMMIT_NEXT;
-use crate::base::codec;
-use crate::base::ids::NodeId;
-use crate::data::command::Action;
 
 type Request = AppendEntriesRequest<Types>;
 
@@ -41,7 +41,7 @@ struct UnsentRequest {
 }
 
 /// Batches the AppendEntries requests for one follower.
-pub(crate) struct Outbox {
+pub struct Outbox {
     links: Arc<Links>,
     state: Arc<State>,
     follower: NodeId,
@@ -68,12 +68,7 @@ fn end_of(request: &Request) -> Option<LogId> {
 }
 
 impl Outbox {
-    pub(crate) fn new(
-        links: Arc<Links>,
-        state: Arc<State>,
-        follower: NodeId,
-        can_commit: bool,
-    ) -> Self {
+    pub fn new(links: Arc<Links>, state: Arc<State>, follower: NodeId, can_commit: bool) -> Self {
         Self {
             flushes: links.commits_wanted(),
             links,
@@ -104,7 +99,7 @@ impl Outbox {
     }
 
     /// Queues the engine's next request, and returns the request to send now, if any.
-    pub(crate) fn put(&mut self, mut request: Request) -> Option<Request> {
+    pub fn put(&mut self, mut request: Request) -> Option<Request> {
         let is_empty = request.entries.is_empty();
         let is_known = request.leader_commit <= self.delegated && self.delegated.is_some();
         if is_empty && is_known && request.prev_log_id == self.delegated {
@@ -138,12 +133,12 @@ impl Outbox {
         None
     }
 
-    pub(crate) fn take_delayed(&mut self) -> Option<Request> {
+    pub fn take_delayed(&mut self) -> Option<Request> {
         self.delayed.take().map(|unsent| unsent.request)
     }
 
     /// Marks `request` as sent and returns its encoded frames.
-    pub(crate) fn frames(&mut self, request: &Request) -> Vec<Bytes> {
+    pub fn frames(&mut self, request: &Request) -> Vec<Bytes> {
         self.flushes.mark_unchanged();
         self.links.record_sent_commit(request);
         self.sent_commit = self.sent_commit.max(request.leader_commit.map_or(0, |id| id.index()));
@@ -161,7 +156,7 @@ impl Outbox {
         vec![frame]
     }
 
-    pub(crate) fn record_ack(&mut self, id: LogId) {
+    pub fn record_ack(&mut self, id: LogId) {
         let votes = |node| self.state.votes(node);
         if let Some(earlier) = self.links.acks.record(self.follower, id, votes) {
             // `earlier` excludes the leader, which completes the majority.

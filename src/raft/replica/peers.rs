@@ -8,12 +8,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
+use quorate_net::transport::RoundTrips;
 
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
-use crate::net::transport::RoundTrips;
-
-pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The round-trip time is the minimum of this many samples.
 const WINDOW_LEN: usize = 20;
 /// Number of sampling rounds after which a disconnected node is forgotten.
@@ -21,23 +20,23 @@ const MISSED_MAX: u32 = 120;
 /// A longer round trip is more likely due to load than to distance.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(300);
 /// Nodes with a longer round trip are in different regions.
-pub(crate) const REGION_RTT_MAX: Duration = Duration::from_millis(25);
+pub const REGION_RTT_MAX: Duration = Duration::from_millis(25);
 
 /// Properties that a node advertises by gossip. Release 0.2.0 advertises none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct NodeTraits {
-    pub(crate) is_durable: bool,
-    pub(crate) may_vote: bool,
+pub struct NodeTraits {
+    pub is_durable: bool,
+    pub may_vote: bool,
     /// Whether the node's game cannot serve yet.
-    pub(crate) is_starting: bool,
+    pub is_starting: bool,
     /// The boot id of the node's machine.
-    pub(crate) boot: Option<u64>,
+    pub boot: Option<u64>,
     /// The same as `boot`, but `None` if the operator has named the node's host.
-    pub(crate) machine: Option<u64>,
+    pub machine: Option<u64>,
     /// A hash that the containers of one deploy share, if their platform names it.
-    pub(crate) deployment: Option<u64>,
+    pub deployment: Option<u64>,
     /// The node's median round-trip time to the fleet.
-    pub(crate) distance: Duration,
+    pub distance: Duration,
 }
 
 /// Round-trip statistics for one peer.
@@ -53,13 +52,13 @@ struct PeerPath {
 }
 
 /// Keeps `known` unless `measured` differs by more than a quarter, and by more than 3 ms.
-pub(crate) fn with_hysteresis(known: Duration, measured: Duration) -> Duration {
+pub fn with_hysteresis(known: Duration, measured: Duration) -> Duration {
     let has_changed = known.abs_diff(measured) > (known / 4).max(Duration::from_millis(3));
     if has_changed { measured } else { known }
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Peers {
+pub struct Peers {
     traits: Mutex<OrdMap<NodeId, NodeTraits>>,
     /// The [`NodeTraits::machine`] of nodes outside gossip.
     claimed_machines: Mutex<OrdMap<NodeId, u64>>,
@@ -69,7 +68,7 @@ pub(crate) struct Peers {
 
 impl Peers {
     /// Updates the traits from gossip. Keeps those of `needed` nodes, as gossip drops dead ones.
-    pub(crate) fn update_traits(
+    pub fn update_traits(
         &self,
         gossiped: OrdMap<NodeId, NodeTraits>,
         needed: impl Fn(NodeId) -> bool,
@@ -79,22 +78,22 @@ impl Peers {
         traits.extend(gossiped);
     }
 
-    pub(crate) fn traits(&self, node: NodeId) -> Option<NodeTraits> {
+    pub fn traits(&self, node: NodeId) -> Option<NodeTraits> {
         self.traits.lock().get(&node).copied()
     }
 
-    pub(crate) fn set_claimed_machines(&self, machines: OrdMap<NodeId, u64>) {
+    pub fn set_claimed_machines(&self, machines: OrdMap<NodeId, u64>) {
         *self.claimed_machines.lock() = machines;
     }
 
     /// Returns the [`NodeTraits::machine`] of any node, light or not.
-    pub(crate) fn machine(&self, node: NodeId) -> Option<u64> {
+    pub fn machine(&self, node: NodeId) -> Option<u64> {
         let gossiped = self.traits(node).and_then(|traits| traits.machine);
         gossiped.or_else(|| self.claimed_machines.lock().get(&node).copied())
     }
 
     /// Returns `true` if [`Self::machine`] differs between some two nodes.
-    pub(crate) fn has_several_machines(&self) -> bool {
+    pub fn has_several_machines(&self) -> bool {
         let traits = self.traits.lock();
         let claimed = self.claimed_machines.lock();
         let mut all = traits.values().filter_map(|it| it.machine).chain(claimed.values().copied());
@@ -106,15 +105,15 @@ impl Peers {
         self.fleet_size.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_fleet_size(&self, size: usize) {
+    pub fn set_fleet_size(&self, size: usize) {
         self.fleet_size.store(size, Ordering::Relaxed);
     }
 
-    pub(crate) fn may_vote(&self, node: NodeId) -> bool {
+    pub fn may_vote(&self, node: NodeId) -> bool {
         self.traits(node).is_none_or(|traits| traits.may_vote)
     }
 
-    pub(crate) fn sample(&self, links: Vec<(NodeId, RoundTrips)>) {
+    pub fn sample(&self, links: Vec<(NodeId, RoundTrips)>) {
         let mut paths = self.paths.lock();
         paths.retain(|_, path| {
             path.missed = path.missed.saturating_add(1);
@@ -154,17 +153,17 @@ impl Peers {
     }
 
     /// The round trip to a node; zero while it is not known.
-    pub(crate) fn round_trip(&self, node: NodeId) -> Duration {
+    pub fn round_trip(&self, node: NodeId) -> Duration {
         self.paths.lock().get(&node).map_or(Duration::ZERO, |path| path.round_trip)
     }
 
     /// Returns the minimum round-trip time to `node`, or zero if unknown.
-    pub(crate) fn distance(&self, node: NodeId) -> Duration {
+    pub fn distance(&self, node: NodeId) -> Duration {
         self.paths.lock().get(&node).map_or(Duration::ZERO, |path| path.distance)
     }
 
     /// Returns the longest round-trip time, including links too new for [`Self::round_trip`].
-    pub(crate) fn farthest(&self) -> Duration {
+    pub fn farthest(&self) -> Duration {
         let paths = self.paths.lock();
         paths
             .values()
@@ -175,12 +174,12 @@ impl Peers {
     }
 
     /// Returns `true` if `node` is known to be in another region.
-    pub(crate) fn is_far(&self, node: NodeId) -> bool {
+    pub fn is_far(&self, node: NodeId) -> bool {
         self.distance(node) > REGION_RTT_MAX
     }
 
     /// Returns `true` if `node` is known to be in this region.
-    pub(crate) fn is_close(&self, node: NodeId) -> bool {
+    pub fn is_close(&self, node: NodeId) -> bool {
         self.paths
             .lock()
             .get(&node)

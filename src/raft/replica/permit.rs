@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_data::command::entry::Attachment;
 use tokio::sync::watch;
 
 use super::shared::Replica;
-use crate::data::command::entry::Attachment;
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -44,15 +44,15 @@ impl Inner {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Permit {
+pub struct Permit {
     is_attached: AtomicBool,
     /// Whether the leader is uploading the snapshot with which the cluster begins to use a store.
     is_attaching: AtomicBool,
     inner: Mutex<Inner>,
     /// Becomes `true` when this node first hears of a store. The store's tasks sleep until then.
-    pub(crate) is_store_known: watch::Sender<bool>,
+    pub is_store_known: watch::Sender<bool>,
     /// On the leader, the index after which the store still needs the log.
-    pub(crate) stored_index: Mutex<Option<u64>>,
+    pub stored_index: Mutex<Option<u64>>,
     /// The nanoseconds that this node has spent on applying entries while it was attached.
     apply_nanos: AtomicU64,
 }
@@ -67,36 +67,36 @@ impl Permit {
         }
     }
 
-    pub(crate) fn is_attached(&self) -> bool {
+    pub fn is_attached(&self) -> bool {
         self.is_attached.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn set_attaching(&self, is_attaching: bool) {
+    pub fn set_attaching(&self, is_attaching: bool) {
         self.is_attaching.store(is_attaching, Ordering::SeqCst);
     }
 
-    pub(crate) fn is_attaching(&self) -> bool {
+    pub fn is_attaching(&self) -> bool {
         self.is_attaching.load(Ordering::SeqCst) && !self.is_attached()
     }
 
     /// Returns `true` if a stop of the whole cluster should leave its state in a store.
-    pub(crate) fn is_attached_or_attaching(&self) -> bool {
+    pub fn is_attached_or_attaching(&self) -> bool {
         self.is_attaching() || self.is_attached()
     }
 
-    pub(crate) fn attachment(&self) -> Option<Arc<Attachment>> {
+    pub fn attachment(&self) -> Option<Arc<Attachment>> {
         self.inner.lock().attachment.clone()
     }
 
     /// Grants a permit on the word of the store or the operator. `id` may not be applied yet.
-    pub(crate) fn grant(&self, id: u64, end: Duration) {
+    pub fn grant(&self, id: u64, end: Duration) {
         let mut inner = self.inner.lock();
         inner.granted = inner.granted.filter(|it| it.0 == id).max(Some((id, end)));
         inner.revoked.take_if(|it| *it == id);
     }
 
     /// Grants a permit on the word of other nodes, if `id` is the current one.
-    pub(crate) fn extend(&self, id: u64, end: Duration) {
+    pub fn extend(&self, id: u64, end: Duration) {
         let mut inner = self.inner.lock();
         if inner.id() == Some(id) {
             inner.granted = inner.granted.filter(|it| it.0 == id).max(Some((id, end)));
@@ -104,14 +104,14 @@ impl Permit {
     }
 
     /// Lets the permit end no later than `end`.
-    pub(crate) fn shorten(&self, end: Duration) {
+    pub fn shorten(&self, end: Duration) {
         if let Some((_, granted)) = &mut self.inner.lock().granted {
             *granted = end.min(*granted);
         }
     }
 
     /// Keeps the permit on this node until `end`, and the state until `copy_end`.
-    pub(crate) fn keep_until(&self, end: Duration, copy_end: Duration) {
+    pub fn keep_until(&self, end: Duration, copy_end: Duration) {
         let mut inner = self.inner.lock();
         (inner.kept_until, inner.copy_kept_until) = (end, copy_end);
     }
@@ -122,57 +122,57 @@ impl Permit {
         self.apply_nanos.fetch_add(nanos, Ordering::Relaxed);
     }
 
-    pub(crate) fn apply_time(&self) -> Duration {
+    pub fn apply_time(&self) -> Duration {
         Duration::from_nanos(self.apply_nanos.load(Ordering::Relaxed))
     }
 
     /// Returns `true` if this node has had a permit for its state, even one that has run out.
-    pub(crate) fn was_granted(&self) -> bool {
+    pub fn was_granted(&self) -> bool {
         self.inner.lock().end().is_some()
     }
 
     /// Voids the permit, because another tenure has begun.
-    pub(crate) fn revoke(&self) {
+    pub fn revoke(&self) {
         let mut inner = self.inner.lock();
         inner.revoked = inner.id();
     }
 
-    pub(crate) fn is_revoked(&self) -> bool {
+    pub fn is_revoked(&self) -> bool {
         let inner = self.inner.lock();
         inner.revoked.is_some() && inner.revoked == inner.id()
     }
 
     /// Ends service for good, because this is the last node and it stops.
-    pub(crate) fn shut(&self) {
+    pub fn shut(&self) {
         self.inner.lock().is_shut = true;
     }
 
     /// Like [`Self::shut`], but only for the time of a hand-over. After that, only a renewal gives a
     /// permit, because the successor may have taken the head.
-    pub(crate) fn set_paused(&self, is_paused: bool) {
+    pub fn set_paused(&self, is_paused: bool) {
         let mut inner = self.inner.lock();
         (inner.is_paused, inner.granted) = (is_paused, None);
     }
 
-    pub(crate) fn is_shut(&self) -> bool {
+    pub fn is_shut(&self) -> bool {
         self.inner.lock().is_closed()
     }
 }
 
 impl Replica {
     /// Returns `true` if the cluster has no store, or this node has a permit.
-    pub(crate) fn may_serve(&self) -> bool {
+    pub fn may_serve(&self) -> bool {
         !self.state.permit.is_attached() || !self.permit_left().is_zero()
     }
 
-    pub(crate) fn permit_left(&self) -> Duration {
+    pub fn permit_left(&self) -> Duration {
         let inner = self.state.permit.inner.lock();
         let end = inner.end().filter(|_| !inner.is_closed());
         end.unwrap_or_default().saturating_sub(self.clock.elapsed())
     }
 
     /// Returns `true` while this node may give no other a permit or a vote.
-    pub(crate) fn keeps_permit(&self) -> bool {
+    pub fn keeps_permit(&self) -> bool {
         self.state.permit.inner.lock().kept_until > self.clock.elapsed()
     }
 
@@ -182,7 +182,7 @@ impl Replica {
     }
 
     /// Returns `true` if no other side can serve yet, even if this node has ended its own service.
-    pub(crate) fn excludes_others(&self) -> bool {
+    pub fn excludes_others(&self) -> bool {
         let inner = self.state.permit.inner.lock();
         !inner.is_paused && inner.end().is_some_and(|end| end > self.clock.elapsed())
     }

@@ -6,14 +6,13 @@
 use std::fmt;
 use std::sync::Arc;
 
+use quorate_base::ids::{NodeId, Placement};
+use quorate_data::command::{Action, Entry};
 use serde::{Deserialize, Serialize};
-
-use crate::base::ids::{NodeId, Placement};
-use crate::data::command::{Action, Entry};
 
 /// Written by hand, because openraft's macro does not accept a custom `Responder`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Types;
+pub struct Types;
 
 impl openraft::RaftTypeConfig for Types {
     type D = Proposal;
@@ -40,15 +39,15 @@ impl openraft::RaftTypeConfig for Types {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-pub(crate) type LogId = openraft::type_config::alias::LogIdOf<Types>;
-pub(crate) type Vote = openraft::type_config::alias::VoteOf<Types>;
-pub(crate) type LogEntry = openraft::type_config::alias::EntryOf<Types>;
-pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<Types>;
-pub(crate) type Membership = openraft::Membership<NodeId, Placement>;
-pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
+pub type LogId = openraft::type_config::alias::LogIdOf<Types>;
+pub type Vote = openraft::type_config::alias::VoteOf<Types>;
+pub type LogEntry = openraft::type_config::alias::EntryOf<Types>;
+pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<Types>;
+pub type Membership = openraft::Membership<NodeId, Placement>;
+pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Proposal(pub(crate) Arc<Entry>);
+pub struct Proposal(pub Arc<Entry>);
 
 impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -73,7 +72,7 @@ pub(crate) fn each_voter(membership: &StoredMembership) -> impl Iterator<Item = 
 }
 
 /// Returns a log id with term 0, for an entry that no leader of this cluster wrote.
-pub(crate) fn foreign_id(node: NodeId, index: u64) -> LogId {
+pub fn foreign_id(node: NodeId, index: u64) -> LogId {
     use openraft::vote::RaftLeaderId;
     LogId::new(<Types as openraft::RaftTypeConfig>::LeaderId::new(0, node).to_committed(), index)
 }

@@ -9,17 +9,17 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_base::ordered::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::history::{History, Origin};
 use super::raft::{LogId, Membership};
 use super::roster::SessionPeers;
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::base::ordered::OrdMap;
 
 /// What a record stands for: a copy of the state, or only evidence about one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// The state and the log of a running member, in memory or in its data folder.
     Log,
     /// The in-memory state of a node that has left its formation.
@@ -35,11 +35,11 @@ pub(crate) enum Kind {
 }
 
 /// The report of a cluster that begins empty although there are records of an earlier one.
-pub(crate) const ALL_LOST: &str = "this cluster has begun empty: an earlier one has left no copy of its state in reach, so its keys and all later writes are lost";
+pub const ALL_LOST: &str = "this cluster has begun empty: an earlier one has left no copy of its state in reach, so its keys and all later writes are lost";
 
 /// Whether the journals of a dead process have every entry that it had applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Completeness {
+pub enum Completeness {
     /// They have, or the process is alive, or its release does not say.
     #[default]
     Complete,
@@ -57,18 +57,18 @@ impl Completeness {
 
 /// A position in the log of a formation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Position {
+pub struct Position {
     /// The term and leader of the last entry. `None` for files from releases up to 0.3.0.
-    pub(crate) leader: Option<(u64, NodeId)>,
-    pub(crate) index: u64,
+    pub leader: Option<(u64, NodeId)>,
+    pub index: u64,
     /// The voters: two sets during a joint configuration, or empty if unknown.
-    pub(crate) voters: Vec<BTreeSet<NodeId>>,
+    pub voters: Vec<BTreeSet<NodeId>>,
     /// The nodes that may have later entries: the voters, and the learners with a session.
-    pub(crate) holders: Vec<(NodeId, Placement)>,
+    pub holders: Vec<(NodeId, Placement)>,
 }
 
 impl Position {
-    pub(crate) fn new(last: LogId, members: &Membership, sessions: &SessionPeers) -> Self {
+    pub fn new(last: LogId, members: &Membership, sessions: &SessionPeers) -> Self {
         let is_holder = |node: NodeId| {
             members.voter_ids().any(|voter| voter == node)
                 || sessions.values().any(|peer| peer.node == node)
@@ -81,7 +81,7 @@ impl Position {
         }
     }
 
-    pub(crate) fn at(last: LogId) -> Self {
+    pub fn at(last: LogId) -> Self {
         let leader = Some((last.leader_id.term, last.leader_id.node_id));
         Self { leader, index: last.index, ..Self::default() }
     }
@@ -89,20 +89,20 @@ impl Position {
 
 /// A copy of the state, or the knowledge that one exists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Record {
+pub struct Record {
     /// The node that wrote the record.
-    pub(crate) node: NodeId,
+    pub node: NodeId,
     /// Whether the process of `node` has exited.
-    pub(crate) is_dead: bool,
-    pub(crate) kind: Kind,
-    pub(crate) history: History,
-    pub(crate) position: Position,
+    pub is_dead: bool,
+    pub kind: Kind,
+    pub history: History,
+    pub position: Position,
     #[serde(default, skip_serializing_if = "Completeness::is_complete")]
-    pub(crate) completeness: Completeness,
+    pub completeness: Completeness,
 }
 
 impl Record {
-    pub(crate) const fn new(node: NodeId, kind: Kind, history: History, at: Position) -> Self {
+    pub const fn new(node: NodeId, kind: Kind, history: History, at: Position) -> Self {
         Self {
             node,
             is_dead: false,
@@ -114,12 +114,7 @@ impl Record {
     }
 
     /// Describes a file of an earlier release. `formation` is `NONE` if the file does not name it.
-    pub(crate) fn legacy(
-        node: NodeId,
-        generation: u64,
-        formation: FormationId,
-        index: u64,
-    ) -> Self {
+    pub fn legacy(node: NodeId, generation: u64, formation: FormationId, index: u64) -> Self {
         let history = History::new(formation, Origin::Unknown);
         let kind = Kind::Stored { generation };
         Self::new(node, kind, history, Position { index, ..Position::default() })
@@ -127,14 +122,14 @@ impl Record {
 
     /// Describes the promise of node `by` as a record whose only voter is the founder. A recovery
     /// then waits for the founder, as for any node that may have a newer state.
-    pub(crate) fn promise(by: NodeId, founder: (NodeId, Placement), next: FormationId) -> Self {
+    pub fn promise(by: NodeId, founder: (NodeId, Placement), next: FormationId) -> Self {
         let voters = vec![BTreeSet::from([founder.0])];
         let position = Position { voters, holders: vec![founder], ..Position::default() };
         Self::new(by, Kind::Promise, History::new(next, Origin::Unknown), position)
     }
 
     /// Returns this journal as a continuation of `history`, if its release does not name one.
-    pub(crate) fn continuing(mut self, history: &History) -> Self {
+    pub fn continuing(mut self, history: &History) -> Self {
         if self.position.leader.is_none() {
             let epoch = self.formation().epoch.max(history.formation.epoch);
             self.history = history.for_formation(FormationId { epoch, ..history.formation });
@@ -142,20 +137,20 @@ impl Record {
         self
     }
 
-    pub(crate) const fn formation(&self) -> FormationId {
+    pub const fn formation(&self) -> FormationId {
         self.history.formation
     }
 
-    pub(crate) const fn has_state(&self) -> bool {
+    pub const fn has_state(&self) -> bool {
         matches!(self.kind, Kind::Log | Kind::Memory | Kind::Stored { .. })
     }
 
     /// Returns `true` if the record marks a position that its history has reached.
-    pub(crate) const fn has_position(&self) -> bool {
+    pub const fn has_position(&self) -> bool {
         !matches!(self.kind, Kind::Promise | Kind::Durable)
     }
 
-    pub(crate) const fn is_stored(&self) -> bool {
+    pub const fn is_stored(&self) -> bool {
         matches!(self.kind, Kind::Stored { .. })
     }
 
@@ -164,7 +159,7 @@ impl Record {
     ///
     /// A voter acknowledges a write once it has applied it, which can be before any other has. So
     /// one incomplete journal is enough, unless every majority has a voter that still runs.
-    pub(crate) fn possible_loss(&self, records: &[&Self]) -> Option<&'static str> {
+    pub fn possible_loss(&self, records: &[&Self]) -> Option<&'static str> {
         let voters = &self.position.voters;
         let runs = |node: &&NodeId| {
             let is_log = |it: &&Self| it.kind == Kind::Log && it.formation() == self.formation();
@@ -189,7 +184,7 @@ impl Record {
     /// On one branch, the epoch decides, then the term, then the index. Terms of different branches
     /// are unrelated, so there the index decides if one copy may continue the other, and otherwise
     /// the rank of the histories. The order is not transitive: use [`newest`] for more than two.
-    pub(crate) fn compare(&self, other: &Self) -> Ordering {
+    pub fn compare(&self, other: &Self) -> Ordering {
         let ours = self.formation();
         let theirs = other.formation();
         let by_index = self.position.index.cmp(&other.position.index);
@@ -215,7 +210,7 @@ impl Record {
 ///
 /// [`Record::compare`] is not transitive across branches. So the branches are reduced first, then
 /// the lineages, in an order that is the same on every node.
-pub(crate) fn newest<'a>(records: impl IntoIterator<Item = &'a Record>) -> Option<&'a Record> {
+pub fn newest<'a>(records: impl IntoIterator<Item = &'a Record>) -> Option<&'a Record> {
     let mut lineages: OrdMap<_, OrdMap<_, Vec<_>>> = OrdMap::new();
     for record in records {
         let formation = record.formation();

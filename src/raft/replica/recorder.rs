@@ -5,13 +5,13 @@
 use std::fmt;
 
 use futures_util::future::BoxFuture;
+use quorate_data::command::Entry;
+use quorate_data::keyspace::{Keyspace, Limits};
 
 use super::record::{Position, Record};
-use crate::data::command::Entry;
-use crate::data::keyspace::{Keyspace, Limits};
 
 /// Persists the state. The apply task calls the first three methods, so they must be fast.
-pub(crate) trait Recorder: fmt::Debug + Send + Sync {
+pub trait Recorder: fmt::Debug + Send + Sync {
     /// Records an applied entry. Called with the state locked.
     fn record_entry(&self, index: u64, entry: &Entry);
 

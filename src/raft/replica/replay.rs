@@ -3,11 +3,12 @@
 //! Invariant: the snapshot and the entries give the state that the node would reach once all its
 //! entries were committed.
 
+use quorate_data::command::Entry;
+use quorate_data::keyspace::{Keyspace, Limits, Restore};
+use quorate_disk::log::Error;
+
 use super::raft::LogEntry;
 use super::store::Store;
-use crate::data::command::Entry;
-use crate::data::keyspace::{Keyspace, Limits, Restore};
-use crate::disk::log::Error;
 
 impl Store {
     /// Returns the first index after the stored snapshot, and the snapshot's state. Without a

@@ -6,15 +6,15 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::task;
 use tokio::time::Instant;
 
 use super::elections::{self, Hold};
 use super::engine::Raft;
-use crate::base::task;
 
 /// Maximum duration of a voter's promise to elect no other leader. Independent of the settings,
 /// which may change while a promise holds.
-pub(crate) const PROMISE_MAX: Duration = Duration::from_millis(400);
+pub const PROMISE_MAX: Duration = Duration::from_millis(400);
 
 /// Keeps this node out of elections until its lease promises have expired.
 ///
@@ -22,7 +22,7 @@ pub(crate) const PROMISE_MAX: Duration = Duration::from_millis(400);
 /// waits only for its own election timeout, which may be shorter than the promise, and could help
 /// elect a second leader during the lease.
 #[derive(Debug)]
-pub(crate) struct VoteGate(Mutex<Deadlines>);
+pub struct VoteGate(Mutex<Deadlines>);
 
 #[derive(Clone, Copy, Debug)]
 struct Deadlines {
@@ -32,12 +32,12 @@ struct Deadlines {
 
 impl VoteGate {
     /// Creates a gate that opens after `promised`, to honour the previous process's promises.
-    pub(crate) fn new(promised: Duration) -> Self {
+    pub fn new(promised: Duration) -> Self {
         let until = Instant::now() + promised;
         Self(Mutex::new(Deadlines { closed_until: until, promised_until: until }))
     }
 
-    pub(crate) fn is_open(&self) -> bool {
+    pub fn is_open(&self) -> bool {
         Instant::now() >= self.0.lock().closed_until
     }
 
@@ -48,7 +48,7 @@ impl VoteGate {
     }
 
     /// Closes the gate until all promises expire, and returns that instant. Stop the engine first.
-    pub(crate) fn close(&self) -> Instant {
+    pub fn close(&self) -> Instant {
         let mut deadlines = self.0.lock();
         debug_assert!(
             deadlines.closed_until <= deadlines.promised_until,
@@ -59,7 +59,7 @@ impl VoteGate {
     }
 
     /// Keeps a new engine from standing for election while the gate is closed.
-    pub(crate) fn delay_elections(&self, raft: Raft, owner: &task::Owner) {
+    pub fn delay_elections(&self, raft: Raft, owner: &task::Owner) {
         if self.is_open() {
             return;
         }

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 /// The role that this node has now. It lags behind the `SessionRole` in the replicated state, which
 /// is the role that the leader wants it to have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LocalRole {
+pub enum LocalRole {
     /// Has no copy, and is outside gossip. A gateway serves its calls.
     Light,
     /// Gossips and follows the log, while a gateway still serves its calls. It is fetching its
@@ -24,7 +24,7 @@ pub(crate) enum LocalRole {
 
 /// The reason for a change of role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RoleEvent {
+pub enum RoleEvent {
     /// A node that has never been in a cluster waits outside gossip, until it is needed there.
     StandsBy,
     /// A node that has never reached a gateway joins gossip. It has no calls to carry over.
@@ -75,7 +75,7 @@ impl LocalRole {
 /// Each channel carries one property of the role. A task that restarts on a change would otherwise
 /// also be interrupted by the changes that do not concern it.
 #[derive(Debug)]
-pub(crate) struct RoleState {
+pub struct RoleState {
     current: RwLock<LocalRole>,
     light: watch::Sender<bool>,
     following: watch::Sender<bool>,
@@ -91,17 +91,17 @@ impl RoleState {
         }
     }
 
-    pub(crate) fn get(&self) -> LocalRole {
+    pub fn get(&self) -> LocalRole {
         *self.current.read()
     }
 
     /// Watches [`LocalRole::is_light`].
-    pub(crate) fn watch_light(&self) -> watch::Receiver<bool> {
+    pub fn watch_light(&self) -> watch::Receiver<bool> {
         self.light.subscribe()
     }
 
     /// Watches [`LocalRole::is_following`].
-    pub(crate) fn watch_following(&self) -> watch::Receiver<bool> {
+    pub fn watch_following(&self) -> watch::Receiver<bool> {
         self.following.subscribe()
     }
 
@@ -110,7 +110,7 @@ impl RoleState {
     /// If that changes [`LocalRole::is_light`], the caller must have locked `State::mirror`, and no
     /// entry may be in the middle of being applied. Otherwise a pending call could be completed by
     /// both the gateway and the copy, or by neither.
-    pub(crate) fn apply(&self, event: RoleEvent) {
+    pub fn apply(&self, event: RoleEvent) {
         let mut current = self.current.write();
         let from = *current;
         let Some(to) = from.after(event) else {
@@ -149,6 +149,6 @@ mod tests {
         ];
         let source = include_str!("role.rs");
         let first = RoleState::new().get();
-        crate::base::diagram::check(source, first, &events, |role, event| role.after(*event));
+        quorate_base::diagram::check(source, first, &events, |role, event| role.after(*event));
     }
 }

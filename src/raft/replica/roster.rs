@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
+use quorate_base::ids::{NodeId, Placement, SessionId};
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_data::command::entry::SessionRole;
+use quorate_data::keyspace::Keyspace;
 use tokio::sync::{broadcast, watch};
 
 use super::feed_wire::{EndedSession, RosterUpdate};
-use crate::base::ids::{NodeId, Placement, SessionId};
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::data::command::entry::SessionRole;
-use crate::data::keyspace::Keyspace;
 
 const ENDED_QUEUE_MAX: usize = 256;
 
@@ -28,14 +28,14 @@ pub struct SessionPeer {
 pub type SessionPeers = BTreeMap<SessionId, SessionPeer>;
 
 #[derive(Debug)]
-pub(crate) struct Roster {
-    pub(crate) all: watch::Sender<SessionPeers>,
+pub struct Roster {
+    pub all: watch::Sender<SessionPeers>,
     /// The sessions whose role has a copy.
-    pub(crate) replicas: watch::Sender<SessionPeers>,
+    pub replicas: watch::Sender<SessionPeers>,
     /// Not maintained on a light node.
-    pub(crate) roles: Mutex<OrdMap<SessionId, SessionRole>>,
+    pub roles: Mutex<OrdMap<SessionId, SessionRole>>,
     /// On a light node, the sessions that have ended.
-    pub(crate) ended: broadcast::Sender<EndedSession>,
+    pub ended: broadcast::Sender<EndedSession>,
     /// The ends that were reported lately. A gateway repeats an end in each update of one round.
     reported: Mutex<OrdSet<SessionId>>,
 }
@@ -53,23 +53,23 @@ impl Default for Roster {
 }
 
 impl Roster {
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.all.borrow().len()
     }
 
-    pub(crate) fn role(&self, session: SessionId) -> Option<SessionRole> {
+    pub fn role(&self, session: SessionId) -> Option<SessionRole> {
         self.roles.lock().get(&session).copied()
     }
 
     /// Returns the nodes that may give up their copy.
-    pub(crate) fn unpinned_replicas(&self) -> BTreeSet<NodeId> {
+    pub fn unpinned_replicas(&self) -> BTreeSet<NodeId> {
         let replicas = self.replicas.borrow().clone().into_iter();
         let unpinned = replicas.filter(|(id, _)| self.role(*id) == Some(SessionRole::Replica));
         unpinned.map(|(_, peer)| peer.node).collect()
     }
 
     /// Returns the newest session, or session 0 if there is none.
-    pub(crate) fn last(&self) -> SessionId {
+    pub fn last(&self) -> SessionId {
         self.all.borrow().keys().next_back().copied().unwrap_or_default()
     }
 
@@ -138,12 +138,12 @@ impl Roster {
 
 impl super::state::State {
     /// Returns `true` if `session` is open. Does not lock the keyspace.
-    pub(crate) fn is_open(&self, session: SessionId) -> bool {
+    pub fn is_open(&self, session: SessionId) -> bool {
         self.roster.all.borrow().contains_key(&session)
     }
 
     /// Returns the node of an open session. Does not lock the keyspace.
-    pub(crate) fn node_of(&self, session: SessionId) -> Option<NodeId> {
+    pub fn node_of(&self, session: SessionId) -> Option<NodeId> {
         self.roster.all.borrow().get(&session).map(|peer| peer.node)
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::{Sleep, Timeout};
 use super::watch_channel::WatchChannel;
 
 #[derive(Debug)]
-pub(crate) struct EngineRuntime(TokioRuntime);
+pub struct EngineRuntime(TokioRuntime);
 
 impl AsyncRuntime for EngineRuntime {
     type JoinError = JoinError;

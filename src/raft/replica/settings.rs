@@ -12,46 +12,46 @@
 
 use std::time::Duration;
 
+use quorate_base::time::beat;
+use quorate_data::command::Level;
+use quorate_data::command::cluster::Capacity;
+use quorate_data::command::settings::{Setting, Settings};
+use quorate_net::transport::Capabilities;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Interval;
 
 use super::budget::Budget;
 use super::copy::CopyMode;
-use crate::base::time::beat;
-use crate::data::command::Level;
-use crate::data::command::cluster::Capacity;
-use crate::data::command::settings::{Setting, Settings};
-use crate::net::transport::Capabilities;
-use crate::raft::config::Timing;
+use crate::config::Timing;
 
 /// This node's own configuration and capabilities.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LocalSettings {
-    pub(crate) configured: Settings,
-    pub(crate) capacity: Capacity,
+pub struct LocalSettings {
+    pub configured: Settings,
+    pub capacity: Capacity,
     /// Memory limits. The leader derives `state_max`, as it knows which nodes share a machine.
-    pub(crate) budget: Budget,
+    pub budget: Budget,
     /// The highest feature level that this node can apply.
-    pub(crate) supported: Level,
+    pub supported: Level,
     /// The highest feature level that the operator allows.
-    pub(crate) allowed: Level,
+    pub allowed: Level,
     /// Delay before the cluster automatically moves to a level that all members support.
-    pub(crate) level_wait: Duration,
-    pub(crate) policy: FleetPolicy,
+    pub level_wait: Duration,
+    pub policy: FleetPolicy,
 }
 
 /// This node's rules for voting and recovery in a fleet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FleetPolicy {
-    pub(crate) may_vote: bool,
+pub struct FleetPolicy {
+    pub may_vote: bool,
     /// Whether the node is in a fleet without an expected node count.
-    pub(crate) is_fleet: bool,
+    pub is_fleet: bool,
     /// Whether to use five voters instead of three, given enough machines.
-    pub(crate) grows_to_five: bool,
+    pub grows_to_five: bool,
     /// How long to wait for a silent majority before continuing without it. `None` waits forever.
-    pub(crate) continue_after: Option<Duration>,
-    pub(crate) copy: CopyMode,
+    pub continue_after: Option<Duration>,
+    pub copy: CopyMode,
 }
 
 impl Default for FleetPolicy {
@@ -68,31 +68,26 @@ impl Default for FleetPolicy {
 
 /// A cluster's settings, as sent to a joining node and stored on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AdoptedSettings {
+pub struct AdoptedSettings {
     /// The cluster's initial settings.
     pub(crate) first: Settings,
-    pub(crate) in_effect: Settings,
+    pub in_effect: Settings,
 }
 
 impl AdoptedSettings {
-    pub(crate) const fn new(settings: Settings) -> Self {
+    pub const fn new(settings: Settings) -> Self {
         Self { first: settings, in_effect: settings }
     }
 
     /// Validates the settings, which may come from a peer.
-    pub(crate) fn is_valid(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         self.first.check().is_ok() && self.in_effect.check().is_ok()
     }
 }
 
 impl LocalSettings {
     /// Returns the capabilities that this node announces in its handshakes.
-    pub(crate) fn capabilities(
-        &self,
-        level: Level,
-        first: &Settings,
-        is_settled: bool,
-    ) -> Capabilities {
+    pub fn capabilities(&self, level: Level, first: &Settings, is_settled: bool) -> Capabilities {
         Capabilities {
             release: self.release().to_owned(),
             supported: self.supported.number(),
@@ -111,7 +106,7 @@ impl LocalSettings {
 }
 
 /// Formats the settings for the handshake. Release 0.2.0 refuses any other key or spelling.
-pub(crate) fn handshake_settings(settings: &Settings) -> Vec<(String, String)> {
+pub fn handshake_settings(settings: &Settings) -> Vec<(String, String)> {
     let is_size = |setting| matches!(setting, Setting::KeyMax | Setting::ValueMax);
     let text = |it| if is_size(it) { settings.get(it).to_string() } else { settings.show(it) };
     let known = Setting::all().filter(|setting| *setting <= Setting::ValueMax);
@@ -120,7 +115,7 @@ pub(crate) fn handshake_settings(settings: &Settings) -> Vec<(String, String)> {
 
 /// An interval whose period follows the current [`Timing`].
 #[derive(Debug)]
-pub(crate) struct Ticker {
+pub struct Ticker {
     settings: watch::Receiver<AdoptedSettings>,
     round_trip: watch::Receiver<Duration>,
     period: fn(&Timing) -> Duration,
@@ -139,7 +134,7 @@ impl Ticker {
     }
 
     /// Waits for the next tick. A timing change ticks at once. Cancel safe.
-    pub(crate) async fn tick(&mut self) {
+    pub async fn tick(&mut self) {
         tokio::select! {
             biased;
             Ok(()) = self.settings.changed() => {}

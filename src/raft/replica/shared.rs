@@ -13,6 +13,12 @@ use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, EntryPayload, Instant as _, Precondition, ServerState};
 use parking_lot::Mutex;
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_base::task;
+use quorate_base::time::Clock;
+use quorate_base::time::until;
+use quorate_data::command::entry::SessionRole;
+use quorate_data::command::settings::Settings;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::sync::{RwLockReadGuard, RwLockWriteGuard};
@@ -31,68 +37,62 @@ use super::state::State;
 use super::unreadable::DecodeFailure;
 use super::uplink::Uplink;
 use super::yield_promise::YieldPromise;
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::base::task;
-use crate::base::time::Clock;
-use crate::base::time::until;
-use crate::data::command::entry::SessionRole;
-use crate::data::command::settings::Settings;
-use crate::raft::config::{Config, Timing, Voting};
-use crate::raft::error::Error;
+use crate::config::{Config, Timing, Voting};
+use crate::error::Error;
 
-pub(crate) struct Replica {
-    pub(crate) config: Config,
-    pub(crate) local: LocalSettings,
-    pub(crate) node: NodeId,
-    pub(crate) placement: Placement,
-    pub(crate) clock: Clock,
-    pub(crate) links: Arc<Links>,
-    pub(crate) log: LogStore,
-    pub(crate) snapshots: Snapshots,
-    pub(crate) engine: Engine,
-    pub(crate) engines: Engines,
-    pub(crate) state: Arc<State>,
-    pub(crate) copy: CopyState,
-    pub(crate) uplink: Uplink,
-    pub(crate) yield_promise: YieldPromise,
-    pub(crate) lease: Arc<Lease>,
-    pub(crate) gate: VoteGate,
-    pub(crate) decode_failure: DecodeFailure,
+pub struct Replica {
+    pub config: Config,
+    pub local: LocalSettings,
+    pub node: NodeId,
+    pub placement: Placement,
+    pub clock: Clock,
+    pub links: Arc<Links>,
+    pub log: LogStore,
+    pub snapshots: Snapshots,
+    pub engine: Engine,
+    pub engines: Engines,
+    pub state: Arc<State>,
+    pub copy: CopyState,
+    pub uplink: Uplink,
+    pub yield_promise: YieldPromise,
+    pub lease: Arc<Lease>,
+    pub gate: VoteGate,
+    pub decode_failure: DecodeFailure,
     /// See [`Self::hold_formation`] and [`Self::lock_if_empty`].
-    pub(crate) formation_lock: tokio::sync::RwLock<()>,
-    pub(crate) rng: Mutex<StdRng>,
+    pub formation_lock: tokio::sync::RwLock<()>,
+    pub rng: Mutex<StdRng>,
 }
 
 impl Replica {
     /// Prepares a task whose panic fails the node.
-    pub(crate) fn task(&self, name: &'static str) -> task::Task {
+    pub fn task(&self, name: &'static str) -> task::Task {
         self.links.transport.task(name)
     }
 
     /// Returns the factor by which to space out polls and retries. It is 1 in a small fleet.
-    pub(crate) fn pace(&self) -> u32 {
+    pub fn pace(&self) -> u32 {
         self.links.transport.load().pace(self.links.peers.fleet_size())
     }
 
     /// Scales a timeout up while this process is starved of CPU.
-    pub(crate) fn stretched(&self, time: Duration) -> Duration {
+    pub fn stretched(&self, time: Duration) -> Duration {
         time.saturating_mul(self.links.transport.load().slowdown())
     }
 
     /// On a light node, returns the leader that its gateway has lately reported.
-    pub(crate) fn light_leader(&self) -> Option<NodeId> {
+    pub fn light_leader(&self) -> Option<NodeId> {
         let is_led = self.state.is_light()
             && self.uplink.leaderless_for() <= self.stretched(self.timing().session_timeout);
         is_led.then(|| self.uplink.status().leader)?
     }
 
     /// On a light node, returns how long the next report of a live leader is overdue.
-    pub(crate) fn leader_overdue(&self) -> Duration {
+    pub fn leader_overdue(&self) -> Duration {
         self.uplink.leaderless_for().saturating_sub(self.timing().session_timeout / 4)
     }
 
     /// Returns the role that this node takes when it has no copy.
-    pub(crate) fn light_role(&self) -> SessionRole {
+    pub fn light_role(&self) -> SessionRole {
         let policy = self.local.policy;
         if policy.copy == CopyMode::Never
             || !policy.may_vote
@@ -107,7 +107,7 @@ impl Replica {
     }
 
     /// Returns the gateway's answer, or `None` if this node is not light or stops being so.
-    pub(crate) async fn ask_gateway(
+    pub async fn ask_gateway(
         &self,
         question: Question,
         deadline: Option<tokio::time::Instant>,
@@ -121,33 +121,33 @@ impl Replica {
         }
     }
 
-    pub(crate) fn raft(&self) -> Raft {
+    pub fn raft(&self) -> Raft {
         self.engine.get()
     }
 
-    pub(crate) fn settings(&self) -> Settings {
+    pub fn settings(&self) -> Settings {
         self.state.settings.borrow().in_effect
     }
 
-    pub(crate) fn timing(&self) -> Timing {
+    pub fn timing(&self) -> Timing {
         self.state.timing()
     }
 
-    pub(crate) fn voting(&self) -> Voting {
+    pub fn voting(&self) -> Voting {
         Voting::from_settings(&self.settings())
     }
 
-    pub(crate) fn ticker(&self, period: fn(&Timing) -> Duration) -> Ticker {
+    pub fn ticker(&self, period: fn(&Timing) -> Duration) -> Ticker {
         Ticker::new(self.state.settings.subscribe(), self.state.round_trip.subscribe(), period)
     }
 
     /// Enters `formation`, adopting `settings` unless this node already has a log.
-    pub(crate) fn enter(&self, formation: FormationId, settings: AdoptedSettings) {
+    pub fn enter(&self, formation: FormationId, settings: AdoptedSettings) {
         self.enter_from(formation, settings, 0);
     }
 
     /// Like [`Self::enter`]. If a snapshot is awaited, it must be at `index` or later.
-    pub(crate) fn enter_from(&self, formation: FormationId, settings: AdoptedSettings, index: u64) {
+    pub fn enter_from(&self, formation: FormationId, settings: AdoptedSettings, index: u64) {
         if !self.has_entries() {
             self.state.adopt_settings(settings);
         }
@@ -160,7 +160,7 @@ impl Replica {
     }
 
     /// Passes the current level and settings to the transport, and the settings to the log.
-    pub(crate) fn publish_settings(&self) {
+    pub fn publish_settings(&self) {
         // Held to the end, so that older settings cannot overtake newer ones.
         let followed = self.state.settings.borrow();
         let is_settled = self.links.formation().is_some();
@@ -173,7 +173,7 @@ impl Replica {
     }
 
     /// Returns the formation that answers this node's calls, in either role.
-    pub(crate) fn serving_formation(&self) -> FormationId {
+    pub fn serving_formation(&self) -> FormationId {
         self.with_mirror(|it| it.history.formation).unwrap_or_else(|| self.links.formation())
     }
 
@@ -186,7 +186,7 @@ impl Replica {
     /// Returns `false` if this node does not lead, or if `successor` is not going to be a voter.
     /// openraft refuses writes from a transfer until the next election, so a transfer that cannot
     /// succeed would stop them for an election timeout.
-    pub(crate) async fn transfer_to(&self, successor: NodeId) -> bool {
+    pub async fn transfer_to(&self, successor: NodeId) -> bool {
         let raft = self.raft();
         let lease = Arc::clone(&self.lease);
         // Ask the engine itself, because its metrics may be out of date.
@@ -210,7 +210,7 @@ impl Replica {
     /// openraft would skip the joint configuration where the old and the new majorities intersect.
     /// One of two voters could then lose its part in commits without seeing any entry, and take
     /// over with a state that lacks acknowledged writes; see `can_take_over`.
-    pub(crate) async fn set_voters(
+    pub async fn set_voters(
         &self,
         voters: BTreeSet<NodeId>,
         planned_on: Option<LogId>,
@@ -229,38 +229,38 @@ impl Replica {
         left.map(|_| ()).map_err(|error| error.to_string())
     }
 
-    pub(crate) fn random_u64(&self) -> u64 {
+    pub fn random_u64(&self) -> u64 {
         self.rng.lock().next_u64()
     }
 
-    pub(crate) fn is_leader(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.raft().server_metrics().borrow_watched().state == ServerState::Leader
     }
 
     /// Returns `true` once an entry of the current term is applied, and thus every earlier commit.
-    pub(crate) fn has_applied_term(&self) -> bool {
+    pub fn has_applied_term(&self) -> bool {
         let vote = self.raft().server_metrics().borrow_watched().vote;
         let applied = self.state.last_applied();
         applied.is_some_and(|last| *last.committed_leader_id() == vote.leader_id)
     }
 
     /// The newest membership that this node knows of, committed or not.
-    pub(crate) fn membership(&self) -> Arc<StoredMembership> {
+    pub fn membership(&self) -> Arc<StoredMembership> {
         Arc::clone(&self.raft().server_metrics().borrow_watched().membership_config)
     }
 
-    pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
+    pub fn voters(&self) -> BTreeSet<NodeId> {
         each_voter(&self.membership()).collect()
     }
 
     /// Returns the other nodes that keep their vote after the current change of voters, if any.
-    pub(crate) fn successors(&self) -> BTreeSet<NodeId> {
+    pub fn successors(&self) -> BTreeSet<NodeId> {
         let membership = self.membership();
         let next_voters = membership.get_joint_config().last().into_iter().flatten();
         next_voters.copied().filter(|id| *id != self.node).collect()
     }
 
-    pub(crate) fn is_voter(&self, node: NodeId) -> bool {
+    pub fn is_voter(&self, node: NodeId) -> bool {
         each_voter(&self.membership()).any(|id| id == node)
     }
 
@@ -270,17 +270,17 @@ impl Replica {
         voters.next() == Some(self.node) && voters.all(|id| id == self.node)
     }
 
-    pub(crate) fn votes(&self) -> bool {
+    pub fn votes(&self) -> bool {
         self.is_voter(self.node)
     }
 
     /// Returns `true` if this node has applied state of a formation, as a voter or an observer.
-    pub(crate) fn is_member(&self) -> bool {
+    pub fn is_member(&self) -> bool {
         self.links.formation().is_some() && self.state.last_applied().is_some()
     }
 
     /// Returns `true` if this node has any log entries or applied state.
-    pub(crate) fn has_entries(&self) -> bool {
+    pub fn has_entries(&self) -> bool {
         self.log.size().0 > 0 || self.state.applied_index() > 0
     }
 
@@ -289,10 +289,7 @@ impl Replica {
     ///
     /// A node without entries can change its formation without restarting its engine. Without the
     /// guard, a vote or snapshot of the old formation could end up in the new one.
-    pub(crate) async fn hold_formation(
-        &self,
-        formation: FormationId,
-    ) -> Option<RwLockReadGuard<'_, ()>> {
+    pub async fn hold_formation(&self, formation: FormationId) -> Option<RwLockReadGuard<'_, ()>> {
         Some(self.formation_lock.read().await).filter(|_| self.links.is_formation(formation))
     }
 
@@ -300,17 +297,17 @@ impl Replica {
     ///
     /// Returns `None` if the node has entries or the lock is taken, as by [`Self::hold_formation`]:
     /// even with an empty log, a snapshot or vote may be in progress.
-    pub(crate) fn lock_if_empty(&self) -> Option<RwLockWriteGuard<'_, ()>> {
+    pub fn lock_if_empty(&self) -> Option<RwLockWriteGuard<'_, ()>> {
         self.formation_lock.try_write().ok().filter(|_| !self.has_entries())
     }
 
     /// On the leader, returns `true` if `node` has replied within `age`.
-    pub(crate) fn is_alive(&self, node: NodeId, age: Duration) -> bool {
+    pub fn is_alive(&self, node: NodeId, age: Duration) -> bool {
         node == self.node || self.last_ack_age(node).is_some_and(|ago| ago <= age)
     }
 
     /// On the leader, returns the time since `node` last replied.
-    pub(crate) fn last_ack_age(&self, node: NodeId) -> Option<Duration> {
+    pub fn last_ack_age(&self, node: NodeId) -> Option<Duration> {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
         let acked_at = metrics.heartbeat.as_ref()?.get(&node)?.as_ref()?;
@@ -324,12 +321,12 @@ impl Replica {
         Some(metrics.last_quorum_acked.as_ref()?.elapsed())
     }
 
-    pub(crate) fn snapshot_index(&self) -> u64 {
+    pub fn snapshot_index(&self) -> u64 {
         self.raft().metrics().borrow_watched().snapshot.map_or(0, |id| id.index())
     }
 
     /// Returns the engine's fatal error if it has stopped.
-    pub(crate) fn check_running(&self) -> Result<(), String> {
+    pub fn check_running(&self) -> Result<(), String> {
         self.raft().metrics().borrow_watched().running_state.clone().map_err(|e| e.to_string())
     }
 }

@@ -7,17 +7,17 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::codec;
+use quorate_base::ids::FormationId;
+use quorate_base::task;
+use quorate_data::keyspace::{Keyspace, Snapshot};
+use quorate_disk::log::{Disk, Error, SnapshotFile, SnapshotWriter};
 
 use super::log::LogStore;
 use super::raft::SnapshotMeta;
-use crate::base::codec;
-use crate::base::ids::FormationId;
-use crate::base::task;
-use crate::data::keyspace::{Keyspace, Snapshot};
-use crate::disk::log::{Disk, Error, SnapshotFile, SnapshotWriter};
 
 #[derive(Clone, Debug)]
-pub(crate) enum SnapshotData {
+pub enum SnapshotData {
     /// Taken locally. Shares its data with the state.
     InMemory(Arc<Snapshot>),
     /// Not taken until a peer needs it. Without a disk, purging the log only needs its position.
@@ -28,7 +28,7 @@ pub(crate) enum SnapshotData {
 }
 
 #[derive(Debug)]
-pub(crate) struct ReceivedSnapshot {
+pub struct ReceivedSnapshot {
     pub(crate) keyspace: Keyspace,
     /// The unfinished file, which already has all chunks.
     pub(crate) file: Option<PendingFile>,
@@ -53,7 +53,7 @@ struct SnapshotFiles {
 
 /// The snapshots on the disk, if there is one. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Snapshots {
+pub struct Snapshots {
     on_disk: Option<Arc<OnDisk>>,
     log: LogStore,
 }
@@ -121,12 +121,12 @@ impl Snapshots {
     }
 
     /// Returns the stored snapshot that a restart would load.
-    pub(crate) fn newest(&self) -> Option<(SnapshotMeta, SnapshotFile)> {
+    pub fn newest(&self) -> Option<(SnapshotMeta, SnapshotFile)> {
         self.on_disk.as_ref()?.inner.lock().newest.clone()
     }
 
     /// Forgets the stored snapshot, and those that are being written.
-    pub(crate) fn forget(&self) {
+    pub fn forget(&self) {
         if let Some(on_disk) = &self.on_disk {
             let mut inner = on_disk.inner.lock();
             (inner.min_number, inner.newest) = (inner.next_number, None);
@@ -135,7 +135,7 @@ impl Snapshots {
 
     /// Lets go of the disk, once the engine has stopped. A snapshot that is still being written
     /// keeps it locked until then.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         self.forget();
         if let Some(on_disk) = &self.on_disk {
             on_disk.disk.lock().take();
@@ -170,7 +170,7 @@ impl Snapshots {
     }
 
     /// Stores a snapshot for `formation` without blocking the runtime. A no-op without a disk.
-    pub(crate) async fn save(
+    pub async fn save(
         &self,
         meta: SnapshotMeta,
         formation: FormationId,

@@ -9,6 +9,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use quorate_base::ids::{NodeId, SessionId};
+use quorate_base::ordered::OrdSet;
+use quorate_base::time::{Timestamp, UnixOffset};
+use quorate_data::command::settings::Setting;
+use quorate_data::command::{Entry, Level, Request};
+use quorate_data::keyspace::{
+    Answer, Changes, Event, Excerpt, Flags, Grown, KeyStats, Keyspace, Limits, LoggedMessage,
+    Outcome, Removed, Seen, Snapshot,
+};
 use tokio::sync::watch;
 
 use super::background_drop::BackgroundDrop;
@@ -27,27 +36,18 @@ use super::role::RoleState;
 use super::roster::{Roster, SessionPeers};
 use super::settings::AdoptedSettings;
 use super::witness::{self, Deed, Look, WitnessHook};
-use crate::base::ids::{NodeId, SessionId};
-use crate::base::ordered::OrdSet;
-use crate::base::time::{Timestamp, UnixOffset};
-use crate::data::command::settings::Setting;
-use crate::data::command::{Entry, Level, Request};
-use crate::data::keyspace::{
-    Answer, Changes, Event, Excerpt, Flags, Grown, KeyStats, Keyspace, Limits, LoggedMessage,
-    Outcome, Removed, Seen, Snapshot,
-};
-use crate::raft::config::Timing;
-use crate::raft::session::followers::KeyFollowers;
-use crate::raft::session::notifications::Notifications;
-use crate::raft::session::pending::PendingWrites;
-use crate::raft::session::readers::Readers;
-use crate::raft::session::tracking::Trackers;
+use crate::config::Timing;
+use crate::session::followers::KeyFollowers;
+use crate::session::notifications::Notifications;
+use crate::session::pending::PendingWrites;
+use crate::session::readers::Readers;
+use crate::session::tracking::Trackers;
 
 /// A cursor into the sequence of vacated claims.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Vacancies {
+pub struct Vacancies {
     /// Number of snapshots installed. Each one restarts the sequence.
-    pub(crate) generation: u64,
+    pub generation: u64,
     pub(crate) last: u64,
 }
 
@@ -86,41 +86,41 @@ pub(super) struct ForkedState {
 }
 
 #[derive(Debug)]
-pub(crate) struct State {
-    pub(crate) level: watch::Sender<Level>,
+pub struct State {
+    pub level: watch::Sender<Level>,
     /// The shared settings in use; see `settings.rs`.
-    pub(crate) settings: watch::Sender<AdoptedSettings>,
+    pub settings: watch::Sender<AdoptedSettings>,
     /// The round-trip time to the farthest voter, which scales the timeouts.
-    pub(crate) round_trip: watch::Sender<Duration>,
+    pub round_trip: watch::Sender<Duration>,
     /// Minimum index of the snapshot needed after leaving a formation. `None` if none is needed.
     awaited_snapshot: Mutex<Option<u64>>,
     keyspace: RwLock<Keyspace>,
     position: Mutex<Position>,
     applied: watch::Sender<u64>,
-    pub(crate) roster: Roster,
-    pub(crate) role: RoleState,
+    pub roster: Roster,
+    pub role: RoleState,
     /// On a light node, the state of its own session as its gateway reports it.
-    pub(crate) mirror: Mutex<Mirror>,
-    pub(crate) feeds: Feeds,
-    pub(crate) endings: Endings,
+    pub mirror: Mutex<Mirror>,
+    pub feeds: Feeds,
+    pub endings: Endings,
     /// Signals that this node has skipped entries, in which sessions may have ended.
     pub(crate) endings_missed: watch::Sender<()>,
-    pub(crate) vacancies: watch::Sender<Vacancies>,
-    pub(crate) users: watch::Sender<KnownUsers>,
-    pub(crate) pending: PendingWrites,
-    pub(crate) notifications: Arc<Notifications>,
-    pub(crate) readers: Readers,
+    pub vacancies: watch::Sender<Vacancies>,
+    pub users: watch::Sender<KnownUsers>,
+    pub pending: PendingWrites,
+    pub notifications: Arc<Notifications>,
+    pub readers: Readers,
     /// This node's counts of hits, misses and expired keys.
-    pub(crate) tally: Mutex<KeyStats>,
-    pub(crate) trackers: Arc<Trackers>,
-    pub(crate) key_followers: Arc<KeyFollowers>,
+    pub tally: Mutex<KeyStats>,
+    pub trackers: Arc<Trackers>,
+    pub key_followers: Arc<KeyFollowers>,
     /// Number of keys evicted by the entries applied here.
-    pub(crate) evicted: AtomicU64,
-    pub(crate) time: ClusterTime,
-    pub(crate) witness: WitnessHook,
-    pub(crate) clearance: Clearance,
-    pub(crate) permit: Permit,
-    pub(crate) recorder: OnceLock<Arc<dyn Recorder>>,
+    pub evicted: AtomicU64,
+    pub time: ClusterTime,
+    pub witness: WitnessHook,
+    pub clearance: Clearance,
+    pub permit: Permit,
+    pub recorder: OnceLock<Arc<dyn Recorder>>,
     background: BackgroundDrop,
     /// Random seed for the next read. Starts at a different value on each node.
     next_rng_seed: AtomicU64,
@@ -131,7 +131,7 @@ const fn initial_limits(settings: &AdoptedSettings) -> Limits {
 }
 
 impl State {
-    pub(crate) fn new(
+    pub fn new(
         settings: AdoptedSettings,
         pending: PendingWrites,
         witness: WitnessHook,
@@ -171,7 +171,7 @@ impl State {
     }
 
     /// The limits for a state that has no settings of its own yet.
-    pub(crate) fn limits(&self) -> Limits {
+    pub fn limits(&self) -> Limits {
         initial_limits(&self.settings.borrow())
     }
 
@@ -183,28 +183,28 @@ impl State {
 
     /// Returns the minimum index of the snapshot that this node needs after leaving a formation.
     /// Until that arrives, the node accepts no entries or Raft messages.
-    pub(crate) fn awaited_snapshot(&self) -> Option<u64> {
+    pub fn awaited_snapshot(&self) -> Option<u64> {
         *self.awaited_snapshot.lock()
     }
 
     /// Marks the keyspace as stale until a snapshot at `index` or later is installed.
-    pub(crate) fn await_snapshot(&self, index: u64) {
+    pub fn await_snapshot(&self, index: u64) {
         *self.awaited_snapshot.lock() = Some(index);
     }
 
-    pub(crate) fn await_no_snapshot(&self) {
+    pub fn await_no_snapshot(&self) {
         *self.awaited_snapshot.lock() = None;
     }
 
-    pub(crate) fn is_light(&self) -> bool {
+    pub fn is_light(&self) -> bool {
         self.role.get().is_light()
     }
 
-    pub(crate) fn is_following(&self) -> bool {
+    pub fn is_following(&self) -> bool {
         self.role.get().is_following()
     }
 
-    pub(crate) fn level(&self) -> Level {
+    pub fn level(&self) -> Level {
         *self.level.borrow()
     }
 
@@ -250,7 +250,7 @@ impl State {
         self.notify(id, effects)
     }
 
-    pub(crate) fn record(&self, record: impl FnOnce(&dyn Recorder)) {
+    pub fn record(&self, record: impl FnOnce(&dyn Recorder)) {
         if let Some(recorder) = self.recorder.get() {
             record(&**recorder);
         }
@@ -410,7 +410,7 @@ impl State {
     }
 
     /// Sets the applied position. Returns `true` if the leader or the membership has changed.
-    pub(crate) fn advance(&self, id: LogId, membership: Option<StoredMembership>) -> bool {
+    pub fn advance(&self, id: LogId, membership: Option<StoredMembership>) -> bool {
         let mut position = self.position.lock();
         let is_new_term =
             position.applied.replace(id).is_none_or(|it| it.leader_id != id.leader_id);
@@ -423,7 +423,7 @@ impl State {
         has_moved
     }
 
-    pub(crate) fn record_position(&self, recorder: &dyn Recorder) {
+    pub fn record_position(&self, recorder: &dyn Recorder) {
         let sessions = self.roster.replicas.borrow().clone();
         // Held to the end, so that an older position cannot overtake a newer one.
         let position = self.position.lock();
@@ -436,7 +436,7 @@ impl State {
         }
     }
 
-    pub(crate) fn applied_position(&self) -> Option<record::Position> {
+    pub fn applied_position(&self) -> Option<record::Position> {
         let (last, membership) = self.position();
         Some(record::Position::new(last?, membership.membership(), &self.roster.replicas.borrow()))
     }
@@ -452,7 +452,7 @@ impl State {
     }
 
     /// Resets the applied position. The keyspace stays readable until a snapshot replaces it.
-    pub(crate) fn forget_position(&self) {
+    pub fn forget_position(&self) {
         self.feeds.reset();
         self.endings.clear();
         *self.position.lock() = Position::default();
@@ -464,27 +464,27 @@ impl State {
         self.applied.send_replace(0);
     }
 
-    pub(crate) fn position(&self) -> (Option<LogId>, StoredMembership) {
+    pub fn position(&self) -> (Option<LogId>, StoredMembership) {
         let position = self.position.lock();
         (position.applied, position.membership.clone())
     }
 
-    pub(crate) fn last_applied(&self) -> Option<LogId> {
+    pub fn last_applied(&self) -> Option<LogId> {
         self.position.lock().applied
     }
 
-    pub(crate) fn snapshot(&self) -> (SnapshotMeta, Snapshot) {
+    pub fn snapshot(&self) -> (SnapshotMeta, Snapshot) {
         // Entries are applied by one task, which also takes snapshots: position and keyspace agree.
         (self.snapshot_meta(), self.keyspace.read().snapshot())
     }
 
-    pub(crate) fn snapshot_meta(&self) -> SnapshotMeta {
+    pub fn snapshot_meta(&self) -> SnapshotMeta {
         let (last_log_id, last_membership) = self.position();
         SnapshotMeta { last_log_id, last_membership }
     }
 
     /// Replaces the state with a snapshot. Closes the feeds, which would miss the skipped entries.
-    pub(crate) fn install(&self, meta: &SnapshotMeta, keyspace: Keyspace) {
+    pub fn install(&self, meta: &SnapshotMeta, keyspace: Keyspace) {
         self.feeds.close_all();
         let index = meta.last_log_id.map_or(0, |id| id.index());
         self.clearance.read_floor.store(index, Ordering::SeqCst);
@@ -530,7 +530,7 @@ impl State {
 
     /// Answers reads from one instant, recording misses and overdue keys in `seen`. The answers can
     /// be completed without the lock.
-    pub(crate) fn read(&self, at: Timestamp, requests: &[Request], seen: &mut Seen) -> Vec<Answer> {
+    pub fn read(&self, at: Timestamp, requests: &[Request], seen: &mut Seen) -> Vec<Answer> {
         let keyspace = self.keyspace.read();
         let first = self.next_rng_seed.fetch_add(requests.len() as u64, Ordering::Relaxed);
         let mut tally = KeyStats::default();
@@ -545,24 +545,24 @@ impl State {
         answers
     }
 
-    pub(crate) fn drop_in_background(&self, value: impl Send + 'static) {
+    pub fn drop_in_background(&self, value: impl Send + 'static) {
         self.background.put(value);
     }
 
-    pub(crate) fn with<R>(&self, read: impl FnOnce(&Keyspace) -> R) -> R {
+    pub fn with<R>(&self, read: impl FnOnce(&Keyspace) -> R) -> R {
         read(&self.keyspace.read())
     }
 
-    pub(crate) fn applied(&self) -> watch::Receiver<u64> {
+    pub fn applied(&self) -> watch::Receiver<u64> {
         self.applied.subscribe()
     }
 
-    pub(crate) fn applied_index(&self) -> u64 {
+    pub fn applied_index(&self) -> u64 {
         *self.applied.borrow()
     }
 
     /// Returns `true` if `node` is a voter in the applied membership.
-    pub(crate) fn votes(&self, node: NodeId) -> bool {
+    pub fn votes(&self, node: NodeId) -> bool {
         each_voter(&self.position.lock().membership).any(|voter| voter == node)
     }
 
@@ -582,15 +582,15 @@ impl State {
     }
 
     /// Returns the open sessions. Does not lock the keyspace.
-    pub(crate) fn open_sessions(&self) -> OrdSet<SessionId> {
+    pub fn open_sessions(&self) -> OrdSet<SessionId> {
         self.roster.all.borrow().keys().copied().collect()
     }
 
-    pub(crate) fn sessions(&self) -> watch::Receiver<SessionPeers> {
+    pub fn sessions(&self) -> watch::Receiver<SessionPeers> {
         self.roster.all.subscribe()
     }
 
-    pub(crate) fn replicas(&self) -> watch::Receiver<SessionPeers> {
+    pub fn replicas(&self) -> watch::Receiver<SessionPeers> {
         self.roster.replicas.subscribe()
     }
 

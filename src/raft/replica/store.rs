@@ -6,18 +6,22 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_base::codec;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_disk::log::{Disk, Error, Layout, LogWriter, SnapshotFile, aside};
+
 use super::log::{self, LogStore};
 use super::snapshots::Snapshots;
-use crate::base::codec;
-use crate::base::ids::{FormationId, NodeId};
-use crate::disk::log::{Disk, Error, Layout, LogWriter, SnapshotFile, aside};
 
 /// A node's id, log and snapshots, in memory or on disk.
 #[derive(Debug)]
 pub struct Store {
-    pub(crate) node: NodeId,
-    pub(crate) log: LogStore,
-    pub(crate) snapshots: Snapshots,
+    #[doc(hidden)]
+    pub node: NodeId,
+    #[doc(hidden)]
+    pub log: LogStore,
+    #[doc(hidden)]
+    pub snapshots: Snapshots,
 }
 
 impl Store {

@@ -8,19 +8,19 @@ use std::fmt::Display;
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
+use quorate_data::command::Level;
+use quorate_net::transport;
 
 use super::raft::Types;
 use super::shared::Replica;
-use crate::data::command::Level;
-use crate::net::transport;
 
 /// The last decoding error, and the applied index at which it occurred.
 #[derive(Debug, Default)]
-pub(crate) struct DecodeFailure(Mutex<Option<(u64, String)>>);
+pub struct DecodeFailure(Mutex<Option<(u64, String)>>);
 
 impl Replica {
     /// Records that `what` cannot be decoded, and returns the error message.
-    pub(crate) fn cannot_read(&self, what: &str, cause: &dyn Display) -> String {
+    pub fn cannot_read(&self, what: &str, cause: &dyn Display) -> String {
         let reason = format!(
             "this node (quorate {}) cannot read {what} from its cluster: {cause}",
             self.local.release()
@@ -34,14 +34,14 @@ impl Replica {
     }
 
     /// Records an oversized frame. Other stream errors are transient and ignored.
-    pub(crate) fn record_error(&self, error: &transport::Error) {
+    pub fn record_error(&self, error: &transport::Error) {
         if matches!(error, transport::Error::TooLarge { .. }) {
             self.cannot_read("a frame", &format_args!("{error}; raise transport.frame_max"));
         }
     }
 
     /// Returns the last decoding error, unless an entry has been applied since.
-    pub(crate) fn stuck_reason(&self) -> Option<String> {
+    pub fn stuck_reason(&self) -> Option<String> {
         let failure = self.decode_failure.0.lock().clone();
         failure.filter(|(at, _)| *at == self.state.applied_index()).map(|(_, reason)| reason)
     }
@@ -57,10 +57,7 @@ impl Replica {
 
     /// Rejects entries that raise the feature level beyond what this node supports, because its
     /// state would diverge after them.
-    pub(crate) fn check_entries(
-        &self,
-        request: &AppendEntriesRequest<Types>,
-    ) -> Result<(), String> {
+    pub fn check_entries(&self, request: &AppendEntriesRequest<Types>) -> Result<(), String> {
         let levels = request.entries.iter().filter_map(|entry| match &entry.payload {
             EntryPayload::Normal(proposal) => proposal.0.raises_to(),
             EntryPayload::Blank | EntryPayload::Membership(_) => None,

@@ -9,20 +9,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_base::ordered::OrdMap;
+use quorate_net::transport::Peer;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use tokio::time::Instant;
 
 use super::feed_wire::{GatewayStatus, QUESTIONS_MAX, Question, Up, append_frames};
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::base::ordered::OrdMap;
-use crate::net::transport::Peer;
 
 /// Identifies one feed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Attachment {
-    pub(crate) gateway: Peer,
-    pub(crate) formation: FormationId,
-    pub(crate) since: Instant,
+pub struct Attachment {
+    pub gateway: Peer,
+    pub formation: FormationId,
+    pub since: Instant,
 }
 
 #[derive(Debug, Default)]
@@ -42,18 +42,18 @@ struct Inner {
 }
 
 #[derive(Debug)]
-pub(crate) struct Uplink {
+pub struct Uplink {
     inner: Mutex<Inner>,
     /// Bounds the number of unanswered questions. Closed when the node stops.
     slots: Semaphore,
     filled: Notify,
-    pub(crate) gateway: watch::Sender<Option<Peer>>,
+    pub gateway: watch::Sender<Option<Peer>>,
     /// Notified when the feed or the gateway's status changes.
-    pub(crate) changed: watch::Sender<()>,
+    pub changed: watch::Sender<()>,
     /// Replicas that a lookup has named, beside those in the roster.
-    pub(crate) referrals: watch::Sender<Vec<(NodeId, Placement)>>,
+    pub referrals: watch::Sender<Vec<(NodeId, Placement)>>,
     /// The feed is not read while this is held, so that a copy can catch up with it.
-    pub(crate) pause: tokio::sync::Mutex<()>,
+    pub pause: tokio::sync::Mutex<()>,
 }
 
 impl Default for Uplink {
@@ -110,12 +110,12 @@ impl Uplink {
         }
     }
 
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         self.slots.close();
         self.inner.lock().questions.clear();
     }
 
-    pub(crate) fn ping(&self, is_late: bool) {
+    pub fn ping(&self, is_late: bool) {
         let mut inner = self.inner.lock();
         inner.ping = Some(Up::Ping { is_late });
         inner.waiting_since.get_or_insert_with(Instant::now);
@@ -123,7 +123,7 @@ impl Uplink {
     }
 
     /// Waits for frames to send on the current feed.
-    pub(crate) async fn take_frames(&self) -> Vec<Bytes> {
+    pub async fn take_frames(&self) -> Vec<Bytes> {
         self.filled.notified().await;
         let inner = &mut *self.inner.lock();
         let mut frames = Vec::new();
@@ -138,7 +138,7 @@ impl Uplink {
     }
 
     /// Begins or ends a feed.
-    pub(crate) fn set_attachment(&self, attachment: Option<Attachment>) {
+    pub fn set_attachment(&self, attachment: Option<Attachment>) {
         let mut inner = self.inner.lock();
         // Resetting `last_sent` makes the next feed repeat every unanswered question.
         (inner.attachment, inner.last_sent, inner.waiting_since) = (attachment, 0, None);
@@ -153,7 +153,7 @@ impl Uplink {
     }
 
     /// Starts as a light node whose leader is known to be `leader`, before any feed.
-    pub(crate) fn expect_leader(&self, leader: Option<NodeId>) {
+    pub fn expect_leader(&self, leader: Option<NodeId>) {
         self.set_status(GatewayStatus { leader, ..GatewayStatus::default() });
     }
 
@@ -168,7 +168,7 @@ impl Uplink {
     }
 
     /// Records that a frame has arrived from the gateway.
-    pub(crate) fn record_frame(&self) {
+    pub fn record_frame(&self) {
         let mut inner = self.inner.lock();
         inner.waiting_since = None;
         if inner.status.has_route {
@@ -176,27 +176,27 @@ impl Uplink {
         }
     }
 
-    pub(crate) fn status(&self) -> GatewayStatus {
+    pub fn status(&self) -> GatewayStatus {
         self.inner.lock().status.clone()
     }
 
-    pub(crate) fn attachment(&self) -> Option<Attachment> {
+    pub fn attachment(&self) -> Option<Attachment> {
         self.inner.lock().attachment
     }
 
     /// Returns the current feed if its gateway can pass writes to the leader.
-    pub(crate) fn route(&self) -> Option<Attachment> {
+    pub fn route(&self) -> Option<Attachment> {
         let inner = self.inner.lock();
         inner.attachment.filter(|_| inner.status.has_route)
     }
 
     /// Returns for how long a ping has been unanswered.
-    pub(crate) fn silence(&self) -> Duration {
+    pub fn silence(&self) -> Duration {
         self.inner.lock().waiting_since.map_or(Duration::ZERO, |at| at.elapsed())
     }
 
     /// Returns the time since a gateway with a leader was last heard.
-    pub(crate) fn leaderless_for(&self) -> Duration {
+    pub fn leaderless_for(&self) -> Duration {
         self.inner.lock().last_led.map_or(Duration::MAX, |at| at.elapsed())
     }
 }

@@ -13,11 +13,11 @@ use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver,
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::task::coop;
 
-pub(crate) struct WatchChannel;
+pub struct WatchChannel;
 
-pub(crate) struct Sender<T>(Arc<Shared<T>>);
+pub struct Sender<T>(Arc<Shared<T>>);
 
-pub(crate) struct Receiver<T> {
+pub struct Receiver<T> {
     shared: Arc<Shared<T>>,
     id: u64,
     seen: u64,

@@ -3,6 +3,7 @@
 //!
 //! Invariant: variants are never reordered, because the wire format encodes their index.
 
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,11 @@ use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, TransferLeaderResponse,
     VoteResponse,
 };
+use quorate_base::ids::{FormationId, NodeId, Placement, SessionId};
+use quorate_base::time::Timestamp;
+use quorate_data::command::entry::{SessionRole, Ticket};
+use quorate_data::command::{Level, Request};
+use quorate_disk::object_store;
 use serde::{Deserialize, Serialize};
 
 use super::budget::Demand;
@@ -19,20 +25,16 @@ use super::endings::{Ending, EndingQuery};
 use super::history::History;
 use super::raft::{LogId, SnapshotMeta, Types, Vote};
 use super::settings::AdoptedSettings;
-use crate::base::ids::{FormationId, NodeId, Placement, SessionId};
-use crate::base::time::Timestamp;
-use crate::data::command::entry::{SessionRole, Ticket};
-use crate::data::command::{Level, Request};
 
 /// The first version of the protocol that has [`COMMIT_NEXT`].
 pub(crate) const DELEGATION_SINCE: u16 = 3;
 
 /// Marker frame: the follower may commit the next request's entries as soon as it has them.
-pub(crate) const COMMIT_NEXT: Bytes = Bytes::new();
+pub const COMMIT_NEXT: Bytes = Bytes::new();
 
 /// An RPC request between nodes.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Call {
+pub enum Call {
     Vote(VoteRequest),
     PreVote(VoteRequest),
     /// A heartbeat. Entries use a separate stream.
@@ -181,18 +183,18 @@ pub(crate) enum Call {
 
 /// What the leader publishes about the store; see `cluster/store/state.rs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StoreState {
-    pub(crate) failure: Option<StoreFailure>,
-    pub(crate) stored: Stored,
+pub struct StoreState {
+    pub failure: Option<StoreFailure>,
+    pub stored: Stored,
     /// Every write that was acknowledged before this time is stored.
-    pub(crate) complete_at: Option<Timestamp>,
+    pub complete_at: Option<Timestamp>,
     /// Whether an operator has let the fleet serve although its key is refused.
-    pub(crate) ignores_refused_key: bool,
+    pub ignores_refused_key: bool,
 }
 
 /// How far a start from the store would have the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Stored {
+pub enum Stored {
     /// The leader has no confirmed head with an intact copy.
     #[default]
     Unconfirmed,
@@ -202,15 +204,39 @@ pub(crate) enum Stored {
     Untold,
 }
 
+impl Stored {
+    /// Returns `true` if the store has this formation's log up to this index.
+    pub fn has(self, (formation, index): (FormationId, u64)) -> bool {
+        matches!(self, Self::UpTo(stored, end) if stored == formation && end >= index)
+    }
+}
+
 /// Why the store cannot be used in full.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StoreFailure {
-    pub(crate) kind: FailureKind,
-    pub(crate) text: String,
+pub struct StoreFailure {
+    pub kind: FailureKind,
+    pub text: String,
+}
+
+impl StoreFailure {
+    pub fn new(kind: FailureKind, text: impl Display) -> Self {
+        Self { kind, text: text.to_string() }
+    }
+
+    pub fn unusable(text: impl Display) -> Self {
+        Self::new(FailureKind::Unusable, text)
+    }
+}
+
+impl From<&object_store::Error> for StoreFailure {
+    fn from(error: &object_store::Error) -> Self {
+        let is_refused = error.is_access_refused();
+        Self::new(if is_refused { FailureKind::KeyRefused } else { FailureKind::Unusable }, error)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum FailureKind {
+pub enum FailureKind {
     /// A request has failed, or the store cannot be used with these settings.
     Unusable,
     /// The store does not accept the credentials.
@@ -225,7 +251,7 @@ pub(crate) enum FailureKind {
 
 /// The reply to [`Call::Secure`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Durability {
+pub enum Durability {
     /// The commit is enough: every majority has two machines.
     Committed,
     /// The node that answers knows of no store.
@@ -241,11 +267,11 @@ pub(crate) enum Durability {
 
 /// A candidate's request for a vote. The engine's own type has other bytes than released nodes read.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct VoteRequest {
-    pub(crate) vote: Vote,
-    pub(crate) last_log_id: Option<LogId>,
+pub struct VoteRequest {
+    pub vote: Vote,
+    pub last_log_id: Option<LogId>,
     /// Whether a leader has asked for this election.
-    pub(crate) leadership_transfer: bool,
+    pub leadership_transfer: bool,
 }
 
 impl VoteRequest {
@@ -253,7 +279,7 @@ impl VoteRequest {
     ///
     /// A leadership transfer bypasses the lease promise, if it names the vote that it ends. Only a
     /// request with a newer term does that, so that a stale transfer cannot break the current lease.
-    pub(crate) fn for_engine(self, own_vote: Option<Vote>) -> openraft::raft::VoteRequest<Types> {
+    pub fn for_engine(self, own_vote: Option<Vote>) -> openraft::raft::VoteRequest<Types> {
         let Self { vote, last_log_id, leadership_transfer } = self;
         let leadership_transfer_from =
             own_vote.filter(|own| leadership_transfer && vote.leader_id.term > own.leader_id.term);
@@ -270,7 +296,7 @@ impl From<openraft::raft::VoteRequest<Types>> for VoteRequest {
 
 /// The reply to [`Call::Append`]. The engine's own type cannot be serialized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum AppendResponse {
+pub enum AppendResponse {
     Success,
     /// No release sends this.
     PartialSuccess(Option<LogId>),
@@ -307,38 +333,38 @@ impl From<AppendResult<Types>> for AppendResponse {
 
 /// A replica's request for its leader's permit, with its own setting and ticket.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct PermitRequest {
-    pub(crate) ticket: Ticket,
+pub struct PermitRequest {
+    pub ticket: Ticket,
     /// The store in the replica's own settings.
-    pub(crate) setting: Option<String>,
+    pub setting: Option<String>,
     /// The permit id of its applied state, and whether it has had a permit for that.
-    pub(crate) permit_id: Option<u64>,
-    pub(crate) was_granted: bool,
+    pub permit_id: Option<u64>,
+    pub was_granted: bool,
     /// Whether it should get no new ticket.
-    pub(crate) is_leaving: bool,
+    pub is_leaving: bool,
     /// Whether an operator has run `recover` there.
-    pub(crate) is_forced: bool,
+    pub is_forced: bool,
     /// The formation and index of the state that the node has brought along from another cluster.
-    pub(crate) yielded: Option<(FormationId, u64)>,
+    pub yielded: Option<(FormationId, u64)>,
 }
 
 /// The leader's permit, and what it knows of the store.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct PermitReply {
-    pub(crate) permit_id: Option<u64>,
-    pub(crate) left: Duration,
+pub struct PermitReply {
+    pub permit_id: Option<u64>,
+    pub left: Duration,
     /// Whether the state's roll has a ticket of the caller.
-    pub(crate) is_listed: bool,
+    pub is_listed: bool,
     /// This and `failure` repeat the [`StoreState`] for releases up to 0.7.
-    pub(crate) complete_at: Option<Timestamp>,
-    pub(crate) failure: Option<String>,
+    pub complete_at: Option<Timestamp>,
+    pub failure: Option<String>,
     /// Whether the leader is storing the cluster's first snapshot.
-    pub(crate) is_attaching: bool,
+    pub is_attaching: bool,
 }
 
 /// A call to the leader about light nodes.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum LightCall {
+pub enum LightCall {
     Open {
         nonce: u64,
         node: NodeId,
@@ -368,20 +394,20 @@ pub(crate) enum LightCall {
 
 /// A node's description of itself when it asks for its role.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Lookup {
-    pub(crate) node: NodeId,
-    pub(crate) placement: Placement,
+pub struct Lookup {
+    pub node: NodeId,
+    pub placement: Placement,
     /// The last entry that the node or its machine knows of, or 0.
-    pub(crate) index: u64,
+    pub index: u64,
     /// Whether the node's machine stores a copy of the state, or may have held the newest one.
-    pub(crate) is_witness: bool,
+    pub is_witness: bool,
     /// Whether the node can hold a copy of the state.
-    pub(crate) can_follow: bool,
+    pub can_follow: bool,
 }
 
 /// The next step for a node outside gossip, in ascending order of precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Advice {
+pub enum Advice {
     /// The other node is searching too.
     None,
     /// Enough nodes gossip, and they have no leader yet.
@@ -394,23 +420,23 @@ pub(crate) enum Advice {
 
 /// The answer to a [`Lookup`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Directions {
-    pub(crate) advice: Advice,
+pub struct Directions {
+    pub advice: Advice,
     /// Whether the answering node takes part in gossip.
-    pub(crate) is_following: bool,
+    pub is_following: bool,
     /// Whether the node or its machine has ever seen a state of this fleet.
-    pub(crate) knows_state: bool,
+    pub knows_state: bool,
     /// The node's cluster, if that has a leader.
-    pub(crate) cluster: Option<(History, Level)>,
+    pub cluster: Option<(History, Level)>,
     /// The formations that the node has left most recently.
-    pub(crate) left: Vec<FormationId>,
-    pub(crate) gateways: Vec<(NodeId, Placement)>,
-    pub(crate) demand: Demand,
+    pub left: Vec<FormationId>,
+    pub gateways: Vec<(NodeId, Placement)>,
+    pub demand: Demand,
 }
 
 /// Whether all members support a higher feature level.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) enum Support {
+pub enum Support {
     Lacking,
     /// Supported since this cluster time. Zero in a new cluster, which does not wait.
     Since(Timestamp),
@@ -418,7 +444,7 @@ pub(crate) enum Support {
 
 /// The reply to a [`Call`].
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Answer {
+pub enum Answer {
     Vote(VoteResponse<Types>),
     Append(AppendResponse),
     TransferLeader(TransferLeaderResponse<Types>),
@@ -493,35 +519,35 @@ pub(crate) enum Answer {
 
 /// A batch of writes sent to the leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct ForwardedBatch {
-    pub(crate) session: SessionId,
-    pub(crate) serial: u64,
-    pub(crate) acknowledged: u64,
-    pub(crate) requests: Arc<[Request]>,
+pub struct ForwardedBatch {
+    pub session: SessionId,
+    pub serial: u64,
+    pub acknowledged: u64,
+    pub requests: Arc<[Request]>,
 }
 
 /// The leader's last frame on a write stream. It accepted no batch from `refused_from` on.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct BatchRejection {
-    pub(crate) refused_from: Option<u64>,
+pub struct BatchRejection {
+    pub refused_from: Option<u64>,
 }
 
 /// The first frame of a snapshot's stream; its chunks follow, then the stream ends.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SnapshotHeader {
-    pub(crate) vote: Vote,
-    pub(crate) meta: SnapshotMeta,
+pub struct SnapshotHeader {
+    pub vote: Vote,
+    pub meta: SnapshotMeta,
 }
 
 /// The receiver's vote once a snapshot is installed or refused.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SnapshotDone {
-    pub(crate) vote: Vote,
+pub struct SnapshotDone {
+    pub vote: Vote,
 }
 
 /// How much load a follower asks a source to accept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Urgency {
+pub enum Urgency {
     /// Accept only within the source's fair share of followers.
     Ordinary,
     /// Accept beyond the fair share.
@@ -532,27 +558,27 @@ pub(crate) enum Urgency {
 
 /// The only frame that a follower sends to its source.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct FollowRequest {
-    pub(crate) node: NodeId,
-    pub(crate) applied: Option<LogId>,
+pub struct FollowRequest {
+    pub node: NodeId,
+    pub applied: Option<LogId>,
     /// A partly received snapshot. Without `applied`, a snapshot at least this new is required.
-    pub(crate) resume: Option<ResumePoint>,
-    pub(crate) urgency: Urgency,
+    pub resume: Option<ResumePoint>,
+    pub urgency: Urgency,
 }
 
 /// Progress of a snapshot transfer. Encoding is deterministic, so any source with the same snapshot
 /// can resume it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ResumePoint {
+pub struct ResumePoint {
     /// The snapshot's last entry.
-    pub(crate) last: LogId,
+    pub last: LogId,
     /// Number of chunks received.
-    pub(crate) chunks: u64,
+    pub chunks: u64,
 }
 
 /// A frame from a source to a follower.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum RelayFrame {
+pub enum RelayFrame {
     /// Committed entries.
     Entries(AppendEntriesRequest<Types>),
     /// The source's periodic status. Renews no lease.
@@ -573,13 +599,13 @@ pub(crate) enum RelayFrame {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SourceStatus {
+pub struct SourceStatus {
     /// The source's applied index.
-    pub(crate) committed: u64,
+    pub committed: u64,
     /// The newest vote that the source knows of.
-    pub(crate) vote: Vote,
+    pub vote: Vote,
     /// Time since the voter at the start of the relay chain heard from a leader.
-    pub(crate) age_ms: u64,
+    pub age_ms: u64,
     /// Number of hops to a voter. Zero for a voter.
-    pub(crate) depth: u8,
+    pub depth: u8,
 }

@@ -9,13 +9,13 @@ use std::sync::{Arc, OnceLock};
 
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
+use quorate_base::codec;
+use quorate_base::ids::{FormationId, NodeId, SessionId};
+use quorate_base::time::Timestamp;
+use quorate_data::command::Entry;
+use quorate_data::keyspace::{Event, Keyspace, Limits, Outcome, Restore};
 
 use super::raft::{LogEntry, LogId, StoredMembership, Vote};
-use crate::base::codec;
-use crate::base::ids::{FormationId, NodeId, SessionId};
-use crate::base::time::Timestamp;
-use crate::data::command::Entry;
-use crate::data::keyspace::{Event, Keyspace, Limits, Outcome, Restore};
 
 /// A log id: an entry's index and the leader that wrote it. Ordered as Raft compares logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -198,15 +198,16 @@ pub trait Witness: fmt::Debug + Send + Sync {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct WitnessHook(Arc<OnceLock<Arc<dyn Witness>>>);
+#[doc(hidden)]
+pub struct WitnessHook(Arc<OnceLock<Arc<dyn Witness>>>);
 
 impl WitnessHook {
-    pub(crate) fn attach(&self, witness: Arc<dyn Witness>) {
+    pub fn attach(&self, witness: Arc<dyn Witness>) {
         // Only the first witness is kept.
         let _late = self.0.set(witness);
     }
 
-    pub(crate) fn report(&self, event: impl FnOnce() -> Seen) {
+    pub fn report(&self, event: impl FnOnce() -> Seen) {
         if let Some(witness) = self.0.get() {
             witness.see(event());
         }

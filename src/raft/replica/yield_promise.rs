@@ -6,10 +6,9 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_disk::locks::{Evidence, Host};
 use tokio::time::Instant;
-
-use crate::base::ids::{FormationId, NodeId};
-use crate::disk::locks::{Evidence, Host};
 
 /// A promise expires after this time if the new formation has not started.
 const PROMISE_TTL: Duration = Duration::from_secs(3);
@@ -22,17 +21,17 @@ struct Promise {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct YieldPromise(Mutex<Option<Promise>>);
+pub struct YieldPromise(Mutex<Option<Promise>>);
 
 impl YieldPromise {
     /// Returns `true` if a promise is stored. An expired one counts until [`Self::current`] runs.
-    pub(crate) fn is_active(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         self.0.lock().is_some()
     }
 
     /// Returns the node to which the promise was made, and its formation. Clears the promise if it
     /// has expired or that node has died.
-    pub(crate) fn current(&self, host: &Host) -> Option<(NodeId, FormationId)> {
+    pub fn current(&self, host: &Host) -> Option<(NodeId, FormationId)> {
         let mut promise = self.0.lock();
         *promise = promise.filter(|promise| {
             let is_dead = matches!(host.evidence(promise.to), Evidence::Dead { .. });
@@ -42,11 +41,11 @@ impl YieldPromise {
     }
 
     /// Promises node `to` to follow `next`. No other node may have the promise.
-    pub(crate) fn set(&self, to: NodeId, next: FormationId) {
+    pub fn set(&self, to: NodeId, next: FormationId) {
         *self.0.lock() = Some(Promise { to, next, at: Instant::now() });
     }
 
-    pub(crate) fn clear(&self) {
+    pub fn clear(&self) {
         *self.0.lock() = None;
     }
 }

@@ -7,19 +7,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::shared::Requests;
-use crate::base::ids::NodeId;
-use crate::raft::replica::wire::{Answer, Call};
+use crate::replica::wire::{Answer, Call};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(400);
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Obtains clearance for each long entry, until the node is dropped.
-pub(crate) async fn run(shared: Arc<Requests>) {
+pub async fn run(shared: Arc<Requests>) {
     let clearance = &shared.replica.state.clearance;
     let (requests, mut inbox) = mpsc::channel(1);
     clearance.requests.get_or_init(|| requests);
@@ -36,7 +36,7 @@ pub(crate) async fn run(shared: Arc<Requests>) {
 }
 
 /// Replies `Done` once a peer may make the long entry at `index` visible.
-pub(crate) async fn answer(shared: &Requests, index: u64) -> Answer {
+pub async fn answer(shared: &Requests, index: u64) -> Answer {
     let state = &shared.replica.state;
     let mut cleared = state.clearance.cleared.subscribe();
     let mut applied = state.applied();

@@ -9,12 +9,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::ids::{NodeId, SessionId};
+use quorate_base::ordered::{ColdSort, OrdMap};
+use quorate_data::command::entry::SessionRole;
 use tokio::time::Instant;
 
-use crate::base::ids::{NodeId, SessionId};
-use crate::base::ordered::{ColdSort, OrdMap};
-use crate::data::command::entry::SessionRole;
-use crate::raft::replica::shared::Replica;
+use crate::replica::shared::Replica;
 
 /// For how long after its end a session keeps nodes that begin to leave waiting.
 const RETENTION: Duration = Duration::from_secs(600);
@@ -24,7 +24,7 @@ const TIMEOUTS_MAX: usize = 8;
 /// A session that a leader has ended for its silence. The next leader may have become a replica
 /// only afterwards, so this also says whose session it was.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(crate) struct SessionTimeout {
+pub struct SessionTimeout {
     session: SessionId,
     node: NodeId,
     address: SocketAddr,
@@ -43,7 +43,7 @@ struct LatestSession {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Departed(Mutex<OrdMap<SocketAddr, LatestSession>>);
+pub struct Departed(Mutex<OrdMap<SocketAddr, LatestSession>>);
 
 impl Departed {
     /// Takes note of the open sessions. Call it after each change of them.
@@ -78,7 +78,7 @@ impl Departed {
         }
     }
 
-    pub(crate) fn record_leave(&self, node: NodeId) {
+    pub fn record_leave(&self, node: NodeId) {
         for latest in self.0.lock().values_mut() {
             latest.has_announced_leave |= latest.node == node;
         }
@@ -86,7 +86,7 @@ impl Departed {
 
     /// Returns the possible successors whose sessions this node has ended for their silence, and
     /// whose addresses are `listed` in DNS.
-    pub(crate) fn timeouts(&self, listed: &[IpAddr]) -> Vec<SessionTimeout> {
+    pub fn timeouts(&self, listed: &[IpAddr]) -> Vec<SessionTimeout> {
         let now = Instant::now();
         let by_address = self.0.lock();
         let mut silent: Vec<_> = by_address
@@ -103,7 +103,7 @@ impl Departed {
 
     /// Returns the possible successors that this node has timed out, that are silent in gossip, or
     /// that other leaders have timed out and that have not been back since.
-    pub(crate) fn silent(
+    pub fn silent(
         &self,
         in_gossip: &BTreeSet<NodeId>,
         timeouts: &[SessionTimeout],

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use quorate_net::transport::Peer;
+
 use super::shared::Requests;
-use crate::net::transport::Peer;
-use crate::raft::replica::endings::{Ending, EndingQuery};
-use crate::raft::replica::wire::{Answer, Call};
+use crate::replica::endings::{Ending, EndingQuery};
+use crate::replica::wire::{Answer, Call};
 
 /// Short, because the node has no session meanwhile.
 const RECALL_TIMEOUT: Duration = Duration::from_millis(500);

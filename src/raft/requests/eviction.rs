@@ -8,16 +8,16 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::SessionId;
+use quorate_base::ordered::OrdSet;
+use quorate_data::command::eviction::{EvictionPolicy, Victim};
+use quorate_data::command::settings::Setting;
+use quorate_data::command::{Action, Request};
+use quorate_data::keyspace::Keyspace;
 use tokio::time::Instant;
 
 use super::shared::Requests;
-use crate::base::ids::SessionId;
-use crate::base::ordered::OrdSet;
-use crate::data::command::eviction::{EvictionPolicy, Victim};
-use crate::data::command::settings::Setting;
-use crate::data::command::{Action, Request};
-use crate::data::keyspace::Keyspace;
-use crate::raft::replica::wire::Answer;
+use crate::replica::wire::Answer;
 
 /// Eviction keeps 1/128 to 2/128 of the limit free, so that one eviction serves many writes.
 const SLACK_DIVISOR: u64 = 128;
@@ -45,7 +45,7 @@ struct PlannedBatch {
 
 /// The growth and evictions that this leader has proposed but not yet applied.
 #[derive(Debug, Default)]
-pub(crate) struct Evictions {
+pub struct Evictions {
     planned: VecDeque<PlannedBatch>,
     /// The keys of all planned victims, so that none is chosen twice.
     chosen: OrdSet<Bytes>,
@@ -139,7 +139,7 @@ fn entries(victims: Vec<Victim>) -> Vec<Action> {
 
 impl Requests {
     /// Returns `true` if the policy evicts keys. Does not lock the state.
-    pub(crate) fn is_eviction_enabled(&self) -> bool {
+    pub fn is_eviction_enabled(&self) -> bool {
         self.replica.settings().get(Setting::EvictionPolicy) != EvictionPolicy::NoEviction as u64
     }
 
@@ -163,7 +163,7 @@ impl Requests {
     }
 
     /// On the leader, evicts some keys if the state is over its limit. Returns `true` if it did.
-    pub(crate) async fn evict_beyond_limit(&self) -> bool {
+    pub async fn evict_beyond_limit(&self) -> bool {
         let mut is_done = false;
         for entry in self.plan(Evictions::beyond_limit) {
             is_done = matches!(self.propose(entry).await, Answer::Done);

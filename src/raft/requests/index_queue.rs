@@ -8,13 +8,13 @@ use tokio::sync::{mpsc, oneshot};
 pub(crate) const QUEUE_MAX: usize = 1024;
 
 #[derive(Debug)]
-pub(crate) struct IndexWaiter(pub(crate) oneshot::Sender<Option<u64>>);
+pub struct IndexWaiter(pub(crate) oneshot::Sender<Option<u64>>);
 
 #[derive(Debug)]
-pub(crate) struct ReadIndexQueue(mpsc::Sender<IndexWaiter>);
+pub struct ReadIndexQueue(mpsc::Sender<IndexWaiter>);
 
 impl ReadIndexQueue {
-    pub(crate) fn new() -> (Self, mpsc::Receiver<IndexWaiter>) {
+    pub fn new() -> (Self, mpsc::Receiver<IndexWaiter>) {
         let (queue, inbox) = mpsc::channel(QUEUE_MAX);
         (Self(queue), inbox)
     }

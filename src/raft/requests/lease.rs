@@ -11,14 +11,14 @@
 use std::time::Duration;
 
 use openraft::{Instant as _, RaftState};
+use quorate_base::time::Timestamp;
 use tokio::time::timeout;
 
 use super::shared::Requests;
-use crate::base::time::Timestamp;
-use crate::raft::replica::lease::GrantedLease;
-use crate::raft::replica::raft::Types;
-use crate::raft::replica::restart::PROMISE_MAX;
-use crate::raft::replica::wire::Answer;
+use crate::replica::lease::GrantedLease;
+use crate::replica::raft::Types;
+use crate::replica::restart::PROMISE_MAX;
+use crate::replica::wire::Answer;
 
 /// Timeout for querying the engine's last leader contact. On timeout, nothing is promised.
 const ENGINE_TIMEOUT: Duration = Duration::from_millis(5);
@@ -43,7 +43,7 @@ impl Requests {
     }
 
     /// Confirms a read locally if this node has a valid lease. Returns the leader's time.
-    pub(crate) async fn confirm_by_lease(&self) -> Option<Timestamp> {
+    pub async fn confirm_by_lease(&self) -> Option<Timestamp> {
         self.valid_lease()?;
         self.sync_unix_time().await;
         // Read the time first, so that the index covers every TTL extension committed by then.
@@ -69,7 +69,7 @@ impl Requests {
     }
 
     /// Returns this node's last vote, and how long it promises to grant no other.
-    pub(crate) async fn report_vote(&self) -> Answer {
+    pub async fn report_vote(&self) -> Answer {
         // Record the promise first, so that it survives a concurrent engine restart.
         self.replica.gate.promise();
         let vote = self.given_vote();

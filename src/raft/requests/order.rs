@@ -19,18 +19,18 @@ use futures_util::FutureExt;
 use openraft::RaftState;
 use openraft::errors::ClientWriteError;
 use openraft::impls::OneshotResponder;
+use quorate_base::codec;
+use quorate_data::command::settings::Setting;
+use quorate_data::command::{Action, Command, Entry, Request};
+use quorate_data::keyspace::{Keyspace, Rehearsed, ScriptLimits, may_need_protection};
+use quorate_data::lua::{self, Engine};
 use tokio::time::Instant;
 
 use super::shared::Requests;
 use super::speculative::{LeaderId, LogExtent, SequencerState, Settings, SpeculativeFork};
-use crate::base::codec;
-use crate::data::command::settings::Setting;
-use crate::data::command::{Action, Command, Entry, Request};
-use crate::data::keyspace::{Keyspace, Rehearsed, ScriptLimits, may_need_protection};
-use crate::data::lua::{self, Engine};
-use crate::raft::replica::long_entry::{LONG_EFFORT, run_blocking};
-use crate::raft::replica::raft::{Proposal, Types, Vote};
-use crate::raft::replica::wire::{Answer, Call};
+use crate::replica::long_entry::{LONG_EFFORT, run_blocking};
+use crate::replica::raft::{Proposal, Types, Vote};
+use crate::replica::wire::{Answer, Call};
 
 /// How long to keep the fork after the last script. Meanwhile every entry is applied twice.
 const FORK_IDLE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -60,7 +60,7 @@ fn has_scripts(action: &Action) -> bool {
 
 impl Requests {
     /// Kills the script running on the leader. Returns `true` if there was one.
-    pub(crate) async fn kill_script(&self) -> bool {
+    pub async fn kill_script(&self) -> bool {
         let answer = if self.replica.is_leader() {
             Some(self.order.kill_script())
         } else {
@@ -75,8 +75,8 @@ impl Requests {
     }
 
     /// Holds back all proposals, as a slow script does, until the guard is dropped.
-    #[cfg(test)]
-    pub(crate) async fn hold_proposals(&self) -> impl Sized {
+    #[cfg(any(test, feature = "testing"))]
+    pub async fn hold_proposals(&self) -> impl Sized {
         self.order.state.lock().await
     }
 
@@ -107,7 +107,7 @@ impl Requests {
     }
 
     /// Proposes an entry only if this node still leads by `vote`. Returns `true` once it is applied.
-    pub(crate) async fn propose_as(&self, vote: Vote, action: Action) -> bool {
+    pub async fn propose_as(&self, vote: Vote, action: Action) -> bool {
         let mut order = self.order.state.lock().await;
         if let Some(fork) = order.fork.take() {
             self.replica.state.drop_in_background(fork);

@@ -8,19 +8,19 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
+use quorate_base::codec;
+use quorate_base::ids::NodeId;
+use quorate_net::transport::{Class, Peer, Purpose};
 use tokio::time::Instant;
 
 use super::shared::Requests;
-use crate::base::codec;
-use crate::base::ids::NodeId;
-use crate::net::transport::{Class, Peer, Purpose};
-use crate::raft::replica::feed_wire::{LIGHT_GROUP, Question};
-use crate::raft::replica::raft::each_voter;
-use crate::raft::replica::wire::{Answer, Call};
+use crate::replica::feed_wire::{LIGHT_GROUP, Question};
+use crate::replica::raft::each_voter;
+use crate::replica::wire::{Answer, Call};
 
 /// Where batches go: to the leader, or from a light node to its gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Target {
+pub struct Target {
     pub(super) peer: Peer,
     pub(super) purpose: Purpose,
     /// When a light node's feed began. Its outcomes arrive there, so a new feed needs a resend.
@@ -28,7 +28,7 @@ pub(crate) struct Target {
 }
 
 /// Everything about the leader that differs between a replica and a light node.
-pub(crate) trait LeaderPath: Sync {
+pub trait LeaderPath: Sync {
     /// Returns the leader that this node knows of.
     fn leader(&self, shared: &Requests) -> Option<NodeId>;
 
@@ -55,7 +55,7 @@ pub(crate) trait LeaderPath: Sync {
 
 impl Requests {
     /// Returns the path that fits this node's current role.
-    pub(crate) fn path(&self) -> &'static dyn LeaderPath {
+    pub fn path(&self) -> &'static dyn LeaderPath {
         if self.replica.state.is_light() { &ThroughGateway } else { &Direct }
     }
 }

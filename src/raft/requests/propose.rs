@@ -8,25 +8,22 @@ use futures_util::FutureExt;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use openraft::errors::ClientWriteError;
+use quorate_base::codec;
+use quorate_base::ids::SessionId;
+use quorate_data::command::{Action, Level};
+use quorate_net::transport::{Error, Inbound};
 use tokio::sync::mpsc;
 
 use super::order::ProposeError;
 use super::shared::Requests;
-use crate::base::codec;
-use crate::base::ids::SessionId;
-use crate::data::command::{Action, Level};
-use crate::net::transport::{Error, Inbound};
-use crate::raft::replica::wire::{BatchRejection, ForwardedBatch};
+use crate::replica::wire::{BatchRejection, ForwardedBatch};
 
 /// Maximum number of uncommitted batches per source.
 const IN_FLIGHT_MAX: usize = 64;
 
 /// Proposes batches until `inbox` closes or one fails. Returns the first serial that is certain to
 /// have no effect, if known.
-pub(crate) async fn run(
-    shared: &Requests,
-    inbox: &mut mpsc::Receiver<ForwardedBatch>,
-) -> Option<u64> {
+pub async fn run(shared: &Requests, inbox: &mut mpsc::Receiver<ForwardedBatch>) -> Option<u64> {
     let mut in_flight = FuturesOrdered::new();
     loop {
         tokio::select! {
@@ -65,7 +62,7 @@ pub(crate) async fn run(
 }
 
 /// Serves another node's writer.
-pub(crate) async fn serve(shared: &Requests, inbound: Inbound) -> Result<(), Error> {
+pub async fn serve(shared: &Requests, inbound: Inbound) -> Result<(), Error> {
     let Inbound { mut sender, mut receiver, remote, .. } = inbound;
     let (outbox, mut inbox) = mpsc::channel(IN_FLIGHT_MAX);
     // Returns `Some(refused_from)` if a batch cannot be decoded.

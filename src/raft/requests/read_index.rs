@@ -26,13 +26,13 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::RaftState;
+use quorate_base::ids::NodeId;
 use tokio::sync::mpsc;
 
 use super::index_queue::{IndexWaiter, QUEUE_MAX};
 use super::shared::Requests;
-use crate::base::ids::NodeId;
-use crate::raft::replica::raft::{Types, Vote};
-use crate::raft::replica::wire::{Answer, Call};
+use crate::replica::raft::{Types, Vote};
+use crate::replica::wire::{Answer, Call};
 
 const VOTE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a round waits for the last round's majority, before it asks the other voters too.
@@ -41,7 +41,7 @@ const SPARE_DELAY: Duration = Duration::from_millis(5);
 const ROUNDS_MAX: usize = 4;
 
 /// Confirms leadership for batches of queued requests, until the node is dropped.
-pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<IndexWaiter>) {
+pub async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<IndexWaiter>) {
     let mut rounds = FuturesUnordered::new();
     let mut waiting = Vec::new();
     loop {
@@ -68,7 +68,7 @@ async fn round(shared: &Requests, waiting: Vec<IndexWaiter>) {
 }
 
 /// Answers a read index request by the lease, the caller's own vote, or a round of votes.
-pub(crate) async fn answer(shared: &Requests, caller: NodeId, vote: Option<Vote>) -> Answer {
+pub async fn answer(shared: &Requests, caller: NodeId, vote: Option<Vote>) -> Answer {
     if !shared.replica.is_leader() {
         return Answer::NotLeader { leader: shared.observers.leader() };
     }
@@ -128,7 +128,7 @@ impl LeaderState {
 
 impl Requests {
     /// Returns this node's last vote, unless it has promised to leave its formation.
-    pub(crate) fn given_vote(&self) -> Option<Vote> {
+    pub fn given_vote(&self) -> Option<Vote> {
         self.replica.log.vote().filter(|_| !self.replica.yield_promise.is_active())
     }
 
@@ -154,14 +154,14 @@ impl Requests {
     }
 
     /// Returns the commit index if this leader and the caller's `vote` make a majority.
-    pub(crate) async fn index_by_pair(&self, caller: NodeId, vote: Option<Vote>) -> Option<u64> {
+    pub async fn index_by_pair(&self, caller: NodeId, vote: Option<Vote>) -> Option<u64> {
         vote.filter(|vote| vote.leader_id.node_id == self.replica.node)?;
         let leader = self.leader_state().await?;
         leader.is_pair_quorum(self.replica.node, caller, vote).then_some(leader.committed)
     }
 
     /// Returns the commit index once a majority confirms this leader, and acquires a lease.
-    pub(crate) async fn index_by_majority(&self) -> Option<u64> {
+    pub async fn index_by_majority(&self) -> Option<u64> {
         // Start the lease before asking, so that network delay can only shorten it.
         let start = self.replica.lease_stamp();
         self.replica.links.acks.note_read();

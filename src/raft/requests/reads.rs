@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use quorate_base::time::Timestamp;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::read_index;
 use super::shared::Requests;
-use crate::base::time::Timestamp;
-use crate::raft::error::Error;
-use crate::raft::replica::wire::{Answer, Call};
+use crate::error::Error;
+use crate::replica::wire::{Answer, Call};
 
 /// Timeout of a read index request, and of applying up to that index.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
@@ -28,13 +28,13 @@ const FIRST_CHECK_DELAY: Duration = Duration::from_millis(40);
 const BATCH_LEN_MAX: usize = 65_536;
 
 #[derive(Debug)]
-pub(crate) struct PendingRead {
+pub struct PendingRead {
     pub(crate) deadline: Instant,
     pub(crate) done: oneshot::Sender<Result<Timestamp, Error>>,
 }
 
 /// Waits until a read of this replica's state is linearizable, and returns the leader's time.
-pub(crate) async fn confirm_by(
+pub async fn confirm_by(
     shared: &Requests,
     reads: &mpsc::Sender<PendingRead>,
     deadline: Instant,
@@ -49,7 +49,7 @@ pub(crate) async fn confirm_by(
 }
 
 /// Confirms reads in batches, until the node is dropped.
-pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<PendingRead>) {
+pub async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<PendingRead>) {
     let mut waiting = Vec::new();
     loop {
         if waiting.is_empty() && inbox.recv_many(&mut waiting, BATCH_LEN_MAX).await == 0 {

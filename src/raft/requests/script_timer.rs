@@ -6,12 +6,11 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::time::work::WorkTimer;
+use quorate_data::command::Error;
+use quorate_data::keyspace::Stopped;
+use quorate_data::lua::Watch;
 use tokio::time::Instant;
-
-use crate::base::time::work::WorkTimer;
-use crate::data::command::Error;
-use crate::data::keyspace::Stopped;
-use crate::data::lua::Watch;
 
 /// Instruction budget per millisecond of the limit. No real machine reaches this rate.
 const INSTRUCTIONS_PER_MS: u64 = 1_000_000;

@@ -7,11 +7,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::ids::{NodeId, SessionId};
+use quorate_base::ordered::OrdMap;
 use tokio::time::Instant;
 
-use crate::base::ids::{NodeId, SessionId};
-use crate::base::ordered::OrdMap;
-use crate::raft::replica::shared::Replica;
+use crate::replica::shared::Replica;
 
 /// A longer gap between two checks means that the leader itself was stalled.
 const STALL_THRESHOLD: Duration = Duration::from_millis(500);
@@ -104,10 +104,10 @@ impl Inner {
 
 /// The time of each session's last activity, as seen by the leader.
 #[derive(Debug, Default)]
-pub(crate) struct SessionClocks(Mutex<Inner>);
+pub struct SessionClocks(Mutex<Inner>);
 
 impl SessionClocks {
-    pub(crate) fn touch(&self, session: SessionId) {
+    pub fn touch(&self, session: SessionId) {
         self.0.lock().touch(session, Instant::now());
     }
 
@@ -118,7 +118,7 @@ impl SessionClocks {
 
     /// Restarts the clocks of the sessions that `gateway` has heard from. The flag of each says
     /// that its next renewal may be late, which gives it the longer limit.
-    pub(crate) fn touch_through(&self, gateway: NodeId, sessions: &[(SessionId, bool)]) {
+    pub fn touch_through(&self, gateway: NodeId, sessions: &[(SessionId, bool)]) {
         let inner = &mut *self.0.lock();
         let now = Instant::now();
         inner.gateways.entry(gateway).or_insert((now, now)).1 = now;
@@ -130,11 +130,11 @@ impl SessionClocks {
     }
 
     /// Returns `true` if the last renewal of `session` came through a gateway.
-    pub(crate) fn has_gateway(&self, session: SessionId) -> bool {
+    pub fn has_gateway(&self, session: SessionId) -> bool {
         self.0.lock().gateway_of.contains_key(&session)
     }
 
-    pub(crate) fn idle_time(&self, session: SessionId) -> Option<Duration> {
+    pub fn idle_time(&self, session: SessionId) -> Option<Duration> {
         self.0.lock().last_seen.get(&session).map(Instant::elapsed)
     }
 

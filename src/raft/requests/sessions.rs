@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use quorate_base::ids::{NodeId, Placement, SessionId};
+use quorate_base::time::beat;
+use quorate_data::command::Action;
+use quorate_data::command::entry::SessionRole;
 use tokio::time::{Instant, sleep};
 
 use super::endings;
 use super::features::review;
 use super::shared::Requests;
-use crate::base::ids::{NodeId, Placement, SessionId};
-use crate::base::time::beat;
-use crate::data::command::Action;
-use crate::data::command::entry::SessionRole;
-use crate::raft::observers::compaction::Compaction;
-use crate::raft::replica::wire::{Answer, Call};
+use crate::observers::compaction::Compaction;
+use crate::replica::wire::{Answer, Call};
 
 /// Maximum interval between checks for expired sessions and keys.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -33,7 +33,7 @@ const SEARCH_GRACE: Duration = Duration::from_secs(8);
 
 impl Requests {
     /// Renews a session, if this node leads and knows it.
-    pub(crate) fn renew_session(&self, session: SessionId) -> Answer {
+    pub fn renew_session(&self, session: SessionId) -> Answer {
         let not_leader = || Answer::NotLeader { leader: self.observers.leader() };
         if !self.replica.is_leader() {
             return not_leader();
@@ -51,7 +51,7 @@ impl Requests {
         }
     }
 
-    pub(crate) async fn open_session(
+    pub async fn open_session(
         &self,
         nonce: u64,
         node: NodeId,
@@ -79,7 +79,7 @@ impl Requests {
 }
 
 /// Compacts the log and, on the leader, expires sessions and keys. Runs until the node is dropped.
-pub(crate) async fn run(shared: Arc<Requests>) {
+pub async fn run(shared: Arc<Requests>) {
     let mut pause = POLL_INTERVAL_MIN;
     let mut compaction = Compaction::default();
     let mut last_led = Instant::now();
@@ -126,7 +126,7 @@ pub(crate) async fn run(shared: Arc<Requests>) {
         for group in silent.chunks(EXPIRY_BATCH_LEN) {
             join_all(group.iter().map(|session| end_if_silent(&shared, *session, now, term))).await;
         }
-        let due = || shared.replica.state.with(crate::data::keyspace::Keyspace::next_deadline);
+        let due = || shared.replica.state.with(quorate_data::keyspace::Keyspace::next_deadline);
         if due().is_some_and(|due| due <= shared.replica.state.stamp()) {
             shared.propose(Action::Tick).await;
         }
@@ -145,7 +145,7 @@ async fn next_poll(shared: &Requests) {
     }
     let mut applied = replica.state.applied();
     applied.mark_unchanged();
-    let next_key = replica.state.with(crate::data::keyspace::Keyspace::next_deadline);
+    let next_key = replica.state.with(quorate_data::keyspace::Keyspace::next_deadline);
     let may_rest = replica.links.transport.load().pressure() == 0
         && next_key.is_none_or(|due| due > replica.state.time.now().saturating_add(rest))
         && shared.session_clocks.longest_silence() + rest < replica.timing().session_timeout;
@@ -189,7 +189,7 @@ async fn end_if_silent(shared: &Requests, session: SessionId, due: Instant, term
 }
 
 /// The task that keeps this node's session alive at the leader. Runs until the node is dropped.
-pub(crate) async fn keep_session(shared: Arc<Requests>) {
+pub async fn keep_session(shared: Arc<Requests>) {
     tokio::join!(renew(&shared), endings::fetch_after_snapshots(&shared));
 }
 

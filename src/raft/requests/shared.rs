@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use parking_lot::Mutex;
+use quorate_base::ids::{NodeId, SessionId};
+use quorate_data::command::Action;
 use tokio::time::Instant;
 
 use super::departed::Departed;
@@ -16,44 +18,42 @@ use super::features::Features;
 use super::index_queue::ReadIndexQueue;
 use super::session_clocks::SessionClocks;
 use super::speculative::Sequencer;
-use crate::base::ids::{NodeId, SessionId};
-use crate::data::command::Action;
-use crate::raft::observers::shared::Observers;
-use crate::raft::replica::shared::Replica;
-use crate::raft::replica::wire::{Answer, Call};
-use crate::raft::session::clients::Clients;
+use crate::observers::shared::Observers;
+use crate::replica::shared::Replica;
+use crate::replica::wire::{Answer, Call};
+use crate::session::clients::Clients;
 
-pub(crate) struct Requests {
-    pub(crate) replica: Arc<Replica>,
-    pub(crate) observers: Arc<Observers>,
-    pub(crate) session_clocks: SessionClocks,
-    pub(crate) departed: Departed,
-    pub(crate) clients: Clients,
-    pub(crate) read_indexes: ReadIndexQueue,
-    pub(crate) order: Sequencer,
-    pub(crate) features: Features,
-    pub(crate) evictions: Mutex<Evictions>,
+pub struct Requests {
+    pub replica: Arc<Replica>,
+    pub observers: Arc<Observers>,
+    pub session_clocks: SessionClocks,
+    pub departed: Departed,
+    pub clients: Clients,
+    pub read_indexes: ReadIndexQueue,
+    pub order: Sequencer,
+    pub features: Features,
+    pub evictions: Mutex<Evictions>,
     /// When a leader last replied to a renewal of this node's session.
-    pub(crate) last_renewal: Mutex<Instant>,
+    pub last_renewal: Mutex<Instant>,
     /// The last undecodable batch. `Some(None)` if even its session and serial were unreadable.
-    pub(crate) unreadable_batch: Mutex<Option<Option<(SessionId, u64)>>>,
+    pub unreadable_batch: Mutex<Option<Option<(SessionId, u64)>>>,
     /// Maximum size of one submission in bytes.
-    pub(crate) submission_max: usize,
+    pub submission_max: usize,
 }
 
 impl Requests {
     /// Calls a leader other than this node, on a light node through its gateway.
-    pub(crate) async fn call_leader(&self, call: &Call, timeout: Duration) -> Option<Answer> {
+    pub async fn call_leader(&self, call: &Call, timeout: Duration) -> Option<Answer> {
         self.path().call(self, call, timeout).await
     }
 
     /// Returns the leader that this node knows of, in either role.
-    pub(crate) fn leader(&self) -> Option<NodeId> {
+    pub fn leader(&self) -> Option<NodeId> {
         self.path().leader(self)
     }
 
     /// Proposes an entry of the leader's own and waits until it is applied here.
-    pub(crate) async fn propose(&self, action: Action) -> Answer {
+    pub async fn propose(&self, action: Action) -> Answer {
         if let Ok(outcome) = self.append(action).boxed().await
             && let Ok(Ok(_)) = outcome.await
         {

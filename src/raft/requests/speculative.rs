@@ -4,21 +4,21 @@
 
 use std::sync::Arc;
 
+use quorate_base::ids::FormationId;
+use quorate_data::keyspace::{Interpreter, Keyspace};
+use quorate_data::lua;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::script_timer::ScriptTimer;
-use crate::base::ids::FormationId;
-use crate::data::keyspace::{Interpreter, Keyspace};
-use crate::data::lua;
-use crate::raft::replica::raft::{LogId, Types};
-use crate::raft::replica::wire::Answer;
+use crate::replica::raft::{LogId, Types};
+use crate::replica::wire::Answer;
 
 pub(super) type LeaderId = openraft::type_config::alias::CommittedLeaderIdOf<Types>;
 
 /// Serializes all entries that this node proposes.
 #[derive(Debug, Default)]
-pub(crate) struct Sequencer {
+pub struct Sequencer {
     pub(super) state: Mutex<SequencerState>,
     pub(super) script_timer: Arc<ScriptTimer>,
     pub(super) settings: parking_lot::Mutex<Settings>,
@@ -70,11 +70,11 @@ pub(super) struct LogExtent {
 }
 
 impl Sequencer {
-    pub(crate) fn set_script_settings(&self, settings: Settings) {
+    pub fn set_script_settings(&self, settings: Settings) {
         *self.settings.lock() = settings;
     }
 
-    pub(crate) fn kill_script(&self) -> Answer {
+    pub fn kill_script(&self) -> Answer {
         if self.script_timer.kill() {
             return Answer::Done;
         }

@@ -9,19 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use quorate_base::codec;
+use quorate_base::ordered::OrdMap;
+use quorate_data::command::users::Caller;
+use quorate_data::command::{
+    BoundCommand, ClusterCommand, Command, Level, Operation, Reply, Request,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use super::shared::Requests;
-use crate::base::codec;
-use crate::base::ordered::OrdMap;
-use crate::data::command::users::Caller;
-use crate::data::command::{
-    BoundCommand, ClusterCommand, Command, Level, Operation, Reply, Request,
-};
-use crate::raft::error::Error;
-use crate::raft::session::batch::{ReplyReceiver, Sequence, Submission};
-use crate::raft::session::receipts::ReceiptReport;
+use crate::error::Error;
+use crate::session::batch::{ReplyReceiver, Sequence, Submission};
+use crate::session::receipts::ReceiptReport;
 
 const RELEASE_BATCH_LEN: usize = 1024;
 /// Minimum interval between piggybacking receipts on a pop, so that they are batched.
@@ -32,7 +32,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Submits consecutive requests and returns their replies. If a request needs a higher feature
 /// level, raises the level first. If that is refused, the request gets an error and is not logged.
-pub(crate) async fn submit(
+pub async fn submit(
     shared: &Requests,
     submissions: &mpsc::Sender<Submission>,
     mut requests: Vec<Request>,
@@ -101,7 +101,7 @@ async fn enqueue(
 
 /// Like [`submit`], but queues the requests before it returns, so that the order of calls is the
 /// order in the log. Returns `None`, without any effect, if that would need a wait.
-pub(crate) fn try_submit(
+pub fn try_submit(
     shared: &Requests,
     submissions: &mpsc::Sender<Submission>,
     requests: Vec<Request>,
@@ -129,7 +129,7 @@ async fn outcome(replies: ReplyReceiver) -> Result<Vec<Reply>, Error> {
 }
 
 /// Releases the bound state of ended clients, retrying on errors, until the node is dropped.
-pub(crate) async fn release_clients(shared: Arc<Requests>, submissions: mpsc::Sender<Submission>) {
+pub async fn release_clients(shared: Arc<Requests>, submissions: mpsc::Sender<Submission>) {
     loop {
         let ended = shared.clients.ended(RELEASE_BATCH_LEN).await;
         let requests = ended.iter().map(|client| release(*client)).collect();
@@ -151,7 +151,7 @@ fn release(client: u64) -> Request {
 }
 
 /// Submits a blocking command, together with the pending receipts of earlier ones.
-pub(crate) async fn claim(
+pub async fn claim(
     shared: &Requests,
     submissions: &mpsc::Sender<Submission>,
     caller: Option<&Caller>,
@@ -170,7 +170,7 @@ pub(crate) async fn claim(
 }
 
 /// Submits the receipts that no pop has piggybacked, until the node is dropped.
-pub(crate) async fn settle_receipts(shared: Arc<Requests>, submissions: mpsc::Sender<Submission>) {
+pub async fn settle_receipts(shared: Arc<Requests>, submissions: mpsc::Sender<Submission>) {
     let receipts = &shared.replica.state.pending.receipts;
     loop {
         // Delay only confirmations: other clients may be waiting for abandoned elements.

@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use quorate_base::ids::NodeId;
+use quorate_base::time::{DRIFT_TOLERANCE, UnixOffset, beat, timeouts};
+use quorate_data::command::Action;
 use tokio::time::timeout;
 
 use super::shared::Requests;
-use crate::base::ids::NodeId;
-use crate::base::time::{DRIFT_TOLERANCE, UnixOffset, beat, timeouts};
-use crate::data::command::Action;
-use crate::raft::replica::cluster_time::{CLOCK_TOLERANCE, Drift};
-use crate::raft::replica::wire::{Answer, Call};
+use crate::replica::cluster_time::{CLOCK_TOLERANCE, Drift};
+use crate::replica::wire::{Answer, Call};
 
 /// Interval at which an idle leader checks its wall clock.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -28,7 +28,7 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(200);
 const PROPOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Checks the wall clock while this node leads, until the node is dropped.
-pub(crate) async fn run(shared: Arc<Requests>) {
+pub async fn run(shared: Arc<Requests>) {
     let mut count = 0u32;
     loop {
         // A leader also checks its clock before each write.
@@ -71,7 +71,7 @@ fn majority_offset(
 
 impl Requests {
     /// On the leader, logs a new Unix time offset if the wall clock has changed. Cheap otherwise.
-    pub(crate) async fn sync_unix_time(&self) {
+    pub async fn sync_unix_time(&self) {
         if self.replica.state.time.drift() == Drift::None || !self.replica.is_leader() {
             return;
         }
@@ -93,7 +93,7 @@ impl Requests {
 
     async fn agree_on_unix_time(&self, local: UnixOffset) {
         let others = self.clocks_of_voters().await;
-        let logged = self.replica.state.with(crate::data::keyspace::Keyspace::offset);
+        let logged = self.replica.state.with(quorate_data::keyspace::Keyspace::offset);
         let agreed = majority_offset(local, logged, &others);
         if self.replica.state.time.record_skew(local, agreed) {
             let off = local.distance(agreed);

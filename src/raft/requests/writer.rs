@@ -9,6 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use quorate_base::codec;
+use quorate_base::time::{beat, until};
+use quorate_data::command::entry::SessionRole;
+use quorate_net::transport::{Peer, Purpose};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::task::JoinHandle;
@@ -17,15 +21,11 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 use super::path::Target;
 use super::shared::Requests;
 use super::{endings, propose};
-use crate::base::codec;
-use crate::base::time::{beat, until};
-use crate::data::command::entry::SessionRole;
-use crate::net::transport::{Peer, Purpose};
-use crate::raft::error::Error;
-use crate::raft::replica::engine::RoleChanges;
-use crate::raft::replica::long_entry::LONG_EFFORT;
-use crate::raft::replica::wire::{Answer, BatchRejection, Call, ForwardedBatch, LightCall};
-use crate::raft::session::batch::{OutgoingBatch, Submission};
+use crate::error::Error;
+use crate::replica::engine::RoleChanges;
+use crate::replica::long_entry::LONG_EFFORT;
+use crate::replica::wire::{Answer, BatchRejection, Call, ForwardedBatch, LightCall};
+use crate::session::batch::{OutgoingBatch, Submission};
 
 /// Interval for checking deadlines and reconnecting to the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -62,7 +62,7 @@ impl Drop for LeaderStream {
 }
 
 /// The task that batches submissions and sends them to the leader.
-pub(crate) struct Writer {
+pub struct Writer {
     shared: Arc<Requests>,
     queue: mpsc::Receiver<Submission>,
     backlog: VecDeque<Submission>,
@@ -76,7 +76,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub(crate) const fn new(shared: Arc<Requests>, queue: mpsc::Receiver<Submission>) -> Self {
+    pub const fn new(shared: Arc<Requests>, queue: mpsc::Receiver<Submission>) -> Self {
         Self {
             shared,
             queue,
@@ -89,7 +89,7 @@ impl Writer {
         }
     }
 
-    pub(crate) async fn run(mut self) {
+    pub async fn run(mut self) {
         self.shared.replica.state.pending.begin_session(self.shared.replica.random_u64());
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -399,7 +399,7 @@ fn open_stream(shared: &Arc<Requests>, target: Target) -> LeaderStream {
 }
 
 /// Sends batches to a remote leader or a gateway.
-pub(crate) async fn forward(
+pub async fn forward(
     shared: &Requests,
     peer: &Peer,
     purpose: Purpose,

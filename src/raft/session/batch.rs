@@ -6,14 +6,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quorate_base::ids::SessionId;
+use quorate_data::command::users::Caller;
+use quorate_data::command::{ClusterCommand, Command, Operation, Reply, Request};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::lost_bindings::BoundItem;
-use crate::base::ids::SessionId;
-use crate::data::command::users::Caller;
-use crate::data::command::{ClusterCommand, Command, Operation, Reply, Request};
-use crate::raft::error::Error;
+use crate::error::Error;
 
 pub(crate) type ReplySender = oneshot::Sender<Result<Vec<Reply>, Error>>;
 
@@ -23,21 +23,21 @@ pub(crate) type ReplyReceiver = oneshot::Receiver<Result<Vec<Reply>, Error>>;
 /// Ties together submissions that a caller has in flight at once, and retries in order. When one
 /// fails with its session, the later ones must not move on to the next session and overtake it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sequence(Arc<AtomicBool>);
+pub struct Sequence(Arc<AtomicBool>);
 
 impl Sequence {
     /// Makes the submissions that are in no log fail, as if their deadlines had passed.
-    pub(crate) fn break_off(&self) {
+    pub fn break_off(&self) {
         self.0.store(true, Ordering::SeqCst);
     }
 
-    pub(crate) fn is_broken(&self) -> bool {
+    pub fn is_broken(&self) -> bool {
         self.0.load(Ordering::SeqCst)
     }
 }
 
 #[derive(Debug)]
-pub(crate) struct Submission {
+pub struct Submission {
     /// Grows with each submission of a caller. 0 for the node's own removal of withdrawn values.
     pub(crate) number: u64,
     pub(crate) requests: Vec<Request>,
@@ -210,8 +210,9 @@ pub(crate) struct OutgoingBatch {
 mod tests {
     use std::time::Duration;
 
+    use quorate_data::command::users::{User, UsersChange};
+
     use super::*;
-    use crate::data::command::users::{User, UsersChange};
 
     #[test]
     fn neighbours_share_a_guard_unless_the_user_may_differ() {

@@ -8,10 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use quorate_base::ordered::OrdSet;
+use quorate_data::command::entry::Binding;
 use tokio::sync::Notify;
-
-use crate::base::ordered::OrdSet;
-use crate::data::command::entry::Binding;
 
 /// Maximum number of unreleased clients with bound writes.
 pub const BOUND_MAX: usize = 1_048_576;

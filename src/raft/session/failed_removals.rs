@@ -9,13 +9,13 @@ use std::slice;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_data::command::{ClusterCommand, Command, Operation, Reply, Request};
+use quorate_data::keyspace::Taken;
 use tokio::sync::Notify;
 
 use super::lost_bindings::BoundItem;
 use super::removals::{Filter, Target, bound_by, is_refused, removed_by};
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::data::command::{ClusterCommand, Command, Operation, Reply, Request};
-use crate::data::keyspace::Taken;
 
 const BYTES_MAX: usize = 64 << 20;
 /// The memory of a record, without its names.
@@ -278,12 +278,13 @@ impl FailedRemovals {
 
 #[cfg(test)]
 mod tests {
+    use quorate_data::command::Watched;
+    use quorate_data::command::entry::Binding;
+    use quorate_data::command::score::Score;
+    use quorate_data::command::users::{Caller, User};
+    use quorate_data::keyspace::{Left, TakenWhat};
+
     use super::*;
-    use crate::data::command::Watched;
-    use crate::data::command::entry::Binding;
-    use crate::data::command::score::Score;
-    use crate::data::command::users::{Caller, User};
-    use crate::data::keyspace::{Left, TakenWhat};
 
     fn requests(words: &str) -> [Request; 1] {
         let words: Vec<_> = words.split(' ').map(|word| word.to_owned().into()).collect();

@@ -9,17 +9,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use quorate_base::ordered::OrdMap;
+use quorate_data::keyspace::Keyspace;
+use quorate_data::keyspace::follow::{Contents, FieldChange, FollowedKey, FollowedKeys, Recording};
 use tokio::sync::Notify;
-
-use crate::base::ordered::OrdMap;
-use crate::data::keyspace::Keyspace;
-use crate::data::keyspace::follow::{Contents, FieldChange, FollowedKey, FollowedKeys, Recording};
 
 /// A queue that holds more bytes than this is closed by the next change.
 const QUEUED_MAX: usize = 4 * 1024 * 1024;
 
 /// The changes that one entry made to one key. All followers of the key share them.
-pub(crate) type EntryChanges = Arc<[FieldChange]>;
+pub type EntryChanges = Arc<[FieldChange]>;
 
 #[derive(Debug, Default)]
 struct Queued {
@@ -61,7 +60,7 @@ struct Table {
 
 /// The followers that read from this node's copy: its own, and those of its light nodes.
 #[derive(Debug, Default)]
-pub(crate) struct KeyFollowers {
+pub struct KeyFollowers {
     /// Lets an entry skip the table's lock while nothing is followed.
     is_active: AtomicBool,
     table: Mutex<Table>,
@@ -69,11 +68,7 @@ pub(crate) struct KeyFollowers {
 
 impl KeyFollowers {
     /// Returns the contents of `key`, and a queue of its later changes.
-    pub(crate) fn add(
-        self: &Arc<Self>,
-        keyspace: &Keyspace,
-        key: FollowedKey,
-    ) -> (Contents, ChangeQueue) {
+    pub fn add(self: &Arc<Self>, keyspace: &Keyspace, key: FollowedKey) -> (Contents, ChangeQueue) {
         let inbox = Arc::<Inbox>::default();
         let mut table = self.table.lock();
         table.inboxes.entry(key.clone()).or_default().push(Arc::clone(&inbox));
@@ -84,7 +79,7 @@ impl KeyFollowers {
         (keyspace.contents(&key), ChangeQueue { followers: Arc::clone(self), key, inbox })
     }
 
-    pub(crate) fn contains(&self, key: &FollowedKey) -> bool {
+    pub fn contains(&self, key: &FollowedKey) -> bool {
         self.table.lock().inboxes.contains_key(key)
     }
 
@@ -113,7 +108,7 @@ impl KeyFollowers {
     }
 
     /// Closes all queues, because this node stops serving from its copy.
-    pub(crate) fn close_all(&self) {
+    pub fn close_all(&self) {
         self.close_unrecorded(&Recording::default());
     }
 
@@ -147,7 +142,7 @@ impl KeyFollowers {
 
 /// The changes that wait for one follower. Dropping it removes the follower.
 #[derive(Debug)]
-pub(crate) struct ChangeQueue {
+pub struct ChangeQueue {
     followers: Arc<KeyFollowers>,
     key: FollowedKey,
     inbox: Arc<Inbox>,
@@ -155,7 +150,7 @@ pub(crate) struct ChangeQueue {
 
 impl ChangeQueue {
     /// Waits for changes and takes them all. Returns `None` at a gap. Cancel safe.
-    pub(crate) async fn take(&self) -> Option<VecDeque<EntryChanges>> {
+    pub async fn take(&self) -> Option<VecDeque<EntryChanges>> {
         loop {
             {
                 let mut queued = self.inbox.queued.lock();

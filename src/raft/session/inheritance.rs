@@ -6,10 +6,11 @@
 
 use std::collections::VecDeque;
 
+use quorate_base::ids::{FormationId, SessionId};
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_data::keyspace::{Excerpt, TakenWhat};
+
 use super::lost_bindings::BoundItem;
-use crate::base::ids::{FormationId, SessionId};
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::data::keyspace::{Excerpt, TakenWhat};
 
 const FORMATIONS_MAX: usize = 4;
 

@@ -5,23 +5,24 @@
 //! contribution to a counter is added back only if the end of a session subtracted it. An item
 //! that another client deleted stays deleted, and so does one that this process tried to delete.
 
-use super::failed_removals::FailedRemovals;
-use super::inheritance::Inheritance;
-use crate::base::codec;
-use crate::base::ids::SessionId;
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::data::command::entry::Binding;
-use crate::data::command::expire::Expiry;
-use crate::data::command::field_expire::FieldCommand;
-use crate::data::command::string::{Condition, Lifetime};
-use crate::data::command::{
+use quorate_base::codec;
+use quorate_base::ids::SessionId;
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_data::command::entry::Binding;
+use quorate_data::command::expire::Expiry;
+use quorate_data::command::field_expire::FieldCommand;
+use quorate_data::command::string::{Condition, Lifetime};
+use quorate_data::command::{
     Command, CounterCommand, HashCommand, Operation, Reply, Request, SetCommand, SortedSetCommand,
     StringCommand, sorted_set,
 };
-use crate::data::keyspace::{Excerpt, Owner, Taken, TakenWhat, reserve_group};
+use quorate_data::keyspace::{Excerpt, Owner, Taken, TakenWhat, reserve_group};
+
+use super::failed_removals::FailedRemovals;
+use super::inheritance::Inheritance;
 
 /// An item of bound state and its client, or 0 for the node itself.
-pub(crate) type BoundItem = (u64, Taken);
+pub type BoundItem = (u64, Taken);
 
 /// The result of restoring bound state in a new session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -312,10 +313,11 @@ fn is_restored(what: &TakenWhat, reply: &Reply) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::time::Timestamp;
+    use quorate_data::keyspace::Keyspace;
+    use quorate_data::keyspace::{Left, Limits};
+
     use super::*;
-    use crate::base::time::Timestamp;
-    use crate::data::keyspace::Keyspace;
-    use crate::data::keyspace::{Left, Limits};
 
     const OLD: SessionId = SessionId(5);
     const NEW: SessionId = SessionId(9);
@@ -386,7 +388,7 @@ mod tests {
         lost_bindings.requeue(vec![(0, other.clone()), (0, listing)]);
         let replies = [
             Reply::Array(vec![Reply::Integer(1)]),
-            crate::data::command::Error::text("OOM").into(),
+            quorate_data::command::Error::text("OOM").into(),
         ];
         for ((_, items), reply) in lost_bindings.plan(|_| true, usize::MAX).into_iter().zip(replies)
         {

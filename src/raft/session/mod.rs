@@ -5,17 +5,17 @@
 //! node. Sends nothing and does not know Raft. Invariant: a reply comes only from an entry that
 //! this node has applied.
 
-pub(crate) mod batch;
-pub(crate) mod clients;
+pub mod batch;
+pub mod clients;
 mod failed_removals;
-pub(crate) mod followers;
+pub mod followers;
 mod inheritance;
-pub(crate) mod lost_bindings;
-pub(crate) mod notices;
-pub(crate) mod notifications;
-pub(crate) mod pending;
-pub(crate) mod progress;
-pub(crate) mod readers;
-pub(crate) mod receipts;
-pub(crate) mod removals;
-pub(crate) mod tracking;
+pub mod lost_bindings;
+pub mod notices;
+pub mod notifications;
+pub mod pending;
+pub mod progress;
+pub mod readers;
+pub mod receipts;
+pub mod removals;
+pub mod tracking;

@@ -3,11 +3,10 @@
 //! The queue is bounded. Invariant: sending never waits; dropped notices are counted, and the count
 //! precedes the next notice that fits.
 
+use quorate_base::ids::{NodeId, SessionId};
+use quorate_data::keyspace::{Owner, Taken};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
-
-use crate::base::ids::{NodeId, SessionId};
-use crate::data::keyspace::{Owner, Taken};
 
 const QUEUE_MAX: usize = 1024;
 
@@ -47,12 +46,12 @@ pub enum Notice {
 }
 
 #[derive(Debug)]
-pub(crate) struct NoticeSender {
+pub struct NoticeSender {
     sender: mpsc::Sender<Notice>,
     missed: u64,
 }
 
-pub(crate) fn channel() -> (NoticeSender, mpsc::Receiver<Notice>) {
+pub fn channel() -> (NoticeSender, mpsc::Receiver<Notice>) {
     let (sender, inbox) = mpsc::channel(QUEUE_MAX);
     (NoticeSender { sender, missed: 0 }, inbox)
 }

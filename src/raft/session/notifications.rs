@@ -8,10 +8,9 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use quorate_data::command::reply::Message;
+use quorate_data::keyspace::{Flags, LoggedMessage, Notification};
 use tokio::sync::{Notify, watch};
-
-use crate::data::command::reply::Message;
-use crate::data::keyspace::{Flags, LoggedMessage, Notification};
 
 const QUEUE_MAX: usize = 256 * 1024;
 /// Maximum total size of the keys in queued notifications.
@@ -96,13 +95,15 @@ pub struct Notifications {
 }
 
 impl Notifications {
-    pub(crate) fn flags(&self) -> Flags {
+    #[doc(hidden)]
+    pub fn flags(&self) -> Flags {
         let chosen = self.cluster_flags().filter(|_| self.wants_messages.load(Ordering::SeqCst));
         chosen.unwrap_or_else(|| Flags::from_bits(self.flags.load(Ordering::Relaxed)))
     }
 
     /// The flags that `CONFIG SET` has chosen for the cluster.
-    pub(crate) fn cluster_flags(&self) -> Option<Flags> {
+    #[doc(hidden)]
+    pub fn cluster_flags(&self) -> Option<Flags> {
         let bits = self.cluster_flags.load(Ordering::Relaxed).checked_sub(IS_SET_BIT)?;
         u16::try_from(bits).ok().map(Flags::from_bits)
     }
@@ -116,7 +117,8 @@ impl Notifications {
     }
 
     /// Uses this node's own flags until the cluster's flags are set again.
-    pub(crate) fn ignore_cluster_flags(&self) {
+    #[doc(hidden)]
+    pub fn ignore_cluster_flags(&self) {
         self.cluster_flags.store(0, Ordering::Relaxed);
     }
 
@@ -147,7 +149,8 @@ impl Notifications {
         self.changed.notify_one();
     }
 
-    pub(crate) fn enable_messages(&self) {
+    #[doc(hidden)]
+    pub fn enable_messages(&self) {
         self.wants_messages.store(true, Ordering::SeqCst);
     }
 
@@ -210,7 +213,8 @@ impl Notifications {
     }
 
     /// Waits until all messages queued so far are delivered, or consensus has stopped.
-    pub(crate) async fn delivered(&self) {
+    #[doc(hidden)]
+    pub async fn delivered(&self) {
         let published = self.published.load(Ordering::SeqCst);
         if published > 0 && *self.delivered.borrow() < published {
             // Cannot fail: `self` owns the sender.
@@ -220,7 +224,8 @@ impl Notifications {
     }
 
     /// Like [`Notifications::delivered`], and also waits for notifications and loss markers.
-    pub(crate) async fn flushed(&self) {
+    #[doc(hidden)]
+    pub async fn flushed(&self) {
         let queued = {
             let pending = self.pending.lock();
             pending.popped.saturating_add(pending.queue.len() as u64)
@@ -237,7 +242,8 @@ impl Notifications {
     }
 
     /// Ends [`Notifications::next`].
-    pub(crate) fn close(&self) {
+    #[doc(hidden)]
+    pub fn close(&self) {
         self.pending.lock().is_closed = true;
         self.delivered.send_replace(u64::MAX);
         self.changed.notify_one();
@@ -254,7 +260,8 @@ impl Notifications {
     }
 
     /// Like [`Notifications::next`], with the index of the entry of an [`Announcement::Noted`].
-    pub(crate) async fn next_indexed(&self) -> Option<(u64, Announcement)> {
+    #[doc(hidden)]
+    pub async fn next_indexed(&self) -> Option<(u64, Announcement)> {
         let NotificationQueue { dequeued, popped, .. } = *self.pending.lock();
         self.flushed.send_replace(popped);
         self.delivered.send_if_modified(|it| std::mem::replace(it, dequeued.max(*it)) < dequeued);
@@ -300,8 +307,9 @@ impl NotificationQueue {
 
 #[cfg(test)]
 mod tests {
+    use quorate_data::keyspace::What;
+
     use super::*;
-    use crate::data::keyspace::What;
 
     fn events(count: usize) -> Vec<Notification> {
         vec![Notification { database: 0, key: "k".into(), what: What::Set }; count]

@@ -15,7 +15,8 @@ pub struct Progress {
 }
 
 impl Progress {
-    pub(crate) const fn new(applied: watch::Receiver<u64>, written: WriteIndex) -> Self {
+    #[doc(hidden)]
+    pub const fn new(applied: watch::Receiver<u64>, written: WriteIndex) -> Self {
         Self { applied, written }
     }
 
@@ -44,7 +45,7 @@ impl Progress {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct WriteIndex(Arc<AtomicU64>);
+pub struct WriteIndex(Arc<AtomicU64>);
 
 impl WriteIndex {
     /// Sets the index. It decreases only when the log is reset.

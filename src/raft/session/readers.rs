@@ -7,10 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::ordered::OrdMap;
+use quorate_data::keyspace::Grown;
 use tokio::sync::Notify;
-
-use crate::base::ordered::OrdMap;
-use crate::data::keyspace::Grown;
 
 type ReadersByKey = OrdMap<(u8, Bytes), OrdMap<u64, Arc<Notify>>>;
 
@@ -23,7 +22,7 @@ struct Inner {
 
 /// This node's blocked stream readers. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Readers(Arc<Mutex<Inner>>);
+pub struct Readers(Arc<Mutex<Inner>>);
 
 /// A registration for new entries in some streams. Removed on drop.
 #[derive(Debug)]
@@ -35,7 +34,7 @@ pub struct StreamWait {
 }
 
 impl Readers {
-    pub(crate) fn wait(&self, database: u8, keys: impl Iterator<Item = Bytes>) -> StreamWait {
+    pub fn wait(&self, database: u8, keys: impl Iterator<Item = Bytes>) -> StreamWait {
         let (streams, notify): (Vec<_>, _) =
             (keys.map(|key| (database, key)).collect(), Arc::<Notify>::default());
         let mut inner = self.0.lock();

@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::ids::WaitId;
+use quorate_data::command::{Command, ListCommand, Operation, Reply, Request};
 use tokio::sync::Notify;
 use tokio::time::Instant;
-
-use crate::base::ids::WaitId;
-use crate::data::command::{Command, ListCommand, Operation, Reply, Request};
 
 /// Maximum number of confirmed, and of abandoned, waits in one report.
 const REPORT_LEN_MAX: usize = 1024;
@@ -39,7 +38,7 @@ struct Registry {
 
 /// All receipts of one node. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Receipts(Arc<Registry>);
+pub struct Receipts(Arc<Registry>);
 
 /// A guard for the elements of a blocking pop, which the cluster holds until it is confirmed.
 ///
@@ -60,7 +59,7 @@ pub(crate) struct ReceiptReport {
 }
 
 impl Receipts {
-    pub(crate) fn receipt(&self, wait: WaitId) -> Receipt {
+    pub fn receipt(&self, wait: WaitId) -> Receipt {
         Receipt { wait, receipts: Some(self.clone()) }
     }
 
@@ -85,13 +84,13 @@ impl Receipts {
     }
 
     /// Returns the numbers of unreported confirmed and abandoned waits.
-    #[cfg(test)]
-    pub(crate) fn queued(&self) -> (usize, usize) {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn queued(&self) -> (usize, usize) {
         let inner = self.0.inner.lock();
         (inner.queued.confirmed.len(), inner.queued.abandoned.len())
     }
 
-    pub(crate) fn is_settled(&self) -> bool {
+    pub fn is_settled(&self) -> bool {
         let inner = self.0.inner.lock();
         inner.in_flight == 0 && inner.queued.is_empty()
     }
@@ -133,7 +132,8 @@ impl Receipt {
     }
 
     /// Returns the receipt if `reply` contains popped elements, and disarms it otherwise.
-    pub(crate) fn for_reply(mut self, reply: &Reply) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn for_reply(mut self, reply: &Reply) -> Option<Self> {
         if matches!(reply, Reply::Array(_)) {
             return Some(self);
         }

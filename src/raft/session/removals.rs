@@ -8,29 +8,28 @@ use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::data::command::conditional::{Comparison, ConditionalCommand};
-use crate::data::command::entry::Binding;
-use crate::data::command::expire::{Expiry, Replace};
-use crate::data::command::field_expire::FieldCommand;
-use crate::data::command::sorted_set::Span;
-use crate::data::command::string::Condition;
-use crate::data::command::{
+use quorate_data::command::conditional::{Comparison, ConditionalCommand};
+use quorate_data::command::entry::Binding;
+use quorate_data::command::expire::{Expiry, Replace};
+use quorate_data::command::field_expire::FieldCommand;
+use quorate_data::command::sorted_set::Span;
+use quorate_data::command::string::Condition;
+use quorate_data::command::{
     BoundCommand, Command, ExpireCommand, HashCommand, KeyCommand, Operation, Reply, ScriptCommand,
     SetCommand, SortedSetCommand, StringCommand, made,
 };
-use crate::data::keyspace::{COUNT_MARKERS_KEY, Taken, TakenWhat};
+use quorate_data::keyspace::{COUNT_MARKERS_KEY, Taken, TakenWhat};
 
 /// A key, or one of its fields or members.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Target {
-    pub(crate) database: u8,
-    pub(crate) key: Bytes,
-    pub(crate) element: Option<Bytes>,
+pub struct Target {
+    pub database: u8,
+    pub key: Bytes,
+    pub element: Option<Bytes>,
 }
 
 impl Target {
-    pub(crate) fn of(item: &Taken) -> Self {
+    pub fn of(item: &Taken) -> Self {
         let element = match &item.what {
             TakenWhat::Key { .. } | TakenWhat::Share { .. } => None,
             TakenWhat::Field { field, .. }
@@ -48,17 +47,14 @@ impl Target {
 
 /// Chooses the values of a target that a removal applies to.
 #[derive(Clone)]
-pub(crate) struct Filter {
+pub struct Filter {
     accepts: Arc<dyn Fn(&TakenWhat) -> bool + Send + Sync>,
     /// The size of what `accepts` holds.
     pub(super) bytes: usize,
 }
 
 impl Filter {
-    pub(crate) fn new(
-        bytes: usize,
-        accepts: impl Fn(&TakenWhat) -> bool + Send + Sync + 'static,
-    ) -> Self {
+    pub fn new(bytes: usize, accepts: impl Fn(&TakenWhat) -> bool + Send + Sync + 'static) -> Self {
         Self { accepts: Arc::new(accepts), bytes }
     }
 
@@ -78,7 +74,7 @@ impl Filter {
 
     fn within(span: &Span) -> Self {
         let span = span.clone();
-        Self::new(crate::base::codec::size_of(&span), move |what| {
+        Self::new(quorate_base::codec::size_of(&span), move |what| {
             let TakenWhat::Scored { member, score } = what else { return false };
             match &span {
                 Span::Scores(min, max) => (*min, *max).contains(&score.get()),

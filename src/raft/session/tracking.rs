@@ -12,11 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_data::command::Request;
+use quorate_data::keyspace::Changes;
 use tokio::sync::Notify;
-
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::data::command::Request;
-use crate::data::keyspace::Changes;
 
 /// Size limits in bytes, and the estimated overhead per key and per reader.
 const TABLE_MAX: usize = 32 * 1024 * 1024;
@@ -26,10 +25,10 @@ const READER_COST: usize = 16;
 
 /// The keys that a client must drop from its cache.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Invalidations {
-    pub(crate) keys: OrdSet<Bytes>,
+pub struct Invalidations {
+    pub keys: OrdSet<Bytes>,
     /// Whether to drop the whole cache. `keys` is then empty.
-    pub(crate) is_all: bool,
+    pub is_all: bool,
     /// Whether the cause is that this node has lost the leader.
     is_cut_off: bool,
     bytes: usize,
@@ -37,7 +36,7 @@ pub(crate) struct Invalidations {
 
 /// Invalidations that wait for one connection.
 #[derive(Debug, Default)]
-pub(crate) struct Inbox {
+pub struct Inbox {
     pending: Mutex<Invalidations>,
     is_filled: AtomicBool,
     filled: Notify,
@@ -57,7 +56,7 @@ impl Inbox {
         }
     }
 
-    pub(crate) fn put(&self, key: &Bytes) {
+    pub fn put(&self, key: &Bytes) {
         self.change(|pending| {
             if !pending.is_all && pending.keys.insert(key.clone()) {
                 pending.bytes += key.len() + KEY_COST;
@@ -65,11 +64,11 @@ impl Inbox {
         });
     }
 
-    pub(crate) fn put_all(&self) {
+    pub fn put_all(&self) {
         self.change(|pending| pending.is_all = true);
     }
 
-    pub(crate) fn take(&self) -> Option<Invalidations> {
+    pub fn take(&self) -> Option<Invalidations> {
         if !self.is_filled.load(Ordering::Acquire) {
             return None;
         }
@@ -84,18 +83,18 @@ impl Inbox {
     }
 
     /// Waits until there is something to take. Only one task may wait.
-    pub(crate) async fn filled(&self) {
+    pub async fn filled(&self) {
         while !self.is_filled.load(Ordering::Acquire) {
             self.filled.notified().await;
         }
     }
 
     /// Returns `true` if the node has lost the leader since the last [`Inbox::take`].
-    pub(crate) fn is_cut_off(&self) -> bool {
+    pub fn is_cut_off(&self) -> bool {
         self.pending.lock().is_cut_off
     }
 
-    pub(crate) async fn cut_off(&self) {
+    pub async fn cut_off(&self) {
         while !self.is_cut_off() {
             self.cut_off.notified().await;
         }
@@ -104,7 +103,7 @@ impl Inbox {
 
 /// This node's clients that use client-side caching.
 #[derive(Debug, Default)]
-pub(crate) struct Trackers {
+pub struct Trackers {
     has_clients: AtomicBool,
     table: Mutex<Table>,
 }
@@ -185,7 +184,7 @@ impl Table {
 
 impl Trackers {
     /// Registers a client. The flag is `true` if the caller must start the leader monitor.
-    pub(crate) fn open(self: &Arc<Self>) -> (Tracker, bool) {
+    pub fn open(self: &Arc<Self>) -> (Tracker, bool) {
         let mut table = self.table.lock();
         table.last_id += 1;
         let id = table.last_id;
@@ -197,18 +196,18 @@ impl Trackers {
     }
 
     /// Returns `true` if the leader monitor is still needed. If not, the next client restarts it.
-    pub(crate) fn keep_watching(&self) -> bool {
+    pub fn keep_watching(&self) -> bool {
         let mut table = self.table.lock();
         table.is_watched = !table.inboxes.is_empty();
         table.is_watched
     }
 
-    pub(crate) fn has_clients(&self) -> bool {
+    pub fn has_clients(&self) -> bool {
         self.has_clients.load(Ordering::SeqCst)
     }
 
     /// Returns the numbers of tracked clients, keys and prefixes.
-    pub(crate) fn counts(&self) -> [usize; 3] {
+    pub fn counts(&self) -> [usize; 3] {
         let table = self.table.lock();
         [table.inboxes.len(), table.keys.len(), table.prefixes.len()]
     }
@@ -234,7 +233,7 @@ impl Trackers {
     }
 
     /// Invalidates all keys, because this node has lost the leader and may be missing writes.
-    pub(crate) fn mark_cut_off(&self) {
+    pub fn mark_cut_off(&self) {
         let mut table = self.table.lock();
         for inbox in table.inboxes.values() {
             inbox.change(|pending| (pending.is_all, pending.is_cut_off) = (true, true));
@@ -246,17 +245,17 @@ impl Trackers {
 
 /// A caching client's registration. Removed on drop.
 #[derive(Debug)]
-pub(crate) struct Tracker {
+pub struct Tracker {
     trackers: Arc<Trackers>,
     id: u64,
-    pub(crate) inbox: Arc<Inbox>,
+    pub inbox: Arc<Inbox>,
     prefixes: Vec<Bytes>,
 }
 
 impl Tracker {
     /// Tracks each key until its next change. Call this before the read, and send the reply before
     /// any invalidation: a change between this call and the read already ends the tracking.
-    pub(crate) fn track(&self, keys: &[Bytes]) {
+    pub fn track(&self, keys: &[Bytes]) {
         // Unlock between chunks, because the apply task needs the table too.
         for chunk in keys.chunks(256) {
             let mut table = self.trackers.table.lock();
@@ -266,20 +265,20 @@ impl Tracker {
         }
     }
 
-    pub(crate) fn add_prefix(&mut self, prefix: &[u8]) {
+    pub fn add_prefix(&mut self, prefix: &[u8]) {
         let prefix = Bytes::copy_from_slice(prefix);
         if self.trackers.table.lock().prefixes.entry(prefix.clone()).or_default().insert(self.id) {
             self.prefixes.push(prefix);
         }
     }
 
-    pub(crate) fn prefixes(&self) -> &[Bytes] {
+    pub fn prefixes(&self) -> &[Bytes] {
         &self.prefixes
     }
 
     /// Sets the requests in flight whose invalidations this client skips. Scripts are marked with
     /// a token, because two runs of one script may write different keys.
-    pub(crate) fn expect_own(&self, requests: &mut [Request]) {
+    pub fn expect_own(&self, requests: &mut [Request]) {
         // A new token each time: a script that commits after its timeout must invalidate its keys.
         let token = {
             let mut table = self.trackers.table.lock();

@@ -26,29 +26,32 @@ fn plant(path: &str, text: &str) -> String {
 #[test]
 fn each_rule_finds_its_planted_violation() {
     let long = format!("//! h\nfn long() {{\n{}}}\n", "    f();\n".repeat(FUNCTION_LINES_MAX));
-    let inner = "//! h\n\nmod a {\n    use super::super::super::super::node::Node;\n}";
+    let inner = "//! h\n\nmod a {\n    use super::super::super::lua::A;\n}";
     let keyspace = "src/data/keyspace/a.rs";
     let machine = "src/cluster/recovery/machine/a.rs";
     for (path, text, expected) in [
-        (keyspace, "use crate::base::ids;", "a.rs:1: begin with a header"),
-        (keyspace, "//! h\nuse crate::net::pubsub::A;", "a.rs:2: 'data/keyspace' names"),
-        (keyspace, "//! h\nuse crate::{base::ids::B, node};", "names 'node', which is not below"),
-        (keyspace, "//! h\nfn f() -> crate::node::N {}", "names 'node'"),
-        (keyspace, "//! h\nuse super::super::super::cluster::C;", "names 'cluster'"),
+        (keyspace, "use quorate_base::ids;", "a.rs:1: begin with a header"),
+        (keyspace, "//! h\nuse crate::lua::A;", "a.rs:2: 'data/keyspace' names 'data/lua'"),
+        (keyspace, "//! h\nuse crate::{rdb::B, lua};", "names 'data/lua', which is not below"),
+        (keyspace, "//! h\nfn f() -> crate::lua::N {}", "names 'data/lua'"),
         ("src/data/keyspace/mod.rs", "//! h\nuse super::lua;", "names 'data/lua'"),
-        (keyspace, inner, "a.rs:4: 'data/keyspace' names 'node'"),
-        (keyspace, "//! h\nuse crate::Node;", "goes through the root"),
-        (keyspace, "//! h\nuse crate::command::A;", "goes through the root"),
+        (keyspace, inner, "a.rs:4: 'data/keyspace' names 'data/lua'"),
+        ("src/node/a.rs", "//! h\nuse crate::api::Db;", "'node' names 'api'"),
+        ("src/api/a.rs", "//! h\nuse crate::Node;", "goes through the root"),
+        ("src/node/a.rs", "//! h\nuse crate::command::A;", "goes through the root"),
         ("src/server/resp/a.rs", "//! h\nuse crate::server::http::S;", "names 'server/http'"),
-        ("src/raft/replica/a.rs", "//! h\nuse crate::raft::requests::B;", "names 'raft/requests'"),
+        ("src/raft/replica/a.rs", "//! h\nuse crate::requests::B;", "names 'raft/requests'"),
         ("src/cluster/light/a.rs", "//! h\nfn f() -> super::super::E {}", "names 'cluster'"),
-        ("src/node/a.rs", "//! h\nuse crate::raft::replica::A;", "go through 'cluster'"),
         (machine, "//! h\nasync fn f() {}", "a.rs:2: 'async' belongs to the driver"),
         (machine, "//! h\nfn f() { Instant::now(); }", "'now' belongs to the driver"),
         ("src/attic/a.rs", "//! h\n", "is in no layer"),
-        (keyspace, "//! h\nuse quinn::Endpoint;", "'quinn' belongs to 'net/transport'"),
+        (
+            "src/net/pubsub/a.rs",
+            "//! h\nuse quinn::Endpoint;",
+            "'quinn' belongs to 'net/transport'",
+        ),
         ("bindings/a.cjs", "let a;", "begin with a header"),
-        (keyspace, "//! h\nfn f(_: ring::Key) {}", "'ring' belongs to 'net/transport'"),
+        (keyspace, "//! h\nfn f(_: mlua::Lua) {}", "'mlua' belongs to 'data/lua'"),
         (
             "src/node/a.rs",
             "//! h\nuse std::time::{Duration, Instant};",
@@ -82,9 +85,9 @@ fn each_rule_finds_its_planted_violation() {
 
 #[test]
 fn valid_code_has_no_findings() {
-    let text = "//! h\nuse crate::{data::command::Command, base::ids::NodeId};\nuse tokio::time::Instant;\n\
+    let text = "//! h\nuse crate::{command::Command, rdb::Key};\nuse tokio::time::Instant;\n\
         // crate::node\nconst A: &str = \"\\\"quinn::X { todo!() \";\nconst B: &str = r#\"crate::\"node\"#;\n\
-        fn f<'a>(c: char) -> bool { c == '\"' || c == '\\'' || a.ring::<u8>() }\n\
+        fn f<'a>(c: char) -> bool { c == '\"' || c == '\\'' || a.mlua::<u8>() }\n\
         mod tests { use super::*; fn g() { super::f('{'); keyspace::quinn::x(); } }\n";
     assert_eq!(plant("src/data/keyspace/a.rs", text), "");
 }

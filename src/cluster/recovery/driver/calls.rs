@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::timeouts;
+use quorate_disk::locks::{Claim, Evidence};
+use quorate_raft::replica::wire::{Answer, Call};
 
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::ordered::OrdMap;
-use crate::base::time::timeouts;
-use crate::cluster::recovery::machine::Event;
-use crate::cluster::recovery::machine::census::Count;
-use crate::cluster::recovery::machine::change::Move;
-use crate::cluster::recovery::machine::decision::Peer;
-use crate::cluster::recovery::machine::facts::Candidate;
-use crate::cluster::recovery::shared::Recovery;
-use crate::cluster::recovery::{formation, probe};
-use crate::disk::locks::{Claim, Evidence};
-use crate::raft::replica::wire::{Answer, Call};
+use crate::recovery::machine::Event;
+use crate::recovery::machine::census::Count;
+use crate::recovery::machine::change::Move;
+use crate::recovery::machine::decision::Peer;
+use crate::recovery::machine::facts::Candidate;
+use crate::recovery::shared::Recovery;
+use crate::recovery::{formation, probe};
 
 /// Runs one round of the census.
 pub(super) async fn count(shared: Arc<Recovery>, targets: Vec<Candidate>) -> Event {

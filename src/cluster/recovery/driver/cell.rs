@@ -8,9 +8,9 @@ use std::ops::Deref;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::cluster::recovery::machine::facts::Facts;
-use crate::cluster::recovery::machine::observation::Observation;
-use crate::cluster::recovery::machine::{Action, Event, Machine};
+use crate::recovery::machine::facts::Facts;
+use crate::recovery::machine::observation::Observation;
+use crate::recovery::machine::{Action, Event, Machine};
 
 pub(crate) struct MachineCell(Mutex<Machine>);
 

@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use quorate_base::ids::NodeId;
+use quorate_data::command::entry::Attachment;
+use quorate_data::command::{Action, Level};
+use quorate_data::keyspace::Keyspace;
+use quorate_raft::error::Error;
+use quorate_raft::replica::history::History;
+use quorate_raft::replica::record::{Kind, Position, Record};
 
 use super::lease;
-use crate::base::ids::NodeId;
-use crate::cluster::recovery::machine::Event;
-use crate::cluster::recovery::machine::founding::{Failure, Scan, Source};
-use crate::cluster::recovery::shared::Recovery;
-use crate::cluster::store::chain::Extent;
-use crate::cluster::store::head::Chain;
-use crate::cluster::store::remote::Found;
-use crate::cluster::store::seam::Seam;
-use crate::data::command::entry::Attachment;
-use crate::data::command::{Action, Level};
-use crate::data::keyspace::Keyspace;
-use crate::raft::error::Error;
-use crate::raft::replica::history::History;
-use crate::raft::replica::record::{Kind, Position, Record};
+use crate::recovery::machine::Event;
+use crate::recovery::machine::founding::{Failure, Scan, Source};
+use crate::recovery::shared::Recovery;
+use crate::store::chain::Extent;
+use crate::store::head::Chain;
+use crate::store::remote::Found;
+use crate::store::seam::Seam;
 
 /// The state that a new formation starts from.
 pub(crate) enum Basis {

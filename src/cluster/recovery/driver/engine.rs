@@ -8,30 +8,30 @@ use std::sync::Arc;
 
 use openraft::entry::RaftEntry;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt as _};
-
-use super::copies::Basis;
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::base::time::timeouts;
-use crate::cluster::recovery::machine::arbiter::can_take_over;
-use crate::cluster::recovery::machine::change::{Change, Move, Start};
-use crate::cluster::recovery::machine::destination::Destination;
-use crate::cluster::recovery::machine::observation::Observation;
-use crate::cluster::recovery::shared::Recovery;
-use crate::cluster::store::hand_over::Stance;
-use crate::data::command::Action;
-use crate::data::keyspace::Keyspace;
-use crate::raft::error::Error;
-use crate::raft::replica::engine::EngineKey;
-use crate::raft::replica::history::History;
-use crate::raft::replica::machine;
-use crate::raft::replica::raft::{
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_base::time::timeouts;
+use quorate_data::command::Action;
+use quorate_data::keyspace::Keyspace;
+use quorate_raft::error::Error;
+use quorate_raft::replica::engine::EngineKey;
+use quorate_raft::replica::history::History;
+use quorate_raft::replica::machine;
+use quorate_raft::replica::raft::{
     LogEntry, LogId, Membership, SnapshotMeta, StoredMembership, Vote, foreign_id,
 };
-use crate::raft::replica::record::{Kind, Position, Record};
-use crate::raft::replica::role::RoleEvent;
-use crate::raft::replica::wire::{Answer, Call, LightCall};
-use crate::raft::replica::witness::Seen;
-use crate::raft::requests::shared::Requests;
+use quorate_raft::replica::record::{Kind, Position, Record};
+use quorate_raft::replica::role::RoleEvent;
+use quorate_raft::replica::wire::{Answer, Call, LightCall};
+use quorate_raft::replica::witness::Seen;
+use quorate_raft::requests::shared::Requests;
+
+use super::copies::Basis;
+use crate::recovery::machine::arbiter::can_take_over;
+use crate::recovery::machine::change::{Change, Move, Start};
+use crate::recovery::machine::destination::Destination;
+use crate::recovery::machine::observation::Observation;
+use crate::recovery::shared::Recovery;
+use crate::store::hand_over::Stance;
 
 const READ_BATCH_LEN: u64 = 1024;
 

@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
+use quorate_base::time::{Timestamp, timeouts};
+use quorate_data::command::entry::{Attachment, Ticket};
+use quorate_data::keyspace::Keyspace;
+use quorate_disk::object_store::Error;
+use quorate_raft::replica::record::Record;
 use tokio::time::sleep;
 
-use crate::base::time::{Timestamp, timeouts};
-use crate::cluster::recovery::machine::founding::Failure;
-use crate::cluster::recovery::machine::take::Take;
-use crate::cluster::recovery::shared::Recovery;
-use crate::cluster::store::LAPSE_TIME;
-use crate::cluster::store::head::{Head, Hold, Run};
-use crate::cluster::store::remote::{Found, Remote};
-use crate::data::command::entry::{Attachment, Ticket};
-use crate::data::keyspace::Keyspace;
-use crate::disk::object_store::Error;
-use crate::raft::replica::record::Record;
+use crate::recovery::machine::founding::Failure;
+use crate::recovery::machine::take::Take;
+use crate::recovery::shared::Recovery;
+use crate::store::LAPSE_TIME;
+use crate::store::head::{Head, Hold, Run};
+use crate::store::remote::{Found, Remote};
 
 pub(super) fn failed(error: &str) -> Error {
     Error::Failed(error.to_owned())

@@ -16,6 +16,10 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use quorate_base::ids::NodeId;
+use quorate_base::time::{beat, timeouts};
+use quorate_raft::error::Error;
+use quorate_raft::replica::engine::{EngineKey, Phase};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -26,10 +30,6 @@ use super::machine::observation::Observation;
 use super::machine::silence::POLL_INTERVAL;
 use super::machine::{Action, Event};
 use super::shared::Recovery;
-use crate::base::ids::NodeId;
-use crate::base::time::{beat, timeouts};
-use crate::raft::error::Error;
-use crate::raft::replica::engine::{EngineKey, Phase};
 
 /// Maximum number of waiting requests of each kind, and of waiting changes.
 const QUEUE_MAX: usize = 16;

@@ -8,6 +8,9 @@
 
 use std::time::Duration;
 
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::time::timeouts;
+use quorate_raft::replica::record::{Kind, Record};
 use rand::Rng;
 use tokio::time::Instant;
 
@@ -19,9 +22,6 @@ use super::founding::{Asker, Failure, Founding, Grounds, READ_INTERVAL};
 use super::proof::Replies;
 use super::take::Sighting;
 use super::{Action, Change, Machine, Turn};
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::time::timeouts;
-use crate::raft::replica::record::{Kind, Record};
 
 /// Pause after a round, per node probed. Bounds the probe rate in a large fleet.
 const PAUSE_PER_PROBE: Duration = Duration::from_millis(20);

@@ -1,15 +1,16 @@
 //! The reasons to replace the engine, when each is still due, and what follows it.
 
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_data::command::entry::Attachment;
+use quorate_raft::error::Error;
+use quorate_raft::replica::history::History;
+use quorate_raft::replica::raft::Membership;
+use quorate_raft::replica::settings::AdoptedSettings;
+
 use super::destination::Destination;
 use super::facts::Facts;
 use super::loss::MajorityLoss;
 use super::{Action, Machine, Turn};
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::data::command::entry::Attachment;
-use crate::raft::error::Error;
-use crate::raft::replica::history::History;
-use crate::raft::replica::raft::Membership;
-use crate::raft::replica::settings::AdoptedSettings;
 
 /// What the driver does between the stop of one engine and the start of the next.
 #[derive(Debug)]

@@ -4,11 +4,11 @@
 //! cut. Invariant: the node keeps reporting those members, so that `decision` waits for them before
 //! it continues from an older state.
 
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_raft::replica::record::Record;
 use serde::{Deserialize, Serialize};
 
 use super::facts::Candidate;
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::raft::replica::record::Record;
 
 /// Maximum number of members that a node remembers.
 const MEMBERS_MAX: usize = 64;

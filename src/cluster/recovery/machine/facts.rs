@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_base::ordered::OrdMap;
+use quorate_raft::replica::history::History;
 use serde::{Deserialize, Serialize};
 
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::base::ordered::OrdMap;
-use crate::cluster::store::request::Waiting;
-use crate::raft::replica::history::History;
+use crate::store::request::Waiting;
 
 /// The node at the time of an event.
 #[derive(Clone, Debug, Default)]
@@ -89,7 +89,7 @@ pub struct Candidate {
 
 /// When another node came, compared with this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Seniority {
+pub enum Seniority {
     /// It was a member when this node came.
     Older,
     /// Both were starting when they met.
@@ -100,51 +100,51 @@ pub(crate) enum Seniority {
 
 /// How this node has met another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Arrival {
-    pub(crate) node: NodeId,
-    pub(crate) seniority: Seniority,
+pub struct Arrival {
+    pub node: NodeId,
+    pub seniority: Seniority,
     /// Whether both have a named deployment, and the names differ.
-    pub(crate) is_other_deployment: bool,
+    pub is_other_deployment: bool,
 }
 
 /// What the DNS name among the seeds shows. Without `listed`, nothing follows from it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DnsView {
+pub struct DnsView {
     /// The addresses that are listed together with this node's, and that one.
-    pub(crate) listed: Vec<IpAddr>,
+    pub listed: Vec<IpAddr>,
     /// The addresses that are no longer listed, each with the time since its listing began.
-    pub(crate) dropped: Vec<(IpAddr, Duration)>,
+    pub dropped: Vec<(IpAddr, Duration)>,
     /// Those of them whose listing a cache may have hidden, or that were never listed.
-    pub(crate) unseen: Vec<IpAddr>,
+    pub unseen: Vec<IpAddr>,
     /// The seeds at which a node may run that this one cannot ask.
-    pub(crate) silent: Vec<SocketAddr>,
+    pub silent: Vec<SocketAddr>,
     /// The silent nodes that have lately joined this one, or that it has lately joined.
-    pub(crate) arrivals: Vec<Arrival>,
+    pub arrivals: Vec<Arrival>,
     /// Whether the URL lets a minority continue outside a deploy too.
-    pub(crate) is_trusted_alone: bool,
+    pub is_trusted_alone: bool,
     /// Whether this node has stood still, and has had no leader since.
-    pub(crate) was_suspended: bool,
+    pub was_suspended: bool,
 }
 
 impl DnsView {
     /// How old an answer from a cache may be.
-    pub(crate) const CACHE_TIME_MAX: Duration = Duration::from_secs(30);
+    pub const CACHE_TIME_MAX: Duration = Duration::from_secs(30);
 }
 
 /// Where among the seeds a fleet may be serving out of reach.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SeedView {
+pub struct SeedView {
     /// Whether each address has answered without naming a leader, or has long been silent.
-    pub(crate) is_settled: bool,
+    pub is_settled: bool,
     /// Whether the user has named the seeds. Otherwise they are whatever the platform lists.
-    pub(crate) are_from_url: bool,
+    pub are_from_url: bool,
     /// Whether the platform's name is among them, and trusted.
-    pub(crate) has_platform_name: bool,
+    pub has_platform_name: bool,
     /// Whether another machine's journal has been known for longer than a take needs.
-    pub(crate) have_journals_had_time: bool,
-    pub(crate) silent: Vec<SocketAddr>,
-    pub(crate) has_failed_lookup: bool,
-    pub(crate) include_this_machine: bool,
+    pub have_journals_had_time: bool,
+    pub silent: Vec<SocketAddr>,
+    pub has_failed_lookup: bool,
+    pub include_this_machine: bool,
 }
 
 impl SeedView {
@@ -169,18 +169,18 @@ impl SeedView {
 
 /// Discovery results from the seeds and from gossip.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DiscoveryState {
+pub struct DiscoveryState {
     /// Whether each seed has answered, or has long been silent.
-    pub(crate) is_settled: bool,
-    pub(crate) silent_seeds: Vec<SocketAddr>,
-    pub(crate) seeds: SeedView,
-    pub(crate) dns: DnsView,
+    pub is_settled: bool,
+    pub silent_seeds: Vec<SocketAddr>,
+    pub seeds: SeedView,
+    pub dns: DnsView,
     /// Nodes without a cluster whose machines have a record of one, with the gossiped index.
-    pub(crate) stored: OrdMap<NodeId, u64>,
+    pub stored: OrdMap<NodeId, u64>,
     /// Whether any node, this one included, has gossiped a record of a cluster.
-    pub(crate) has_seen_record: bool,
-    pub(crate) keep_state: Duration,
+    pub has_seen_record: bool,
+    pub keep_state: Duration,
     /// How long earlier processes of this machine have waited.
-    pub(crate) waited: Duration,
-    pub(crate) may_bootstrap: bool,
+    pub waited: Duration,
+    pub may_bootstrap: bool,
 }

@@ -16,6 +16,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::time::timeouts;
+use quorate_disk::object_store;
+use quorate_raft::error::Error;
+use quorate_raft::replica::history::History;
+use quorate_raft::replica::record::Record;
 use rand::Rng;
 
 use super::change::Start;
@@ -25,12 +31,6 @@ use super::decision::{Peer, Plan, Verdict, View, decide};
 use super::facts::Facts;
 use super::take::Sighting;
 use super::{Action, Machine, Turn};
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::time::timeouts;
-use crate::disk::object_store;
-use crate::raft::error::Error;
-use crate::raft::replica::history::History;
-use crate::raft::replica::record::Record;
 
 /// Interval between attempts to read a damaged copy.
 pub(super) const READ_INTERVAL: Duration = timeouts::UPKEEP_INTERVAL;

@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::timeouts;
 use tokio::time::Instant;
 
 use super::Machine;
 use super::arbiter::{SurveyAnswer, View};
 use super::silence::Silence;
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
-use crate::base::time::timeouts;
 
 const ANSWER_TTL: Duration = timeouts::RESPONSE_TIMEOUT;
 /// Delay before the status shows a halt. Shorter halts are ordinary leader changes.

@@ -36,6 +36,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_disk::locks::Claim;
+use quorate_raft::error::Error;
+use quorate_raft::replica::record::Record;
+use quorate_raft::replica::settings::FleetPolicy;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
@@ -50,11 +55,6 @@ use self::loss::MajorityLoss;
 use self::moves::Moves;
 use self::survey::Locks;
 use self::take::Take;
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::disk::locks::Claim;
-use crate::raft::error::Error;
-use crate::raft::replica::record::Record;
-use crate::raft::replica::settings::FleetPolicy;
 
 /// A timer, a request, or the result of an [`Action`].
 #[derive(Debug)]

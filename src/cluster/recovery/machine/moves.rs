@@ -8,6 +8,11 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use quorate_base::ids::{Branch, FormationId, NodeId, Placement};
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::timeouts;
+use quorate_raft::replica::history::History;
+use quorate_raft::replica::record::Record;
 use tokio::time::Instant;
 
 use super::change::{Change, Move};
@@ -15,11 +20,6 @@ use super::decision::{Verdict, View};
 use super::destination::Destination;
 use super::facts::{Candidate, Facts};
 use super::{Action, Machine, Turn, take};
-use crate::base::ids::{Branch, FormationId, NodeId, Placement};
-use crate::base::ordered::OrdMap;
-use crate::base::time::timeouts;
-use crate::raft::replica::history::History;
-use crate::raft::replica::record::Record;
 
 /// Maximum numbers of former formations that this node reports and remembers.
 const REPORTED_MAX: usize = 16;

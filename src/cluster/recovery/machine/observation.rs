@@ -6,14 +6,14 @@
 
 use std::collections::BTreeSet;
 
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_raft::replica::history::History;
+use quorate_raft::replica::record::Record;
 use tokio::time::Instant;
 
 use super::Machine;
 use super::destination::Destination;
 use super::facts::{Candidate, DiscoveryState, Facts};
-use crate::base::ids::{FormationId, NodeId};
-use crate::raft::replica::history::History;
-use crate::raft::replica::record::Record;
 
 /// What a task of this node has seen or done.
 #[derive(Debug)]

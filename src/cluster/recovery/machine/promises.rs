@@ -4,9 +4,10 @@
 //! the first and continue the same history again. Invariant: a node whose leader has a quorum does
 //! not stop voting.
 
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_raft::replica::record::Record;
+
 use super::{Action, Machine, Turn};
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::raft::replica::record::Record;
 
 const PROMISES_MAX: usize = 64;
 

@@ -7,14 +7,15 @@
 
 use std::collections::BTreeSet;
 
+use quorate_base::ids::{NodeId, Placement};
+use quorate_base::ordered::OrdMap;
+use quorate_raft::replica::peers::NodeTraits;
+use quorate_raft::replica::record::Record;
+
 use super::Machine;
 use super::decision::Peer;
 use super::facts::{Candidate, Facts};
 use super::report::is_same_machine;
-use crate::base::ids::{NodeId, Placement};
-use crate::base::ordered::OrdMap;
-use crate::raft::replica::peers::NodeTraits;
-use crate::raft::replica::record::Record;
 
 /// Maximum number of nodes whose death one probe asks about.
 pub(crate) const SUSPECTS_MAX: usize = 256;

@@ -1,22 +1,22 @@
 //! A node's reply to a probe: its cluster, the copies on its machine, and the deaths that it can
 //! prove.
 
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_data::command::entry::Ticket;
+use quorate_raft::replica::history::{Fork, History, Origin};
+use quorate_raft::replica::record::{Kind, Record};
 use serde::{Deserialize, Serialize};
 
 use super::Machine;
 use super::destination::Destination;
 use super::facts::{Arrival, Facts};
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::data::command::entry::Ticket;
-use crate::raft::replica::history::{Fork, History, Origin};
-use crate::raft::replica::record::{Kind, Record};
 
 /// A node's reply to a probe. Sent as JSON, so later releases can add fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
-pub(crate) struct Report {
+pub struct Report {
     /// The formation whose state the node has.
-    pub(crate) formation: Option<FormationId>,
+    pub formation: Option<FormationId>,
     /// The formation that the node has promised or joined, while it has no state yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) entering: Option<FormationId>,
@@ -26,7 +26,7 @@ pub(crate) struct Report {
     /// The formations that the node left most recently. Read by release 0.3.0.
     pub(crate) left: Vec<FormationId>,
     /// The node's leader, if it has a quorum.
-    pub(crate) leader: Option<(NodeId, Placement)>,
+    pub leader: Option<(NodeId, Placement)>,
     /// Whether the node has applied the opening of its own session.
     pub(crate) is_current: bool,
     pub(crate) may_vote: bool,
@@ -40,7 +40,7 @@ pub(crate) struct Report {
     /// Epoch and last index of the newest journal of a dead process. Read by release 0.3.0.
     pub(crate) journal: Option<(u64, u64)>,
     /// Whether the node could dial the `call_back` address.
-    pub(crate) has_called_back: bool,
+    pub has_called_back: bool,
     /// Release 0.3.0 sends neither this field nor the following ones.
     pub(crate) history: Option<History>,
     /// The node's own copy and promises, and the records on its machine.
@@ -51,7 +51,7 @@ pub(crate) struct Report {
     /// Whether the node has served as a light node. The log position that it reports is then of a
     /// fleet that may still be running.
     #[serde(default)]
-    pub(crate) is_light: bool,
+    pub is_light: bool,
     /// Whether the node would keep a journal, and has applied entries that are in none.
     #[serde(default)]
     pub(crate) is_journal_behind: bool,

@@ -35,6 +35,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::time::timeouts;
+use quorate_raft::observers::sources::stale_after;
+use quorate_raft::replica::record::{Kind, Record};
 use rand::Rng;
 use tokio::time::Instant;
 
@@ -45,10 +49,6 @@ use super::decision::store::is_epoch_of_take;
 use super::facts::Facts;
 use super::founding::{Asker, Founding, Grounds, Scan};
 use super::{Action, Machine, Turn};
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::time::timeouts;
-use crate::raft::observers::sources::stale_after;
-use crate::raft::replica::record::{Kind, Record};
 
 /// Typical upper bound on the age of the census verdict.
 const VERDICT_AGE_MAX: Duration = timeouts::IDLE_INTERVAL.saturating_mul(2);

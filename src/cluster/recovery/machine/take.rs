@@ -5,6 +5,10 @@
 
 use std::time::Duration;
 
+use quorate_base::ids::FormationId;
+use quorate_base::time::timeouts;
+use quorate_data::command::entry::Ticket;
+use quorate_disk::object_store::Error;
 use rand::Rng;
 
 use super::decision::store::{Ruling, StoreView, decide_with_store, is_complete};
@@ -12,12 +16,8 @@ use super::decision::{Plan, Verdict, View, Wait};
 use super::facts::Facts;
 use super::founding::{Asker, Failure, Founding, Grounds, READ_INTERVAL};
 use super::{Action, Machine, Turn};
-use crate::base::ids::FormationId;
-use crate::base::time::timeouts;
-use crate::cluster::store::head::{Chain, Head, Hold};
-use crate::cluster::store::remote::Found;
-use crate::data::command::entry::Ticket;
-use crate::disk::object_store::Error;
+use crate::store::head::{Chain, Head, Hold};
+use crate::store::remote::Found;
 
 /// The epochs that a take skips, so that no formation of the old tenure reaches the new one.
 pub(super) const SKIPPED_EPOCHS: u64 = 1_000;

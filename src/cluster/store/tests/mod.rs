@@ -6,6 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_base::ids::{NodeId, Placement};
+use quorate_base::time::{Clock, Timestamp, UnixOffset};
+use quorate_base::variables::Variables;
+use quorate_data::command::entry::Attachment;
+use quorate_data::command::{Action, Entry};
+use quorate_data::keyspace::{Keyspace, Limits};
+use quorate_disk::object_store::{Bucket, Condition, DataKey, Error, Fault, Memory};
+use quorate_net::transport::Secret;
+use quorate_raft::replica::history::History;
+use quorate_raft::replica::record::Position;
 
 use super::chain::{Extent, push_entry};
 use super::head::{Chain, DATA_PREFIX, Extension, Head, Run};
@@ -13,27 +24,8 @@ use super::options::StoreOptions;
 use super::owners::{Service, ServiceKind};
 use super::remote::{Found, HEAD, Remote, SPARE_HEAD, StoreAccess};
 use super::seam::Seam;
-use crate::base::codec;
-use crate::base::ids::{NodeId, Placement};
-use crate::base::time::{Clock, Timestamp, UnixOffset};
-use crate::base::variables::Variables;
-use crate::data::command::entry::Attachment;
-use crate::data::command::{Action, Entry};
-use crate::data::keyspace::{Keyspace, Limits};
-use crate::disk::object_store::{Bucket, Condition, DataKey, Error, Fault, Memory};
-use crate::net::transport::Secret;
-use crate::raft::replica::history::History;
-use crate::raft::replica::record::Position;
 
 const NOW: Timestamp = Timestamp::from_millis(1_000_000);
-
-impl Remote {
-    /// Returns the state that a start from the store would have now.
-    pub(crate) async fn load_newest(&self) -> Keyspace {
-        let head = self.read_head().await.unwrap();
-        self.load(&head.chain, Limits::default(), Extent::Whole).await.unwrap().1
-    }
-}
 
 fn head(remote: &Remote, sequence: u64) -> Head {
     Head::first(Chain {
@@ -345,7 +337,7 @@ async fn a_chain_with_its_seam_gives_the_state_that_the_founder_has() {
 async fn the_mark_is_stored_where_the_last_release_ignores_it() {
     let remote = open(Bucket::new(Memory::default().handle()), 1);
     let node = NodeId::from_random(7);
-    let machine = crate::disk::locks::Place::Memory(crate::disk::locks::MemoryHost::booted(3));
+    let machine = quorate_disk::locks::Place::Memory(quorate_disk::locks::MemoryHost::booted(3));
     let mark =
         machine.hold(node, false).unwrap().simulated_mark(node, Timestamp::from_millis(2_000));
     let unmarked = head(&remote, 1);

@@ -2,9 +2,9 @@
 
 use bytesize::ByteSize;
 use parking_lot::Mutex;
+use quorate_disk::object_store::{Backend, Cause, Page, Pending, Version};
 
 use super::*;
-use crate::disk::object_store::{Backend, Cause, Page, Pending, Version};
 
 /// A store with a capacity.
 #[derive(Debug)]

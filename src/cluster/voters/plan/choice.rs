@@ -5,8 +5,9 @@
 
 use std::cmp::Reverse;
 
+use quorate_base::ids::NodeId;
+
 use super::view::{Liveness, Nodes, View};
-use crate::base::ids::NodeId;
 
 /// Returns the largest odd number up to `min(live, target)`. The exception is two: both nodes vote,
 /// so that acknowledged writes survive the death of either.

@@ -8,11 +8,12 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::{ColdSort, OrdMap};
+use quorate_base::time::timeouts;
+
 use super::choice;
 use super::view::{Liveness, NodeView, Nodes, View};
-use crate::base::ids::NodeId;
-use crate::base::ordered::{ColdSort, OrdMap};
-use crate::base::time::timeouts;
 
 /// Delay before a drain has an effect. Lets processes that are stopped together learn of each
 /// other's drains, so that leadership does not bounce between them.

@@ -11,11 +11,12 @@ mod view;
 
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
+use quorate_base::time::timeouts;
+
 pub(super) use self::drains::dispensable_voters;
 use self::view::{Liveness, Nodes};
 pub(super) use self::view::{NodeView, View};
-use crate::base::ids::NodeId;
-use crate::base::time::timeouts;
 
 /// How long a leaving voter waits for an available replacement to become ready.
 const REPLACEMENT_WAIT: Duration = timeouts::RESPONSE_TIMEOUT;

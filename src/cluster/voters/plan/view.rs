@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::base::ids::{NodeId, SessionId};
-use crate::base::ordered::OrdMap;
-use crate::base::time::timeouts;
+use quorate_base::ids::{NodeId, SessionId};
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::timeouts;
 
 pub(crate) type Nodes = BTreeSet<NodeId>;
 

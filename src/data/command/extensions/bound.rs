@@ -24,7 +24,7 @@ pub enum BoundCommand {
     ///
     /// Reply: the number of items released. Cost: O(B log N) to release B of N bound items.
     Release {
-        /// The client, as in [`Binding::Client`](crate::data::command::entry::Binding::Client); 0 for the
+        /// The client, as in [`Binding::Client`](crate::command::entry::Binding::Client); 0 for the
         /// node itself.
         client: u64,
     },

@@ -4,9 +4,8 @@
 //! one. `keyspace/bridge.rs` applies it. Each batch of replicated commands, or *step*, has one.
 //! Steps are numbered, so that none is applied twice.
 
+use quorate_base::ids::NodeId;
 use serde::{Deserialize, Serialize};
-
-use crate::base::ids::NodeId;
 
 /// The side of the bridge that accepts writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

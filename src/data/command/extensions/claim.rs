@@ -79,7 +79,8 @@ pub enum ClaimCommand {
 
 impl ClaimCommand {
     /// Returns `true` if the command leaves the name without an owner.
-    pub(crate) const fn ends_claim(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn ends_claim(&self) -> bool {
         matches!(
             self,
             Self::Release { .. } | Self::Finish { .. } | Self::Patch { releases: true, .. }

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use super::eviction::UsedKey;
 use super::session::SessionChange;
 use super::settings::{Mistake, Setting, Settings};
-use crate::data::command::arguments::Arguments;
-use crate::data::command::table::{Rows, Spec};
-use crate::data::command::users::{Caller, UsersChange};
-use crate::data::command::{Command, Error, Level};
+use crate::command::arguments::Arguments;
+use crate::command::table::{Rows, Spec};
+use crate::command::users::{Caller, UsersChange};
+use crate::command::{Command, Error, Level};
 
 /// A command on the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,24 +79,28 @@ impl ClusterCommand {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Agreement {
     /// The feature level from this entry on.
-    pub(crate) level: Level,
+    #[doc(hidden)]
+    pub level: Level,
     /// The last configuration that all members had.
-    pub(crate) configured: Settings,
+    #[doc(hidden)]
+    pub configured: Settings,
     /// The minimum capacity over all members.
-    pub(crate) capacity: Capacity,
+    #[doc(hidden)]
+    pub capacity: Capacity,
 }
 
 /// The size limits of one node, derived from its local settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Capacity {
+#[doc(hidden)]
+pub struct Capacity {
     /// The largest value that fits in the node's network frames, in bytes.
-    pub(crate) value_max: u64,
+    pub value_max: u64,
     /// The largest state that fits in its memory, in bytes; `u64::MAX` if unknown.
-    pub(crate) state_max: u64,
+    pub state_max: u64,
 }
 
 impl Capacity {
-    pub(crate) fn intersect(self, other: Self) -> Self {
+    pub fn intersect(self, other: Self) -> Self {
         Self {
             value_max: self.value_max.min(other.value_max),
             state_max: self.state_max.min(other.state_max),
@@ -107,7 +111,7 @@ impl Capacity {
 const SERVER: Rows = Rows("server");
 const FLAGS: &str = "write admin noscript";
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     SERVER.keyless("quorate.set", -3, FLAGS, "Changes shared settings.", set),
     SERVER.keyless("quorate.upgrade", 1, FLAGS, "Raises the feature level.", |_| {
         Ok(Command::Cluster(ClusterCommand::Upgrade(Level::NEWEST)))

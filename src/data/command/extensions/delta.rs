@@ -38,7 +38,8 @@ pub(crate) struct Piece {
 impl Delta {
     /// Returns the delta from `base` to `state`, unless it would exceed half of `state`. Cost:
     /// O(bytes).
-    pub(crate) fn between(base: &[u8], state: &[u8]) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn between(base: &[u8], state: &[u8]) -> Option<Self> {
         if state.len() < STATE_MIN {
             return None;
         }
@@ -151,9 +152,9 @@ impl Index {
 mod tests {
     use proptest::collection::vec;
     use proptest::prelude::*;
+    use quorate_base::codec;
 
     use super::*;
-    use crate::base::codec;
 
     fn players() -> Vec<u8> {
         let player = |id| format!(r#"{{"id":{id},"isConnected":true,"score":{}}},"#, id * 7919);

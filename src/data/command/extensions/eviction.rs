@@ -54,15 +54,16 @@ pub(crate) enum Criterion {
     Deadline,
 }
 
+#[doc(hidden)]
 impl EvictionPolicy {
     /// All names, in the order of Redis' error.
-    pub(crate) const ALLOWED: &str = "one of the following: volatile-lru, volatile-lfu, volatile-random, volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction";
+    pub const ALLOWED: &str = "one of the following: volatile-lru, volatile-lfu, volatile-random, volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction";
 
-    pub(crate) fn find(name: &str) -> Option<Self> {
+    pub fn find(name: &str) -> Option<Self> {
         NAMES.iter().find(|(_, known)| known.eq_ignore_ascii_case(name)).map(|(policy, _)| *policy)
     }
 
-    pub(crate) fn from_number(number: u64) -> Option<Self> {
+    pub fn from_number(number: u64) -> Option<Self> {
         NAMES.get(usize::try_from(number).ok()?).map(|(policy, _)| *policy)
     }
 
@@ -96,7 +97,8 @@ impl fmt::Display for EvictionPolicy {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Victim {
     pub(crate) database: u8,
-    pub(crate) key: Bytes,
+    #[doc(hidden)]
+    pub key: Bytes,
     /// The key's revision when it was chosen. A key modified since then is not evicted.
     pub(crate) revision: u64,
 }

@@ -4,11 +4,11 @@
 //! command. Its effect is in `keyspace/session.rs`. Invariant: it has session 0 and serial 0, which
 //! no node's batch has.
 
+use quorate_base::ids::{NodeId, Placement, SessionId};
 use serde::{Deserialize, Serialize};
 
 use super::attachment::Attachment;
-use crate::base::ids::{NodeId, Placement, SessionId};
-use crate::data::command::{Action, ClusterCommand, Command, Operation, Request};
+use crate::command::{Action, ClusterCommand, Command, Operation, Request};
 
 /// Whether a session's node has a copy of the state, and whether the leader may change that.
 #[derive(
@@ -65,21 +65,17 @@ pub enum SessionChange {
     SetStore(Option<Attachment>),
 }
 
+#[doc(hidden)]
 impl Action {
-    pub(crate) fn open_light(
-        nonce: u64,
-        node: NodeId,
-        placement: Placement,
-        role: SessionRole,
-    ) -> Self {
+    pub fn open_light(nonce: u64, node: NodeId, placement: Placement, role: SessionRole) -> Self {
         Self::change_session(SessionChange::Open { nonce, node, placement, role })
     }
 
-    pub(crate) fn set_role(session: SessionId, from: SessionRole, to: SessionRole) -> Self {
+    pub fn set_role(session: SessionId, from: SessionRole, to: SessionRole) -> Self {
         Self::change_session(SessionChange::SetRole { session, from, to })
     }
 
-    pub(crate) fn set_store(attachment: Option<Attachment>) -> Self {
+    pub fn set_store(attachment: Option<Attachment>) -> Self {
         Self::change_session(SessionChange::SetStore(attachment))
     }
 
@@ -89,7 +85,7 @@ impl Action {
         Self::Batch { session: SessionId(0), serial: 0, acknowledged: 0, requests }
     }
 
-    pub(crate) fn session_change(&self) -> Option<&SessionChange> {
+    pub fn session_change(&self) -> Option<&SessionChange> {
         if let Self::Batch { session: SessionId(0), serial: 0, requests, .. } = self
             && let [Request::One(operation)] = &**requests
             && let Command::Cluster(ClusterCommand::Session(change)) = &operation.command
@@ -100,7 +96,7 @@ impl Action {
     }
 
     /// Returns the node for which this action opens a session, with any role.
-    pub(crate) fn opens(&self) -> Option<NodeId> {
+    pub fn opens(&self) -> Option<NodeId> {
         match (self, self.session_change()) {
             (Self::Open { node, .. }, _) | (_, Some(SessionChange::Open { node, .. })) => {
                 Some(*node)
@@ -110,7 +106,7 @@ impl Action {
     }
 
     /// Returns the session whose role this action may change.
-    pub(crate) fn changes_role(&self) -> Option<SessionId> {
+    pub fn changes_role(&self) -> Option<SessionId> {
         let SessionChange::SetRole { session, .. } = self.session_change()? else { return None };
         Some(*session)
     }

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use quorate_base::time::duration_text;
 use serde::{Deserialize, Serialize};
 
 use super::eviction::EvictionPolicy;
-use crate::base::time::duration_text;
 
 /// One shared setting: a key of the `[cluster]` table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -141,7 +141,8 @@ impl Setting {
     }
 }
 
-pub(crate) fn nanoseconds(duration: Duration) -> u64 {
+#[doc(hidden)]
+pub fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 

@@ -6,12 +6,12 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::data::command::arguments::{Arguments, parse_integer};
-use crate::data::command::expire::{Expiry, Replace, Unit};
-use crate::data::command::reply::Error;
-use crate::data::command::string::{Condition, Lifetime};
-use crate::data::command::table::{Rows, Spec};
-use crate::data::command::{Command, HashCommand};
+use crate::command::arguments::{Arguments, parse_integer};
+use crate::command::expire::{Expiry, Replace, Unit};
+use crate::command::reply::Error;
+use crate::command::string::{Condition, Lifetime};
+use crate::command::table::{Rows, Spec};
+use crate::command::{Command, HashCommand};
 
 /// The latest Unix time at which a field can expire. Source: Redis 8.0, `HFE_MAX_ABS_TIME_MSEC`.
 const EXPIRY_MILLIS_MAX: i64 = (1 << 46) - 1;
@@ -154,7 +154,7 @@ const ROWS: Rows = Rows("hash");
 const READ: &str = "readonly fast";
 const WRITE: &str = "write fast";
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("hexpire", -6, WRITE, "Lets fields expire in so many seconds.", expire),
     ROWS.row("hpexpire", -6, WRITE, "Lets fields expire in so many milliseconds.", expire),
     ROWS.row("hexpireat", -6, WRITE, "Lets fields expire at a second of Unix time.", expire),

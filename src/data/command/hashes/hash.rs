@@ -7,13 +7,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::field_expire::FieldCommand;
-use crate::data::command::Command;
-use crate::data::command::arguments::Arguments;
-use crate::data::command::number::Float;
-use crate::data::command::random::signed_count;
-use crate::data::command::reply::Error;
-use crate::data::command::scan::Page;
-use crate::data::command::table::{Rows, Spec};
+use crate::command::Command;
+use crate::command::arguments::Arguments;
+use crate::command::number::Float;
+use crate::command::random::signed_count;
+use crate::command::reply::Error;
+use crate::command::scan::Page;
+use crate::command::table::{Rows, Spec};
 
 /// A command on one hash.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -310,7 +310,7 @@ impl HashCommand {
 
 const ROWS: Rows = Rows("hash");
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("hset", -4, "write denyoom fast", "Sets fields of a hash.", set),
     ROWS.row("hmset", -4, "write denyoom fast", "Sets fields of a hash.", set),
     ROWS.row("hsetnx", 4, "write denyoom fast", "Sets a hash field that is absent.", set_if_absent),

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::key::database_number;
-use crate::data::command::Command;
-use crate::data::command::arguments::{Arguments, parse_integer};
-use crate::data::command::reply::Error;
-use crate::data::command::scan::Page;
-use crate::data::command::table::{Rows, Spec};
+use crate::command::Command;
+use crate::command::arguments::{Arguments, parse_integer};
+use crate::command::reply::Error;
+use crate::command::scan::Page;
+use crate::command::table::{Rows, Spec};
 
 /// A command on all keys of a database.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub enum DatabaseCommand {
     /// Reply: an array, in unspecified order. Cost: O(all keys). Source:
     /// <https://redis.io/commands/keys>, Redis 7.2.
     Keys {
-        /// The pattern; see [`crate::data::command::glob`].
+        /// The pattern; see [`crate::command::glob`].
         pattern: Bytes,
     },
     /// Iterates over the keys in pages. A key present throughout is returned at least once.
@@ -102,7 +102,7 @@ impl DatabaseCommand {
 const GENERIC: Rows = Rows("generic");
 const SERVER: Rows = Rows("server");
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     GENERIC.keyless("keys", 2, "readonly", "Lists the keys that match a pattern.", keys),
     GENERIC.keyless("scan", -2, "readonly", "Walks the keys page by page.", scan),
     GENERIC.keyless("randomkey", 1, "readonly", "Gives any key.", random),

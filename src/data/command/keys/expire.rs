@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::base::time::Timestamp;
-use crate::data::command::Command;
-use crate::data::command::arguments::{Arguments, parse_integer};
-use crate::data::command::reply::Error;
-use crate::data::command::table::{Rows, Spec};
+use crate::command::Command;
+use crate::command::arguments::{Arguments, parse_integer};
+use crate::command::reply::Error;
+use crate::command::table::{Rows, Spec};
 
 /// The unit of a time argument or reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,7 +168,7 @@ impl ExpireCommand {
 
 const ROWS: Rows = Rows("generic");
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("expire", -3, "write fast", "Lets a key expire in so many seconds.", expire),
     ROWS.row("pexpire", -3, "write fast", "Lets a key expire in so many milliseconds.", expire),
     ROWS.row("expireat", -3, "write fast", "Lets a key expire at a second of Unix time.", expire),

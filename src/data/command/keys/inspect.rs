@@ -5,10 +5,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::data::command::Command;
-use crate::data::command::arguments::Arguments;
-use crate::data::command::reply::Error;
-use crate::data::command::table::{Rows, Spec};
+use crate::command::Command;
+use crate::command::arguments::Arguments;
+use crate::command::reply::Error;
+use crate::command::table::{Rows, Spec};
 
 /// A command that inspects the value of a key.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -125,7 +125,7 @@ pub const MEMORY_HELP: &[&str] = &[
 const GENERIC: Rows = Rows("generic");
 const SERVER: Rows = Rows("server");
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     GENERIC.container("object", "Tells how the value of a key is kept."),
     GENERIC.sub("object|encoding", 3, "readonly", "Names how a value is kept.", encoding),
     GENERIC.sub("object|refcount", 3, "readonly", "Counts the references to a value.", references),

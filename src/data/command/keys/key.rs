@@ -7,12 +7,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::expire::{Expiry, Unit};
-use crate::data::command::Command;
-use crate::data::command::arguments::{Arguments, parse_integer};
-use crate::data::command::entry::DATABASES;
-use crate::data::command::reply::Error;
-use crate::data::command::table::{Rows, Spec};
-use crate::data::rdb;
+use crate::command::Command;
+use crate::command::arguments::{Arguments, parse_integer};
+use crate::command::entry::DATABASES;
+use crate::command::reply::Error;
+use crate::command::table::{Rows, Spec};
+use crate::rdb;
 
 /// A command on keys of any type.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -152,7 +152,7 @@ const ROWS: Rows = Rows("generic");
 
 const ALL_KEYS: (i8, i8, i8) = (1, -1, 1);
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.keyed("del", -2, "write", ALL_KEYS, "Deletes keys.", delete),
     ROWS.keyed("unlink", -2, "write fast", ALL_KEYS, "Deletes keys.", delete),
     ROWS.keyed("exists", -2, "readonly fast", ALL_KEYS, "Counts which keys exist.", exists),
@@ -225,7 +225,8 @@ const RESTORE_LIMITS: rdb::Limits =
 
 /// For a `RESTORE` that failed to parse, returns the key if `BUSYKEY` could take precedence. Redis
 /// checks whether the key exists after the options, but before the TTL and the payload.
-pub(crate) fn key_before_payload(words: &[Bytes]) -> Option<Bytes> {
+#[doc(hidden)]
+pub fn key_before_payload(words: &[Bytes]) -> Option<Bytes> {
     let [name, key, _, _, options @ ..] = words else { return None };
     let is_restore = name.eq_ignore_ascii_case(b"restore");
     let keeps_key = is_restore
@@ -233,7 +234,8 @@ pub(crate) fn key_before_payload(words: &[Bytes]) -> Option<Bytes> {
     keeps_key.then(|| key.clone())
 }
 
-pub(crate) const fn busy_key() -> Error {
+#[doc(hidden)]
+pub const fn busy_key() -> Error {
     Error::text("BUSYKEY Target key name already exists.")
 }
 

@@ -6,10 +6,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::data::command::Command;
-use crate::data::command::arguments::Arguments;
-use crate::data::command::reply::Error;
-use crate::data::command::table::{Rows, Spec};
+use crate::command::Command;
+use crate::command::arguments::Arguments;
+use crate::command::reply::Error;
+use crate::command::table::{Rows, Spec};
 
 /// The arguments of `SORT`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,13 +72,13 @@ impl SortCommand {
 
 const ROWS: Rows = Rows("generic");
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("sort", -2, "write denyoom movablekeys", "Gives or keeps elements in order.", sort),
     ROWS.row("sort_ro", -2, "readonly", "Gives elements in order.", sort),
 ];
 
 /// Returns the key after the last `STORE` in a `SORT` request.
-pub(in crate::data::command) fn destination(words: &[Bytes]) -> Option<&Bytes> {
+pub(in crate::command) fn destination(words: &[Bytes]) -> Option<&Bytes> {
     let mut words = words.iter().skip(2);
     let mut destination = None;
     while let Some(word) = words.next() {

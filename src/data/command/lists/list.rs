@@ -7,12 +7,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::WaitId;
 use serde::{Deserialize, Serialize};
 
 use super::parse;
-use crate::base::ids::WaitId;
-use crate::data::command::blocking::BlockingCommand;
-use crate::data::command::table::{Rows, Spec};
+use crate::command::blocking::BlockingCommand;
+use crate::command::table::{Rows, Spec};
 
 /// One of the two ends of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -300,7 +300,7 @@ impl ListCommand {
 
 const ROWS: Rows = Rows("list");
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("lpush", -3, "write denyoom fast", "Puts elements on the left.", parse::push),
     ROWS.row("rpush", -3, "write denyoom fast", "Puts elements on the right.", parse::push),
     ROWS.row(

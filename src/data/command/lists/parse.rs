@@ -6,10 +6,10 @@
 use bytes::Bytes;
 
 use super::list::{End, ListCommand};
-use crate::data::command::Command;
-use crate::data::command::arguments::{Arguments, parse_integer};
-use crate::data::command::random::{negation_overflow, positive_count};
-use crate::data::command::reply::Error;
+use crate::command::Command;
+use crate::command::arguments::{Arguments, parse_integer};
+use crate::command::random::{negation_overflow, positive_count};
+use crate::command::reply::Error;
 
 const fn wrap(command: ListCommand) -> Result<Command, Error> {
     Ok(Command::List(command))

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::set_algebra::AlgebraCommand;
-use crate::data::command::Command;
-use crate::data::command::arguments::Arguments;
-use crate::data::command::random::{positive_count, signed_count};
-use crate::data::command::reply::Error;
-use crate::data::command::scan::Page;
-use crate::data::command::table::{Rows, Spec};
+use crate::command::Command;
+use crate::command::arguments::Arguments;
+use crate::command::random::{positive_count, signed_count};
+use crate::command::reply::Error;
+use crate::command::scan::Page;
+use crate::command::table::{Rows, Spec};
 
 /// A command on sets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -178,7 +178,7 @@ impl SetCommand {
 
 const ROWS: Rows = Rows("set");
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("sadd", -3, "write denyoom fast", "Adds members to a set.", add),
     ROWS.row("srem", -3, "write fast", "Removes members of a set.", remove),
     ROWS.row("smembers", 2, "readonly", "Gives all members of a set.", members),

@@ -6,10 +6,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::data::command::arguments::Arguments;
-use crate::data::command::reply::Error;
-use crate::data::command::table::{Rows, Spec};
-use crate::data::command::{Command, SetCommand};
+use crate::command::arguments::Arguments;
+use crate::command::reply::Error;
+use crate::command::table::{Rows, Spec};
+use crate::command::{Command, SetCommand};
 
 /// A set operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,7 +89,7 @@ impl AlgebraCommand {
 const ROWS: Rows = Rows("set");
 const ALL_KEYS: (i8, i8, i8) = (1, -1, 1);
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.keyed("sinter", -2, "readonly", ALL_KEYS, "Gives what all sets have.", combine),
     ROWS.keyed("sunion", -2, "readonly", ALL_KEYS, "Gives what any set has.", combine),
     ROWS.keyed(
@@ -142,9 +142,7 @@ fn count(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 /// Parses the trailing `[LIMIT limit]` of `SINTERCARD` and `ZINTERCARD`, where 0 means no limit.
-pub(in crate::data::command) fn count_limit(
-    arguments: &mut Arguments<'_>,
-) -> Result<Option<u64>, Error> {
+pub(in crate::command) fn count_limit(arguments: &mut Arguments<'_>) -> Result<Option<u64>, Error> {
     let mut limit = 0;
     while !arguments.is_empty() {
         if !arguments.keyword("limit") || arguments.is_empty() {

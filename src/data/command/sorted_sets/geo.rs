@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use super::geohash::Point;
 use super::score::parse_score;
 use super::sorted_set::{Condition, SortedSetCommand};
-use crate::data::command::Command;
-use crate::data::command::arguments::Arguments;
-use crate::data::command::reply::Error;
-use crate::data::command::table::{Rows, Spec};
+use crate::command::Command;
+use crate::command::arguments::Arguments;
+use crate::command::reply::Error;
+use crate::command::table::{Rows, Spec};
 
 /// A unit of length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -180,7 +180,7 @@ const ROWS: Rows = Rows("geo");
 const WRITE: &str = "write denyoom";
 const MAY_STORE: &str = "write denyoom movablekeys";
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("geoadd", -5, WRITE, "Gives members of a sorted set positions.", add),
     ROWS.row("geopos", -2, "readonly", "Gives the positions of members.", positions),
     ROWS.row("geohash", -2, "readonly", "Gives the geohashes of members.", positions),
@@ -194,7 +194,7 @@ pub(in crate::data::command) const SPECS: &[Spec] = &[
 ];
 
 /// Returns the keys of a `GEORADIUS[BYMEMBER]` request whose options start at index `fixed`.
-pub(in crate::data::command) fn keys_of_radius(words: &[Bytes], fixed: usize) -> Vec<Bytes> {
+pub(in crate::command) fn keys_of_radius(words: &[Bytes], fixed: usize) -> Vec<Bytes> {
     let mut keys: Vec<Bytes> = words.get(1).into_iter().cloned().collect();
     let mut options = words.iter().skip(fixed);
     while let Some(word) = options.next() {

@@ -8,13 +8,13 @@ use bytes::Bytes;
 
 use super::score::{parse_bound, parse_score};
 use super::sorted_set::{Condition, Query, Side, SortedSetCommand, Span};
-use crate::data::command::arguments::Arguments;
-use crate::data::command::blocking::{BlockingCommand, parse_timeout};
-use crate::data::command::lists::parse::pop_count;
-use crate::data::command::random::{positive_count, signed_count};
-use crate::data::command::reply::Error;
-use crate::data::command::scan::Page;
-use crate::data::command::{Command, ListCommand};
+use crate::command::arguments::Arguments;
+use crate::command::blocking::{BlockingCommand, parse_timeout};
+use crate::command::lists::parse::pop_count;
+use crate::command::random::{positive_count, signed_count};
+use crate::command::reply::Error;
+use crate::command::scan::Page;
+use crate::command::{Command, ListCommand};
 
 const fn wrap(command: SortedSetCommand) -> Result<Command, Error> {
     Ok(Command::SortedSet(command))
@@ -73,7 +73,7 @@ pub(crate) fn span(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn ranks(start: &[u8], stop: &[u8]) -> Result<Span, Error> {
-    let rank = |text| crate::data::command::arguments::parse_integer(text).ok_or(Error::NotInteger);
+    let rank = |text| crate::command::arguments::parse_integer(text).ok_or(Error::NotInteger);
     Ok(Span::Ranks(rank(start)?, rank(stop)?))
 }
 

@@ -46,7 +46,7 @@ pub fn parse_score(text: &[u8]) -> Option<f64> {
 }
 
 /// Parses a score range bound. As in Redis, overflow yields infinity and an empty string is 0.
-pub(in crate::data::command) fn parse_bound(text: &[u8]) -> Option<f64> {
+pub(in crate::command) fn parse_bound(text: &[u8]) -> Option<f64> {
     if text.is_empty() { Some(0.0) } else { parse_f64(text.trim_ascii_start()) }
 }
 
@@ -64,9 +64,9 @@ fn parse_f64(text: &[u8]) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use quorate_base::codec::double;
 
     use super::*;
-    use crate::base::codec::double;
 
     #[test]
     fn scores_are_read_as_in_redis() {

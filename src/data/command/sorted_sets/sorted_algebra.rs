@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use super::score::parse_score;
 use super::sorted_set::{ROWS, SortedSetCommand};
-use crate::data::command::Command;
-use crate::data::command::arguments::Arguments;
-use crate::data::command::reply::Error;
-use crate::data::command::set_algebra::{Combination, count_limit};
-use crate::data::command::table::Spec;
+use crate::command::Command;
+use crate::command::arguments::Arguments;
+use crate::command::reply::Error;
+use crate::command::set_algebra::{Combination, count_limit};
+use crate::command::table::Spec;
 
 /// The function that combines the scores of a member found in several sets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,7 +105,7 @@ impl SortedAlgebraCommand {
 const READ: &str = "readonly movablekeys";
 const STORE: &str = "write denyoom movablekeys";
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.keyless("zunion", -3, READ, "Gives what any sorted set has.", combine),
     ROWS.keyless("zinter", -3, READ, "Gives what all sorted sets have.", combine),
     ROWS.keyless("zdiff", -3, READ, "Gives what only the first sorted set has.", combine),

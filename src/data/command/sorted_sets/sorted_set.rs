@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::geo::GeoCommand;
 use super::parse;
 use super::sorted_algebra::SortedAlgebraCommand;
-use crate::data::command::scan::Page;
-use crate::data::command::table::{Rows, Spec};
+use crate::command::scan::Page;
+use crate::command::table::{Rows, Spec};
 
 /// One of the two ends of a sorted set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -333,11 +333,11 @@ impl SortedSetCommand {
     }
 }
 
-pub(in crate::data::command) const ROWS: Rows = Rows("sorted-set");
+pub(in crate::command) const ROWS: Rows = Rows("sorted-set");
 
 const POP: &str = "write blocking fast";
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("zadd", -4, "write denyoom fast", "Sets the scores of members.", parse::add),
     ROWS.row("zincrby", 4, "write denyoom fast", "Adds to the score of a member.", parse::add),
     ROWS.row("zrem", -3, "write fast", "Removes members of a sorted set.", parse::remove),

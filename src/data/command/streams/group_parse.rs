@@ -11,11 +11,11 @@ use super::parse::{ReadArgs, ids, wrap};
 use super::stream::{After, StreamCommand};
 use super::stream_group::{Given, GroupCommand, GroupRead, PendingQuery};
 use super::stream_id::StreamId;
-use crate::data::command::arguments::{Arguments, parse_integer};
-use crate::data::command::blocking::BlockingCommand;
-use crate::data::command::function::error_quoting;
-use crate::data::command::reply::Error;
-use crate::data::command::{Command, ListCommand};
+use crate::command::arguments::{Arguments, parse_integer};
+use crate::command::blocking::BlockingCommand;
+use crate::command::function::error_quoting;
+use crate::command::reply::Error;
+use crate::command::{Command, ListCommand};
 
 fn group(command: GroupCommand) -> Result<Command, Error> {
     wrap(StreamCommand::Group(Box::new(command)))

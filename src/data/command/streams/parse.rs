@@ -8,9 +8,9 @@ use bytes::Bytes;
 
 use super::stream::{After, StreamCommand, Trim, TrimRule};
 use super::stream_id::{NewId, StreamId};
-use crate::data::command::Command;
-use crate::data::command::arguments::{Arguments, parse_integer};
-use crate::data::command::reply::Error;
+use crate::command::Command;
+use crate::command::arguments::{Arguments, parse_integer};
+use crate::command::reply::Error;
 
 /// Default `LIMIT` of an approximate trim. Source: Redis 7.2, `100 * stream-node-max-entries`.
 const TRIM_LIMIT_DEFAULT: u64 = 10_000;

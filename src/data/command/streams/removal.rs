@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::stream::StreamCommand;
 use super::stream_id::StreamId;
-use crate::data::command::Command;
-use crate::data::command::arguments::{Arguments, parse_integer};
-use crate::data::command::reply::Error;
-use crate::data::command::table::{Rows, Spec};
+use crate::command::Command;
+use crate::command::arguments::{Arguments, parse_integer};
+use crate::command::reply::Error;
+use crate::command::table::{Rows, Spec};
 
 /// The treatment of consumer groups that still reference a removed entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ pub struct Removal {
 
 const ROWS: Rows = Rows("stream");
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("xdelex", -5, "write fast", "Removes entries with regard to groups.", parse),
     ROWS.row("xackdel", -6, "write fast", "Acknowledges entries and removes them.", parse),
 ];

@@ -12,7 +12,7 @@ use super::parse;
 use super::removal::Removal;
 use super::stream_group::GroupCommand;
 use super::stream_id::{NewId, StreamId};
-use crate::data::command::table::{Rows, Spec};
+use crate::command::table::{Rows, Spec};
 
 /// The entries to keep when trimming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -189,7 +189,7 @@ impl StreamCommand {
 
 const ROWS: Rows = Rows("stream");
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("xadd", -5, "write denyoom fast", "Adds an entry to a stream.", parse::add),
     ROWS.row("xdel", -3, "write fast", "Removes entries of a stream.", parse::delete),
     ROWS.row("xtrim", -4, "write", "Removes the oldest entries of a stream.", parse::trim),

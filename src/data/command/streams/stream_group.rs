@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::group_parse as parse;
 use super::stream::After;
 use super::stream_id::StreamId;
-use crate::data::command::table::{Rows, Spec};
+use crate::command::table::{Rows, Spec};
 
 /// The arguments of `XREADGROUP`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -354,7 +354,7 @@ const ROWS: Rows = Rows("stream");
 
 const WRITE: &str = "write denyoom";
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.keyless(
         "xreadgroup",
         -7,

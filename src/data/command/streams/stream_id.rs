@@ -7,7 +7,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::data::command::reply::{Error, Reply};
+use crate::command::reply::{Error, Reply};
 
 /// The longest text that is read as an ID. Source: Redis 7.2, `streamGenericParseIDOrReply`.
 const TEXT_MAX: usize = 127;
@@ -62,7 +62,7 @@ impl StreamId {
     }
 
     /// Parses the ID argument of `XADD`.
-    pub(in crate::data::command) fn parse_new(text: &[u8]) -> Result<NewId, Error> {
+    pub(in crate::command) fn parse_new(text: &[u8]) -> Result<NewId, Error> {
         match split_id(text)? {
             (millis, Some(b"*")) => Ok(NewId::Within(millis)),
             _ => Self::parse(text, 0).map(NewId::Exactly),
@@ -70,7 +70,7 @@ impl StreamId {
     }
 
     /// Parses the start of a range into an inclusive ID. A leading `(` excludes the given ID.
-    pub(in crate::data::command) fn parse_start(text: &[u8]) -> Result<Self, Error> {
+    pub(in crate::command) fn parse_start(text: &[u8]) -> Result<Self, Error> {
         match parse_bound(text, 0)? {
             (id, false) => Ok(id),
             (id, true) => id.next().ok_or(Error::text("ERR invalid start ID for the interval")),
@@ -78,7 +78,7 @@ impl StreamId {
     }
 
     /// Parses the end of a range into an inclusive ID. A leading `(` excludes the given ID.
-    pub(in crate::data::command) fn parse_stop(text: &[u8]) -> Result<Self, Error> {
+    pub(in crate::command) fn parse_stop(text: &[u8]) -> Result<Self, Error> {
         match parse_bound(text, u64::MAX)? {
             (id, false) => Ok(id),
             (id, true) => id.previous().ok_or(Error::text("ERR invalid end ID for the interval")),

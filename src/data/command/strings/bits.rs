@@ -6,10 +6,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::data::command::Command;
-use crate::data::command::arguments::{Arguments, parse_integer};
-use crate::data::command::reply::Error;
-use crate::data::command::table::{Rows, Spec};
+use crate::command::Command;
+use crate::command::arguments::{Arguments, parse_integer};
+use crate::command::reply::Error;
+use crate::command::table::{Rows, Spec};
 
 /// The largest string that bit offsets can address. Source: Redis 7.2, `proto-max-bulk-len`.
 const BYTES_MAX: i64 = 512 * 1024 * 1024;
@@ -196,7 +196,7 @@ impl BitCommand {
 
 const ROWS: Rows = Rows("bitmap");
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("setbit", 4, "write denyoom", "Sets or clears a bit of a string.", set),
     ROWS.row("getbit", 3, "readonly fast", "Gives a bit of a string.", get),
     ROWS.row("bitcount", -2, "readonly", "Counts the bits of a string that are set.", count),

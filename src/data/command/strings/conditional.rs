@@ -7,10 +7,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::string::{Condition, Lifetime, SetOptions, StringCommand};
-use crate::data::command::arguments::{Arguments, parse_integer};
-use crate::data::command::reply::Error;
-use crate::data::command::table::{Rows, Spec};
-use crate::data::command::{Command, KeyCommand};
+use crate::command::arguments::{Arguments, parse_integer};
+use crate::command::reply::Error;
+use crate::command::table::{Rows, Spec};
+use crate::command::{Command, KeyCommand};
 
 /// A condition on a string: `IFEQ value`, `IFNE value`, `IFDEQ digest` or `IFDNE digest`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub struct Comparison {
 
 impl Comparison {
     /// Consumes the next two arguments if they form a comparison.
-    pub(in crate::data::command) fn take(arguments: &mut Arguments<'_>) -> Option<Self> {
+    pub(in crate::command) fn take(arguments: &mut Arguments<'_>) -> Option<Self> {
         if arguments.len() < 2 {
             return None;
         }
@@ -126,7 +126,7 @@ impl From<ConditionalCommand> for Command {
 
 const ROWS: Rows = Rows("string");
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("delex", -2, "write fast", "Deletes a key if its value passes a comparison.", delex),
     ROWS.row("delifeq", 3, "write fast", "Deletes a key if it has a value.", delifeq),
     ROWS.row("digest", 2, "readonly fast", "Gives a hash of the value of a key.", digest),
@@ -167,7 +167,7 @@ fn pair_count(text: &[u8]) -> Option<usize> {
 }
 
 /// Returns the keys of an `MSETEX` request, or none if `numkeys` is invalid.
-pub(in crate::data::command) fn keys_of_msetex(words: &[Bytes]) -> Vec<Bytes> {
+pub(in crate::command) fn keys_of_msetex(words: &[Bytes]) -> Vec<Bytes> {
     let count = words.get(1).and_then(|count| pair_count(count));
     let pairs = count.and_then(|count| words.get(2..)?.get(..count.checked_mul(2)?));
     pairs.unwrap_or_default().iter().step_by(2).cloned().collect()

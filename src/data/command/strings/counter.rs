@@ -5,10 +5,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::data::command::Command;
-use crate::data::command::arguments::Arguments;
-use crate::data::command::reply::Error;
-use crate::data::command::table::{Parse, Spec};
+use crate::command::Command;
+use crate::command::arguments::Arguments;
+use crate::command::reply::Error;
+use crate::command::table::{Parse, Spec};
 
 /// A command on a string that holds a number.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -37,7 +37,7 @@ pub enum CounterCommand {
     AddFloat {
         /// The key.
         key: Bytes,
-        /// The amount to add, as text for [`crate::data::command::number::Float::parse`].
+        /// The amount to add, as text for [`crate::command::number::Float::parse`].
         amount: Bytes,
     },
 }
@@ -58,7 +58,7 @@ const fn spec(name: &'static str, arity: i8, summary: &'static str, parse: Parse
     Spec { name, arity, flags, keys, group: "string", summary, parse: Some(parse) }
 }
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     spec("incr", 2, "Adds one to a counter.", incr),
     spec("decr", 2, "Takes one from a counter.", decr),
     spec("incrby", 3, "Adds to a counter.", incrby),

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::string::StringCommand;
-use crate::data::command::Command;
-use crate::data::command::arguments::Arguments;
-use crate::data::command::reply::Error;
-use crate::data::command::table::{Rows, Spec};
+use crate::command::Command;
+use crate::command::arguments::Arguments;
+use crate::command::reply::Error;
+use crate::command::table::{Rows, Spec};
 
 /// A command on HyperLogLogs, which estimate the number of distinct elements.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -70,7 +70,7 @@ const ROWS: Rows = Rows("hyperloglog");
 
 const ALL_KEYS: (i8, i8, i8) = (1, -1, 1);
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("pfadd", -2, "write denyoom fast", "Adds elements to a HyperLogLog.", add),
     ROWS.keyed(
         "pfcount",

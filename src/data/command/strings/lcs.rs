@@ -5,10 +5,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::data::command::arguments::Arguments;
-use crate::data::command::reply::Error;
-use crate::data::command::table::{Rows, Spec};
-use crate::data::command::{Command, StringCommand};
+use crate::command::arguments::Arguments;
+use crate::command::reply::Error;
+use crate::command::table::{Rows, Spec};
+use crate::command::{Command, StringCommand};
 
 /// The output format of `LCS`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +45,7 @@ pub struct Common {
     pub told: LcsOutput,
 }
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[Rows("string").keyed(
+pub(in crate::command) const SPECS: &[Spec] = &[Rows("string").keyed(
     "lcs",
     -3,
     "readonly",

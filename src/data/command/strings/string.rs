@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::conditional::{Comparison, ConditionalCommand};
 use super::hyperloglog::HyperLogLogCommand;
 use super::lcs::Common;
-use crate::data::command::Command;
-use crate::data::command::arguments::{Arguments, parse_integer};
-use crate::data::command::expire::{Expiry, Unit};
-use crate::data::command::reply::Error;
-use crate::data::command::table::{Rows, Spec};
+use crate::command::Command;
+use crate::command::arguments::{Arguments, parse_integer};
+use crate::command::expire::{Expiry, Unit};
+use crate::command::reply::Error;
+use crate::command::table::{Rows, Spec};
 
 /// The effect of a write on the key's deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -243,7 +243,7 @@ const KEY: (i8, i8, i8) = (1, 1, 1);
 const WRITE: &str = "write denyoom";
 const WRITE_FAST: &str = "write denyoom fast";
 
-pub(in crate::data::command) const SPECS: &[Spec] = &[
+pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.keyed("set", -3, WRITE, KEY, "Sets a key to a value.", set),
     ROWS.keyed("get", 2, "readonly fast", KEY, "Gives the value of a key.", get),
     ROWS.keyed("setex", 4, WRITE, KEY, "Sets a key for so many seconds.", setex),

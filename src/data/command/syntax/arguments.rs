@@ -4,9 +4,9 @@
 //! reading past the end is an error, never a panic.
 
 use bytes::Bytes;
+pub use quorate_base::codec::parse_integer;
 
-pub use crate::base::codec::parse_integer;
-use crate::data::command::reply::Error;
+use crate::command::reply::Error;
 
 /// A cursor over the arguments of a request, excluding the command name.
 #[derive(Clone, Debug)]

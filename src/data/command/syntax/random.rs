@@ -4,7 +4,7 @@
 //! the collection bounds draws without repetition.
 
 use super::arguments::Arguments;
-use crate::data::command::reply::Error;
+use crate::command::reply::Error;
 
 /// The maximum number of draws for a negative count. Redis has no limit and can exhaust memory.
 pub const REPEATS_MAX: u64 = 1_048_576;
@@ -13,7 +13,7 @@ pub const REPEATS_MAX: u64 = 1_048_576;
 ///
 /// # Errors
 /// Fails if the count is not an integer, or is below -[`REPEATS_MAX`].
-pub(in crate::data::command) fn signed_count(arguments: &mut Arguments<'_>) -> Result<i64, Error> {
+pub(in crate::command) fn signed_count(arguments: &mut Arguments<'_>) -> Result<i64, Error> {
     let count = arguments.integer()?;
     if count == i64::MIN {
         return Err(negation_overflow());
@@ -27,15 +27,13 @@ pub(in crate::data::command) fn signed_count(arguments: &mut Arguments<'_>) -> R
 }
 
 /// Returns Redis' error for `i64::MIN`, which cannot be negated.
-pub(in crate::data::command) const fn negation_overflow() -> Error {
+pub(in crate::command) const fn negation_overflow() -> Error {
     Error::text(
         "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
     )
 }
 
 /// Reads a count that must not be negative.
-pub(in crate::data::command) fn positive_count(
-    arguments: &mut Arguments<'_>,
-) -> Result<u64, Error> {
+pub(in crate::command) fn positive_count(arguments: &mut Arguments<'_>) -> Result<u64, Error> {
     arguments.unsigned(Error::NotPositive)
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::arguments::{Arguments, parse_integer};
-use crate::data::command::reply::Error;
+use crate::command::reply::Error;
 
 /// The default page size. Source: Redis 7.2, `scanGenericCommand`.
 const COUNT_DEFAULT: u64 = 10;

@@ -8,23 +8,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_base::ids::{NodeId, Placement, SessionId, WaitId};
+use quorate_base::time::{Timestamp, UnixOffset};
 
-use crate::base::codec;
-use crate::base::ids::{NodeId, Placement, SessionId, WaitId};
-use crate::base::time::{Timestamp, UnixOffset};
-use crate::data::command::bound::Exchange;
-use crate::data::command::bridge::{BridgeMark, Primary, StreamPlace};
-use crate::data::command::cluster::{Agreement, Capacity, ClusterCommand};
-use crate::data::command::entry::Binding;
-use crate::data::command::expire::Expiry;
-use crate::data::command::reply::Message;
-use crate::data::command::script::{Ran, Write, Written};
-use crate::data::command::settings::Settings;
-use crate::data::command::{
+use crate::command::bound::Exchange;
+use crate::command::bridge::{BridgeMark, Primary, StreamPlace};
+use crate::command::cluster::{Agreement, Capacity, ClusterCommand};
+use crate::command::entry::Binding;
+use crate::command::expire::Expiry;
+use crate::command::reply::Message;
+use crate::command::script::{Ran, Write, Written};
+use crate::command::settings::Settings;
+use crate::command::{
     Action, BoundCommand, Command, Entry, Error, KeyCommand, Level, ListCommand, Operation, Reply,
     Request, ScriptCommand, Watched,
 };
-use crate::data::rdb::{self, Stream, StreamId};
+use crate::rdb::{self, Stream, StreamId};
 
 /// Prefix of lines that name a value built in this file (see [`values`]) instead of a request.
 const VALUE_PREFIX: char = '@';
@@ -69,7 +69,7 @@ fn agree() -> Action {
 }
 
 fn path() -> std::path::PathBuf {
-    std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/data/command/tests/golden.txt")
+    std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("command/tests/golden.txt")
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -141,12 +141,12 @@ fn exchange() -> BoundCommand {
 
 fn publish() -> Command {
     let message = Message { is_sharded: true, channel: "c".into(), payload: "p".into() };
-    Command::Publish(crate::data::command::PublishCommand::Send(message))
+    Command::Publish(crate::command::PublishCommand::Send(message))
 }
 
 fn functions() -> [(&'static str, Bytes); 4] {
-    use crate::data::command::function::{Function, FunctionCommand, Library, Policy};
-    use crate::data::command::subscribers::{Question, SubscribersCommand};
+    use crate::command::function::{Function, FunctionCommand, Library, Policy};
+    use crate::command::subscribers::{Question, SubscribersCommand};
     let functions = vec![Function { name: "f".into(), description: Some("d".into()), flags: 5 }];
     let libraries = vec![Library { name: "l".into(), code: "x".into(), functions }];
     let questions = [
@@ -170,7 +170,7 @@ fn functions() -> [(&'static str, Bytes); 4] {
 }
 
 fn claims() -> [(&'static str, Bytes); 5] {
-    use crate::data::command::ClaimCommand::{Finish, RaiseEpochs, Release, Save, Take};
+    use crate::command::ClaimCommand::{Finish, RaiseEpochs, Release, Save, Take};
     let name = || Bytes::from("n");
     let state = || Bytes::from("s");
     let commands = [
@@ -184,19 +184,19 @@ fn claims() -> [(&'static str, Bytes); 5] {
 }
 
 fn set_store() -> Bytes {
-    use crate::data::command::entry::{Attachment, Ticket};
+    use crate::command::entry::{Attachment, Ticket};
     let roll = vec![Ticket { node: NodeId::from_random(5), process: 6, serial: 7 }];
-    let tenure = crate::base::ids::FormationId::first(2);
+    let tenure = quorate_base::ids::FormationId::first(2);
     let attachment =
         Attachment { address: "s3://b/".to_owned(), tenure, permit_id: 3, takes: 4, roll };
     codec::encode(&Action::set_store(Some(attachment)))
 }
 
 fn level_4() -> [(&'static str, Bytes); 5] {
-    use crate::data::command::ClaimCommand::Patch;
-    use crate::data::command::entry::SessionRole::{Light, Never, Pinned, Replica, Reserve};
+    use crate::command::ClaimCommand::Patch;
+    use crate::command::entry::SessionRole::{Light, Never, Pinned, Replica, Reserve};
     let state = [&[2][..], &[1; 200]].concat();
-    let delta = crate::data::command::claim::Delta::between(&state[1..], &state).unwrap();
+    let delta = crate::command::claim::Delta::between(&state[1..], &state).unwrap();
     let patch = Patch { name: "n".into(), epoch: 7, delta, releases: true };
     let Action::Open { nonce, node, placement } = open_session() else { unreachable!() };
     let set_role = Action::set_role(SessionId(77), Light, Replica);
@@ -211,8 +211,8 @@ fn level_4() -> [(&'static str, Bytes); 5] {
 }
 
 fn users() -> [(&'static str, Bytes); 5] {
-    use crate::data::command::ClusterCommand;
-    use crate::data::command::users::{Caller, Rules, User, UsersChange, UsersFile};
+    use crate::command::ClusterCommand;
+    use crate::command::users::{Caller, Rules, User, UsersChange, UsersFile};
     let rules = "reset on resetpass >p <p nopass skip-sanitize-payload clearselectors resetkeys %R~k \
         resetchannels &c -@all +@read -get +select|0 (+set ~s &t)";
     let words: Vec<Bytes> = rules.split(' ').map(Bytes::from).collect();
@@ -230,7 +230,7 @@ fn users() -> [(&'static str, Bytes); 5] {
 }
 
 fn eviction() -> [(&'static str, Bytes); 2] {
-    use crate::data::command::eviction::{UsedKey, Victim};
+    use crate::command::eviction::{UsedKey, Victim};
     let used = vec![UsedKey { database: 3, key: "k".into(), frequency: 6 }];
     let action = Action::Evict(vec![Victim { database: 3, key: "k".into(), revision: 7 }]);
     [

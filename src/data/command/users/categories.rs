@@ -290,7 +290,7 @@ pub(super) fn is_container(command: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data::command::table;
+    use crate::command::table;
 
     #[test]
     fn every_command_has_its_categories_once() {

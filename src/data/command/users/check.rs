@@ -8,8 +8,8 @@ use bytes::Bytes;
 use super::categories::{AclSpec, BOTH, READ, acl_spec};
 use super::rules::{Commands, printable};
 use super::user::{Selector, User, covers};
-use crate::data::command::table::{self, Spec};
-use crate::data::command::{Command, SortCommand, glob};
+use crate::command::table::{self, Spec};
+use crate::command::{Command, SortCommand, glob};
 
 /// The permission that a user lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,21 +4,23 @@
 //! a mistyped rule may contain a password.
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_base::ordered::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::USERS_MAX;
 use super::rules::{PasswordHash, RuleError, Rules, check_name, printable};
 use super::user::User;
-use crate::base::codec;
-use crate::base::ordered::OrdMap;
-use crate::data::command::Error;
+use crate::command::Error;
 
 /// The users that a file defines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsersFile {
     /// A hash of `users`, equal for equivalent files.
-    pub(crate) digest: u64,
-    pub(crate) users: OrdMap<Bytes, User>,
+    #[doc(hidden)]
+    pub digest: u64,
+    #[doc(hidden)]
+    pub users: OrdMap<Bytes, User>,
 }
 
 impl UsersFile {

@@ -18,7 +18,8 @@ pub use self::categories::Category;
 pub use self::check::Denial;
 pub use self::file::UsersFile;
 pub use self::rules::{PasswordHash, Rules};
-pub(crate) use self::rules::{check_name, printable};
+#[doc(hidden)]
+pub use self::rules::{check_name, printable};
 pub use self::user::{Selector, User};
 use super::{ClusterCommand, Command, Error, Operation, Reply, Request};
 
@@ -75,8 +76,9 @@ pub struct Caller {
     pub(crate) version: u64,
 }
 
+#[doc(hidden)]
 impl Caller {
-    pub(crate) fn new(name: &Bytes, user: &User) -> Self {
+    pub fn new(name: &Bytes, user: &User) -> Self {
         Self { name: (**name != *b"default").then(|| name.clone()), version: user.version }
     }
 
@@ -84,13 +86,13 @@ impl Caller {
         self.name.as_deref().unwrap_or(b"default")
     }
 
-    pub(crate) const fn is_default(&self) -> bool {
+    pub const fn is_default(&self) -> bool {
         self.name.is_none()
     }
 
     /// Returns the request that precedes `count` requests of this caller in the log. It makes all
     /// nodes reject them if the user has changed since the permission check.
-    pub(crate) fn guard(&self, count: usize) -> Request {
+    pub fn guard(&self, count: usize) -> Request {
         let guard = ClusterCommand::Guard { caller: self.clone(), count: count as u64 };
         Request::One(Operation::new(0, Command::Cluster(guard)))
     }
@@ -99,10 +101,12 @@ impl Caller {
 const OUTDATED: &str = "TRYAGAIN the user has changed meanwhile; the command had no effect";
 
 /// Returns the reply to a request that was authorized for an earlier version of its user.
-pub(crate) fn outdated() -> Reply {
+#[doc(hidden)]
+pub fn outdated() -> Reply {
     Error::text(OUTDATED).into()
 }
 
-pub(crate) fn is_outdated(reply: &Reply) -> bool {
+#[doc(hidden)]
+pub fn is_outdated(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(Error::Text(text)) if text == OUTDATED)
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::categories::{BOTH, Category, READ, WRITE, acl_spec, is_container};
 use super::user::{Selector, USER_BYTES_MAX};
-use crate::data::command::Error;
+use crate::command::Error;
 
 const NAME_MAX: usize = 256;
 
@@ -245,7 +245,8 @@ fn has_space(text: &[u8]) -> bool {
     text.iter().any(|byte| byte.is_ascii_whitespace() || matches!(byte, 0 | 0x0b))
 }
 
-pub(crate) fn check_name(name: &[u8]) -> Result<(), Error> {
+#[doc(hidden)]
+pub fn check_name(name: &[u8]) -> Result<(), Error> {
     if has_space(name) {
         return Err(Error::text("ERR Usernames can't contain spaces or null characters"));
     }
@@ -257,7 +258,7 @@ pub(crate) fn check_name(name: &[u8]) -> Result<(), Error> {
 }
 
 /// Truncates a client's argument and replaces line breaks, for use in a message.
-pub(crate) fn printable(word: &[u8]) -> String {
+pub fn printable(word: &[u8]) -> String {
     String::from_utf8_lossy(word.get(..NAME_MAX).unwrap_or(word)).replace(['\r', '\n'], " ")
 }
 

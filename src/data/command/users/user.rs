@@ -4,12 +4,12 @@
 //! release gets the same result. A formatted user parses back to the same permissions.
 
 use bytes::Bytes;
+use quorate_base::codec;
 use serde::{Deserialize, Serialize};
 
 use super::categories::{READ, WRITE};
 use super::rules::{Commands, PasswordHash, Permission, Rule, RuleError, Rules, printable};
-use crate::base::codec;
-use crate::data::command::Error;
+use crate::command::Error;
 
 /// Maximum size of one user's rules, in bytes.
 pub(super) const USER_BYTES_MAX: usize = 32 * 1024;
@@ -18,9 +18,11 @@ pub(super) const USER_BYTES_MAX: usize = 32 * 1024;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     /// Distinguishes this user from an earlier one with the same name.
-    pub(crate) id: u64,
+    #[doc(hidden)]
+    pub id: u64,
     /// Changes on every modification.
-    pub(crate) version: u64,
+    #[doc(hidden)]
+    pub version: u64,
     /// Whether the user was defined by a users file.
     pub(crate) is_configured: bool,
     is_enabled: bool,

@@ -4,10 +4,10 @@
 //! XAUTOCLAIM takes them. Neither the entries nor the consumer are deleted.
 
 use bytes::Bytes;
+use quorate_base::codec;
 
-use crate::base::codec;
-use crate::data::keyspace::records::access::{Reader, Writer};
-use crate::data::keyspace::streams::entries::Stream;
+use crate::keyspace::records::access::{Reader, Writer};
+use crate::keyspace::streams::entries::Stream;
 
 /// Encodes a group and consumer name as one element name, for the ownership table in `stakes.rs`.
 fn element(group: &Bytes, consumer: &Bytes) -> Bytes {

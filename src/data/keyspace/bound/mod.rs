@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ids::SessionId;
+use quorate_base::ordered::{OrdMap, OrdSet};
 
 use self::stakes::{OwnedPart, Stake, Stakes, ValuePath};
 use super::collections::text::Text;
@@ -24,11 +26,9 @@ use super::records::access::{Change, IfMissing, Reader, Writer};
 use super::records::value::{Hash, Set, Value};
 use super::sorted_sets::members::SortedSet;
 use super::{Effects, Keyspace, Left, Owner, Taken, TakenWhat};
-use crate::base::ids::SessionId;
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::data::command::arguments::parse_integer;
-use crate::data::command::score::Score;
-use crate::data::command::{BoundCommand, Error, Level, Reply};
+use crate::command::arguments::parse_integer;
+use crate::command::score::Score;
+use crate::command::{BoundCommand, Error, Level, Reply};
 
 impl Keyspace {
     /// Returns the state that would be removed if `session` ended now, grouped by owner.
@@ -62,7 +62,8 @@ impl Keyspace {
     }
 
     /// Returns the owners of one field or member.
-    pub(crate) fn element_owners(&self, database: u8, key: &[u8], element: Bytes) -> Vec<Owner> {
+    #[doc(hidden)]
+    pub fn element_owners(&self, database: u8, key: &[u8], element: Bytes) -> Vec<Owner> {
         let stake = self.bound.for_key(database, key).and_then(|it| it.get(&Some(element)));
         stake.map(|stake| stake.owners().collect()).unwrap_or_default()
     }

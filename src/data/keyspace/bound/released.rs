@@ -3,11 +3,11 @@
 //! Plain data that names the owner and the values, with everything needed to restore them.
 
 use bytes::Bytes;
+use quorate_base::ids::SessionId;
+use quorate_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::base::ids::SessionId;
-use crate::base::time::Timestamp;
-use crate::data::command::score::Score;
+use crate::command::score::Score;
 
 /// The session or client whose end removes a piece of bound state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

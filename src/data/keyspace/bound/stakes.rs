@@ -8,18 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ids::SessionId;
+use quorate_base::ordered::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use crate::base::ids::SessionId;
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::data::command::entry::DATABASES;
-use crate::data::keyspace::Owner;
-use crate::data::keyspace::cost::footprint::{STAKE_COST, cost_of};
-use crate::data::keyspace::records::shards::{SHARDS, shard_of};
+use crate::command::entry::DATABASES;
+use crate::keyspace::Owner;
+use crate::keyspace::cost::footprint::{STAKE_COST, cost_of};
+use crate::keyspace::records::shards::{SHARDS, shard_of};
 
 /// The location of a value that can be bound.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct ValuePath {
+pub struct ValuePath {
     pub(crate) database: u8,
     pub(crate) key: Bytes,
     /// The hash field, set member or stream consumer. `None` for a string.

@@ -21,8 +21,9 @@ pub(crate) enum Chunks<T> {
 }
 
 /// One chunk, for a reader that caches what it derives from the elements.
-pub(crate) struct Part<'a, T> {
-    pub(crate) elements: &'a Chunk<T>,
+#[doc(hidden)]
+pub struct Part<'a, T> {
+    pub elements: &'a Chunk<T>,
     shared: Option<&'a Arc<Chunk<T>>>,
 }
 
@@ -31,15 +32,16 @@ pub(crate) struct Part<'a, T> {
 /// Every change goes through `Arc::make_mut`, which moves a chunk that has weak references to a new
 /// allocation. The weak reference keeps the old address from being reused.
 #[derive(Debug, Default)]
-pub(crate) struct PartVersion<T>(Weak<Chunk<T>>);
+pub struct PartVersion<T>(Weak<Chunk<T>>);
 
+#[doc(hidden)]
 impl<T> Part<'_, T> {
-    pub(crate) fn version(&self) -> PartVersion<T> {
+    pub fn version(&self) -> PartVersion<T> {
         PartVersion(self.shared.map(Arc::downgrade).unwrap_or_default())
     }
 
     /// Returns `true` if the elements are certainly the same as at `version`.
-    pub(crate) fn is_at(&self, version: &PartVersion<T>) -> bool {
+    pub fn is_at(&self, version: &PartVersion<T>) -> bool {
         self.shared.is_some_and(|chunk| std::ptr::eq(Arc::as_ptr(chunk), version.0.as_ptr()))
     }
 }

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::data::command::random::REPEATS_MAX;
-use crate::data::command::{Error, Reply};
-use crate::data::keyspace::random::Random;
+use crate::command::random::REPEATS_MAX;
+use crate::command::{Error, Reply};
+use crate::keyspace::random::Random;
 
 /// Maximum size of a reply with repetition. Other replies are bounded by the collection.
 const REPEATED_BYTES_MAX: usize = 64 * 1024 * 1024;

@@ -6,10 +6,10 @@
 
 use bytes::Bytes;
 
-use crate::data::command::Reply;
-use crate::data::command::glob::Glob;
-use crate::data::command::scan::Page;
-use crate::data::keyspace::answer::LazyReply;
+use crate::command::Reply;
+use crate::command::glob::Glob;
+use crate::command::scan::Page;
+use crate::keyspace::answer::LazyReply;
 
 /// Collections up to this size are returned in one page regardless of `COUNT`. Source: Redis 7.2,
 /// `hash-max-listpack-entries`, `set-max-listpack-entries`.

@@ -6,29 +6,29 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use quorate_base::ids::SessionId;
 
-use crate::base::ids::SessionId;
-use crate::data::command::bits::FieldStep;
-use crate::data::command::blocking::BlockingCommand;
-use crate::data::command::field_expire::FieldCommand;
-use crate::data::command::lcs::Common;
-use crate::data::command::scan::Page;
-use crate::data::command::script::Write;
-use crate::data::command::set_algebra::{AlgebraCommand, Combination};
-use crate::data::command::sorted_algebra::SortedAlgebraCommand;
-use crate::data::command::{
+use crate::command::bits::FieldStep;
+use crate::command::blocking::BlockingCommand;
+use crate::command::field_expire::FieldCommand;
+use crate::command::lcs::Common;
+use crate::command::scan::Page;
+use crate::command::script::Write;
+use crate::command::set_algebra::{AlgebraCommand, Combination};
+use crate::command::sorted_algebra::SortedAlgebraCommand;
+use crate::command::{
     Action, BitCommand, BoundCommand, ClaimCommand, Command, DatabaseCommand, Entry, HashCommand,
     InspectCommand, KeyCommand, ListCommand, Operation, Request, ScriptCommand, SetCommand,
     SortCommand, SortedSetCommand, StringCommand,
 };
-use crate::data::keyspace::Keyspace;
-use crate::data::keyspace::bound::stakes::Stakes;
-use crate::data::keyspace::records::access::Reader;
-use crate::data::keyspace::records::deferred_drop::{PAGE_SIZE, elements};
-use crate::data::keyspace::records::deletions::DELETIONS_MAX;
-use crate::data::keyspace::records::value::List;
-use crate::data::keyspace::sorted_sets::members::SortedSet;
-use crate::data::keyspace::strings::{hyperloglog, lcs};
+use crate::keyspace::Keyspace;
+use crate::keyspace::bound::stakes::Stakes;
+use crate::keyspace::records::access::Reader;
+use crate::keyspace::records::deferred_drop::{PAGE_SIZE, elements};
+use crate::keyspace::records::deletions::DELETIONS_MAX;
+use crate::keyspace::records::value::List;
+use crate::keyspace::sorted_sets::members::SortedSet;
+use crate::keyspace::strings::{hyperloglog, lcs};
 
 /// List elements compared per unit of effort. One unit is the time to write one element.
 pub(crate) const COMPARES_PER_UNIT: usize = 16;
@@ -119,7 +119,7 @@ impl Reader<'_> {
                 self.size(&query.key).saturating_mul(patterns).saturating_add(1)
             }
             Command::Bound(BoundCommand::Release { client }) => {
-                let owner = crate::data::keyspace::Owner { session, client: *client };
+                let owner = crate::keyspace::Owner { session, client: *client };
                 self.keyspace.bound.for_owner(owner).map_or(1, BTreeSet::len)
             }
             Command::Claim(ClaimCommand::Patch { delta, .. }) => {
@@ -252,7 +252,7 @@ impl Reader<'_> {
 
     fn effort_of_database(&self, command: &DatabaseCommand) -> usize {
         let db = self.keyspace.databases.get(usize::from(self.database));
-        let len = db.map_or(0, crate::data::keyspace::Database::len);
+        let len = db.map_or(0, crate::keyspace::Database::len);
         match command {
             DatabaseCommand::Keys { .. } => len,
             DatabaseCommand::Scan { page, .. } => {
@@ -378,7 +378,7 @@ impl Reader<'_> {
             ListCommand::Range { key, start, stop } => {
                 let list = self.collection::<List>(key).ok().flatten();
                 list.map_or(0, |list| {
-                    crate::data::keyspace::lists::list::range(*start, *stop, list.len()).len()
+                    crate::keyspace::lists::list::range(*start, *stop, list.len()).len()
                 })
             }
             ListCommand::Insert { key, .. }

@@ -10,9 +10,9 @@ use std::ops::Add;
 
 use bytes::Bytes;
 
-use crate::data::keyspace::Keyspace;
-use crate::data::keyspace::records::shards::Database;
-use crate::data::keyspace::records::value::{Record, Set, Value};
+use crate::keyspace::Keyspace;
+use crate::keyspace::records::shards::Database;
+use crate::keyspace::records::value::{Record, Set, Value};
 
 /// Fixed overheads in bytes, charged on top of each item's contents.
 pub(crate) const KEY_COST: u64 = 112;
@@ -109,20 +109,21 @@ impl Record {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct KeySize {
-    pub(crate) database: u8,
-    pub(crate) key: Bytes,
-    pub(crate) kind: &'static str,
-    pub(crate) bytes: u64,
+#[doc(hidden)]
+pub struct KeySize {
+    pub database: u8,
+    pub key: Bytes,
+    pub kind: &'static str,
+    pub bytes: u64,
 }
 
 /// A snapshot of all keys, which can be searched without the state's lock.
 #[derive(Debug)]
-pub(crate) struct AllKeys(Vec<Database>);
+pub struct AllKeys(Vec<Database>);
 
 impl AllKeys {
     /// Returns the `count` largest keys in descending order. Cost: O(keys).
-    pub(crate) fn largest(self, count: usize) -> Vec<KeySize> {
+    pub fn largest(self, count: usize) -> Vec<KeySize> {
         let mut largest: Vec<KeySize> = Vec::new();
         for (database, db) in (0_u8..).zip(self.0) {
             // Drop each shard after searching it, so that writes need not copy it.
@@ -144,7 +145,7 @@ impl AllKeys {
 }
 
 impl Keyspace {
-    pub(in crate::data::keyspace) fn footprint(&self) -> Footprint {
+    pub(in crate::keyspace) fn footprint(&self) -> Footprint {
         let total = self.bound.footprint().saturating_add(self.claims.footprint());
         let total = total.saturating_add(self.libraries.footprint());
         let others = Footprint { total, reserved: 0 };
@@ -152,7 +153,8 @@ impl Keyspace {
     }
 
     /// Returns a snapshot of all keys. Cost: O(shards).
-    pub(crate) fn all_keys(&self) -> AllKeys {
+    #[doc(hidden)]
+    pub fn all_keys(&self) -> AllKeys {
         AllKeys(self.databases.iter().map(Database::without_deadlines).collect())
     }
 }

@@ -9,18 +9,18 @@ use super::footprint::{
     BLOCK_COST, COLLECTION_COST, CONSUMER_COST, ELEMENT_COST, FIELD_COST, Footprint, GROUP_COST,
     KEY_COST, PENDING_COST, STAKE_COST, cost_of,
 };
-use crate::data::command::blocking::BlockingCommand;
-use crate::data::command::conditional::ConditionalCommand;
-use crate::data::command::field_expire::FieldCommand;
-use crate::data::command::set_algebra::AlgebraCommand;
-use crate::data::command::sorted_algebra::SortedAlgebraCommand;
-use crate::data::command::{
+use crate::command::blocking::BlockingCommand;
+use crate::command::conditional::ConditionalCommand;
+use crate::command::field_expire::FieldCommand;
+use crate::command::set_algebra::AlgebraCommand;
+use crate::command::sorted_algebra::SortedAlgebraCommand;
+use crate::command::{
     BitCommand, BoundCommand, Command, CounterCommand, GroupCommand, HashCommand, KeyCommand,
     ListCommand, SetCommand, SortCommand, SortedSetCommand, StreamCommand, StringCommand,
 };
-use crate::data::keyspace::records::access::Reader;
-use crate::data::keyspace::records::value::{Record, Value};
-use crate::data::keyspace::streams::entries::Stream;
+use crate::keyspace::records::access::Reader;
+use crate::keyspace::records::value::{Record, Value};
+use crate::keyspace::streams::entries::Stream;
 
 /// Assumed length of a counter. An integer has at most 20 bytes, and few floats have more.
 const COUNTER_LEN: usize = 20;

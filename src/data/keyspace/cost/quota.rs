@@ -1,7 +1,7 @@
 //! The limit on the size of the state, and which commands it refuses.
 //!
 //! `footprint.rs` measures the state, and `growth.rs` estimates commands. The limit comes from the
-//! log, so there is none below [`Level::V0_3`](crate::data::command::Level::V0_3). Invariant: a refused
+//! log, so there is none below [`Level::V0_3`](crate::command::Level::V0_3). Invariant: a refused
 //! command, transaction or script has no effect.
 
 use bytes::Bytes;
@@ -9,19 +9,19 @@ use serde::{Deserialize, Serialize};
 
 use super::footprint::{Footprint, PENDING_COST, cost_of};
 use super::growth::Growth;
-use crate::data::command::entry::Binding;
-use crate::data::command::settings::Setting;
-use crate::data::command::stream_group::GroupRead;
-use crate::data::command::{Command, Error, Operation, Reply, StreamId};
-use crate::data::keyspace::Keyspace;
-use crate::data::keyspace::records::access::{Reader, Writer};
-use crate::data::keyspace::records::deferred_drop;
-use crate::data::keyspace::records::value::Value;
-use crate::data::keyspace::streams::entries::Stream;
-use crate::data::keyspace::streams::stream::count_limit;
+use crate::command::entry::Binding;
+use crate::command::settings::Setting;
+use crate::command::stream_group::GroupRead;
+use crate::command::{Command, Error, Operation, Reply, StreamId};
+use crate::keyspace::Keyspace;
+use crate::keyspace::records::access::{Reader, Writer};
+use crate::keyspace::records::deferred_drop;
+use crate::keyspace::records::value::Value;
+use crate::keyspace::streams::entries::Stream;
+use crate::keyspace::streams::stream::count_limit;
 
 /// Matchmaking keys may always use `limit / RESERVE_DIVISOR` bytes, even if the state is full.
-pub(in crate::data::keyspace) const RESERVE_DIVISOR: u64 = 8;
+pub(in crate::keyspace) const RESERVE_DIVISOR: u64 = 8;
 
 /// Commands that drain queues may exceed the limit by `limit / MARGIN_DIVISOR`.
 const MARGIN_DIVISOR: u64 = 16;
@@ -63,7 +63,7 @@ const fn with_margin(limit: u64) -> u64 {
 }
 
 /// Returns the space that `operations` need, judging by their arguments alone.
-pub(in crate::data::keyspace) fn growth_of_all(operations: &[Operation]) -> Footprint {
+pub(in crate::keyspace) fn growth_of_all(operations: &[Operation]) -> Footprint {
     let sizes = operations.iter().map(|Operation { binding, command, .. }| {
         Growth { state: None, is_bound: *binding != Binding::None }.added(command)
     });
@@ -77,13 +77,13 @@ impl Keyspace {
         Usage { used: self.footprint().total, limit: self.state_max() }
     }
 
-    pub(in crate::data::keyspace) fn state_max(&self) -> Option<u64> {
+    pub(in crate::keyspace) fn state_max(&self) -> Option<u64> {
         let shared = self.shared.as_ref()?;
         let configured = Some(shared.in_effect.get(Setting::StateMax)).filter(|bytes| *bytes > 0);
         configured.or(Some(shared.capacity.state_max)).filter(|bytes| *bytes < u64::MAX)
     }
 
-    pub(in crate::data::keyspace) fn with_allowance<R>(
+    pub(in crate::keyspace) fn with_allowance<R>(
         &mut self,
         allowance: Allowance,
         run: impl FnOnce(&mut Self) -> R,
@@ -96,14 +96,14 @@ impl Keyspace {
 
     /// Returns the allowance for a script's calls after its first write. It is at least the current
     /// size, so the script can always put back what it removed.
-    pub(in crate::data::keyspace) fn allowance_of_script(&self) -> Allowance {
+    pub(in crate::keyspace) fn allowance_of_script(&self) -> Allowance {
         let Usage { used, limit } = self.usage();
         Allowance::UpTo(limit.map_or(u64::MAX, with_margin).max(used))
     }
 
     /// Checks that all commands of a transaction fit together. Overwritten data is not subtracted,
     /// because an earlier command may move it away.
-    pub(in crate::data::keyspace) fn check_transaction(
+    pub(in crate::keyspace) fn check_transaction(
         &self,
         operations: &[Operation],
     ) -> Result<(), Error> {
@@ -111,7 +111,7 @@ impl Keyspace {
     }
 
     /// Fails if `needed` would grow the state beyond `ceiling(limit)`.
-    pub(in crate::data::keyspace) fn check_growth(
+    pub(in crate::keyspace) fn check_growth(
         &self,
         needed: Footprint,
         ceiling: fn(u64) -> u64,

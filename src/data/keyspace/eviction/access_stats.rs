@@ -7,16 +7,16 @@
 use bytes::Bytes;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::Timestamp;
 
-use crate::base::ordered::OrdMap;
-use crate::base::time::Timestamp;
-use crate::data::command::entry::DATABASES;
-use crate::data::command::eviction::{Criterion, UsedKey};
-use crate::data::command::{Command, Error, KeyCommand, Level, Reply};
-use crate::data::keyspace::Keyspace;
-use crate::data::keyspace::random::Random;
-use crate::data::keyspace::records::access::Reader;
-use crate::data::keyspace::records::shards::hash_of;
+use crate::command::entry::DATABASES;
+use crate::command::eviction::{Criterion, UsedKey};
+use crate::command::{Command, Error, KeyCommand, Level, Reply};
+use crate::keyspace::Keyspace;
+use crate::keyspace::random::Random;
+use crate::keyspace::records::access::Reader;
+use crate::keyspace::records::shards::hash_of;
 
 /// Redis' `LFU_INIT_VAL`, and its defaults for `lfu-log-factor` and `lfu-decay-time`.
 const INITIAL_FREQUENCY: u8 = 5;
@@ -115,7 +115,7 @@ impl AccessStats {
 }
 
 /// Returns `true` if a read counts as an access. As in Redis, `TYPE` and `TTL` do not.
-pub(in crate::data::keyspace) const fn is_access(command: &Command) -> bool {
+pub(in crate::keyspace) const fn is_access(command: &Command) -> bool {
     !matches!(command, Command::Key(KeyCommand::Type { .. }) | Command::Expire(_))
 }
 
@@ -136,7 +136,7 @@ impl Keyspace {
     }
 
     #[inline]
-    pub(in crate::data::keyspace) fn track_write(&self, database: u8, key: &[u8]) {
+    pub(in crate::keyspace) fn track_write(&self, database: u8, key: &[u8]) {
         self.eviction.last_uses.record(key, self.now);
         if let Some(stats) =
             self.eviction.accesses.as_ref().filter(|_| !self.eviction.is_speculative)
@@ -145,7 +145,7 @@ impl Keyspace {
         }
     }
 
-    pub(in crate::data::keyspace) fn forget_access(&self, database: u8, key: &[u8]) {
+    pub(in crate::keyspace) fn forget_access(&self, database: u8, key: &[u8]) {
         self.edit_accesses(|dbs| {
             if let Some(db) = dbs.get_mut(usize::from(database)) {
                 db.remove(&hash_of(key));
@@ -153,16 +153,17 @@ impl Keyspace {
         });
     }
 
-    pub(in crate::data::keyspace) fn flush_accesses(&self, database: u8) {
+    pub(in crate::keyspace) fn flush_accesses(&self, database: u8) {
         self.edit_accesses(|dbs| drop(dbs.get_mut(usize::from(database)).map(std::mem::take)));
     }
 
-    pub(in crate::data::keyspace) fn swap_accesses(&self, one: u8, other: u8) {
+    pub(in crate::keyspace) fn swap_accesses(&self, one: u8, other: u8) {
         self.edit_accesses(|dbs| dbs.swap(usize::from(one), usize::from(other)));
     }
 
     /// Takes the keys that were read at this node since the last call.
-    pub(crate) fn take_unreported(&self) -> Vec<UsedKey> {
+    #[doc(hidden)]
+    pub fn take_unreported(&self) -> Vec<UsedKey> {
         let Some(stats) = &self.eviction.accesses else { return Vec::new() };
         let mut table = stats.table.lock();
         table.unreported_bytes = 0;
@@ -170,7 +171,7 @@ impl Keyspace {
         keys.map(|((database, key), frequency)| UsedKey { database, key, frequency }).collect()
     }
 
-    pub(in crate::data::keyspace) fn merge_accesses(&self, keys: &[UsedKey]) {
+    pub(in crate::keyspace) fn merge_accesses(&self, keys: &[UsedKey]) {
         self.edit_accesses(|dbs| {
             for UsedKey { database, key, frequency } in keys {
                 let db = dbs.get_mut(usize::from(*database));
@@ -186,7 +187,7 @@ impl Keyspace {
 
 impl Reader<'_> {
     #[inline]
-    pub(in crate::data::keyspace) fn track_read(&self, key: &[u8]) {
+    pub(in crate::keyspace) fn track_read(&self, key: &[u8]) {
         let eviction = &self.keyspace.eviction;
         let Some(context) = self.context.filter(|context| context.is_access) else { return };
         eviction.last_uses.record(key, self.at);
@@ -201,11 +202,7 @@ impl Reader<'_> {
     }
 
     /// Answers `OBJECT IDLETIME` or `OBJECT FREQ` for an existing key.
-    pub(in crate::data::keyspace) fn access_reply(
-        &self,
-        key: &[u8],
-        requested: Criterion,
-    ) -> Reply {
+    pub(in crate::keyspace) fn access_reply(&self, key: &[u8], requested: Criterion) -> Reply {
         let is_logged = self.context.is_none_or(|context| context.is_logged);
         let is_idle_time = requested == Criterion::Recency;
         if is_idle_time && is_logged && self.keyspace.level < Level::V0_3 {

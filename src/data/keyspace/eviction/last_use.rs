@@ -7,13 +7,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use crate::base::time::Timestamp;
-use crate::data::keyspace::Keyspace;
-use crate::data::keyspace::records::shards::hash_of;
+use quorate_base::time::Timestamp;
+
+use crate::keyspace::Keyspace;
+use crate::keyspace::records::shards::hash_of;
 
 /// Cluster times in milliseconds. Empty until the node applies entries, and shared with forks.
 #[derive(Clone, Default)]
-pub(in crate::data::keyspace) struct LastUses(Arc<[AtomicU64]>);
+pub(in crate::keyspace) struct LastUses(Arc<[AtomicU64]>);
 
 impl fmt::Debug for LastUses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -48,7 +49,7 @@ impl LastUses {
 
 impl Keyspace {
     /// Starts tracking once the replicated clock is set, treating all keys as just used.
-    pub(in crate::data::keyspace) fn start_last_uses(&mut self) {
+    pub(in crate::keyspace) fn start_last_uses(&mut self) {
         let now = self.now.as_millis();
         if self.eviction.last_uses.0.is_empty() && now > 0 {
             self.eviction.last_uses.0 = (0..=u16::MAX).map(|_| AtomicU64::new(now)).collect();

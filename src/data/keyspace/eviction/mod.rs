@@ -14,6 +14,7 @@ mod victims;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ids::SessionId;
 
 use self::access_stats::AccessStats;
 use self::last_use::LastUses;
@@ -22,10 +23,9 @@ use super::cost::quota::RESERVE_DIVISOR;
 use super::random::Random;
 use super::records::value::Record;
 use super::{Effects, Keyspace, What};
-use crate::base::ids::SessionId;
-use crate::data::command::eviction::{Criterion, EvictionPolicy, Victim};
-use crate::data::command::settings::Setting;
-use crate::data::command::{Level, Reply, Request};
+use crate::command::eviction::{Criterion, EvictionPolicy, Victim};
+use crate::command::settings::Setting;
+use crate::command::{Level, Reply, Request};
 
 /// Keys sampled per victim when evicting at the end of a request.
 const SAMPLES: usize = 16;
@@ -55,8 +55,9 @@ impl Eviction {
     }
 }
 
+#[doc(hidden)]
 impl Keyspace {
-    pub(crate) fn eviction_policy(&self) -> EvictionPolicy {
+    pub fn eviction_policy(&self) -> EvictionPolicy {
         let shared = self.shared.as_ref().filter(|_| self.level >= Level::V0_3);
         let number = shared.map(|shared| shared.in_effect.get(Setting::EvictionPolicy));
         number.and_then(EvictionPolicy::from_number).unwrap_or_default()
@@ -64,16 +65,16 @@ impl Keyspace {
 
     /// Returns the size limit if eviction is enabled. A cluster that replicates a Redis leaves
     /// eviction to that Redis.
-    pub(crate) fn eviction_limit(&self) -> Option<u64> {
+    pub fn eviction_limit(&self) -> Option<u64> {
         self.eviction_policy().criterion().filter(|_| !self.is_replica())?;
         self.state_max()
     }
 
-    pub(crate) fn is_evictable(&self) -> bool {
+    pub fn is_evictable(&self) -> bool {
         self.eviction_limit().is_some() && self.can_free(1)
     }
 
-    pub(crate) fn take_evicted(&mut self) -> u64 {
+    pub fn take_evicted(&mut self) -> u64 {
         std::mem::take(&mut self.eviction.count)
     }
 

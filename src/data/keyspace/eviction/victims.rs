@@ -4,22 +4,22 @@
 //! the state and its seed, so applying an entry may use it.
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_base::ordered::OrdSet;
+use quorate_base::time::Timestamp;
 
-use crate::base::codec;
-use crate::base::ordered::OrdSet;
-use crate::base::time::Timestamp;
-use crate::data::command::entry::Binding;
-use crate::data::command::eviction::{Criterion, EvictionPolicy, Victim};
-use crate::data::command::{Command, KeyCommand, Operation, Request};
-use crate::data::keyspace::Keyspace;
-use crate::data::keyspace::collections::text::Text;
-use crate::data::keyspace::cost::footprint::KEY_COST;
-use crate::data::keyspace::cost::growth::Growth;
-use crate::data::keyspace::expiry::deadline::Deadline;
-use crate::data::keyspace::random::Random;
-use crate::data::keyspace::records::access::Reader;
-use crate::data::keyspace::records::shards::Database;
-use crate::data::keyspace::records::value::Record;
+use crate::command::entry::Binding;
+use crate::command::eviction::{Criterion, EvictionPolicy, Victim};
+use crate::command::{Command, KeyCommand, Operation, Request};
+use crate::keyspace::Keyspace;
+use crate::keyspace::collections::text::Text;
+use crate::keyspace::cost::footprint::KEY_COST;
+use crate::keyspace::cost::growth::Growth;
+use crate::keyspace::expiry::deadline::Deadline;
+use crate::keyspace::random::Random;
+use crate::keyspace::records::access::Reader;
+use crate::keyspace::records::shards::Database;
+use crate::keyspace::records::value::Record;
 
 /// Keys that the leader samples per victim. A round's total is clamped to the bounds below.
 const SAMPLES_PER_VICTIM: u64 = 10;
@@ -50,6 +50,7 @@ fn by_deadline(db: &Database) -> [impl Iterator<Item = (&Text, &Record)>; 2] {
     kinds.map(move |kind| kind.filter_map(move |(_, key)| Some((key, db.get(key)?))))
 }
 
+#[doc(hidden)]
 impl Keyspace {
     pub(super) fn evictable(&self) -> impl Iterator<Item = Candidate<'_>> {
         let is_volatile = self.eviction_policy().is_volatile();
@@ -96,7 +97,7 @@ impl Keyspace {
 
     /// Chooses victims that free `wanted` bytes if possible, and returns them with their size.
     /// Skips the keys in `chosen` and adds the new ones to it.
-    pub(crate) fn choose_victims(
+    pub fn choose_victims(
         &self,
         wanted: u64,
         rng_seed: u64,
@@ -152,13 +153,13 @@ impl Keyspace {
         }
     }
 
-    pub(crate) fn still_has(&self, victim: &Victim) -> bool {
+    pub fn still_has(&self, victim: &Victim) -> bool {
         self.live(victim.database, &victim.key).is_some_and(|it| it.revision == victim.revision)
     }
 
     /// Estimates how much `requests` grow the state. Skips any above `limit`, which will be
     /// refused.
-    pub(crate) fn growth_of(&self, requests: &[Request], limit: u64) -> u64 {
+    pub fn growth_of(&self, requests: &[Request], limit: u64) -> u64 {
         let estimate = |Operation { database, binding, command }: &Operation| {
             let reader =
                 Reader { keyspace: self, database: *database, at: self.now, context: None };

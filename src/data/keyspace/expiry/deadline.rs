@@ -6,8 +6,9 @@
 
 use std::time::Duration;
 
-use crate::base::time::{Timestamp, UnixOffset};
-use crate::data::command::expire::Expiry;
+use quorate_base::time::{Timestamp, UnixOffset};
+
+use crate::command::expire::Expiry;
 
 /// The time at which a key or field expires. Sorts by kind, then by time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,10 +5,10 @@
 use bytes::Bytes;
 
 use super::deadline::{Clocks, Deadline};
-use crate::data::command::expire::{Expiry, Replace, Unit};
-use crate::data::command::{Error, ExpireCommand, Reply};
-use crate::data::keyspace::records::access::{Reader, Writer};
-use crate::data::keyspace::records::value::Record;
+use crate::command::expire::{Expiry, Replace, Unit};
+use crate::command::{Error, ExpireCommand, Reply};
+use crate::keyspace::records::access::{Reader, Writer};
+use crate::keyspace::records::value::Record;
 
 impl Reader<'_> {
     pub(crate) fn expire(&self, command: &ExpireCommand) -> Result<Reply, Error> {

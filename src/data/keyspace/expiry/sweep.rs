@@ -5,14 +5,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::time::{Timestamp, UnixOffset};
 
 use super::deadline::{Clocks, Deadline};
-use crate::base::time::{Timestamp, UnixOffset};
-use crate::data::command::entry::DATABASES;
-use crate::data::keyspace::collections::text::Text;
-use crate::data::keyspace::records::shards::Database;
-use crate::data::keyspace::records::value::{Record, Value};
-use crate::data::keyspace::{Keyspace, What};
+use crate::command::entry::DATABASES;
+use crate::keyspace::collections::text::Text;
+use crate::keyspace::records::shards::Database;
+use crate::keyspace::records::value::{Record, Value};
+use crate::keyspace::{Keyspace, What};
 
 /// Maximum expired keys and fields that one entry removes. The rest stay hidden until later.
 const EXPIRED_PER_ENTRY: usize = 1000;
@@ -41,17 +41,17 @@ impl Keyspace {
         self.offset
     }
 
-    pub(in crate::data::keyspace) const fn clocks(&self) -> Clocks {
+    pub(in crate::keyspace) const fn clocks(&self) -> Clocks {
         Clocks { steady: self.now, offset: self.offset, expires: !self.is_replica() }
     }
 
     /// Returns `true` if `record` has not expired by the replicated clock. Such expiry is final.
-    pub(in crate::data::keyspace) fn is_live(&self, record: &Record) -> bool {
+    pub(in crate::keyspace) fn is_live(&self, record: &Record) -> bool {
         record.is_live(self.clocks())
     }
 
     /// Removes up to [`EXPIRED_PER_ENTRY`] expired keys and fields, earliest first.
-    pub(in crate::data::keyspace) fn remove_expired(&mut self) {
+    pub(in crate::keyspace) fn remove_expired(&mut self) {
         self.remove_due_claims();
         let mut budget = EXPIRED_PER_ENTRY;
         while budget > 0
@@ -130,7 +130,7 @@ impl Keyspace {
     }
 
     /// Returns `true` if `database` has expired fields that are not removed yet.
-    pub(in crate::data::keyspace) fn has_due_fields(&self, database: u8) -> bool {
+    pub(in crate::keyspace) fn has_due_fields(&self, database: u8) -> bool {
         let db = self.databases.get(usize::from(database));
         let mut first = db.into_iter().flat_map(Database::first_due_fields);
         first.any(|(deadline, _)| self.clocks().has_passed(*deadline))
@@ -138,7 +138,7 @@ impl Keyspace {
 
     /// Sets the Unix offset. Ignored while expired items await removal, because a smaller offset
     /// would revive them; the leader then sends it again.
-    pub(in crate::data::keyspace) fn set_offset(&mut self, offset: UnixOffset) {
+    pub(in crate::keyspace) fn set_offset(&mut self, offset: UnixOffset) {
         if self.next_due().is_none() {
             if self.offset.replace(offset) != Some(offset) {
                 self.touch_bound_deadlines();

@@ -5,15 +5,15 @@
 
 use bytes::Bytes;
 
-use crate::data::command::expire::{Replace, Unit};
-use crate::data::command::field_expire::FieldCommand;
-use crate::data::command::string::{Condition, Lifetime};
-use crate::data::command::{Error, HashCommand, Reply};
-use crate::data::keyspace::What;
-use crate::data::keyspace::expiry::deadline::{Clocks, Deadline};
-use crate::data::keyspace::expiry::expire::may_replace;
-use crate::data::keyspace::records::access::{Change, IfMissing, Reader, Writer};
-use crate::data::keyspace::records::value::Hash;
+use crate::command::expire::{Replace, Unit};
+use crate::command::field_expire::FieldCommand;
+use crate::command::string::{Condition, Lifetime};
+use crate::command::{Error, HashCommand, Reply};
+use crate::keyspace::What;
+use crate::keyspace::expiry::deadline::{Clocks, Deadline};
+use crate::keyspace::expiry::expire::may_replace;
+use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
+use crate::keyspace::records::value::Hash;
 
 const NO_FIELD: Reply = Reply::Integer(-2);
 

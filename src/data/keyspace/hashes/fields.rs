@@ -6,18 +6,18 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
+use quorate_base::time::Timestamp;
 
-use crate::base::time::Timestamp;
-use crate::data::command::sorted_set::Span;
-use crate::data::keyspace::collections::chunks::Part;
-use crate::data::keyspace::collections::table::Table;
-use crate::data::keyspace::cost::footprint::{FIELD_COST, cost_of};
-use crate::data::keyspace::expiry::deadline::{Clocks, Deadline};
-use crate::data::keyspace::sorted_sets::members::SortedSet;
+use crate::command::sorted_set::Span;
+use crate::keyspace::collections::chunks::Part;
+use crate::keyspace::collections::table::Table;
+use crate::keyspace::cost::footprint::{FIELD_COST, cost_of};
+use crate::keyspace::expiry::deadline::{Clocks, Deadline};
+use crate::keyspace::sorted_sets::members::SortedSet;
 
 /// Fields with their values, in the order in which they were first set.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Hash {
+pub struct Hash {
     fields: Table<Bytes>,
     value_bytes: usize,
     /// `None` while no field has a deadline.
@@ -100,12 +100,12 @@ impl Hash {
     }
 
     /// Iterates over all fields, including expired ones.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Bytes, &Bytes)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&Bytes, &Bytes)> {
         self.fields.iter()
     }
 
     /// Returns chunk `number` of the fields, in the order of [`Self::iter`].
-    pub(crate) fn part(&self, number: usize) -> Option<Part<'_, (Bytes, Bytes)>> {
+    pub fn part(&self, number: usize) -> Option<Part<'_, (Bytes, Bytes)>> {
         self.fields.part(number)
     }
 
@@ -124,7 +124,7 @@ impl Hash {
     }
 
     /// Sets a field, clears its deadline and returns the previous value.
-    pub(crate) fn insert(&mut self, field: Bytes, value: Bytes) -> Option<Bytes> {
+    pub fn insert(&mut self, field: Bytes, value: Bytes) -> Option<Bytes> {
         if self.has_deadlines() {
             self.set_deadline(&field, None);
         }
@@ -138,7 +138,7 @@ impl Hash {
     }
 
     /// Removes a field and returns its value. The last field moves into its position.
-    pub(crate) fn swap_remove(&mut self, field: &[u8]) -> Option<Bytes> {
+    pub fn swap_remove(&mut self, field: &[u8]) -> Option<Bytes> {
         if self.has_deadlines() {
             self.set_deadline(field, None);
         }

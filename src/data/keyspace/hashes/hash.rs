@@ -7,17 +7,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use indexmap::{IndexMap, IndexSet};
 
-use crate::data::command::arguments::parse_integer;
-use crate::data::command::bound::Exchange;
-use crate::data::command::number::Float;
-use crate::data::command::scan::Page;
-use crate::data::command::{Error, HashCommand, Reply};
-use crate::data::keyspace::What;
-use crate::data::keyspace::answer::LazyReply;
-use crate::data::keyspace::collections::{sample, walk};
-use crate::data::keyspace::expiry::deadline::Clocks;
-use crate::data::keyspace::records::access::{Change, IfMissing, Reader, Writer};
-use crate::data::keyspace::records::value::Hash;
+use crate::command::arguments::parse_integer;
+use crate::command::bound::Exchange;
+use crate::command::number::Float;
+use crate::command::scan::Page;
+use crate::command::{Error, HashCommand, Reply};
+use crate::keyspace::What;
+use crate::keyspace::answer::LazyReply;
+use crate::keyspace::collections::{sample, walk};
+use crate::keyspace::expiry::deadline::Clocks;
+use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
+use crate::keyspace::records::value::Hash;
 
 impl<'a> Reader<'a> {
     pub(crate) fn hash(&self, command: &HashCommand) -> Result<Reply, Error> {

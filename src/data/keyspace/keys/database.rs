@@ -7,17 +7,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::data::command::entry::DATABASES;
-use crate::data::command::glob::Glob;
-use crate::data::command::scan::Page;
-use crate::data::command::{DatabaseCommand, Error, Reply};
-use crate::data::keyspace::answer::LazyReply;
-use crate::data::keyspace::collections::text::Text;
-use crate::data::keyspace::collections::walk;
-use crate::data::keyspace::expiry::deadline::Clocks;
-use crate::data::keyspace::records::access::{Reader, Writer};
-use crate::data::keyspace::records::deletions::DELETIONS_MAX;
-use crate::data::keyspace::records::shards::{Database, SHARDS};
+use crate::command::entry::DATABASES;
+use crate::command::glob::Glob;
+use crate::command::scan::Page;
+use crate::command::{DatabaseCommand, Error, Reply};
+use crate::keyspace::answer::LazyReply;
+use crate::keyspace::collections::text::Text;
+use crate::keyspace::collections::walk;
+use crate::keyspace::expiry::deadline::Clocks;
+use crate::keyspace::records::access::{Reader, Writer};
+use crate::keyspace::records::deletions::DELETIONS_MAX;
+use crate::keyspace::records::shards::{Database, SHARDS};
 
 /// Attempts by `RANDOMKEY` to hit an unexpired key before it falls back to a scan.
 const RANDOM_ATTEMPTS_MAX: usize = 100;

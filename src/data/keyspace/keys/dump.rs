@@ -7,18 +7,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::data::command::expire::Expiry;
-use crate::data::command::{Error, KeyCommand, Operation, Reply, Request};
-use crate::data::keyspace::answer::LazyReply;
-use crate::data::keyspace::expiry::deadline::Clocks;
-use crate::data::keyspace::records::access::Reader;
-use crate::data::keyspace::records::value::{Hash, List, Record, Set, Value};
-use crate::data::keyspace::snapshot::Snapshot;
-use crate::data::keyspace::sorted_sets::members::SortedSet;
-use crate::data::keyspace::{Keyspace, streams};
-use crate::data::rdb::{
-    self, FileEntry, FileWriter, Kind, put_count, put_field, put_score, put_text,
-};
+use crate::command::expire::Expiry;
+use crate::command::{Error, KeyCommand, Operation, Reply, Request};
+use crate::keyspace::answer::LazyReply;
+use crate::keyspace::expiry::deadline::Clocks;
+use crate::keyspace::records::access::Reader;
+use crate::keyspace::records::value::{Hash, List, Record, Set, Value};
+use crate::keyspace::snapshot::Snapshot;
+use crate::keyspace::sorted_sets::members::SortedSet;
+use crate::keyspace::{Keyspace, streams};
+use crate::rdb::{self, FileEntry, FileWriter, Kind, put_count, put_field, put_score, put_text};
 
 const PIECE_ELEMENTS: usize = 64;
 
@@ -210,7 +208,7 @@ impl Keyspace {
 }
 
 impl Snapshot {
-    pub(in crate::data::keyspace) const fn clocks(&self) -> Clocks {
+    pub(in crate::keyspace) const fn clocks(&self) -> Clocks {
         Clocks { steady: self.now, offset: self.offset, expires: true }
     }
 
@@ -220,7 +218,8 @@ impl Snapshot {
     }
 
     /// Like [`Self::redis_file`], but with only the functions.
-    pub(crate) fn libraries_file(&self) -> impl Iterator<Item = Bytes> + use<'_> {
+    #[doc(hidden)]
+    pub fn libraries_file(&self) -> impl Iterator<Item = Bytes> + use<'_> {
         wrap_in_file(self.library_pieces())
     }
 
@@ -233,7 +232,8 @@ impl Snapshot {
     }
 
     /// Like [`Self::redis_file`], but with only the keys that `include(database, key)` accepts.
-    pub(crate) fn redis_file_of<'a>(
+    #[doc(hidden)]
+    pub fn redis_file_of<'a>(
         &'a self,
         include: &'a (dyn Fn(u8, &[u8]) -> bool + Sync),
     ) -> impl Iterator<Item = Bytes> + use<'a> {

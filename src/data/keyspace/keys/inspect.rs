@@ -5,12 +5,12 @@
 
 use bytes::Bytes;
 
-use crate::data::command::arguments::parse_integer;
-use crate::data::command::eviction::Criterion;
-use crate::data::command::inspect::{MEMORY_HELP, OBJECT_HELP, OBJECT_HELP_V0_2};
-use crate::data::command::{Error, InspectCommand, Level, Reply};
-use crate::data::keyspace::records::access::Reader;
-use crate::data::keyspace::records::value::{Record, Set, Value};
+use crate::command::arguments::parse_integer;
+use crate::command::eviction::Criterion;
+use crate::command::inspect::{MEMORY_HELP, OBJECT_HELP, OBJECT_HELP_V0_2};
+use crate::command::{Error, InspectCommand, Level, Reply};
+use crate::keyspace::records::access::Reader;
+use crate::keyspace::records::value::{Record, Set, Value};
 
 /// Maximum length of an `embstr`. Source: Redis 7.2, `OBJ_ENCODING_EMBSTR_SIZE_LIMIT`.
 const EMBEDDED_MAX: usize = 44;

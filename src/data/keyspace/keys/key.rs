@@ -5,11 +5,11 @@
 use bytes::Bytes;
 
 use super::dump;
-use crate::data::command::expire::Expiry;
-use crate::data::command::{Error, KeyCommand, Reply};
-use crate::data::keyspace::What;
-use crate::data::keyspace::records::access::{Reader, Writer};
-use crate::data::rdb;
+use crate::command::expire::Expiry;
+use crate::command::{Error, KeyCommand, Reply};
+use crate::keyspace::What;
+use crate::keyspace::records::access::{Reader, Writer};
+use crate::rdb;
 
 impl Reader<'_> {
     pub(crate) fn key(&self, command: &KeyCommand) -> Result<Reply, Error> {

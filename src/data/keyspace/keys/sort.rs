@@ -10,16 +10,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::data::command::score::parse_weight;
-use crate::data::command::sort::SortQuery;
-use crate::data::command::{Error, Reply, SortCommand};
-use crate::data::keyspace::What;
-use crate::data::keyspace::answer::{ELEMENTS_MAX, LazyReply};
-use crate::data::keyspace::expiry::deadline::Clocks;
-use crate::data::keyspace::records::access::{Reader, Writer};
-use crate::data::keyspace::records::shards::{Database, Shard, shard_of};
-use crate::data::keyspace::records::value::{Collection, List, Value};
-use crate::data::keyspace::sorted_sets::members::RankIter;
+use crate::command::score::parse_weight;
+use crate::command::sort::SortQuery;
+use crate::command::{Error, Reply, SortCommand};
+use crate::keyspace::What;
+use crate::keyspace::answer::{ELEMENTS_MAX, LazyReply};
+use crate::keyspace::expiry::deadline::Clocks;
+use crate::keyspace::records::access::{Reader, Writer};
+use crate::keyspace::records::shards::{Database, Shard, shard_of};
+use crate::keyspace::records::value::{Collection, List, Value};
+use crate::keyspace::sorted_sets::members::RankIter;
 
 /// The relative cost of sorting one element or looking up one key.
 const ELEMENT_WEIGHT: usize = 8;

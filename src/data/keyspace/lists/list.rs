@@ -6,14 +6,14 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use quorate_base::ids::WaitId;
 
-use crate::base::ids::WaitId;
-use crate::data::command::list::End;
-use crate::data::command::{Error, ListCommand, Reply};
-use crate::data::keyspace::What;
-use crate::data::keyspace::answer::LazyReply;
-use crate::data::keyspace::records::access::{Change, IfMissing, Reader, Writer};
-use crate::data::keyspace::records::value::{Collection, List};
+use crate::command::list::End;
+use crate::command::{Error, ListCommand, Reply};
+use crate::keyspace::What;
+use crate::keyspace::answer::LazyReply;
+use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
+use crate::keyspace::records::value::{Collection, List};
 
 impl Reader<'_> {
     pub(crate) fn list(&self, command: &ListCommand) -> Result<Reply, Error> {

@@ -7,8 +7,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::data::keyspace::collections::chunks::Chunks;
-use crate::data::keyspace::cost::footprint::{ELEMENT_COST, cost_of};
+use crate::keyspace::collections::chunks::Chunks;
+use crate::keyspace::cost::footprint::{ELEMENT_COST, cost_of};
 
 /// Elements from left to right.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -4,11 +4,11 @@
 //! they are applied only if the state is exactly the one that the script ran on.
 
 use super::store::ScriptStore;
-use crate::data::command::script::{Ran, ScriptName, Write};
-use crate::data::command::{Error, Reply, ScriptCommand};
-use crate::data::keyspace::Effects;
-use crate::data::keyspace::cost::quota::Allowance;
-use crate::data::keyspace::records::access::{Reader, Writer};
+use crate::command::script::{Ran, ScriptName, Write};
+use crate::command::{Error, Reply, ScriptCommand};
+use crate::keyspace::Effects;
+use crate::keyspace::cost::quota::Allowance;
+use crate::keyspace::records::access::{Reader, Writer};
 
 impl Reader<'_> {
     pub(crate) fn script(&self, command: &ScriptCommand) -> Result<Reply, Error> {
@@ -86,10 +86,11 @@ impl Writer<'_> {
 
 #[cfg(test)]
 mod tests {
-    use crate::base::time::Timestamp;
-    use crate::data::command::script::{Ran, Write, Written};
-    use crate::data::command::{Command, Operation, Reply, Request, ScriptCommand};
-    use crate::data::keyspace::{Keyspace, Limits, Restore};
+    use quorate_base::time::Timestamp;
+
+    use crate::command::script::{Ran, Write, Written};
+    use crate::command::{Command, Operation, Reply, Request, ScriptCommand};
+    use crate::keyspace::{Keyspace, Limits, Restore};
 
     fn command(request: &str) -> Command {
         let words: Vec<_> = request.split(' ').map(|word| word.to_owned().into()).collect();

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::script_pubsub::ScriptPubSub;
-use crate::data::command::function::Library;
-use crate::data::command::script::{Ran, Run, ScriptName};
-use crate::data::command::users::User;
-use crate::data::command::{Error, Reply};
+use crate::command::function::Library;
+use crate::command::script::{Ran, Run, ScriptName};
+use crate::command::users::User;
+use crate::command::{Error, Reply};
 
 /// Runs Lua.
 pub trait Interpreter: std::fmt::Debug + Send {

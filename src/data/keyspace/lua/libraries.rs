@@ -6,26 +6,26 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_base::ordered::OrdMap;
 
 use super::interpreter::{SpeculativeRun, Stopped};
 use super::repeats::RecentChanges;
 use super::speculative_run::entry_too_large;
-use crate::base::codec;
-use crate::base::ordered::OrdMap;
-use crate::data::command::function::{
+use crate::command::function::{
     BYTES_MAX, FLAGS, FUNCTIONS_MAX, Function, FunctionCommand, Library, Policy, error_quoting,
     not_found, too_many,
 };
-use crate::data::command::glob::Glob;
-use crate::data::command::script::{Ran, Run, no_script};
-use crate::data::command::{Error, Level, Reply, ScriptCommand, subscribers};
-use crate::data::keyspace::cost::footprint::{FUNCTION_COST, Footprint, cost_of};
-use crate::data::keyspace::{Effects, Keyspace};
-use crate::data::rdb;
+use crate::command::glob::Glob;
+use crate::command::script::{Ran, Run, no_script};
+use crate::command::{Error, Level, Reply, ScriptCommand, subscribers};
+use crate::keyspace::cost::footprint::{FUNCTION_COST, Footprint, cost_of};
+use crate::keyspace::{Effects, Keyspace};
+use crate::rdb;
 
 /// All libraries. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Libraries(Arc<Inner>, pub(super) RecentChanges);
+pub struct Libraries(Arc<Inner>, pub(super) RecentChanges);
 
 #[derive(Clone, Debug, Default)]
 struct Inner {
@@ -41,22 +41,23 @@ struct StoredLibrary {
     mentions_pubsub: bool,
 }
 
+#[doc(hidden)]
 impl Libraries {
     /// Returns all libraries, sorted by name.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Library> {
+    pub fn iter(&self) -> impl Iterator<Item = &Library> {
         self.0.by_name.values().map(|stored| &stored.library)
     }
 
-    pub(crate) fn get(&self, name: &[u8]) -> Option<&Library> {
+    pub fn get(&self, name: &[u8]) -> Option<&Library> {
         self.0.by_name.get(name).map(|stored| &stored.library)
     }
 
     /// Returns `true` if both share one allocation, which implies equality.
-    pub(crate) fn is_shared_with(&self, other: &Self) -> bool {
+    pub fn is_shared_with(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    pub(in crate::data::keyspace) fn footprint(&self) -> u64 {
+    pub(in crate::keyspace) fn footprint(&self) -> u64 {
         cost_of(self.0.by_function.len(), FUNCTION_COST, self.0.bytes)
     }
 
@@ -70,10 +71,7 @@ impl Libraries {
         self.0.by_function.get(&name.to_ascii_lowercase()).map(|stored| &**stored)
     }
 
-    pub(in crate::data::keyspace) fn restore(
-        &mut self,
-        library: Library,
-    ) -> Result<(), &'static str> {
+    pub(in crate::keyspace) fn restore(&mut self, library: Library) -> Result<(), &'static str> {
         self.add(library).map_err(|_| "holds libraries that do not fit together")
     }
 
@@ -162,7 +160,8 @@ impl Keyspace {
     }
 
     /// Adds a library from an RDB file before the log starts. Raises the feature level to 3.
-    pub(crate) fn load_library(&mut self, library: Library) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub fn load_library(&mut self, library: Library) -> Result<(), Error> {
         self.level = self.level.max(Level::V0_3);
         self.install(&[library], Policy::Append)
     }
@@ -170,7 +169,7 @@ impl Keyspace {
     /// Applies a command that needs no Lua.
     pub(super) fn function(&mut self, command: &FunctionCommand, effects: &Effects) -> Reply {
         if self.is_replica() && !effects.is_bridged {
-            return crate::data::keyspace::bridge::READ_ONLY.into();
+            return crate::keyspace::bridge::READ_ONLY.into();
         }
         Reply::from_result(match command {
             FunctionCommand::Install { libraries, policy, is_load } => {

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdSet;
+use quorate_base::time::Timestamp;
 
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdSet;
-use crate::base::time::Timestamp;
-use crate::data::command::Reply;
-use crate::data::command::function::FunctionCommand;
-use crate::data::keyspace::Keyspace;
+use crate::command::Reply;
+use crate::command::function::FunctionCommand;
+use crate::keyspace::Keyspace;
 
 const CHANGES_MAX: usize = 1024;
 /// How long a client may take to reach all masters.
@@ -53,12 +53,8 @@ impl RecentChanges {
 impl Keyspace {
     /// Turns `reply` into a success if `command` failed only because the same change was just made
     /// through another node. Each change succeeds at most once per node.
-    pub(crate) fn acknowledge_function(
-        &self,
-        node: NodeId,
-        command: &FunctionCommand,
-        reply: &mut Reply,
-    ) {
+    #[doc(hidden)]
+    pub fn acknowledge_function(&self, node: NodeId, command: &FunctionCommand, reply: &mut Reply) {
         // Any other code is a refusal, as for a lack of memory or permission.
         if matches!(reply, Reply::Error(error) if !error.to_string().starts_with("ERR ")) {
             return;

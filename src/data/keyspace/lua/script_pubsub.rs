@@ -7,17 +7,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_base::ordered::{OrdMap, OrdSet};
 
 use super::interpreter::Stopped;
-use crate::base::codec;
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::data::command::function::error_quoting;
-use crate::data::command::script::{Ran, Run};
-use crate::data::command::subscribers::{
+use crate::command::function::error_quoting;
+use crate::command::script::{Ran, Run};
+use crate::command::subscribers::{
     BYTES_MAX, QUESTIONS_MAX, Question, SubscribersCommand, is_mentioned,
 };
-use crate::data::command::{Command, Error, Operation, Reply, Request, ScriptCommand};
-use crate::data::keyspace::{Event, Keyspace, Outcome};
+use crate::command::{Command, Error, Operation, Reply, Request, ScriptCommand};
+use crate::keyspace::{Event, Keyspace, Outcome};
 
 const NOT_RUN: Error =
     Error::text("TRYAGAIN PUBSUB in a script was not answered; the script had no effect");
@@ -141,7 +141,8 @@ impl ScriptPubSub {
 
 impl Keyspace {
     /// Returns `true` if a script might call `PUBSUB`, which is assumed for unknown scripts.
-    pub(crate) fn may_ask_pubsub(&self, run: &Run) -> bool {
+    #[doc(hidden)]
+    pub fn may_ask_pubsub(&self, run: &Run) -> bool {
         let is_in_text = match run.function() {
             Some(name) => self.libraries.mentions_pubsub(name),
             None => {

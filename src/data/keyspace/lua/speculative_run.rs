@@ -10,29 +10,29 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_base::ids::SessionId;
+use quorate_base::time::Timestamp;
 
 use super::interpreter::{Calls, Interpreter, ScriptLimits, SpeculativeRun, Stopped};
 use super::script_pubsub::ScriptPubSub;
-use crate::base::codec;
-use crate::base::ids::SessionId;
-use crate::base::time::Timestamp;
-use crate::data::command::entry::{Binding, DATABASES};
-use crate::data::command::key::{busy_key, key_before_payload};
-use crate::data::command::reply::Message;
-use crate::data::command::script::{Ran, Run, ScriptName, Write, Written};
-use crate::data::command::script_notes::Trace;
-use crate::data::command::table::{self, Spec};
-use crate::data::command::users::User;
-use crate::data::command::{
+use crate::command::entry::{Binding, DATABASES};
+use crate::command::key::{busy_key, key_before_payload};
+use crate::command::reply::Message;
+use crate::command::script::{Ran, Run, ScriptName, Write, Written};
+use crate::command::script_notes::Trace;
+use crate::command::table::{self, Spec};
+use crate::command::users::User;
+use crate::command::{
     Action, Command, Entry, Error, Level, Operation, PublishCommand, Reply, Request, ScriptCommand,
     SortCommand, made,
 };
-use crate::data::keyspace::cost::quota::{self, Allowance};
-use crate::data::keyspace::expiry::deadline::Deadline;
-use crate::data::keyspace::random::Random;
-use crate::data::keyspace::records::access::Writer;
-use crate::data::keyspace::records::value::Value;
-use crate::data::keyspace::{Effects, Event, Keyspace, Outcome, Removed};
+use crate::keyspace::cost::quota::{self, Allowance};
+use crate::keyspace::expiry::deadline::Deadline;
+use crate::keyspace::random::Random;
+use crate::keyspace::records::access::Writer;
+use crate::keyspace::records::value::Value;
+use crate::keyspace::{Effects, Event, Keyspace, Outcome, Removed};
 
 /// Maximum size of the calls that `MONITOR` shows of one script.
 const TRACE_BYTES_MAX: usize = 64 * 1024;
@@ -499,7 +499,7 @@ impl ScriptCalls<'_> {
     }
 
     fn select(&mut self, number: &Bytes) -> Reply {
-        let number = crate::data::command::arguments::parse_integer(number);
+        let number = crate::command::arguments::parse_integer(number);
         match number.map(u8::try_from) {
             None => Error::NotInteger.into(),
             Some(Ok(database)) if database < DATABASES => {

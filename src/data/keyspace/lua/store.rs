@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ordered::OrdMap;
 
-use crate::base::ordered::OrdMap;
-use crate::data::command::script::ScriptName;
-use crate::data::keyspace::Keyspace;
+use crate::command::script::ScriptName;
+use crate::keyspace::Keyspace;
 
 const SCRIPTS_MAX: usize = 10_000;
 const STORE_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -88,7 +88,8 @@ impl ScriptStore {
 
 impl Keyspace {
     /// Returns the source of every stored script and library.
-    pub(crate) fn stored_code(&self) -> Vec<Bytes> {
+    #[doc(hidden)]
+    pub fn stored_code(&self) -> Vec<Bytes> {
         self.scripts.bodies().chain(self.libraries.iter().map(|it| &it.code)).cloned().collect()
     }
 }

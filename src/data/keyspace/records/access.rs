@@ -8,14 +8,14 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ids::SessionId;
+use quorate_base::time::Timestamp;
 
 use super::value::{Collection, Record, Value};
-use crate::base::ids::SessionId;
-use crate::base::time::Timestamp;
-use crate::data::command::{Error, Reply};
-use crate::data::keyspace::KeyStats;
-use crate::data::keyspace::expiry::deadline::{Clocks, Deadline};
-use crate::data::keyspace::{Keyspace, Owner, What};
+use crate::command::{Error, Reply};
+use crate::keyspace::KeyStats;
+use crate::keyspace::expiry::deadline::{Clocks, Deadline};
+use crate::keyspace::{Keyspace, Owner, What};
 
 /// Reads the keys of one database.
 #[derive(Clone, Copy)]

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::shards::Database;
 use super::value::{Record, Value};
-use crate::data::command::Reply;
-use crate::data::keyspace::Keyspace;
-use crate::data::keyspace::waits::unconfirmed::PoppedElements;
+use crate::command::Reply;
+use crate::keyspace::Keyspace;
+use crate::keyspace::waits::unconfirmed::PoppedElements;
 
 /// Values with fewer elements are freed immediately.
 const DEFER_MIN: usize = 64;
@@ -44,17 +44,17 @@ impl Removed {
     }
 
     /// Defers freeing `value` if it is large, and frees it now otherwise.
-    pub(in crate::data::keyspace) fn add_value(&mut self, add_value: Value) {
+    pub(in crate::keyspace) fn add_value(&mut self, add_value: Value) {
         self.put(elements(&add_value), Garbage::Value(add_value));
     }
 
-    pub(in crate::data::keyspace) fn add_record(&mut self, add_record: Option<Record>) {
+    pub(in crate::keyspace) fn add_record(&mut self, add_record: Option<Record>) {
         if let Some(add_record) = add_record {
             self.add_value(add_record.value);
         }
     }
 
-    pub(in crate::data::keyspace) fn add_database(&mut self, add_database: Database) {
+    pub(in crate::keyspace) fn add_database(&mut self, add_database: Database) {
         let sizes = add_database
             .iter()
             .take(INLINE_DROP_MAX)
@@ -63,13 +63,13 @@ impl Removed {
         self.put(elements, Garbage::Database(add_database));
     }
 
-    pub(in crate::data::keyspace) fn add_replies(&mut self, add_replies: Arc<[Reply]>) {
+    pub(in crate::keyspace) fn add_replies(&mut self, add_replies: Arc<[Reply]>) {
         let elements = add_replies.iter().map(elements_of).fold(0, usize::saturating_add);
         self.put(elements, Garbage::Replies(add_replies));
     }
 
     /// Like [`Self::add_value`], for popped elements that awaited a client's confirmation.
-    pub(in crate::data::keyspace) fn held(&mut self, held: PoppedElements) {
+    pub(in crate::keyspace) fn held(&mut self, held: PoppedElements) {
         self.put(held.len(), Garbage::Popped(held));
     }
 

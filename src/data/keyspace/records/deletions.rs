@@ -7,10 +7,10 @@
 
 use std::collections::VecDeque;
 
+use quorate_base::ordered::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::shards::hash_of;
-use crate::base::ordered::OrdMap;
 
 pub(crate) const DELETIONS_MAX: usize = 16_384;
 

@@ -10,15 +10,16 @@ use std::collections::BTreeSet;
 use std::collections::btree_set::Range;
 use std::sync::Arc;
 
+use quorate_base::time::Timestamp;
+
 use super::type_counts::TypeCounts;
 use super::value::{Record, Value};
-use crate::base::time::Timestamp;
-use crate::data::keyspace::Size;
-use crate::data::keyspace::collections::table::Table;
-use crate::data::keyspace::collections::text::Text;
-use crate::data::keyspace::cost::footprint::Footprint;
-use crate::data::keyspace::expiry::deadline::{Clocks, Deadline};
-use crate::data::keyspace::hashes::fields::FirstDue;
+use crate::keyspace::Size;
+use crate::keyspace::collections::table::Table;
+use crate::keyspace::collections::text::Text;
+use crate::keyspace::cost::footprint::Footprint;
+use crate::keyspace::expiry::deadline::{Clocks, Deadline};
+use crate::keyspace::hashes::fields::FirstDue;
 
 pub(crate) const SHARDS: usize = 1024;
 

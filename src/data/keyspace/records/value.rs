@@ -9,15 +9,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::data::command::arguments::parse_integer;
-use crate::data::keyspace::collections::table::Table;
-use crate::data::keyspace::collections::text::Text;
-use crate::data::keyspace::expiry::deadline::{Clocks, Deadline, PackedDeadline};
-use crate::data::keyspace::hashes::fields::FirstDue;
-pub(crate) use crate::data::keyspace::hashes::fields::Hash;
-pub(crate) use crate::data::keyspace::lists::sequence::List;
-use crate::data::keyspace::sorted_sets::members::SortedSet;
-use crate::data::keyspace::streams::entries::Stream;
+use crate::command::arguments::parse_integer;
+use crate::keyspace::collections::table::Table;
+use crate::keyspace::collections::text::Text;
+use crate::keyspace::expiry::deadline::{Clocks, Deadline, PackedDeadline};
+use crate::keyspace::hashes::fields::FirstDue;
+pub(crate) use crate::keyspace::hashes::fields::Hash;
+pub(crate) use crate::keyspace::lists::sequence::List;
+use crate::keyspace::sorted_sets::members::SortedSet;
+use crate::keyspace::streams::entries::Stream;
 
 /// Distinct members. A small set of integers is kept sorted, like Redis' intset.
 #[derive(Clone, Debug, PartialEq)]

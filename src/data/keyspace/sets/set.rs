@@ -4,13 +4,13 @@
 
 use bytes::Bytes;
 
-use crate::data::command::scan::Page;
-use crate::data::command::{Error, Reply, SetCommand};
-use crate::data::keyspace::What;
-use crate::data::keyspace::answer::LazyReply;
-use crate::data::keyspace::collections::{sample, walk};
-use crate::data::keyspace::records::access::{Change, IfMissing, Reader, Writer};
-use crate::data::keyspace::records::value::Set;
+use crate::command::scan::Page;
+use crate::command::{Error, Reply, SetCommand};
+use crate::keyspace::What;
+use crate::keyspace::answer::LazyReply;
+use crate::keyspace::collections::{sample, walk};
+use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
+use crate::keyspace::records::value::Set;
 
 impl Reader<'_> {
     pub(crate) fn set(&self, command: &SetCommand) -> Result<Reply, Error> {

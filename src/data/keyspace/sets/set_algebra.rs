@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::data::command::set_algebra::{AlgebraCommand, Combination};
-use crate::data::command::{Error, Reply};
-use crate::data::keyspace::What;
-use crate::data::keyspace::answer::LazyReply;
-use crate::data::keyspace::records::access::{Reader, Writer};
-use crate::data::keyspace::records::value::Set;
+use crate::command::set_algebra::{AlgebraCommand, Combination};
+use crate::command::{Error, Reply};
+use crate::keyspace::What;
+use crate::keyspace::answer::LazyReply;
+use crate::keyspace::records::access::{Reader, Writer};
+use crate::keyspace::records::value::Set;
 
 /// The input sets of a command, with `None` for a missing key.
 type Sets = Vec<Option<Arc<Set>>>;

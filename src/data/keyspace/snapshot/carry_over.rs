@@ -8,18 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::codec;
 
-use crate::base::codec;
-use crate::data::command::expire::Expiry;
-use crate::data::command::function::{FunctionCommand, Policy};
-use crate::data::command::settings::Setting;
-use crate::data::command::users::{Caller, DEFAULT, Rules, User, UsersChange};
-use crate::data::command::{ClusterCommand, Command, KeyCommand, Operation, Request};
-use crate::data::keyspace::cost::footprint::{FUNCTION_COST, KEY_COST, cost_of};
-use crate::data::keyspace::edits::Item;
-use crate::data::keyspace::keys::dump::payload;
-use crate::data::keyspace::{Flags, Keyspace, Users};
-use crate::data::rdb;
+use crate::command::expire::Expiry;
+use crate::command::function::{FunctionCommand, Policy};
+use crate::command::settings::Setting;
+use crate::command::users::{Caller, DEFAULT, Rules, User, UsersChange};
+use crate::command::{ClusterCommand, Command, KeyCommand, Operation, Request};
+use crate::keyspace::cost::footprint::{FUNCTION_COST, KEY_COST, cost_of};
+use crate::keyspace::edits::Item;
+use crate::keyspace::keys::dump::payload;
+use crate::keyspace::{Flags, Keyspace, Users};
+use crate::rdb;
 
 /// A merge leaves `limit / HEADROOM_DIVISOR` bytes free, twice the margin at which eviction starts.
 const HEADROOM_DIVISOR: u64 = 64;
@@ -28,7 +28,8 @@ const DISPLAY_NAME_MAX: usize = 64;
 
 /// How an item gets into the winning cluster.
 #[derive(Debug)]
-pub(crate) enum Carry {
+#[doc(hidden)]
+pub enum Carry {
     Request(Request),
     /// Take the name and release it with `state`. Without a state, finish it.
     Claim {
@@ -53,7 +54,7 @@ impl Users {
     /// are `open`. They install the `default` user of `self` and, if `with_others` is set, the
     /// users with a password that `open` lacks. They have no effect if that cluster's `default` has
     /// changed meanwhile.
-    pub(crate) fn requests_to_close(&self, open: &Self, with_others: bool) -> Vec<Request> {
+    pub fn requests_to_close(&self, open: &Self, with_others: bool) -> Vec<Request> {
         let is_lacking = |(name, user): &(&Bytes, &Arc<User>)| {
             with_others && open.get(name).is_none() && !user.accepts(None, None)
         };
@@ -68,9 +69,10 @@ impl Users {
     }
 }
 
+#[doc(hidden)]
 impl Keyspace {
     /// Returns how many bytes a merge may add without causing an eviction.
-    pub(crate) fn space_for_merge(&self) -> u64 {
+    pub fn space_for_merge(&self) -> u64 {
         self.state_max().map_or(u64::MAX, |limit| self.space_below(limit))
     }
 
@@ -80,7 +82,7 @@ impl Keyspace {
 
     /// Returns `true` if `item` of `yielded` is still safe to carry over into `self`. It was judged
     /// safe against `compared`, an earlier state of the winner.
-    pub(crate) fn admits(&self, item: &Item, yielded: &Self, compared: &Self) -> bool {
+    pub fn admits(&self, item: &Item, yielded: &Self, compared: &Self) -> bool {
         match item {
             Item::Key(database, key) => {
                 !self.deletions.deleted_since(*database, key, compared.revision)
@@ -101,7 +103,7 @@ impl Keyspace {
     }
 
     /// Returns how to carry an item of this state over, and how many bytes that needs.
-    pub(crate) fn carry(&self, item: &Item) -> Option<(Carry, u64)> {
+    pub fn carry(&self, item: &Item) -> Option<(Carry, u64)> {
         let (command, size): (Command, u64) = match item {
             Item::Key(database, key) => return self.carry_key(*database, key),
             Item::Claim(name) => {
@@ -151,7 +153,7 @@ impl Keyspace {
     }
 
     /// Returns an item as one line in the syntax of `redis-cli`, or `None` for a key.
-    pub(crate) fn cli_line(&self, item: &Item) -> Option<String> {
+    pub fn cli_line(&self, item: &Item) -> Option<String> {
         Some(match item {
             Item::Key(..) => return None,
             Item::Claim(name) => match self.claims.saved(name) {
@@ -189,7 +191,7 @@ impl Keyspace {
 impl Item {
     /// Returns the commands that delete this item, in the syntax of `redis-cli`. Without
     /// `is_certain` they are commented out, because the item may not have been deleted.
-    pub(crate) fn deletion_line(&self, is_certain: bool) -> String {
+    pub fn deletion_line(&self, is_certain: bool) -> String {
         let line = match self {
             Self::Key(0, key) => format!("DEL {}", quoted(key)),
             Self::Key(database, key) => format!("SELECT {database}\nDEL {}\nSELECT 0", quoted(key)),

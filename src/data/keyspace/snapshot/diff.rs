@@ -8,26 +8,28 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Snapshot;
-use crate::data::command::entry::DATABASES;
-use crate::data::keyspace::keys::dump;
-use crate::data::keyspace::records::shards::{SHARDS, Shard, shard_of};
-use crate::data::keyspace::records::value::{Record, Value};
+use crate::command::entry::DATABASES;
+use crate::keyspace::keys::dump;
+use crate::keyspace::records::shards::{SHARDS, Shard, shard_of};
+use crate::keyspace::records::value::{Record, Value};
 
 /// A key that was written or removed.
 #[derive(Debug)]
-pub(crate) struct Change {
-    pub(crate) database: u8,
-    pub(crate) key: Bytes,
+#[doc(hidden)]
+pub struct Change {
+    pub database: u8,
+    pub key: Bytes,
     /// The `DUMP` payload, or `None` if the key was removed.
-    pub(crate) payload: Option<Vec<u8>>,
+    pub payload: Option<Vec<u8>>,
     /// The key's deadline in Unix milliseconds.
-    pub(crate) deadline: Option<u64>,
+    pub deadline: Option<u64>,
 }
 
+#[doc(hidden)]
 impl Snapshot {
     /// Returns the keys changed since `before`, or all keys if it is `None`. Walks each modified
     /// shard and encodes each changed value in full.
-    pub(crate) fn changes<'a>(
+    pub fn changes<'a>(
         &'a self,
         before: Option<&'a Self>,
     ) -> impl Iterator<Item = Change> + use<'a> {
@@ -53,17 +55,17 @@ impl Snapshot {
     }
 
     /// Returns the current state of one key, whether or not it has changed.
-    pub(crate) fn change_of(&self, database: u8, key: Bytes) -> Change {
+    pub fn change_of(&self, database: u8, key: Bytes) -> Change {
         let record = self.record(database, &key);
         self.change(database, key, record)
     }
 
     /// Returns `true` if the key is stored, even if it has expired.
-    pub(crate) fn has(&self, database: u8, key: &[u8]) -> bool {
+    pub fn has(&self, database: u8, key: &[u8]) -> bool {
         self.record(database, key).is_some()
     }
 
-    pub(crate) fn keys(&self, database: u8) -> impl Iterator<Item = &[u8]> {
+    pub fn keys(&self, database: u8) -> impl Iterator<Item = &[u8]> {
         let clocks = self.clocks();
         let shards = (0..SHARDS).filter_map(move |at| self.shard(database, at));
         let live = shards.flat_map(Shard::iter).filter(move |(_, record)| record.is_live(clocks));
@@ -71,7 +73,7 @@ impl Snapshot {
     }
 
     /// Returns all keys with their databases, including expired ones.
-    pub(crate) fn stored_keys(&self) -> impl Iterator<Item = (u8, &[u8])> {
+    pub fn stored_keys(&self) -> impl Iterator<Item = (u8, &[u8])> {
         (0..DATABASES).flat_map(move |database| {
             let shards = (0..SHARDS).filter_map(move |at| self.shard(database, at));
             shards.flat_map(Shard::iter).map(move |(key, _)| (database, &**key))
@@ -82,7 +84,7 @@ impl Snapshot {
         self.shard(database, shard_of(key))?.get(key)
     }
 
-    pub(crate) fn script_bodies(&self) -> impl Iterator<Item = &Bytes> {
+    pub fn script_bodies(&self) -> impl Iterator<Item = &Bytes> {
         self.scripts.bodies()
     }
 

@@ -6,41 +6,41 @@
 //! merge may undo is named.
 
 use bytes::Bytes;
+use quorate_base::ordered::{OrdMap, OrdSet};
 
-pub(crate) use super::carry_over::Carry;
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::data::command::settings::Setting;
-use crate::data::command::users::{DEFAULT, User};
-use crate::data::keyspace::Keyspace;
-pub(crate) use crate::data::keyspace::edits::Item;
-use crate::data::keyspace::edits::{Stamp, Tombstone};
-use crate::data::keyspace::keys::dump::payload;
+pub use super::carry_over::Carry;
+use crate::command::settings::Setting;
+use crate::command::users::{DEFAULT, User};
+use crate::keyspace::Keyspace;
+pub use crate::keyspace::edits::Item;
+use crate::keyspace::edits::{Stamp, Tombstone};
+use crate::keyspace::keys::dump::payload;
 
 /// The prefix of the claims in which a cluster records its merges.
-pub(crate) const MARKER_PREFIX: &str = "\0quorate:merged:";
+pub const MARKER_PREFIX: &str = "\0quorate:merged:";
 
 /// The revisions of the yielding state that a merge considers.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Scope {
+pub struct Scope {
     /// The last revision that both states share. Zero if they are unrelated.
-    pub(crate) fork: u64,
+    pub fork: u64,
     /// Changes up to this revision were carried over or saved by an earlier merge.
-    pub(crate) merged: u64,
+    pub merged: u64,
     /// Changes up to this revision must not be carried over, because an earlier merge had begun on
     /// them. They are conflicts if they differ.
-    pub(crate) barred: u64,
+    pub barred: u64,
     /// Whether the states may share keys although `fork` is zero, because it is unknown.
-    pub(crate) may_share_keys: bool,
+    pub may_share_keys: bool,
 }
 
 /// The changes that the winner lacks. An item absent from the yielding state is a deletion.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Difference {
-    pub(crate) safe: OrdSet<Item>,
-    pub(crate) conflicts: OrdSet<Item>,
+pub struct Difference {
+    pub safe: OrdSet<Item>,
+    pub conflicts: OrdSet<Item>,
     /// The items that one side has deleted, and that exist after the merge. The flag is `false` if
     /// that side has forgotten its deletions, so that the other may have created the item instead.
-    pub(crate) undone: OrdMap<Item, bool>,
+    pub undone: OrdMap<Item, bool>,
 }
 
 struct Comparison<'a> {
@@ -57,7 +57,8 @@ struct Comparison<'a> {
 impl Keyspace {
     /// Returns the changes in `scope` that `winner` lacks. Cost: O(items), plus encoding each
     /// changed key that exists on both sides.
-    pub(crate) fn difference(&self, winner: &Self, scope: Scope) -> Difference {
+    #[doc(hidden)]
+    pub fn difference(&self, winner: &Self, scope: Scope) -> Difference {
         let fork = scope.fork;
         let since = scope.fork.max(scope.merged);
         let barred = scope.barred.max(since);

@@ -24,12 +24,17 @@
 
 mod carry_over;
 pub(super) mod diff;
-pub(crate) mod merge;
+#[doc(hidden)]
+pub mod merge;
 pub(super) mod restore;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_base::ids::{NodeId, Placement, SessionId, WaitId};
+use quorate_base::ordered::OrdSet;
+use quorate_base::time::{Timestamp, UnixOffset};
 use serde::{Deserialize, Serialize};
 
 use super::bound::stakes::{DatabaseStakes, Stake, Stakes};
@@ -47,16 +52,12 @@ use super::streams::group::{Consumer, Pending};
 use super::waits::unconfirmed::{PoppedElements, PoppedMember, Unconfirmed, UnconfirmedByWait};
 use super::waits::wait::Waits;
 use super::{Keyspace, MessageCount, Owner, SharedSettings, Users};
-use crate::base::codec;
-use crate::base::ids::{NodeId, Placement, SessionId, WaitId};
-use crate::base::ordered::OrdSet;
-use crate::base::time::{Timestamp, UnixOffset};
-use crate::data::command::bridge::BridgeMark;
-use crate::data::command::entry::{Attachment, SessionRole};
-use crate::data::command::function::Library;
-use crate::data::command::list::End;
-use crate::data::command::users::User;
-use crate::data::command::{Level, Reply, StreamId};
+use crate::command::bridge::BridgeMark;
+use crate::command::entry::{Attachment, SessionRole};
+use crate::command::function::Library;
+use crate::command::list::End;
+use crate::command::users::User;
+use crate::command::{Level, Reply, StreamId};
 
 /// Approximate maximum size of a chunk, in bytes.
 pub(super) const CHUNK_MAX: usize = 1024 * 1024;
@@ -259,7 +260,8 @@ pub struct Snapshot {
     waits: Waits,
     unconfirmed: UnconfirmedByWait,
     pub(super) scripts: ScriptStore,
-    pub(crate) libraries: Libraries,
+    #[doc(hidden)]
+    pub libraries: Libraries,
     messages: MessageCount,
     claims: Arc<Claims>,
     users: Arc<Users>,
@@ -335,7 +337,8 @@ impl Snapshot {
     }
 
     /// Removes the state of the Redis bridge, for a cluster that does not follow Redis.
-    pub(crate) fn without_bridge(self) -> Self {
+    #[doc(hidden)]
+    pub fn without_bridge(self) -> Self {
         Self { bridge: None, ..self }
     }
 

@@ -6,24 +6,24 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use quorate_base::codec;
+use quorate_base::ids::{SessionId, WaitId};
+use quorate_base::time::Timestamp;
 
 use super::{Item, Kind, Part};
-use crate::base::codec;
-use crate::base::ids::{SessionId, WaitId};
-use crate::base::time::Timestamp;
-use crate::data::command::arguments::parse_integer;
-use crate::data::command::entry::SessionRole;
-use crate::data::command::{Level, Reply};
-use crate::data::keyspace::bound::stakes::{Stake, ValuePath};
-use crate::data::keyspace::collections::table::Table;
-use crate::data::keyspace::expiry::deadline::Deadline;
-use crate::data::keyspace::records::shards::{extend_hash, hash_of};
-use crate::data::keyspace::records::value::{Hash, List, Record, Set, Value};
-use crate::data::keyspace::session::{ServedWait, Session};
-use crate::data::keyspace::sorted_sets::members::SortedSet;
-use crate::data::keyspace::streams::restore::StreamParts;
-use crate::data::keyspace::waits::unconfirmed::{PoppedElements, PoppedMember, Unconfirmed};
-use crate::data::keyspace::{Keyspace, Limits};
+use crate::command::arguments::parse_integer;
+use crate::command::entry::SessionRole;
+use crate::command::{Level, Reply};
+use crate::keyspace::bound::stakes::{Stake, ValuePath};
+use crate::keyspace::collections::table::Table;
+use crate::keyspace::expiry::deadline::Deadline;
+use crate::keyspace::records::shards::{extend_hash, hash_of};
+use crate::keyspace::records::value::{Hash, List, Record, Set, Value};
+use crate::keyspace::session::{ServedWait, Session};
+use crate::keyspace::sorted_sets::members::SortedSet;
+use crate::keyspace::streams::restore::StreamParts;
+use crate::keyspace::waits::unconfirmed::{PoppedElements, PoppedMember, Unconfirmed};
+use crate::keyspace::{Keyspace, Limits};
 
 const FORMAT_OLDEST: u16 = 1;
 
@@ -314,7 +314,7 @@ impl Restore {
         exists.then_some(()).ok_or("tells of a wait that is not there")
     }
 
-    fn users(&mut self) -> &mut crate::data::keyspace::Users {
+    fn users(&mut self) -> &mut crate::keyspace::Users {
         Arc::make_mut(&mut self.keyspace.users)
     }
 

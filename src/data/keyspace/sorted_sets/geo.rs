@@ -9,12 +9,12 @@ use bytes::Bytes;
 
 use super::geo_search::{self, Area, GeoMatch};
 use super::members::SortedSet;
-use crate::data::command::geo::{Center, Details, GeoCommand, Search};
-use crate::data::command::geohash::Point;
-use crate::data::command::{Error, Reply};
-use crate::data::keyspace::What;
-use crate::data::keyspace::answer::LazyReply;
-use crate::data::keyspace::records::access::{Reader, Writer};
+use crate::command::geo::{Center, Details, GeoCommand, Search};
+use crate::command::geohash::Point;
+use crate::command::{Error, Reply};
+use crate::keyspace::What;
+use crate::keyspace::answer::LazyReply;
+use crate::keyspace::records::access::{Reader, Writer};
 
 /// The cost of one distance calculation, relative to visiting a plain element.
 const DISTANCE_EFFORT: usize = 8;

@@ -8,13 +8,13 @@ use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ordered::OrdMap;
 
 use super::members::{RankIter, SortedSet};
 use super::trigonometry::{asin, cos, sin};
-use crate::base::ordered::OrdMap;
-use crate::data::command::geo::{Search, Shape};
-use crate::data::command::geohash::{Cell, DEPTH_MAX, Point};
-use crate::data::command::sorted_set::Span;
+use crate::command::geo::{Search, Shape};
+use crate::command::geohash::{Cell, DEPTH_MAX, Point};
+use crate::command::sorted_set::Span;
 
 /// In meters.
 const EARTH_RADIUS: f64 = 6_372_797.560_856;

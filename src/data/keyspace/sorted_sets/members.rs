@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::data::command::sorted_set::{Query, Span};
-use crate::data::keyspace::collections::rank_tree::RankTree;
-use crate::data::keyspace::collections::table::Table;
-use crate::data::keyspace::cost::footprint::{ELEMENT_COST, cost_of};
+use crate::command::sorted_set::{Query, Span};
+use crate::keyspace::collections::rank_tree::RankTree;
+use crate::keyspace::collections::table::Table;
+use crate::keyspace::cost::footprint::{ELEMENT_COST, cost_of};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SortedSet {

@@ -8,13 +8,13 @@ use bytes::Bytes;
 
 use super::members::{RankIter, SortedSet};
 use super::sorted_set::members_reply;
-use crate::data::command::set_algebra::Combination;
-use crate::data::command::sorted_algebra::{Aggregate, Combined, SortedAlgebraCommand};
-use crate::data::command::{Error, Reply};
-use crate::data::keyspace::What;
-use crate::data::keyspace::answer::LazyReply;
-use crate::data::keyspace::records::access::{Reader, Writer};
-use crate::data::keyspace::records::value::{Set, Value};
+use crate::command::set_algebra::Combination;
+use crate::command::sorted_algebra::{Aggregate, Combined, SortedAlgebraCommand};
+use crate::command::{Error, Reply};
+use crate::keyspace::What;
+use crate::keyspace::answer::LazyReply;
+use crate::keyspace::records::access::{Reader, Writer};
+use crate::keyspace::records::value::{Set, Value};
 
 /// An input set and the weight by which its scores are multiplied.
 struct Source {

@@ -6,16 +6,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::codec::double;
 
 use super::members::{RankIter, SortedSet};
-use crate::base::codec::double;
-use crate::data::command::scan::Page;
-use crate::data::command::sorted_set::{Condition, Query, Side, Span};
-use crate::data::command::{Error, Reply, SortedSetCommand};
-use crate::data::keyspace::What;
-use crate::data::keyspace::answer::LazyReply;
-use crate::data::keyspace::collections::{sample, walk};
-use crate::data::keyspace::records::access::{Change, IfMissing, Reader, Writer};
+use crate::command::scan::Page;
+use crate::command::sorted_set::{Condition, Query, Side, Span};
+use crate::command::{Error, Reply, SortedSetCommand};
+use crate::keyspace::What;
+use crate::keyspace::answer::LazyReply;
+use crate::keyspace::collections::{sample, walk};
+use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
 
 impl Reader<'_> {
     pub(crate) fn sorted_set(&self, command: &SortedSetCommand) -> Result<Reply, Error> {

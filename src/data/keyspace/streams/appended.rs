@@ -16,7 +16,7 @@ pub struct Grown {
 }
 
 impl Grown {
-    pub(in crate::data::keyspace) fn insert(&mut self, database: u8, key: &Bytes) {
+    pub(in crate::keyspace) fn insert(&mut self, database: u8, key: &Bytes) {
         self.keys.insert((database, key.clone()));
     }
 }

@@ -6,15 +6,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::time::{Timestamp, UnixOffset};
 
 use super::entries::Stream;
 use super::group::{Group, Pending};
 use super::read_group::touch_consumer;
 use super::stream_group::{NoGroupKind, no_group};
-use crate::base::time::{Timestamp, UnixOffset};
-use crate::data::command::stream_group::Given;
-use crate::data::command::{Error, GroupCommand, Reply, StreamId};
-use crate::data::keyspace::records::access::Writer;
+use crate::command::stream_group::Given;
+use crate::command::{Error, GroupCommand, Reply, StreamId};
+use crate::keyspace::records::access::Writer;
 
 /// Pending entries that XAUTOCLAIM scans per requested one. Source: Redis 7.2, `attempts_factor`.
 const ATTEMPTS_FACTOR: u64 = 10;

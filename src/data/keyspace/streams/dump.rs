@@ -5,13 +5,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::time::Timestamp;
 
 use super::entries::{EntryIter, Stream};
 use super::group::{Group, Pending};
-use crate::base::time::Timestamp;
-use crate::data::command::{Error, Reply, StreamId};
-use crate::data::keyspace::expiry::deadline::Clocks;
-use crate::data::rdb;
+use crate::command::{Error, Reply, StreamId};
+use crate::keyspace::expiry::deadline::Clocks;
+use crate::rdb;
 
 const fn to_rdb_id(id: StreamId) -> rdb::StreamId {
     rdb::StreamId { millis: id.millis, sequence: id.number }

@@ -6,12 +6,12 @@ use bytes::Bytes;
 
 use super::entries::Stream;
 use super::stream::count_limit;
-use crate::data::command::stream::After;
-use crate::data::command::stream_group::GroupRead;
-use crate::data::command::{GroupCommand, StreamCommand, StreamId};
-use crate::data::keyspace::answer::ELEMENTS_MAX;
-use crate::data::keyspace::cost::effort::COMPARES_PER_UNIT;
-use crate::data::keyspace::records::access::Reader;
+use crate::command::stream::After;
+use crate::command::stream_group::GroupRead;
+use crate::command::{GroupCommand, StreamCommand, StreamId};
+use crate::keyspace::answer::ELEMENTS_MAX;
+use crate::keyspace::cost::effort::COMPARES_PER_UNIT;
+use crate::keyspace::records::access::Reader;
 
 impl Reader<'_> {
     pub(crate) fn effort_of_stream(&self, command: &StreamCommand) -> usize {

@@ -11,10 +11,10 @@ use bytes::Bytes;
 
 use super::entry_block::{Block, ENTRIES_MAX, EntryPosition};
 use super::group::Groups;
-use crate::data::command::stream::{Trim, TrimRule};
-use crate::data::command::{Reply, StreamId};
-use crate::data::keyspace::collections::chunks::Chunks;
-use crate::data::keyspace::cost::footprint::{BLOCK_COST, cost_of};
+use crate::command::stream::{Trim, TrimRule};
+use crate::command::{Reply, StreamId};
+use crate::keyspace::collections::chunks::Chunks;
+use crate::keyspace::cost::footprint::{BLOCK_COST, cost_of};
 
 /// Empty blocks tolerated regardless of the stream's size.
 const EMPTY_BLOCKS_MAX: usize = 64;

@@ -15,7 +15,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::data::command::{Reply, StreamId};
+use crate::command::{Reply, StreamId};
 
 /// Maximum entries ever added to one block. Source: Redis 7.2, `stream-node-max-entries`.
 pub(crate) const ENTRIES_MAX: u32 = 100;

@@ -8,12 +8,12 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::Timestamp;
 
-use crate::base::ordered::OrdMap;
-use crate::base::time::Timestamp;
-use crate::data::command::StreamId;
-use crate::data::keyspace::collections::rank_tree::RankTree;
-use crate::data::keyspace::cost::footprint::{CONSUMER_COST, GROUP_COST, PENDING_COST, cost_of};
+use crate::command::StreamId;
+use crate::keyspace::collections::rank_tree::RankTree;
+use crate::keyspace::cost::footprint::{CONSUMER_COST, GROUP_COST, PENDING_COST, cost_of};
 
 /// An entry that was delivered but not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq)]

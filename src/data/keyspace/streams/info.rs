@@ -5,15 +5,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::time::Timestamp;
 
 use super::entries::{EntryIter, Stream};
 use super::group::{Consumer, Group, Pending};
 use super::lag::History;
 use super::stream::count_limit;
-use crate::base::time::Timestamp;
-use crate::data::command::stream_group::{GROUP_HELP, INFO_HELP};
-use crate::data::command::{Error, Level, Reply, StreamId};
-use crate::data::keyspace::records::access::Reader;
+use crate::command::stream_group::{GROUP_HELP, INFO_HELP};
+use crate::command::{Error, Level, Reply, StreamId};
+use crate::keyspace::records::access::Reader;
 
 pub(crate) fn help(is_info: bool) -> Reply {
     let lines = if is_info { INFO_HELP } else { GROUP_HELP };

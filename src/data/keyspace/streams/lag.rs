@@ -5,7 +5,7 @@
 
 use super::entries::Stream;
 use super::group::Group;
-use crate::data::command::{Level, StreamId};
+use crate::command::{Level, StreamId};
 
 /// The stream metadata needed to compute a group's lag.
 #[derive(Clone, Copy, Debug)]
@@ -90,8 +90,8 @@ impl History {
 
 #[cfg(test)]
 mod tests {
-    use crate::data::keyspace::tests::runner::Runner;
-    use crate::data::keyspace::{Keyspace, Limits};
+    use crate::keyspace::tests::runner::Runner;
+    use crate::keyspace::{Keyspace, Limits};
 
     #[test]
     fn trimmed_entries_count_as_read_from_level_3_on() {

@@ -3,19 +3,19 @@
 //! Invariant: a new entry is delivered to only one consumer of a group.
 
 use bytes::Bytes;
+use quorate_base::ids::WaitId;
+use quorate_base::time::Timestamp;
 
 use super::entries::{EntryIter, Stream};
 use super::group::{Group, Pending};
 use super::lag::History;
 use super::stream::count_limit;
 use super::stream_group::{NoGroupKind, no_group};
-use crate::base::ids::WaitId;
-use crate::base::time::Timestamp;
-use crate::data::command::stream_group::GroupRead;
-use crate::data::command::{Error, Level, Reply, StreamId};
-use crate::data::keyspace::Keyspace;
-use crate::data::keyspace::records::access::{Reader, Writer};
-use crate::data::keyspace::waits::wait::WaitKey;
+use crate::command::stream_group::GroupRead;
+use crate::command::{Error, Level, Reply, StreamId};
+use crate::keyspace::Keyspace;
+use crate::keyspace::records::access::{Reader, Writer};
+use crate::keyspace::waits::wait::WaitKey;
 
 impl Reader<'_> {
     /// Returns `true` if a blocked `read` would now get a reply or an error.
@@ -79,7 +79,7 @@ impl Writer<'_> {
 
 impl Keyspace {
     /// Serves the consumers blocked on a stream in arrival order. A deleted group yields an error.
-    pub(in crate::data::keyspace) fn serve_readers(
+    pub(in crate::keyspace) fn serve_readers(
         &mut self,
         key: &WaitKey,
         served: &mut Vec<(WaitId, Reply)>,

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::entries::Stream;
-use crate::data::command::removal::{References, Removal};
-use crate::data::command::{Error, Reply, StreamId};
-use crate::data::keyspace::What;
-use crate::data::keyspace::records::access::{Change, IfMissing, Writer};
+use crate::command::removal::{References, Removal};
+use crate::command::{Error, Reply, StreamId};
+use crate::keyspace::What;
+use crate::keyspace::records::access::{Change, IfMissing, Writer};
 
 /// The reply codes for each ID.
 const NOT_FOUND: Reply = Reply::Integer(-1);

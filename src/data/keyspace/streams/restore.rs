@@ -8,8 +8,8 @@ use std::sync::Arc;
 use super::entries::Stream;
 use super::entry_block::Block;
 use super::group::{Group, Pending};
-use crate::data::keyspace::records::value::{Collection, Value};
-use crate::data::keyspace::snapshot::Item;
+use crate::keyspace::records::value::{Collection, Value};
+use crate::keyspace::snapshot::Item;
 
 #[derive(Debug, Default)]
 pub(crate) struct StreamParts {

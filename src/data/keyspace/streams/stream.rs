@@ -6,13 +6,13 @@
 use bytes::Bytes;
 
 use super::entries::{EntryIter, Stream};
-use crate::data::command::stream::{After, Trim};
-use crate::data::command::stream_id::NewId;
-use crate::data::command::{Command, Error, Operation, Reply, StreamCommand, StreamId};
-use crate::data::keyspace::answer::LazyReply;
-use crate::data::keyspace::records::access::{Change, IfMissing, Reader, Writer};
-use crate::data::keyspace::records::value::Collection as _;
-use crate::data::keyspace::{Keyspace, What};
+use crate::command::stream::{After, Trim};
+use crate::command::stream_id::NewId;
+use crate::command::{Command, Error, Operation, Reply, StreamCommand, StreamId};
+use crate::keyspace::answer::LazyReply;
+use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
+use crate::keyspace::records::value::Collection as _;
+use crate::keyspace::{Keyspace, What};
 
 impl Keyspace {
     /// Replaces `$` in an `XREAD` with each stream's last ID, before the client starts to wait.

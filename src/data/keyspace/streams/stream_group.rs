@@ -6,16 +6,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::time::Timestamp;
 
 use super::entries::Stream;
 use super::group::Group;
 use super::info::{help, millis};
-use crate::base::time::Timestamp;
-use crate::data::command::stream::After;
-use crate::data::command::stream_group::PendingQuery;
-use crate::data::command::{Error, GroupCommand, Reply, StreamId};
-use crate::data::keyspace::What;
-use crate::data::keyspace::records::access::{Change, IfMissing, Reader, Writer};
+use crate::command::stream::After;
+use crate::command::stream_group::PendingQuery;
+use crate::command::{Error, GroupCommand, Reply, StreamId};
+use crate::keyspace::What;
+use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
 
 /// Selects the wording of a `NOGROUP` error, which differs between Redis commands.
 #[derive(Clone, Copy)]

@@ -2,8 +2,8 @@
 //!
 //! Invariant: bits past the end of the string are never written, and read as 0.
 
-use crate::data::command::Reply;
-use crate::data::command::bits::{BitField, FieldStep, Overflow};
+use crate::command::Reply;
+use crate::command::bits::{BitField, FieldStep, Overflow};
 
 /// Maximum bytes that a field spans: 64 bits at an unaligned offset.
 const WINDOW_BYTES: usize = 9;

@@ -6,12 +6,12 @@ use bytes::Bytes;
 
 use super::bit_field::{evaluate, length_for, read, write};
 use super::string::take_mut;
-use crate::data::command::bits::{BitField, BitOperation, FieldStep, Overflow, Part};
-use crate::data::command::{BitCommand, Error, Reply};
-use crate::data::keyspace::What;
-use crate::data::keyspace::answer::LazyReply;
-use crate::data::keyspace::collections::text::Text;
-use crate::data::keyspace::records::access::{Reader, Writer};
+use crate::command::bits::{BitField, BitOperation, FieldStep, Overflow, Part};
+use crate::command::{BitCommand, Error, Reply};
+use crate::keyspace::What;
+use crate::keyspace::answer::LazyReply;
+use crate::keyspace::collections::text::Text;
+use crate::keyspace::records::access::{Reader, Writer};
 
 /// Bytes scanned per step of a lazy reply. Each step costs [`PIECE_WEIGHT`].
 const PIECE_LEN: usize = 16 * 1024;

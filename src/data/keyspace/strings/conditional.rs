@@ -5,11 +5,11 @@
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::data::command::conditional::{Comparison, ConditionalCommand};
-use crate::data::command::string::Condition;
-use crate::data::command::{Error, Reply};
-use crate::data::keyspace::collections::text::Text;
-use crate::data::keyspace::records::access::{Reader, Writer};
+use crate::command::conditional::{Comparison, ConditionalCommand};
+use crate::command::string::Condition;
+use crate::command::{Error, Reply};
+use crate::keyspace::collections::text::Text;
+use crate::keyspace::records::access::{Reader, Writer};
 
 fn digest(value: &[u8]) -> Bytes {
     format!("{:016x}", xxh3_64(value)).into()

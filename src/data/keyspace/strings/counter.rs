@@ -4,12 +4,12 @@
 
 use bytes::Bytes;
 
-use crate::data::command::arguments::parse_integer;
-use crate::data::command::number::Float;
-use crate::data::command::{CounterCommand, Error, Reply};
-use crate::data::keyspace::What;
-use crate::data::keyspace::records::access::{Change, Reader, Writer};
-use crate::data::keyspace::records::value::Value;
+use crate::command::arguments::parse_integer;
+use crate::command::number::Float;
+use crate::command::{CounterCommand, Error, Reply};
+use crate::keyspace::What;
+use crate::keyspace::records::access::{Change, Reader, Writer};
+use crate::keyspace::records::value::Value;
 
 impl Reader<'_> {
     pub(crate) fn counter(&self, command: &CounterCommand) -> Result<Reply, Error> {

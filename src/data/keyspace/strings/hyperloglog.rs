@@ -5,12 +5,12 @@
 use bytes::Bytes;
 
 use super::sketch::{Registers, Sketch};
-use crate::data::command::hyperloglog::HyperLogLogCommand;
-use crate::data::command::{Error, Reply};
-use crate::data::keyspace::What;
-use crate::data::keyspace::answer::LazyReply;
-use crate::data::keyspace::collections::text::Text;
-use crate::data::keyspace::records::access::{Reader, Writer};
+use crate::command::hyperloglog::HyperLogLogCommand;
+use crate::command::{Error, Reply};
+use crate::keyspace::What;
+use crate::keyspace::answer::LazyReply;
+use crate::keyspace::collections::text::Text;
+use crate::keyspace::records::access::{Reader, Writer};
 
 /// The effort of adding one element, which may read a whole sparse value.
 const ELEMENT_EFFORT: usize = 16;

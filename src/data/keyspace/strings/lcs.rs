@@ -4,11 +4,11 @@
 
 use bytes::Bytes;
 
-use crate::data::command::lcs::{Common, LcsOutput};
-use crate::data::command::{Error, Reply};
-use crate::data::keyspace::answer::LazyReply;
-use crate::data::keyspace::collections::text::Text;
-use crate::data::keyspace::records::access::Reader;
+use crate::command::lcs::{Common, LcsOutput};
+use crate::command::{Error, Reply};
+use crate::keyspace::answer::LazyReply;
+use crate::keyspace::collections::text::Text;
+use crate::keyspace::records::access::Reader;
 
 /// Maximum cells of the LCS table, matching Redis' limit of 512 MiB. Here a cell takes one bit.
 const CELLS_MAX: usize = 1 << 27;

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use crate::data::command::Error;
+use crate::command::Error;
 
 const MAGIC: &[u8] = b"HYLL";
 const HEADER_LEN: usize = 16;

@@ -4,13 +4,13 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::data::command::hyperloglog::HyperLogLogCommand;
-use crate::data::command::string::{Condition, Lifetime};
-use crate::data::command::{Error, Reply, StringCommand};
-use crate::data::keyspace::What;
-use crate::data::keyspace::collections::text::Text;
-use crate::data::keyspace::records::access::{Change, Reader, Writer};
-use crate::data::keyspace::records::value::Value;
+use crate::command::hyperloglog::HyperLogLogCommand;
+use crate::command::string::{Condition, Lifetime};
+use crate::command::{Error, Reply, StringCommand};
+use crate::keyspace::What;
+use crate::keyspace::collections::text::Text;
+use crate::keyspace::records::access::{Change, Reader, Writer};
+use crate::keyspace::records::value::Value;
 
 impl Reader<'_> {
     pub(crate) fn string(&self, command: &StringCommand) -> Result<Reply, Error> {

@@ -3,19 +3,19 @@
 //! `bound_model.rs` has the random histories.
 
 use bytes::Bytes;
+use quorate_base::ids::{NodeId, Placement, SessionId};
+use quorate_base::time::Timestamp;
 
 use super::excerpt::apply_checked;
 use super::property::check_invariants;
 use super::snapshot::{chunks, restore};
-use crate::base::ids::{NodeId, Placement, SessionId};
-use crate::base::time::Timestamp;
-use crate::data::command::bound::Exchange;
-use crate::data::command::entry::Binding;
-use crate::data::command::{
+use crate::command::bound::Exchange;
+use crate::command::entry::Binding;
+use crate::command::{
     Action, BoundCommand, Command, Entry, Level, Operation, Reply, Request, Watched,
 };
-use crate::data::keyspace::tests::runner::{show, words};
-use crate::data::keyspace::{Event, Keyspace, Left, Limits, Outcome, Owner, Taken, TakenWhat};
+use crate::keyspace::tests::runner::{show, words};
+use crate::keyspace::{Event, Keyspace, Left, Limits, Outcome, Owner, Taken, TakenWhat};
 
 /// Drives a keyspace through log entries and checks its invariants after each.
 #[derive(Debug)]

@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
+use quorate_base::ids::SessionId;
 
 use super::bound::Log;
 use super::snapshot::{chunks, restore};
-use crate::base::ids::SessionId;
-use crate::data::command::entry::Binding;
-use crate::data::command::{Action, Reply};
-use crate::data::keyspace::bound::stakes::Stake;
-use crate::data::keyspace::records::value::Value;
-use crate::data::keyspace::{Keyspace, Outcome, Owner};
+use crate::command::entry::Binding;
+use crate::command::{Action, Reply};
+use crate::keyspace::bound::stakes::Stake;
+use crate::keyspace::records::value::Value;
+use crate::keyspace::{Keyspace, Outcome, Owner};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 enum Ownership {

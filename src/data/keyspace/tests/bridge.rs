@@ -1,10 +1,11 @@
 //! Tests of `keyspace/bridge.rs` and `snapshot/diff.rs`: replicating from and back to Redis.
 
-use crate::base::ids::NodeId;
-use crate::base::time::Timestamp;
-use crate::data::command::bridge::{BridgeMark, Primary};
-use crate::data::command::{Command, Operation, Reply, Request};
-use crate::data::keyspace::{Keyspace, Limits, Restore};
+use quorate_base::ids::NodeId;
+use quorate_base::time::Timestamp;
+
+use crate::command::bridge::{BridgeMark, Primary};
+use crate::command::{Command, Operation, Reply, Request};
+use crate::keyspace::{Keyspace, Limits, Restore};
 
 fn operation(line: &str) -> Operation {
     let words: Vec<_> = line.split(' ').map(|word| word.to_owned().into()).collect();

@@ -5,17 +5,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::{NodeId, Placement, SessionId};
+use quorate_base::time::{Timestamp, UnixOffset};
 
 use super::excerpt::apply_checked;
 use super::snapshot::{chunks, restore};
-use crate::base::ids::{NodeId, Placement, SessionId};
-use crate::base::time::{Timestamp, UnixOffset};
-use crate::data::command::claim::Delta;
-use crate::data::command::settings::{Setting, Settings};
-use crate::data::command::{
-    Action, ClaimCommand, Command, Entry, Level, Operation, Reply, Request,
-};
-use crate::data::keyspace::{Event, FAILURES_MAX, Keyspace, Limits};
+use crate::command::claim::Delta;
+use crate::command::settings::{Setting, Settings};
+use crate::command::{Action, ClaimCommand, Command, Entry, Level, Operation, Reply, Request};
+use crate::keyspace::{Event, FAILURES_MAX, Keyspace, Limits};
 
 const RETENTION: Duration = Duration::from_secs(100);
 const ACCEPTED: Reply = Reply::Integer(1);

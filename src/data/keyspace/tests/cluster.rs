@@ -2,11 +2,12 @@
 //!
 //! Tests how commands and configurations change them, and that a snapshot keeps them.
 
-use crate::base::time::Timestamp;
-use crate::data::command::cluster::{Agreement, Capacity};
-use crate::data::command::settings::{Setting, Settings};
-use crate::data::command::{Action, Command, Entry, Level, Operation, Reply, Request};
-use crate::data::keyspace::{Keyspace, Limits, Restore};
+use quorate_base::time::Timestamp;
+
+use crate::command::cluster::{Agreement, Capacity};
+use crate::command::settings::{Setting, Settings};
+use crate::command::{Action, Command, Entry, Level, Operation, Reply, Request};
+use crate::keyspace::{Keyspace, Limits, Restore};
 
 fn settings(changes: &[(Setting, &str)]) -> Settings {
     Settings::default().with(changes.iter().map(|(it, text)| (*it, it.parse(text).unwrap())))
@@ -60,7 +61,7 @@ fn a_command_above_the_level_has_no_effect() {
 #[test]
 fn notification_flags_of_the_cluster_survive_a_snapshot() {
     let mut keyspace = level_3_keyspace();
-    let command = Command::Cluster(crate::data::command::ClusterCommand::Notify(64));
+    let command = Command::Cluster(crate::command::ClusterCommand::Notify(64));
     keyspace.apply_request(Timestamp::ZERO, &Request::One(Operation::new(0, command)));
     assert_eq!(round_trip(&keyspace).notify_choice(), Some((64, keyspace.revision())));
     assert_eq!(keyspace.fork().notify_choice(), keyspace.notify_choice());

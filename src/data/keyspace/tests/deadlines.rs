@@ -4,11 +4,11 @@
 //! [`Runner::wait`] moves the replicated clock; [`set_unix`] also moves Unix time.
 
 use bytes::Bytes;
+use quorate_base::time::{Timestamp, UnixOffset};
 
-use crate::base::time::{Timestamp, UnixOffset};
-use crate::data::command::{Action, Command, Entry, Operation, Reply, Request};
-use crate::data::keyspace::tests::runner::{Runner, words};
-use crate::data::keyspace::{Keyspace, Seen};
+use crate::command::{Action, Command, Entry, Operation, Reply, Request};
+use crate::keyspace::tests::runner::{Runner, words};
+use crate::keyspace::{Keyspace, Seen};
 
 const HOUR: i64 = 3_600_000;
 

@@ -4,10 +4,10 @@
 
 use bytes::Bytes;
 
-use crate::data::command::{Command, Operation, Reply, Request};
-use crate::data::keyspace::Limits;
-use crate::data::keyspace::tests::runner::{Runner, show};
-use crate::data::rdb::FileReader;
+use crate::command::{Command, Operation, Reply, Request};
+use crate::keyspace::Limits;
+use crate::keyspace::tests::runner::{Runner, show};
+use crate::rdb::FileReader;
 
 /// Returns (key, write command, read command) for small and large values of every type.
 fn values() -> Vec<(&'static str, String, &'static str)> {
@@ -153,7 +153,7 @@ fn pending_entries_and_consumers_of_a_file_keep_their_age() {
     let file = from.keyspace.snapshot().redis_file().collect::<Vec<_>>().concat();
     // As at node startup, no entry has set this keyspace's clock yet.
     let mut to = Runner::new();
-    to.keyspace = crate::data::keyspace::Keyspace::new(Limits::default());
+    to.keyspace = crate::keyspace::Keyspace::new(Limits::default());
     to.keyspace.load(FileReader::new(&file[..]).unwrap().next_key().unwrap().unwrap()).unwrap();
     from.wait(250);
     to.wait(250);
@@ -165,7 +165,7 @@ fn pending_entries_and_consumers_of_a_file_keep_their_age() {
 #[test]
 fn a_payload_of_a_later_version_is_refused_with_that_version() {
     let mut payload = b"\x00\x01v".to_vec();
-    crate::data::rdb::seal_payload(&mut payload, 15);
+    crate::rdb::seal_payload(&mut payload, 15);
     let refused = restore(&mut Runner::new(), "k", payload.into(), "");
     let start = "-ERR DUMP payload version or checksum are wrong: RDB version 15 is not supported";
     assert!(refused.starts_with(start), "{refused}");

@@ -5,19 +5,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
+use quorate_base::ordered::OrdSet;
 
 use super::bound::Log;
 use super::memory::{agreement, limited_runner};
 use super::property::{check_invariants, entries, step};
 use super::runner::{Runner, words};
 use super::snapshot::{chunks, restore};
-use crate::base::ordered::OrdSet;
-use crate::data::command::cluster::ClusterCommand;
-use crate::data::command::entry::Binding;
-use crate::data::command::eviction::Victim;
-use crate::data::command::settings::Setting;
-use crate::data::command::{Action, Command, Entry, Level, Operation, Reply, Request};
-use crate::data::keyspace::{Keyspace, Limits, Seen, What};
+use crate::command::cluster::ClusterCommand;
+use crate::command::entry::Binding;
+use crate::command::eviction::Victim;
+use crate::command::settings::Setting;
+use crate::command::{Action, Command, Entry, Level, Operation, Reply, Request};
+use crate::keyspace::{Keyspace, Limits, Seen, What};
 
 fn cache(policy: &str) -> Runner {
     let mut runner = limited_runner();

@@ -3,17 +3,17 @@
 //! The logs of `bound.rs` and `claims.rs` check the excerpts after each entry too.
 
 use proptest::prelude::*;
+use quorate_base::codec;
+use quorate_base::ids::{NodeId, Placement, SessionId};
+use quorate_base::time::UnixOffset;
 
 use super::bound::Log;
 use super::property::{entries, step};
 use super::runner::words;
 use super::snapshot::{chunks, restore};
-use crate::base::codec;
-use crate::base::ids::{NodeId, Placement, SessionId};
-use crate::base::time::UnixOffset;
-use crate::data::command::entry::{Binding, SessionRole};
-use crate::data::command::{Action, Command, Entry, Level, Operation, Reply, Request};
-use crate::data::keyspace::{Event, Excerpt, Keyspace, Limits, Outcome};
+use crate::command::entry::{Binding, SessionRole};
+use crate::command::{Action, Command, Entry, Level, Operation, Reply, Request};
+use crate::keyspace::{Event, Excerpt, Keyspace, Limits, Outcome};
 
 /// Applies `entry`, and asserts that its changes bring each session's excerpt up to date.
 pub(super) fn apply_checked(keyspace: &mut Keyspace, index: u64, entry: &Entry) -> Outcome {

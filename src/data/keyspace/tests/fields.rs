@@ -3,16 +3,17 @@
 //! The replies are in `cluster-tests/compat/scripts/field-expiry.txt`, and random histories in
 //! `property.rs`.
 
+use quorate_base::codec;
+use quorate_base::time::Timestamp;
+
 use super::bound::Log;
 use super::deadlines::{read, set_unix};
 use super::snapshot::{chunks, restore};
-use crate::base::codec;
-use crate::base::time::Timestamp;
-use crate::data::command::Reply;
-use crate::data::command::entry::Binding;
-use crate::data::keyspace::snapshot::Item;
-use crate::data::keyspace::tests::runner::{Runner, show};
-use crate::data::keyspace::{Taken, TakenWhat};
+use crate::command::Reply;
+use crate::command::entry::Binding;
+use crate::keyspace::snapshot::Item;
+use crate::keyspace::tests::runner::{Runner, show};
+use crate::keyspace::{Taken, TakenWhat};
 
 const HOUR: i64 = 3_600_000;
 

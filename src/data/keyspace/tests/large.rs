@@ -2,12 +2,11 @@
 
 use std::ops::ControlFlow;
 
-use crate::base::ids::SessionId;
-use crate::base::time::Timestamp;
-use crate::data::command::{Action, Command, Entry, Operation, Reply, Request};
-use crate::data::keyspace::{
-    Answer, ELEMENTS_MAX, Effects, Keyspace, Limits, Seen, too_many_elements,
-};
+use quorate_base::ids::SessionId;
+use quorate_base::time::Timestamp;
+
+use crate::command::{Action, Command, Entry, Operation, Reply, Request};
+use crate::keyspace::{Answer, ELEMENTS_MAX, Effects, Keyspace, Limits, Seen, too_many_elements};
 
 const ELEMENTS: usize = 3000;
 

@@ -4,12 +4,12 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use quorate_base::codec;
 
 use super::property::check_invariants;
 use super::runner::{Runner, words};
-use crate::base::codec;
-use crate::data::command::{Command, Operation, Request, table};
-use crate::data::keyspace::{Keyspace, Limits};
+use crate::command::{Command, Operation, Request, table};
+use crate::keyspace::{Keyspace, Limits};
 
 /// Valid requests that need feature level 3.
 const REQUESTS: &[&str] = &[

@@ -4,20 +4,20 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use quorate_base::time::Timestamp;
 
 use super::property::{check_invariants, entries, step};
 use super::snapshot::{chunks, restore};
-use crate::base::time::Timestamp;
-use crate::data::command::cluster::{Agreement, Capacity};
-use crate::data::command::settings::Settings;
-use crate::data::command::{Action, Command, Entry, Level, Operation, Reply, Request};
-use crate::data::keyspace::cost::footprint::{
+use crate::command::cluster::{Agreement, Capacity};
+use crate::command::settings::Settings;
+use crate::command::{Action, Command, Entry, Level, Operation, Reply, Request};
+use crate::keyspace::cost::footprint::{
     BLOCK_COST, COLLECTION_COST, CONSUMER_COST, DEADLINE_COST, ELEMENT_COST, FIELD_COST, Footprint,
     GROUP_COST, INTEGER_COST, KEY_COST, PENDING_COST, STAKE_COST,
 };
-use crate::data::keyspace::records::value::{Set, Value};
-use crate::data::keyspace::tests::runner::Runner;
-use crate::data::keyspace::{Keyspace, Limits};
+use crate::keyspace::records::value::{Set, Value};
+use crate::keyspace::tests::runner::Runner;
+use crate::keyspace::{Keyspace, Limits};
 
 const LIMIT: u64 = 64 * 1024;
 
@@ -162,7 +162,7 @@ fn a_small_command_with_a_large_result_is_refused() {
     let Reply::Bulk(dump) = runner.reply("DUMP list") else { panic!("no dump") };
     let command = Command::parse(&["RESTORE".into(), "new".into(), "0".into(), dump]).unwrap();
     let reply = runner.keyspace.apply_request(runner.at, &Request::One(Operation::new(0, command)));
-    assert!(is_refused(&crate::data::keyspace::tests::runner::show(&reply)), "{reply:?}");
+    assert!(is_refused(&crate::keyspace::tests::runner::show(&reply)), "{reply:?}");
     runner.expect(&[("SET small value", "+OK"), ("SUNIONSTORE set set", ":121")]);
 }
 

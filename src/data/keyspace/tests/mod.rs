@@ -26,7 +26,7 @@ mod transactions;
 
 use self::runner::Runner;
 use super::Limits;
-use crate::data::command::{Action, Entry};
+use crate::command::{Action, Entry};
 
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 const SYNTAX: &str = "-ERR syntax error";

@@ -6,15 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use quorate_base::time::Timestamp;
 
 use super::property::{Step, entries, step};
 use super::snapshot::{chunks, restore};
-use crate::base::time::Timestamp;
-use crate::data::command::{Action, Command, DatabaseCommand, Entry, Reply, Request};
-use crate::data::keyspace::expiry::deadline::Deadline;
-use crate::data::keyspace::records::value::Value;
-use crate::data::keyspace::tests::runner::Runner;
-use crate::data::keyspace::{Event, Flags, Keyspace, Limits, Notification, What};
+use crate::command::{Action, Command, DatabaseCommand, Entry, Reply, Request};
+use crate::keyspace::expiry::deadline::Deadline;
+use crate::keyspace::records::value::Value;
+use crate::keyspace::tests::runner::Runner;
+use crate::keyspace::{Event, Flags, Keyspace, Limits, Notification, What};
 
 /// The value and deadline of every live key.
 type Contents = BTreeMap<(u8, Bytes), (Value, Option<Deadline>)>;

@@ -6,20 +6,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use quorate_base::codec;
+use quorate_base::ids::{NodeId, Placement, SessionId};
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::{Timestamp, UnixOffset};
 
 use super::snapshot::{chunks, restore};
-use crate::base::codec;
-use crate::base::ids::{NodeId, Placement, SessionId};
-use crate::base::ordered::OrdMap;
-use crate::base::time::{Timestamp, UnixOffset};
-use crate::data::command::arguments::parse_integer;
-use crate::data::command::entry::Binding;
-use crate::data::command::{Action, BoundCommand, Command, Entry, Operation, Reply, Request};
-use crate::data::keyspace::bound::stakes::{Stake, ValuePath};
-use crate::data::keyspace::expiry::deadline::Clocks;
-use crate::data::keyspace::records::value::{Record, Value};
-use crate::data::keyspace::tests::runner::{Runner, words};
-use crate::data::keyspace::{Keyspace, Limits, Owner, Restore};
+use crate::command::arguments::parse_integer;
+use crate::command::entry::Binding;
+use crate::command::{Action, BoundCommand, Command, Entry, Operation, Reply, Request};
+use crate::keyspace::bound::stakes::{Stake, ValuePath};
+use crate::keyspace::expiry::deadline::Clocks;
+use crate::keyspace::records::value::{Record, Value};
+use crate::keyspace::tests::runner::{Runner, words};
+use crate::keyspace::{Keyspace, Limits, Owner, Restore};
 
 /// Requests in which `K` and `L` become keys and `V` a value.
 const TEMPLATES: &str = "SET K V|SET K V PX 30|SET K V EXAT 1|SET K V PXAT 1000060|PEXPIREAT K 1000050 GT|SET K V NX GET|SET K V XX KEEPTTL|SETNX K V|GETSET K V|GETDEL K|\

@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::time::Timestamp;
 
-use crate::base::time::Timestamp;
-use crate::data::command::{Command, Operation, Reply, Request, Watched};
-use crate::data::keyspace::{Keyspace, Limits};
+use crate::command::{Command, Operation, Reply, Request, Watched};
+use crate::keyspace::{Keyspace, Limits};
 
 /// A keyspace with a client and a clock.
 #[derive(Debug)]

@@ -3,18 +3,18 @@
 //! A restored keyspace must produce the same chunks again. `property.rs` covers random states.
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_base::ids::{NodeId, Placement, SessionId, WaitId};
+use quorate_base::time::{Timestamp, UnixOffset};
 
-use crate::base::codec;
-use crate::base::ids::{NodeId, Placement, SessionId, WaitId};
-use crate::base::time::{Timestamp, UnixOffset};
-use crate::data::command::entry::{Binding, SessionRole};
-use crate::data::command::list::End;
-use crate::data::command::settings::Settings;
-use crate::data::command::{Action, Command, Entry, ListCommand, Operation, Request};
-use crate::data::keyspace::bound::stakes::Stake;
-use crate::data::keyspace::snapshot::{CHUNK_MAX, Item, Kind};
-use crate::data::keyspace::tests::runner::{Runner, words};
-use crate::data::keyspace::{Error, Keyspace, Limits, Owner, Restore};
+use crate::command::entry::{Binding, SessionRole};
+use crate::command::list::End;
+use crate::command::settings::Settings;
+use crate::command::{Action, Command, Entry, ListCommand, Operation, Request};
+use crate::keyspace::bound::stakes::Stake;
+use crate::keyspace::snapshot::{CHUNK_MAX, Item, Kind};
+use crate::keyspace::tests::runner::{Runner, words};
+use crate::keyspace::{Error, Keyspace, Limits, Owner, Restore};
 
 pub(super) fn chunks(keyspace: &Keyspace) -> Vec<Bytes> {
     keyspace.snapshot().chunks().collect()
@@ -103,7 +103,7 @@ fn damaged_snapshots_are_refused() {
 fn restore_items(items: &[Item]) -> Result<Keyspace, Error> {
     let start = Item::Start { format: 2, now: Timestamp::ZERO, revision: 1 };
     let chunk = codec::encode(&[&[start], items].concat());
-    let digest = crate::data::keyspace::records::shards::hash_of(&chunk);
+    let digest = crate::keyspace::records::shards::hash_of(&chunk);
     let end = Item::End { chunks: 1, items: items.len() as u64 + 1, digest };
     restore(&[chunk, codec::encode(&vec![end])])
 }
@@ -261,7 +261,7 @@ fn golden_state(requests: &[&str]) -> Keyspace {
 #[test]
 fn format_1_is_still_readable() {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
-    let text = std::fs::read_to_string(path.join("src/data/keyspace/tests/golden_format_1.txt"));
+    let text = std::fs::read_to_string(path.join("keyspace/tests/golden_format_1.txt"));
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
     let chunk = |line: &str| line.as_bytes().chunks(2).map(byte).collect::<Bytes>();
     let text = text.unwrap();
@@ -336,17 +336,14 @@ fn unix_time_and_the_kinds_of_deadlines_are_in_a_snapshot() {
 #[test]
 fn the_golden_snapshot_holds() {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
-    let path = path.join("src/data/keyspace/tests/golden.txt");
+    let path = path.join("keyspace/tests/golden.txt");
     let mut upgraded = golden_state(&GOLDEN);
     super::cluster::agree(&mut upgraded, Settings::default());
     super::claims::add_golden(&mut upgraded, SessionId(5), GOLDEN.len() as u64 + 1);
-    let file = crate::data::command::users::UsersFile::parse("user u on >p %R~k &c +get").unwrap();
-    upgraded.apply_request(
-        upgraded.now(),
-        &crate::data::command::users::UsersChange::Load(file).into(),
-    );
+    let file = crate::command::users::UsersFile::parse("user u on >p %R~k &c +get").unwrap();
+    upgraded.apply_request(upgraded.now(), &crate::command::users::UsersChange::Load(file).into());
     let mut with_role = golden_state(&[]);
-    with_role.level = crate::data::command::Level::V0_4;
+    with_role.level = crate::command::Level::V0_4;
     let action = Action::set_role(SessionId(5), SessionRole::Pinned, SessionRole::Light);
     with_role.apply(6, &Entry { at: with_role.now(), action });
     let mut text = "# Golden bytes of a snapshot, one chunk a line. See snapshot.rs.\n".to_owned();

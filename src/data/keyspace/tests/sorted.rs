@@ -3,16 +3,17 @@
 //! Random histories are in `bound_model.rs` and `property.rs`, and replies in
 //! `cluster-tests/compat/scripts`.
 
+use quorate_base::codec;
+use quorate_base::ids::{SessionId, WaitId};
+
 use super::bound::Log;
 use super::snapshot::{chunks, restore};
-use crate::base::codec;
-use crate::base::ids::{SessionId, WaitId};
-use crate::data::command::entry::Binding;
-use crate::data::command::score::Score;
-use crate::data::command::{Command, ListCommand, Operation, Request};
-use crate::data::keyspace::snapshot::{Item, Kind};
-use crate::data::keyspace::tests::runner::{show, words};
-use crate::data::keyspace::{Left, Outcome, Owner, Taken, TakenWhat};
+use crate::command::entry::Binding;
+use crate::command::score::Score;
+use crate::command::{Command, ListCommand, Operation, Request};
+use crate::keyspace::snapshot::{Item, Kind};
+use crate::keyspace::tests::runner::{show, words};
+use crate::keyspace::{Left, Outcome, Owner, Taken, TakenWhat};
 
 const NONE: Binding = Binding::None;
 

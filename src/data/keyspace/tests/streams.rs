@@ -6,19 +6,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use quorate_base::codec;
+use quorate_base::ids::SessionId;
+use quorate_base::time::UnixOffset;
 
 use super::bound::Log;
 use super::snapshot::{chunks, restore};
-use crate::base::codec;
-use crate::base::ids::SessionId;
-use crate::base::time::UnixOffset;
-use crate::data::command::entry::Binding;
-use crate::data::command::stream::{Trim, TrimRule};
-use crate::data::command::{Action, Command, Operation, Reply, Request, StreamId};
-use crate::data::keyspace::Outcome;
-use crate::data::keyspace::snapshot::{Item, Kind};
-use crate::data::keyspace::streams::entries::{EntryIter, Stream};
-use crate::data::keyspace::tests::runner::{Runner, show, words};
+use crate::command::entry::Binding;
+use crate::command::stream::{Trim, TrimRule};
+use crate::command::{Action, Command, Operation, Reply, Request, StreamId};
+use crate::keyspace::Outcome;
+use crate::keyspace::snapshot::{Item, Kind};
+use crate::keyspace::streams::entries::{EntryIter, Stream};
+use crate::keyspace::tests::runner::{Runner, show, words};
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -189,7 +189,7 @@ fn submit(log: &mut Log, session: SessionId, line: &str) -> Outcome {
 }
 
 fn served(outcome: &Outcome) -> Vec<String> {
-    let served = |(wait, reply): &(crate::base::ids::WaitId, Reply)| {
+    let served = |(wait, reply): &(quorate_base::ids::WaitId, Reply)| {
         format!("{} {}", wait.session.0, show(reply))
     };
     outcome.served.iter().map(served).collect()
@@ -279,7 +279,7 @@ fn the_golden_stream_holds() {
         let mut items = items.clone();
         items.iter_mut().for_each(change);
         let chunk = codec::encode(&items);
-        let digest = crate::data::keyspace::records::shards::hash_of(&chunk);
+        let digest = crate::keyspace::records::shards::hash_of(&chunk);
         let count = items.len() as u64;
         restore(&[chunk, codec::encode(&vec![Item::End { chunks: 1, items: count, digest }])])
     };

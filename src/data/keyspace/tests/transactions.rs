@@ -2,11 +2,12 @@
 //!
 //! A watch compares revisions, never values.
 
-use crate::base::ids::{NodeId, Placement, SessionId};
-use crate::base::time::Timestamp;
-use crate::data::command::{Action, Command, Entry, Operation, Request};
-use crate::data::keyspace::tests::runner::{Runner, words};
-use crate::data::keyspace::{Event, Keyspace, Limits};
+use quorate_base::ids::{NodeId, Placement, SessionId};
+use quorate_base::time::Timestamp;
+
+use crate::command::{Action, Command, Entry, Operation, Request};
+use crate::keyspace::tests::runner::{Runner, words};
+use crate::keyspace::{Event, Keyspace, Limits};
 
 #[test]
 fn a_transaction_keeps_errors_inside_its_array() {
@@ -92,7 +93,7 @@ fn a_key_swapped_in_from_another_database_counts_as_changed() {
 #[test]
 fn a_flush_of_more_keys_than_are_remembered_aborts_every_watch_of_a_missing_key() {
     let mut runner = Runner::new();
-    for key in 0..=crate::data::keyspace::records::deletions::DELETIONS_MAX {
+    for key in 0..=crate::keyspace::records::deletions::DELETIONS_MAX {
         runner.run(&format!("SET {key} v"));
     }
     let watched = runner.watch(&["0"]);

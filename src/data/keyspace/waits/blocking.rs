@@ -6,17 +6,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ids::WaitId;
+use quorate_base::ordered::OrdSet;
 
 use super::unconfirmed::{PoppedElements, PoppedMember, Unconfirmed};
 use super::wait::{Wait, WaitKey};
-use crate::base::ids::WaitId;
-use crate::base::ordered::OrdSet;
-use crate::data::command::blocking::BlockingCommand;
-use crate::data::command::{Error, Reply};
-use crate::data::keyspace::records::access::Writer;
-use crate::data::keyspace::records::value::{List, Value};
-use crate::data::keyspace::sorted_sets::members::SortedSet;
-use crate::data::keyspace::{Keyspace, Owner};
+use crate::command::blocking::BlockingCommand;
+use crate::command::{Error, Reply};
+use crate::keyspace::records::access::Writer;
+use crate::keyspace::records::value::{List, Value};
+use crate::keyspace::sorted_sets::members::SortedSet;
+use crate::keyspace::{Keyspace, Owner};
 
 impl Writer<'_> {
     /// Runs a blocking command. Without data it blocks, or replies nil if the caller cannot wait.
@@ -215,7 +215,7 @@ impl Keyspace {
     }
 
     /// Serves blocked clients in FIFO order, key by key in the order the keys became ready.
-    pub(in crate::data::keyspace) fn serve_waits(&mut self, served: &mut Vec<(WaitId, Reply)>) {
+    pub(in crate::keyspace) fn serve_waits(&mut self, served: &mut Vec<(WaitId, Reply)>) {
         while let Some(key) = self.waits.next_ready() {
             if self.is_replica() {
                 continue;

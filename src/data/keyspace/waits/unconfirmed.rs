@@ -7,17 +7,17 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ids::{SessionId, WaitId};
+use quorate_base::ordered::{OrdMap, OrdSet};
 
-use crate::base::ids::{SessionId, WaitId};
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::data::command::Error;
-use crate::data::command::list::End;
-use crate::data::command::sorted_set::{Condition, Side};
-use crate::data::keyspace::bound::stakes::Stake;
-use crate::data::keyspace::expiry::deadline::Deadline;
-use crate::data::keyspace::records::access::{IfMissing, Writer};
-use crate::data::keyspace::sorted_sets::members::{RankIter, SortedSet};
-use crate::data::keyspace::{Keyspace, Owner};
+use crate::command::Error;
+use crate::command::list::End;
+use crate::command::sorted_set::{Condition, Side};
+use crate::keyspace::bound::stakes::Stake;
+use crate::keyspace::expiry::deadline::Deadline;
+use crate::keyspace::records::access::{IfMissing, Writer};
+use crate::keyspace::sorted_sets::members::{RankIter, SortedSet};
+use crate::keyspace::{Keyspace, Owner};
 
 /// The unconfirmed result of one blocking pop.
 #[derive(Clone, Debug, PartialEq)]
@@ -71,7 +71,7 @@ impl Keyspace {
         self.unconfirmed.len()
     }
 
-    pub(in crate::data::keyspace) fn requeue_session(&mut self, session: SessionId) {
+    pub(in crate::keyspace) fn requeue_session(&mut self, session: SessionId) {
         let first = 0;
         let last = u64::MAX;
         let ids = WaitId { session, number: first }..=WaitId { session, number: last };
@@ -80,7 +80,7 @@ impl Keyspace {
     }
 
     /// Requeues the unconfirmed elements of `waits` and returns their number.
-    pub(in crate::data::keyspace) fn requeue(&mut self, waits: &[WaitId]) -> usize {
+    pub(in crate::keyspace) fn requeue(&mut self, waits: &[WaitId]) -> usize {
         let popped = waits.iter().filter_map(|wait| self.unconfirmed.remove(wait));
         let mut popped: Vec<_> = popped.collect();
         // Undo the newest pop first, which restores the original order of the list.
@@ -93,7 +93,7 @@ impl Keyspace {
     }
 
     /// Drops held members whose owners have all ended, just as if they were still in their set.
-    pub(in crate::data::keyspace) fn release_held(&mut self, is_gone: impl Fn(&Owner) -> bool) {
+    pub(in crate::keyspace) fn release_held(&mut self, is_gone: impl Fn(&Owner) -> bool) {
         for popped in self.unconfirmed.values_mut() {
             if let PoppedElements::Members(members) = &mut popped.held
                 && members.iter().flat_map(|member| &member.holders).any(&is_gone)
@@ -110,12 +110,12 @@ impl Keyspace {
     }
 
     /// Forgets the pops from a flushed database, so that they are never requeued.
-    pub(in crate::data::keyspace) fn flush_unconfirmed(&mut self, database: u8) {
+    pub(in crate::keyspace) fn flush_unconfirmed(&mut self, database: u8) {
         self.unconfirmed.retain(|_, popped| popped.database != database);
     }
 
     /// Updates the database of each unconfirmed pop after `SWAPDB`.
-    pub(in crate::data::keyspace) fn swap_unconfirmed(&mut self, one: u8, other: u8) {
+    pub(in crate::keyspace) fn swap_unconfirmed(&mut self, one: u8, other: u8) {
         for popped in self.unconfirmed.values_mut() {
             if popped.database == one {
                 popped.database = other;

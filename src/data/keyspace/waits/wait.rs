@@ -7,12 +7,12 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use quorate_base::ids::{SessionId, WaitId};
+use quorate_base::ordered::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use crate::base::ids::{SessionId, WaitId};
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::data::command::blocking::BlockingCommand;
-use crate::data::command::stream_group::GroupRead;
+use crate::command::blocking::BlockingCommand;
+use crate::command::stream_group::GroupRead;
 
 /// A database number and a key.
 pub(crate) type WaitKey = (u8, Bytes);
@@ -200,9 +200,10 @@ impl Waits {
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::codec;
+
     use super::*;
-    use crate::base::codec;
-    use crate::data::command::list::End;
+    use crate::command::list::End;
 
     fn wait(keys: &[&'static str]) -> Wait {
         let keys = keys.iter().map(|key| Bytes::from_static(key.as_bytes())).collect();

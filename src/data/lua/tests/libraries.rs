@@ -3,11 +3,11 @@
 use proptest::prelude::*;
 
 use super::{Harness, show};
-use crate::data::command::function::{BYTES_MAX, FUNCTIONS_MAX};
-use crate::data::keyspace::{Limits, Restore};
-use crate::data::lua::read_libraries;
-use crate::data::lua::registration::Header;
-use crate::data::rdb::{FileReader, file_for_valkey};
+use crate::command::function::{BYTES_MAX, FUNCTIONS_MAX};
+use crate::keyspace::{Limits, Restore};
+use crate::lua::read_libraries;
+use crate::lua::registration::Header;
+use crate::rdb::{FileReader, file_for_valkey};
 
 impl Harness {
     fn load(&mut self, name: &str, code: &str) -> String {

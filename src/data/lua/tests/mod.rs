@@ -5,11 +5,11 @@ mod libraries;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::time::Timestamp;
 
 use super::{Config, Engine, Limits, Watch};
-use crate::base::time::Timestamp;
-use crate::data::command::{Command, Error, Operation, Reply, Request};
-use crate::data::keyspace::{self, Interpreter, Keyspace, ScriptLimits, Stopped};
+use crate::command::{Command, Error, Operation, Reply, Request};
+use crate::keyspace::{self, Interpreter, Keyspace, ScriptLimits, Stopped};
 
 /// Stops a script after `INSTRUCTIONS_MAX` instructions.
 #[derive(Debug, Default)]
@@ -217,7 +217,7 @@ fn scripts_are_cached_by_sha1() {
     assert_eq!(show(&env.run(&[b"script", b"flush"])), "Ok");
     assert_eq!(show(&env.run(&[b"script", b"exists", name])), "[:0]");
     assert_eq!(env.eval("return 2"), ":2");
-    let name = crate::data::command::script::ScriptName::of(b"return 2").to_string();
+    let name = crate::command::script::ScriptName::of(b"return 2").to_string();
     assert_eq!(show(&env.run(&[b"evalsha", name.as_bytes(), b"0"])), ":2");
 }
 
@@ -311,7 +311,7 @@ fn each_script_gets_a_new_random_seed() {
 
 #[test]
 fn script_cache_keeps_recently_used_and_loaded_scripts() {
-    let name = |body: &[u8]| crate::data::command::script::ScriptName::of(body).to_string();
+    let name = |body: &[u8]| crate::command::script::ScriptName::of(body).to_string();
     let used = name(b"return 1");
     let idle = name(b"return 2");
     // Below level 3, a loaded script is like any other.

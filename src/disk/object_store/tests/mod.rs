@@ -3,10 +3,10 @@
 mod s3;
 
 use futures_util::future::join_all;
+use quorate_net::transport::Secret;
 
 use super::Condition::{Absent, Always, Matches};
 use super::*;
-use crate::net::transport::Secret;
 
 fn folder(path: &std::path::Path) -> Bucket {
     let location = Location::Folder(path.to_owned()).to_string().parse().unwrap();

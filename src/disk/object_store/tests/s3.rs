@@ -3,10 +3,10 @@
 //! `QUORATE_TEST_S3` is the real server's URL, and `QUORATE_TEST_S3_CA` its authority for HTTPS. It
 //! needs the bucket `quorate`, and the key `test` with the secret `test-secret`.
 
+use quorate_base::time::Timestamp;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 use super::*;
-use crate::base::time::Timestamp;
 
 const KEYS: [(&str, &str); 2] =
     [("AWS_ACCESS_KEY_ID", "test"), ("AWS_SECRET_ACCESS_KEY", "test-secret")];
@@ -27,7 +27,7 @@ async fn serve(replies: Vec<String>) -> (String, Arc<Mutex<Vec<String>>>) {
     let url = format!("http://{}", listener.local_addr().unwrap());
     let requests = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&requests);
-    crate::base::task::spawn(async move {
+    quorate_base::task::spawn(async move {
         let mut stream = BufReader::new(listener.accept().await.unwrap().0);
         for reply in replies {
             let mut text = String::new();
@@ -69,7 +69,7 @@ async fn real_server_conforms() {
 
 #[tokio::test]
 async fn the_status_and_the_code_give_the_cause_and_the_doubt() {
-    use crate::disk::object_store::Cause::{Busy, Full, KeyRefused};
+    use crate::object_store::Cause::{Busy, Full, KeyRefused};
     for (status, code, cause, is_in_doubt) in [
         (403, "QuotaExceeded", Some(Full), false),
         (400, "XMinioAdminBucketQuotaExceeded", Some(Full), false),

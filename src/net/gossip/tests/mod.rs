@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 
 use parking_lot::Mutex;
+use quorate_base::ordered::OrdSet;
 use tokio::time::timeout;
 
 use super::*;
-use crate::base::ordered::OrdSet;
 
 /// Delivers messages after a millisecond to whichever node is at an address.
 #[derive(Clone, Default)]

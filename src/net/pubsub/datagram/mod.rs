@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
 
 pub(super) use self::track::SequenceTracker;
 pub use self::wire::UNRELIABLE_MAX;
@@ -25,8 +26,7 @@ use super::hub::{Hub, State};
 use super::peers::peer_stream::PeerStream;
 use super::subscribers::deliver::MessageRef;
 use super::{Error, Kind};
-use crate::base::ids::NodeId;
-use crate::net::transport::{Class, Datagram, Datagrams, Peer};
+use crate::transport::{Class, Datagram, Datagrams, Peer};
 
 /// Maximum number of datagrams processed per lock acquisition.
 const BATCH_MAX: usize = 64;

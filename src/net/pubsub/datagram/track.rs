@@ -4,10 +4,10 @@
 //! channel table is bounded, and evicting a channel never lets an older message through.
 
 use bytes::Bytes;
+use quorate_base::ordered::OrdMap;
 
 use super::wire::{Source, UnreliableMessage};
-use crate::base::ordered::OrdMap;
-use crate::net::pubsub::Kind;
+use crate::pubsub::Kind;
 
 /// Maximum number of channels tracked per publisher.
 const CHANNELS_MAX: usize = 1_024;

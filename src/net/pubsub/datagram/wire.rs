@@ -10,8 +10,8 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::net::pubsub::Kind;
-use crate::net::transport::DATAGRAM_MAX;
+use crate::pubsub::Kind;
+use crate::transport::DATAGRAM_MAX;
 
 const SHARDED: u8 = 1;
 const TO_PEER: u8 = 2;

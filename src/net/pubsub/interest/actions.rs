@@ -6,18 +6,18 @@
 
 use std::sync::Arc;
 
+use quorate_base::ids::NodeId;
 use tokio::sync::{Notify, oneshot};
 
 use super::{Action, Event, Name, Ticket};
-use crate::base::ids::NodeId;
-use crate::net::pubsub::hub::{Hub, State};
-use crate::net::pubsub::light::intake::Path;
-use crate::net::pubsub::light::wire::Loss;
-use crate::net::pubsub::peers::arrivals::{Gap, SequenceError, StreamId};
-use crate::net::pubsub::peers::outbox::Outbox;
-use crate::net::pubsub::peers::wire::{self, Control, Hello};
-use crate::net::pubsub::subscribers::table::SubscriberId;
-use crate::net::pubsub::{Cause, Kind};
+use crate::pubsub::hub::{Hub, State};
+use crate::pubsub::light::intake::Path;
+use crate::pubsub::light::wire::Loss;
+use crate::pubsub::peers::arrivals::{Gap, SequenceError, StreamId};
+use crate::pubsub::peers::outbox::Outbox;
+use crate::pubsub::peers::wire::{self, Control, Hello};
+use crate::pubsub::subscribers::table::SubscriberId;
+use crate::pubsub::{Cause, Kind};
 
 /// The reverse direction of an incoming peer stream, from this node back to the publisher.
 #[derive(Debug)]

@@ -35,13 +35,13 @@ mod tests;
 mod unwanted;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
 
 use self::peer_prunes::PeerPrunes;
 use self::prune_table::PruneTable;
 use self::unwanted::UnwantedCounter;
 use super::subscribers::table::SubscriberId;
 use super::{Config, Kind};
-use crate::base::ids::NodeId;
 
 /// A channel with its namespace, as used in prunes and grafts. Never [`Kind::Pattern`].
 pub(super) type Name = (Kind, Bytes);

@@ -6,11 +6,11 @@
 use std::cell::Cell;
 
 use indexmap::{Equivalent, IndexMap};
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 
 use super::{Limits, Name};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
-use crate::net::pubsub::Kind;
+use crate::pubsub::Kind;
 
 /// Maximum number of recently used channels that one eviction skips.
 const EVICTION_SCAN_MAX: usize = 64;

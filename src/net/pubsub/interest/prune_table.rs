@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_data::command::glob;
 
 use super::{Action, Limits, Name, Ticket};
-use crate::base::ids::NodeId;
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::data::command::glob;
-use crate::net::pubsub::Kind;
-use crate::net::pubsub::peers::wire;
-use crate::net::pubsub::subscribers::table::SubscriberId;
+use crate::pubsub::Kind;
+use crate::pubsub::peers::wire;
+use crate::pubsub::subscribers::table::SubscriberId;
 
 /// Resend a prune every `prune_after` × this many messages, in case the publisher evicted it.
 const PRUNE_RESEND_FACTOR: u32 = 64;

@@ -6,8 +6,9 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use crate::base::ids::NodeId;
-use crate::net::pubsub::Kind;
+use quorate_base::ids::NodeId;
+
+use crate::pubsub::Kind;
 
 /// Slots per row. A full row evicts its least recently used slot.
 const SLOTS_PER_ROW: usize = 4;

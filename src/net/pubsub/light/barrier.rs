@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_base::ids::NodeId;
 use tokio::time::{Instant, timeout};
 
-use crate::base::ids::NodeId;
-use crate::net::pubsub::hub::{Hub, State};
+use crate::pubsub::hub::{Hub, State};
 
 pub(super) const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a barrier waits for the last messages of a peer that has left.

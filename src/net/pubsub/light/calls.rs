@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::uplink::Uplink;
 use super::wire::{Call, Loss, Outcome, Run};
-use crate::base::ids::NodeId;
-use crate::net::pubsub::hub::{Hub, State};
-use crate::net::pubsub::peers::wire::{Answer, Question};
-use crate::net::pubsub::publish::COUNTS_MAX;
-use crate::net::pubsub::queries::gather::Aggregate;
-use crate::net::pubsub::{RequestError, Unit};
+use crate::pubsub::hub::{Hub, State};
+use crate::pubsub::peers::wire::{Answer, Question};
+use crate::pubsub::publish::COUNTS_MAX;
+use crate::pubsub::queries::gather::Aggregate;
+use crate::pubsub::{RequestError, Unit};
 
 /// Added to `count_timeout`, so that the gateway's partial result arrives in time.
 const TRANSIT_TIME: Duration = Duration::from_millis(500);

@@ -7,22 +7,22 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::intake::Path;
 use super::wire::{self, Attachment, Down, Loss, Topic};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
-use crate::net::pubsub::config::GATEWAY_FACTOR;
-use crate::net::pubsub::datagram::{SendCounters, Target};
-use crate::net::pubsub::hub::State;
-use crate::net::pubsub::interest::Event;
-use crate::net::pubsub::peers::budget::Budget;
-use crate::net::pubsub::peers::outbox::Outbox;
-use crate::net::pubsub::peers::wire::{Control, control};
-use crate::net::pubsub::subscribers::table::{Limits, SubscriberId, Table};
-use crate::net::pubsub::{Config, Kind};
-use crate::net::transport::{Peer, Remote};
+use crate::pubsub::config::GATEWAY_FACTOR;
+use crate::pubsub::datagram::{SendCounters, Target};
+use crate::pubsub::hub::State;
+use crate::pubsub::interest::Event;
+use crate::pubsub::peers::budget::Budget;
+use crate::pubsub::peers::outbox::Outbox;
+use crate::pubsub::peers::wire::{Control, control};
+use crate::pubsub::subscribers::table::{Limits, SubscriberId, Table};
+use crate::pubsub::{Config, Kind};
+use crate::transport::{Peer, Remote};
 
 /// Maximum number of unanswered calls of all light nodes. Beyond it, reading pauses.
 const ALL_CALLS_MAX: usize = 512 * 1024;

@@ -8,11 +8,11 @@ use bytes::Bytes;
 
 use super::stamp::{Seen, Stamp};
 use super::wire::Loss;
-use crate::net::pubsub::hub::State;
-use crate::net::pubsub::peers::wire::{self, Publication};
-use crate::net::pubsub::subscribers::announce::may_match;
-use crate::net::pubsub::subscribers::deliver::detach;
-use crate::net::pubsub::{Cause, Kind};
+use crate::pubsub::hub::State;
+use crate::pubsub::peers::wire::{self, Publication};
+use crate::pubsub::subscribers::announce::may_match;
+use crate::pubsub::subscribers::deliver::detach;
+use crate::pubsub::{Cause, Kind};
 
 /// The route by which messages reach this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -31,19 +31,20 @@ use super::{PubSub, STOP_TIMEOUT};
 /// How long a replica waits for its light nodes to move away, and for their open requests.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 
+#[doc(hidden)]
 impl PubSub {
     /// Links and unlinks peers, and changes the gateway, as `roster` requires.
-    pub(crate) fn set_roster(&self, roster: Roster) {
+    pub fn set_roster(&self, roster: Roster) {
         self.hub().set_roster(roster);
     }
 
     /// Returns `true` if this node links the replicas, and so needs [`Roster::members`].
-    pub(crate) fn is_in_mesh(&self) -> bool {
+    pub fn is_in_mesh(&self) -> bool {
         self.hub().state().fleet.is_in_mesh()
     }
 
     /// Lets light nodes attach. Call it once the messages of all replicas and the log arrive here.
-    pub(crate) fn begin_serving(&self) {
+    pub fn begin_serving(&self) {
         let mut state = self.hub().state();
         state.downlinks.is_serving = true;
         state.notify_change();
@@ -51,7 +52,7 @@ impl PubSub {
 
     /// Waits until this node uses the gateway that `set_roster` has named, or its own peer streams
     /// if there is none. Also returns when pub/sub has stopped.
-    pub(crate) async fn settled(&self) {
+    pub async fn settled(&self) {
         let is_settled = |state: &State| {
             let needs_gateway = state.fleet.roster.is_light && state.uplink.target.is_none();
             state.is_stopped || (!needs_gateway && state.is_on_target())
@@ -61,7 +62,7 @@ impl PubSub {
 
     /// Waits until this replica's light nodes have moved away. If the roster no longer lists it, it
     /// also moves its own subscribers to a gateway. It must deliver the log's messages meanwhile.
-    pub(crate) async fn hand_over(&self) {
+    pub async fn hand_over(&self) {
         self.hub().choose_gateway();
         let is_done = |state: &State| {
             let is_moving = state.intake.is_switching() || !state.is_on_target();
@@ -78,7 +79,7 @@ impl PubSub {
 
     /// Orders this node's later messages after those of its log entry at `position`. On a light
     /// node, waits until the gateway has delivered them here.
-    pub(crate) async fn follow_logged(&self, position: u64) {
+    pub async fn follow_logged(&self, position: u64) {
         let (wait, position) = {
             let mut state = self.hub().state();
             if std::mem::replace(&mut state.uplink.logged_reported, position) != position {

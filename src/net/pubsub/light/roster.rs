@@ -8,15 +8,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
+
 use super::intake::Path;
 use super::wire::{Attachment, Loss};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
-use crate::net::pubsub::hub::{Hub, State};
-use crate::net::pubsub::peers::absent::AbsentPeers;
-use crate::net::pubsub::peers::outbox::Outbox;
-use crate::net::pubsub::peers::wire::Control;
-use crate::net::transport::Peer;
+use crate::pubsub::hub::{Hub, State};
+use crate::pubsub::peers::absent::AbsentPeers;
+use crate::pubsub::peers::outbox::Outbox;
+use crate::pubsub::peers::wire::Control;
+use crate::transport::Peer;
 
 /// Maximum number of records for nodes without a session, which may be about to open one.
 const STRANGERS_MAX: usize = 8_192;
@@ -27,14 +28,15 @@ const RETIRE_CHECKS_MAX: u32 = 60;
 
 /// The nodes of the fleet and this node's role, as consensus sees them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Roster {
-    pub(crate) replicas: BTreeMap<NodeId, SocketAddr>,
+#[doc(hidden)]
+pub struct Roster {
+    pub replicas: BTreeMap<NodeId, SocketAddr>,
     /// All nodes with a session. A light node without peer streams may leave this empty.
-    pub(crate) members: BTreeSet<NodeId>,
-    pub(crate) is_light: bool,
-    pub(crate) gateway: Option<Peer>,
+    pub members: BTreeSet<NodeId>,
+    pub is_light: bool,
+    pub gateway: Option<Peer>,
     /// Whether all nodes understand the message ids of `stamp.rs`, which need feature level 4.
-    pub(crate) has_stamps: bool,
+    pub has_stamps: bool,
 }
 
 #[derive(Debug, Default)]

@@ -9,21 +9,21 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::MutexGuard;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdSet;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::downlinks::{Stage, push};
 use super::wire::{self, Attachment, Call, Decoded, Down, Outcome, StreamError, Topic, Up};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdSet;
-use crate::net::pubsub::RequestError;
-use crate::net::pubsub::hub::{Hub, State};
-use crate::net::pubsub::interest::actions::GraftWait;
-use crate::net::pubsub::peers::outbox::Outbox;
-use crate::net::pubsub::peers::peer_stream::FINISH_TIMEOUT;
-use crate::net::pubsub::peers::wire::{Control, Frame, Question};
-use crate::net::pubsub::subscribers::table::SubscriberId;
-use crate::net::transport::{FrameReceiver, FrameSender, Inbound};
+use crate::pubsub::RequestError;
+use crate::pubsub::hub::{Hub, State};
+use crate::pubsub::interest::actions::GraftWait;
+use crate::pubsub::peers::outbox::Outbox;
+use crate::pubsub::peers::peer_stream::FINISH_TIMEOUT;
+use crate::pubsub::peers::wire::{Control, Frame, Question};
+use crate::pubsub::subscribers::table::SubscriberId;
+use crate::transport::{FrameReceiver, FrameSender, Inbound};
 
 /// An acknowledgement waits this long for another frame with which it can share a packet.
 const ACK_DELAY: Duration = Duration::from_secs(2);

@@ -4,9 +4,8 @@
 //! Each path keeps a publisher's order, so the highest number seen is all that a node must keep.
 
 use bytes::{Buf, BufMut, Bytes};
-
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 
 /// Size of an encoded [`Stamp`].
 pub(crate) const STAMP_LEN: usize = 1 + 4 * 8;
@@ -15,12 +14,13 @@ const RECENT_MAX: usize = 16_384;
 
 /// The place of a message or a keyspace notification in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct LogPlace {
+#[doc(hidden)]
+pub struct LogPlace {
     /// Identifies the Raft history. Indices of different histories are not comparable.
-    pub(crate) formation: u64,
-    pub(crate) index: u64,
+    pub formation: u64,
+    pub index: u64,
     /// Counts the entry's messages, and separately its notifications.
-    pub(crate) ordinal: u64,
+    pub ordinal: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

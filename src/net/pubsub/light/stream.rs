@@ -9,14 +9,14 @@ use tokio::time::timeout;
 use super::intake::Path;
 use super::uplink::{Link, Stage, Told};
 use super::wire::{self, Attachment, Decoded, Down, Loss, Outcome, StreamError, Up};
-use crate::net::pubsub::RequestError;
-use crate::net::pubsub::datagram::SequenceTracker;
-use crate::net::pubsub::hub::{Hub, State};
-use crate::net::pubsub::peers::outbox::Outbox;
-use crate::net::pubsub::peers::peer_stream::FINISH_TIMEOUT;
-use crate::net::pubsub::peers::server::{BATCH_MAX, return_path_capacity};
-use crate::net::pubsub::peers::wire::{Control, Frame};
-use crate::net::transport::{FrameReceiver, FrameSender, Peer};
+use crate::pubsub::RequestError;
+use crate::pubsub::datagram::SequenceTracker;
+use crate::pubsub::hub::{Hub, State};
+use crate::pubsub::peers::outbox::Outbox;
+use crate::pubsub::peers::peer_stream::FINISH_TIMEOUT;
+use crate::pubsub::peers::server::{BATCH_MAX, return_path_capacity};
+use crate::pubsub::peers::wire::{Control, Frame};
+use crate::transport::{FrameReceiver, FrameSender, Peer};
 
 struct Stream {
     hub: Arc<Hub>,

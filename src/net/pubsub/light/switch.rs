@@ -22,9 +22,9 @@ use super::barrier::BARRIER_TIMEOUT;
 use super::intake::Path;
 use super::uplink::{Link, Stage};
 use super::wire::{self, Attachment, Call, Loss, Up};
-use crate::net::pubsub::STOP_TIMEOUT;
-use crate::net::pubsub::hub::{Hub, State};
-use crate::net::transport::Peer;
+use crate::pubsub::STOP_TIMEOUT;
+use crate::pubsub::hub::{Hub, State};
+use crate::transport::Peer;
 
 const DRAIN_TIMEOUT: Duration = BARRIER_TIMEOUT.saturating_mul(2);
 /// For how long this node's messages say that it has lost its gateway, so that receivers check for

@@ -8,20 +8,20 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::calls::Caller;
 use super::intake::Path;
 use super::wire::{self, Attachment, Call, Topic, Up};
-use crate::base::codec;
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
-use crate::net::pubsub::datagram::{SendCounters, SequenceTracker, Target};
-use crate::net::pubsub::hub::State;
-use crate::net::pubsub::peers::outbox::Outbox;
-use crate::net::pubsub::{Config, Kind, PeerStreamReport, UnreliableReport};
-use crate::net::transport::Peer;
+use crate::pubsub::datagram::{SendCounters, SequenceTracker, Target};
+use crate::pubsub::hub::State;
+use crate::pubsub::peers::outbox::Outbox;
+use crate::pubsub::{Config, Kind, PeerStreamReport, UnreliableReport};
+use crate::transport::Peer;
 
 /// Approximate maximum size of one write.
 const BATCH_MAX: usize = 256 * 1024;

@@ -6,14 +6,14 @@
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use quorate_base::codec;
+use quorate_base::ids::{FormationId, GroupId, NodeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::base::codec;
-use crate::base::ids::{FormationId, GroupId, NodeId};
-use crate::net::pubsub::peers::wire::{self, Answer, Frame, Question};
-use crate::net::pubsub::{Kind, RequestError};
-use crate::net::transport::{self, Class, Purpose};
+use crate::pubsub::peers::wire::{self, Answer, Frame, Question};
+use crate::pubsub::{Kind, RequestError};
+use crate::transport::{self, Class, Purpose};
 
 pub(crate) const PURPOSE: Purpose =
     Purpose { class: Class::Publish, group: GroupId(1), formation: FormationId::NONE };
@@ -160,7 +160,7 @@ pub(super) enum StreamError {
     #[error(transparent)]
     Wire(#[from] wire::Error),
     #[error(transparent)]
-    Limit(#[from] crate::net::pubsub::Error),
+    Limit(#[from] crate::pubsub::Error),
     #[error("an unexpected frame")]
     UnexpectedFrame,
     #[error("this node has given it up")]

@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
 
 use super::outbox::Outbox;
-use crate::base::ids::NodeId;
-use crate::net::pubsub::hub::{Hub, State};
+use crate::pubsub::hub::{Hub, State};
 
 /// How long messages are kept for a peer without a session.
 const ABSENCE_MAX: Duration = Duration::from_secs(60);

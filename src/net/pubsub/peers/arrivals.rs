@@ -5,9 +5,10 @@
 
 use std::collections::VecDeque;
 
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
+
 use super::wire::{Hello, Repeat};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
 
 /// How many forgotten publishers can still resume their peer stream.
 const FORGOTTEN_MAX: usize = 64;

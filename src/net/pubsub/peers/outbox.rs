@@ -401,10 +401,10 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::pubsub::peers::wire::{Frame, decode};
+    use crate::pubsub::peers::wire::{Frame, decode};
 
     fn payload(size: usize) -> Bytes {
-        wire::message(crate::net::pubsub::Kind::Channel, 0, 0, b"c", &vec![0; size])
+        wire::message(crate::pubsub::Kind::Channel, 0, 0, b"c", &vec![0; size])
     }
 
     fn runs(frames: Vec<Bytes>) -> Vec<Option<u64>> {

@@ -14,19 +14,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::{FormationId, GroupId, NodeId};
+use quorate_base::task::when_woken;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::arrivals::Gap;
 use super::outbox::Outbox;
 use super::wire::{self, Control, Frame, Hello, Repeat};
-use crate::base::ids::{FormationId, GroupId, NodeId};
-use crate::base::task::when_woken;
-use crate::net::pubsub::hub::{Hub, State};
-use crate::net::pubsub::interest::Event;
-use crate::net::pubsub::interest::actions::{self, ProtocolError};
-use crate::net::pubsub::{datagram, requests};
-use crate::net::transport::{
+use crate::pubsub::hub::{Hub, State};
+use crate::pubsub::interest::Event;
+use crate::pubsub::interest::actions::{self, ProtocolError};
+use crate::pubsub::{datagram, requests};
+use crate::transport::{
     self, CAPABILITIES_SINCE, Class, FrameReceiver, FrameSender, Peer, Purpose, RESUMPTION_SINCE,
     Transport,
 };

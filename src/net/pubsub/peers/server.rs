@@ -8,19 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
+use quorate_base::task::when_woken;
 use tokio::time::timeout;
 
 use super::arrivals::{SequenceError, StreamId};
 use super::wire::{self, Control, Frame, Hello, Publication, Question, Repeat};
-use crate::base::ids::NodeId;
-use crate::base::task::when_woken;
-use crate::net::pubsub::hub::{Hub, State};
-use crate::net::pubsub::interest::actions::{ProtocolError, ReturnPath};
-use crate::net::pubsub::interest::{Event, Name};
-use crate::net::pubsub::light::intake::Path;
-use crate::net::pubsub::light::wire::Loss;
-use crate::net::pubsub::{Config, Kind};
-use crate::net::transport::{FrameReceiver, FrameSender, Inbound, Remote};
+use crate::pubsub::hub::{Hub, State};
+use crate::pubsub::interest::actions::{ProtocolError, ReturnPath};
+use crate::pubsub::interest::{Event, Name};
+use crate::pubsub::light::intake::Path;
+use crate::pubsub::light::wire::Loss;
+use crate::pubsub::{Config, Kind};
+use crate::transport::{FrameReceiver, FrameSender, Inbound, Remote};
 
 /// Capacity of a return path (the queue of frames back to the publisher) in bytes, raised if needed
 /// to fit two maximum-size messages.
@@ -39,7 +39,7 @@ pub(crate) const BATCH_MAX: usize = 128;
 #[derive(Debug, thiserror::Error)]
 enum ServeError {
     #[error(transparent)]
-    Transport(#[from] crate::net::transport::Error),
+    Transport(#[from] crate::transport::Error),
     #[error(transparent)]
     Wire(#[from] wire::Error),
     #[error(transparent)]

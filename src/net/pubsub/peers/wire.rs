@@ -12,16 +12,16 @@
 //! message shares its frame's memory.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use quorate_base::codec;
+use quorate_base::ids::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::base::codec;
-use crate::base::ids::NodeId;
-use crate::net::pubsub::Kind;
-use crate::net::pubsub::interest::Name;
-use crate::net::pubsub::light::stamp::{STAMP_LEN, Stamp};
-use crate::net::pubsub::light::wire::Attachment;
-use crate::net::pubsub::requests::frame;
-use crate::net::pubsub::subscribers::deliver::MessageRef;
+use crate::pubsub::Kind;
+use crate::pubsub::interest::Name;
+use crate::pubsub::light::stamp::{STAMP_LEN, Stamp};
+use crate::pubsub::light::wire::Attachment;
+use crate::pubsub::requests::frame;
+use crate::pubsub::subscribers::deliver::MessageRef;
 
 const MESSAGE: u8 = 0;
 const CONTROL: u8 = 1;

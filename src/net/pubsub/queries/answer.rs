@@ -4,11 +4,11 @@
 //! A name that stays subscribed during the whole query is always included.
 
 use bytes::Bytes;
+use quorate_data::command::glob::Glob;
 
-use crate::data::command::glob::Glob;
-use crate::net::pubsub::Kind;
-use crate::net::pubsub::hub::{Hub, State};
-use crate::net::pubsub::peers::wire::{Answer, CHUNK_BYTES, Question};
+use crate::pubsub::Kind;
+use crate::pubsub::hub::{Hub, State};
+use crate::pubsub::peers::wire::{Answer, CHUNK_BYTES, Question};
 
 /// Maximum number of names read per lock acquisition.
 const NAMES_PER_LOCK: usize = 1024;

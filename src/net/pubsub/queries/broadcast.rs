@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_data::command::glob::Glob;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::gather::Aggregate;
-use crate::base::ids::NodeId;
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::data::command::glob::Glob;
-use crate::net::pubsub::hub::Hub;
-use crate::net::pubsub::interest::Name;
-use crate::net::pubsub::peers::outbox::Outbox;
-use crate::net::pubsub::peers::wire::{self, Answer, Control, Question};
-use crate::net::pubsub::{Error, Kind, Reach};
+use crate::pubsub::hub::Hub;
+use crate::pubsub::interest::Name;
+use crate::pubsub::peers::outbox::Outbox;
+use crate::pubsub::peers::wire::{self, Answer, Control, Question};
+use crate::pubsub::{Error, Kind, Reach};
 
 const ATTACH_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 

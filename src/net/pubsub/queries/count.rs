@@ -4,16 +4,16 @@
 
 use std::sync::Arc;
 
+use quorate_base::ids::NodeId;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::gather::Aggregate;
 use super::tally::Tally;
-use crate::base::ids::NodeId;
-use crate::net::pubsub::Reach;
-use crate::net::pubsub::hub::{Hub, State};
-use crate::net::pubsub::light::calls::PendingCall;
-use crate::net::pubsub::light::wire::Outcome;
+use crate::pubsub::Reach;
+use crate::pubsub::hub::{Hub, State};
+use crate::pubsub::light::calls::PendingCall;
+use crate::pubsub::light::wire::Outcome;
 
 impl State {
     /// Adds a peer's `(run id, count)` pairs to the pending tallies.
@@ -28,7 +28,7 @@ impl State {
 
 /// The receiver counts of a run, which may still be pending.
 #[derive(Debug)]
-pub(crate) struct Counts {
+pub struct Counts {
     len: usize,
     stage: Stage,
 }
@@ -62,7 +62,7 @@ impl Drop for PendingCounts {
 
 impl Counts {
     /// Starts waiting for the peers whose counts are pending in `initial`.
-    pub(in crate::net::pubsub) fn begin(
+    pub(in crate::pubsub) fn begin(
         hub: &Arc<Hub>,
         state: &mut State,
         id: u64,
@@ -82,38 +82,35 @@ impl Counts {
     }
 
     /// Starts waiting for the gateway's counts. Without a `call`, the counts stay incomplete.
-    pub(in crate::net::pubsub) const fn relayed(
-        local: Vec<u64>,
-        call: Option<PendingCall>,
-    ) -> Self {
+    pub(in crate::pubsub) const fn relayed(local: Vec<u64>, call: Option<PendingCall>) -> Self {
         Self { len: local.len(), stage: Stage::Relayed(local, call) }
     }
 
     /// Waits for the counts of a run that a light node has published.
-    pub(in crate::net::pubsub) async fn outcome(self) -> Outcome {
+    pub(in crate::pubsub) async fn outcome(self) -> Outcome {
         let result = self.wait().await.map(|it| (it.sum.sums, it.is_complete, it.sum.receiver));
         let (counts, is_complete, receiver) = result.unwrap_or_default();
         Outcome::Counted { counts, is_complete, receiver }
     }
 
     /// Returns the number of messages in the run.
-    pub(in crate::net::pubsub) const fn len(&self) -> usize {
+    pub(in crate::pubsub) const fn len(&self) -> usize {
         self.len
     }
 
     /// Waits for the count of each message, no longer than `count_timeout`.
-    pub(crate) async fn wait_all(self) -> Vec<u64> {
+    pub async fn wait_all(self) -> Vec<u64> {
         let len = self.len;
         self.wait().await.map_or_else(|| vec![0; len], |result| result.sum.sums)
     }
 
     /// Waits for the count of a single-message run.
-    pub(in crate::net::pubsub) async fn wait_one(self) -> Reach {
+    pub(in crate::pubsub) async fn wait_one(self) -> Reach {
         self.wait_with_receiver().await.0
     }
 
     /// Like [`Counts::wait_one`], and also returns a peer that has reported a subscriber.
-    pub(in crate::net::pubsub) async fn wait_with_receiver(self) -> (Reach, Option<NodeId>) {
+    pub(in crate::pubsub) async fn wait_with_receiver(self) -> (Reach, Option<NodeId>) {
         let Some(Aggregate { sum, is_complete }) = self.wait().await else {
             return (Reach { count: 0, is_whole: false }, None);
         };
@@ -131,7 +128,7 @@ impl Counts {
     ///
     /// # Cancel safety
     /// This method is cancel safe.
-    pub(crate) async fn settle(&mut self) {
+    pub async fn settle(&mut self) {
         let result = match &mut self.stage {
             Stage::Ready(_) => return,
             Stage::Pending(pending) => pending.wait().await,

@@ -5,10 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 use tokio::sync::oneshot;
-
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
 
 /// The queries in flight. `A` accumulates the answers to one query.
 #[derive(Debug)]

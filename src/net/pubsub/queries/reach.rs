@@ -5,9 +5,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
 
-use crate::base::ids::NodeId;
-use crate::net::pubsub::{Error, Kind, PubSub};
+use crate::pubsub::{Error, Kind, PubSub};
 
 /// How many subscriptions in the cluster a message has reached, or would reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,8 @@ impl PubSub {
 
     /// Publishes a call whose receiver sends one reply on `reply`. The reply is routed only to this
     /// node and the receiver's own. The future also yields a peer that has received the call.
-    pub(crate) fn publish_call(
+    #[doc(hidden)]
+    pub fn publish_call(
         &self,
         channel: &[u8],
         payload: Bytes,
@@ -62,18 +63,21 @@ impl PubSub {
     }
 
     /// Like [`PubSub::listeners`], but counts only on this node and on `peer`.
-    pub(crate) async fn listeners_at(&self, peer: NodeId, channels: Vec<Bytes>) -> Vec<Reach> {
+    #[doc(hidden)]
+    pub async fn listeners_at(&self, peer: NodeId, channels: Vec<Bytes>) -> Vec<Reach> {
         Arc::clone(self.hub()).subscriber_counts(Kind::Channel, channels, Some(peer)).await
     }
 
     /// Returns `true` if `peer` is linked or is a replica, whether or not it answers.
-    pub(crate) fn has_peer(&self, peer: NodeId) -> bool {
+    #[doc(hidden)]
+    pub fn has_peer(&self, peer: NodeId) -> bool {
         let state = self.hub().state();
         state.peer_streams.contains_key(&peer) || state.fleet.roster.replicas.contains_key(&peer)
     }
 
     /// Returns a peer that keeps cluster-wide counts from being complete.
-    pub(crate) fn unresponsive_peer(&self) -> Option<NodeId> {
+    #[doc(hidden)]
+    pub fn unresponsive_peer(&self) -> Option<NodeId> {
         let state = self.hub().state();
         state.peer_streams.iter().find(|(_, stream)| !stream.is_responsive()).map(|(peer, _)| *peer)
     }

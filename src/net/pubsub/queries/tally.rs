@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use crate::base::ids::NodeId;
+use quorate_base::ids::NodeId;
 
 /// The counts of one run so far, and the answers still expected from each peer.
 #[derive(Debug)]

@@ -6,9 +6,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
 use serde::{Deserialize, Serialize};
-
-use crate::base::ids::NodeId;
 
 /// The reason a request got no reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

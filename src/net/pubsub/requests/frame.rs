@@ -8,33 +8,32 @@
 //! Invariants: no bytes from a peer cause a panic; decoded data shares its frame's memory.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use quorate_base::ids::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::base::ids::NodeId;
-
-pub(in crate::net::pubsub) const REQUEST: u8 = 2;
-pub(in crate::net::pubsub) const REPLY: u8 = 3;
+pub(in crate::pubsub) const REQUEST: u8 = 2;
+pub(in crate::pubsub) const REPLY: u8 = 3;
 
 /// A request on its way to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::net::pubsub) struct Request {
+pub(in crate::pubsub) struct Request {
     /// The QUIC stream this was queued for. If it arrives on another, the sender has failed it.
-    pub(in crate::net::pubsub) attempt: u64,
+    pub(in crate::pubsub) attempt: u64,
     /// The id that the reply must carry.
-    pub(in crate::net::pubsub) id: u64,
-    pub(in crate::net::pubsub) channel: Bytes,
-    pub(in crate::net::pubsub) payload: Bytes,
+    pub(in crate::pubsub) id: u64,
+    pub(in crate::pubsub) channel: Bytes,
+    pub(in crate::pubsub) payload: Bytes,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::net::pubsub) struct Reply {
-    pub(in crate::net::pubsub) id: u64,
-    pub(in crate::net::pubsub) payload: Bytes,
+pub(in crate::pubsub) struct Reply {
+    pub(in crate::pubsub) id: u64,
+    pub(in crate::pubsub) payload: Bytes,
 }
 
 /// Why there is no reply to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::net::pubsub) enum Refusal {
+pub(in crate::pubsub) enum Refusal {
     /// The channel has no responder here, so the request was not delivered.
     NoResponder,
     /// The responders are too busy; none of them got the request.
@@ -47,12 +46,7 @@ pub(in crate::net::pubsub) enum Refusal {
     Gone { node: NodeId },
 }
 
-pub(in crate::net::pubsub) fn request(
-    attempt: u64,
-    id: u64,
-    channel: &[u8],
-    payload: &[u8],
-) -> Bytes {
+pub(in crate::pubsub) fn request(attempt: u64, id: u64, channel: &[u8], payload: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(1 + 8 + 8 + 4 + channel.len() + payload.len());
     frame.put_u8(REQUEST);
     frame.put_u64(attempt);
@@ -63,7 +57,7 @@ pub(in crate::net::pubsub) fn request(
     frame.freeze()
 }
 
-pub(in crate::net::pubsub) fn reply(id: u64, payload: &[u8]) -> Bytes {
+pub(in crate::pubsub) fn reply(id: u64, payload: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(1 + 8 + payload.len());
     frame.put_u8(REPLY);
     frame.put_u64(id);
@@ -72,7 +66,7 @@ pub(in crate::net::pubsub) fn reply(id: u64, payload: &[u8]) -> Bytes {
 }
 
 /// Decodes a request after its tag byte. Returns `None` if it is truncated.
-pub(in crate::net::pubsub) fn decode_request(mut frame: Bytes) -> Option<Request> {
+pub(in crate::pubsub) fn decode_request(mut frame: Bytes) -> Option<Request> {
     let attempt = frame.try_get_u64().ok()?;
     let id = frame.try_get_u64().ok()?;
     let length = usize::try_from(frame.try_get_u32().ok()?).ok()?;
@@ -84,7 +78,7 @@ pub(in crate::net::pubsub) fn decode_request(mut frame: Bytes) -> Option<Request
 }
 
 /// Decodes a reply after its tag byte. Returns `None` if it is truncated.
-pub(in crate::net::pubsub) fn decode_reply(mut frame: Bytes) -> Option<Reply> {
+pub(in crate::pubsub) fn decode_reply(mut frame: Bytes) -> Option<Reply> {
     let id = frame.try_get_u64().ok()?;
     Some(Reply { id, payload: frame })
 }

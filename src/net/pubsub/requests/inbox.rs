@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::net::pubsub::peers::outbox::Outbox;
+use crate::pubsub::peers::outbox::Outbox;
 
 #[derive(Debug)]
 pub(super) struct Inbox {

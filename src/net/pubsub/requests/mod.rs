@@ -27,6 +27,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -45,8 +47,6 @@ use super::peers::outbox::Outbox;
 use super::peers::wire::Control;
 use super::subscribers::deliver::detach;
 use super::{Config, Error};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
 
 /// Per-request overhead counted against a responder's byte limit.
 const OVERHEAD: u64 = 256;

@@ -14,13 +14,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 
 use super::error::{RequestError, Unit};
 use super::frame::Refusal;
 use super::routes::Routes;
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
-use crate::net::pubsub::Config;
+use crate::pubsub::Config;
 
 /// Per-request overhead counted against the byte limit.
 const OVERHEAD: u64 = 256;
@@ -38,14 +38,14 @@ impl Limits {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::net::pubsub) enum ResponderSite {
+pub(in crate::pubsub) enum ResponderSite {
     Local,
     Peer(NodeId),
 }
 
 /// An input to [`PendingRequests`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::net::pubsub) enum Event {
+pub(in crate::pubsub) enum Event {
     /// A local caller has made a request.
     Asked {
         id: u64,

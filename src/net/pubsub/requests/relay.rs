@@ -3,21 +3,21 @@
 //! Invariant: each relayed request ends once, with the light node's answer or with its stream.
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 
 use super::frame::{self, Refusal};
 use super::inbox::Origin;
 use super::pending::{Event, ResponderSite};
 use super::responders::{Choice, Limits, ResponderId, Responders};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
-use crate::net::pubsub::config::{GATEWAY_FACTOR, NAME_MAX_CAP};
-use crate::net::pubsub::hub::State;
-use crate::net::pubsub::subscribers::deliver::detach;
-use crate::net::pubsub::subscribers::table::SubscriberId;
-use crate::net::pubsub::{Config, Error};
+use crate::pubsub::config::{GATEWAY_FACTOR, NAME_MAX_CAP};
+use crate::pubsub::hub::State;
+use crate::pubsub::subscribers::deliver::detach;
+use crate::pubsub::subscribers::table::SubscriberId;
+use crate::pubsub::{Config, Error};
 
 #[derive(Debug)]
-pub(in crate::net::pubsub) struct Relay {
+pub(in crate::pubsub) struct Relay {
     /// One responder for each channel and light node.
     pub(super) responders: Responders,
     /// Maximum number of channels of one light node.
@@ -46,7 +46,7 @@ impl Relay {
     }
 
     /// Records whether a light node has a responder for `channel`.
-    pub(in crate::net::pubsub) fn set(
+    pub(in crate::pubsub) fn set(
         &mut self,
         downlink: SubscriberId,
         channel: Bytes,
@@ -68,14 +68,14 @@ impl Relay {
         Ok(())
     }
 
-    pub(in crate::net::pubsub) fn close_all(&mut self, downlink: SubscriberId) {
+    pub(in crate::pubsub) fn close_all(&mut self, downlink: SubscriberId) {
         for responder in self.by_downlink.remove(&downlink).unwrap_or_default().into_values() {
             self.responders.close(responder);
             self.downlinks.remove(&responder);
         }
     }
 
-    pub(in crate::net::pubsub) fn is_waiting_for(&self, downlink: SubscriberId) -> bool {
+    pub(in crate::pubsub) fn is_waiting_for(&self, downlink: SubscriberId) -> bool {
         self.oldest(downlink).is_some()
     }
 
@@ -122,7 +122,7 @@ impl State {
     }
 
     /// Passes a light node's answer to the sender of the request.
-    pub(in crate::net::pubsub) fn end_relayed(
+    pub(in crate::pubsub) fn end_relayed(
         &mut self,
         downlink: SubscriberId,
         id: u64,
@@ -142,7 +142,7 @@ impl State {
     }
 
     /// Removes the responders of a light node, and fails the requests that it has not answered.
-    pub(in crate::net::pubsub) fn fail_relayed(&mut self, downlink: SubscriberId, node: NodeId) {
+    pub(in crate::pubsub) fn fail_relayed(&mut self, downlink: SubscriberId, node: NodeId) {
         self.requests.relay.close_all(downlink);
         while let Some(id) = self.requests.relay.oldest(downlink) {
             self.end_relayed(downlink, id, Err(Refusal::Gone { node }));

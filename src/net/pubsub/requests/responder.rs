@@ -12,9 +12,9 @@ use super::frame::Refusal;
 use super::inbox::{Inbox, Origin, QueuedRequest};
 use super::pending::{Event, ResponderSite};
 use super::responders::ResponderId;
-use crate::net::pubsub::Error;
-use crate::net::pubsub::hub::Hub;
-use crate::net::pubsub::light::wire::Topic;
+use crate::pubsub::Error;
+use crate::pubsub::hub::Hub;
+use crate::pubsub::light::wire::Topic;
 
 /// Receives the requests for one channel. On drop, queued requests go to another responder if there
 /// is one. Requests already received can still be answered.

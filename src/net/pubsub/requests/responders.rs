@@ -5,10 +5,10 @@
 
 use bytes::Bytes;
 use indexmap::IndexMap;
+use quorate_base::ordered::OrdMap;
 
 use super::error::Unit;
-use crate::base::ordered::OrdMap;
-use crate::net::pubsub::{Config, Error};
+use crate::pubsub::{Config, Error};
 
 /// Identifies a local responder for the lifetime of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -2,9 +2,8 @@
 
 use bytes::Bytes;
 use indexmap::IndexMap;
-
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 
 const COUNT_MAX: usize = 16_384;
 /// Maximum total size of the cached channel names.

@@ -5,16 +5,17 @@
 use bytes::Bytes;
 
 use super::deliver::MessageRef;
-use crate::net::pubsub::light::intake::Path;
-use crate::net::pubsub::light::stamp::{LogPlace, Stamp};
-use crate::net::pubsub::light::wire::Loss;
-use crate::net::pubsub::peers::wire::Publication;
-use crate::net::pubsub::{Draft, Error, Kind, PubSub};
+use crate::pubsub::light::intake::Path;
+use crate::pubsub::light::stamp::{LogPlace, Stamp};
+use crate::pubsub::light::wire::Loss;
+use crate::pubsub::peers::wire::Publication;
+use crate::pubsub::{Draft, Error, Kind, PubSub};
 
 impl PubSub {
     /// Delivers a message from a log entry. If this node proposed the entry, its later messages are
     /// ordered after this one on other nodes too.
-    pub(crate) fn announce_logged(
+    #[doc(hidden)]
+    pub fn announce_logged(
         &self,
         draft: Draft,
         place: LogPlace,
@@ -39,7 +40,8 @@ impl PubSub {
     }
 
     /// Delivers a keyspace notification that every replica makes.
-    pub(crate) fn announce_keyspace(&self, channel: Bytes, payload: Bytes, place: LogPlace) {
+    #[doc(hidden)]
+    pub fn announce_keyspace(&self, channel: Bytes, payload: Bytes, place: LogPlace) {
         let stamp = Some(Stamp::Keyspace(place));
         let kind = Kind::Channel;
         let message = Publication { stamp, kind, count_id: 0, position: 0, channel, payload };
@@ -49,11 +51,13 @@ impl PubSub {
     }
 
     /// Reports to every subscriber that messages from log entries were lost.
-    pub(crate) fn announce_logged_lost(&self, count: Option<u64>) {
+    #[doc(hidden)]
+    pub fn announce_logged_lost(&self, count: Option<u64>) {
         self.hub().state().report_loss(Path::Mesh, &Loss::Links, count);
     }
 
-    pub(crate) fn check(&self, draft: &Draft) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub fn check(&self, draft: &Draft) -> Result<(), Error> {
         self.hub().check(&draft.channel, &draft.payload)
     }
 
@@ -63,7 +67,7 @@ impl PubSub {
         self.hub().state().deliver(Kind::Channel, post)
     }
 
-    /// Reports a [`Cause::Keyspace`](crate::net::pubsub::Cause::Keyspace) loss to each subscriber with a
+    /// Reports a [`Cause::Keyspace`](crate::pubsub::Cause::Keyspace) loss to each subscriber with a
     /// subscription that may match a channel starting with one of `prefixes`. `count` is `None` if
     /// unknown. Takes O(subscriptions) time.
     pub fn announce_lost(&self, prefixes: &[&[u8]], count: Option<u64>) {
@@ -89,7 +93,7 @@ pub(crate) fn may_match(kind: Kind, name: &[u8], prefix: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::pubsub::{Cause, Config, Delivery, Lost};
+    use crate::pubsub::{Cause, Config, Delivery, Lost};
 
     #[test]
     fn loss_is_reported_only_to_matching_subscribers() {

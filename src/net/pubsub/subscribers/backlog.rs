@@ -16,7 +16,7 @@ use bytes::Bytes;
 use indexmap::IndexMap;
 use tokio::time::Instant;
 
-use crate::net::pubsub::{Kind, Message};
+use crate::pubsub::{Kind, Message};
 
 /// Number of empty slots that are always tolerated before compacting.
 const GAPS_MIN: usize = 32;

@@ -8,9 +8,9 @@ use bytes::Bytes;
 
 use super::queue::PushOutcome;
 use super::table::SubscriberId;
-use crate::net::pubsub::hub::{Listener, State};
-use crate::net::pubsub::interest::Event;
-use crate::net::pubsub::{Kind, Message, Policy};
+use crate::pubsub::hub::{Listener, State};
+use crate::pubsub::interest::Event;
+use crate::pubsub::{Kind, Message, Policy};
 
 /// Smaller payloads are copied, so that they do not pin a much larger receive buffer.
 const COPY_MAX: usize = 16 * 1024;
@@ -92,7 +92,7 @@ impl State {
         }
     }
 
-    pub(in crate::net::pubsub) fn remove_subscriber(
+    pub(in crate::pubsub) fn remove_subscriber(
         &mut self,
         subscriber: SubscriberId,
     ) -> Option<Listener> {

@@ -2,8 +2,9 @@
 //!
 //! Every count is reported exactly once. An uncounted loss is reported separately.
 
-use crate::base::ordered::OrdMap;
-use crate::net::pubsub::{Cause, Lost};
+use quorate_base::ordered::OrdMap;
+
+use crate::pubsub::{Cause, Lost};
 
 /// Beyond this many causes, losses from further publishers are merged into [`Cause::Links`].
 const CAUSES_MAX: usize = 64;
@@ -47,8 +48,9 @@ impl Losses {
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::ids::NodeId;
+
     use super::*;
-    use crate::base::ids::NodeId;
 
     fn link(number: u64) -> Cause {
         Cause::Link { publisher: NodeId::from_random(number) }

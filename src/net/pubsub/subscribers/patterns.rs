@@ -7,10 +7,10 @@ use std::ops::Range;
 use bytes::Bytes;
 use indexmap::IndexMap;
 use memchr::memmem::find;
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_data::command::glob;
 
 use super::table::{Listeners, SubscriberId};
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::data::command::glob;
 
 /// Maximum length of a prefix or suffix anchor.
 const ANCHOR_MAX: usize = 64;

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use super::backlog::{Backlog, QueuedMessage};
 use super::causal::{CausalGate, Verdict, Wait};
 use super::losses::Losses;
-use crate::net::pubsub::{Cause, Delivery, Error, Message, Policy, QueueLimits};
+use crate::pubsub::{Cause, Delivery, Error, Message, Policy, QueueLimits};
 
 /// The pending messages and loss reports of one subscriber.
 #[derive(Debug)]

@@ -10,10 +10,10 @@ use bytes::Bytes;
 
 use super::queue::{Queue, QueueReport};
 use super::table::SubscriberId;
-use crate::net::pubsub::hub::{Hub, Listener};
-use crate::net::pubsub::interest::actions::GraftWait;
-use crate::net::pubsub::light::calls::SyncWait;
-use crate::net::pubsub::{Delivery, Error, Kind, Policy};
+use crate::pubsub::hub::{Hub, Listener};
+use crate::pubsub::interest::actions::GraftWait;
+use crate::pubsub::light::calls::SyncWait;
+use crate::pubsub::{Delivery, Error, Kind, Policy};
 
 /// A set of subscriptions with one bounded queue. Dropping it unsubscribes from everything.
 pub struct Subscriber {
@@ -23,18 +23,14 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    pub(in crate::net::pubsub) const fn new(
-        hub: Arc<Hub>,
-        id: SubscriberId,
-        queue: Arc<Queue>,
-    ) -> Self {
+    pub(in crate::pubsub) const fn new(hub: Arc<Hub>, id: SubscriberId, queue: Arc<Queue>) -> Self {
         Self { hub, id, queue }
     }
 
     /// Enables causal delivery: each new message is held until this node has applied the publishing
     /// node's earlier writes, so that a local read sees them. Order is preserved. After
     /// `causal_wait_max` the message is delivered anyway, with
-    /// [`is_ahead`](crate::net::pubsub::Message::is_ahead) set.
+    /// [`is_ahead`](crate::pubsub::Message::is_ahead) set.
     #[must_use = "it gives the subscriber back"]
     pub fn causal(self) -> Self {
         self.set_causal(true);
@@ -95,7 +91,8 @@ impl Subscriber {
 
     /// On a light node, waits until the messages that the gateway has counted have arrived, and
     /// until it no longer counts the subscriptions that have ended.
-    pub(crate) async fn synced(&self) {
+    #[doc(hidden)]
+    pub async fn synced(&self) {
         self.hub.sync().await;
     }
 

@@ -4,11 +4,11 @@
 
 use bytes::Bytes;
 use indexmap::{IndexMap, IndexSet};
+use quorate_base::ordered::OrdMap;
 
 use super::patterns::Patterns;
-use crate::base::ordered::OrdMap;
-use crate::net::pubsub::config::{GATEWAY_FACTOR, NAME_MAX_CAP};
-use crate::net::pubsub::{Config, Error, Kind};
+use crate::pubsub::config::{GATEWAY_FACTOR, NAME_MAX_CAP};
+use crate::pubsub::{Config, Error, Kind};
 
 /// Identifies a local subscriber for the lifetime of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

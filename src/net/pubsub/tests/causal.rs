@@ -1,8 +1,5 @@
 //! Tests of causal delivery, with manually advanced log positions.
 
-use futures_util::future::BoxFuture;
-use tokio::sync::watch;
-
 use super::super::hub::Hub;
 use super::*;
 

@@ -26,10 +26,10 @@ async fn fresh_subscription_misses_nothing_from_any_node() {
 async fn publisher_order_is_kept_across_channels() {
     let network = MemoryNetwork::new(2);
     let nodes = nodes(&network, 2).await;
-    let lossy = crate::net::transport::Link {
+    let lossy = crate::transport::Link {
         loss: 0.05,
         jitter: Duration::from_millis(5),
-        ..crate::net::transport::Link::default()
+        ..crate::transport::Link::default()
     };
     network.set_default(lossy);
     let subscriber = nodes[0].subscriber();

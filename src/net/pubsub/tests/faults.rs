@@ -9,9 +9,9 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
-use crate::net::pubsub::peers;
-use crate::net::pubsub::peers::wire::{self, Control, Hello};
-use crate::net::transport::{FrameReceiver, FrameSender, Link, Peer};
+use crate::pubsub::peers;
+use crate::pubsub::peers::wire::{self, Control, Hello};
+use crate::transport::{FrameReceiver, FrameSender, Link, Peer};
 
 #[tokio::test(start_paused = true)]
 async fn dead_link_delays_publisher_once_for_at_most_idle_timeout() {
@@ -23,7 +23,7 @@ async fn dead_link_delays_publisher_once_for_at_most_idle_timeout() {
     let before = Instant::now();
     assert_eq!(count(&nodes[0], Kind::Channel, "news").await, 1);
     let waited = before.elapsed();
-    let idle_timeout = crate::net::transport::Config::default().idle_timeout;
+    let idle_timeout = crate::transport::Config::default().idle_timeout;
     assert!(waited <= idle_timeout + Duration::from_millis(100), "{waited:?}");
     let before = Instant::now();
     for _ in 0..10 {
@@ -158,7 +158,7 @@ async fn peer_stream_is_dialled_again_and_its_losses_are_counted() {
 
 /// Three nodes publish while links are cut and healed at random. Returns the network trace without
 /// the nondeterministic payload hash.
-async fn run_scenario(seed: u64) -> crate::net::transport::Trace {
+async fn run_scenario(seed: u64) -> crate::transport::Trace {
     let mut rng = StdRng::seed_from_u64(seed);
     let network = MemoryNetwork::new(seed);
     let nodes = nodes(&network, 3).await;
@@ -209,12 +209,12 @@ async fn run_scenario(seed: u64) -> crate::net::transport::Trace {
             (_, Some((_, at))) => assert!(at.elapsed() < TIMEOUT, "seed {seed}: {last:?}"),
         }
     }
-    crate::net::transport::Trace { contents: 0, ..network.trace() }
+    crate::transport::Trace { contents: 0, ..network.trace() }
 }
 
 #[tokio::test(start_paused = true)]
 async fn random_faults_never_duplicate_or_reorder_and_always_heal() {
-    for seed in crate::base::tier::seeds(6) {
+    for seed in quorate_base::tier::seeds(6) {
         run_scenario(seed).await;
     }
 }

@@ -1,11 +1,8 @@
 //! Tests of each call on light nodes.
 
-use std::collections::BTreeMap;
-
 use tokio::time::sleep;
 
 use super::*;
-use crate::net::transport::Peer;
 
 /// Applies an entry that publishes `0 <index>` to the channel `c`.
 pub(super) fn apply((node, log): &(PubSub, Arc<MockPositions>), index: u64) {
@@ -53,8 +50,7 @@ async fn a_subscription_of_a_light_node_grafts_a_pruned_channel() {
         count(fleet.node(3), Kind::Channel, "c").await;
     }
     assert_eq!(report(fleet.node(1), 2).prunes_held, 1);
-    let slow =
-        crate::net::transport::Link { delay: Duration::from_millis(50), ..Default::default() };
+    let slow = crate::transport::Link { delay: Duration::from_millis(50), ..Default::default() };
     fleet.network.set_link(address(2), address(1), slow);
     let subscriber = fleet.subscribe(4, Kind::Pattern, "c*").await;
     publish(fleet.node(3), "c", "first");

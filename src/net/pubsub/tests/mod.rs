@@ -14,7 +14,6 @@ mod switches;
 mod table;
 mod unreliable;
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,10 +21,7 @@ use tokio::time::{Instant, timeout};
 
 use super::fixtures::*;
 use super::*;
-use crate::base::ids::NodeId;
-use crate::net::transport::{
-    Class, Credentials, Identity, Incoming, MemoryNetwork, Parts, Secret, Socket,
-};
+use crate::transport::{Class, MemoryNetwork};
 
 /// Publishes to a channel without asking for the count.
 fn publish(node: &PubSub, channel: &str, payload: impl Into<Bytes>) {

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use quorate_data::command::glob;
 
-use crate::data::command::glob;
-use crate::net::pubsub::subscribers::patterns::Patterns;
-use crate::net::pubsub::subscribers::table::{Limits, Table};
+use crate::pubsub::subscribers::patterns::Patterns;
+use crate::pubsub::subscribers::table::{Limits, Table};
 
 fn matching_patterns<'a>(patterns: &'a Patterns<()>, channel: &'a [u8]) -> Vec<&'a [u8]> {
     patterns.matching(channel).map(|(pattern, _)| &pattern[..]).collect()

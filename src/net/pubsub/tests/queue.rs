@@ -8,9 +8,9 @@ use bytesize::ByteSize;
 use proptest::prelude::*;
 
 use super::*;
-use crate::net::pubsub::subscribers::backlog::QueuedMessage;
-use crate::net::pubsub::subscribers::causal::{CausalGate, Stateless};
-use crate::net::pubsub::subscribers::queue::{PushOutcome, Queue, Totals};
+use crate::pubsub::subscribers::backlog::QueuedMessage;
+use crate::pubsub::subscribers::causal::{CausalGate, Stateless};
+use crate::pubsub::subscribers::queue::{PushOutcome, Queue, Totals};
 
 fn sized_message(channel: &'static str, size: usize) -> Message {
     let (channel, payload) = (Bytes::from_static(channel.as_bytes()), Bytes::from(vec![0; size]));

@@ -100,7 +100,7 @@ async fn the_reply_to_a_call_reaches_only_the_node_that_asked() {
 async fn only_the_first_count_waits_for_a_far_node_without_subscribers() {
     let network = MemoryNetwork::new(3);
     let delay = Duration::from_millis(50);
-    let far = crate::net::transport::Link { delay, ..Default::default() };
+    let far = crate::transport::Link { delay, ..Default::default() };
     for near in [1, 2] {
         network.set_link(address(near), address(3), far);
         network.set_link(address(3), address(near), far);

@@ -6,9 +6,9 @@ use bytesize::ByteSize;
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::net::pubsub::peers::wire::{self, Control, Frame, Hello};
-use crate::net::pubsub::requests::frame;
-use crate::net::transport::Peer;
+use crate::pubsub::peers::wire::{self, Control, Frame, Hello};
+use crate::pubsub::requests::frame;
+use crate::transport::Peer;
 
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest delay that still counts as immediate.

@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::net::pubsub::peers;
-use crate::net::pubsub::peers::wire::{self, Control, Frame, Hello};
-use crate::net::transport::{FrameReceiver, FrameSender, Peer};
+use crate::pubsub::peers;
+use crate::pubsub::peers::wire::{self, Control, Frame, Hello};
+use crate::transport::{FrameReceiver, FrameSender, Peer};
 
 /// Publishes until a peer has pruned the channel.
 async fn prune(publisher: &PubSub, peer: u8, channel: &str) {

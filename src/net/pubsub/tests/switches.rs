@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::light::apply;
 use super::*;
-use crate::net::transport::Link;
+use crate::transport::Link;
 
 const TICK: Duration = Duration::from_millis(15);
 
@@ -173,7 +173,7 @@ async fn run(rng_seed: u64, has_faults: bool) {
 }
 
 fn run_seeds(count: u64, has_faults: bool) {
-    for rng_seed in crate::base::tier::seeds(count) {
+    for rng_seed in quorate_base::tier::seeds(count) {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         builder
             .enable_all()

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use quorate_data::command::glob;
 
 use super::super::{Error, Kind};
-use crate::data::command::glob;
-use crate::net::pubsub::subscribers::table::*;
+use crate::pubsub::subscribers::table::*;
 
 const LIMITS: Limits = Limits { name: 64, per_subscriber: 1_000, total: 10_000 };
 

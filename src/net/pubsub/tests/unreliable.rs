@@ -4,7 +4,7 @@
 //! Each message carries its number. On each channel, the received numbers must increase.
 
 use super::*;
-use crate::net::transport::Link;
+use crate::transport::Link;
 
 fn publish_number(node: &PubSub, channel: &str, number: u32) -> u64 {
     let payload = Bytes::copy_from_slice(&number.to_be_bytes());
@@ -157,7 +157,7 @@ async fn malformed_datagrams_are_counted_and_ignored() {
     let two = node(&network, 2).await;
     one.attach(id(2), address(2)).await.unwrap();
     let subscriber = subscribe(&two, Kind::Channel, "c", Policy::Disconnect).await;
-    let peer = crate::net::transport::Peer { id: Some(id(2)), address: address(2) };
+    let peer = crate::transport::Peer { id: Some(id(2)), address: address(2) };
     let zeroes = |size| bytes::BytesMut::zeroed(size);
     for (class, size) in [(Class::Publish, 0), (Class::Publish, 34), (Class::Gossip, 35)] {
         transport.datagram(&peer, class, zeroes(size)).unwrap();

@@ -1,7 +1,7 @@
 //! Tests of reloading certificate files.
 
 use super::*;
-use crate::net::transport::fixtures::{EXPIRY, write};
+use crate::transport::fixtures::{EXPIRY, write};
 
 const NAME: &str = "game.quorate.internal";
 

@@ -48,7 +48,7 @@ async fn unused_links_close_without_failing_a_call() {
     for checks in 1..=6 {
         for (node, to) in [(&one, 2), (&two, 1)] {
             for _ in 0..checks {
-                crate::base::time::beat::next(Duration::from_secs(4)).await;
+                quorate_base::time::beat::next(Duration::from_secs(4)).await;
             }
             call(node, &peer(to)).await.unwrap();
         }
@@ -118,7 +118,7 @@ async fn a_crowd_from_one_address_gets_in_and_does_not_lock_out_a_known_peer() {
     one.set_in_mesh(true);
     ping(&two, &peer(1)).await.unwrap();
     let mut crowd = Vec::new();
-    for number in 0..if crate::base::tier::is_quick() { 80 } else { 1_100 } {
+    for number in 0..if quorate_base::tier::is_quick() { 80 } else { 1_100 } {
         let socket = network.socket(SocketAddr::new(address(1).ip(), 8_000 + number));
         let started =
             NodeSpec::default().start_on(Socket::Simulated(socket), 100 + u64::from(number));

@@ -16,10 +16,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::{FormationId, GroupId, NodeId};
 use tokio::time::timeout;
 
 use super::*;
-use crate::base::ids::{FormationId, GroupId, NodeId};
 
 const PEER_TWO: Peer = Peer {
     id: Some(NodeId::from_random(2)),

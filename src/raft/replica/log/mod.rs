@@ -16,16 +16,16 @@ use bytes::{Bytes, BytesMut};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use parking_lot::Mutex;
+use quorate_base::codec;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_data::command::Level;
+use quorate_disk::log::{Error, LogWriter, MemoryLog, Recovered, Write};
 use tokio::sync::oneshot;
 
 use super::background_drop::BackgroundDrop;
 use super::raft::{LogEntry, LogId, Vote};
 use super::settings::AdoptedSettings;
 use super::witness::{self, Opened, Seen, Witness, WitnessHook};
-use crate::base::codec;
-use crate::base::ids::{FormationId, NodeId};
-use crate::data::command::Level;
-use crate::disk::log::{Error, LogWriter, MemoryLog, Recovered, Write};
 
 /// Maximum number of entries removed per acquisition of the lock.
 const REMOVE_BATCH_LEN: usize = 1024;
@@ -78,7 +78,7 @@ struct Inner {
 
 /// The log and the vote. Cheap to clone; all clones are the same log.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LogStore(Arc<Inner>);
+pub struct LogStore(Arc<Inner>);
 
 pub(crate) fn encode(entry: &LogEntry, buffer: &mut BytesMut) {
     codec::encode_into(entry, buffer);
@@ -145,12 +145,7 @@ impl LogStore {
     }
 
     /// Attaches a witness, and reports the current log and stored snapshot to it.
-    pub(crate) fn attach_witness(
-        &self,
-        witness: Arc<dyn Witness>,
-        node: NodeId,
-        snapshot: Option<LogId>,
-    ) {
+    pub fn attach_witness(&self, witness: Arc<dyn Witness>, node: NodeId, snapshot: Option<LogId>) {
         self.0.witness.attach(witness);
         let memory = self.0.memory.lock();
         let formation = memory.formation;
@@ -167,7 +162,7 @@ impl LogStore {
         self.0.witness.report(|| Seen::Formation(formation));
     }
 
-    pub(crate) fn witness(&self) -> WitnessHook {
+    pub fn witness(&self) -> WitnessHook {
         self.0.witness.clone()
     }
 
@@ -178,7 +173,7 @@ impl LogStore {
 
     /// Reads `from..=to`, limited to about `bytes_max` but at least one entry. Returns `None` if
     /// `from` is not in the log.
-    pub(crate) fn read(&self, from: u64, to: u64, bytes_max: usize) -> Option<LogSlice> {
+    pub fn read(&self, from: u64, to: u64, bytes_max: usize) -> Option<LogSlice> {
         let inner = self.0.memory.lock();
         let at =
             |index: u64| inner.log.range(index..=index, usize::MAX).first().map(RaftEntry::log_id);
@@ -194,16 +189,16 @@ impl LogStore {
         has_first.then_some(LogSlice { prev, entries })
     }
 
-    pub(crate) fn id_at(&self, index: u64) -> Option<LogId> {
+    pub fn id_at(&self, index: u64) -> Option<LogId> {
         self.0.memory.lock().log.range(index..=index, usize::MAX).first().map(RaftEntry::log_id)
     }
 
-    pub(crate) fn purged(&self) -> Option<LogId> {
+    pub fn purged(&self) -> Option<LogId> {
         self.0.memory.lock().purged
     }
 
     /// Forgets everything but the node's identity. The files of a data folder are set aside.
-    pub(crate) async fn clear(&self) -> Result<(), Error> {
+    pub async fn clear(&self) -> Result<(), Error> {
         self.invalidate_lease();
         self.write_through(Vec::new()).await?;
         let generation = self.0.memory.lock().generation;
@@ -229,27 +224,27 @@ impl LogStore {
     }
 
     /// Closes the log's files, once the engine has stopped.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         self.0.disk.iter().for_each(LogWriter::close);
     }
 
-    pub(crate) fn is_durable(&self) -> bool {
+    pub fn is_durable(&self) -> bool {
         self.0.disk.is_some()
     }
 
     /// Returns the number of entries and their size in bytes.
-    pub(crate) fn size(&self) -> (usize, usize) {
+    pub fn size(&self) -> (usize, usize) {
         let memory = self.0.memory.lock();
         (memory.log.len(), memory.log.bytes())
     }
 
     /// Returns the index of the last entry, even if purged, or 0 if there is none.
-    pub(crate) fn last_index(&self) -> u64 {
+    pub fn last_index(&self) -> u64 {
         self.last_id().map_or(0, |id| id.index())
     }
 
     /// Returns the id of the last entry, even if purged.
-    pub(crate) fn last_id(&self) -> Option<LogId> {
+    pub fn last_id(&self) -> Option<LogId> {
         let memory = self.0.memory.lock();
         memory.log.last().map(RaftEntry::log_id).or(memory.purged)
     }
@@ -259,7 +254,7 @@ impl LogStore {
         self.0.memory.lock().membership_index
     }
 
-    pub(crate) fn is_used(&self) -> bool {
+    pub fn is_used(&self) -> bool {
         let memory = self.0.memory.lock();
         !memory.log.is_empty() || memory.purged.is_some() || memory.vote.is_some()
     }
@@ -283,12 +278,12 @@ impl LogStore {
     }
 
     /// Returns the last saved vote. This node has granted no later one.
-    pub(crate) fn vote(&self) -> Option<Vote> {
+    pub fn vote(&self) -> Option<Vote> {
         self.0.memory.lock().vote
     }
 
     /// Sets the formation. It becomes durable with the next entry or vote.
-    pub(crate) fn set_formation(&self, formation: FormationId) {
+    pub fn set_formation(&self, formation: FormationId) {
         let mut memory = self.0.memory.lock();
         memory.formation = formation;
         memory.dirty_slots.insert(FORMATION, codec::encode(&formation));
@@ -297,7 +292,7 @@ impl LogStore {
     }
 
     /// Returns the stored shared settings, unless an older release has used the disk since.
-    pub(crate) fn settings(&self) -> Option<AdoptedSettings> {
+    pub fn settings(&self) -> Option<AdoptedSettings> {
         self.0.memory.lock().settings
     }
 
@@ -316,7 +311,7 @@ impl LogStore {
     }
 
     /// Sets [`Self::first_level`]. It becomes durable with the next entry or vote.
-    pub(crate) fn set_first_level(&self, level: Option<Level>) {
+    pub fn set_first_level(&self, level: Option<Level>) {
         let mut memory = self.0.memory.lock();
         if level.is_some() || memory.first_level.is_some() {
             memory.first_level = level;
@@ -327,7 +322,7 @@ impl LogStore {
 
     /// Flushes the log, because a new engine assumes that all entries are durable. Resets the
     /// commit index to `applied`; the leader reports the rest.
-    pub(crate) async fn prepare_restart(&self, applied: Option<LogId>) -> Result<(), Error> {
+    pub async fn prepare_restart(&self, applied: Option<LogId>) -> Result<(), Error> {
         self.invalidate_lease();
         self.0.memory.lock().committed = applied;
         self.write_through(Vec::new()).await
@@ -335,7 +330,7 @@ impl LogStore {
 
     /// Atomically resets the log to be empty after `upto`, with a new vote and formation. A
     /// snapshot of the removed entries must already be stored.
-    pub(crate) async fn start_over(
+    pub async fn start_over(
         &self,
         upto: LogId,
         vote: Vote,
@@ -454,10 +449,10 @@ impl LogStore {
 }
 
 #[derive(Debug)]
-pub(crate) struct LogSlice {
+pub struct LogSlice {
     /// The id of the preceding entry, or `None` at the start of the log.
     pub(crate) prev: Option<LogId>,
-    pub(crate) entries: Vec<LogEntry>,
+    pub entries: Vec<LogEntry>,
 }
 
 fn size_on_disk(entry: &LogEntry) -> usize {

@@ -7,13 +7,13 @@ use std::ops::RangeBounds;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use quorate_base::codec;
+use quorate_data::command::Request;
+use quorate_disk::log::{Error, Write};
 
 use super::{COMMITTED, LogStore, REMOVE_BATCH_LEN, VOTE, size_on_disk};
-use crate::base::codec;
-use crate::data::command::Request;
-use crate::disk::log::{Error, Write};
-use crate::raft::replica::raft::{LogEntry, LogId, Types, Vote};
-use crate::raft::replica::witness::{self, Seen};
+use crate::replica::raft::{LogEntry, LogId, Types, Vote};
+use crate::replica::witness::{self, Seen};
 
 /// Maximum size of one AppendEntries, unless a single entry is larger.
 const APPEND_BYTES_MAX: usize = 4 * 1024 * 1024;

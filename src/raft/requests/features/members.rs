@@ -9,18 +9,18 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use quorate_base::ids::{NodeId, Placement};
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::Timestamp;
+use quorate_data::command::Level;
+use quorate_data::command::cluster::Capacity;
+use quorate_data::command::settings::Settings;
 use serde::{Deserialize, Serialize};
 
-use crate::base::ids::{NodeId, Placement};
-use crate::base::ordered::OrdMap;
-use crate::base::time::Timestamp;
-use crate::data::command::Level;
-use crate::data::command::cluster::Capacity;
-use crate::data::command::settings::Settings;
-use crate::raft::replica::budget::{Budget, Demand};
-use crate::raft::replica::settings::AdoptedSettings;
-use crate::raft::replica::wire::{Answer, Call, Support};
-use crate::raft::requests::shared::Requests;
+use crate::replica::budget::{Budget, Demand};
+use crate::replica::settings::AdoptedSettings;
+use crate::replica::wire::{Answer, Call, Support};
+use crate::requests::shared::Requests;
 
 /// How long a node may take to describe itself, dialling included.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -46,14 +46,14 @@ pub(super) struct Description {
 }
 
 impl Requests {
-    pub(crate) fn own_capacity(&self) -> u64 {
+    pub fn own_capacity(&self) -> u64 {
         let sessions = self.replica.state.replicas();
         let host = &self.replica.placement.host;
         let nodes = sessions.borrow().values().filter(|it| it.placement.host == *host).count();
         self.replica.local.budget.state_max(nodes)
     }
 
-    pub(crate) fn demand(&self) -> Demand {
+    pub fn demand(&self) -> Demand {
         let (used, shared) = self.replica.state.with(|it| (it.usage().used, it.shared()));
         // The agreed capacity may exceed this node's own, for example after a restore.
         let capacity = shared.map_or(0, |it| it.capacity.state_max).min(self.own_capacity());
@@ -79,7 +79,7 @@ impl Requests {
     }
 
     /// Stores the leader's `support`, and returns this node's description.
-    pub(crate) fn describe(&self, support: Option<Support>) -> Answer {
+    pub fn describe(&self, support: Option<Support>) -> Answer {
         match support {
             Some(Support::Since(since)) => self.features.set_since(&self.replica, Some(since)),
             Some(Support::Lacking) => self.features.set_since(&self.replica, None),
@@ -114,7 +114,7 @@ impl Requests {
                 description.followed.is_valid() && description.configured.check().is_ok();
             return is_valid.then_some(description);
         }
-        let is_old = matches!(answer, Err(crate::net::transport::Error::NoAnswer))
+        let is_old = matches!(answer, Err(quorate_net::transport::Error::NoAnswer))
             && !self.replica.links.supports_levels(&peer);
         is_old.then(|| {
             // Release 0.2.0 accepts only peers with equal settings, so it must have ours.
@@ -133,7 +133,7 @@ impl Requests {
 
     /// Asks `members` for the cluster's settings and size. Returns the first reply from a node that
     /// has the state, or else any reply.
-    pub(crate) async fn ask_settings(
+    pub async fn ask_settings(
         &self,
         members: impl Iterator<Item = (NodeId, &Placement)>,
     ) -> Option<(AdoptedSettings, Demand)> {
@@ -151,7 +151,7 @@ impl Requests {
     }
 
     /// All nodes that apply the log: the replicas with a session, and those in the Raft group.
-    pub(crate) fn members(&self) -> BTreeMap<NodeId, Placement> {
+    pub fn members(&self) -> BTreeMap<NodeId, Placement> {
         let membership = self.replica.membership();
         let sessions = self.replica.state.replicas().borrow().clone();
         let in_group = membership.nodes().map(|(node, placement)| (*node, placement.clone()));

@@ -10,21 +10,21 @@
 //! ```
 
 mod members;
-pub(crate) mod review;
+pub mod review;
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::ids::{NodeId, Placement};
+use quorate_base::time::Timestamp;
+use quorate_data::command::{self, Level};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use self::members::Members;
 use super::shared::Requests;
-use crate::base::ids::{NodeId, Placement};
-use crate::base::time::Timestamp;
-use crate::data::command::{self, Level};
-use crate::raft::error::Error;
-use crate::raft::replica::shared::Replica;
-use crate::raft::replica::wire::{Answer, Call};
+use crate::error::Error;
+use crate::replica::shared::Replica;
+use crate::replica::wire::{Answer, Call};
 
 const REFUSAL_TTL: Duration = Duration::from_secs(1);
 const RAISE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Progress towards the next feature level.
 #[derive(Debug, Default)]
-pub(crate) struct Features {
+pub struct Features {
     /// Cluster time since which all members support a higher level. The current level's log format
     /// cannot store it, so each member keeps a copy for the next leader.
     since: Mutex<Option<Timestamp>>,
@@ -47,7 +47,7 @@ pub(crate) struct Features {
 }
 
 impl Features {
-    pub(crate) fn new(replica: &Replica) -> Self {
+    pub fn new(replica: &Replica) -> Self {
         let features = Self::default();
         // With another supported level, this start is an upgrade or a rollback.
         let is_new = replica.log.first_level() == Some(replica.local.supported);
@@ -56,13 +56,13 @@ impl Features {
     }
 
     /// Skips the waiting period, because the cluster is new.
-    pub(crate) fn skip_wait(&self, replica: &Replica) {
+    pub fn skip_wait(&self, replica: &Replica) {
         self.set_since(replica, Some(Timestamp::ZERO));
     }
 
     /// Sets the start of the waiting period. A data folder records that the period is skipped, or a
     /// new cluster that stops before all its members have answered would pass for an upgraded one.
-    pub(crate) fn set_since(&self, replica: &Replica, since: Option<Timestamp>) {
+    pub fn set_since(&self, replica: &Replica, since: Option<Timestamp>) {
         let mut current = self.since.lock();
         *current = since;
         let is_new = since == Some(Timestamp::ZERO)
@@ -71,11 +71,11 @@ impl Features {
         replica.log.set_first_level(is_new.then_some(replica.local.supported));
     }
 
-    pub(crate) fn set_arriving(&self, nodes: Vec<(NodeId, Placement)>) {
+    pub fn set_arriving(&self, nodes: Vec<(NodeId, Placement)>) {
         *self.arriving.lock() = nodes;
     }
 
-    pub(crate) fn outlook(&self) -> Option<String> {
+    pub fn outlook(&self) -> Option<String> {
         self.outlook.lock().clone()
     }
 }

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::EntryPayload;
+use quorate_base::time::{Timestamp, beat};
+use quorate_data::command::cluster::Agreement;
+use quorate_data::command::settings::Setting;
+use quorate_data::command::{Action, Entry, Level};
 use tokio::time::{Instant, timeout};
 
 use super::members::Members;
-use crate::base::time::{Timestamp, beat};
-use crate::data::command::cluster::Agreement;
-use crate::data::command::settings::Setting;
-use crate::data::command::{Action, Entry, Level};
-use crate::raft::replica::budget::with_headroom;
-use crate::raft::replica::wire::{Answer, Support};
-use crate::raft::requests::shared::Requests;
+use crate::replica::budget::with_headroom;
+use crate::replica::wire::{Answer, Support};
+use crate::requests::shared::Requests;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between reviews while the level could still rise or a member has not replied.
@@ -32,7 +32,7 @@ enum Outcome {
 }
 
 /// Reviews while this node leads. Runs until the node is dropped.
-pub(crate) async fn run(shared: Arc<Requests>) {
+pub async fn run(shared: Arc<Requests>) {
     let mut ticks = beat::every(POLL_INTERVAL);
     let mut last_sessions = None;
     let mut retry_at = None;
@@ -66,7 +66,7 @@ pub(crate) async fn before_session(shared: &Requests) {
 }
 
 /// Raises the level now, for a request that needs it.
-pub(crate) async fn raise(shared: &Requests, level: Level) -> Answer {
+pub async fn raise(shared: &Requests, level: Level) -> Answer {
     if shared.replica.is_leader()
         && shared.replica.state.level() < level
         && let Outcome::Refused(reason) = review(shared, Some(level)).await
@@ -103,7 +103,7 @@ async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
     let since = *shared.features.since.lock();
     let members = Members::ask(shared, since.map(Support::Since)).await;
     let current = shared.replica.state.level();
-    let known = shared.replica.state.with(crate::data::keyspace::Keyspace::shared);
+    let known = shared.replica.state.with(quorate_data::keyspace::Keyspace::shared);
     let before =
         known.map_or(shared.replica.state.settings.borrow().first, |known| known.configured);
     let configured = members.configured().unwrap_or(before);

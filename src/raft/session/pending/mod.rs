@@ -11,6 +11,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
+use quorate_base::ids::{FormationId, NodeId, SessionId, WaitId};
+use quorate_base::ordered::OrdMap;
+use quorate_data::command::{Reply, Request};
+use quorate_data::keyspace::{Event, Excerpt, Outcome};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
@@ -20,11 +24,7 @@ use super::lost_bindings::{BoundItem, LostBindings, Renewal};
 use super::notices::{Notice, NoticeSender};
 use super::progress::WriteIndex;
 use super::receipts::Receipts;
-use crate::base::ids::{FormationId, NodeId, SessionId, WaitId};
-use crate::base::ordered::OrdMap;
-use crate::data::command::{Reply, Request};
-use crate::data::keyspace::{Event, Excerpt, Outcome};
-use crate::raft::error::Error;
+use crate::error::Error;
 
 #[derive(Debug)]
 struct Inner {
@@ -57,15 +57,15 @@ struct Inner {
 
 /// The requests in flight. The writer adds them, and the apply task completes them.
 #[derive(Debug)]
-pub(crate) struct PendingWrites {
+pub struct PendingWrites {
     inner: Mutex<Inner>,
     next_number: AtomicU64,
     /// Wakes the writer.
     pub(crate) changed: Notify,
     /// The index of this node's last write.
-    pub(crate) written: WriteIndex,
+    pub written: WriteIndex,
     /// Delivery outcomes of blocking pops.
-    pub(crate) receipts: Receipts,
+    pub receipts: Receipts,
 }
 
 fn restore_batch((request, restores): (Request, Vec<BoundItem>)) -> PendingBatch {
@@ -175,7 +175,7 @@ impl Inner {
 }
 
 impl PendingWrites {
-    pub(crate) fn new(
+    pub fn new(
         node: NodeId,
         clients: Clients,
         restore_bytes_max: usize,
@@ -214,7 +214,7 @@ impl PendingWrites {
     ///
     /// Batches that may be in a log fail with `Unknown`, as serials deduplicate only within a
     /// session. Other batches move to the next session. Blocked clients must resubmit.
-    pub(crate) fn begin_session(&self, nonce: u64) {
+    pub fn begin_session(&self, nonce: u64) {
         let mut inner = self.inner.lock();
         inner.nonce = nonce;
         let first = inner.first_serial();
@@ -250,7 +250,7 @@ impl PendingWrites {
 
     /// Fails every waiting caller, after the writer has stopped. Only the writer enforces their
     /// deadlines, so they would otherwise wait for ever.
-    pub(crate) fn fail_all(&self) {
+    pub fn fail_all(&self) {
         let mut inner = self.inner.lock();
         for batch in &mut inner.batches {
             batch.fail(&Error::Unknown);
@@ -277,34 +277,34 @@ impl PendingWrites {
         self.inner.lock().node
     }
 
-    pub(crate) fn session(&self) -> Option<SessionId> {
+    pub fn session(&self) -> Option<SessionId> {
         let inner = self.inner.lock();
         inner.session.filter(|_| !inner.is_id_stale)
     }
 
     /// Records the session that the leader reports as opened, unless `nonce` is outdated.
-    pub(crate) fn announce_session(&self, nonce: u64, session: SessionId) {
+    pub fn announce_session(&self, nonce: u64, session: SessionId) {
         let mut inner = self.inner.lock();
         if inner.nonce == nonce {
             inner.announced = Some(session);
         }
     }
 
-    pub(crate) fn forget_announced(&self) {
+    pub fn forget_announced(&self) {
         self.inner.lock().announced = None;
     }
 
     /// The session that must be kept alive, applied here or not.
-    pub(crate) fn known_session(&self) -> Option<SessionId> {
+    pub fn known_session(&self) -> Option<SessionId> {
         let inner = self.inner.lock();
         inner.session.or(inner.announced).filter(|_| !inner.is_id_stale)
     }
 
-    pub(crate) fn take_receiver(&self, wait: WaitId) -> Option<ReplyReceiver> {
+    pub fn take_receiver(&self, wait: WaitId) -> Option<ReplyReceiver> {
         self.inner.lock().receivers.remove(&wait)
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.inner.lock().batches.len()
     }
 
@@ -501,12 +501,12 @@ impl PendingWrites {
     }
 
     /// Records what this node owned in `formation`, which it leaves for another branch.
-    pub(crate) fn branch_off(&self, formation: FormationId, excerpt: &Excerpt) {
+    pub fn branch_off(&self, formation: FormationId, excerpt: &Excerpt) {
         self.inner.lock().lost_bindings.inheritance.branch_off(formation, excerpt);
     }
 
     /// Records that this node enters `formation` from another branch.
-    pub(crate) fn return_to(&self, formation: FormationId) {
+    pub fn return_to(&self, formation: FormationId) {
         self.inner.lock().lost_bindings.inheritance.return_to(formation);
     }
 
@@ -533,7 +533,7 @@ impl PendingWrites {
 
     /// Drops the session, withholding the node's bound state until [`Self::show_bound`]. Returns
     /// `false` if that state is already hidden or there is no session.
-    pub(crate) fn hide_bound(&self) -> bool {
+    pub fn hide_bound(&self) -> bool {
         let mut inner = self.inner.lock();
         if inner.session.is_none() || std::mem::replace(&mut inner.lost_bindings.is_hidden, true) {
             return false;
@@ -544,7 +544,7 @@ impl PendingWrites {
     }
 
     /// Restores the hidden state. Returns `false` if it was not hidden.
-    pub(crate) fn show_bound(&self) -> bool {
+    pub fn show_bound(&self) -> bool {
         let inner = &mut *self.inner.lock();
         let was_hidden = std::mem::take(&mut inner.lost_bindings.is_hidden);
         if was_hidden {
@@ -571,11 +571,11 @@ impl PendingWrites {
     }
 
     /// Stops opening new sessions, because the node is shutting down.
-    pub(crate) fn retire(&self) {
+    pub fn retire(&self) {
         self.inner.lock().is_retired = true;
     }
 
-    pub(crate) fn is_retired(&self) -> bool {
+    pub fn is_retired(&self) -> bool {
         self.inner.lock().is_retired
     }
 }

@@ -6,18 +6,18 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use quorate_base::ids::SessionId;
+use quorate_base::ordered::OrdSet;
+use quorate_data::command::users::Caller;
+use quorate_data::command::{Reply, Request};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Inner, PendingWrites};
-use crate::base::ids::SessionId;
-use crate::base::ordered::OrdSet;
-use crate::data::command::users::Caller;
-use crate::data::command::{Reply, Request};
-use crate::raft::session::batch::{PendingBatch, ReplyReceiver, Submission, combine};
-use crate::raft::session::failed_removals::{FailedRemovals, collect_binds};
-use crate::raft::session::lost_bindings::BoundItem;
-use crate::raft::session::removals::{Filter, Target};
+use crate::session::batch::{PendingBatch, ReplyReceiver, Submission, combine};
+use crate::session::failed_removals::{FailedRemovals, collect_binds};
+use crate::session::lost_bindings::BoundItem;
+use crate::session::removals::{Filter, Target};
 
 /// Records the removals of `batch`. With `now`, only those that must no longer be sent.
 pub(super) fn record(failed: &mut FailedRemovals, batch: &PendingBatch, now: Option<Instant>) {
@@ -82,29 +82,29 @@ impl Inner {
 
 impl PendingWrites {
     /// Returns the number for a submission that is queued now.
-    pub(crate) fn next_number(&self) -> u64 {
+    pub fn next_number(&self) -> u64 {
         self.next_number.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Records the removals of a submission that has failed before it became part of a batch.
-    pub(crate) fn record_failed(&self, number: u64, requests: &[Request]) {
+    pub fn record_failed(&self, number: u64, requests: &[Request]) {
         self.inner.lock().lost_bindings.failed_removals.record(number, requests, &[]);
     }
 
     /// Records a removal that has failed before its command was known.
-    pub(crate) fn withdraw(&self, target: &Target, filter: Filter) {
+    pub fn withdraw(&self, target: &Target, filter: Filter) {
         let order = (self.next_number(), 0);
         self.inner.lock().lost_bindings.failed_removals.add(target, Some(filter), order);
     }
 
     /// Waits until a failed removal is recorded, unless one was since the last call.
-    pub(crate) async fn removal_failed(&self) {
+    pub async fn removal_failed(&self) {
         let added = Arc::clone(&self.inner.lock().lost_bindings.failed_removals.added);
         added.notified().await;
     }
 
     /// Marks the failed removals so far. Returns whether one is new, or `None` if there are none.
-    pub(crate) fn mark_removals(&self) -> Option<bool> {
+    pub fn mark_removals(&self) -> Option<bool> {
         let failed = &mut self.inner.lock().lost_bindings.failed_removals;
         (!failed.is_empty()).then(|| failed.mark())
     }
@@ -113,7 +113,7 @@ impl PendingWrites {
     ///
     /// `owned` returns the session that is open in this node's state, with its values. It is called
     /// last, because a value passes from a batch into the state.
-    pub(crate) fn prune_removals(&self, owned: &dyn Fn() -> Option<(SessionId, Vec<BoundItem>)>) {
+    pub fn prune_removals(&self, owned: &dyn Fn() -> Option<(SessionId, Vec<BoundItem>)>) {
         let inner = self.inner.lock();
         if !inner.lost_bindings.failed_removals.is_large() {
             return;
@@ -137,11 +137,7 @@ impl PendingWrites {
 
     /// Returns the withdrawn ones of `owned`, and forgets the other marked removals. Returns `None`
     /// if `session` has ended. A write that was submitted after the mark must have been applied.
-    pub(crate) fn withdrawn(
-        &self,
-        session: SessionId,
-        owned: Vec<BoundItem>,
-    ) -> Option<Vec<BoundItem>> {
+    pub fn withdrawn(&self, session: SessionId, owned: Vec<BoundItem>) -> Option<Vec<BoundItem>> {
         let mut inner = self.inner.lock();
         inner.is_open(session).then(|| {
             inner.lost_bindings.drop_withdrawn(None);
@@ -151,7 +147,7 @@ impl PendingWrites {
 
     /// Keeps the `items` that are still withdrawn, and sends the requests that `build` makes for
     /// them, ahead of all later binds. Returns `None` if there is nothing to send.
-    pub(crate) fn remove_withdrawn(
+    pub fn remove_withdrawn(
         &self,
         session: SessionId,
         items: &mut Vec<BoundItem>,
@@ -189,7 +185,7 @@ impl PendingWrites {
     }
 
     /// Forgets the removals of `items`, which [`Self::remove_withdrawn`] has carried out.
-    pub(crate) fn forget_removals(&self, items: &[BoundItem]) {
+    pub fn forget_removals(&self, items: &[BoundItem]) {
         self.inner.lock().lost_bindings.failed_removals.forget(items);
     }
 }

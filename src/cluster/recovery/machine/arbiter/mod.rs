@@ -8,11 +8,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
-use crate::base::time::timeouts;
-use crate::disk::locks::{Claim, Evidence};
-use crate::raft::replica::raft::LogId;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::timeouts;
+use quorate_disk::locks::{Claim, Evidence};
+use quorate_raft::replica::raft::LogId;
 
 /// A survivor that was cut off for longer before the others died must not continue, because the
 /// votes may have moved to nodes that it does not know.

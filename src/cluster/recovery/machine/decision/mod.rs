@@ -23,15 +23,16 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_base::ordered::OrdMap;
+use quorate_raft::replica::history::{History, Origin};
+use quorate_raft::replica::record::{Completeness, Kind, Record, newest};
+
 use self::removal::Removal;
 pub(crate) use self::wait::Wait;
 use super::destination::Destination;
 use super::facts::DnsView;
 use super::report::{Report, is_same_machine};
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::base::ordered::OrdMap;
-use crate::raft::replica::history::{History, Origin};
-use crate::raft::replica::record::{Completeness, Kind, Record, newest};
 
 /// A node and its reply to a probe.
 #[derive(Clone, Debug)]
@@ -127,7 +128,7 @@ pub(crate) fn decide(view: &View) -> Verdict {
 ///
 /// `records` are all that the earlier processes have left. The caller must hold the machine's
 /// startup lock and have seen no live member, which proves that there is nobody to wait for.
-pub(crate) fn decide_alone(mut records: Vec<Record>) -> Result<Option<Record>, String> {
+pub fn decide_alone(mut records: Vec<Record>) -> Result<Option<Record>, String> {
     // A record without a state must not favour a lineage, since no newer copy of it can turn up.
     records.retain(Record::is_stored);
     let report = Report {

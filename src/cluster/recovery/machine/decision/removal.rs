@@ -7,11 +7,12 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use quorate_base::ids::{NodeId, Placement};
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_raft::replica::record::{Kind, Record};
+
 use super::{Peer, View, Wait};
-use crate::base::ids::{NodeId, Placement};
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::cluster::recovery::machine::facts::{Arrival, DnsView, Seniority};
-use crate::raft::replica::record::{Kind, Record};
+use crate::recovery::machine::facts::{Arrival, DnsView, Seniority};
 
 /// How old an answer from a cache usually is. With half of the votes, that is enough: a wrong answer
 /// alone cannot make two sides serve then.

@@ -7,17 +7,18 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_base::time::timeouts;
+use quorate_raft::replica::record::{Kind, Record, newest};
+
 use super::removal::{Removal, only_other_voter};
 use super::{Peer, Plan, Verdict, View, Wait, decide};
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::base::time::timeouts;
-use crate::cluster::recovery::machine::destination::Destination;
-use crate::cluster::recovery::machine::facts::SeedView;
-use crate::cluster::recovery::machine::take::SKIPPED_EPOCHS;
-use crate::cluster::store::LAPSE_TIME;
-use crate::cluster::store::head::{Head, Hold};
-use crate::cluster::store::request::Waiting;
-use crate::raft::replica::record::{Kind, Record, newest};
+use crate::recovery::machine::destination::Destination;
+use crate::recovery::machine::facts::SeedView;
+use crate::recovery::machine::take::SKIPPED_EPOCHS;
+use crate::store::LAPSE_TIME;
+use crate::store::head::{Head, Hold};
+use crate::store::request::Waiting;
 
 /// How much later than other nodes one that stands by takes the head. It has seen
 /// by then whether another node is asking.

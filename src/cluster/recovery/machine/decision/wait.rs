@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 
-use crate::base::ids::{NodeId, Placement};
+use quorate_base::ids::{NodeId, Placement};
 
 const LISTED_MAX: usize = 5;
 const RECOVER_HINT: &str = "If they are gone for good, run `quorate recover`";

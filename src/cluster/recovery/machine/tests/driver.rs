@@ -4,25 +4,25 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_disk::locks::{Claim, Evidence};
+use quorate_raft::replica::raft::{LogId, foreign_id};
+use quorate_raft::replica::record::{Kind, Record, newest};
 use rand::RngExt;
 
 use super::world::{SESSION_TIMEOUT, State, World};
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::cluster::recovery::machine::arbiter::{self, PeerStatus, SurveyAnswer};
-use crate::cluster::recovery::machine::census::Count;
-use crate::cluster::recovery::machine::change::{Change, Move, Start};
-use crate::cluster::recovery::machine::decision::Peer;
-use crate::cluster::recovery::machine::destination::Destination;
-use crate::cluster::recovery::machine::facts::Candidate;
-use crate::cluster::recovery::machine::founding::{Scan, Source};
-use crate::cluster::recovery::machine::observation::Observation;
-use crate::cluster::recovery::machine::proof::Replies;
-use crate::cluster::recovery::machine::report::Report;
-use crate::cluster::recovery::machine::survey::Locks;
-use crate::cluster::recovery::machine::{Action, Event};
-use crate::disk::locks::{Claim, Evidence};
-use crate::raft::replica::raft::{LogId, foreign_id};
-use crate::raft::replica::record::{Kind, Record, newest};
+use crate::recovery::machine::arbiter::{self, PeerStatus, SurveyAnswer};
+use crate::recovery::machine::census::Count;
+use crate::recovery::machine::change::{Change, Move, Start};
+use crate::recovery::machine::decision::Peer;
+use crate::recovery::machine::destination::Destination;
+use crate::recovery::machine::facts::Candidate;
+use crate::recovery::machine::founding::{Scan, Source};
+use crate::recovery::machine::observation::Observation;
+use crate::recovery::machine::proof::Replies;
+use crate::recovery::machine::report::Report;
+use crate::recovery::machine::survey::Locks;
+use crate::recovery::machine::{Action, Event};
 
 /// The share of requests that are lost, and of replies.
 const LOSS: f64 = 0.03;

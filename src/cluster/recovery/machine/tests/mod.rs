@@ -9,12 +9,12 @@ mod world;
 
 use std::time::Duration;
 
+use quorate_base::tier;
 use rand::RngExt;
 
 use self::world::{HOSTS, World};
 use super::change::{Change, Start};
 use super::{Action, Event};
-use crate::base::tier;
 
 /// How long a fleet may take to become one cluster after its faults have ended.
 const HEALING_TIME: Duration = Duration::from_secs(90);

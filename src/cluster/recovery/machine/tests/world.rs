@@ -11,20 +11,20 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::Duration;
 
+use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_disk::locks::Claim;
+use quorate_raft::replica::history::{History, Origin};
+use quorate_raft::replica::record::{Kind, Position, Record};
+use quorate_raft::replica::settings::FleetPolicy;
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
 use tokio::time::Instant;
 
-use crate::base::ids::{FormationId, NodeId, Placement};
-use crate::cluster::recovery::machine::Machine;
-use crate::cluster::recovery::machine::decision::Verdict;
-use crate::cluster::recovery::machine::destination::Destination;
-use crate::cluster::recovery::machine::facts::{Candidate, Facts};
-use crate::cluster::recovery::machine::observation::Observation;
-use crate::disk::locks::Claim;
-use crate::raft::replica::history::{History, Origin};
-use crate::raft::replica::record::{Kind, Position, Record};
-use crate::raft::replica::settings::FleetPolicy;
+use crate::recovery::machine::Machine;
+use crate::recovery::machine::decision::Verdict;
+use crate::recovery::machine::destination::Destination;
+use crate::recovery::machine::facts::{Candidate, Facts};
+use crate::recovery::machine::observation::Observation;
 
 pub(super) const HOSTS: u8 = 4;
 const TICK: Duration = Duration::from_millis(100);

@@ -1,7 +1,7 @@
 //! Planner tests for a fleet that spans several regions.
 
 use super::{healthy, id, ids, leave, set_locations};
-use crate::cluster::voters::plan::*;
+use crate::voters::plan::*;
 
 #[test]
 fn votes_and_leadership_move_to_the_main_region() {

@@ -5,8 +5,9 @@ mod model;
 mod rollout;
 mod starts;
 
+use quorate_base::ids::SessionId;
+
 use super::*;
-use crate::base::ids::SessionId;
 
 const REPLACE_AFTER: Duration = Duration::from_secs(10);
 

@@ -1,7 +1,7 @@
 //! Planner tests for rolling updates, with draining nodes and unproven new ones.
 
 use super::{healthy, id, ids, leave};
-use crate::cluster::voters::plan::*;
+use crate::voters::plan::*;
 
 fn step(mut view: View, draining: &[u64], unproven: &[u64]) -> Step {
     for (id, node) in &mut view.nodes {

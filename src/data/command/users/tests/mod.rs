@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use quorate_base::codec;
 
 use super::*;
-use crate::base::codec;
-use crate::data::command::table::{self, Spec};
+use crate::command::table::{self, Spec};
 
 fn words(line: &str) -> Vec<Bytes> {
     line.split(' ').map(|word| word.to_owned().into()).collect()

@@ -1,10 +1,11 @@
 //! Tests of blocking commands: serving order, replies, and waits that end unserved.
 
+use quorate_base::ids::{NodeId, Placement, SessionId, WaitId};
+use quorate_base::time::Timestamp;
+
 use super::{operation, run, show};
-use crate::base::ids::{NodeId, Placement, SessionId, WaitId};
-use crate::base::time::Timestamp;
-use crate::data::command::{Action, Command, Entry, ListCommand, Operation, Reply, Request};
-use crate::data::keyspace::{Event, Keyspace, Limits};
+use crate::command::{Action, Command, Entry, ListCommand, Operation, Reply, Request};
+use crate::keyspace::{Event, Keyspace, Limits};
 
 /// A keyspace with two open sessions, driven by log entries.
 pub(crate) struct Log {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::{check, run, show};
-use crate::data::command::Reply;
-use crate::data::keyspace::{Keyspace, Limits};
+use crate::command::Reply;
+use crate::keyspace::{Keyspace, Limits};
 
 #[test]
 fn set_get_and_delete_fields() {

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use quorate_base::ids::WaitId;
+use quorate_base::time::Timestamp;
 
 use super::blocking::{Log, ONE, TWO};
 use super::{operation, run, show};
-use crate::base::ids::WaitId;
-use crate::base::time::Timestamp;
-use crate::data::command::{Command, Operation, Request, table};
-use crate::data::keyspace::records::value::{Collection, Hash, List, Set, Value};
-use crate::data::keyspace::sorted_sets::members::SortedSet;
-use crate::data::keyspace::{Keyspace, Limits};
+use crate::command::{Command, Operation, Request, table};
+use crate::keyspace::records::value::{Collection, Hash, List, Set, Value};
+use crate::keyspace::sorted_sets::members::SortedSet;
+use crate::keyspace::{Keyspace, Limits};
 
 const WORDS: [&str; 38] = [
     "k",

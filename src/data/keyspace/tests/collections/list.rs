@@ -3,8 +3,8 @@
 use proptest::prelude::*;
 
 use super::{check, run, show};
-use crate::data::command::Reply;
-use crate::data::keyspace::{Keyspace, Limits};
+use crate::command::Reply;
+use crate::keyspace::{Keyspace, Limits};
 
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 

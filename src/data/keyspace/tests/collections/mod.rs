@@ -13,11 +13,11 @@ mod set;
 mod unconfirmed;
 
 use bytes::Bytes;
+use quorate_base::codec::double;
+use quorate_base::time::Timestamp;
 
-use crate::base::codec::double;
-use crate::base::time::Timestamp;
-use crate::data::command::{Command, Error, Operation, Reply, Request};
-use crate::data::keyspace::{Keyspace, Limits};
+use crate::command::{Command, Error, Operation, Reply, Request};
+use crate::keyspace::{Keyspace, Limits};
 
 /// A reply in one line: `1`, `"text"`, `nil`, `nil[]`, `[array]`, `{set}`, `%[map]`, `&[pairs]`,
 /// `OK`, `-ERR …`.

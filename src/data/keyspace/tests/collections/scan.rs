@@ -6,8 +6,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::{check, run};
-use crate::data::command::Reply;
-use crate::data::keyspace::{Keyspace, Limits};
+use crate::command::Reply;
+use crate::keyspace::{Keyspace, Limits};
 
 #[test]
 fn small_collections_come_in_one_page() {

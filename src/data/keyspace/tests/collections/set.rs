@@ -6,8 +6,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::{check, run};
-use crate::data::command::Reply;
-use crate::data::keyspace::{Keyspace, Limits};
+use crate::command::Reply;
+use crate::keyspace::{Keyspace, Limits};
 
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
+use quorate_base::ids::{SessionId, WaitId};
+use quorate_base::time::Timestamp;
 
 use super::blocking::{Log, ONE, TWO};
 use super::{operation, show};
-use crate::base::ids::{SessionId, WaitId};
-use crate::base::time::Timestamp;
-use crate::data::command::{Action, Command, ListCommand, Operation, Reply, Request};
-use crate::data::keyspace::{Flags, Limits, Restore, What};
+use crate::command::{Action, Command, ListCommand, Operation, Reply, Request};
+use crate::keyspace::{Flags, Limits, Restore, What};
 
 impl Log {
     /// Applies a blocking command that needs confirmation. Returns its ID and the served waits.
@@ -164,11 +164,10 @@ fn requeue_emits_an_event_and_aborts_watchers() {
     let revision = log.keyspace.revision();
     log.keyspace.set_flags("KEA".parse::<Flags>().unwrap());
     log.index += 1;
-    let entry =
-        crate::data::command::Entry { at: log.now, action: Action::Expire { session: ONE } };
+    let entry = crate::command::Entry { at: log.now, action: Action::Expire { session: ONE } };
     let events = log.keyspace.apply(log.index, &entry).notifications;
     assert_eq!(events.iter().map(|one| one.what).collect::<Vec<_>>(), [What::PushRight]);
-    let watched = crate::data::command::Watched { database: 0, key: "l".into(), revision };
+    let watched = crate::command::Watched { database: 0, key: "l".into(), revision };
     let operations = vec![operation("LLEN l").unwrap()];
     let request = Request::Transaction { watched: vec![watched], operations };
     assert_eq!(log.request(TWO, request).0, "nil[]");

@@ -3,7 +3,7 @@
 mod property;
 
 use super::*;
-use crate::net::pubsub::subscribers::table::{Limits as TableLimits, Table};
+use crate::pubsub::subscribers::table::{Limits as TableLimits, Table};
 
 const LIMITS: Limits = Limits { prune_after: 3, prunes: 100, bytes: 1_000 };
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use quorate_data::command::{Command, HashCommand, Operation};
+
 use super::*;
-use crate::data::command::{Command, HashCommand, Operation};
 
 fn hset(field: &str) -> Request {
     let key = "h".into();
@@ -37,7 +38,7 @@ fn outcome(event: Event) -> Outcome {
 }
 
 fn with_open_session() -> PendingWrites {
-    let (outbox, _notices) = crate::raft::session::notices::channel();
+    let (outbox, _notices) = crate::session::notices::channel();
     let node = NodeId::from_random(1);
     let pending = PendingWrites::new(node, Clients::default(), 1 << 20, outbox);
     pending.begin_session(7);

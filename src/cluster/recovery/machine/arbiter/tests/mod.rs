@@ -2,8 +2,9 @@
 //!
 //! All views are from node 1.
 
+use quorate_raft::replica::raft::Types;
+
 use super::*;
-use crate::raft::replica::raft::Types;
 
 const DEAD: Evidence = Evidence::Dead { is_durable: false };
 
@@ -204,7 +205,7 @@ fn one_of_two_local_voters_takes_over_after_the_timeout() {
 
 #[test]
 fn a_node_respects_a_claim_unless_it_is_void() {
-    let next = crate::base::ids::FormationId::first(7).next(8);
+    let next = quorate_base::ids::FormationId::first(7).next(8);
     let claim = Claim { next, by: node(2), other: node(1), is_shared: false };
     let mut left = view(2, &[(2, Evidence::Alive, SurveyAnswer::Unasked)]);
     (left.claim, left.silence) = (Some(claim), Duration::from_secs(60));

@@ -5,8 +5,9 @@
 mod removals;
 mod with_store;
 
+use quorate_raft::replica::record::Position;
+
 use super::*;
-use crate::raft::replica::record::Position;
 
 fn node_at(number: u8) -> (NodeId, Placement) {
     let address = SocketAddr::from(([10, 0, 0, number % 10], 7370));

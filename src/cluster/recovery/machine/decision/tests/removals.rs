@@ -3,13 +3,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use quorate_data::command::entry::Ticket;
+
 use super::with_store::takes_after;
 use super::*;
-use crate::cluster::recovery::machine::facts::Arrival;
-use crate::cluster::recovery::machine::facts::Seniority::{self, Equal, Newer, Older};
-use crate::cluster::store::head::Hold;
-use crate::cluster::store::request::Waiting;
-use crate::data::command::entry::Ticket;
+use crate::recovery::machine::facts::Arrival;
+use crate::recovery::machine::facts::Seniority::{self, Equal, Newer, Older};
+use crate::store::head::Hold;
+use crate::store::request::Waiting;
 
 fn ips(machines: &[u8]) -> Vec<IpAddr> {
     machines.iter().map(|it| node_at(*it).1.address.ip()).collect()

@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
+use quorate_base::ids::FormationId;
+use quorate_base::time::Timestamp;
+use quorate_raft::replica::record::{Kind, Position, Record};
+
 use super::{fleet, moving, node_at, peer, survivor, view};
-use crate::base::ids::FormationId;
-use crate::base::time::Timestamp;
-use crate::cluster::recovery::machine::decision::View;
-use crate::cluster::recovery::machine::decision::store::{
+use crate::recovery::machine::decision::View;
+use crate::recovery::machine::decision::store::{
     Ruling, StoreView, decide_with_store, last_epoch_in_tenure,
 };
-use crate::cluster::recovery::machine::facts::SeedView;
-use crate::cluster::store::head::{Chain, Extension, Head, Hold, Run};
-use crate::cluster::store::request::Waiting;
-use crate::raft::replica::record::{Kind, Position, Record};
+use crate::recovery::machine::facts::SeedView;
+use crate::store::head::{Chain, Extension, Head, Hold, Run};
+use crate::store::request::Waiting;
 
 /// Returns `true` if the node takes a lapsed head without a ticket, when all its seeds answer.
 fn takes(view: &View) -> bool {

@@ -11,7 +11,7 @@ use proptest::test_runner::{Config as Cases, RngAlgorithm, TestRng, TestRunner};
 
 use self::model::{Coverage, Status};
 use self::world::World;
-use crate::net::pubsub::interest::*;
+use crate::pubsub::interest::*;
 
 const NODES: usize = 3;
 const SUBSCRIBERS: usize = 2;

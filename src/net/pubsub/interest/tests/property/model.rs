@@ -6,10 +6,10 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::SUBSCRIBERS;
-use crate::net::pubsub::interest::*;
-use crate::net::pubsub::peers::arrivals::{InboundStreams, StreamId};
-use crate::net::pubsub::peers::wire::Hello;
-use crate::net::pubsub::subscribers::table::{Limits as TableLimits, Table};
+use crate::pubsub::interest::*;
+use crate::pubsub::peers::arrivals::{InboundStreams, StreamId};
+use crate::pubsub::peers::wire::Hello;
+use crate::pubsub::subscribers::table::{Limits as TableLimits, Table};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Frame {

@@ -5,15 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use quorate_data::command::glob;
+
 use super::model::{
     Answer, Coverage, Frame, ModelPeerStream, Node, Obligation, Status, Stream, id, increment,
     index_of, node,
 };
 use super::{NAMES, NODES, SUBSCRIPTIONS, Step};
-use crate::data::command::glob;
-use crate::net::pubsub::interest::*;
-use crate::net::pubsub::peers::arrivals::{Gap, StreamId};
-use crate::net::pubsub::peers::wire::Hello;
+use crate::pubsub::interest::*;
+use crate::pubsub::peers::arrivals::{Gap, StreamId};
+use crate::pubsub::peers::wire::Hello;
 
 pub(crate) struct World<'a> {
     limits: Limits,
