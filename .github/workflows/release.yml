@@ -175,6 +175,11 @@ jobs:
       - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
       - env: { CARGO_REGISTRY_TOKEN: "${{ secrets.CARGO_REGISTRY_TOKEN }}" }
         run: |
-          [ -n "$CARGO_REGISTRY_TOKEN" ] || { echo "::warning::the crate is not published, because CARGO_REGISTRY_TOKEN is not set"; exit 0; }
-          sed -i "/^\[package\]/a repository = \"$QUORATE_REPOSITORY\"" Cargo.toml
-          cargo publish --package quorate --allow-dirty
+          [ -n "$CARGO_REGISTRY_TOKEN" ] || { echo "::warning::the crates are not published, because CARGO_REGISTRY_TOKEN is not set"; exit 0; }
+          sed -i "/^\[package\]/a repository = \"$QUORATE_REPOSITORY\"" Cargo.toml src/*/Cargo.toml
+          # Cargo verifies all crates before it uploads the first. A second run skips those that are there.
+          missing=()
+          for name in quorate quorate-{base,data,net,disk,raft,cluster}; do
+            cargo info --registry crates-io "$name@${GITHUB_REF_NAME#v}" >/dev/null 2>&1 || missing+=(--package "$name")
+          done
+          [ ${#missing[@]} -eq 0 ] || cargo publish --allow-dirty "${missing[@]}"
