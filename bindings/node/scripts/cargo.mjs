@@ -10,6 +10,9 @@ import { platform } from "../lib/platform.cjs";
 /** Selects the addon with the features of a plain `cargo build`, so that the two share the library and its dependencies. */
 export const SHARED = ["--lib", "--package", "quorate-node", "--package", "quorate", "--package", "workspace-hack"];
 
+/** Selects the addon alone. It leaves out the program's allocator and the Redis client, and shares the layers with a plain `cargo build`. */
+export const ADDON_ONLY = ["--lib", "--package", "quorate-node", "--package", "workspace-hack"];
+
 /** Cargo prints nothing while it compiles one crate, and the library takes minutes. */
 const PROGRESS_SECONDS = 30;
 

@@ -7,7 +7,7 @@ import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { build, SHARED } from "../../scripts/cargo.mjs";
+import { ADDON_ONLY, build } from "../../scripts/cargo.mjs";
 import { Balancer } from "./demo/balancer.mjs";
 
 const VIEW_EVERY_MS = 100;
@@ -18,7 +18,7 @@ if (!Number.isInteger(port) || port < 0 || port > 65535) {
   process.exit(2);
 }
 
-const library = process.env.NAPI_RS_NATIVE_LIBRARY_PATH ?? (await build(...SHARED));
+const library = process.env.NAPI_RS_NATIVE_LIBRARY_PATH ?? (await build(...ADDON_ONLY));
 execSync("npm install --prefix . --no-audit --no-fund --loglevel=error", { cwd: here, stdio: "inherit" });
 // These need the packages that were just installed.
 const { default: express } = await import("express");
