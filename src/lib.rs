@@ -45,19 +45,14 @@ mod log_filter;
 pub mod node;
 mod server;
 
-use quorate_base as base;
-use quorate_cluster as cluster;
-use quorate_data as data;
-use quorate_disk as disk;
-use quorate_net as net;
-
 // The paths that were released. The API docs show only what a game needs: hidden modules stay
 // public for compatibility, and `cfg_attr` lets Clippy still check their docs.
+pub use quorate_base::{codec, ids, time, variables};
+pub use quorate_data::{command, keyspace, lua as scripts, rdb, resp};
+pub use quorate_disk::{locks as host, log as storage, object_store as bucket};
+pub use quorate_net::{gossip as membership, pubsub, transport, tunnel};
+
 pub use self::api::presence;
-pub use self::base::{codec, ids, time, variables};
-pub use self::data::{command, keyspace, lua as scripts, rdb, resp};
-pub use self::disk::{locks as host, log as storage, object_store as bucket};
-pub use self::net::{gossip as membership, pubsub, transport, tunnel};
 #[doc(inline)]
 pub use self::node::rendezvous;
 pub use self::server::migration as bridge;
@@ -71,7 +66,7 @@ pub mod adapters {
 /// Raft consensus: one order of writes, linearizable reads on every node, and the choice of voters.
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod consensus {
-    pub use crate::cluster::*;
+    pub use quorate_cluster::*;
 }
 
 pub use self::api::room;

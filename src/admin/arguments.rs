@@ -4,9 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-
-use crate::base::ids::Label;
-use crate::base::time::{Clock, Timestamp, duration_text};
+use quorate_base::ids::Label;
+use quorate_base::time::{Clock, Timestamp, duration_text};
 
 const NODE_SELECTION_HELP: &str = "Without --http, --url or --cluster, this asks the fleet of QUORATE_URL. Without that variable it asks \
     http://127.0.0.1:7380, and if nothing listens there, the one cluster that runs on this machine.";

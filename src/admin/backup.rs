@@ -7,15 +7,16 @@ use std::fs::File;
 use std::io::{BufReader, BufWriter, Read};
 use std::path::{Path, PathBuf};
 
+use quorate_cluster::Hold;
+use quorate_data::keyspace::Limits;
+use quorate_data::rdb::{self, FileReader};
+use quorate_disk::log::{BackupFile, open_foreign};
+
 use super::Failure;
 use super::arguments::{Backup, Format};
 use super::connection::Connection;
 use super::fleet::NodePreference;
 use super::target::{self, Environment};
-use crate::cluster::Hold;
-use crate::data::keyspace::Limits;
-use crate::data::rdb::{self, FileReader};
-use crate::disk::log::{BackupFile, open_foreign};
 use crate::node::operator::Request;
 use crate::node::store::access_for;
 

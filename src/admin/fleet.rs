@@ -9,6 +9,10 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use quorate_base::ordered::OrdSet;
+use quorate_net::gossip::resolve_all;
+use quorate_net::transport::{Incoming, Remote, Transport};
+use quorate_net::tunnel::{ByteStream, Tunnels};
 use serde_json::Value;
 use tokio::io::AsyncReadExt;
 use tokio::runtime::Runtime;
@@ -16,10 +20,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::target::Target;
 use super::{Failure, plain};
-use crate::base::ordered::OrdSet;
-use crate::net::gossip::resolve_all;
-use crate::net::transport::{Incoming, Remote, Transport};
-use crate::net::tunnel::{ByteStream, Tunnels};
 use crate::node::config::Url;
 use crate::node::operator::{OPERATOR_NAME, Request, SERVICE, exchange};
 use crate::node::rendezvous::{self, guest_transport, lookup};

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use quorate_net::transport::tls_client::TlsClient;
+use quorate_net::transport::tls_client::certificate_error;
 use ureq::http::{Request as HttpRequest, Response};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{Connector, TcpConnector};
@@ -15,8 +17,6 @@ use ureq::{Agent, Body};
 use super::arguments::HttpAccess;
 use super::https::Https;
 use super::{Failure, plain, token};
-use crate::net::transport::tls_client::TlsClient;
-use crate::net::transport::tls_client::certificate_error;
 use crate::node::config::Password;
 use crate::node::operator::Request;
 use crate::server::http::token::HEADER as TOKEN_HEADER;

@@ -6,13 +6,12 @@ use std::fmt;
 use std::io::{Read, Write};
 use std::sync::Arc;
 
+use quorate_net::transport::tls_blocking::BlockingTls;
+use quorate_net::transport::tls_client::TlsClient;
 use ureq::Error;
 use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport, TransportAdapter,
 };
-
-use crate::net::transport::tls_blocking::BlockingTls;
-use crate::net::transport::tls_client::TlsClient;
 
 const BUFFER_BYTES: usize = 128 * 1024;
 

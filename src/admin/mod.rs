@@ -30,10 +30,10 @@ mod token;
 use std::io::{self, Write};
 
 use clap::Parser;
+use quorate_net::transport::Secret;
 
 pub use self::arguments::{Backup, Command, Doctor, Keygen, Recover, Restore, Status};
 pub use self::chaos::Chaos;
-use crate::net::transport::Secret;
 use crate::node::StartError;
 use crate::node::config::Url;
 use crate::node::rendezvous;

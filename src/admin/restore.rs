@@ -8,12 +8,13 @@ use std::fmt::Display;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
+use quorate_data::colyseus_keys::warning_of_unseen;
+use quorate_data::keyspace::Keyspace;
+use quorate_data::rdb;
+
 use super::arguments::Restore;
 use super::target::{self, Environment};
 use super::{Failure, answer, runtime};
-use crate::data::colyseus_keys::warning_of_unseen;
-use crate::data::keyspace::Keyspace;
-use crate::data::rdb;
 use crate::node::Config;
 use crate::node::rendezvous::{Options, lookup};
 use crate::node::store::RESTORE_TIME_MARK;
@@ -111,7 +112,7 @@ fn is_from_redis(path: &Path) -> bool {
 fn read_config(path: &Path) -> Result<Config, Failure> {
     let invalid = |reason: &dyn Display| Failure::Usage(format!("{}: {reason}", path.display()));
     let bytes = std::fs::read(path).map_err(|error| invalid(&error))?;
-    let text = crate::base::codec::text::decode(&bytes).map_err(|error| invalid(&error))?;
+    let text = quorate_base::codec::text::decode(&bytes).map_err(|error| invalid(&error))?;
     let (mut config, _) = Ports::read(&text).map_err(|error| invalid(&error))?;
     config.cluster.locate_users(path);
     Ok(config)

@@ -6,6 +6,7 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
+use quorate_base::ordered::OrdMap;
 use serde_json::Value;
 
 use super::arguments::Status;
@@ -13,7 +14,6 @@ use super::connection::Connection;
 use super::fleet::{NodePreference, is_light};
 use super::target::Environment;
 use super::{Failure, answer, plain};
-use crate::base::ordered::OrdMap;
 use crate::node::operator::Request;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);

@@ -4,9 +4,10 @@
 
 use std::path::PathBuf;
 
+use quorate_base::ids::Label;
+use quorate_base::variables;
+
 use super::Failure;
-use crate::base::ids::Label;
-use crate::base::variables;
 use crate::node::config::Url;
 use crate::node::rendezvous::lookup::{LocalCluster, SecretInfo, running_clusters};
 

@@ -6,11 +6,11 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
+use quorate_data::command::StreamId;
 use serde::Serialize;
 
 use super::{Error, Json, Result};
-use crate::base::ids::NodeId;
-use crate::data::command::StreamId;
 
 /// A single command argument, such as a key, field or value. Implemented for strings, bytes,
 /// numbers, `bool` and [`Json`].

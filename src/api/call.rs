@@ -5,11 +5,11 @@
 use std::fmt;
 
 use futures_util::future::BoxFuture;
+use quorate_cluster::Receipt;
+use quorate_data::command::{Command, Operation, Reply, Request, ScriptCommand};
 
 use super::job::Job;
 use super::{Effect, Error, ErrorKind, FromValue, Result, Value};
-use crate::cluster::Receipt;
-use crate::data::command::{Command, Operation, Reply, Request, ScriptCommand};
 use crate::node::{Consistency, Node};
 
 pub(super) type ReplyDecoder<T> = Box<dyn FnOnce(Reply) -> Result<T> + Send>;

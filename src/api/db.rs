@@ -3,14 +3,14 @@
 //! Invariant: a call is subject to the same limits as on the Redis port.
 
 use bytes::Bytes;
+use quorate_data::command::entry::{Binding, DATABASES};
+use quorate_data::command::reply::Message;
+use quorate_data::command::settings::Setting;
+use quorate_data::command::{self, Command, Operation, PublishCommand, table};
+use quorate_net::pubsub::{Draft, Kind};
 
 use super::argument::encode_args;
 use super::{Arg, Args, Call, Error, ErrorKind, FromValue, Result};
-use crate::data::command::entry::{Binding, DATABASES};
-use crate::data::command::reply::Message;
-use crate::data::command::settings::Setting;
-use crate::data::command::{self, Command, Operation, PublishCommand, table};
-use crate::net::pubsub::{Draft, Kind};
 use crate::node::{Consistency, Node};
 
 /// The shared state and messages of a cluster, with Redis' commands as typed calls. Cheap to clone.

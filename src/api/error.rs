@@ -4,9 +4,10 @@
 
 use std::fmt::Display;
 
-use crate::data::command;
-use crate::net::pubsub::{self, RequestError};
-use crate::net::tunnel;
+use quorate_data::command;
+use quorate_net::pubsub::{self, RequestError};
+use quorate_net::tunnel;
+
 use crate::node::rendezvous;
 use crate::node::{self, ClaimError, DurableError, StartError};
 

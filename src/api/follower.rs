@@ -10,11 +10,11 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, Stream};
+use quorate_data::command::{self, Command};
+use quorate_data::keyspace::follow::FieldChange;
 use tokio::sync::mpsc::error::TryRecvError;
 
 use super::{Arg, Db, Error, ErrorKind, FromValue, Result, Value, job};
-use crate::data::command::{self, Command};
-use crate::data::keyspace::follow::FieldChange;
 use crate::node::Node;
 use crate::node::follow::{Page, PageKind, PageReceiver, follow_key};
 

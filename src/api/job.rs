@@ -6,13 +6,13 @@
 use std::future::pending;
 
 use futures_util::FutureExt;
+use quorate_cluster::Receipt;
+use quorate_data::command::reply::Message;
+use quorate_data::command::{Command, Operation, PublishCommand, Reply, Request};
+use quorate_net::pubsub::Kind;
 use tokio::time::{sleep, timeout};
 
 use super::{Effect, Error, ErrorKind, Result};
-use crate::cluster::Receipt;
-use crate::data::command::reply::Message;
-use crate::data::command::{Command, Operation, PublishCommand, Reply, Request};
-use crate::net::pubsub::Kind;
 use crate::node::{self, Consistency, Interrupt, Node};
 
 /// One command or transaction that is ready to be sent.

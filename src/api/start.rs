@@ -4,10 +4,10 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use futures_util::future::BoxFuture;
+use quorate_base::codec;
+pub use quorate_base::signals::Signals;
+use quorate_base::task;
 
-use crate::base::codec;
-pub use crate::base::signals::Signals;
-use crate::base::task;
 use crate::node::config::{self, File, Url};
 use crate::node::rendezvous;
 use crate::node::{Config, Node};

@@ -12,10 +12,10 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
+use quorate_net::pubsub::{self, Cause, Delivery, Kind, Lost, Policy, Subscriber};
 
 use super::argument::encode_args;
 use super::{Args, Db, Error, ErrorKind, FromValue, Result, Value, job};
-use crate::net::pubsub::{self, Cause, Delivery, Kind, Lost, Policy, Subscriber};
 
 type ReceiveResult = Result<Delivery, pubsub::Error>;
 

@@ -23,6 +23,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use quorate_base::task;
+use quorate_base::time::Clock;
+use quorate_disk::locks::{MemoryHost, Place};
+use quorate_net::transport::Socket;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::runtime::Handle;
@@ -31,10 +35,6 @@ use tokio::time::{Instant, sleep};
 
 use super::{Error, ErrorKind, Result};
 use crate::api::testbed::{Testbed, check_size, settled_leader};
-use crate::base::task;
-use crate::base::time::Clock;
-use crate::disk::locks::{MemoryHost, Place};
-use crate::net::transport::Socket;
 use crate::node::config::Url;
 use crate::node::rendezvous::assemble_in_fleet;
 use crate::node::{Config, Node, Parts};

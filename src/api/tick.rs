@@ -4,6 +4,10 @@
 
 use std::sync::Arc;
 
+use quorate_base::codec;
+use quorate_base::task;
+use quorate_cluster::Receipt;
+use quorate_data::command::Reply;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -12,10 +16,6 @@ use tokio::time::timeout;
 
 use super::job::{self, Job};
 use super::{Call, Db, Effect, Error, ErrorKind, Result};
-use crate::base::codec;
-use crate::base::task;
-use crate::cluster::Receipt;
-use crate::data::command::Reply;
 use crate::node::Node;
 
 /// Limit on the total size of calls that await a reply.

@@ -4,11 +4,12 @@
 
 use std::vec;
 
+use quorate_data::command::{Command, Operation, Reply, Request, Watched};
+
 use super::argument::encode_args;
 use super::call::ReplyDecoder;
 use super::job::{Job, ready};
 use super::{Args, Call, Db, Effect, Error, ErrorKind, Result, Value};
-use crate::data::command::{Command, Operation, Reply, Request, Watched};
 use crate::node::Node;
 
 /// Consumes one reply per call and converts the replies to the typed result.

@@ -8,11 +8,11 @@ use std::hash::{BuildHasher, Hash};
 use std::str::FromStr;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
+use quorate_data::command::{Reply, StreamId};
 use serde::de::DeserializeOwned;
 
 use super::{Error, ErrorKind, Result};
-use crate::base::ids::NodeId;
-use crate::data::command::{Reply, StreamId};
 
 /// A reply of any shape.
 #[derive(Clone, Debug, PartialEq)]

@@ -18,6 +18,19 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use quorate_base::ids::{NodeId, Placement};
+use quorate_base::time::Clock;
+use quorate_base::{task, variables};
+use quorate_cluster::test_hook::TestHook;
+use quorate_cluster::{Backup, CopyMode, Store, Timing, Voting};
+use quorate_data::command::Level;
+use quorate_data::command::users::UsersFile;
+use quorate_data::keyspace::Limits;
+use quorate_disk::locks::{self, Host, Place};
+use quorate_disk::log::{self, Disk, RealDisk};
+use quorate_net::gossip::{Facts, Membership, Own};
+use quorate_net::pubsub::PubSub;
+use quorate_net::transport::{Class, Identity, Inbound, Incoming, Socket, Transport};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng, TryRng};
 use tokio::time::Instant;
@@ -51,19 +64,6 @@ use super::tunnels::ByteStreams;
 use super::users::Acl;
 use super::vacant_claims::VacancyReader;
 use super::{Config, Inner, Node, StartError, features, gossip, lifecycle, messages, overview};
-use crate::base::ids::{NodeId, Placement};
-use crate::base::time::Clock;
-use crate::base::{task, variables};
-use crate::cluster::witness::Witness;
-use crate::cluster::{self, Backup, CopyMode, Store, Timing, Voting};
-use crate::data::command::Level;
-use crate::data::command::users::UsersFile;
-use crate::data::keyspace::Limits;
-use crate::disk::locks::{self, Host, Place};
-use crate::disk::log::{self, Disk, RealDisk};
-use crate::net::gossip::{Facts, Membership, Own};
-use crate::net::pubsub::PubSub;
-use crate::net::transport::{Class, Identity, Inbound, Incoming, Socket, Transport};
 
 /// A node's external dependencies, which a simulation can replace.
 #[derive(Debug)]
@@ -171,14 +171,14 @@ impl Node {
         let stage = StartStage::of_this_task();
         let (fleet, others) =
             init_fleet(&mut config, &locks, (machine, stage), (is_durable, is_simulated));
-        let parts = crate::net::transport::Parts { socket, rng_seed: next_seed() };
+        let parts = quorate_net::transport::Parts { socket, rng_seed: next_seed() };
         let (transport, incoming) =
             Transport::start(config.transport.clone(), credentials, identity, parts).await?;
         transport.set_capabilities(offer.capabilities(Level::V0_2, &offer.configured, false));
         transport.set_store(setup.address());
         let (placement, facts) = describe_node(&config, &name, &transport, others);
         let membership = start_gossip(&config, &transport, generation, facts).await?;
-        let parts = cluster::Parts {
+        let parts = quorate_cluster::Parts {
             config: config.consensus.clone(),
             timing: Timing::from_settings(&offer.configured),
             voting: Voting::from_settings(&offer.configured),
@@ -433,7 +433,7 @@ async fn read_backup(config: &Config, setup: &StoreSetup) -> Result<Option<Backu
         return Ok(Some(backup));
     }
     let read = task::spawn_blocking(move || Backup::read(&path, limits)).await;
-    Ok(Some(read.map_err(|_| StartError::Consensus(cluster::Error::Stopped))??))
+    Ok(Some(read.map_err(|_| StartError::Consensus(quorate_cluster::Error::Stopped))??))
 }
 
 const fn limits(config: &Config) -> Limits {

@@ -8,10 +8,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_data::command::entry::Binding;
+use quorate_data::command::{Command, Request, ScriptCommand, made};
 use serde::{Deserialize, Serialize};
-
-use crate::data::command::entry::Binding;
-use crate::data::command::{Command, Request, ScriptCommand, made};
 
 /// A `[[bind]]` rule: data written to matching keys is removed when its writer ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

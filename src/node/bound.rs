@@ -4,9 +4,10 @@
 //! Invariant: a `[[bind]]` pattern of the configuration never overrides a caller's explicit
 //! binding.
 
+use quorate_data::command::entry::Binding;
+use quorate_data::command::{Command, Operation, Reply, Request};
+
 use super::{Error, Node};
-use crate::data::command::entry::Binding;
-use crate::data::command::{Command, Operation, Reply, Request};
 
 /// A node handle whose writes are removed when this process's session ends.
 ///

@@ -11,15 +11,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::task;
+use quorate_base::time::beat;
+use quorate_cluster::{Consensus, Tracker};
+use quorate_data::command::{ClusterCommand, Command, Operation, Request};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::deferred::DeferredCounts;
 use super::handles::Handles;
 use super::life_watch::LifeWatch;
-use crate::base::task;
-use crate::base::time::beat;
-use crate::cluster::{Consensus, Tracker};
-use crate::data::command::{ClusterCommand, Command, Operation, Request};
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 const POLICY_POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -2,20 +2,20 @@
 //! [`StartError`](super::StartError) and other errors contain.
 
 #[doc(inline)]
-pub use crate::base::codec::Error as DecodeError;
+pub use quorate_base::codec::Error as DecodeError;
 #[doc(inline)]
-pub use crate::cluster::{BackupError, Error as ConsensusError};
+pub use quorate_cluster::{BackupError, Error as ConsensusError};
 #[doc(inline)]
-pub use crate::data::command::{Error as CommandError, Level};
+pub use quorate_data::command::{Error as CommandError, Level};
 #[doc(inline)]
-pub use crate::data::keyspace::Error as SnapshotError;
+pub use quorate_data::keyspace::Error as SnapshotError;
 #[doc(inline)]
-pub use crate::data::rdb::Error as RdbError;
+pub use quorate_data::rdb::Error as RdbError;
 #[doc(inline)]
-pub use crate::disk::locks::Error as HostError;
+pub use quorate_disk::locks::Error as HostError;
 #[doc(inline)]
-pub use crate::disk::log::Error as StorageError;
+pub use quorate_disk::log::Error as StorageError;
 #[doc(inline)]
-pub use crate::net::gossip::Error as MembershipError;
+pub use quorate_net::gossip::Error as MembershipError;
 #[doc(inline)]
-pub use crate::net::transport::Error as TransportError;
+pub use quorate_net::transport::Error as TransportError;

@@ -8,15 +8,15 @@
 
 use std::time::Duration;
 
+use quorate_base::codec;
+use quorate_base::ids::{NodeId, Placement};
+use quorate_base::time::beat;
+use quorate_cluster::Consensus;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use super::{ClaimError, Node};
-use crate::base::codec;
-use crate::base::ids::{NodeId, Placement};
-use crate::base::time::beat;
-use crate::cluster::Consensus;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 

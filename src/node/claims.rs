@@ -10,6 +10,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
+use quorate_data::command::claim::Delta;
+use quorate_data::command::settings::{Setting, Settings};
+use quorate_data::command::{self, ClaimCommand, Command, Level, Reply};
+use quorate_data::keyspace::merge::MARKER_PREFIX;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -17,11 +22,6 @@ use tokio::time::Instant;
 use super::local_claims::PendingClaim;
 use super::queries::Query;
 use super::{DurableError, Error, Node, Vacant};
-use crate::base::ids::NodeId;
-use crate::data::command::claim::Delta;
-use crate::data::command::settings::{Setting, Settings};
-use crate::data::command::{self, ClaimCommand, Command, Level, Reply};
-use crate::data::keyspace::merge::MARKER_PREFIX;
 
 /// An error from a claim operation. The message starts with a Redis-style error code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -8,6 +8,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
+use quorate_base::time::timeouts;
+use quorate_cluster::Consensus;
+use quorate_net::gossip::{Facts, Member, Membership, State};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -15,10 +19,6 @@ use super::handles::Handles;
 use super::life::LifeEvent;
 use super::life_watch::LifeWatch;
 use super::members::Members;
-use crate::base::ids::NodeId;
-use crate::base::time::timeouts;
-use crate::cluster::Consensus;
-use crate::net::gossip::{Facts, Member, Membership, State};
 
 /// Gossip fact set by a draining node whose configuration allows it to vote.
 const DRAIN_FACT: &str = "drains";

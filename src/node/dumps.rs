@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
+use quorate_base::time::{Clock, Timestamp};
+use quorate_data::rdb::FileWriter;
+use quorate_disk::locks;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::Config;
-use crate::base::ids::NodeId;
-use crate::base::time::{Clock, Timestamp};
-use crate::data::rdb::FileWriter;
-use crate::disk::locks;
 
 #[derive(Debug)]
 pub(crate) struct Dumps {

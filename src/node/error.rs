@@ -1,8 +1,7 @@
 //! Errors from starting a node and from executing requests.
 
-use crate::cluster;
-use crate::disk::{locks, log};
-use crate::net::{gossip, pubsub, transport};
+use quorate_disk::{locks, log};
+use quorate_net::{gossip, pubsub, transport};
 
 /// A request failed. The message is sent to clients and starts with a Redis-style error code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,7 +49,7 @@ pub enum StartError {
     Membership(#[from] gossip::Error),
     /// Consensus failed.
     #[error("{0}")]
-    Consensus(#[from] cluster::Error),
+    Consensus(#[from] quorate_cluster::Error),
     /// The node's lock cannot be acquired. Change its folder, or stop the process that holds it.
     #[error("{0}")]
     Host(#[from] locks::Error),
@@ -62,7 +61,7 @@ pub enum StartError {
     Storage(#[from] log::Error),
     /// The backup to restore is unusable.
     #[error("cannot restore: {0}")]
-    Restore(#[from] cluster::BackupError),
+    Restore(#[from] quorate_cluster::BackupError),
     /// The OS random number generator failed.
     #[error("the system gives no random bytes: {0}")]
     Random(String),

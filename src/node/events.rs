@@ -7,6 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::ids::{NodeId, SessionId};
+use quorate_base::time::{beat, timeouts};
+use quorate_cluster::{Consensus, Notice};
+#[doc(inline)]
+pub use quorate_data::command::score::Score;
+#[doc(inline)]
+pub use quorate_data::keyspace::{Left, Taken, TakenWhat};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc, watch};
 
@@ -15,13 +22,6 @@ use super::hosting::Readiness;
 use super::life::Life;
 use super::life_watch::LifeWatch;
 use super::overview::Recorder;
-use crate::base::ids::{NodeId, SessionId};
-use crate::base::time::{beat, timeouts};
-use crate::cluster::{Consensus, Notice};
-#[doc(inline)]
-pub use crate::data::command::score::Score;
-#[doc(inline)]
-pub use crate::data::keyspace::{Left, Taken, TakenWhat};
 
 /// When the channel is full, the oldest events are dropped.
 const CHANNEL_CAPACITY: usize = 1024;

@@ -6,11 +6,12 @@
 //! Invariant: [`Node::config`](super::Node::config) stays as it was given, and
 //! [`Node::settings`](super::Node::settings) has the values in effect.
 
+use quorate_cluster::{CopyMode, FleetPolicy, LocalSettings};
+use quorate_data::command::Level;
+use quorate_data::command::cluster::Capacity;
+
 use super::config::{FRAME_MARGIN, LostMajority};
 use super::{Config, system};
-use crate::cluster::{CopyMode, FleetPolicy, LocalSettings};
-use crate::data::command::Level;
-use crate::data::command::cluster::Capacity;
 
 /// Returns the settings, capacity and feature level that this node offers its cluster.
 pub(super) fn local_offer(config: &Config, is_simulated: bool, copy: CopyMode) -> LocalSettings {

@@ -6,14 +6,14 @@
 //! changes, and this file turns the error of a repeat into a success. Invariant: only the reply is
 //! changed.
 
+use quorate_base::ids::NodeId;
+use quorate_data::command::Reply;
+use quorate_data::command::function::FunctionCommand;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::queries::Query;
 use super::{Error, Node};
-use crate::base::ids::NodeId;
-use crate::data::command::Reply;
-use crate::data::command::function::FunctionCommand;
 
 /// Returns the reply that a client of `node` gets for a library change.
 #[derive(Serialize, Deserialize)]

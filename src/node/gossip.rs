@@ -9,13 +9,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::ids::{FormationId, GroupId, NodeId};
+use quorate_base::time::beat;
+use quorate_cluster::Consensus;
+use quorate_net::gossip::{Membership, Wire};
+use quorate_net::transport::{Class, Inbound, Purpose, Transport};
+
 use super::handles::Handles;
 use super::life_watch::LifeWatch;
-use crate::base::ids::{FormationId, GroupId, NodeId};
-use crate::base::time::beat;
-use crate::cluster::Consensus;
-use crate::net::gossip::{Membership, Wire};
-use crate::net::transport::{Class, Inbound, Purpose, Transport};
 
 const PURPOSE: Purpose =
     Purpose { class: Class::Gossip, group: GroupId(0), formation: FormationId::NONE };

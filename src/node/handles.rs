@@ -5,15 +5,16 @@
 
 use std::sync::Arc;
 
+use quorate_base::ids::NodeId;
+use quorate_cluster::Consensus;
+use quorate_net::gossip::Membership;
+use quorate_net::pubsub::PubSub;
+use quorate_net::transport::Transport;
+
 use super::Config;
 use super::life_watch::LifeWatch;
 use super::members::Members;
 use super::quorum::Quorum;
-use crate::base::ids::NodeId;
-use crate::cluster::Consensus;
-use crate::net::gossip::Membership;
-use crate::net::pubsub::PubSub;
-use crate::net::transport::Transport;
 
 /// A node's identity, its lower layers, and the views of them that most parts use.
 pub(super) struct Handles {

@@ -147,10 +147,10 @@ impl Life {
 mod tests {
     use std::time::Duration;
 
+    use quorate_net::transport::MemoryNetwork;
     use tokio::time::timeout;
 
     use super::*;
-    use crate::net::transport::MemoryNetwork;
     use crate::node::tests::three_nodes;
 
     #[test]
@@ -165,7 +165,7 @@ mod tests {
             LifeEvent::Stopped,
             LifeEvent::Failure("planted".to_owned()),
         ];
-        crate::base::diagram::check(include_str!("life.rs"), Life::FIRST, &events, Life::after);
+        quorate_base::diagram::check(include_str!("life.rs"), Life::FIRST, &events, Life::after);
     }
 
     #[tokio::test(start_paused = true)]

@@ -5,14 +5,14 @@
 //! has the steps of a leave.
 
 use futures_util::future::BoxFuture;
+use quorate_base::task;
+use quorate_cluster::{Backup, Recovered, Refusal};
+use quorate_net::gossip::State;
 use tokio::time::Instant;
 
 use super::fleet::{self, BootstrapMode};
 use super::life::{Life, LifeEvent};
 use super::{Config, LeaveDelay, LeaveHook, LeaveStep, Node, peer_links, script_messages};
-use crate::base::task;
-use crate::cluster::{Backup, Recovered, Refusal};
-use crate::net::gossip::State;
 
 impl Node {
     /// Waits until the node's session is open and it receives messages from every other node.

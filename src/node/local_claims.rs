@@ -12,6 +12,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_cluster::Consensus;
+use quorate_data::command::{ClaimCommand, Command, Operation, Request};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout, timeout_at};
 
@@ -19,9 +22,6 @@ use super::events::EventBus;
 use super::handles::Handles;
 use super::overview::Recorder;
 use super::{ClaimError, Error, Event, Node, claims};
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::cluster::Consensus;
-use crate::data::command::{ClaimCommand, Command, Operation, Request};
 
 const RELEASE_BATCH_MAX: usize = 256;
 const RETRY_DELAY: Duration = Duration::from_millis(100);

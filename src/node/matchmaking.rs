@@ -14,6 +14,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_data::command::bound::Exchange;
+use quorate_data::command::{self, BoundCommand, Command, HashCommand, Operation, Reply, Request};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
@@ -21,8 +23,6 @@ use super::queries::Query;
 use super::reads::{Freshness, LocalCopy};
 use super::rooms::{Outcome, Rows};
 use super::{Error, Node};
-use crate::data::command::bound::Exchange;
-use crate::data::command::{self, BoundCommand, Command, HashCommand, Operation, Reply, Request};
 use crate::node::listings::{Row, Search, Table};
 
 /// The counter of a lock that has one holder and no waiting joins of Colyseus.

@@ -7,15 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use quorate_base::ids::{NodeId, Placement, SessionId};
+use quorate_base::ordered::OrdMap;
+use quorate_cluster::{Consensus, SessionPeers};
+use quorate_data::command::Level;
+use quorate_net::gossip::{Member, Membership, State};
 use tokio::sync::watch;
 
 use super::status::{Counts, MemberStatus, Role};
-use crate::base::ids::{NodeId, Placement, SessionId};
-use crate::base::ordered::OrdMap;
-use crate::cluster;
-use crate::cluster::{Consensus, SessionPeers};
-use crate::data::command::Level;
-use crate::net::gossip::{Member, Membership, State};
 
 /// One member's data from gossip, the Raft group and the sessions.
 #[derive(Default)]
@@ -43,7 +42,7 @@ impl MemberRecord<'_> {
         self.session.is_some() && !self.is_light
     }
 
-    fn status(&self, id: NodeId, raft: &cluster::Status) -> Option<MemberStatus> {
+    fn status(&self, id: NodeId, raft: &quorate_cluster::Status) -> Option<MemberStatus> {
         let facts = self.gossip.map(|member| &member.facts);
         let gossiped = facts.map(|it| (&it.name, it.address, &it.host, &it.zone));
         let logged = self.placement.map(|it| (&it.name, it.address, &it.host, &it.zone));
@@ -70,7 +69,10 @@ impl MemberRecord<'_> {
     }
 }
 
-pub(super) fn members(table: &MemberTable<'_>, raft: &cluster::Status) -> Vec<MemberStatus> {
+pub(super) fn members(
+    table: &MemberTable<'_>,
+    raft: &quorate_cluster::Status,
+) -> Vec<MemberStatus> {
     table.iter().filter_map(|(id, record)| record.status(*id, raft)).collect()
 }
 

@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use quorate_base::task;
+use quorate_base::time::beat;
+use quorate_cluster::Consensus;
+use quorate_data::command::settings::Setting;
+use quorate_data::keyspace::{KeySize, Usage};
 use tokio::time::Instant;
 
 use super::handles::Handles;
 use super::life_watch::LifeWatch;
 use super::overview::Recorder;
 use super::rooms::RoomIndex;
-use crate::base::task;
-use crate::base::time::beat;
-use crate::cluster::Consensus;
-use crate::data::command::settings::Setting;
-use crate::data::keyspace::{KeySize, Usage};
 
 /// The warning starts at this share of the limit, and ends below [`CLEAR_PERCENT`].
 const WARN_PERCENT: u64 = 80;

@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quorate_base::ids::NodeId;
+use quorate_cluster::{Consensus, Notifications, Progress};
+use quorate_data::command::Level;
+use quorate_data::keyspace::Flags;
+use quorate_net::pubsub::{
+    Draft, Error, Kind, Positions, PubSub, RequestError, Responder, Subscriber,
+};
+use quorate_net::tunnel::{self, ByteStream, Listener};
 use tokio::sync::watch;
 
 use super::{Events, Node};
-use crate::base::ids::NodeId;
-use crate::cluster::{Consensus, Notifications, Progress};
-use crate::data::command::Level;
-use crate::data::keyspace::Flags;
-use crate::net::pubsub::{
-    Draft, Error, Kind, Positions, PubSub, RequestError, Responder, Subscriber,
-};
-use crate::net::tunnel::{self, ByteStream, Listener};
 
 /// The progress of the log. A light node's reads are linearizable, so it never has to catch up.
 #[derive(Debug)]
@@ -111,10 +111,10 @@ impl Node {
     ///
     /// Use this for state that the next message replaces, such as positions. Messages may be lost
     /// silently, but are never reordered within a channel. Subscribe with
-    /// [`Policy::LatestOnly`](crate::net::pubsub::Policy::LatestOnly) to replace queued messages too.
+    /// [`Policy::LatestOnly`](quorate_net::pubsub::Policy::LatestOnly) to replace queued messages too.
     ///
     /// # Errors
-    /// Fails if channel and payload exceed [`UNRELIABLE_MAX`](crate::net::pubsub::UNRELIABLE_MAX) bytes.
+    /// Fails if channel and payload exceed [`UNRELIABLE_MAX`](quorate_net::pubsub::UNRELIABLE_MAX) bytes.
     pub fn publish_unreliable(
         &self,
         kind: Kind,

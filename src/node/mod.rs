@@ -115,6 +115,14 @@ mod vacant_claims;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use quorate_base::ids::NodeId;
+use quorate_base::time::Timestamp;
+use quorate_cluster::Consensus;
+#[doc(inline)]
+pub use quorate_cluster::{DurableError, Recovered, Refusal};
+#[doc(inline)]
+pub use quorate_data::keyspace::Usage;
+
 #[doc(hidden)]
 pub use self::assembly::Parts;
 pub(crate) use self::assembly::{copy_variable, random};
@@ -166,13 +174,6 @@ use self::tunnels::ByteStreams;
 use self::users::Acl;
 use self::vacant_claims::VacancyReader;
 pub use self::vacant_claims::Vacant;
-use crate::base::ids::NodeId;
-use crate::base::time::Timestamp;
-use crate::cluster::Consensus;
-#[doc(inline)]
-pub use crate::cluster::{DurableError, Recovered, Refusal};
-#[doc(inline)]
-pub use crate::data::keyspace::Usage;
 
 /// A running node. Cheap to clone; all clones are the same node. It runs until [`Node::leave`],
 /// even if all clones are dropped.
@@ -271,7 +272,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails if the files are unusable. The previous certificate stays in use.
-    pub fn reload_certificates(&self) -> Result<(), crate::net::transport::Error> {
+    pub fn reload_certificates(&self) -> Result<(), quorate_net::transport::Error> {
         self.0.handles.transport.reload_certificates()
     }
 }

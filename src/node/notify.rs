@@ -11,14 +11,14 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_cluster::{Announcement, Consensus};
+use quorate_data::keyspace::{Flags, Notification, What};
+use quorate_net::pubsub::{LogPlace, PubSub};
 
 use super::Event;
 use super::events::EventBus;
 use super::handles::Handles;
 use super::life_watch::LifeWatch;
-use crate::cluster::{Announcement, Consensus};
-use crate::data::keyspace::{Flags, Notification, What};
-use crate::net::pubsub::{LogPlace, PubSub};
 
 const CHANNEL_PREFIXES: [&[u8]; 2] = [b"__keyspace@", b"__keyevent@"];
 

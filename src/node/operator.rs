@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};
+use quorate_cluster::{KeptState, RecoveryMode, RecoveryReport};
+use quorate_net::tunnel::{ByteStream, Listener};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::{Semaphore, mpsc};
@@ -21,8 +23,6 @@ use tokio::time::timeout;
 
 use super::Node;
 use super::overview::{Call, call_replica};
-use crate::cluster::{KeptState, RecoveryMode, RecoveryReport};
-use crate::net::tunnel::{ByteStream, Listener};
 
 /// The byte-stream service that every node listens on.
 pub(crate) const SERVICE: &[u8] = b"quorate.operator";

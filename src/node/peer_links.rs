@@ -9,15 +9,15 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use quorate_base::ids::SessionId;
+use quorate_cluster::SessionPeer;
+use quorate_data::command::Level;
+use quorate_net::gossip::State;
+use quorate_net::pubsub::Roster;
 use tokio::sync::{mpsc, oneshot};
 
 use super::life::LifeEvent;
 use super::{Node, fleet};
-use crate::base::ids::SessionId;
-use crate::cluster::SessionPeer;
-use crate::data::command::Level;
-use crate::net::gossip::State;
-use crate::net::pubsub::Roster;
 
 /// Reports this host's dead processes to pub/sub, so it need not wait for their sessions to end.
 pub(super) async fn report_deaths(node: &Node) {

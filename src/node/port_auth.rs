@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_data::command::users::{DEFAULT, PasswordHash};
 
 use super::users::Acl;
-use crate::data::command::users::{DEFAULT, PasswordHash};
 
 /// The credentials that the Redis ports are configured with.
 #[derive(Debug, Default)]

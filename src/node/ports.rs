@@ -10,6 +10,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_base::ids::{NodeId, Placement};
+use quorate_cluster::Consensus;
+use quorate_net::gossip::{Facts, Member, Membership, State, View};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -19,9 +22,6 @@ use super::members::Members;
 use super::queries::Query;
 use super::redis_endpoints::{HOST_FACT, TLS_FACT};
 use super::{Error, Node, RedisEndpoint, claimed_facts};
-use crate::base::ids::{NodeId, Placement};
-use crate::cluster::Consensus;
-use crate::net::gossip::{Facts, Member, Membership, State, View};
 
 const HTTP_FACT: &str = "http";
 /// The start of a light node's claim. Its encoded id and [`OpenPorts`] follow.

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quorate_base::codec;
+use quorate_cluster::{Consensus, CopyGuard};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -34,8 +36,6 @@ use super::script_pubsub::MayCallPubSub;
 use super::streams::{AwaitEntries, ReadStreams};
 use super::vacant_claims::AwaitVacancies;
 use super::{Error, Node};
-use crate::base::codec;
-use crate::cluster::{self, Consensus, CopyGuard};
 
 /// How long to wait after a gateway could not answer.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -192,7 +192,7 @@ async fn hold_or_try<Q: Query>(
             None => {}
         }
         if deadline.is_some_and(|at| at <= Instant::now()) {
-            return Err(quorum.read_error(cluster::Error::TryAgain));
+            return Err(quorum.read_error(quorate_cluster::Error::TryAgain));
         }
     }
 }

@@ -6,13 +6,13 @@
 
 use std::sync::Arc;
 
+use quorate_base::ids::NodeId;
+use quorate_base::time::Timestamp;
+use quorate_cluster::Consensus;
+use quorate_net::gossip::Membership;
 use tokio::time::Instant;
 
 use super::Error;
-use crate::base::ids::NodeId;
-use crate::base::time::Timestamp;
-use crate::cluster::{self, Consensus};
-use crate::net::gossip::Membership;
 
 /// A node's view of whether a majority of the voters can answer. Cheap to clone.
 #[derive(Clone)]
@@ -33,19 +33,19 @@ impl Quorum {
         confirmed.map_err(|error| self.client_error(error))
     }
 
-    pub(super) fn client_error(&self, error: cluster::Error) -> Error {
+    pub(super) fn client_error(&self, error: quorate_cluster::Error) -> Error {
         match error {
-            cluster::Error::TryAgain => self.quorum_error().unwrap_or(Error::TryAgain),
-            cluster::Error::TooLarge { size, limit } => Error::TooLarge { size, limit },
-            cluster::Error::Unknown | cluster::Error::SessionLost => Error::Unknown,
-            cluster::Error::Stopped | cluster::Error::Fatal(_) | cluster::Error::Disk(_) => {
-                Error::Stopped
-            }
+            quorate_cluster::Error::TryAgain => self.quorum_error().unwrap_or(Error::TryAgain),
+            quorate_cluster::Error::TooLarge { size, limit } => Error::TooLarge { size, limit },
+            quorate_cluster::Error::Unknown | quorate_cluster::Error::SessionLost => Error::Unknown,
+            quorate_cluster::Error::Stopped
+            | quorate_cluster::Error::Fatal(_)
+            | quorate_cluster::Error::Disk(_) => Error::Stopped,
         }
     }
 
     /// Converts the error of a read, which has no side effects and is always safe to retry.
-    pub(super) fn read_error(&self, error: cluster::Error) -> Error {
+    pub(super) fn read_error(&self, error: quorate_cluster::Error) -> Error {
         let error = self.client_error(error);
         if matches!(error, Error::Unknown) { Error::TryAgain } else { error }
     }
@@ -57,7 +57,7 @@ impl Quorum {
         if is_light && self.consensus.has_leader() {
             return None;
         }
-        let cluster::Status { voters, halted, .. } = self.consensus.brief_status();
+        let quorate_cluster::Status { voters, halted, .. } = self.consensus.brief_status();
         if is_light {
             // The number is an upper bound: this node cannot see the voters of other machines.
             let dead = self.consensus.dead().borrow().clone();

@@ -9,6 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_base::time::Timestamp;
+use quorate_cluster::Consensus;
+use quorate_data::command::{self, Reply, Request};
+use quorate_data::keyspace::Seen;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
@@ -19,11 +24,6 @@ use super::queries::Query;
 use super::quorum::Quorum;
 use super::requests::Consistency;
 use super::{Error, Node};
-use crate::base::codec;
-use crate::base::time::Timestamp;
-use crate::cluster::Consensus;
-use crate::data::command::{self, Reply, Request};
-use crate::data::keyspace::Seen;
 use crate::node::listings::{ROOMS_KEY, access};
 
 /// How long a local read waits for the log to expire or extend an overdue key.

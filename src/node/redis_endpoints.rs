@@ -9,6 +9,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
+use quorate_base::time::beat;
+use quorate_cluster::{Consensus, SessionPeers};
+use quorate_net::gossip::{Member, Membership, State, View};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -20,10 +24,6 @@ use super::ports::{OpenPorts, Ports};
 use super::queries::Query;
 use super::quorum::Quorum;
 use super::{Error, Node};
-use crate::base::ids::NodeId;
-use crate::base::time::beat;
-use crate::cluster::{Consensus, SessionPeers};
-use crate::net::gossip::{Member, Membership, State, View};
 
 /// The gossip fact that holds the Redis port's address; empty if there is none.
 const ADDRESS_FACT: &str = "resp";
@@ -279,10 +279,11 @@ fn serving_endpoints(
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::ids::{Placement, SessionId};
+    use quorate_cluster::SessionPeer;
+    use quorate_net::gossip::Facts;
+
     use super::*;
-    use crate::base::ids::{Placement, SessionId};
-    use crate::cluster::SessionPeer;
-    use crate::net::gossip::Facts;
 
     fn id(number: u64) -> NodeId {
         NodeId::from_random(number)

@@ -12,22 +12,22 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::SessionId;
+use quorate_base::ordered::ColdSort;
+use quorate_cluster::{BoundItem, Target};
+use quorate_data::command::bound::Exchange;
+use quorate_data::command::conditional::{Comparison, ConditionalCommand};
+use quorate_data::command::entry::Binding;
+use quorate_data::command::{
+    BoundCommand, Command, CounterCommand, HashCommand, KeyCommand, Level, Operation, Reply,
+    Request, SetCommand, SortedSetCommand, StringCommand, Watched,
+};
+use quorate_data::keyspace::{Keyspace, Taken, TakenWhat};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::queries::Query;
 use super::{Error, Node};
-use crate::base::ids::SessionId;
-use crate::base::ordered::ColdSort;
-use crate::cluster::{BoundItem, Target};
-use crate::data::command::bound::Exchange;
-use crate::data::command::conditional::{Comparison, ConditionalCommand};
-use crate::data::command::entry::Binding;
-use crate::data::command::{
-    BoundCommand, Command, CounterCommand, HashCommand, KeyCommand, Level, Operation, Reply,
-    Request, SetCommand, SortedSetCommand, StringCommand, Watched,
-};
-use crate::data::keyspace::{Keyspace, Taken, TakenWhat};
 
 /// The pause between two rounds while there is work.
 const RETRY_DELAY: Duration = Duration::from_millis(20);

@@ -8,6 +8,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::time::Timestamp;
+use quorate_data::command::Level;
+use quorate_data::command::settings::{Setting, Settings};
+use quorate_data::keyspace::Usage;
+use quorate_net::pubsub;
 
 use super::life::Life;
 use super::overview::{self, Happening, NodeAnswer, owners};
@@ -16,14 +21,8 @@ use super::status::{
     PeerStreamStatus, RaftStatus, State, Status, SubscribersStatus,
 };
 use super::{Node, members};
-use crate::base::time::Timestamp;
-use crate::cluster;
-use crate::data::command::Level;
-use crate::data::command::settings::{Setting, Settings};
-use crate::data::keyspace::Usage;
-use crate::net::pubsub;
 
-fn follow_status(raft: &cluster::Status) -> FollowStatus {
+fn follow_status(raft: &quorate_cluster::Status) -> FollowStatus {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     FollowStatus {
         source: raft.follows,
@@ -122,7 +121,7 @@ impl Node {
         self.node_status_from(&self.consensus().brief_status())
     }
 
-    fn node_status_from(&self, raft: &cluster::Status) -> NodeStatus {
+    fn node_status_from(&self, raft: &quorate_cluster::Status) -> NodeStatus {
         let (state, reason) = self.state(raft);
         let expires = self.0.handles.transport.certificate_expires();
         NodeStatus {
@@ -136,7 +135,7 @@ impl Node {
         }
     }
 
-    fn status_without_members(&self, raft: &cluster::Status) -> Status {
+    fn status_without_members(&self, raft: &quorate_cluster::Status) -> Status {
         let usage = self.usage();
         Status {
             node: self.node_status_from(raft),
@@ -175,7 +174,7 @@ impl Node {
         }
     }
 
-    fn cluster_status(&self, raft: &cluster::Status) -> ClusterStatus {
+    fn cluster_status(&self, raft: &quorate_cluster::Status) -> ClusterStatus {
         let config = &self.config().cluster;
         let formation = self.consensus().formation();
         let settings = self.settings();
@@ -196,7 +195,7 @@ impl Node {
         }
     }
 
-    fn state(&self, raft: &cluster::Status) -> (State, Option<String>) {
+    fn state(&self, raft: &quorate_cluster::Status) -> (State, Option<String>) {
         let plain = |reason: &str| Some(reason.to_owned());
         let with_causes = |reason: &str| {
             let problems = self.fleet().problems().into_iter().take(3);

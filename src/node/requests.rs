@@ -12,6 +12,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use quorate_base::ids::WaitId;
+use quorate_base::{codec, task};
+use quorate_cluster::{Client, Consensus, Receipt, Sequence};
+use quorate_data::command::users::{self, Caller};
+use quorate_data::command::{Command, ListCommand, Operation, Reply, Request};
+use quorate_data::keyspace::{Keyspace, Size};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
@@ -21,12 +27,6 @@ use super::dumps::Dumps;
 use super::reads::Freshness;
 use super::script_pubsub::{PubSubExchange, count_before_pubsub};
 use super::{Bound, DurableError, Error, Node, operator, script_messages, streams};
-use crate::base::ids::WaitId;
-use crate::base::{codec, task};
-use crate::cluster::{self, Client, Consensus, Receipt, Sequence};
-use crate::data::command::users::{self, Caller};
-use crate::data::command::{Command, ListCommand, Operation, Reply, Request};
-use crate::data::keyspace::{Keyspace, Size};
 use crate::node::listings::access;
 
 /// Maximum bytes of one call's requests per log entry. A larger request is sent alone.
@@ -59,7 +59,7 @@ pub enum Consistency {
 
 impl Node {
     /// Executes requests in order and returns one result for each. Writes are permanent unless
-    /// bound by their [`binding`](crate::data::command::entry::Binding) or by a `[[bind]]` pattern; see
+    /// bound by their [`binding`](quorate_data::command::entry::Binding) or by a `[[bind]]` pattern; see
     /// [`Node::bound`].
     ///
     /// Reads are linearizable and see earlier writes. Use [`Node::wait`] for [blocking
@@ -286,7 +286,7 @@ impl Node {
     /// This method is cancel safe.
     pub async fn backup(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         match self.consensus().backup().await {
-            Err(cluster::Error::Fatal(_)) if !self.has_copy() => {
+            Err(quorate_cluster::Error::Fatal(_)) if !self.has_copy() => {
                 relay_backup(self, operator::Request::Backup).await
             }
             result => result.map_err(|error| self.quorum().client_error(error)),
@@ -302,7 +302,7 @@ impl Node {
     /// This method is cancel safe.
     pub async fn backup_for_redis(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         match self.consensus().backup_for_redis().await {
-            Err(cluster::Error::Fatal(_)) if !self.has_copy() => {
+            Err(quorate_cluster::Error::Fatal(_)) if !self.has_copy() => {
                 relay_backup(self, operator::Request::Rdb).await
             }
             result => result.map_err(|error| self.quorum().client_error(error)),
@@ -559,7 +559,7 @@ async fn wait(
     caller: Option<Caller>,
     operation: Operation,
     mut interrupt_rx: oneshot::Receiver<Interrupt>,
-) -> Result<(Reply, Option<Receipt>), cluster::Error> {
+) -> Result<(Reply, Option<Receipt>), quorate_cluster::Error> {
     let is_consumer = matches!(&operation.command,
         Command::List(ListCommand::Blocking(command)) if command.is_group_read());
     let is_pop = matches!(&operation.command,
@@ -592,17 +592,19 @@ async fn wait(
             }
             // Entries delivered meanwhile are pending for the consumer, and a retry would not
             // return them.
-            (Err(cluster::Error::SessionLost), None) if is_consumer => {
-                return Err(cluster::Error::Unknown);
+            (Err(quorate_cluster::Error::SessionLost), None) if is_consumer => {
+                return Err(quorate_cluster::Error::Unknown);
             }
             // This node has left. The end of its session puts back whatever was popped meanwhile.
-            (Err(cluster::Error::Unknown), _) if is_pop && consensus.is_retired() => {
-                return Err(cluster::Error::Stopped);
+            (Err(quorate_cluster::Error::Unknown), _) if is_pop && consensus.is_retired() => {
+                return Err(quorate_cluster::Error::Stopped);
             }
             // The wait ended with its session, so block again under the new one.
-            (Err(cluster::Error::SessionLost), None) => {}
+            (Err(quorate_cluster::Error::SessionLost), None) => {}
             // The wait was already being interrupted when its session ended.
-            (Err(cluster::Error::SessionLost), Some(_)) => return Ok((Reply::NilArray, None)),
+            (Err(quorate_cluster::Error::SessionLost), Some(_)) => {
+                return Ok((Reply::NilArray, None));
+            }
             (Err(error), _) => return Err(error),
         }
     }
@@ -613,7 +615,7 @@ async fn end_wait(
     database: u8,
     wait: WaitId,
     cause: Interrupt,
-) -> Result<(), cluster::Error> {
+) -> Result<(), quorate_cluster::Error> {
     let unblocked = cause == Interrupt::Error;
     let command = Command::List(ListCommand::EndWait { wait, unblocked });
     consensus.submit(vec![Request::One(Operation::new(database, command))]).await.map(drop)

@@ -8,6 +8,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quorate_base::ids::SessionId;
+use quorate_cluster::{Consensus, Filter, Target};
+use quorate_data::command::{self, HashCommand, Level, Operation, Reply, Request};
+use quorate_data::keyspace::{Hash, TakenWhat};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use tokio::time::Instant;
 
@@ -17,10 +21,6 @@ use super::queries::Query;
 use super::reads::Freshness::Confirmed;
 use super::reads::{Freshness, LocalCopy};
 use super::{Error, Node};
-use crate::base::ids::SessionId;
-use crate::cluster::{Consensus, Filter, Target};
-use crate::data::command::{self, HashCommand, Level, Operation, Reply, Request};
-use crate::data::keyspace::{Hash, TakenWhat};
 use crate::node::listings::{Caches, Row, Search, Table};
 
 /// The inner error is the reply to a key of the wrong type.

@@ -4,12 +4,13 @@
 //! a cluster at a lower level, the node that received the script sends them. Invariant: they
 //! precede anything that the caller publishes after the reply.
 
+use quorate_cluster::{Consensus, ScriptSettings};
+use quorate_data::command::Reply;
+use quorate_data::command::reply::Message;
+use quorate_net::pubsub::{Draft, Kind};
+
 use super::config::Config;
 use super::handles::Handles;
-use crate::cluster::{Consensus, ScriptSettings};
-use crate::data::command::Reply;
-use crate::data::command::reply::Message;
-use crate::net::pubsub::{Draft, Kind};
 
 pub(super) fn draft(message: Message) -> Draft {
     let kind = if message.is_sharded { Kind::Sharded } else { Kind::Channel };

@@ -11,19 +11,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_base::ordered::OrdSet;
+use quorate_cluster::Consensus;
+use quorate_data::command::script::{Run, ScriptName};
+use quorate_data::command::subscribers::{BYTES_MAX, Question, SubscribersCommand, is_mentioned};
+use quorate_data::command::{self, Command, Level, Operation, Reply, Request, ScriptCommand};
+use quorate_net::pubsub::{Kind, PubSub};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::life_watch::LifeWatch;
 use super::queries::Query;
 use super::{Error, Node};
-use crate::base::codec;
-use crate::base::ordered::OrdSet;
-use crate::cluster::Consensus;
-use crate::data::command::script::{Run, ScriptName};
-use crate::data::command::subscribers::{BYTES_MAX, Question, SubscribersCommand, is_mentioned};
-use crate::data::command::{self, Command, Level, Operation, Reply, Request, ScriptCommand};
-use crate::net::pubsub::{Kind, PubSub};
 
 /// Maximum runs of one request. Each run can raise queries that depend on earlier answers.
 const RUNS_MAX: usize = 8;

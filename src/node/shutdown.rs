@@ -6,6 +6,11 @@
 
 use std::sync::{Arc, OnceLock};
 
+use quorate_cluster::Consensus;
+use quorate_net::gossip::Membership;
+use quorate_net::pubsub::PubSub;
+use quorate_net::transport::Transport;
+
 use super::handles::Handles;
 use super::hosting::GameServer;
 use super::leave_delay::{LeaveDelay, LeaveStep, LeaveSteps};
@@ -13,10 +18,6 @@ use super::life::LifeEvent;
 use super::life_watch::LifeWatch;
 use super::members::Members;
 use super::{LeaveHook, Node, fleet, overview};
-use crate::cluster::Consensus;
-use crate::net::gossip::Membership;
-use crate::net::pubsub::PubSub;
-use crate::net::transport::Transport;
 
 /// The steps by which a node stops. Its methods take the node for the hook, and for the last
 /// requests that it makes.

@@ -7,6 +7,8 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_cluster::Consensus;
+use quorate_data::command::settings::Setting;
 use tokio::time::{Instant, timeout};
 
 use super::Event;
@@ -15,8 +17,6 @@ use super::events::EventBus;
 use super::handles::Handles;
 use super::members::Members;
 use super::overview::Recorder;
-use crate::cluster::Consensus;
-use crate::data::command::settings::Setting;
 
 /// Tracks whether the program is stalled, and hides its data meanwhile.
 pub(super) struct Stalls {

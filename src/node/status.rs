@@ -8,14 +8,13 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use indexmap::IndexMap;
+use quorate_base::ids::{Label, NodeId};
+use quorate_cluster::StoreStatus;
 use serde::{Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};
 
 #[doc(inline)]
 pub use super::meter::CLASSES;
-use crate::base::ids::{Label, NodeId};
-use crate::cluster;
-use crate::cluster::StoreStatus;
 
 /// A snapshot of a node's state and its view of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -341,12 +340,12 @@ pub enum Role {
     Observer,
 }
 
-impl From<cluster::Role> for Role {
-    fn from(role: cluster::Role) -> Self {
+impl From<quorate_cluster::Role> for Role {
+    fn from(role: quorate_cluster::Role) -> Self {
         match role {
-            cluster::Role::Leader => Self::Leader,
-            cluster::Role::Follower => Self::Follower,
-            cluster::Role::Observer => Self::Observer,
+            quorate_cluster::Role::Leader => Self::Leader,
+            quorate_cluster::Role::Follower => Self::Follower,
+            quorate_cluster::Role::Observer => Self::Observer,
         }
     }
 }

@@ -6,15 +6,16 @@
 
 use std::sync::{Arc, OnceLock};
 
+use quorate_base::time::{Clock, Timestamp};
+use quorate_base::variables::Variables;
+use quorate_cluster::{Backup, Consensus, LocalSettings, Remote, ServiceKind, StoreAccess};
+use quorate_data::command::Level;
+use quorate_data::keyspace::Limits;
+use quorate_disk::object_store;
+use quorate_net::transport::Credentials;
+
 use super::config::{Platform, Url};
 use super::{Config, Machine, StartError, config};
-use crate::base::time::{Clock, Timestamp};
-use crate::base::variables::Variables;
-use crate::cluster::{self, Backup, Consensus, LocalSettings, Remote, ServiceKind, StoreAccess};
-use crate::data::command::Level;
-use crate::data::keyspace::Limits;
-use crate::disk::object_store;
-use crate::net::transport::Credentials;
 
 /// Separates a store in `node.restore` from a Unix time in milliseconds. No address contains it.
 pub(crate) const RESTORE_TIME_MARK: &str = "?at=";
@@ -106,7 +107,7 @@ impl StoreSetup {
 
     pub(super) async fn start_consensus(
         self,
-        parts: cluster::Parts,
+        parts: quorate_cluster::Parts,
         offer: LocalSettings,
     ) -> Result<Consensus, StartError> {
         if self.remote.is_some() && offer.allowed < Level::V0_5 {

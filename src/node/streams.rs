@@ -2,6 +2,8 @@
 //!
 //! Invariant: nothing enters the Raft log, so a wait costs the cluster no more than a read.
 
+use quorate_cluster::{Consensus, StreamWait};
+use quorate_data::command::{self, Command, Operation, Reply, Request, StreamCommand};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -9,8 +11,6 @@ use super::queries::{Query, Source, hold_or_ask};
 use super::reads::{CopyReader, Found};
 use super::requests::Interrupt;
 use super::{Error, Node};
-use crate::cluster::{Consensus, StreamWait};
-use crate::data::command::{self, Command, Operation, Reply, Request, StreamCommand};
 
 /// The first read of an `XREAD`. Also returns the command with each `$` replaced by an ID.
 ///

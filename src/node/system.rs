@@ -5,8 +5,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::base::variables;
-use crate::cluster::Budget;
+use quorate_base::variables;
+use quorate_cluster::Budget;
 
 /// `USER_HZ`, which is the same on every Linux architecture that Rust supports.
 const TICKS_PER_SECOND: u32 = 100;

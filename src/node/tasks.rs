@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use quorate_base::task;
+use quorate_cluster::Backup;
+use quorate_net::transport::Incoming;
 
 use super::gossip::LinkReporter;
 use super::memory::MemoryWatch;
 use super::{Inner, Node, assembly, fleet, lifecycle, local_claims, operator, overview, ports};
-use crate::base::task;
-use crate::cluster::Backup;
-use crate::net::transport::Incoming;
 
 /// Starts the tasks that every node has.
 pub(super) fn start(node: &Node, incoming: Incoming, backup: Option<Backup>) {
@@ -111,7 +111,8 @@ impl Node {
 
 #[cfg(test)]
 mod tests {
-    use crate::net::transport::MemoryNetwork;
+    use quorate_net::transport::MemoryNetwork;
+
     use crate::node::status::State;
     use crate::node::tests::three_nodes;
 

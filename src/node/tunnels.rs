@@ -10,16 +10,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use quorate_base::ids::{NodeId, SessionId};
+use quorate_cluster::{Consensus, SessionPeers};
+use quorate_net::transport::{Inbound, Peer};
+use quorate_net::tunnel::{ByteStream, Error, Listener, Tunnels};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::handles::Handles;
 use super::life_watch::LifeWatch;
 use super::quorum::Quorum;
-use crate::base::ids::{NodeId, SessionId};
-use crate::cluster::{Consensus, SessionPeers};
-use crate::net::transport::{Inbound, Peer};
-use crate::net::tunnel::{ByteStream, Error, Listener, Tunnels};
 
 /// How long a queried node may take to accept the stream, or to send more of its reply.
 const QUERY_IDLE_TIMEOUT: Duration = Duration::from_secs(2);

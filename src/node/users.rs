@@ -11,6 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::ids::FormationId;
+use quorate_base::time::beat;
+use quorate_base::{codec, task};
+use quorate_cluster::{Consensus, KnownUsers};
+use quorate_data::command::users::{self, Caller, DEFAULT, User, UsersChange, UsersFile};
+use quorate_data::command::{Level, Reply};
+use quorate_data::keyspace::Users;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -20,13 +27,6 @@ use super::handles::Handles;
 use super::life_watch::LifeWatch;
 use super::overview::Recorder;
 use super::quorum::Quorum;
-use crate::base::ids::FormationId;
-use crate::base::time::beat;
-use crate::base::{codec, task};
-use crate::cluster::{self, Consensus, KnownUsers};
-use crate::data::command::users::{self, Caller, DEFAULT, User, UsersChange, UsersFile};
-use crate::data::command::{Level, Reply};
-use crate::data::keyspace::Users;
 
 /// How often the local copy is confirmed while users are defined.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
@@ -145,7 +145,7 @@ impl Acl {
         let current = async { users.wait_for(|known| known.is_current).await.is_ok() };
         match timeout_at(deadline, current).await {
             Ok(true) => Ok(()),
-            Ok(false) | Err(_) => Err(self.quorum.client_error(cluster::Error::TryAgain)),
+            Ok(false) | Err(_) => Err(self.quorum.client_error(quorate_cluster::Error::TryAgain)),
         }
     }
 

@@ -9,6 +9,11 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdSet;
+use quorate_base::time::{Timestamp, beat, until};
+use quorate_cluster::{Consensus, Vacancies};
+use quorate_net::transport::Transport;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -18,11 +23,6 @@ use super::claims::is_marker;
 use super::handles::Handles;
 use super::queries::{Query, Source, hold_or_ask};
 use super::{Error, Node};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdSet;
-use crate::base::time::{Timestamp, beat, until};
-use crate::cluster::{Consensus, Vacancies};
-use crate::net::transport::Transport;
 
 const BATCH_LEN_MAX: usize = 1024;
 /// How long a gateway gathers vacancies. Most names that are handed over have their new owner by

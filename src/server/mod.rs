@@ -30,6 +30,7 @@ pub mod resp;
 #[cfg(test)]
 mod tests;
 
-pub use self::ports::{PortError, Ports, PrivateRedis};
 #[doc(inline)]
-pub use crate::net::transport::Tls;
+pub use quorate_net::transport::Tls;
+
+pub use self::ports::{PortError, Ports, PrivateRedis};

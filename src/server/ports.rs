@@ -8,10 +8,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use quorate_base::time::beat;
 use tokio::time::Instant;
 
 use super::{http, resp};
-use crate::base::time::beat;
 use crate::node::config::{self, Extended, File};
 use crate::node::{Config, LeaveStep, Node, PortNumber};
 
@@ -339,12 +339,12 @@ impl Port {
 
 #[cfg(test)]
 mod tests {
+    use quorate_net::transport::Secret;
     use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
     use tokio::net::TcpStream;
     use tokio::time::{sleep, timeout};
 
     use super::*;
-    use crate::net::transport::Secret;
 
     const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
@@ -417,9 +417,12 @@ mod tests {
             leaving.leave().await;
         };
         timeout(Duration::from_secs(60), async { tokio::join!(write, leave) }).await.unwrap();
-        let get = crate::data::command::Command::parse(&["GET".into(), "n".into()]).unwrap();
+        let get = quorate_data::command::Command::parse(&["GET".into(), "n".into()]).unwrap();
         let count = answered.borrow().to_string();
-        assert_eq!(staying.command(get).await, Ok(crate::data::command::Reply::Bulk(count.into())));
+        assert_eq!(
+            staying.command(get).await,
+            Ok(quorate_data::command::Reply::Bulk(count.into()))
+        );
         staying.leave().await;
     }
 

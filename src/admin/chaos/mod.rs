@@ -12,13 +12,13 @@ use std::io;
 use std::time::Duration;
 
 use clap::Args;
+use quorate_base::time::duration_text;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use self::machines::Machines;
 use self::step::{Fault, Step};
 use super::Failure;
-use crate::base::time::duration_text;
 use crate::node::random;
 
 const TIME_MAX: Duration = Duration::from_secs(24 * 3600);

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Parser;
+use quorate_data::command::{self, Reply};
+use quorate_net::transport::Secret;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
@@ -13,8 +15,6 @@ use super::connection::Connection;
 use super::fleet::NodePreference;
 use super::target::Environment;
 use super::{Command, Failure, backup, keygen, recover, runtime};
-use crate::data::command::{self, Reply};
-use crate::net::transport::Secret;
 use crate::node::config::Url;
 use crate::node::operator::Request;
 use crate::node::rendezvous::Options;
@@ -283,13 +283,13 @@ fn backup_over_https_takes_the_token_or_the_password() {
     let node = machine.start("game", "one", Options::default());
     let file = |name: &str| Some(machine.folder.path().join(name));
     let mut ports = Ports::default().http(any_port());
-    ports.http_access.tls = Some(crate::net::transport::fixtures::issue(machine.folder.path()));
+    ports.http_access.tls = Some(quorate_net::transport::fixtures::issue(machine.folder.path()));
     ports.http.as_mut().unwrap().password_file = file("right");
     for name in ["right", "wrong"] {
         std::fs::write(file(name).unwrap(), name).unwrap();
     }
     machine.runtime.block_on(ports.open(&node)).unwrap();
-    let foreign = crate::net::transport::fixtures::issue(other.path()).certificate_file;
+    let foreign = quorate_net::transport::fixtures::issue(other.path()).certificate_file;
     let port = node.http_address().unwrap().port();
     for (trusted, password, error) in [
         (file("authorities.pem"), None, None),

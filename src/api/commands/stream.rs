@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use quorate_data::command::StreamId;
+
 use super::wait_millis;
 use crate::api::{Arg, Args, Call, Db, FromValue};
-use crate::data::command::StreamId;
 
 /// # Streams
 ///

@@ -10,6 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use quorate_data::command::entry::Binding;
+use quorate_data::command::{Command, Operation, Reply};
+use quorate_net::pubsub::{Kind, Subscription as Local};
 use tokio::time::Instant;
 
 use super::async_impl::async_impl;
@@ -20,9 +23,6 @@ use super::pipeline::{FailedBatch, Failures};
 use super::request::{ParsedRequest, parse};
 use super::retry::{self, Batch};
 use super::{Asked, Config, Error, Pipeline, Presence, Subscription, typed_reply};
-use crate::data::command::entry::Binding;
-use crate::data::command::{Command, Operation, Reply};
-use crate::net::pubsub::{Kind, Subscription as Local};
 use crate::node::bind::Patterns;
 use crate::node::{Interrupt, Node};
 
@@ -148,7 +148,7 @@ impl ClusterPresence {
         self.is_bound || self.inner.patterns.to(command).is_some()
     }
 
-    fn parse(&self, call: &Asked) -> Result<ParsedRequest, crate::data::command::Error> {
+    fn parse(&self, call: &Asked) -> Result<ParsedRequest, quorate_data::command::Error> {
         let key_max = self.inner.node.key_max();
         ParsedRequest::new(call, self.database, key_max, |command| self.binds(command))
     }
@@ -232,7 +232,7 @@ impl ClusterPresence {
         let node = &self.inner.node;
         let mut budget = RetryBudget::new(self.inner.retry_timeout);
         ready(node, &mut budget).await?;
-        let interrupt = crate::base::time::after(time).map(|()| Interrupt::Timeout).shared();
+        let interrupt = quorate_base::time::after(time).map(|()| Interrupt::Timeout).shared();
         loop {
             let before = budget.spent();
             let reply = budget.charge(node.wait(operation.clone(), interrupt.clone())).await;
@@ -272,7 +272,7 @@ impl Presence for ClusterPresence {
         let all: Vec<_> = calls.iter().map(|call| self.parse(call)).collect();
         let batch = Batch::new(all.iter().flatten().cloned(), budget);
         let mut answers = self.execute_with_retry(batch).await.into_iter();
-        let answer = |one: Result<ParsedRequest, crate::data::command::Error>| match one {
+        let answer = |one: Result<ParsedRequest, quorate_data::command::Error>| match one {
             Ok(_parsed) => answers.next().unwrap_or(Err(Error::ShutDown)),
             Err(error) => Ok(error.into()),
         };

@@ -14,12 +14,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_net::pubsub::{Error, Kind, PubSub};
 use serde::de::{Deserialize, Deserializer, IgnoredAny, SeqAccess, Visitor};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::base::ids::NodeId;
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::net::pubsub::{Error, Kind, PubSub};
 use crate::node::bind::{Bind, BindTo};
 
 /// The error that Colyseus itself raises for an unanswered call, so that its usual handling
@@ -278,8 +278,9 @@ impl<'de> Visitor<'de> for RequestVisitor {
 
 #[cfg(test)]
 mod tests {
+    use quorate_net::pubsub::{Config, Subscriber};
+
     use super::*;
-    use crate::net::pubsub::{Config, Subscriber};
 
     fn call(topic: &str, payload: &str) -> Option<String> {
         let reply = reply_topic(topic.as_bytes(), payload.as_bytes())?;
@@ -370,10 +371,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_call_polls_only_its_receiver() {
-        use crate::net::pubsub::fixtures::{address, id, nodes};
+        use quorate_net::pubsub::fixtures::{address, id, nodes};
 
         for dies in [false, true] {
-            let network = crate::net::transport::MemoryNetwork::new(3);
+            let network = quorate_net::transport::MemoryNetwork::new(3);
             let nodes = nodes(&network, 3).await;
             let calls = Calls::new(nodes[0].clone());
             let caller = subscribe(&nodes[0], "ipc:1");

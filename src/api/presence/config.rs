@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
+use quorate_net::pubsub::QueueLimits;
 use serde::{Deserialize, Serialize};
 
-use crate::net::pubsub::QueueLimits;
 use crate::node::bind::Bind;
 
 /// Settings of a [`ClusterPresence`](super::ClusterPresence).
@@ -17,7 +17,7 @@ pub struct Config {
     /// node is not ready. Default 10 s. Time in a queue counts; time in which the process was
     /// suspended does not. If higher, callers learn of an outage later; if lower, an election or a
     /// slow start fails calls.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub patience: Duration,
     /// Key patterns whose writes are bound to this process, in addition to the node's `[[bind]]`.
     /// Default none. `to` is ignored, because there is no connection. Each write is matched against

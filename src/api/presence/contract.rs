@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_data::command::Reply;
 
 use super::typed_reply::TypedReply;
 use super::{Asked, Error, Subscription};
-use crate::data::command::Reply;
 
 /// State and messaging shared by a game's processes: strings, hashes, sets, lists, counters and
 /// topics.

@@ -4,8 +4,9 @@
 
 use std::time::Duration;
 
-use crate::data::command;
-use crate::net::pubsub;
+use quorate_data::command;
+use quorate_net::pubsub;
+
 use crate::node;
 
 /// An error from a presence call.

@@ -10,11 +10,11 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
+use quorate_base::ordered::OrdMap;
+use quorate_net::pubsub::{Kind, Policy, PubSub, QueueLimits, Subscriber, Subscription as Local};
 use tokio::sync::watch;
 
 use super::{Delivery, Error, Subscription};
-use crate::base::ordered::OrdMap;
-use crate::net::pubsub::{Kind, Policy, PubSub, QueueLimits, Subscriber, Subscription as Local};
 
 /// The source of a presence's messages.
 pub(super) trait Upstream: std::fmt::Debug + Send + Sync {

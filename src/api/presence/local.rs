@@ -6,6 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::ids::WaitId;
+use quorate_base::time::Clock;
+use quorate_data::command::{Operation, Reply};
+use quorate_data::keyspace::Limits;
+use quorate_net::pubsub::{self, Kind, PubSub, QueueLimits};
 use tokio::time::timeout;
 
 use super::async_impl::async_impl;
@@ -13,11 +18,6 @@ use super::listeners::{Listeners, LocalUpstream};
 use super::local_state::{BlockingOutcome, State};
 use super::request::{ParsedRequest, parse};
 use super::{Asked, Error, Presence, Subscription, typed_reply};
-use crate::base::ids::WaitId;
-use crate::base::time::Clock;
-use crate::data::command::{Operation, Reply};
-use crate::data::keyspace::Limits;
-use crate::net::pubsub::{self, Kind, PubSub, QueueLimits};
 
 /// An in-process presence, for tests and single-process games. Clones are cheap and share state.
 ///

@@ -6,13 +6,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use quorate_base::ids::{NodeId, Placement, SessionId, WaitId};
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::{DRIFT_TOLERANCE, Reading, Timestamp, UnixOffset};
+use quorate_data::command::{Action, Command, Entry, ListCommand, Operation, Reply, Request};
+use quorate_data::keyspace::{Event, Keyspace, Limits};
 use tokio::sync::oneshot;
-
-use crate::base::ids::{NodeId, Placement, SessionId, WaitId};
-use crate::base::ordered::OrdMap;
-use crate::base::time::{DRIFT_TOLERANCE, Reading, Timestamp, UnixOffset};
-use crate::data::command::{Action, Command, Entry, ListCommand, Operation, Reply, Request};
-use crate::data::keyspace::{Event, Keyspace, Limits};
 
 /// The result of starting a blocking command.
 #[derive(Debug)]

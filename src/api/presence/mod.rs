@@ -27,6 +27,9 @@ mod subscription;
 mod tests;
 mod typed_reply;
 
+#[doc(inline)]
+pub use quorate_data::command::reply::{Message as PublishedMessage, Reply};
+
 #[doc(hidden)]
 pub use self::budget::{Running, left};
 pub use self::cluster::ClusterPresence;
@@ -42,5 +45,3 @@ pub use self::queue::Queue;
 pub use self::redis::{RedisConfig, RedisPresence};
 pub use self::request::Asked;
 pub use self::subscription::{Delivery, Message, Subscription};
-#[doc(inline)]
-pub use crate::data::command::reply::{Message as PublishedMessage, Reply};

@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use parking_lot::Mutex;
+use quorate_cluster::Sequence;
+use quorate_data::command::Reply;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, oneshot};
 use tokio::time::Instant;
 
 use super::Error;
 use super::retry::Batch;
-use crate::cluster::Sequence;
-use crate::data::command::Reply;
 
 /// The batches of one caller that are in flight together. Begin a new one when all have ended.
 #[derive(Debug, Default)]

@@ -9,12 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use quorate_data::command::Reply;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::budget::Running;
 use super::{Asked, Error, Presence};
-use crate::data::command::Reply;
 
 const BATCH_LEN_MAX: usize = 1024;
 

@@ -4,9 +4,8 @@
 //! as in Redis, a parse error is a reply.
 
 use bytes::Bytes;
-
-use crate::data::command::entry::Binding;
-use crate::data::command::{self, Command, Operation, Reply, Request, table};
+use quorate_data::command::entry::Binding;
+use quorate_data::command::{self, Command, Operation, Reply, Request, table};
 
 /// A single command, or several that run atomically (`MULTI` … `EXEC`).
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,10 +4,11 @@
 //! calls. Invariants: no write is repeated after a later one has succeeded, and no read after a
 //! later write may have.
 
+use quorate_data::command::{Reply, Request};
+
 use super::Error;
 use super::budget::RetryBudget;
 use super::request::ParsedRequest;
-use crate::data::command::{Reply, Request};
 use crate::node;
 
 /// Calls that were made together, and share their time budget.

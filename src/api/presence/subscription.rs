@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quorate_net::pubsub;
 
 use super::Error;
 use super::listeners::{Listener, Listeners};
-use crate::net::pubsub;
 
 /// A subscription to one or more topics. When its bounded queue is full, the oldest messages are
 /// dropped and the loss is reported. Unsubscribes on drop.

@@ -3,10 +3,10 @@
 //! An error reply becomes [`Error::Refused`], and a reply of the wrong shape [`Error::Unexpected`].
 
 use bytes::Bytes;
+use quorate_data::command::Reply;
+use quorate_data::command::score::parse_score;
 
 use super::Error;
-use crate::data::command::Reply;
-use crate::data::command::score::parse_score;
 
 /// A successful reply, with conversions to Rust types.
 #[derive(Debug)]

@@ -4,13 +4,13 @@
 //! for the node's leave.
 
 use futures_util::FutureExt;
+use quorate_base::task;
+use quorate_base::variables::Variables;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::{exit, panicked, threads, watchdog};
 use crate::api::{Builder, Result};
-use crate::base::task;
-use crate::base::variables::Variables;
 use crate::node::Node;
 
 /// Starts the node, and waits until it is ready.

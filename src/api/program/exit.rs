@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use quorate_base::task::Threads;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{RwLock, oneshot};
 use tokio::time::{Instant, sleep};
 
-use crate::base::task::Threads;
 use crate::node::{LeaveStep, Node};
 
 /// How long the rooms of a program that has ended may take to move.

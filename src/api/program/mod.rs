@@ -14,8 +14,9 @@ pub(super) mod exit;
 mod run;
 mod watchdog;
 
+use quorate_base::task::Threads;
+
 use super::{Error, ErrorKind, Result};
-use crate::base::task::Threads;
 
 fn threads() -> Result<&'static Threads> {
     Threads::get().map_err(|error| {

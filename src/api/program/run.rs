@@ -9,6 +9,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
+use quorate_base::signals::Signals;
+use quorate_base::task::Threads;
+use quorate_base::variables::{self, Variables};
 use tokio::net::TcpListener;
 use tokio::runtime::{self, Handle};
 use tokio::sync::oneshot;
@@ -17,9 +20,6 @@ use tokio::time::{sleep, timeout};
 use super::{exit, panicked, threads, watchdog};
 use crate::api::builder::{config_error, resolve};
 use crate::api::{Builder, Error, ErrorKind, Result};
-use crate::base::signals::Signals;
-use crate::base::task::Threads;
-use crate::base::variables::{self, Variables};
 use crate::node::{Node, grace_period};
 use crate::server::http::Routes;
 

@@ -6,10 +6,10 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use quorate_base::task::Threads;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
-use crate::base::task::Threads;
 use crate::node::Node;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
 use tokio::time::{Instant, sleep};
 
-use crate::base::ids::NodeId;
 use crate::node::Node;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ pub(super) async fn await_end(host: Node, holder: NodeId, seat: u64, timeout: Du
         let is_member = is_member(&host, holder);
         if is_member {
             let answer = Box::pin(host.connect_with_cause(holder, &service(seat))).await;
-            if matches!(answer, Err(crate::net::tunnel::Error::NoListener(_))) {
+            if matches!(answer, Err(quorate_net::tunnel::Error::NoListener(_))) {
                 return;
             }
         }

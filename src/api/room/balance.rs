@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::{OrdMap, OrdSet};
 use tokio::time::sleep;
 
 use super::departure::{hand_over, offer_of};
@@ -15,8 +17,6 @@ use super::host::Host;
 use super::kind::Kind;
 use super::placement::KnownHost;
 use crate::api::Result;
-use crate::base::ids::NodeId;
-use crate::base::ordered::{OrdMap, OrdSet};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How many rooms move at a time, and the time between two such batches.

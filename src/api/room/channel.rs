@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
 use tokio::time::Instant;
 
 use super::port::{RoomPort, SeatPort};
 use super::queues::{QueueState, Queues};
 use super::wire::{BACKLOG_MAX, BURST_MAX, Ending, FromSeat, OutputId, ToSeat, cost};
-use crate::base::ids::NodeId;
 
 /// Outputs are confirmed when their cost reaches this. Until then, they are in the room's saves.
 const CONFIRM_AT: usize = 512;

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ordered::OrdSet;
 
 use super::kind::Kind;
 use super::listing;
@@ -12,7 +13,6 @@ use super::placement::{Offer, ask};
 use super::save::{Notice, Save};
 use super::wire::Request;
 use crate::api::{Error, ErrorKind, Result};
-use crate::base::ordered::OrdSet;
 
 /// On how many hosts a new room may panic before its creation fails.
 const HOSTS_MAX: usize = 3;

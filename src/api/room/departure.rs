@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_base::ordered::{OrdMap, OrdSet};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -18,7 +19,6 @@ use super::paths::Paths;
 use super::placement::Offer;
 use super::runner::Mail;
 use crate::api::{Error, ErrorKind, Result};
-use crate::base::ordered::{OrdMap, OrdSet};
 use crate::node::Node;
 
 /// How many rooms move at a time. More would lengthen the pause of each.

@@ -6,6 +6,7 @@
 //! can come to mean another player or round. So a nested field lasts only while its object is unchanged.
 
 use bytes::Bytes;
+use quorate_base::ordered::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_64;
@@ -14,7 +15,6 @@ use super::rules::{Rules, from_json};
 use super::save::Save;
 use super::state::{self, Tree};
 use crate::api::{Error, Result};
-use crate::base::ordered::{OrdMap, OrdSet};
 
 /// How often a state is read again to learn whether a field is skipped.
 const PROBES_MAX: usize = 64;

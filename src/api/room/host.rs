@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::ordered::OrdMap;
+use quorate_net::tunnel::Listener;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
@@ -24,8 +26,6 @@ use super::trunk::Pump;
 use super::wire::{Answer, Request, Wire};
 use super::{aside, balance, departure, fields, recovery, takeover};
 use crate::api::{Error, ErrorKind, Json, Result};
-use crate::base::ordered::OrdMap;
-use crate::net::tunnel::Listener;
 use crate::node::{LeaveDelay, LeaveStep};
 
 const MAILBOX_LEN: usize = 64;

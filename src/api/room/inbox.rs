@@ -7,13 +7,13 @@ use std::task::{Context, Waker};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
 use tokio::time::Instant;
 
 use super::activity::Activity;
 use super::port::SeatPort;
 use super::wire::{Ending, FromSeat, SEATS_MAX, Ticket};
 use super::work::Outcome;
-use crate::base::ids::NodeId;
 
 /// The most entries for which a drained buffer keeps its memory.
 const SPARE_MAX: usize = 64;

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
+use quorate_net::tunnel;
 use tokio::sync::Mutex;
 
 use super::placement::Hosts;
 use super::rules::Rules;
 use super::wire::Wire;
 use crate::api::{Error, ErrorKind, Result};
-use crate::base::ids::NodeId;
-use crate::net::tunnel;
 use crate::node::Node;
 use crate::node::overview::ROOM_PREFIX;
 

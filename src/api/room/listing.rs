@@ -6,6 +6,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -17,8 +19,6 @@ use super::rules::from_json;
 use super::stage::Stage;
 use super::wire::SEATS_MAX;
 use crate::api::{Arg, Json, Result};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
 use crate::node::Node;
 use crate::node::overview::RUST_ROOMS_KEY as KEY;
 

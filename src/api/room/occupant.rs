@@ -9,6 +9,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 use tokio::task::JoinSet;
 
 use super::absence;
@@ -21,8 +23,6 @@ use super::wire::{
     BACKLOG_MAX, BURST_MAX, Ending, Frame, FromSeat, MESSAGE_MAX, OutputId, ToSeat, cost,
 };
 use super::work::SideTask;
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
 use crate::node::Node;
 
 /// A seat's inputs wait while this much output is unconfirmed. Otherwise a burst of inputs could

@@ -5,6 +5,9 @@
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
+use quorate_net::tunnel::{self, WIDE_PREFIX};
 use tokio::sync::OnceCell;
 
 use super::activity::Activity;
@@ -14,9 +17,6 @@ use super::kind::Kind;
 use super::patience::Watchlist;
 use super::trunk::{Pump, Trunk};
 use super::wire::Wire;
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
-use crate::net::tunnel::{self, WIDE_PREFIX};
 use crate::node::Node;
 
 type Dial = OnceCell<Result<Arc<Trunk>, tunnel::Error>>;

@@ -8,6 +8,8 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
@@ -16,8 +18,6 @@ use super::rules::from_json;
 use super::save::Notice;
 use super::wire::{Answer, Request, Wire};
 use crate::api::{Error, ErrorKind, Result};
-use crate::base::ids::NodeId;
-use crate::base::ordered::{OrdMap, OrdSet};
 
 /// How long what is known of the hosts is used before it is read again.
 const HOSTS_MAX_AGE: Duration = Duration::from_millis(250);
@@ -121,7 +121,7 @@ impl Kind {
     ) -> Result<Option<Successor>> {
         let wire = match self.connect(host).await {
             // A host whose start has failed or was cancelled may have left its row behind.
-            Err(crate::net::tunnel::Error::NoListener(_)) => return Ok(None),
+            Err(quorate_net::tunnel::Error::NoListener(_)) => return Ok(None),
             wire => wire?,
         };
         let mut successor = Successor { wire, release, needs_all_fields, size: 0 };

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use quorate_base::ordered::{OrdMap, OrdSet};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
@@ -15,7 +16,6 @@ use super::kind::Kind;
 use super::placement::Offer;
 use super::save::{Notice, Save};
 use crate::api::{Result, singleton};
-use crate::base::ordered::{OrdMap, OrdSet};
 
 const RESTORES_MAX: usize = 32;
 const RETRY_MIN: Duration = Duration::from_millis(100);

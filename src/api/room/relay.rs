@@ -8,6 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdSet;
+use quorate_net::tunnel::Listener;
 use tokio::time::{Instant, sleep};
 
 use super::absence;
@@ -22,9 +25,6 @@ use super::queues::{Line, Queues};
 use super::save::Save;
 use super::wire::{BACKLOG_MAX, Ending, Request, Ticket};
 use crate::api::{Effect, Error, ErrorKind, Result};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdSet;
-use crate::net::tunnel::Listener;
 use crate::node::{self, LeaveDelay, LeaveStep};
 
 pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(15);

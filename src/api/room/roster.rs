@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
+use quorate_base::ordered::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::save::is_default;
-use crate::base::ordered::OrdMap;
 
 /// For how long, and of how many players who have left, the number of inputs is kept.
 const MEMORY: Duration = Duration::from_secs(10 * 60);

@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures_util::future::poll_immediate;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use quorate_base::ordered::OrdSet;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
@@ -33,7 +34,6 @@ use super::timeline::Phase;
 use super::trial::{self, Suspicion};
 use super::wire::{OutputId, shorten};
 use crate::api::{Error, ErrorKind, Result};
-use crate::base::ordered::OrdSet;
 use crate::node::Claim;
 
 /// After this many events, or this much time in them, the room lets other tasks run.

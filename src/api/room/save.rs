@@ -6,6 +6,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::failure::History;
@@ -16,9 +19,6 @@ use super::state;
 use super::timeline::Stamp;
 use super::wire::{Ending, OutputId};
 use crate::api::{Arg, Error, Json, Result};
-use crate::base::codec;
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
 
 /// The annex is stored as an output with this id. No seat refers to it, so release 0.5.0 skips it.
 const ANNEX_ID: OutputId = (0, 0);

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_data::command::settings::Setting;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::kind::Kind;
 use crate::api::{Error, ErrorKind, Result};
-use crate::data::command::settings::Setting;
 
 /// For how long after a failure of the game other hosts are preferred.
 const FAILING_FOR: Duration = Duration::from_secs(60);

@@ -8,6 +8,7 @@ use std::task::Context;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ordered::{OrdMap, OrdSet};
 use tokio::time::Instant;
 
 use super::inbox::{Inbox, Post};
@@ -21,7 +22,6 @@ use super::timeline::Phase;
 use super::wire::{BACKLOG_MAX, BURST_MAX, Ending, FromSeat, OutputId, check_message, cost};
 use super::work::Work;
 use crate::api::{Error, ErrorKind, Result};
-use crate::base::ordered::{OrdMap, OrdSet};
 use crate::node::Node;
 
 /// The cluster's Unix time, read once and continued by the monotonic clock.

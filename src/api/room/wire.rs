@@ -11,6 +11,9 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use quorate_base::codec;
+use quorate_base::ids::NodeId;
+use quorate_net::tunnel::ByteStream;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -19,9 +22,6 @@ use super::failure::OF_WHOLE_ROOM;
 use super::save::Notice;
 use crate::api::error::Blame;
 use crate::api::{Error, ErrorKind, Result};
-use crate::base::codec;
-use crate::base::ids::NodeId;
-use crate::net::tunnel::ByteStream;
 
 pub(super) const MESSAGE_MAX: usize = 256 * 1024;
 /// The limit on the [`cost`] of each queue of a seat.

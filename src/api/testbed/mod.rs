@@ -11,10 +11,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_base::ordered::OrdMap;
+use quorate_base::variables;
+use quorate_net::transport::{Link, MemoryNetwork, Secret};
+
 pub(crate) use self::settled::settled_leader;
-use crate::base::ordered::OrdMap;
-use crate::base::variables;
-use crate::net::transport::{Link, MemoryNetwork, Secret};
 use crate::node::random;
 
 const MACHINES_MAX: usize = 64;

@@ -105,7 +105,7 @@ async fn restore_starts_from_a_file_unless_the_cluster_runs() -> Result<()> {
     let file = folder.path().join("dump.rdb");
     let first = builder.clone().start().await?;
     first.db().set("n", 41).await?;
-    let snapshot = first.consensus().with_state(crate::data::keyspace::Keyspace::snapshot);
+    let snapshot = first.consensus().with_state(quorate_data::keyspace::Keyspace::snapshot);
     std::fs::write(&file, snapshot.redis_file().collect::<Vec<_>>().concat()).unwrap();
     first.db().set("n", 0).await?;
     assert_eq!(builder.clone().restore(&file).start().await.unwrap_err().kind(), ErrorKind::Config);

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
+use quorate_data::command::StreamId;
 use tokio::time::sleep;
 
 use super::nodes;
 use crate::api::{Result, Ttl};
-use crate::data::command::StreamId;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 async fn cluster<const N: usize>(config: Config) -> [Db; N] {
     let fleet = Fleet::builder().config(config).start(N).await.unwrap();
     let dbs = std::array::from_fn(|machine| fleet.node(machine).db());
-    crate::base::task::spawn(async move {
+    quorate_base::task::spawn(async move {
         let _fleet = fleet;
         std::future::pending::<()>().await;
     });

@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use crate::data::command::settings::Mistake;
+use quorate_data::command::settings::Mistake;
 
 /// An invalid configuration. Retrying does not help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -16,6 +16,21 @@ mod validation;
 
 use std::path::PathBuf;
 
+#[doc(inline)]
+pub use quorate_cluster::Config as ConsensusConfig;
+#[doc(inline)]
+pub use quorate_data::command::eviction::EvictionPolicy;
+#[doc(inline)]
+pub use quorate_data::keyspace::Flags;
+use quorate_data::lua;
+#[doc(inline)]
+pub use quorate_data::lua::Config as ScriptsConfig;
+#[doc(inline)]
+pub use quorate_net::gossip::Config as MembershipConfig;
+use quorate_net::transport::{self, Credentials};
+#[doc(inline)]
+pub use quorate_net::transport::{Class, Config as TransportConfig, FrameMax, Secret, Tls};
+use quorate_net::{gossip, pubsub};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -29,22 +44,6 @@ pub use self::url::Url;
 pub(super) use self::validation::FRAME_MARGIN;
 #[doc(inline)]
 pub use super::bind::{Bind, BindTo};
-use crate::cluster;
-#[doc(inline)]
-pub use crate::cluster::Config as ConsensusConfig;
-#[doc(inline)]
-pub use crate::data::command::eviction::EvictionPolicy;
-#[doc(inline)]
-pub use crate::data::keyspace::Flags;
-use crate::data::lua;
-#[doc(inline)]
-pub use crate::data::lua::Config as ScriptsConfig;
-#[doc(inline)]
-pub use crate::net::gossip::Config as MembershipConfig;
-use crate::net::transport::{self, Credentials};
-#[doc(inline)]
-pub use crate::net::transport::{Class, Config as TransportConfig, FrameMax, Secret, Tls};
-use crate::net::{gossip, pubsub};
 
 /// The settings of a node, without its ports. For a file that also configures ports, use
 /// [`Builder::config_file`](crate::Builder::config_file).
@@ -70,7 +69,7 @@ pub struct File<R, H> {
     /// Gossip and failure detection.
     pub membership: gossip::Config,
     /// Raft replication.
-    pub consensus: cluster::Config,
+    pub consensus: quorate_cluster::Config,
     /// Lua scripts.
     pub scripts: lua::Config,
     /// Publish/subscribe messaging.

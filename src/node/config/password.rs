@@ -6,9 +6,8 @@
 use std::path::Path;
 use std::{fmt, io};
 
+use quorate_base::codec;
 use serde::{Deserialize, Serialize};
-
-use crate::base::codec;
 
 /// A port's password. Its `Debug` output is redacted.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

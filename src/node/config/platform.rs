@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use crate::base::variables::text;
-use crate::cluster::{OWNER_VARIABLE, Service, ServiceKind};
+use quorate_base::variables::text;
+use quorate_cluster::{OWNER_VARIABLE, Service, ServiceKind};
 
 /// Render's free instances have a tenth of a CPU, and take no packets from other instances.
 const RENDER_PAID_CPUS: f64 = 0.5;
@@ -193,8 +193,9 @@ fn cloud_run() -> Option<Platform> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::variables::Variables;
+
     use super::*;
-    use crate::base::variables::Variables;
 
     fn detect(assignments: &str) -> Platform {
         let pairs = assignments.split_whitespace().filter_map(|it| it.split_once('='));

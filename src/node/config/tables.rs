@@ -8,17 +8,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use quorate_base::ids::Label;
+use quorate_base::time::duration_text;
+use quorate_cluster::{LEVEL_WAIT, Voting, handshake_settings};
+use quorate_data::command::Level;
+use quorate_data::command::eviction::EvictionPolicy;
+use quorate_data::command::settings::{Setting, Settings, nanoseconds};
+use quorate_data::keyspace::Flags;
+use quorate_net::gossip::Resolver;
+use quorate_net::transport::Secret;
 use serde::{Deserialize, Deserializer, Serialize, de};
-
-use crate::base::ids::Label;
-use crate::base::time::duration_text;
-use crate::cluster::{LEVEL_WAIT, Voting, handshake_settings};
-use crate::data::command::Level;
-use crate::data::command::eviction::EvictionPolicy;
-use crate::data::command::settings::{Setting, Settings, nanoseconds};
-use crate::data::keyspace::Flags;
-use crate::net::gossip::Resolver;
-use crate::net::transport::Secret;
 
 /// The `[cluster]` table. For the settings that `QUORATE.SET` can change, a running cluster's
 /// values take precedence.

@@ -8,13 +8,14 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 use std::time::Duration;
 
+use quorate_base::ids::Label;
+use quorate_base::time::duration_text;
+use quorate_base::variables;
+use quorate_cluster::{CopyMode, StoreOptions};
+use quorate_disk::object_store::Location;
+use quorate_net::transport::Secret;
+
 use super::{Error, File, LostMajority, Platform};
-use crate::base::ids::Label;
-use crate::base::time::duration_text;
-use crate::base::variables;
-use crate::cluster::{CopyMode, StoreOptions};
-use crate::disk::object_store::Location;
-use crate::net::transport::Secret;
 
 const SCHEME: &str = "quorate://";
 const SYNTAX_HINT: &str = "the form is quorate://SECRET@HOST[:7370][,HOST[:PORT]]...[/CLUSTER][?option=value], and `quorate keygen --url HOST` makes one";

@@ -3,9 +3,9 @@
 //! Invariant: a violated relation is reported with both keys and both values.
 
 use bytesize::ByteSize;
+use quorate_data::command::Level;
 
 use super::{Error, File, LostMajority};
-use crate::data::command::Level;
 
 /// Room in a frame for the key and metadata that accompany the largest value.
 pub(crate) const FRAME_MARGIN: ByteSize = ByteSize::mib(1);

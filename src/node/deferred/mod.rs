@@ -18,15 +18,15 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
+use quorate_base::task;
+use quorate_cluster::Consensus;
+use quorate_net::pubsub::PubSub;
 use serde_json::value::{RawValue, to_raw_value};
 
 pub(super) use self::readers::AwaitCounts;
 use self::readers::Readers;
 use self::table::Table;
-use crate::base::ids::NodeId;
-use crate::base::task;
-use crate::cluster::Consensus;
-use crate::net::pubsub::PubSub;
 use crate::node::handles::Handles;
 use crate::node::life_watch::LifeWatch;
 use crate::node::members::Members;
@@ -39,7 +39,7 @@ use crate::node::quorum::Quorum;
 /// The end of a session removes the marker together with the listings. A node that was only stalled
 /// restores Colyseus' keys in the order of their names, so this one must sort before `roomcaches`.
 /// Otherwise the old counts would be back before the marker.
-const MARKERS_KEY: &str = crate::data::keyspace::COUNT_MARKERS_KEY;
+const MARKERS_KEY: &str = quorate_data::keyspace::COUNT_MARKERS_KEY;
 /// The value of a marker as its owner sets it.
 const DEFERRING: &str = "0";
 /// The value of a marker that a reader has recalled through the log.

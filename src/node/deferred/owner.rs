@@ -9,15 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::time::beat;
+use quorate_data::command::bound::Exchange;
+use quorate_data::command::entry::Binding;
+use quorate_data::command::settings::Setting;
+use quorate_data::command::{HashCommand, Operation, Reply, Request};
 use tokio::time::{Instant, timeout};
 
 use super::table::{Mode, Write};
 use super::{DEFER_MAX, DEFERRING, DeferredCounts, MARKERS_KEY, READERS_QUERY};
-use crate::base::time::beat;
-use crate::data::command::bound::Exchange;
-use crate::data::command::entry::Binding;
-use crate::data::command::settings::Setting;
-use crate::data::command::{HashCommand, Operation, Reply, Request};
 use crate::node::Error;
 use crate::node::listings::{ROOMS_KEY, Row, access};
 

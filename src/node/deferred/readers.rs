@@ -12,14 +12,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
+use quorate_data::command::bound::Exchange;
+use quorate_data::command::{BoundCommand, Level, Operation, Request};
+use quorate_data::keyspace::{Keyspace, Notification, What};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::{DEFERRING, DeferredCounts, MARKERS_KEY, RECALL_QUERY, RECALLED};
-use crate::base::ids::NodeId;
-use crate::data::command::bound::Exchange;
-use crate::data::command::{BoundCommand, Level, Operation, Request};
-use crate::data::keyspace::{Keyspace, Notification, What};
 use crate::node::listings::{ROOMS_KEY, access};
 use crate::node::queries::Query;
 use crate::node::{Error, Node};

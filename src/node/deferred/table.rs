@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::ordered::OrdMap;
+use quorate_data::command::bound::Exchange;
+use quorate_data::command::entry::Binding;
+use quorate_data::command::{BoundCommand, Operation, Request};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::base::ordered::OrdMap;
-use crate::data::command::bound::Exchange;
-use crate::data::command::entry::Binding;
-use crate::data::command::{BoundCommand, Operation, Request};
 use crate::node::listings::ROOMS_KEY;
 
 /// The total size of deferred listings, so that one log entry holds them all. Beyond it, counts are

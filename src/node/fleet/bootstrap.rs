@@ -10,16 +10,16 @@ use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use quorate_base::ids::{FormationId, Placement};
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::{beat, timeouts};
+use quorate_cluster::{Backup, Candidate, DiscoveryState, DnsView, Expect, SeedView};
+use quorate_net::gossip::{LookupError, Member, State, View};
 use tokio::time::Instant;
 
 use super::facts::{self, START_INDEX, STORED_INDEX};
 use super::seeds::{Contact, DialOutcome, Origin, SeedTable};
 use super::{Fleet, dns, merge, seeds};
-use crate::base::ids::{FormationId, Placement};
-use crate::base::ordered::OrdMap;
-use crate::base::time::{beat, timeouts};
-use crate::cluster::{self, Backup, Candidate, DiscoveryState, DnsView, Expect, SeedView};
-use crate::net::gossip::{LookupError, Member, State, View};
 use crate::node::life::LifeEvent;
 use crate::node::{Config, Node};
 
@@ -246,7 +246,7 @@ struct JoinLoop<'a> {
 }
 
 impl JoinLoop<'_> {
-    async fn step(&mut self) -> Result<(), cluster::Error> {
+    async fn step(&mut self) -> Result<(), quorate_cluster::Error> {
         let fleet = self.fleet;
         let consensus = &self.fleet.consensus;
         let view = fleet.membership.view();
@@ -369,7 +369,7 @@ impl JoinLoop<'_> {
     fn evaluate_seeds(
         &mut self,
         others: &[Candidate],
-    ) -> (Option<cluster::Origin>, Option<String>) {
+    ) -> (Option<quorate_cluster::Origin>, Option<String>) {
         let fleet = self.fleet;
         let table = self.fleet.contacts.lock();
         if fleet.consensus.formation_of_copy().is_some() {
@@ -380,8 +380,11 @@ impl JoinLoop<'_> {
         }
         let needs_seed = self.mode == BootstrapMode::Any && !fleet.config.node.seeds.is_empty();
         let is_certain = table.silent().next().is_none() && self.missing_names(&table) == 0;
-        let origin =
-            if is_certain { cluster::Origin::Established } else { cluster::Origin::Provisional };
+        let origin = if is_certain {
+            quorate_cluster::Origin::Established
+        } else {
+            quorate_cluster::Origin::Provisional
+        };
         ((!needs_seed || has_seed(&table)).then_some(origin), None)
     }
 
@@ -442,8 +445,8 @@ impl JoinLoop<'_> {
 
     /// Establishes a provisional cluster once its seeds are members. Until then, returns a warning.
     fn try_establish(&mut self, table: &SeedTable, others: &[Candidate]) -> Option<String> {
-        let history =
-            Some(self.fleet.consensus.history()).filter(cluster::History::is_provisional)?;
+        let history = Some(self.fleet.consensus.history())
+            .filter(quorate_cluster::History::is_provisional)?;
         let is_member = |it: &Candidate| it.formation == Some(history.formation);
         let members = table.seeds().filter(|(address, _, outcome)| {
             **outcome == DialOutcome::ThisNode
@@ -470,8 +473,8 @@ impl JoinLoop<'_> {
     fn check_eligibility(
         &mut self,
         others: &[Candidate],
-        origin: Option<cluster::Origin>,
-    ) -> Option<cluster::Origin> {
+        origin: Option<quorate_cluster::Origin>,
+    ) -> Option<quorate_cluster::Origin> {
         let consensus = &self.fleet.consensus;
         let now = Instant::now();
         // The last step may be long ago, and the node may have been a member until now.

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use futures_util::StreamExt;
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::beat;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Fleet;
-use crate::base::ordered::OrdMap;
-use crate::base::time::beat;
 use crate::node::operator::{self, Request};
 use crate::node::{Node, claimed_facts};
 

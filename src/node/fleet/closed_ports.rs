@@ -10,12 +10,12 @@ use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::{beat, timeouts};
 use tokio::time::Instant;
 
 use super::Fleet;
 use super::seeds::DialOutcome;
-use crate::base::ordered::OrdMap;
-use crate::base::time::{beat, timeouts};
 
 /// How long a refusal counts. A kernel sends about one such message a second, and the dials of the
 /// cluster port compete for it.

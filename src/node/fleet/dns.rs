@@ -8,13 +8,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::{beat, timeouts};
+use quorate_net::gossip::{LookupError, resolve};
 use tokio::time::{Instant, timeout};
 
 use super::seeds::{Origin, SeedTable};
 use super::{Fleet, facts};
-use crate::base::ordered::OrdMap;
-use crate::base::time::{beat, timeouts};
-use crate::net::gossip::{LookupError, resolve};
 
 /// For how long after a node has joined the voters look out for its listing.
 const LISTING_WAIT: Duration = Duration::from_secs(30);

@@ -9,12 +9,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_base::time::timeouts;
+use quorate_cluster::DnsView;
 use tokio::time::Instant;
-
-use crate::base::ids::NodeId;
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::base::time::timeouts;
-use crate::cluster::DnsView;
 
 /// Resolvers cut an answer after eight addresses, so one of that length may omit some.
 const ANSWER_LEN_MAX: usize = 7;

@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_base::time::{beat, timeouts};
+use quorate_cluster::{NodeTraits, SessionTimeout, Turnover, with_hysteresis};
+use quorate_net::gossip::{Facts, Member, SEEDLESS, State, View};
 use tokio::time::Instant;
 
 use super::join_order::LiveNode;
 use super::{Fleet, Hosting, dns};
-use crate::base::time::{beat, timeouts};
-use crate::cluster::{NodeTraits, SessionTimeout, Turnover, with_hysteresis};
-use crate::net::gossip::{Facts, Member, SEEDLESS, State, View};
 use crate::node::Config;
 use crate::node::hosting::StartStage;
 

@@ -7,12 +7,12 @@
 
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_cluster::{Arrival, Seniority};
 use tokio::time::Instant;
 
 use super::dns_history::START_TIME;
-use crate::base::ids::NodeId;
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::cluster::{Arrival, Seniority};
 
 /// For how long after a join the old and the new containers of a deploy may both run.
 const OVERLAP_TIME: Duration = START_TIME;

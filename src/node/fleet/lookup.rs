@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use quorate_base::ordered::{ColdSort, OrdSet};
+use quorate_base::time::{beat, timeouts};
+use quorate_cluster::{Advice, Directions};
+use quorate_data::command::Level;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::seeds::{self, Contact, DialOutcome, Origin, SeedTable};
 use super::{Fleet, dns};
-use crate::base::ordered::{ColdSort, OrdSet};
-use crate::base::time::{beat, timeouts};
-use crate::cluster::{Advice, Directions};
-use crate::data::command::Level;
 use crate::node::operator::OPERATOR_NAME;
 
 /// Time without a leader after which a light node begins to ask.

@@ -14,21 +14,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ids::FormationId;
+use quorate_base::ordered::OrdSet;
+use quorate_base::task;
+use quorate_base::time::timeouts;
+use quorate_cluster::{DivergedState, Error};
+use quorate_data::command::{Level, Reply, Request};
+use quorate_data::keyspace::Keyspace;
+use quorate_data::keyspace::merge::{Carry, Difference, Item, Scope};
+use quorate_net::gossip::Member;
 use tokio::time::{Instant, sleep};
 
 use super::Fleet;
 use super::facts::MERGE_PROGRESS;
 use super::merge_files::Unmerged;
 use super::merge_marker::Marker;
-use crate::base::ids::FormationId;
-use crate::base::ordered::OrdSet;
-use crate::base::task;
-use crate::base::time::timeouts;
-use crate::cluster::{DivergedState, Error};
-use crate::data::command::{Level, Reply, Request};
-use crate::data::keyspace::Keyspace;
-use crate::data::keyspace::merge::{Carry, Difference, Item, Scope};
-use crate::net::gossip::Member;
 use crate::node::{Claim, ClaimError, Node};
 
 /// How long to wait for the other nodes of the losing cluster to yield.

@@ -8,10 +8,9 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use bytes::Bytes;
-
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::data::keyspace::Keyspace;
-use crate::data::keyspace::merge::Item;
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_data::keyspace::Keyspace;
+use quorate_data::keyspace::merge::Item;
 
 const LISTED_MAX: usize = 5;
 

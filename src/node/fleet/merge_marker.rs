@@ -8,12 +8,12 @@
 
 use std::time::Duration;
 
+use quorate_base::ids::FormationId;
+use quorate_base::time::timeouts;
+use quorate_data::keyspace::Keyspace;
+use quorate_data::keyspace::merge::MARKER_PREFIX;
 use tokio::time::{Instant, sleep};
 
-use crate::base::ids::FormationId;
-use crate::base::time::timeouts;
-use crate::data::keyspace::Keyspace;
-use crate::data::keyspace::merge::MARKER_PREFIX;
 use crate::node::{Claim, ClaimError, Node};
 
 /// A marker must outlast every stored copy of its branch.

@@ -31,6 +31,12 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::time::timeouts;
+use quorate_cluster::{Backup, Consensus, Record, StoreOptions};
+use quorate_disk::object_store::{Bucket, Location};
+use quorate_net::gossip::Membership;
+use quorate_net::transport::{self, Socket, Transport};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -45,12 +51,6 @@ use self::problems::Problems;
 pub(super) use self::readiness_gate::{admit, await_vote};
 use self::seeds::Contacts;
 use super::{Node, StartError};
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::time::timeouts;
-use crate::cluster::{Backup, Consensus, Record, StoreOptions};
-use crate::disk::object_store::{Bucket, Location};
-use crate::net::gossip::Membership;
-use crate::net::transport::{self, Socket, Transport};
 use crate::node::config::Config;
 use crate::node::handles::Handles;
 use crate::node::hosting::Start;

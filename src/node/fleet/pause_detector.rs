@@ -6,8 +6,9 @@
 
 use std::time::Duration;
 
+use quorate_base::time::{Reading, beat, timeouts};
+
 use super::{Fleet, dns};
-use crate::base::time::{Reading, beat, timeouts};
 
 /// The least time in which the others can lose their leader, and see this node's address dropped.
 const GAP_MIN: Duration = timeouts::MEETING_TIME.saturating_add(timeouts::REVIEW_INTERVAL);
@@ -58,8 +59,9 @@ pub(super) async fn run(fleet: &Fleet) {
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::time::Timestamp;
+
     use super::*;
-    use crate::base::time::Timestamp;
 
     /// Records the seconds of the monotonic and the wall clock, and returns whether there is doubt.
     fn doubts(detector: &mut PauseDetector, (steady, wall): (u64, u64), has_leader: bool) -> bool {

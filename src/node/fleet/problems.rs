@@ -9,14 +9,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
+use quorate_base::time::{beat, timeouts};
 use tokio::time::Instant;
 
 use super::bootstrap::has_seed;
 use super::seeds::{Contact, DialOutcome, Origin, SeedTable};
 use super::{Fleet, capacity};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
-use crate::base::time::{beat, timeouts};
 
 /// How long a failure must persist before it is reported.
 const GRACE_PERIOD: Duration = Duration::from_secs(7);
@@ -199,7 +199,7 @@ fn link_problems(fleet: &Fleet, down_since: &mut OrdMap<NodeId, Instant>) -> Vec
     let persistent = peers.into_iter().filter(|it| {
         down_since.entry(it.node).or_insert_with(Instant::now).elapsed() >= GRACE_PERIOD
     });
-    let describe = |peer: &crate::cluster::SessionPeer| {
+    let describe = |peer: &quorate_cluster::SessionPeer| {
         let name = &peer.placement.name;
         let address = peer.placement.address;
         let text = format!(

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
+use quorate_base::time::timeouts;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Fleet;
-use crate::base::time::timeouts;
 use crate::node::Node;
 use crate::node::hosting::StartStage;
 

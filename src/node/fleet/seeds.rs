@@ -11,16 +11,16 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, MutexGuard};
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_base::time::{beat, timeouts};
+use quorate_cluster::Directions;
+use quorate_data::command::Level;
+use quorate_net::gossip::{LookupError, View};
+use quorate_net::transport::{DialError, DialErrorKind, Error, LinkInfo, Peer};
 use tokio::time::Instant;
 
 use super::{Fleet, closed_ports, dns};
-use crate::base::ids::NodeId;
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::base::time::{beat, timeouts};
-use crate::cluster::Directions;
-use crate::data::command::Level;
-use crate::net::gossip::{LookupError, View};
-use crate::net::transport::{DialError, DialErrorKind, Error, LinkInfo, Peer};
 use crate::node::operator;
 
 /// Delay before redialling an address that refused the connection or belongs to this node.

@@ -14,12 +14,12 @@
 use std::io;
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_net::tunnel::ByteStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::pages::Pages;
-use crate::base::codec;
-use crate::net::tunnel::ByteStream;
 use crate::node::Node;
 
 /// The name of the service. A change to the messages needs a new name.

@@ -14,19 +14,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::codec;
+use quorate_base::ids::NodeId;
+use quorate_data::command;
+use quorate_data::command::{Command, HashCommand, Operation, Reply, Request, SetCommand};
+use quorate_data::keyspace::follow::{FieldChange, FollowedKey};
+use quorate_net::tunnel;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::pages::Pages;
 pub(crate) use self::pages::{Page, PageKind};
 use super::{Consistency, Error, Node};
-use crate::base::codec;
-use crate::base::ids::NodeId;
-use crate::cluster;
-use crate::data::command;
-use crate::data::command::{Command, HashCommand, Operation, Reply, Request, SetCommand};
-use crate::data::keyspace::follow::{FieldChange, FollowedKey};
-use crate::net::tunnel;
 
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How often the whole key is read while the gateway does not serve followers.
@@ -72,7 +71,7 @@ pub(crate) async fn follow_key(
     match timeout(node.config().consensus.request_timeout, start).await {
         Ok(Ok(kind)) => Ok((kind, pages)),
         Ok(Err(_ended)) => Err(Error::Stopped),
-        Err(_elapsed) => Err(node.quorum().read_error(cluster::Error::TryAgain)),
+        Err(_elapsed) => Err(node.quorum().read_error(quorate_cluster::Error::TryAgain)),
     }
 }
 

@@ -6,10 +6,10 @@
 
 use std::collections::VecDeque;
 
+use quorate_cluster::{ChangeQueue, CopyGuard, EntryChanges};
+use quorate_data::keyspace::follow::{Contents, FieldChange, FollowedKey};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{ChangeQueue, CopyGuard, EntryChanges};
-use crate::data::keyspace::follow::{Contents, FieldChange, FollowedKey};
 use crate::node::listings::ROOMS_KEY;
 use crate::node::{Error, Node};
 

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quorate_cluster::{ServerState, Stance};
+use quorate_disk::object_store::Error;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::{Health, StartStage};
-use crate::cluster::{ServerState, Stance};
-use crate::disk::object_store::Error;
 use crate::node::Node;
 use crate::node::status::State;
 

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use quorate_base::variables::text;
 use serde::Deserialize;
 
-use crate::base::variables::text;
 use crate::node::Node;
 use crate::node::config::{Deploys, Error, Platform, seconds_in};
 

@@ -12,12 +12,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Once;
+use quorate_base::task;
+use quorate_cluster::Consensus;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::{ServerState, Stance, StartStage};
-use crate::base::task;
-use crate::cluster::Consensus;
 use crate::node::LeaveDelay;
 use crate::node::handles::Handles;
 use crate::node::hosting::Start;

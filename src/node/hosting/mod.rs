@@ -17,10 +17,11 @@ mod game_server;
 mod health;
 mod start;
 
+pub use quorate_cluster::{ServerState, Stance};
+
 pub use self::deploys::{DeploySetup, grace_period};
 pub(crate) use self::game_server::GameServer;
 pub use self::health::Health;
 pub(super) use self::health::Readiness;
 pub use self::start::hold_start;
 pub(super) use self::start::{Stage as StartStage, Start};
-pub use crate::cluster::{ServerState, Stance};

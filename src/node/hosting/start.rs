@@ -10,9 +10,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::BoxFuture;
+use quorate_cluster::Consensus;
 use tokio::sync::watch;
 
-use crate::cluster::Consensus;
 use crate::node::fleet;
 use crate::node::fleet::Fleet;
 use crate::node::handles::Handles;

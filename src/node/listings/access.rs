@@ -4,14 +4,14 @@
 //! request counts as a reader, which only costs log entries.
 
 use bytes::Bytes;
-
-use super::{ROOMS_KEY, Search};
-use crate::data::command::entry::Binding;
-use crate::data::command::function::FunctionCommand;
-use crate::data::command::{
+use quorate_data::command::entry::Binding;
+use quorate_data::command::function::FunctionCommand;
+use quorate_data::command::{
     BoundCommand, ClusterCommand, Command, HashCommand, KeyCommand, Operation, Request,
     ScriptCommand, SortCommand,
 };
+
+use super::{ROOMS_KEY, Search};
 
 /// How a listing of Colyseus begins. Source: `@colyseus/core` 0.15 to 0.18.
 const COUNT_PREFIX: &[u8] = br#"{"clients":"#;

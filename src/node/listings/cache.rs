@@ -8,11 +8,11 @@
 //! keeps that immutable buffer alive.
 
 use bytes::Bytes;
+use quorate_data::keyspace::{Hash, Part, PartVersion};
 
 use super::filter::{is_match, merge_sorted, sorts_after, value_of};
 use super::row::Scalar;
 use super::{Row, Search, Table};
-use crate::data::keyspace::{Hash, Part, PartVersion};
 
 /// Maximum total size of the rows that are kept parsed. The rest are parsed when they are needed.
 const CACHE_BYTES_MAX: usize = 128 * 1024 * 1024;

@@ -9,9 +9,10 @@ mod filter;
 mod row;
 mod table;
 
+pub use quorate_data::colyseus_keys::ROOMS_KEY;
+
 pub(crate) use self::cache::Caches;
 pub(crate) use self::filter::Search;
 pub use self::filter::{Conditions, Order, Sort};
 pub use self::row::Row;
 pub(crate) use self::table::Table;
-pub use crate::data::colyseus_keys::ROOMS_KEY;

@@ -8,14 +8,14 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::{ColdSort, OrdMap};
+use quorate_base::time::{Clock, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::light_updates::Profile;
 use super::moves::Move;
-use crate::base::ids::NodeId;
-use crate::base::ordered::{ColdSort, OrdMap};
-use crate::base::time::{Clock, Timestamp};
 
 const LOCAL_EVENTS_MAX: usize = 100;
 const MERGED_EVENTS_MAX: usize = 200;

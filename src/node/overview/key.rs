@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_data::command::entry::DATABASES;
+use quorate_data::command::{Command, Operation, Reply, Request};
 use serde::Serialize;
 
 use super::{remote, rooms};
-use crate::data::command::entry::DATABASES;
-use crate::data::command::{Command, Operation, Reply, Request};
 use crate::node::Node;
 
 const LENGTH_COMMANDS: [(&str, &str); 6] = [

@@ -11,6 +11,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::{ColdSort, OrdMap, OrdSet};
+use quorate_net::gossip::State;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -19,9 +22,6 @@ use super::moves::Move;
 use super::recording::event_text;
 use super::remote::{Call, call_replica};
 use super::{Overview, PROFILE_PREFIX, PROFILES_QUERY, process};
-use crate::base::ids::NodeId;
-use crate::base::ordered::{ColdSort, OrdMap, OrdSet};
-use crate::net::gossip::State;
 use crate::node::Node;
 
 /// The pause after each delivery, which batches a burst of events.

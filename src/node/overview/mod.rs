@@ -32,6 +32,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use quorate_base::ids::NodeId;
+use quorate_base::task;
+use quorate_cluster::Consensus;
+use quorate_net::gossip::Membership;
+use quorate_net::pubsub::PubSub;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::{RawValue, to_raw_value};
@@ -50,11 +55,6 @@ pub(crate) use self::replica_count::ReplicaCounter;
 pub(crate) use self::rooms::RUST_ROOMS_KEY;
 use super::Node;
 use super::deferred::{READERS_QUERY, RECALL_QUERY};
-use crate::base::ids::NodeId;
-use crate::base::task;
-use crate::cluster::Consensus;
-use crate::net::gossip::Membership;
-use crate::net::pubsub::PubSub;
 use crate::node::handles::Handles;
 use crate::node::members::Members;
 

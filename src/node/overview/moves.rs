@@ -4,10 +4,10 @@
 //! Moves are sent separately from the history, because release 0.2.0 discards a whole history that
 //! contains an unknown kind of event.
 
+use quorate_base::ordered::{ColdSort, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::history::{Entry, Kind};
-use crate::base::ordered::{ColdSort, OrdSet};
 
 /// The claim prefix for rooms. Must match `PREFIX` in `bindings/node/lib/colyseus/save/format.cjs`.
 pub(crate) const ROOM_PREFIX: &str = "room:";

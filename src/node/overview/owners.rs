@@ -5,11 +5,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
-use crate::cluster::{Consensus, SessionPeers};
-use crate::data::keyspace::Owner;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
+use quorate_cluster::{Consensus, SessionPeers};
+use quorate_data::keyspace::Owner;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ElementOwner {

@@ -6,15 +6,15 @@
 
 use std::collections::BTreeMap;
 
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdMap;
+use quorate_base::variables;
+use quorate_net::gossip::{Member, State};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::REPLY_TIMEOUT;
 use super::remote::{Call, call_replica};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdMap;
-use crate::base::variables;
-use crate::net::gossip::{Member, State};
 use crate::node::Node;
 use crate::node::members::{MemberRecord, Members};
 
@@ -122,8 +122,9 @@ pub(crate) async fn gather_processes(node: &Node) -> OrdMap<String, Process> {
 #[cfg(test)]
 mod tests {
 
+    use quorate_net::gossip::Facts;
+
     use super::*;
-    use crate::net::gossip::Facts;
 
     #[test]
     fn a_process_is_named_by_its_setting_else_by_pm2_its_pod_or_its_host() {

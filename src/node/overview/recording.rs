@@ -8,14 +8,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::ids::{FormationId, NodeId, SessionId};
+use quorate_base::time::Clock;
+use quorate_cluster::{Consensus, SessionPeer, SessionPeers};
+use quorate_data::keyspace::FAILURES_MAX;
+use quorate_net::gossip::{Membership, State, View};
+
 use super::history::{History, Kind};
 use super::moves::Move;
 use super::process;
-use crate::base::ids::{FormationId, NodeId, SessionId};
-use crate::base::time::Clock;
-use crate::cluster::{Consensus, SessionPeer, SessionPeers};
-use crate::data::keyspace::FAILURES_MAX;
-use crate::net::gossip::{Membership, State, View};
 use crate::node::Event;
 use crate::node::fleet::is_in_memory;
 use crate::node::handles::Handles;

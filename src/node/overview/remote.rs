@@ -6,15 +6,15 @@
 
 use std::time::Duration;
 
+use quorate_cluster::Consensus;
+use quorate_data::command::{Reply, Request};
+use quorate_data::keyspace::Seen;
 use serde::{Deserialize, Serialize};
 use serde_json::to_string;
 use tokio::time::{Instant, timeout};
 
 use super::light_updates::LightUpdate;
 use super::{key, process, rooms};
-use crate::cluster::Consensus;
-use crate::data::command::{Reply, Request};
-use crate::data::keyspace::Seen;
 use crate::node::queries::Query;
 use crate::node::{Error, Node};
 

@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::ordered::OrdSet;
+use quorate_cluster::Consensus;
+use quorate_net::gossip::Membership;
+use quorate_net::pubsub::PubSub;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::{POSITION_QUERY, REPORT_QUERY, ask_peer};
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::ordered::OrdSet;
-use crate::cluster::Consensus;
-use crate::net::gossip::Membership;
-use crate::net::pubsub::PubSub;
 use crate::node::handles::Handles;
 use crate::node::members::Members;
 

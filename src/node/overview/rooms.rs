@@ -9,16 +9,16 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::{ColdSort, OrdMap};
+use quorate_base::task;
+use quorate_data::command::{HashCommand, Operation, Reply, Request};
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::value::RawValue;
 
 use super::owners::{self, ElementOwner};
 use super::process::{self, Process, ProcessState};
 use super::remote;
-use crate::base::ids::NodeId;
-use crate::base::ordered::{ColdSort, OrdMap};
-use crate::base::task;
-use crate::data::command::{HashCommand, Operation, Reply, Request};
 use crate::node::{Error, Node};
 
 const ROOMS_KEY: &[u8] = b"roomcaches";

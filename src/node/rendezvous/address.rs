@@ -8,12 +8,12 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use quorate_base::time::timeouts;
+use quorate_disk::object_store::Location;
+use quorate_net::gossip::{LookupError, resolve, resolve_all};
 use tokio::time::{Instant, sleep};
 
 use super::Error;
-use crate::base::time::timeouts;
-use crate::disk::object_store::Location;
-use crate::net::gossip::{LookupError, resolve, resolve_all};
 use crate::node::config::Url;
 
 const PORT_ATTEMPTS: u16 = 256;

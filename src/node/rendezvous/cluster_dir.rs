@@ -8,13 +8,13 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_disk::locks::{self, Folder, Place, Share, Turn};
+use quorate_net::transport::Secret;
 use rand::TryRng;
 
 use super::Error;
-use crate::base::ids::NodeId;
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::disk::locks::{self, Folder, Place, Share, Turn};
-use crate::net::transport::Secret;
 
 const SECRET_FILE: &str = "secret";
 const STARTUP_LOCK: &str = "turn";

@@ -10,6 +10,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::ordered::OrdMap;
+use quorate_base::{codec, task};
+use quorate_cluster::{Backup, Completeness, Kind, Record};
+use quorate_data::command::{Entry, Level};
+use quorate_data::keyspace::Limits;
+use quorate_disk::locks::Place;
+use quorate_disk::log::{self, BackupFile};
 use tokio::time::Instant;
 
 use super::Error;
@@ -17,14 +25,6 @@ use super::cluster_dir::ClusterDir;
 use super::journal_files::{JournalName, RECORDS_SUFFIX};
 use super::journal_mark::Mark;
 use super::state_file::STATE_FILE;
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::ordered::OrdMap;
-use crate::base::{codec, task};
-use crate::cluster::{Backup, Completeness, Kind, Record};
-use crate::data::command::{Entry, Level};
-use crate::data::keyspace::Limits;
-use crate::disk::locks::Place;
-use crate::disk::log::{self, BackupFile};
 
 /// The index assumed for an unreadable copy. It may be the newest, so it must not be skipped.
 const UNREADABLE_INDEX: u64 = u64::MAX;

@@ -8,18 +8,18 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-
-use super::{Error, address};
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdSet;
-use crate::base::time::timeouts;
-use crate::cluster::probe;
-use crate::data::command::Level;
-use crate::disk::object_store;
-use crate::net::gossip::resolve;
-use crate::net::transport::{
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdSet;
+use quorate_base::time::timeouts;
+use quorate_cluster::probe;
+use quorate_data::command::Level;
+use quorate_disk::object_store;
+use quorate_net::gossip::resolve;
+use quorate_net::transport::{
     self, Capabilities, Identity, LinkInfo, Parts, Peer, Socket, Transport,
 };
+
+use super::{Error, address};
 use crate::node::config::Url;
 use crate::node::store::access_for;
 use crate::node::{Config, random};

@@ -12,11 +12,12 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};
 use std::time::Duration;
 
+use quorate_data::command::Level;
+use quorate_disk::locks;
+
 use super::Error;
 use super::cluster_dir::ClusterDir;
 use super::state_file::{STATE_FILE, create_private, is_snapshot};
-use crate::data::command::Level;
-use crate::disk::locks;
 
 /// Where release 0.2.0 moves a state that it cannot load.
 const DAMAGED: &str = "state.damaged";

@@ -5,9 +5,10 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::base::ids;
-use crate::disk::locks;
-use crate::net::transport;
+use quorate_base::ids;
+use quorate_disk::locks;
+use quorate_net::transport;
+
 use crate::node;
 
 /// An error from joining or bootstrapping a cluster through a rendezvous.

@@ -14,6 +14,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, OptionFuture};
+use quorate_base::time::timeouts;
+use quorate_cluster::{CopyMode, Instance, StoreOptions};
+use quorate_disk::locks::Place;
+use quorate_disk::object_store::{Bucket, Location};
+use quorate_net::transport::Socket;
 
 use super::cluster_dir::ClusterDir;
 use super::copies::StoredCopies;
@@ -21,11 +26,6 @@ use super::journal::Journal;
 use super::registration::Registration;
 use super::secrets::FleetFolder;
 use super::{Error, address};
-use crate::base::time::timeouts;
-use crate::cluster::{CopyMode, Instance, StoreOptions};
-use crate::disk::locks::Place;
-use crate::disk::object_store::{Bucket, Location};
-use crate::net::transport::Socket;
 use crate::node::config::{NodeConfig, Platform, Url};
 use crate::node::fleet::fnv1a;
 use crate::node::{Config, Hosting, Machine, Node, Parts, copy_variable};

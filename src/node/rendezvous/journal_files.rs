@@ -22,16 +22,16 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use quorate_base::ids::{Branch, FormationId, NodeId};
+use quorate_base::ordered::{ColdSort, OrdSet};
+use quorate_base::{codec, task};
+use quorate_cluster::Record;
+use quorate_data::command::{Entry, Level};
+use quorate_disk::log::Encoder;
 
 use super::cluster_dir::ClusterDir;
 use super::downgrade_guard::ignore_kind;
 use super::state_file::{SIZE_MAX, create_private, is_snapshot, too_large};
-use crate::base::ids::{Branch, FormationId, NodeId};
-use crate::base::ordered::{ColdSort, OrdSet};
-use crate::base::{codec, task};
-use crate::cluster::Record;
-use crate::data::command::{Entry, Level};
-use crate::disk::log::Encoder;
 
 /// How many bytes of entries wait in memory for room on the disk.
 const BACKLOG_MAX: u64 = 64 * 1024 * 1024;

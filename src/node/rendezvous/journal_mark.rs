@@ -13,10 +13,11 @@
 use std::fs::File;
 use std::io;
 
+use quorate_base::ids::NodeId;
+
 use super::cluster_dir::ClusterDir;
 use super::journal_files::JournalName;
 use super::state_file::create_private;
-use crate::base::ids::NodeId;
 
 const SUFFIX: &str = "branch.mark";
 

@@ -5,11 +5,12 @@
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
+use quorate_base::ids::Label;
+use quorate_base::ordered::ColdSort;
+use quorate_net::transport::Secret;
+
 use super::cluster_dir::ClusterDir;
 use super::{Error, address};
-use crate::base::ids::Label;
-use crate::base::ordered::ColdSort;
-use crate::net::transport::Secret;
 use crate::node::config::Url;
 
 /// A cluster with live processes of this user on this machine.

@@ -43,6 +43,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use quorate_base::ids::Label;
+use quorate_base::variables;
+use quorate_disk::locks;
 
 #[cfg(feature = "admin")]
 pub(crate) use self::address::own_ip;
@@ -55,9 +58,6 @@ pub use self::error::Error;
 pub use self::fleet::{assemble_in_fleet, assemble_with_store};
 #[doc(hidden)]
 pub use self::startup::Starter;
-use crate::base::ids::Label;
-use crate::base::variables;
-use crate::disk::locks;
 use crate::node::config::Url;
 use crate::node::{Config, Node, StartError};
 

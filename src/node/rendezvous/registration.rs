@@ -11,6 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use quorate_base::ids::NodeId;
+use quorate_base::time::timeouts;
+use quorate_data::keyspace::Keyspace;
+use quorate_disk::locks::{Place, Share, Turn};
+use quorate_net::transport::Secret;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
@@ -18,11 +23,6 @@ use super::Error;
 use super::cluster_dir::ClusterDir;
 use super::copies::StoredCopies;
 use super::journal::Journal;
-use crate::base::ids::NodeId;
-use crate::base::time::timeouts;
-use crate::data::keyspace::Keyspace;
-use crate::disk::locks::{Place, Share, Turn};
-use crate::net::transport::Secret;
 use crate::node::{LeaveHook, Node};
 
 /// How long the last member waits for joining processes; slower ones load the saved state. PM2

@@ -9,16 +9,16 @@ use std::cmp::Reverse;
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_base::ids::Label;
+use quorate_base::ordered::ColdSort;
+use quorate_base::time::timeouts;
+use quorate_disk::locks::{Folder, Share, Turn};
+use quorate_net::transport::Secret;
 use tokio::time::{Instant, sleep};
 
 use super::cluster_dir::ClusterDir;
 use super::state_file::STATE_FILE;
 use super::{Error, JOIN_TIMEOUT};
-use crate::base::ids::Label;
-use crate::base::ordered::ColdSort;
-use crate::base::time::timeouts;
-use crate::disk::locks::{Folder, Share, Turn};
-use crate::net::transport::Secret;
 use crate::node::Node;
 
 const LINK_PREFIX: &str = "tag.";

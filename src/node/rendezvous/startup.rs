@@ -11,6 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use quorate_base::time::timeouts;
+use quorate_cluster::{ALL_LOST, CopyMode, Record, decide_alone};
+use quorate_data::keyspace::Limits;
+use quorate_disk::locks::{Place, Share, Turn};
+use quorate_net::transport::Secret;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::Error;
@@ -18,11 +23,6 @@ use super::cluster_dir::{ClusterDir, Members};
 use super::copies::StoredCopies;
 use super::journal::Journal;
 use super::registration::Registration;
-use crate::base::time::timeouts;
-use crate::cluster::{ALL_LOST, CopyMode, Record, decide_alone};
-use crate::data::keyspace::Limits;
-use crate::disk::locks::{Place, Share, Turn};
-use crate::net::transport::Secret;
 use crate::node::status::State;
 use crate::node::{Config, Node, StartError, copy_variable};
 

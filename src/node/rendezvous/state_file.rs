@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use bytesize::ByteSize;
+use quorate_base::task;
+use quorate_data::command::Level;
+use quorate_disk::locks;
 use tokio::sync::mpsc;
 
 use super::Error;
 use super::cluster_dir::ClusterDir;
-use crate::base::task;
-use crate::data::command::Level;
-use crate::disk::locks;
 
 pub(super) const STATE_FILE: &str = "state";
 

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use quorate_data::command::{Operation, Reply, Request};
+use quorate_net::pubsub::{Cause, Delivery, Kind, Lost, Subscriber};
+use quorate_net::transport::MemoryNetwork;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{TEST_TIMEOUT, address, command, config, exec, node, run, start, three_nodes};
-use crate::data::command::{Operation, Reply, Request};
-use crate::net::pubsub::{Cause, Delivery, Kind, Lost, Subscriber};
-use crate::net::transport::MemoryNetwork;
 use crate::node::bind::{Bind, BindTo};
 use crate::node::*;
 
@@ -18,7 +18,7 @@ async fn write_bound(node: &Node, words: &str) {
     assert!(matches!(result, Ok(Reply::Ok | Reply::Integer(_))), "{words}: {result:?}");
 }
 
-async fn write_as(node: &Node, client: &crate::cluster::Client, words: &str) {
+async fn write_as(node: &Node, client: &quorate_cluster::Client, words: &str) {
     let binding = client.bind().unwrap();
     let operation = Operation { database: 0, binding, command: command(words) };
     let result = node.execute_as_bound(vec![Request::One(operation)]).await.remove(0);

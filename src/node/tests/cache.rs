@@ -3,14 +3,14 @@
 
 use bytes::Bytes;
 use bytesize::ByteSize;
+use quorate_cluster::{Invalidations, Tracker};
+use quorate_data::command::entry::Binding;
+use quorate_data::command::{Operation, Reply, Request};
+use quorate_net::transport::MemoryNetwork;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::bound::three_leader_last;
 use super::{TEST_TIMEOUT, address, command, config, exec, start};
-use crate::cluster::{Invalidations, Tracker};
-use crate::data::command::entry::Binding;
-use crate::data::command::{Operation, Reply, Request};
-use crate::net::transport::MemoryNetwork;
 use crate::node::Node;
 use crate::node::config::EvictionPolicy;
 

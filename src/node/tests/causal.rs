@@ -4,12 +4,12 @@
 //! the subscriber reads locally.
 
 use bytes::Bytes;
+use quorate_data::command::{Operation, Reply, Request};
+use quorate_net::pubsub::{Kind, Subscriber};
+use quorate_net::transport::{Link, MemoryNetwork};
 use tokio::time::timeout;
 
 use super::{TEST_TIMEOUT, hget, hset, run, three_nodes};
-use crate::data::command::{Operation, Reply, Request};
-use crate::net::pubsub::{Kind, Subscriber};
-use crate::net::transport::{Link, MemoryNetwork};
 use crate::node::*;
 
 const ROUNDS: u32 = 1_000;

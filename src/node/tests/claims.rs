@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use quorate_net::transport::MemoryNetwork;
 use tokio::time::{sleep, timeout};
 
 use super::bound::three_leader_last;
 use super::{TEST_TIMEOUT, address, three_nodes};
-use crate::net::transport::MemoryNetwork;
 use crate::node::*;
 
 /// Retries until `node` owns `name`.
@@ -109,7 +109,7 @@ async fn saved_state_is_discarded_only_after_repeated_crashes() {
         let network = MemoryNetwork::new(1);
         let first = super::node(&network, 1, &[], 1).await;
         acquire(&first, b"auction").await.release(Some("120".into())).await.unwrap();
-        for number in 0..crate::data::keyspace::FAILURES_MAX {
+        for number in 0..quorate_data::keyspace::FAILURES_MAX {
             let owner = super::node(&network, number + 2, &[1], 1).await;
             let claim = acquire(&owner, b"auction").await;
             if crashes {
@@ -125,7 +125,7 @@ async fn saved_state_is_discarded_only_after_repeated_crashes() {
 
 #[tokio::test(start_paused = true)]
 async fn the_last_save_wins_whatever_happened_to_the_base_of_its_delta() {
-    use crate::data::command::{ClaimCommand, Command};
+    use quorate_data::command::{ClaimCommand, Command};
     let network = MemoryNetwork::new(1);
     let (nodes, _) = three_leader_last(&network).await;
     let claim = acquire(&nodes[0], b"n").await;
@@ -140,7 +140,7 @@ async fn the_last_save_wins_whatever_happened_to_the_base_of_its_delta() {
 
     let unseen = ClaimCommand::Save { name: "n".into(), epoch: claim.epoch(), state: state(5) };
     nodes[0].command(Command::Claim(unseen)).await.unwrap();
-    let revision = || nodes[0].consensus().with_state(crate::data::keyspace::Keyspace::revision);
+    let revision = || nodes[0].consensus().with_state(quorate_data::keyspace::Keyspace::revision);
     let before = revision();
     claim.save(state(6)).await.unwrap();
     assert_eq!(revision() - before, 2, "a refused delta, then a full save");

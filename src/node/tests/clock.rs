@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::time::{Clock, Timestamp};
+use quorate_data::command::{Command, Operation, Reply, Request, Watched};
+use quorate_net::transport::{Link, MemoryNetwork, Socket};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{TEST_TIMEOUT, config, exec, node, run, three_nodes};
-use crate::base::time::{Clock, Timestamp};
-use crate::data::command::{Command, Operation, Reply, Request, Watched};
-use crate::net::transport::{Link, MemoryNetwork, Socket};
 use crate::node::*;
 
 const DAY: i64 = 86_400_000;
@@ -36,7 +36,7 @@ async fn start_with_clock(
     clock: Clock,
 ) -> Node {
     let socket = Socket::Simulated(network.socket(config.node.listen));
-    let (locks, rng_seed) = (crate::disk::locks::Place::Nowhere, [number; 32]);
+    let (locks, rng_seed) = (quorate_disk::locks::Place::Nowhere, [number; 32]);
     let parts = Parts { socket, clock, rng_seed, locks, disk: None, witness: None };
     Node::assemble(config, parts).await.unwrap()
 }

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::time::{Clock, Timestamp};
+use quorate_data::command::Reply;
+use quorate_disk::log::{Disk, SimDisk, Survival};
+use quorate_net::pubsub::Kind;
+use quorate_net::transport::{MemoryNetwork, Socket};
 use tokio::time::{Instant, timeout};
 
 use super::{TEST_TIMEOUT, address, config, exec, hget, hset, run};
-use crate::base::time::{Clock, Timestamp};
-use crate::data::command::Reply;
-use crate::disk::log::{Disk, SimDisk, Survival};
-use crate::net::pubsub::Kind;
-use crate::net::transport::{MemoryNetwork, Socket};
 use crate::node::*;
 
 /// Returns another seed for each start of a test. With the seed of its previous process, a node
@@ -46,7 +46,7 @@ impl Round {
         let socket = Socket::Simulated(network.socket(address(host)));
         let clock = Clock::simulated(Timestamp::from_millis(1_000_000 * u64::from(self.0 + 1)));
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-        let locks = crate::disk::locks::Place::Nowhere;
+        let locks = quorate_disk::locks::Place::Nowhere;
         let rng_seed = next_rng_seed();
         let parts = Parts { socket, clock, rng_seed, locks, disk: Some(disk), witness: None };
         Node::assemble(config, parts).await
@@ -166,7 +166,7 @@ async fn one_of_three_comes_back_under_another_address() {
     let socket = Socket::Simulated(network.socket(address(33)));
     let clock = Clock::simulated(Timestamp::from_millis(2_000_000));
     let (old_disk, locks): (Arc<dyn Disk>, _) =
-        (Arc::new(disk), crate::disk::locks::Place::Nowhere);
+        (Arc::new(disk), quorate_disk::locks::Place::Nowhere);
     let parts =
         Parts { socket, clock, rng_seed: [33; 32], locks, disk: Some(old_disk), witness: None };
     let restarted = Node::assemble(config(33, &[1, 2, 33], 3), parts).await.unwrap();

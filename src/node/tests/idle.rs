@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use quorate_net::transport::MemoryNetwork;
 use tokio::time::{sleep, timeout};
 
 use super::{TEST_TIMEOUT, address, node};
-use crate::net::transport::MemoryNetwork;
 use crate::node::Node;
 
 const NODE_COUNT: u8 = 12;

@@ -3,13 +3,13 @@
 use std::future::pending;
 use std::time::Duration;
 
+use quorate_data::command::Reply;
+use quorate_data::command::entry::Operation;
+use quorate_net::transport::MemoryNetwork;
 use tokio::time::timeout;
 
 use super::bound::{bulk, three_leader_last, until};
 use super::{TEST_TIMEOUT, address, command, exec};
-use crate::data::command::Reply;
-use crate::data::command::entry::Operation;
-use crate::net::transport::MemoryNetwork;
 use crate::node::Node;
 
 fn pop() -> Operation {

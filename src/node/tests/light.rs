@@ -7,16 +7,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use quorate_cluster::CopyMode;
+use quorate_data::command::entry::{Binding, Watched};
+use quorate_data::command::{Command, Operation, Reply, Request, ScriptCommand};
+use quorate_net::pubsub::Kind;
+use quorate_net::transport::{Link, MemoryNetwork};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::bound::{bulk, until};
 use super::{TEST_TIMEOUT, address, command, config, exec, parts};
-use crate::cluster::CopyMode;
-use crate::data::command::entry::{Binding, Watched};
-use crate::data::command::{Command, Operation, Reply, Request, ScriptCommand};
-use crate::net::pubsub::Kind;
-use crate::net::transport::{Link, MemoryNetwork};
 use crate::node::functions::acknowledge_function;
 use crate::node::listings::{Conditions, Order, Row, Search, Sort, Table};
 use crate::node::rooms::RoomTable;
@@ -188,7 +188,7 @@ async fn rooms_are_searched_at_the_gateway() {
     exec(&other, "EXPIRE roomcaches 100").await;
     assert_eq!(find(Search::all(&open, &fullest)).await.unwrap(), "ca");
     exec(&other, "SET roomcaches text").await;
-    assert_eq!(find(Search::of_process("p")).await, Err(crate::data::command::Error::WrongType));
+    assert_eq!(find(Search::of_process("p")).await, Err(quorate_data::command::Error::WrongType));
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_data::command::{Command, Reply};
+use quorate_net::pubsub::{Kind, Subscriber};
+use quorate_net::transport::{Link, MemoryNetwork};
 use tokio::time::timeout;
 
 use super::{TEST_TIMEOUT, exec, run, three_nodes};
-use crate::data::command::{Command, Reply};
-use crate::net::pubsub::{Kind, Subscriber};
-use crate::net::transport::{Link, MemoryNetwork};
 use crate::node::Node;
 
 fn set_and_publish(value: &str) -> Command {

@@ -24,15 +24,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::time::{Clock, Timestamp};
+use quorate_cluster::witness::{Deed, Look, Seen, Witness};
+use quorate_data::command::entry::{Operation, Request};
+use quorate_data::command::{Command, HashCommand, Reply};
+use quorate_net::pubsub::Kind;
+use quorate_net::transport::{MemoryNetwork, Secret, Socket};
 use tokio::time::{Instant, timeout};
 
 use super::*;
-use crate::base::time::{Clock, Timestamp};
-use crate::cluster::witness::{Deed, Look, Seen, Witness};
-use crate::data::command::entry::{Operation, Request};
-use crate::data::command::{Command, HashCommand, Reply};
-use crate::net::pubsub::Kind;
-use crate::net::transport::{MemoryNetwork, Secret, Socket};
 
 pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -70,7 +70,7 @@ async fn start_with_witness(
 pub(super) fn parts(network: &MemoryNetwork, number: u8) -> Parts {
     let socket = Socket::Simulated(network.socket(address(number)));
     let clock = Clock::simulated(Timestamp::from_millis(1_000_000));
-    let locks = crate::disk::locks::Place::Nowhere;
+    let locks = quorate_disk::locks::Place::Nowhere;
     Parts { socket, clock, rng_seed: [number; 32], locks, disk: None, witness: None }
 }
 
@@ -249,7 +249,7 @@ async fn a_witness_observes_the_election_and_each_stage_of_an_entry_in_order() {
     let is_election = |event: &Seen| matches!(event, Seen::Voted(vote) if vote.is_elected);
     let elected = events.iter().position(is_election).expect("it was elected");
     let is_reply =
-        |effect: &Deed| matches!(effect.event, crate::data::keyspace::Event::Replied { .. });
+        |effect: &Deed| matches!(effect.event, quorate_data::keyspace::Event::Replied { .. });
     let is_applied_write = |event: &Seen| matches!(event, Seen::Applied(applied) if applied.deed.as_ref().is_some_and(is_reply));
     let applied = events.iter().position(is_applied_write).expect("the write was applied");
     let Seen::Applied(write) = &events[applied] else { unreachable!("it is one") };

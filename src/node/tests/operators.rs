@@ -2,12 +2,12 @@
 //! notification flags and hit counts.
 
 use futures_util::future::BoxFuture;
+use quorate_data::command::{ClusterCommand, Level};
+use quorate_data::keyspace::Flags;
+use quorate_data::keyspace::KeyStats;
 use tokio::time::sleep;
 
 use super::*;
-use crate::data::command::{ClusterCommand, Level};
-use crate::data::keyspace::Flags;
-use crate::data::keyspace::KeyStats;
 
 #[tokio::test(start_paused = true)]
 async fn wait_counts_only_nodes_that_applied_the_write() {

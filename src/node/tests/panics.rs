@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use quorate_cluster::CopyMode;
+use quorate_net::transport::MemoryNetwork;
 use tokio::runtime::Builder;
 use tokio::time::{sleep, timeout};
 
 use super::{TEST_TIMEOUT, config, exec, parts};
-use crate::cluster::CopyMode;
-use crate::net::transport::MemoryNetwork;
 use crate::node::Node;
 use crate::node::status::State;
 
@@ -21,7 +21,7 @@ async fn join(network: &MemoryNetwork, number: u8, seeds: &[u8], mode: CopyMode)
 /// Starts a replica and a light node, and makes a task of each panic that is not in its list yet.
 /// Returns `false` if neither has such a task.
 async fn panic_in_next_tasks(tried: &mut [Vec<&'static str>; 2]) -> bool {
-    crate::base::task::Faults::enable();
+    quorate_base::task::Faults::enable();
     let network = MemoryNetwork::new(1);
     let replica = join(&network, 1, &[], CopyMode::Always).await;
     let light = join(&network, 2, &[1], CopyMode::Never).await;

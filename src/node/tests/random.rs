@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use quorate_data::command::{Operation, Reply, Request};
+use quorate_net::transport::MemoryNetwork;
+
 use super::{command, exec, three_nodes};
-use crate::data::command::{Operation, Reply, Request};
-use crate::net::transport::MemoryNetwork;
 use crate::node::Consistency;
 
 #[tokio::test(start_paused = true)]

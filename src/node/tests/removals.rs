@@ -2,12 +2,12 @@
 //! tied to their writer (bound values). This holds whether or not the writer's session survives.
 
 use futures_util::future::join_all;
+use quorate_cluster::CopyMode;
 use tokio::time::sleep;
 
 use super::bound::{bulk, three_leader_last, until};
 use super::light::join;
 use super::*;
-use crate::cluster::CopyMode;
 
 async fn bind(node: &Node, words: &str) -> Result<Reply, Error> {
     node.bound().command(command(words)).await
@@ -101,7 +101,7 @@ async fn the_failed_removals_of_a_light_node_take_effect() {
 async fn a_failed_removal_takes_effect_in_a_key_that_changes_all_the_time() {
     let network = MemoryNetwork::new(1);
     let delay = Duration::from_millis(5);
-    network.set_default(crate::net::transport::Link { delay, ..Default::default() });
+    network.set_default(quorate_net::transport::Link { delay, ..Default::default() });
     let ([owner, _voter, other], _) = three_leader_last(&network).await;
     bind(&owner, "HSET online ann 1 bob 1").await.unwrap();
     let busy = (0..8).map(async |at| {
@@ -149,7 +149,7 @@ async fn a_watched_removal_of_a_hidden_value_counts_only_if_its_transaction_runs
     let revision = owner.revision().await.unwrap();
     exec(&owner, "SET changed 1").await;
     let removal = |key: &'static str, words| Request::Transaction {
-        watched: vec![crate::data::command::Watched { database: 0, key: key.into(), revision }],
+        watched: vec![quorate_data::command::Watched { database: 0, key: key.into(), revision }],
         operations: vec![Operation::new(0, command(words))],
     };
     let removals = vec![removal("changed", "HDEL online ann"), removal("same", "HDEL online bob")];

@@ -4,12 +4,12 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_data::command::{Command, Operation, Reply, Request};
+use quorate_net::transport::MemoryNetwork;
 use tokio::time::timeout;
 
 use super::logged_messages::{by_role, listen};
 use super::{command, exec, run, three_nodes};
-use crate::data::command::{Command, Operation, Reply, Request};
-use crate::net::transport::MemoryNetwork;
 
 fn eval(script: &'static str) -> Command {
     Command::parse(&["eval", script, "0"].map(Bytes::from)).unwrap()

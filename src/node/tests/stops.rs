@@ -9,13 +9,13 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_net::pubsub::{Delivery, Kind, Subscriber};
+use quorate_net::transport::MemoryNetwork;
+use quorate_net::tunnel::ByteStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{TEST_TIMEOUT, address, config, start, three_nodes};
-use crate::net::pubsub::{Delivery, Kind, Subscriber};
-use crate::net::transport::MemoryNetwork;
-use crate::net::tunnel::ByteStream;
 use crate::node::*;
 
 const LENGTHS: [Duration; 3] =

@@ -3,12 +3,12 @@
 use std::io::ErrorKind;
 
 use futures_util::future::join_all;
+use quorate_net::transport::MemoryNetwork;
+use quorate_net::tunnel::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::{TEST_TIMEOUT, address, exec, three_nodes};
-use crate::net::transport::MemoryNetwork;
-use crate::net::tunnel::Error;
 use crate::node::*;
 
 fn echo(node: &Node) {
@@ -103,9 +103,9 @@ async fn a_link_outside_the_mesh_lasts_as_long_as_its_streams() {
     tokio::join!(one.ready(), two.ready());
     one.0.handles.transport.set_in_mesh(false);
     echo(&two);
-    let peer = crate::net::transport::Peer { id: Some(two.id()), address: two.address() };
+    let peer = quorate_net::transport::Peer { id: Some(two.id()), address: two.address() };
     let minute = || tokio::time::sleep(std::time::Duration::from_secs(60));
-    for _ in crate::base::tier::seeds(2) {
+    for _ in quorate_base::tier::seeds(2) {
         let mut stream = one.0.streams.tunnels().connect(two.id(), &peer, b"echo").await.unwrap();
         minute().await;
         stream.write_u8(7).await.unwrap();

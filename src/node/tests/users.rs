@@ -1,8 +1,9 @@
 //! Tests that a lagging or isolated node does not serve Redis clients under outdated permissions.
 
+use quorate_data::command::users::{self, Caller, Rules, UsersChange};
+use quorate_data::keyspace::{Keyspace, Limits, Restore};
+
 use super::*;
-use crate::data::command::users::{self, Caller, Rules, UsersChange};
-use crate::data::keyspace::{Keyspace, Limits, Restore};
 
 async fn set_user(node: &Node, name: &'static str, rules: &str) {
     let words: Vec<Bytes> = rules.split(' ').map(|word| word.to_owned().into()).collect();
@@ -21,7 +22,7 @@ fn requests(lines: &[&str]) -> Vec<Request> {
     lines.iter().map(|line| Request::One(Operation::new(0, command(line)))).collect()
 }
 
-async fn until(node: &Node, condition: impl FnMut(&crate::cluster::KnownUsers) -> bool) {
+async fn until(node: &Node, condition: impl FnMut(&quorate_cluster::KnownUsers) -> bool) {
     timeout(TEST_TIMEOUT, node.acl().subscribe().wait_for(condition)).await.unwrap().unwrap();
 }
 

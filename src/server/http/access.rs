@@ -7,14 +7,14 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use quorate_net::transport::Tls;
+use quorate_net::transport::port_tls::{MaybeTlsStream, TlsServer, send_and_close};
 use serde::Serialize;
 use serde::de::MapAccess;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use super::{Config, Error};
-use crate::net::transport::Tls;
-use crate::net::transport::port_tls::{MaybeTlsStream, TlsServer, send_and_close};
 use crate::node::config::{Extended, Extension};
 
 /// The whole `[http]` table.

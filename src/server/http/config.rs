@@ -28,7 +28,7 @@ pub struct Config {
     /// How long a connection may go without a response. Bounds slow requests, slow readers and idle
     /// connections. Default 30 s. If higher, idle clients count against `connections_max` for
     /// longer; if lower, infrequent clients must reconnect.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub request_timeout: Duration,
 }
 

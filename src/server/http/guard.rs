@@ -9,11 +9,11 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderValue, Method, header};
 use axum::middleware::Next;
 use axum::response::Response;
+use quorate_base::task;
 
 use super::caller::{Caller, header_str, is_cross_origin};
 use super::page::admission::{WRONG_PASSWORD_DELAY, basic_credentials, challenge};
 use super::token::{self, Token};
-use crate::base::task;
 use crate::node::Node;
 use crate::node::config::Password;
 

@@ -12,6 +12,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use quorate_net::transport::port_tls::TlsServer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -19,7 +20,6 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use super::access::{Stream, handshake};
 use super::caller::Caller;
-use crate::net::transport::port_tls::TlsServer;
 
 /// A listener with a connection limit. Excess clients wait in the kernel's backlog.
 pub(super) struct BoundedListener {

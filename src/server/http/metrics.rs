@@ -6,7 +6,8 @@
 use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
-use crate::cluster::StoreStatus;
+use quorate_cluster::StoreStatus;
+
 use crate::node::meter::CLASSES;
 use crate::node::status::{
     ExtendedStatus, MessagesStatus, PeerStreamStatus, RequestsStatus, Role, State, Status,

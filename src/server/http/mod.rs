@@ -33,6 +33,8 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures_util::future::{BoxFuture, OptionFuture};
+use quorate_base::task;
+use quorate_net::transport::Tls;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
@@ -45,8 +47,6 @@ pub use self::handler::{Answer, Handler};
 use self::listener::BoundedListener;
 use self::recover::RecoverFn;
 use self::token::Token;
-use crate::base::task;
-use crate::net::transport::Tls;
 use crate::node::Node;
 use crate::node::status::{self, ExtendedStatus, NodeStatus};
 use crate::server::migration::Bridge;

@@ -16,9 +16,9 @@ use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
+use quorate_cluster::{RecoveryMode, RecoveryReport, Refusal};
 
 use super::caller::Caller;
-use crate::cluster::{RecoveryMode, RecoveryReport, Refusal};
 use crate::node::operator;
 
 type RecoverFuture = Pin<Box<dyn Future<Output = Result<RecoveryReport, Refusal>> + Send>>;

@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use parking_lot::Mutex;
+use quorate_disk::locks::{self, Folder, Place};
 
-use crate::disk::locks::{self, Folder, Place};
 use crate::node::Node;
 use crate::node::config::Password;
 

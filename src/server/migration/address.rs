@@ -5,9 +5,9 @@
 use std::{fmt, io};
 
 use percent_encoding::percent_decode_str;
+use quorate_net::transport::tls_client::TlsClient;
 
 use super::error::Error;
-use crate::net::transport::tls_client::TlsClient;
 use crate::node::config::{BridgeConfig, Password};
 
 #[derive(Debug)]

@@ -5,8 +5,9 @@
 use std::io;
 use std::time::Duration;
 
-use crate::base::ids::NodeId;
-use crate::data::rdb;
+use quorate_base::ids::NodeId;
+use quorate_data::rdb;
+
 use crate::node;
 
 /// A bridge error.

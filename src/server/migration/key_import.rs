@@ -3,11 +3,10 @@
 //! A large collection is split into several commands, so that each fits in a log entry.
 
 use bytes::Bytes;
-
-use crate::base::codec::double;
-use crate::data::command::expire::Expiry;
-use crate::data::command::{Command, Error, KeyCommand, Operation};
-use crate::data::rdb::{self, FileEntry, Stream, StreamEntry, StreamId, Value};
+use quorate_base::codec::double;
+use quorate_data::command::expire::Expiry;
+use quorate_data::command::{Command, Error, KeyCommand, Operation};
+use quorate_data::rdb::{self, FileEntry, Stream, StreamEntry, StreamId, Value};
 
 const CHUNK_LEN_MAX: usize = 4096;
 /// Maximum size per command, unless a single element is larger.
@@ -147,10 +146,11 @@ fn split_stream(key: &Bytes, mut stream: Stream) -> (Value, Vec<Vec<Bytes>>) {
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::time::Timestamp;
+    use quorate_data::command::{Reply, Request};
+    use quorate_data::keyspace::{Keyspace, Limits};
+
     use super::*;
-    use crate::base::time::Timestamp;
-    use crate::data::command::{Reply, Request};
-    use crate::data::keyspace::{Keyspace, Limits};
 
     #[test]
     fn a_large_collection_in_parts_equals_the_same_one_whole() {

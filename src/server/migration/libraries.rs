@@ -4,15 +4,15 @@
 //! stream. Invariant: only libraries that the cluster has deleted are deleted from Redis.
 
 use bytes::Bytes;
+use quorate_base::ordered::OrdSet;
+use quorate_data::command::Operation;
+use quorate_data::command::function::{FunctionCommand, Library, Policy};
+use quorate_data::keyspace::Libraries;
+use quorate_data::rdb;
 
 use super::error::Error;
 use super::link::Link;
 use super::write_back::refusal;
-use crate::base::ordered::OrdSet;
-use crate::data::command::Operation;
-use crate::data::command::function::{FunctionCommand, Library, Policy};
-use crate::data::keyspace::Libraries;
-use crate::data::rdb;
 
 /// Returns operations that replace all libraries with `codes`. Each load fails independently.
 pub(super) fn operations(had_any: bool, codes: Vec<Bytes>) -> impl Iterator<Item = Operation> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_util::FutureExt;
+use quorate_data::resp::{Encoder, Value, Version, decode_value, split_reply};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -15,7 +16,6 @@ use tokio::time::timeout;
 
 use super::address::Address;
 use super::error::Error;
-use crate::data::resp::{Encoder, Value, Version, decode_value, split_reply};
 
 /// The name of the bridge's connections in Redis' `CLIENT LIST`.
 pub(super) const CLIENT_NAME: &str = "quorate-bridge";

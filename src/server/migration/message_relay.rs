@@ -13,6 +13,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_data::command::bridge::Primary;
+use quorate_data::resp::Value;
+use quorate_net::pubsub::{Delivery, Kind, Message, Subscriber};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -21,9 +24,6 @@ use super::error::Error;
 use super::link::{Link, Pipeline, RETRY_DELAY};
 use super::shared::Shared;
 use super::subscribers;
-use crate::data::command::bridge::Primary;
-use crate::data::resp::Value;
-use crate::net::pubsub::{Delivery, Kind, Message, Subscriber};
 
 const BATCH_BYTES_MAX: u64 = 256 * 1024;
 /// Maximum number of messages awaiting their echo. Beyond it, the relay reconnects.

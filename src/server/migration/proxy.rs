@@ -8,15 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use quorate_data::command::ScriptCommand;
+use quorate_data::command::script::ScriptName;
+use quorate_data::resp::{Encoder, Value, Version, split_reply};
 use tokio::time::timeout;
 
 use super::error::Error;
 use super::link::{IO_TIMEOUT, Link, Pipeline, with_timeout};
 use super::shared::Shared;
 use super::switch::RoutePermit;
-use crate::data::command::ScriptCommand;
-use crate::data::command::script::ScriptName;
-use crate::data::resp::{Encoder, Value, Version, split_reply};
 use crate::node::Interrupt;
 
 /// Interval for repeating `CLIENT UNBLOCK`, which may overtake the blocking command.

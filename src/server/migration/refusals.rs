@@ -5,9 +5,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ordered::OrdMap;
 use tokio::time::Instant;
-
-use crate::base::ordered::OrdMap;
 
 /// Maximum number of rejected keys to track. Beyond it, a full copy is needed.
 pub(super) const KEYS_MAX: usize = 10_000;

@@ -9,6 +9,11 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_data::command::bridge::StreamPlace;
+use quorate_data::command::{self, Command, Operation};
+use quorate_data::keyspace::Keyspace;
+use quorate_data::resp::{Decoder, Limits};
+use quorate_net::pubsub::{Draft, Kind};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
@@ -17,11 +22,6 @@ use super::link::{IO_TIMEOUT, Link, Pipeline, RETRY_DELAY, timed_out};
 use super::shared::{Activity, Shared};
 use super::snapshot::{self, Framing};
 use super::steps::{BYTES_MAX, OPERATIONS_MAX, StepWriter};
-use crate::data::command::bridge::StreamPlace;
-use crate::data::command::{self, Command, Operation};
-use crate::data::keyspace::Keyspace;
-use crate::data::resp::{Decoder, Limits};
-use crate::net::pubsub::{Draft, Kind};
 
 /// Interval between `REPLCONF ACK`s. After a snapshot, Redis waits for the first one.
 const ACK_INTERVAL: Duration = Duration::from_millis(100);

@@ -5,15 +5,15 @@
 use std::fmt;
 
 use parking_lot::Mutex;
+use quorate_base::task;
+use quorate_data::colyseus_keys::warning_of_unseen;
+use quorate_data::command::bridge::BridgeMark;
+use quorate_data::keyspace::Keyspace;
 
 use super::address::Address;
 use super::error::Error;
 use super::link::Link;
 use super::switch::Switch;
-use crate::base::task;
-use crate::data::colyseus_keys::warning_of_unseen;
-use crate::data::command::bridge::BridgeMark;
-use crate::data::keyspace::Keyspace;
 use crate::node::Node;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,18 +7,18 @@
 use std::io::{self, Read};
 
 use bytes::{Buf, Bytes};
+use quorate_base::codec;
+use quorate_base::ordered::OrdSet;
+use quorate_base::task;
+use quorate_data::command::{KeyCommand, Operation};
+use quorate_data::keyspace::Snapshot;
+use quorate_data::rdb::{FileReader, LeftOut};
 use tokio::sync::{Mutex, mpsc};
 
 use super::error::Error;
 use super::link::{IO_TIMEOUT, Link, with_timeout};
 use super::steps::{BYTES_MAX, OPERATIONS_MAX, StepWriter};
 use super::{key_import, libraries};
-use crate::base::codec;
-use crate::base::ordered::OrdSet;
-use crate::base::task;
-use crate::data::command::{KeyCommand, Operation};
-use crate::data::keyspace::Snapshot;
-use crate::data::rdb::{FileReader, LeftOut};
 
 /// The operations of one step, or the reason for skipping some data.
 type Batch = Result<Vec<Operation>, String>;

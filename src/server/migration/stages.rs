@@ -18,6 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use quorate_cluster::CopyGuard;
+use quorate_data::command::bridge::{BridgeMark, Primary, StreamPlace};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -29,8 +31,6 @@ use super::shared::{Activity, Shared};
 use super::steps::StepWriter;
 use super::switch::PauseGuard;
 use super::write_back::WriteBack;
-use crate::cluster::CopyGuard;
-use crate::data::command::bridge::{BridgeMark, Primary, StreamPlace};
 
 /// Time limit for the copy to catch up before a switchover, while clients keep running.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);

@@ -5,12 +5,12 @@
 
 use std::fmt;
 
+use quorate_data::command::bridge::{BridgeMark, Primary};
+use quorate_data::command::{Command, Operation, Reply, Request};
 use tokio::time::sleep;
 
 use super::error::Error;
 use super::link::RETRY_DELAY;
-use crate::data::command::bridge::{BridgeMark, Primary};
-use crate::data::command::{Command, Operation, Reply, Request};
 use crate::node::{self, Node};
 
 /// Limits on the operations and bytes of one step. A single operation may be larger.

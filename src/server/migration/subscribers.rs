@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ordered::OrdSet;
+use quorate_net::pubsub::Kind;
 use tokio::time::{Instant, sleep};
 
 use super::error::Error;
 use super::link::{Link, Pipeline, RETRY_DELAY};
 use super::shared::Shared;
-use crate::base::ordered::OrdSet;
-use crate::net::pubsub::Kind;
 
 /// Minimum interval between updates. Slow updates lengthen it, up to tenfold.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

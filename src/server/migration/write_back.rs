@@ -9,6 +9,12 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ordered::OrdSet;
+use quorate_base::task;
+use quorate_data::command::entry::DATABASES;
+use quorate_data::keyspace::{Change, Keyspace, Snapshot};
+use quorate_data::rdb;
+use quorate_data::resp::Value;
 use tokio::sync::mpsc;
 
 use super::error::Error;
@@ -16,12 +22,6 @@ use super::libraries::SentLibraries;
 use super::link::{IO_TIMEOUT, Link, Pipeline, field, with_timeout};
 use super::refusals::{DatabaseKey, KEYS_MAX, Refusals};
 use super::shared::{Activity, Shared};
-use crate::base::ordered::OrdSet;
-use crate::base::task;
-use crate::data::command::entry::DATABASES;
-use crate::data::keyspace::{Change, Keyspace, Snapshot};
-use crate::data::rdb;
-use crate::data::resp::Value;
 use crate::node;
 
 /// Bytes to pipeline before reading the replies. A larger key is sent on its own.

@@ -6,12 +6,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use quorate_net::transport::Tls;
+use quorate_net::transport::port_tls::TlsServer;
 use serde::Serialize;
 use serde::de::MapAccess;
 
 use super::{Config, Error};
-use crate::net::transport::Tls;
-use crate::net::transport::port_tls::TlsServer;
 use crate::node::config::{Extended, Extension};
 
 /// The whole `[resp]` table.

@@ -4,11 +4,11 @@
 //! has not changed since the permission check.
 
 use futures_util::future::BoxFuture;
+use quorate_cluster::{KnownUsers, Receipt};
+use quorate_data::command::users::{Caller, PasswordHash, UsersFile};
+use quorate_data::command::{Operation, Reply, Request};
 use tokio::sync::watch;
 
-use crate::cluster::{KnownUsers, Receipt};
-use crate::data::command::users::{Caller, PasswordHash, UsersFile};
-use crate::data::command::{Operation, Reply, Request};
 use crate::node::{self, Interrupt, Node};
 
 /// The user-related methods of [`Node`] that the port needs.

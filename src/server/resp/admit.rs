@@ -4,13 +4,13 @@
 //! refusal inside MULTI makes EXEC fail. Source: Redis 7.2, `processCommand`.
 
 use bytes::Bytes;
+use quorate_data::command::table::{self, Spec};
+use quorate_data::command::{Command, unknown_command};
 
 use super::commands::{self, PortCommand};
 use super::connection::Connection;
 use super::login::NO_AUTH;
 use super::transaction::{Limits, QueuedCommand};
-use crate::data::command::table::{self, Spec};
-use crate::data::command::{Command, unknown_command};
 
 /// Word limit for port commands that run without yielding.
 const WORDS_MAX: usize = 4_096;

@@ -6,11 +6,11 @@
 use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
+use quorate_data::command::function::FunctionCommand;
+use quorate_data::command::script_notes::Trace;
+use quorate_data::command::{Command, InspectCommand, Operation, Reply, Request, ScriptCommand};
 
 use super::server::Shared;
-use crate::data::command::function::FunctionCommand;
-use crate::data::command::script_notes::Trace;
-use crate::data::command::{Command, InspectCommand, Operation, Reply, Request, ScriptCommand};
 use crate::node;
 
 /// A pending fix-up of one reply.

@@ -5,21 +5,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quorate_base::task;
+use quorate_base::time::Timestamp;
+use quorate_cluster::{Client, CopyGuard, Tracker, Trackers};
+use quorate_data::command::eviction::EvictionPolicy;
+use quorate_data::command::function::FunctionCommand;
+use quorate_data::command::settings::Setting;
+use quorate_data::command::{Level, Reply, Request};
+use quorate_data::keyspace::{Flags, KeyStats, Keyspace, Size, Snapshot, Usage};
+use quorate_net::pubsub::{
+    self, Draft, Kind, QueueLimits, RequestError, Subscriber, SubscribersReport,
+};
 use tokio::sync::mpsc;
 
 use super::accounts::Accounts;
 use super::discovery::Discovery;
-use crate::base::task;
-use crate::base::time::Timestamp;
-use crate::cluster::{Client, CopyGuard, Tracker, Trackers};
-use crate::data::command::eviction::EvictionPolicy;
-use crate::data::command::function::FunctionCommand;
-use crate::data::command::settings::Setting;
-use crate::data::command::{Level, Reply, Request};
-use crate::data::keyspace::{Flags, KeyStats, Keyspace, Size, Snapshot, Usage};
-use crate::net::pubsub::{
-    self, Draft, Kind, QueueLimits, RequestError, Subscriber, SubscribersReport,
-};
 use crate::node::bind::Patterns;
 use crate::node::dumps::Dumps;
 use crate::node::status::State;
@@ -61,7 +61,7 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
 
     /// Returns how long a write may take.
     fn request_timeout(&self) -> Duration {
-        crate::cluster::Config::default().request_timeout
+        quorate_cluster::Config::default().request_timeout
     }
 
     /// Returns the patterns of keys that are bound automatically.

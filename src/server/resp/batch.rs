@@ -3,9 +3,10 @@
 //! Keeps the node's replies, refusals and publish counts in order. Invariant: each request to the
 //! node has one slot, in the same order.
 
+use quorate_data::command::{Error, Operation, Request};
+use quorate_net::pubsub::{self, Counts, Draft};
+
 use super::recheck::RawRequest;
-use crate::data::command::{Error, Operation, Request};
-use crate::net::pubsub::{self, Counts, Draft};
 use crate::server::migration::RawCommand;
 
 #[derive(Default)]

@@ -4,10 +4,10 @@
 //! are bound to a connection only through its [`Client`], so no disconnect is missed.
 
 use bytes::Bytes;
+use quorate_cluster::{BOUND_MAX, Client};
+use quorate_data::command::entry::Binding;
+use quorate_data::command::{Command, Error, Operation, ScriptCommand};
 
-use crate::cluster::{BOUND_MAX, Client};
-use crate::data::command::entry::Binding;
-use crate::data::command::{Command, Error, Operation, ScriptCommand};
 use crate::node::bind::{BindTo, Patterns};
 
 #[derive(Debug)]

@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
+use quorate_cluster::Receipt;
+use quorate_data::command::{Command, Error, ListCommand, Operation, Reply, users};
+use quorate_net::pubsub::RequestError;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
 use super::admit::Route;
 use super::driver::{CloseReason, Driver};
 use super::transaction::Transaction;
-use crate::cluster::Receipt;
-use crate::data::command::{Command, Error, ListCommand, Operation, Reply, users};
-use crate::net::pubsub::RequestError;
 use crate::node::{self, Interrupt};
 use crate::server::migration::{RawCommand, RoutePermit};
 
@@ -258,7 +258,7 @@ pub(super) async fn interrupt(
     wake_rx: oneshot::Receiver<Interrupt>,
 ) -> Interrupt {
     tokio::select! {
-        () = crate::base::time::after(timeout) => Interrupt::Timeout,
+        () = quorate_base::time::after(timeout) => Interrupt::Timeout,
         Ok(reason) = wake_rx => reason,
         else => std::future::pending().await,
     }

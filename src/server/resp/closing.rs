@@ -7,11 +7,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use quorate_base::time::timeouts::FAST_POLL_INTERVAL;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::driver::{CloseReason, Driver};
-use crate::base::time::timeouts::FAST_POLL_INTERVAL;
 
 /// How long a closing port waits for a command that writes nothing, and for a client to read.
 pub(super) const GRACE: Duration = Duration::from_secs(1);

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use quorate_net::pubsub::QueueLimits;
 use serde::{Deserialize, Serialize};
 
-use crate::net::pubsub::QueueLimits;
 pub use crate::node::config::Password;
 
 /// `[resp]`: the port for Redis clients.
@@ -66,22 +66,22 @@ pub struct Config {
     /// subscriber hold more memory.
     pub output_pubsub_soft_max: ByteSize,
     /// How long a subscriber may stay above `output_pubsub_soft_max`. Default 60 s, as in Redis.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub output_pubsub_soft_time: Duration,
     /// Idle timeout for clients that are neither subscribed nor blocked. Default 0 s (disabled), as
     /// in Redis. If higher, vanished clients hold their slots for longer; if lower, quiet clients
     /// must reconnect.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub timeout_idle: Duration,
     /// Idle time before TCP keep-alive probes start. A client that does not answer for as long
     /// again is dropped, even if subscribed or blocked. Default 300 s, as in Redis; 0 s disables
     /// probes. Rounded up to seconds, at most 32,767. If higher, a vanished client keeps its slot
     /// and bound data for longer; if lower, more probes are sent.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub tcp_keepalive: Duration,
     /// How long a client may leave pending replies unread. Default 60 s. If higher, a hung client
     /// holds memory for longer; if lower, slow networks cause disconnects.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub timeout_write: Duration,
     /// The address that SENTINEL and CLUSTER report for this listener. Port 0 means the port of
     /// `listen`. Other nodes report the address only if they can reach it. Defaults to `listen`, or

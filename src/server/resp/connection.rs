@@ -5,6 +5,10 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use quorate_cluster::Client;
+use quorate_data::command::{Reply, Watched};
+use quorate_data::resp::{Encoder, Version};
+use quorate_net::pubsub::{Delivery, Error as ListenError, Kind, Subscriber};
 use tokio::time::Instant;
 
 use super::binding::Binder;
@@ -18,10 +22,6 @@ use super::subscriptions::Subscriptions;
 use super::time_slice::TimeSlice;
 use super::tracking::Tracking;
 use super::transaction::Transaction;
-use crate::cluster::Client;
-use crate::data::command::{Reply, Watched};
-use crate::data::resp::{Encoder, Version};
-use crate::net::pubsub::{Delivery, Error as ListenError, Kind, Subscriber};
 use crate::node;
 use crate::server::migration::Proxy;
 

@@ -7,11 +7,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::time::Timestamp;
+use quorate_data::command::users::{Denial, printable};
+use quorate_data::command::{Error, Reply};
 
 use super::connection::Connection;
-use crate::base::time::Timestamp;
-use crate::data::command::users::{Denial, printable};
-use crate::data::command::{Error, Reply};
 
 const ENTRIES_MAX: usize = 128;
 /// Identical denials within this window share one entry.

@@ -11,14 +11,14 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
+use quorate_base::ordered::OrdSet;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use super::access::is_host_name;
 use super::config::Config;
 use super::server::Shared;
-use crate::base::ids::NodeId;
-use crate::base::ordered::OrdSet;
 use crate::node::{Node, RedisEndpoint};
 
 const DEFAULT_MASTER_NAME: &[u8] = b"mymaster";
@@ -66,7 +66,7 @@ impl Discovery for Node {
     }
 
     fn session_timeout(&self) -> Duration {
-        self.settings().duration(crate::data::command::settings::Setting::SessionTimeout)
+        self.settings().duration(quorate_data::command::settings::Setting::SessionTimeout)
     }
 
     fn advertise_redis_endpoint(&self, address: Option<SocketAddr>) -> BoxFuture<'_, ()> {

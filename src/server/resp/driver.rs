@@ -13,6 +13,13 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::task;
+use quorate_cluster::KnownUsers;
+use quorate_data::command::key::key_before_payload;
+use quorate_data::command::table::Spec;
+use quorate_data::command::{Command, Error, Operation, Reply, Request};
+use quorate_data::resp::ProtocolError;
+use quorate_net::pubsub::{Draft, Error as ListenError, Kind};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -27,13 +34,6 @@ use super::slow_log::CommandExcerpt;
 use super::transaction::QueuedCommand;
 use super::wire::Wire;
 use super::{reply, restore};
-use crate::base::task;
-use crate::cluster::KnownUsers;
-use crate::data::command::key::key_before_payload;
-use crate::data::command::table::Spec;
-use crate::data::command::{Command, Error, Operation, Reply, Request};
-use crate::data::resp::ProtocolError;
-use crate::net::pubsub::{Draft, Error as ListenError, Kind};
 use crate::node;
 use crate::server::migration::RawCommand;
 

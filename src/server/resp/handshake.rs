@@ -5,12 +5,12 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
+use quorate_net::transport::port_tls::{MaybeTlsStream, TlsServer, send_and_close};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
 use super::registry::ClientHandle;
 use super::socket::Socket;
-use crate::net::transport::port_tls::{MaybeTlsStream, TlsServer, send_and_close};
 
 /// Concurrent handshakes allowed just to report that `resp.clients_max` is reached. Further clients
 /// are disconnected without an error.

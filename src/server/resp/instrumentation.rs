@@ -5,11 +5,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_data::command::table;
 
 use super::admit::Route;
 use super::batch::ReplySource;
 use super::driver::Driver;
-use crate::data::command::table;
 
 impl Driver {
     /// Counts a command that runs or is queued.

@@ -7,17 +7,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_cluster::KnownUsers;
+use quorate_data::command::table::{self, Spec};
+use quorate_data::command::users::{Caller, DEFAULT, Denial, PasswordHash, User};
+use quorate_data::keyspace::Users;
+use quorate_net::pubsub::Kind;
 use tokio::sync::watch;
 
 use super::connection::Connection;
 use super::denials::Context;
 use super::driver::{CloseReason, Driver};
 use super::server::Shared;
-use crate::cluster::KnownUsers;
-use crate::data::command::table::{self, Spec};
-use crate::data::command::users::{Caller, DEFAULT, Denial, PasswordHash, User};
-use crate::data::keyspace::Users;
-use crate::net::pubsub::Kind;
 use crate::node::Interrupt;
 
 pub(super) const NO_AUTH: &str = "NOAUTH Authentication required.";

@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::time::Timestamp;
 use tokio::sync::Notify;
 
 use super::slow_log::abbreviate;
-use crate::base::time::Timestamp;
 
 /// How many arguments of a command are shown, and how many bytes of each.
 const WORDS_MAX: usize = 128;

@@ -5,11 +5,11 @@
 use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes, BytesMut};
+use quorate_data::command::Reply;
+use quorate_data::resp::{Encoder, Version};
 
 use super::reply::{self, CHUNK_BYTES, ReplyEncoder};
 use super::time_slice::TimeSlice;
-use crate::data::command::Reply;
-use crate::data::resp::{Encoder, Version};
 
 /// Replies of at least this size are encoded lazily.
 pub(super) const LARGE_REPLY_BYTES: usize = 64 * 1024;

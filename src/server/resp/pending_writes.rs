@@ -9,9 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use quorate_data::command::table::keys_of;
 use tokio::sync::Notify;
-
-use crate::data::command::table::keys_of;
 
 const BUCKETS: usize = 8 * 1024;
 

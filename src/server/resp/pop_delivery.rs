@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
+use quorate_cluster::Receipt;
+use quorate_data::command::Reply;
 use tokio::time::{Instant, sleep_until};
 
 use super::driver::{CloseReason, Driver};
 use super::reply;
 use super::wire::Wire;
-use crate::cluster::Receipt;
-use crate::data::command::Reply;
 
 /// How long to wait for a TCP reset. Must exceed the round-trip time to a client.
 const RESET_TIMEOUT: Duration = Duration::from_millis(100);

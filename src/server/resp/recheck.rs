@@ -5,14 +5,14 @@
 //! resent only if it certainly had no effect.
 
 use bytes::Bytes;
+use quorate_data::command::key::key_before_payload;
+use quorate_data::command::users::is_outdated;
+use quorate_data::command::{Command, Error, Operation, Reply, Request};
 
 use super::admit::{Route, route};
 use super::connection::Connection;
 use super::restore;
 use super::transaction::{QueuedCommand, Transaction};
-use crate::data::command::key::key_before_payload;
-use crate::data::command::users::is_outdated;
-use crate::data::command::{Command, Error, Operation, Reply, Request};
 use crate::node;
 
 type Replies = Vec<Result<Reply, node::Error>>;

@@ -8,16 +8,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::ordered::OrdMap;
+use quorate_cluster::Inbox;
+use quorate_data::command::users::DEFAULT;
+use quorate_data::resp::Version;
+use quorate_net::pubsub::{Meter, QueueReport};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::closing::Closing;
 use super::socket::Address;
-use crate::base::ordered::OrdMap;
-use crate::cluster::Inbox;
-use crate::data::command::users::DEFAULT;
-use crate::data::resp::Version;
-use crate::net::pubsub::{Meter, QueueReport};
 use crate::node::Interrupt;
 
 #[derive(Debug)]

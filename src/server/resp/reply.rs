@@ -3,10 +3,10 @@
 //! Invariant: one reply becomes exactly one RESP reply.
 
 use bytes::{Bytes, BytesMut};
+use quorate_data::command::Reply;
+use quorate_data::resp::{Encoder, Version};
 
 use super::time_slice::TimeSlice;
-use crate::data::command::Reply;
-use crate::data::resp::{Encoder, Version};
 
 /// Approximate number of bytes of a large reply to encode at a time.
 pub(super) const CHUNK_BYTES: usize = 32 * 1024;
@@ -145,8 +145,9 @@ impl ReplyEncoder {
 
 #[cfg(test)]
 mod tests {
+    use quorate_data::command::Error;
+
     use super::*;
-    use crate::data::command::Error;
 
     #[test]
     fn each_version_gets_its_own_shapes() {

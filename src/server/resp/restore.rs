@@ -4,9 +4,8 @@
 //! command. That is a plain read, which works at every feature level.
 
 use bytes::Bytes;
-
-use crate::data::command::key::busy_key;
-use crate::data::command::{Command, Error, KeyCommand, Reply};
+use quorate_data::command::key::busy_key;
+use quorate_data::command::{Command, Error, KeyCommand, Reply};
 
 /// Returns the `EXISTS` command that runs instead of the invalid `RESTORE`.
 pub(super) fn probe(key: Bytes) -> Command {

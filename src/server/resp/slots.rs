@@ -7,13 +7,13 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::task;
+use quorate_data::command::{Command, DatabaseCommand, Operation, Reply, Request};
 
 use super::connection::Connection;
 use super::discovery::cached_endpoints;
 use super::server::Shared;
 use super::time_slice::TimeSlice;
-use crate::base::task;
-use crate::data::command::{Command, DatabaseCommand, Operation, Reply, Request};
 use crate::node::{self, RedisEndpoint};
 
 pub(super) const SLOTS: usize = 16_384;
@@ -221,7 +221,7 @@ impl Connection {
                 let state = self.shared.backend.snapshot();
                 let count = move || state.keys(database).filter(|key| share.contains(key)).count();
                 let stopping = |_| {
-                    Reply::Error(crate::data::command::Error::text("ERR the server is stopping"))
+                    Reply::Error(quorate_data::command::Error::text("ERR the server is stopping"))
                 };
                 *reply = task::spawn_blocking(count).await.map_or_else(stopping, Reply::count);
             }

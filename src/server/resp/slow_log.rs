@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::time::Timestamp;
 
 use super::registry::ClientHandle;
-use crate::base::time::Timestamp;
 
 /// How many arguments of a command are kept, and how many bytes of each. Source: Redis 7.2,
 /// `SLOWLOG_ENTRY_MAX_ARGC`.

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{BufMut, BytesMut};
+use quorate_net::transport::port_tls::RecordLayer;
 use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
 
 use super::unix::UnixStream;
-use crate::net::transport::port_tls::RecordLayer;
 
 /// One end of a connection, as CLIENT LIST shows it.
 #[derive(Clone, Debug)]

@@ -6,10 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-
-use crate::base::ordered::OrdMap;
-use crate::data::command::table;
-use crate::data::keyspace::KeyStats;
+use quorate_base::ordered::OrdMap;
+use quorate_data::command::table;
+use quorate_data::keyspace::KeyStats;
 
 /// Limits on the number and length of tracked error codes, since scripts can invent any code.
 const CODES_MAX: usize = 128;

@@ -8,12 +8,12 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-
-use super::backend::Backend;
-use crate::data::resp::{Encoder, Version};
-use crate::net::pubsub::{
+use quorate_data::resp::{Encoder, Version};
+use quorate_net::pubsub::{
     Cause, Delivery, Error, Kind, Lost, Message, Policy, QueueLimits, QueueReport, Subscriber,
 };
+
+use super::backend::Backend;
 
 #[derive(Default)]
 pub(super) struct Subscriptions {
@@ -179,9 +179,9 @@ fn write_lost(lost: &Lost, to: &mut Encoder<'_>) {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
+    use quorate_base::ids::NodeId;
 
     use super::*;
-    use crate::base::ids::NodeId;
 
     #[test]
     fn losses_are_pushed_on_resp3_only() {

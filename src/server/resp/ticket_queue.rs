@@ -16,9 +16,9 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
+use quorate_base::ordered::OrdMap;
 
 use super::socket::Socket;
-use crate::base::ordered::OrdMap;
 
 /// The tickets of one port.
 #[derive(Debug, Default)]

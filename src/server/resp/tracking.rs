@@ -8,6 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_cluster::{Inbox, Invalidations, Tracker};
+use quorate_data::command::{Request, table};
+use quorate_data::resp::{Encoder, Version};
 use tokio::time::sleep;
 
 use super::admit::Route;
@@ -15,9 +18,6 @@ use super::backend::HeldCopy;
 use super::connection::Connection;
 use super::driver::{CloseReason, Driver, OUTPUT_HIGH_WATER};
 use super::registry::Registry;
-use crate::cluster::{Inbox, Invalidations, Tracker};
-use crate::data::command::{Request, table};
-use crate::data::resp::{Encoder, Version};
 
 /// How long a running command may hold up the cache flush that follows a loss of the leader. After
 /// that the connection is closed, which also makes the client drop its cache.

@@ -4,15 +4,15 @@
 //! keyspace commands of one EXEC are one [`Request::Transaction`].
 
 use bytes::Bytes;
+use quorate_data::command::arguments::parse_integer;
+use quorate_data::command::entry::DATABASES;
+use quorate_data::command::reply::Message;
+use quorate_data::command::{Command, Error, Operation, PublishCommand, Request, Watched};
+use quorate_net::pubsub::{Draft, Kind};
 
 use super::backend::Backend;
 use super::binding::{Binder, parse_bind};
 use super::commands::{Handler, PortCommand};
-use crate::data::command::arguments::parse_integer;
-use crate::data::command::entry::DATABASES;
-use crate::data::command::reply::Message;
-use crate::data::command::{Command, Error, Operation, PublishCommand, Request, Watched};
-use crate::net::pubsub::{Draft, Kind};
 use crate::server::migration::RawCommand;
 
 #[derive(Default)]

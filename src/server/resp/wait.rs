@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use quorate_data::command::arguments::parse_integer;
+use quorate_data::command::{Error, Reply};
 
 use super::blocking::{interrupt, or_recalled};
 use super::connection::Connection;
 use super::driver::{CloseReason, Driver};
-use crate::data::command::arguments::parse_integer;
-use crate::data::command::{Error, Reply};
 use crate::node::Interrupt;
 use crate::server::migration::RoutePermit;
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use quorate_data::resp::{Decoder, Limits, ProtocolError};
 use tokio::io::Interest;
 use tokio::time::Instant;
 
@@ -14,7 +15,6 @@ use super::driver::CloseReason;
 use super::output::{Output, free_if_large};
 use super::socket::Socket;
 use super::ticket_queue::TicketHolder;
-use crate::data::resp::{Decoder, Limits, ProtocolError};
 
 /// Default read size.
 const READ_MIN: usize = 4 * 1024;

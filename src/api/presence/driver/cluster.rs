@@ -9,6 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_data::command::bound::Exchange;
+use quorate_data::command::entry::Binding;
+use quorate_data::command::{
+    self, BoundCommand, Command, HashCommand, KeyCommand, Operation, Reply, Request,
+};
+use quorate_net::pubsub::Kind;
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
@@ -17,12 +23,6 @@ use super::{Conditions, Driver, Error, ROOMS_KEY, Row, Sort};
 use crate::api::presence::async_impl::async_impl;
 use crate::api::presence::budget::RetryBudget;
 use crate::api::presence::{self, Config};
-use crate::data::command::bound::Exchange;
-use crate::data::command::entry::Binding;
-use crate::data::command::{
-    self, BoundCommand, Command, HashCommand, KeyCommand, Operation, Reply, Request,
-};
-use crate::net::pubsub::Kind;
 use crate::node::listings::{Search, Table};
 use crate::node::rooms::RoomTable;
 use crate::node::{self, Node};

@@ -4,9 +4,8 @@
 //! to the same room.
 
 use parking_lot::Mutex;
+use quorate_base::ordered::OrdMap;
 use tokio::sync::Notify;
-
-use crate::base::ordered::OrdMap;
 
 /// Tracks one driver's writes in flight.
 #[derive(Debug, Default)]

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_data::command::Reply;
 use serde_json::{Map, Value};
 
 use super::{Conditions, Driver, Error, ROOMS_KEY, Row, Sort};
 use crate::api::presence::async_impl::async_impl;
 use crate::api::presence::{self, Presence};
-use crate::data::command::Reply;
 
 /// Maximum number of rooms per HMGET or HDEL.
 const BATCH_LEN_MAX: usize = 500;

@@ -4,10 +4,10 @@
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use quorate_data::command::Reply;
 
 use super::cluster::{ClusterDriver, Retry};
 use super::{Conditions, Error, ROOMS_KEY, Row, Sort};
-use crate::data::command::Reply;
 use crate::node::listings::Search;
 use crate::node::matchmaking::{Accuracy, CreationLock, MatchRoom};
 

@@ -5,6 +5,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use quorate_net::pubsub::QueueLimits;
+use quorate_net::transport::provider;
 use redis::cluster::{ClusterClient, ClusterClientBuilder};
 use redis::{
     Client, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisError, TlsCertificates,
@@ -12,8 +14,6 @@ use redis::{
 use serde::{Deserialize, Serialize};
 
 use super::super::Error;
-use crate::net::pubsub::QueueLimits;
-use crate::net::transport::provider;
 
 /// Connection settings of a [`RedisPresence`](super::RedisPresence).
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,16 +36,16 @@ pub struct RedisConfig {
     /// How long to retry a rejected or idempotent call while the server is unreachable. Default 10
     /// s. Time in which the process was suspended does not count. If higher, callers learn of an
     /// outage later; if lower, a server restart fails calls.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub patience: Duration,
     /// Timeout for one connection attempt. Default 5 s. If higher, a dead server is detected later;
     /// if lower, slow networks fail.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub connect_timeout: Duration,
     /// Timeout after which a command's outcome counts as unknown. Also the idle time before the
     /// subscriber connection is pinged, and that ping's timeout. Default 10 s. If higher, a hung
     /// server is detected later; if lower, slow commands fail.
-    #[serde(with = "crate::base::time::duration_text")]
+    #[serde(with = "quorate_base::time::duration_text")]
     pub reply_timeout: Duration,
     /// How far a subscription may fall behind; see
     /// [`Config::subscription`](super::super::Config::subscription).

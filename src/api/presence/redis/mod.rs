@@ -13,6 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ordered::ColdSort;
+use quorate_data::command::Reply;
+use quorate_net::pubsub::{self, PubSub};
 
 pub use self::config::RedisConfig;
 use self::link::Link;
@@ -24,9 +27,6 @@ use super::listeners::Listeners;
 use super::request::is_idempotent;
 use super::typed_reply::TypedReply;
 use super::{Asked, Error, Presence, Subscription};
-use crate::base::ordered::ColdSort;
-use crate::data::command::Reply;
-use crate::net::pubsub::{self, PubSub};
 
 /// A presence backed by Redis. Clones are cheap and share state.
 ///

@@ -10,6 +10,9 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_base::task;
+use quorate_net::pubsub::{PubSub, Subscription as Local};
 use redis::aio::{PubSubSink, PubSubStream};
 use redis::{Client, RedisError};
 use tokio::sync::{Notify, watch};
@@ -19,9 +22,6 @@ use super::super::Error;
 use super::super::budget::RetryBudget;
 use super::super::listeners::Upstream;
 use super::config::RedisConfig;
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::base::task;
-use crate::net::pubsub::{PubSub, Subscription as Local};
 
 /// The initial and maximum delay between connection attempts.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));

@@ -3,9 +3,8 @@
 //! Pure. Invariant: an error keeps the server's text, with its code word first.
 
 use bytes::Bytes;
+use quorate_data::command::{Error, Reply};
 use redis::{Cmd, ErrorKind, Pipeline, RedisError, ServerError, Value};
-
-use crate::data::command::{Error, Reply};
 
 /// Codes of transient errors, which guarantee that the command had no effect.
 const TRANSIENT_CODES: &[&str] = &["LOADING", "CLUSTERDOWN", "TRYAGAIN", "MASTERDOWN"];

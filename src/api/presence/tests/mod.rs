@@ -10,16 +10,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::time::{Clock, Timestamp};
+use quorate_data::command::{Command, Reply};
+use quorate_disk::locks::Place;
+use quorate_net::transport::{MemoryNetwork, Secret, Socket};
 use tokio::time::{Instant, timeout};
 
 use super::budget::RetryBudget;
 use super::driver::{ClusterDriver, Driver, Row};
 use super::request::ParsedRequest;
 use super::{Asked, ClusterPresence, Config, Error, LocalPresence, Presence, Queue, Subscription};
-use crate::base::time::{Clock, Timestamp};
-use crate::data::command::{Command, Reply};
-use crate::disk::locks::Place;
-use crate::net::transport::{MemoryNetwork, Secret, Socket};
 use crate::node::bind::{Bind, BindTo};
 use crate::node::{self, Node, Parts};
 

@@ -2,13 +2,13 @@
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
+use quorate_net::transport::Link;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use super::*;
 use crate::api::presence::Pipeline;
-use crate::net::transport::Link;
 
 fn ask(text: &str) -> Asked {
     Asked::one(text.split(' ').map(|word| word.to_owned().into()).collect())

@@ -9,6 +9,8 @@
 
 use std::time::Duration;
 
+use quorate_base::ordered::{OrdMap, OrdSet};
+use quorate_net::tunnel::Listener;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::{mpsc, oneshot};
@@ -18,8 +20,6 @@ use super::protocol::{Conversation, Order, Report, Wish};
 use super::queue::{Queue, Ticket};
 use crate::api::Result;
 use crate::api::room::kind::Kind;
-use crate::base::ordered::{OrdMap, OrdSet};
-use crate::net::tunnel::Listener;
 use crate::node::{self, Claim, Node};
 
 const IDLE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::ordered::OrdSet;
 use tokio::time::{Instant, sleep, timeout_at};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -24,7 +25,6 @@ use super::queues::Line;
 use super::relay::{self, JOIN_TIMEOUT};
 use super::rules::from_json;
 use crate::api::{Arg, Error, ErrorKind, Json, Result};
-use crate::base::ordered::OrdSet;
 
 const RETRY_MIN: Duration = Duration::from_millis(5);
 const RETRY_MAX: Duration = Duration::from_millis(100);

@@ -8,12 +8,11 @@
 
 use std::time::Duration;
 
+use quorate_base::ordered::OrdSet;
+use quorate_net::tunnel::ByteStream;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-
-use crate::base::ordered::OrdSet;
-use crate::net::tunnel::ByteStream;
 
 const LINE_LEN_MAX: u64 = 1024 * 1024;
 const BUFFER_LEN: usize = 128;

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
+use quorate_base::ordered::{OrdMap, OrdSet};
 use tokio::time::Instant;
 
 use super::protocol::{Order, Report};
-use crate::base::ordered::{OrdMap, OrdSet};
 
 /// How long a player is held back for a gap that the join of another may leave.
 const PATIENCE: Duration = Duration::from_secs(2);

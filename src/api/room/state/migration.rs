@@ -7,13 +7,13 @@
 use std::collections::VecDeque;
 
 use indexmap::IndexMap;
+use quorate_base::ordered::OrdMap;
 use serde_json::{Map, Result, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::notes::Mark;
 use super::reader::is_json;
 use super::tree::{Leaf, Member, Tree};
-use crate::base::ordered::OrdMap;
 
 pub(crate) struct Migration {
     exact: Tree,

@@ -2,10 +2,10 @@
 //! readers: live views, caching clients, notifications, scripts and local reads.
 
 use bytes::Bytes;
+use quorate_data::command::{ClusterCommand, Command};
+use quorate_data::keyspace::Flags;
 
 use super::*;
-use crate::data::command::{ClusterCommand, Command};
-use crate::data::keyspace::Flags;
 use crate::node::Consistency;
 use crate::node::follow::{PageReceiver, follow_key};
 

@@ -6,17 +6,17 @@ mod indirect;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_cluster::CopyMode;
+use quorate_data::command::entry::Watched;
+use quorate_data::command::{Level, Operation, Reply, Request};
+use quorate_data::keyspace::reserve_group;
+use quorate_net::transport::MemoryNetwork;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::table::Mode;
 use super::{DEFER_MAX, MARKERS_KEY};
-use crate::cluster::CopyMode;
-use crate::data::command::entry::Watched;
-use crate::data::command::{Level, Operation, Reply, Request};
-use crate::data::keyspace::reserve_group;
-use crate::net::transport::MemoryNetwork;
 use crate::node::Node;
 use crate::node::listings::{Conditions, Order, ROOMS_KEY, Row, Search, Sort, Table};
 use crate::node::rooms::RoomTable;

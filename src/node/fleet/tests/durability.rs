@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
+use quorate_base::variables::Variables;
+use quorate_cluster::{Remote, Service, StoreAccess, StoreOptions};
+use quorate_disk::object_store::{Bucket, Fault, Location, Memory};
 
 use super::*;
-use crate::base::variables::Variables;
-use crate::cluster::{Remote, Service, StoreAccess, StoreOptions};
-use crate::disk::object_store::{Bucket, Fault, Location, Memory};
 use crate::node::{ClaimError, DurableError, Hosting};
 
 const ADDRESS: &str = "s3://simulated";

@@ -4,10 +4,10 @@
 use std::num::NonZeroU32;
 
 use futures_util::future::join_all;
+use quorate_cluster::{KeptState, RecoveryMode};
 use tokio::time::timeout;
 
 use super::*;
-use crate::cluster::{KeptState, RecoveryMode};
 
 const KEYS: i64 = 30;
 const LONG: Duration = Duration::from_secs(600);

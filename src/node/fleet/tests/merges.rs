@@ -3,17 +3,17 @@
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use quorate_base::ordered::OrdMap;
+use quorate_cluster::DivergedState;
+use quorate_data::command::function::{FunctionCommand, Policy};
+use quorate_data::command::settings::Setting;
+use quorate_data::command::users::{Rules, UsersChange};
+use quorate_data::command::{Operation, Request};
+use quorate_data::keyspace::merge::{Item, Scope};
+use quorate_data::keyspace::{Keyspace, Limits, Restore};
+use quorate_data::rdb::FileReader;
 
 use super::*;
-use crate::base::ordered::OrdMap;
-use crate::cluster::DivergedState;
-use crate::data::command::function::{FunctionCommand, Policy};
-use crate::data::command::settings::Setting;
-use crate::data::command::users::{Rules, UsersChange};
-use crate::data::command::{Operation, Request};
-use crate::data::keyspace::merge::{Item, Scope};
-use crate::data::keyspace::{Keyspace, Limits, Restore};
-use crate::data::rdb::FileReader;
 use crate::node::fleet::merge::merge;
 
 async fn change_users(node: &Node, change: UsersChange) {

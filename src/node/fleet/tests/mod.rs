@@ -11,14 +11,14 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use quorate_base::time::{Clock, Timestamp};
+use quorate_cluster::CopyMode;
+use quorate_data::command::{ClaimCommand, Command, Reply};
+use quorate_disk::locks::{MemoryHost, Place};
+use quorate_disk::log::SimDisk;
+use quorate_net::transport::{Link, MemoryNetwork, Socket};
 use tokio::time::{Instant, sleep};
 
-use crate::base::time::{Clock, Timestamp};
-use crate::cluster::CopyMode;
-use crate::data::command::{ClaimCommand, Command, Reply};
-use crate::disk::locks::{MemoryHost, Place};
-use crate::disk::log::SimDisk;
-use crate::net::transport::{Link, MemoryNetwork, Socket};
 use crate::node::config::LostMajority;
 use crate::node::status::{Role, State};
 use crate::node::tests::bound::{bulk, until};

@@ -4,10 +4,10 @@
 use std::future::pending;
 
 use futures_util::TryStreamExt;
+use quorate_cluster::CopyMode;
 use serde_json::json;
 
 use super::*;
-use crate::cluster::CopyMode;
 use crate::node::operator::{self, Request};
 use crate::node::overview::process::ProcessState;
 use crate::node::overview::{Call, call_replica, process};
@@ -160,7 +160,7 @@ async fn a_node_that_cannot_take_a_copy_makes_complete_backups() {
         assert_eq!(bytes.starts_with(b"REDIS"), is_rdb);
         assert!(bytes.windows(6).any(|it| it == b"needle"));
         std::fs::write(&path, bytes).unwrap();
-        crate::cluster::Backup::read(&path, Default::default()).unwrap();
+        quorate_cluster::Backup::read(&path, Default::default()).unwrap();
     }
     assert!(!light.has_copy());
     network.isolate(light.address());

@@ -5,11 +5,11 @@ mod light;
 
 use std::time::Duration;
 
+use quorate_net::transport::MemoryNetwork;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Entry, HISTORY_QUERY, Happening, Kind, answer_query, parse_known_items};
-use crate::net::transport::MemoryNetwork;
 use crate::node::Node;
 use crate::node::tests::{TEST_TIMEOUT, address, command, config, start, three_nodes};
 

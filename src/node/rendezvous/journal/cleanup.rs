@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use quorate_cluster::{History, Record, Recorder, newest};
+
 use super::{HAND_OVER_GRACE, Journal};
-use crate::cluster::{History, Record, Recorder, newest};
 use crate::node::Node;
 use crate::node::rendezvous::journal_files::JournalName;
 

@@ -16,6 +16,13 @@ use std::{fs, io};
 use bytesize::ByteSize;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_base::ids::NodeId;
+use quorate_base::task;
+use quorate_base::time::timeouts;
+use quorate_cluster::{Backup, History, Kind, Position, Record, Recorder};
+use quorate_data::command::settings::Setting;
+use quorate_data::command::{Entry, Level};
+use quorate_data::keyspace::{Keyspace, Limits};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
@@ -25,13 +32,6 @@ use super::downgrade_guard::ignore_kind;
 use super::journal_files::{JournalName, JournalWriter, RECORDS_SUFFIX};
 use super::journal_mark::{Mark, MarkFile};
 use super::state_file::SIZE_MAX;
-use crate::base::ids::NodeId;
-use crate::base::task;
-use crate::base::time::timeouts;
-use crate::cluster::{Backup, History, Kind, Position, Record, Recorder};
-use crate::data::command::settings::Setting;
-use crate::data::command::{Entry, Level};
-use crate::data::keyspace::{Keyspace, Limits};
 use crate::node::Node;
 
 /// A journal is rotated once its entries exceed both this size and that of its base.

@@ -1,10 +1,11 @@
 //! Tests of whether the surviving containers continue when others disappear from DNS, as in a
 //! deploy. They use a simulated network, and the simulator covers more orders and faults.
 
+use quorate_base::time::{Clock, Timestamp};
+use quorate_base::variables::Variables;
+
 use super::restarts::{Fleet, address, until_serving, wait_until};
 use super::*;
-use crate::base::time::{Clock, Timestamp};
-use crate::base::variables::Variables;
 
 /// Longer than any wait for a cache.
 const OBSERVATION_TIME: Duration = Duration::from_secs(45);

@@ -5,10 +5,10 @@
 
 use std::sync::mpsc::{SyncSender, sync_channel};
 
+use quorate_disk::locks::Evidence;
 use tokio::runtime::{Builder, Runtime};
 
 use super::*;
-use crate::disk::locks::Evidence;
 use crate::node::rendezvous::journal_files::JournalName;
 
 pub(super) struct Process {

@@ -13,14 +13,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use futures_util::future::join_all;
+use quorate_base::ids;
+use quorate_data::command::{Command, Reply};
+use quorate_disk::locks::{Place, Share};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster_dir::{ClusterDir, Member};
 use super::*;
-use crate::base::ids;
-use crate::data::command::{Command, Reply};
-use crate::disk::locks::{Place, Share};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 

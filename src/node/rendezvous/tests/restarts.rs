@@ -7,13 +7,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_base::time::{Clock, Timestamp};
+use quorate_disk::locks::MemoryHost;
+use quorate_disk::log::{SimDisk, Survival};
+use quorate_net::gossip::Resolver;
+use quorate_net::transport::{MemoryNetwork, Socket};
 
 use super::*;
-use crate::base::time::{Clock, Timestamp};
-use crate::disk::locks::MemoryHost;
-use crate::disk::log::{SimDisk, Survival};
-use crate::net::gossip::Resolver;
-use crate::net::transport::{MemoryNetwork, Socket};
 use crate::node::Parts;
 use crate::node::status::State;
 

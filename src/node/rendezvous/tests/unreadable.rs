@@ -5,13 +5,14 @@
 use std::collections::BTreeMap;
 use std::fs;
 
+use quorate_base::time::Timestamp;
+use quorate_cluster::Recorder;
+use quorate_data::command::cluster::{Agreement, Capacity};
+use quorate_data::command::settings::Settings;
+use quorate_data::command::{Action, Entry, Level};
+use quorate_disk::log::{BackupFile, Encoder};
+
 use super::*;
-use crate::base::time::Timestamp;
-use crate::cluster::Recorder;
-use crate::data::command::cluster::{Agreement, Capacity};
-use crate::data::command::settings::Settings;
-use crate::data::command::{Action, Entry, Level};
-use crate::disk::log::{BackupFile, Encoder};
 use crate::node::rendezvous::copies::StoredCopies;
 use crate::node::rendezvous::journal::Journal;
 use crate::node::rendezvous::journal_files::JournalName;
@@ -112,8 +113,8 @@ async fn an_entry_of_a_later_release_stops_the_start() {
     let valid = read_chunks(&path);
     let later = Level::new(Level::NEWEST.number() + 1);
     for (entry, cause) in [
-        (crate::base::codec::encode(&(99_u64, Timestamp::ZERO, 200_u32)), "does not know"),
-        (crate::base::codec::encode(&(99_u64, level_entry(later))), "raises the feature level"),
+        (quorate_base::codec::encode(&(99_u64, Timestamp::ZERO, 200_u32)), "does not know"),
+        (quorate_base::codec::encode(&(99_u64, level_entry(later))), "raises the feature level"),
     ] {
         let (mut encoder, head) = Encoder::begin(&valid[0]);
         let chunks = valid[1..].iter().chain([&entry]).map(|chunk| encoder.chunk(chunk));

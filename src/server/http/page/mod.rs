@@ -24,12 +24,12 @@ use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use quorate_base::ordered::OrdMap;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use self::admission::{Admission, admit};
 use super::Config;
-use crate::base::ordered::OrdMap;
 use crate::node::config::Password;
 use crate::node::overview::{self, Call, Entry, NodeAnswer, Process, Profile};
 use crate::node::{Node, meter};
@@ -144,7 +144,7 @@ async fn cluster(State(node): State<Node>, RawQuery(query): RawQuery) -> Json<Cl
     extended.status.lanes.clear();
     let status = extended.into_json();
     let voters_target =
-        u16::try_from(node.settings().get(crate::data::command::settings::Setting::VotersTarget))
+        u16::try_from(node.settings().get(quorate_data::command::settings::Setting::VotersTarget))
             .unwrap_or(u16::MAX);
     Json(Cluster { status, voters_target, classes: &meter::CLASSES, nodes, processes })
 }

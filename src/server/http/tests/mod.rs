@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::task;
+use quorate_cluster::{KeptState, RecoveryReport, Refusal, StoreStatus};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::recover::RecoverFn;
 use super::{Access, Config, Error, Server, StatusSource, metrics};
-use crate::base::ids::{FormationId, NodeId};
-use crate::base::task;
-use crate::cluster::{KeptState, RecoveryReport, Refusal, StoreStatus};
 use crate::node::status::{
     ClusterStatus, Counts, ExtendedStatus, FollowStatus, MemberStatus, MessagesStatus, NodeStatus,
     PeerStreamStatus, RaftStatus, RequestsStatus, Role, State, Status, SubscribersStatus,

@@ -4,14 +4,14 @@
 //! has applied it. Source: <https://redis.io/commands/acl>, Redis 7.2.
 
 use bytes::Bytes;
+use quorate_data::command::arguments::parse_integer;
+use quorate_data::command::users::{Category, Rules, Selector, UsersChange, check_name, printable};
+use quorate_data::command::{Error, Reply, table};
+use quorate_data::resp::Encoder;
 
 use super::super::connection::Connection;
 use super::super::denials::Entry;
 use super::{PortCommand, help, is, word};
-use crate::data::command::arguments::parse_integer;
-use crate::data::command::users::{Category, Rules, Selector, UsersChange, check_name, printable};
-use crate::data::command::{Error, Reply, table};
-use crate::data::resp::Encoder;
 use crate::node;
 
 pub(super) const ROWS: &[PortCommand] = &[

@@ -3,14 +3,14 @@
 //! Invariant: every listed command can run. Source: <https://redis.io/commands/command>, Redis 7.2.
 
 use bytes::Bytes;
+use quorate_data::command::Error;
+use quorate_data::command::glob;
+use quorate_data::command::table::{self, Spec};
+use quorate_data::command::users::Category;
+use quorate_data::resp::Encoder;
 
 use super::super::connection::Connection;
 use super::{PortCommand, help, is};
-use crate::data::command::Error;
-use crate::data::command::glob;
-use crate::data::command::table::{self, Spec};
-use crate::data::command::users::Category;
-use crate::data::resp::Encoder;
 
 pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::now("command", 0, info),

@@ -4,11 +4,11 @@
 //! (maintenance notifications) are refused, never confirmed.
 
 use bytes::Bytes;
+use quorate_data::command::Error;
 
 use super::super::connection::{Connection, ReplyMode};
 use super::connection::{printable, set_name};
 use super::{PortCommand, help, is, parse_on_off, word};
-use crate::data::command::Error;
 
 pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::now("client|id", 0, id),

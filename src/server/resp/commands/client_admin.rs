@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quorate_data::command::arguments::parse_integer;
+use quorate_data::command::{Error, users};
 
 use super::super::connection::Connection;
 use super::super::registry::{ClientHandle, Registry};
 use super::super::server::Shared;
 use super::super::time_slice::TimeSlice;
 use super::{PortCommand, is, word};
-use crate::data::command::arguments::parse_integer;
-use crate::data::command::{Error, users};
 use crate::node::{ClientQueryHandler, Interrupt};
 
 pub(super) const ROWS: &[PortCommand] = &[

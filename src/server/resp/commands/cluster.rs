@@ -8,6 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quorate_base::ordered::OrdSet;
+use quorate_data::command::arguments::parse_integer;
+use quorate_data::command::{Command, Error, Operation, Reply, Request};
 
 use super::super::config::Config;
 use super::super::connection::Connection;
@@ -15,9 +18,6 @@ use super::super::discovery::{host, host_name, live_endpoints};
 use super::super::slots::{SLOTS, range, slot};
 use super::sentinel::{long_id, my_id};
 use super::{PortCommand, help, word};
-use crate::base::ordered::OrdSet;
-use crate::data::command::arguments::parse_integer;
-use crate::data::command::{Command, Error, Operation, Reply, Request};
 use crate::node::RedisEndpoint;
 
 pub(super) const ROWS: &[PortCommand] = &[
@@ -277,9 +277,10 @@ fn cluster_help(connection: &mut Connection, _: &[Bytes]) {
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::ids::NodeId;
+
     use super::super::super::slots::crc16;
     use super::*;
-    use crate::base::ids::NodeId;
 
     #[test]
     fn keys_have_the_slots_that_redis_gives_them() {

@@ -3,6 +3,9 @@
 //! Invariant: as in Redis, a failed HELLO or AUTH changes nothing.
 
 use bytes::Bytes;
+use quorate_data::command::Error;
+use quorate_data::command::arguments::parse_integer;
+use quorate_data::resp::Version;
 
 use super::super::binding::parse_bind;
 use super::super::connection::Connection;
@@ -10,9 +13,6 @@ use super::super::server::REDIS_VERSION;
 use super::super::transaction::parse_database;
 use super::cluster::mode;
 use super::{PRE_AUTH, PortCommand, SUBSCRIBER, UNQUEUED, is, word};
-use crate::data::command::Error;
-use crate::data::command::arguments::parse_integer;
-use crate::data::resp::Version;
 
 pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::now("ping", SUBSCRIBER, ping),

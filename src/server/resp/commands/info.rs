@@ -7,6 +7,8 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
+use quorate_data::keyspace::Size;
+use quorate_net::pubsub::QueueReport;
 
 use super::super::connection::Connection;
 use super::super::server::REDIS_VERSION;
@@ -14,8 +16,6 @@ use super::super::slots::SlotShare;
 use super::super::stats::RateCounter;
 use super::cluster::mode;
 use super::{PortCommand, is};
-use crate::data::keyspace::Size;
-use crate::net::pubsub::QueueReport;
 use crate::node::system::{self, Memory};
 
 pub(super) const ROWS: &[PortCommand] = &[PortCommand::now("info", 0, info)];

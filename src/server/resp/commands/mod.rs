@@ -24,11 +24,11 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quorate_net::pubsub::Kind;
 
 pub(super) use self::saving::SyncOptions;
 pub(super) use self::settings::InertSettings;
 use super::connection::Connection;
-use crate::net::pubsub::Kind;
 
 /// May run before authentication.
 pub(super) const PRE_AUTH: u8 = 1;
@@ -135,8 +135,9 @@ fn help(connection: &mut Connection, lines: &[&str]) {
 
 #[cfg(test)]
 mod tests {
+    use quorate_data::command::table;
+
     use super::*;
-    use crate::data::command::table;
 
     #[test]
     fn handlers_match_the_command_table() {

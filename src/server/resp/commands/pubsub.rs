@@ -5,12 +5,12 @@
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_net::pubsub::{Kind, Subscription};
 
 use super::super::connection::Connection;
 use super::super::slots::SlotShare;
 use super::super::subscriptions::Unconfirmed;
 use super::{Handler, MANY_ARGS, PortCommand, SUBSCRIBER, help, word};
-use crate::net::pubsub::{Kind, Subscription};
 
 pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::later("subscribe", SUBSCRIBER | MANY_ARGS, |connection, words| {

@@ -7,6 +7,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use quorate_base::task;
+use quorate_data::command::Error;
+use quorate_data::command::function::error_quoting;
+use quorate_data::command::script::ScriptName;
+use quorate_data::rdb::FileWriter;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
@@ -15,11 +20,6 @@ use super::super::connection::Connection;
 use super::super::driver::{CloseReason, Driver};
 use super::super::server::Shared;
 use super::{PortCommand, UNQUEUED, is};
-use crate::base::task;
-use crate::data::command::Error;
-use crate::data::command::function::error_quoting;
-use crate::data::command::script::ScriptName;
-use crate::data::rdb::FileWriter;
 use crate::node::{self, dumps::Permit};
 
 pub(super) const ROWS: &[PortCommand] = &[

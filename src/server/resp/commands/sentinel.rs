@@ -4,13 +4,13 @@
 //! as master (ROLE, INFO). Reply formats were recorded from Redis 7.0.15.
 
 use bytes::Bytes;
+use quorate_data::command::unknown_command;
+use quorate_data::resp::Encoder;
 
 use super::super::connection::Connection;
 use super::super::discovery::{host, live_endpoints};
 use super::super::server::Shared;
 use super::{PortCommand, help, word};
-use crate::data::command::unknown_command;
-use crate::data::resp::Encoder;
 use crate::node::RedisEndpoint;
 
 pub(super) const ROWS: &[PortCommand] = &[

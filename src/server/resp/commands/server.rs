@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_data::command::arguments::parse_integer;
 
 use super::super::connection::Connection;
 use super::super::wait;
 use super::{PortCommand, help};
-use crate::data::command::arguments::parse_integer;
 
 pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::later("time", 0, |connection, _| Box::pin(time(connection))),

@@ -9,20 +9,20 @@ use std::path::Path;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_data::command::arguments::parse_integer;
+use quorate_data::command::entry::DATABASES;
+use quorate_data::command::eviction::EvictionPolicy;
+use quorate_data::command::glob;
+use quorate_data::command::settings::Setting;
+use quorate_data::command::{ClusterCommand, Command, Error, Operation, Reply, Request};
+use quorate_data::keyspace::{Flags, UnknownFlag};
+use quorate_net::pubsub::QueueLimits;
 
 use super::super::connection::Connection;
 use super::super::server::Shared;
 use super::super::slow_log::ENTRIES_MAX;
 use super::saving::path_part;
 use super::{PortCommand, help};
-use crate::data::command::arguments::parse_integer;
-use crate::data::command::entry::DATABASES;
-use crate::data::command::eviction::EvictionPolicy;
-use crate::data::command::glob;
-use crate::data::command::settings::Setting;
-use crate::data::command::{ClusterCommand, Command, Error, Operation, Reply, Request};
-use crate::data::keyspace::{Flags, UnknownFlag};
-use crate::net::pubsub::QueueLimits;
 use crate::node;
 
 pub(super) const ROWS: &[PortCommand] = &[

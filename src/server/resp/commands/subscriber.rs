@@ -3,12 +3,12 @@
 //! `pubsub` defines their meaning. Invariant: a refused request changes nothing.
 
 use bytes::Bytes;
+use quorate_data::command::Error;
+use quorate_net::pubsub::{Counters, Policy, QueueReport};
 
 use super::super::connection::Connection;
 use super::super::subscriptions::SubscriberOptions;
 use super::{PortCommand, SUBSCRIBER, is, parse_on_off};
-use crate::data::command::Error;
-use crate::net::pubsub::{Counters, Policy, QueueReport};
 
 pub(super) const ROWS: &[PortCommand] =
     &[PortCommand::now("quorate.subscriber", SUBSCRIBER, subscriber)];

@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::ordered::ColdSort;
+use quorate_data::command::Error;
+use quorate_data::command::arguments::parse_integer;
 
 use super::super::connection::Connection;
 use super::super::tracking::{Mode, Options, Tracking};
 use super::{PortCommand, is, word};
-use crate::base::ordered::ColdSort;
-use crate::data::command::Error;
-use crate::data::command::arguments::parse_integer;
 
 pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::later("client|tracking", 0, |connection, words| {

@@ -7,13 +7,13 @@
 use std::vec::IntoIter;
 
 use bytes::{Bytes, BytesMut};
+use quorate_data::command::{Reply, Request, Watched};
+use quorate_net::pubsub::Draft;
 
 use super::super::connection::Connection;
 use super::super::transaction::{Slot, Transaction};
 use super::super::{reply, restore};
 use super::{MANY_ARGS, PortCommand, UNQUEUED};
-use crate::data::command::{Reply, Request, Watched};
-use crate::net::pubsub::Draft;
 use crate::node;
 use crate::server::migration::RawCommand;
 

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
+use quorate_net::transport::Tls;
+use quorate_net::transport::fixtures::issue;
+use quorate_net::transport::tls_client::TlsClient;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
 
 use super::*;
-use crate::net::transport::Tls;
-use crate::net::transport::fixtures::issue;
-use crate::net::transport::tls_client::TlsClient;
 
 async fn open(access: Access, clients_max: usize) -> Result<Server, super::super::Error> {
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));

@@ -35,7 +35,7 @@ async fn running_writes_are_answered_and_later_commands_have_no_effect() {
         let (replies, node) = close_during(request, None).await;
         assert_eq!(replies, expected, "{request}");
         let exists =
-            crate::data::command::Command::parse(&["EXISTS".into(), "late".into()]).unwrap();
+            quorate_data::command::Command::parse(&["EXISTS".into(), "late".into()]).unwrap();
         assert_eq!(node.apply(&Request::One(Operation::new(0, exists))), Reply::Integer(0));
     };
     tokio::join!(

@@ -5,11 +5,11 @@
 
 use std::net::IpAddr;
 
+use quorate_base::ids::NodeId;
 use tokio::sync::watch;
 
 use super::super::discovery::Discovery;
 use super::*;
-use crate::base::ids::NodeId;
 use crate::node::RedisEndpoint as Serving;
 
 /// The mock node's view of the cluster's endpoints, and its own advertised address.

@@ -30,6 +30,19 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_base::ids::{SessionId, WaitId};
+use quorate_base::time::{Clock, Timestamp};
+use quorate_cluster::{
+    Client as NodeClient, Clients, KnownUsers, Receipt, Receipts, Tracker, Trackers,
+};
+use quorate_data::command::entry::Binding;
+use quorate_data::command::users::{Caller, UsersFile};
+use quorate_data::command::{Error as CommandError, Operation, Reply, Request};
+use quorate_data::keyspace::{Flags, Keyspace, Limits, Size, Usage};
+use quorate_data::resp::{Value, decode_value};
+use quorate_net::pubsub::{
+    self, Draft, Kind, PubSub, QueueLimits, RequestError, Subscriber, SubscribersReport,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
@@ -38,19 +51,6 @@ use tokio::time::timeout;
 use super::accounts::Accounts;
 use super::backend::{Backend, NodeInfo};
 use super::{Access, Config, Server};
-use crate::base::ids::{SessionId, WaitId};
-use crate::base::time::{Clock, Timestamp};
-use crate::cluster::{
-    Client as NodeClient, Clients, KnownUsers, Receipt, Receipts, Tracker, Trackers,
-};
-use crate::data::command::entry::Binding;
-use crate::data::command::users::{Caller, UsersFile};
-use crate::data::command::{Error as CommandError, Operation, Reply, Request};
-use crate::data::keyspace::{Flags, Keyspace, Limits, Size, Usage};
-use crate::data::resp::{Value, decode_value};
-use crate::net::pubsub::{
-    self, Draft, Kind, PubSub, QueueLimits, RequestError, Subscriber, SubscribersReport,
-};
 use crate::node::bind::{Bind, BindTo, Patterns};
 use crate::node::{self, Interrupt};
 
@@ -224,7 +224,7 @@ impl Backend for FakeNode {
         self.keyspace.lock().sizes()
     }
 
-    fn snapshot(&self) -> crate::data::keyspace::Snapshot {
+    fn snapshot(&self) -> quorate_data::keyspace::Snapshot {
         self.keyspace.lock().snapshot()
     }
 

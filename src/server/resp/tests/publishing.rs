@@ -1,8 +1,9 @@
 //! Checks a connection whose messages wait for the counts of another node.
 
+use quorate_net::pubsub::fixtures::{address, nodes};
+use quorate_net::transport::MemoryNetwork;
+
 use super::*;
-use crate::net::pubsub::fixtures::{address, nodes};
-use crate::net::transport::MemoryNetwork;
 
 /// Two nodes with a listener each. Nothing that the second one sends arrives.
 struct Unanswered {

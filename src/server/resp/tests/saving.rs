@@ -1,7 +1,8 @@
 //! SAVE, BGSAVE and SYNC.
 
+use quorate_data::rdb::FileReader;
+
 use super::*;
-use crate::data::rdb::FileReader;
 use crate::node::dumps::Dumps;
 
 const BUSY: &str = "-ERR Background save already in progress";

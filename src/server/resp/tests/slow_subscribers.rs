@@ -3,9 +3,9 @@
 //! The tests publish more than a socket can buffer.
 
 use bytesize::ByteSize;
+use quorate_net::pubsub::SubscribersReport;
 
 use super::*;
-use crate::net::pubsub::SubscribersReport;
 
 const SIZE: usize = 50_000;
 const COUNT: u64 = 600;

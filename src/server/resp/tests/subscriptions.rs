@@ -3,9 +3,10 @@
 //!
 //! Source of replies: Redis 7.0.15, and 7.2 for a connection's own pushes.
 
+use quorate_net::pubsub::fixtures::{Fleet, count};
+use quorate_net::transport::Link;
+
 use super::*;
-use crate::net::pubsub::fixtures::{Fleet, count};
-use crate::net::transport::Link;
 
 #[tokio::test]
 async fn resp2_subscriber_mode_restricts_commands() {

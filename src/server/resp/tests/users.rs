@@ -1,7 +1,8 @@
 //! ACL tests against a real node.
 
+use quorate_data::command::table::{self, Spec};
+
 use super::*;
-use crate::data::command::table::{self, Spec};
 use crate::node::Node;
 use crate::server::resp::Password;
 

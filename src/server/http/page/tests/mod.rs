@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_data::command::Command;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::super::{Config, Error, Server};
-use crate::data::command::Command;
 use crate::node::{self, Node};
 
 async fn open(folder: &tempfile::TempDir) -> (Node, Server) {
