@@ -83,7 +83,7 @@ mod tests {
         for (released, today) in [
             ("info,quorate::membership=trace", "info,quorate_net::gossip=trace"),
             ("quorate::pubsub::hub", "quorate_net::pubsub::hub"),
-            ("quorate::consensus::vault::term=off", "quorate_cluster::store::term=off"),
+            ("quorate::consensus::vault::head=off", "quorate_cluster::store::head=off"),
             ("quorate::consensus::survival::take=info", "quorate_cluster::recovery=info"),
             ("quorate::net::gossip=info", "quorate_net::gossip=info"),
             ("quorate::raft[write]=trace", "quorate_raft[write]=trace"),

@@ -1,7 +1,8 @@
 //! Waits until committed writes would survive the loss of a machine.
 //!
 //! A node has one request under way, whose answer serves all callers who came before it began.
-//! `store/demand.rs` answers it. Invariant: no wait succeeds across a recovery that may lose writes.
+//! `store/upload_on_demand.rs` answers it. Invariant: no wait succeeds across a recovery that may
+//! lose writes.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use quorate_raft::replica::wire::Durability;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Consensus;
-use super::store::demand::STORE_TIMEOUT;
+use super::store::upload_on_demand::STORE_TIMEOUT;
 
 /// Long enough for the request that is under way, and for the caller's own.
 const WAIT_MAX: Duration = STORE_TIMEOUT.saturating_mul(2).saturating_add(timeouts::CALL_TIMEOUT);

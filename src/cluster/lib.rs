@@ -507,7 +507,7 @@ impl Consensus {
     #[doc(hidden)]
     pub async fn resign(&self) {
         leave::resign(&self.shared.voters).await;
-        if self.await_take().await {
+        if self.await_acquisition().await {
             leave::resign(&self.shared.voters).await;
         }
     }

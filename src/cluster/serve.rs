@@ -119,7 +119,9 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
         matches!(call, Call::Describe { .. } | Call::Probe { .. } | Call::Applied { .. });
     match call {
         Call::Lookup(lookup) => Answer::Directed(Box::new(light.answer_lookup(lookup))),
-        Call::Pledge { tenure, waived } => Answer::Pledged(shared.store.pledge(tenure, waived)),
+        Call::OutagePromise { tenure, waived } => {
+            Answer::OutagePromised(shared.store.give_outage_promise(tenure, waived))
+        }
         _ if !is_for_all && !shared.replica.state.is_following() => refusal("is a light node"),
         Call::Promise { initiator, formation } => {
             answers::bootstrap(shared, initiator, formation, None)

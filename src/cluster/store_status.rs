@@ -49,22 +49,22 @@ impl Consensus {
         self.shared.store.notes.lock().restored_up_to
     }
 
-    /// Waits until a take that this leaving node has begun has made it serve. The node can then
-    /// release the head again. Returns `false` if there is no such take.
-    pub(super) async fn await_take(&self) -> bool {
+    /// Waits until an acquisition that this leaving node has begun has made it serve. The node can
+    /// then release the head again. Returns `false` if there is no such acquisition.
+    pub(super) async fn await_acquisition(&self) -> bool {
         let shared = &self.shared;
-        let is_taking = || {
+        let is_acquiring = || {
             let is_alone = shared.replica.voters() == [shared.replica.node].into();
             let permit = shared.store.permit();
-            let has_begun = shared.machine().is_taking();
+            let has_begun = shared.machine().is_acquiring();
             has_begun
                 || is_alone && permit.is_attached() && !permit.was_granted() && !permit.is_revoked()
         };
-        if shared.store.address().is_none() || !is_taking() {
+        if shared.store.address().is_none() || !is_acquiring() {
             return false;
         }
         let taken = async {
-            while is_taking() && !shared.store.permit().is_shut() {
+            while is_acquiring() && !shared.store.permit().is_shut() {
                 sleep(timeouts::FAST_POLL_INTERVAL).await;
             }
         };
@@ -144,8 +144,8 @@ impl Consensus {
         self.shared.store.problem().or_else(|| self.shared.store.history_problem())
     }
 
-    /// Returns the report of a take that the node has yet to pick up, so that it never serves
-    /// without listing it. Always `None` without a store.
+    /// Returns the report of an acquisition that the node has yet to pick up, so that it never
+    /// serves without listing it. Always `None` without a store.
     pub fn store_warning(&self) -> Option<String> {
         self.shared.store.address()?;
         self.shared.machine().warning.clone()

@@ -9,7 +9,7 @@
  *
  * Assumptions:
  * - Reads and conditional writes of the head are linearizable.
- * - Permits of renewals end before the lease lapses; `store.pml` has the clocks. A take of a held head reports a possible loss.
+ * - Permits of renewals end before the lease lapses; `store.pml` has the clocks. An acquisition of a held head reports a possible loss.
  * - No node takes the lease of a running holder that knows neither of a successor nor of a refused key: `IS_WARNED`.
  * - Once the faults have ended, players arrive at one node at most, and a holder resumes only if its successor cannot take the head.
  * Left out: the durations of rule 3, requests and notices that overwrite each other, a game that waits for the cluster before it listens,
@@ -34,7 +34,7 @@
 #ifndef HUNG /* the set of nodes whose servers do not listen */
 #define HUNG 0
 #endif
-#ifndef STUCK /* the set of nodes that cannot load the stored copy, and find that out in their first take */
+#ifndef STUCK /* the set of nodes that cannot load the stored copy, and find that out in their first acquisition */
 #define STUCK 0
 #endif
 #ifndef PLAYERS /* 0: there are none; it narrows a large search */
@@ -68,9 +68,9 @@
 #define NEEDS_MANY 15         /* one new player is not enough, even if the holder has none */
 #define NEEDS_EMPTY 16        /* one connected player keeps the lease from many new ones */
 #define HUNG_KEEPS 17         /* a holder that does not listen keeps the lease */
-#define NO_NOTICE 18          /* rule 4: a holder pledges beside a successor */
+#define NO_NOTICE 18          /* rule 4: a holder promises beside a successor */
 #define IGNORES_REFUSAL 19    /* it treats a refused key as an outage */
-#define KEEPS_PLEDGE 20       /* a refusal does not cut the permit of an earlier pledge */
+#define KEEPS_PROMISE 20       /* a refusal does not cut the permit of an earlier promise */
 #define FORGETS_REFUSAL 21    /* a later failure of another kind ends the refusal */
 #define STAYS_REFUSED 22      /* a renewal does not end it */
 
@@ -80,7 +80,7 @@
 #define STANDING_BY 2
 #define HOLDING 3
 #define CLOSED 4
-#define RESUMING 5 /* also after a take: it serves after its next renewal */
+#define RESUMING 5 /* also after an acquisition: it serves after its next renewal */
 #define DEAD 6
 
 /* A write of the head is its kind, plus 4 * its copy. A copy is a number of writes. */
@@ -103,7 +103,7 @@ byte current = 1;  /* who knows the head's present version */
 byte watched;      /* who has seen that version for 9 s */
 byte timely;       /* whose awaited write can still earn a permit */
 byte permits = 1;
-byte pledging;     /* who may serve on its own pledge */
+byte promising;     /* who may serve on its own promise */
 byte asker[NODES]; /* for whom it has closed */
 byte resumed;
 byte served = 1;   /* who has ever served */
@@ -124,7 +124,7 @@ bool two_sides, lost_write, wrong_owner, needless_halt, needless_turn, endless_t
 hidden byte k, put;
 
 #define WAITS(i) (role[i] == ASKING || role[i] == STANDING_BY)
-#define SERVES(i) (role[i] == HOLDING && HAS(permits | pledging, i))
+#define SERVES(i) (role[i] == HOLDING && HAS(permits | promising, i))
 #define IS_READY (sent[i] == 0 && HAS(current & ~revoked, i))
 #define OWNS (IS_READY && holder == i)
 #define RUNS(i) (role[i] != UNBORN && role[i] != DEAD)
@@ -153,7 +153,7 @@ hidden byte k, put;
 #define ANNOUNCES(j) (WAITS(j) && (!HAS(STRANGERS, j) || FAULT == STRANGER_WAITS))
 
 /* Rule 4, and its assumption. A renewal that has landed may end what the holder knows. */
-#define MAY_PLEDGE (!HAS(heeding, i) && (!HAS(awaited, i) || FAULT == NO_NOTICE))
+#define MAY_PROMISE (!HAS(heeding, i) && (!HAS(awaited, i) || FAULT == NO_NOTICE))
 #define IS_WARNED (role[holder] != HOLDING || HAS((awaited | refused) & ~landed, holder))
 
 /* What must not be left at the end: a healthy node that has a claim to the lease, and does not serve. */
@@ -188,7 +188,7 @@ inline give_up() {
 }
 
 inline stop_serving(next) {
-    role[i] = next; CLEAR(permits); CLEAR(pledging); CLEAR(timely); CLEAR(occupied)
+    role[i] = next; CLEAR(permits); CLEAR(promising); CLEAR(timely); CLEAR(occupied)
 }
 
 inline drop_state(next) {
@@ -204,14 +204,14 @@ end:
     :: d_step { SERVES(i) && holder != i -> two_sides = true; assert(!two_sides) }
     :: d_step { SERVES(i) && !is_calm && writes < WRITES -> writes++; state[i]++; acknowledged = state[i] }
 
-    /* Pledges, or learns why it must not. */
-    :: d_step { !is_calm && role[i] == HOLDING && MAY_PLEDGE -> SET(pledging) }
-    :: d_step { role[i] == HOLDING && !MAY_PLEDGE && !HAS(refused, i) && !ANY(IS_RIVAL) -> needless_halt = true; assert(!needless_halt) }
-    :: d_step { role[i] == HOLDING && !HAS(awaited | revoked, i) && ANY(ANNOUNCES) -> SET(awaited); CLEAR(pledging) }
+    /* Promises, or learns why it must not. */
+    :: d_step { !is_calm && role[i] == HOLDING && MAY_PROMISE -> SET(promising) }
+    :: d_step { role[i] == HOLDING && !MAY_PROMISE && !HAS(refused, i) && !ANY(IS_RIVAL) -> needless_halt = true; assert(!needless_halt) }
+    :: d_step { role[i] == HOLDING && !HAS(awaited | revoked, i) && ANY(ANNOUNCES) -> SET(awaited); CLEAR(promising) }
     :: d_step { role[i] == HOLDING && sent[i] == 0 && HAS(revoked & ~refused, i) ->
         SET(refused);
         IF(FAULT != IGNORES_REFUSAL) SET(heeding) END;
-        IF(FAULT != KEEPS_PLEDGE) CLEAR(pledging) END }
+        IF(FAULT != KEEPS_PROMISE) CLEAR(promising) END }
     :: d_step { FAULT == FORGETS_REFUSAL && !is_calm -> CLEAR(heeding) }
 
     /* The bucket refuses its key, for a while or for good. */

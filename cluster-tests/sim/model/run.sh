@@ -67,7 +67,7 @@ store    none               LEASE=1 CRASHES=1 WAIVERS=1
 store    none               LEASE=1 NOTICE=1 NODES=3 PUTS=1 ELECTIONS=0
 store    none               LEASE=1 LOSSES=1 WRITES=1 ELECTIONS=0
 store    two_sides          FAULT=IGNORES_NOTICE LEASE=1 NOTICE=1 NODES=3 PUTS=1 ELECTIONS=0
-store    two_sides          FAULT=KEEPS_PLEDGED LEASE=1 NOTICE=1 NODES=3 PUTS=1 ELECTIONS=0
+store    two_sides          FAULT=KEEPS_PROMISED LEASE=1 NOTICE=1 NODES=3 PUTS=1 ELECTIONS=0
 store    unrestorable       FAULT=NO_AUDIT LEASE=1 LOSSES=1 WRITES=1 ELECTIONS=0
 store    two_sides          FAULT=USES_WAIVED LEASE=1 WAIVERS=1
 store    overwritten        FAULT=NO_FENCE
@@ -75,8 +75,8 @@ store    overwritten        FAULT=OLD_TERM LEASE=1 WRITES=1 TAKES=0
 store    two_sides          FAULT=NO_GATE
 store    two_sides          FAULT=NO_WATCH
 store    two_sides          FAULT=FROM_REPLY
-store    two_sides          FAULT=BREAKS_PLEDGE
-store    two_sides          FAULT=TAKER_PLEDGES
+store    two_sides          FAULT=BREAKS_PROMISE
+store    two_sides          FAULT=TAKER_PROMISES
 store    two_sides          FAULT=DROPS_SILENT
 store    two_sides          FAULT=LATE_PROOF CRASHES=1
 store    two_sides          FAULT=ANY_STRANGER
@@ -132,7 +132,7 @@ handover lasting_refusal    FAULT=NEEDS_EMPTY
 handover lasting_refusal    FAULT=HUNG_KEEPS HUNG=2
 handover two_sides          FAULT=NO_NOTICE
 handover two_sides          FAULT=IGNORES_REFUSAL REVOKES=1
-handover two_sides          FAULT=KEEPS_PLEDGE REVOKES=1
+handover two_sides          FAULT=KEEPS_PROMISE REVOKES=1
 handover two_sides          FAULT=FORGETS_REFUSAL REVOKES=1
 handover needless_halt      FAULT=STAYS_REFUSED REVOKES=1
 "

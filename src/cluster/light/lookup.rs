@@ -37,7 +37,7 @@ impl Light {
             && replica.state.awaited_snapshot().is_none()
             && replica.log.vote().is_none_or(|vote| vote.leader_id.term == 0)
             && self.recovery.machine().is_unbound()
-            && self.recovery.machine().wait() != Some(&Wait::Take)
+            && self.recovery.machine().wait() != Some(&Wait::Acquire)
     }
 
     /// Returns the records of earlier states on this node and its machine.

@@ -20,13 +20,13 @@ use serde::{Deserialize, Serialize};
 
 use super::driver::copies::Basis;
 use super::formation;
+use super::machine::acquisition::StoreRead;
 use super::machine::arbiter::SurveyAnswer;
 use super::machine::change::{Change, Start};
 use super::machine::decision::store::{Ruling, last_epoch_in_tenure};
 use super::machine::decision::{Plan, Verdict, View, Wait, decide};
 use super::machine::founding::{Asker, Failure, Founding, Grounds, Source};
 use super::machine::observation::Observation;
-use super::machine::take::Sighting;
 use super::shared::Recovery;
 use crate::store::shared::NEWER_CHAIN;
 
@@ -139,10 +139,10 @@ pub(crate) async fn recover(
 ) -> Result<RecoveryReport, Refusal> {
     let living = if shared.has_leader() { Vec::new() } else { shared.living().to_vec() };
     let view = View { is_forced: true, ..shared.gather(living).await };
-    match shared.sighting() {
+    match shared.store_read() {
         None => recover_on_machines(shared, mode, may_forward, view).await,
-        Some(sighting) => {
-            recover_with_store(shared, mode, may_forward, view, sighting).boxed().await
+        Some(store_read) => {
+            recover_with_store(shared, mode, may_forward, view, store_read).boxed().await
         }
     }
 }
@@ -157,15 +157,15 @@ async fn recover_with_store(
     mode: RecoveryMode,
     may_forward: bool,
     view: View,
-    mut sighting: Sighting,
+    mut store_read: StoreRead,
 ) -> Result<RecoveryReport, Refusal> {
     let store = &shared.store;
     let is_governed = !shared.has_leader()
-        && shared.with_machine(|it, facts| it.governs(facts, &sighting, &view));
+        && shared.with_machine(|it, facts| it.governs(facts, &store_read, &view));
     if shared.has_leader() && store.halt_reason().is_some() {
         return force_permit(shared, mode).await;
     }
-    if !is_governed || sighting.head().is_none() && view.records().any(|it| it.has_state()) {
+    if !is_governed || store_read.head().is_none() && view.records().any(|it| it.has_state()) {
         let recovery = recover_on_machines(shared, mode, may_forward, view).await?;
         if recovery.formation.is_some() && recovery.address == shared.replica.placement.address {
             store.notes.lock().is_forced = true;
@@ -174,28 +174,28 @@ async fn recover_with_store(
     }
     // Reduce the store's copy to its intact part.
     let mut intact = None;
-    if let Some(head) = sighting.head() {
-        let remote = store.remote(&sighting.address).map_err(refusal)?;
+    if let Some(head) = store_read.head() {
+        let remote = store.remote(&store_read.address).map_err(refusal)?;
         let salvaged = remote.salvage(head, shared.replica.state.limits()).boxed().await;
-        (sighting.chain, intact) =
+        (store_read.chain, intact) =
             salvaged.map_err(refusal)?.map(|it| (it.0, Box::new(it.1))).unzip();
     }
-    let plan = match shared.with_machine(|it, facts| it.rule(facts, &sighting, &view)) {
-        Ruling::Take(plan) => plan,
+    let plan = match shared.with_machine(|it, facts| it.rule(facts, &store_read, &view)) {
+        Ruling::Acquire(plan) => plan,
         Ruling::Usual(Verdict::Wait(Wait::Owner { node, placement, .. })) if may_forward => {
             return forward(shared, mode, node, &placement).await;
         }
         Ruling::Usual(Verdict::Wait(wait)) => return Err(refusal(wait)),
         Ruling::Usual(_) | Ruling::Share => return Err(fleet_changed()),
     };
-    let is_stored = sighting.chain.as_ref().is_some_and(|it| it.record() == plan.copy);
+    let is_stored = store_read.chain.as_ref().is_some_and(|it| it.record() == plan.copy);
     let basis = match intact.filter(|_| is_stored) {
         Some(keyspace) => Basis::of(plan.copy.clone(), *keyspace, &view.present()),
         None => shared.load_basis(Source::of(&view, &plan, None)).await.map_err(refusal)?,
     };
-    let stored = sighting.head().map_or(0, |it| it.chain.position.index);
+    let stored = store_read.head().map_or(0, |it| it.chain.position.index);
     let report = describe(shared, &view, &plan, &basis, stored);
-    let founding = sighting.founding(Asker::Task, view, plan, shared.replica.random_u64());
+    let founding = store_read.founding(Asker::Task, view, plan, shared.replica.random_u64());
     execute(shared, mode, founding, basis, report).await
 }
 
@@ -245,8 +245,8 @@ async fn force_permit(shared: &Recovery, mode: RecoveryMode) -> Result<RecoveryR
     if shared.store.failure_kind() == Some(FailureKind::NewerCopy) {
         return Err(refusal(format!("the store cannot be used: {NEWER_CHAIN}")));
     }
-    let sight = shared.store.look(&shared.store.address().unwrap_or_default()).await;
-    if sight.is_ok_and(|it| it.found.head().is_some_and(|head| !head.covers(before))) {
+    let head_read = shared.store.look(&shared.store.address().unwrap_or_default()).await;
+    if head_read.is_ok_and(|it| it.found.head().is_some_and(|head| !head.covers(before))) {
         return Err(refusal(
             "another cluster has taken the store; stop that one and empty the store, or stop this one",
         ));

@@ -141,7 +141,7 @@ impl Recovery {
         // Only an operator's tool probes a node outside gossip.
         let light_leader = replica.light_leader().filter(|_| !replica.state.is_following());
         let light_leader = light_leader.and_then(|id| Some((id, self.observers.placement_of(id)?)));
-        let unchanged_for = self.store.notes.lock().sight.as_ref().map(|it| it.unchanged_for);
+        let unchanged_for = self.store.notes.lock().head_read.as_ref().map(|it| it.unchanged_for);
         let reads_store = replica.state.is_following() && unchanged_for.is_some();
         let has_port = |(node, at): &&(NodeId, Placement)| {
             *node != replica.node
@@ -153,7 +153,11 @@ impl Recovery {
             is_light,
             ticket: (reads_store && !self.store.keeps_out()).then(|| self.store.ticket()),
             awaits_lapse: unchanged_for < Some(crate::store::LAPSE_TIME),
-            has_empty_roll: self.store.permit().attachment().is_some_and(|it| it.roll.is_empty()),
+            has_empty_ticket_list: self
+                .store
+                .permit()
+                .attachment()
+                .is_some_and(|it| it.ticket_list.is_empty()),
             is_journal_behind: recorder.is_some_and(|it| it.is_behind()),
             leader: self.observers.leader().filter(|_| self.has_leader()).or(light_leader),
             is_pinned: self.is_pinned(),

@@ -20,9 +20,9 @@ use super::bootstrap_promise::BootstrapPromise;
 use super::driver::Handle;
 use super::driver::cell::MachineCell;
 use super::machine::Machine;
+use super::machine::acquisition::StoreRead;
 use super::machine::facts::{Candidate, Facts, StoreFacts};
 use super::machine::observation::Observation;
-use super::machine::take::Sighting;
 use super::merges::Merges;
 use crate::store::shared::FleetStore;
 use crate::voters::shared::Voters;
@@ -110,7 +110,7 @@ impl Recovery {
                 address: self.store.address(),
                 is_configured: self.store.setting().is_some(),
                 is_attached: self.store.permit().is_attached(),
-                is_pledged: self.store.is_pledged(),
+                has_outage_promise: self.store.has_outage_promise(),
                 waiting: self.store.waiting(),
                 failure: self.store.failure(),
             },
@@ -118,15 +118,15 @@ impl Recovery {
     }
 
     /// Returns the last read of the store's head, or `None` if this node knows of no store.
-    pub(crate) fn sighting(&self) -> Option<Sighting> {
+    pub(crate) fn store_read(&self) -> Option<StoreRead> {
         let address = self.store.address()?;
-        let sight = self.store.notes.lock().sight.clone();
-        Some(Sighting {
+        let head_read = self.store.notes.lock().head_read.clone();
+        Some(StoreRead {
             address,
-            unchanged_for: sight.as_ref().map(|it| it.unchanged_for).unwrap_or_default(),
-            has_holder_ended: sight.as_ref().is_some_and(|it| it.has_holder_ended),
-            chain: sight.as_ref().and_then(|it| it.found.head()).map(|it| it.chain.clone()),
-            found: sight.map(|it| it.found),
+            unchanged_for: head_read.as_ref().map(|it| it.unchanged_for).unwrap_or_default(),
+            has_holder_ended: head_read.as_ref().is_some_and(|it| it.has_holder_ended),
+            chain: head_read.as_ref().and_then(|it| it.found.head()).map(|it| it.chain.clone()),
+            found: head_read.map(|it| it.found),
         })
     }
 

@@ -14,8 +14,8 @@ use crate::store::head::Head;
 use crate::store::owners::Standing;
 use crate::store::remote::Found;
 use crate::store::request::{ASK_INTERVAL, Asker};
-use crate::store::shared::Sight;
-use crate::store::{access, hand_over, member, term};
+use crate::store::shared::HeadRead;
+use crate::store::{access, hand_over, leadership, member};
 
 /// Runs all tasks of the store. Sleeps for ever on a node that never hears of one.
 pub(crate) async fn run(shared: Arc<Recovery>) {
@@ -25,7 +25,7 @@ pub(crate) async fn run(shared: Arc<Recovery>) {
         beat::next(timeouts::POLL_INTERVAL).await;
     }
     tokio::join!(
-        term::run(store).boxed(),
+        leadership::run(store).boxed(),
         member::run(store).boxed(),
         access::check_access(store).boxed(),
         watch(&shared).boxed(),
@@ -49,18 +49,19 @@ async fn announce(shared: &Recovery) {
     }
 }
 
-/// Tests the store's conditional writes while this node waits for the lease, so that its take need not.
+/// Tests the store's conditional writes while this node waits for the lease, so that its
+/// acquisition need not.
 async fn check_ahead(shared: &Recovery) {
     let store = &shared.store;
     while !shared.has_leader() {
         let has_head =
-            store.notes.lock().sight.as_ref().is_some_and(|it| it.found.head().is_some());
+            store.notes.lock().head_read.as_ref().is_some_and(|it| it.found.head().is_some());
         if let Some(Ok(remote)) = store.address().map(|it| store.remote(&it))
             && has_head
             && !store.keeps_out()
             && shared.living().iter().all(|it| it.formation.is_none())
         {
-            // The take repeats a test that has failed, and reports that.
+            // The acquisition repeats a test that has failed, and reports that.
             let _has_failed = remote.check(shared.replica.random_u64()).await.is_err();
             return;
         }
@@ -78,7 +79,7 @@ fn finds_no_fleet(shared: &Recovery) -> bool {
     if store.keeps_out() {
         return false;
     }
-    // Whichever holders the head records, it may record others by the time of a take.
+    // Whichever holders the head records, it may record others by the time of an acquisition.
     let may_take = shared.machine().discovery.seeds.hides_no_fleet(&[]);
     may_take && shared.living().iter().all(|it| it.formation.is_none())
 }
@@ -114,20 +115,20 @@ async fn watch(shared: &Recovery) {
         if shared.has_leader() || replica.light_leader().is_some() {
             entitlement = Entitlement { was_member: true, known: None };
             store.notes.lock().is_stranger = Some(false);
-            let sight = store.notes.lock().sight.take();
-            if let Some(head) = sight.as_ref().and_then(|it| it.found.head()) {
+            let head_read = store.notes.lock().head_read.take();
+            if let Some(head) = head_read.as_ref().and_then(|it| it.found.head()) {
                 give_way(shared, head).boxed().await;
             }
         } else if let Some(address) = store.address() {
-            let sight = store.look(&address).await;
-            if let Some(head) = sight.as_ref().ok().and_then(|it| it.found.head()) {
+            let head_read = store.look(&address).await;
+            if let Some(head) = head_read.as_ref().ok().and_then(|it| it.found.head()) {
                 entitlement.review(shared, &address, head).boxed().await;
-            } else if sight.is_ok() {
+            } else if head_read.is_ok() {
                 store.notes.lock().is_stranger = Some(false);
             }
-            last_read_at = sight.as_ref().ok().and_then(Sight::last_read_at);
-            let failure = match sight {
-                Ok(Sight { found: Found::Absent, .. }) => {
+            last_read_at = head_read.as_ref().ok().and_then(HeadRead::last_read_at);
+            let failure = match head_read {
+                Ok(HeadRead { found: Found::Absent, .. }) => {
                     store.notes.lock().bootstrap_failure.clone()
                 }
                 result => result.as_ref().err().map(Into::into),

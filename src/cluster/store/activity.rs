@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::hand_over_policy::{Arrivals, LeaseDemand, Need};
 use super::request::ASK_INTERVAL;
-use super::turn::{Arrivals, Demand, Need};
 
 /// How long a player or a report of the server counts.
 pub(super) const QUIET_TIME: Duration = Duration::from_secs(10);
@@ -98,7 +98,7 @@ impl Activity {
 
     /// Returns why this process wants the lease, if it does. `is_unused` says that the holder's
     /// server does not listen.
-    pub(super) fn demand(&self, now: Instant, is_unused: bool) -> Option<Demand> {
+    pub(super) fn demand(&self, now: Instant, is_unused: bool) -> Option<LeaseDemand> {
         let is_server = self.server.is_some();
         let is_new = match self.listens(now) {
             true => !self.has_served_and_listened,
@@ -116,7 +116,7 @@ impl Activity {
         };
         let is_wanted =
             is_new || arrivals != Arrivals::None || is_unused && is_server && self.listens(now);
-        (is_wanted && !self.is_held).then_some(Demand { is_server, is_new, arrivals })
+        (is_wanted && !self.is_held).then_some(LeaseDemand { is_server, is_new, arrivals })
     }
 
     /// Returns the use that this process makes of the lease. One that has just got it gets time.

@@ -11,10 +11,10 @@ use quorate_disk::object_store::Error;
 use serde::{Deserialize, Serialize};
 
 use super::head::{Head, Hold};
+use super::leadership::Leadership;
 use super::owners::Standing;
 use super::remote::Remote;
 use super::shared::FleetStore;
-use super::term::Term;
 
 const NAME: &str = "head.seeds";
 const ADDRESSES_MAX: usize = 8;
@@ -30,8 +30,8 @@ pub(crate) struct Addresses {
 }
 
 /// Keeps the list current, for as long as this node leads.
-pub(super) async fn share(term: &Term) {
-    let store = &term.store;
+pub(super) async fn share(leadership: &Leadership) {
+    let store = &leadership.store;
     if !store.shares_addresses() && !store.asks_for_lease() {
         return std::future::pending().await;
     }
@@ -46,11 +46,12 @@ pub(super) async fn share(term: &Term) {
         let attachment = store.permit().attachment().filter(|_| store.replica.may_serve());
         let service = store.options().service;
         // A node that waits in vain may have read the late write of an earlier leader.
-        let current = attachment
-            .map(|it| (Addresses { tenure: it.tenure, replicas, service }, term.has_successor()));
+        let current = attachment.map(|it| {
+            (Addresses { tenure: it.tenure, replicas, service }, leadership.has_successor())
+        });
         if let Some((addresses, is_awaited)) = current.as_ref().filter(|_| current != written)
             && (*is_awaited || store.shares_addresses())
-            && let Ok(remote) = store.remote(&term.address)
+            && let Ok(remote) = store.remote(&leadership.address)
             && remote.write_note(NAME, &codec::encode(addresses)).await.is_ok()
         {
             written = current;

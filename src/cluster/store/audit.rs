@@ -13,9 +13,9 @@ use quorate_raft::replica::wire::Stored;
 use tokio::time::{Instant, sleep};
 
 use super::head::{Chain, Run};
+use super::leadership::Leadership;
 use super::remote::Remote;
 use super::shared::FleetStore;
-use super::term::Term;
 
 /// The highest average traffic for reading the copy back.
 const READ_BYTES_PER_SECOND: u64 = 1_000;
@@ -140,22 +140,23 @@ impl FleetStore {
 }
 
 /// Checks the leader's chain: at first, at intervals, and before the last node stops.
-pub(super) async fn run(term: &Term) {
-    let store = &term.store;
+pub(super) async fn run(leadership: &Leadership) {
+    let store = &leadership.store;
     let mut due = Instant::now();
     let mut read_until = None;
     loop {
         let is_closing = store.permit().is_shut();
         beat::next(if is_closing { timeouts::FAST_POLL_INTERVAL } else { timeouts::IDLE_INTERVAL })
             .await;
-        let Some(head) = term.written.borrow().clone() else { continue };
+        let Some(head) = leadership.written.borrow().clone() else { continue };
         let chain = &head.chain;
-        let is_last = term.has_last_write(chain) && *term.passed.lock() != Some(chain.snapshot);
+        let is_last =
+            leadership.has_last_write(chain) && *leadership.passed.lock() != Some(chain.snapshot);
         let is_due = is_last || !is_closing && Instant::now() >= due;
         if !is_due || store.is_damaged(chain) {
             continue;
         }
-        let Ok(remote) = store.remote(&term.address) else { continue };
+        let Ok(remote) = store.remote(&leadership.address) else { continue };
         let check = async {
             if is_last {
                 remote.audit(chain, chain.is_small()).await
@@ -175,23 +176,25 @@ pub(super) async fn run(term: &Term) {
             () = closing => continue,
         };
         match result {
-            Ok(()) if is_last => *term.passed.lock() = Some(chain.snapshot),
+            Ok(()) if is_last => *leadership.passed.lock() = Some(chain.snapshot),
             Ok(()) => {}
             // A newer head may have let the pruning remove these objects.
-            Err(Error::Invalid(_)) if term.stored_snapshot() != Some(chain.snapshot) => continue,
+            Err(Error::Invalid(_)) if leadership.stored_snapshot() != Some(chain.snapshot) => {
+                continue;
+            }
             Err(Error::Invalid(why)) => {
                 store.report_damage(why, chain.snapshot);
-                term.wake_upload.notify_one();
+                leadership.wake_upload.notify_one();
             }
             Err(error) => {
                 let error = error.failed_with("its copy cannot be checked: ");
-                *term.audit_failure.lock() = Some((&error).into());
+                *leadership.audit_failure.lock() = Some((&error).into());
                 sleep(timeouts::REVIEW_INTERVAL).await;
                 continue;
             }
         }
-        *term.audit_failure.lock() = None;
+        *leadership.audit_failure.lock() = None;
         due = Instant::now() + remote.access.options.audit_interval();
-        term.wake_renewal.notify_one();
+        leadership.wake_renewal.notify_one();
     }
 }

@@ -1,8 +1,8 @@
 //! Hands the lease to a successor that asks for it through the store, and resumes if that fails.
 //!
-//! docs/internals/hand-over.md has the steps, and `turn.rs` decides. The release is that of a last
-//! node; see `renewal.rs`.
-//! Invariant: after a release, this node serves only on the permit of a new renewal or take.
+//! docs/internals/hand-over.md has the steps, and `hand_over_policy.rs` decides. The release is
+//! that of a last node; see `renewal.rs`.
+//! Invariant: after a release, this node serves only on the permit of a new renewal or acquisition.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use quorate_base::ids::NodeId;
 use quorate_base::time::{beat, timeouts};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::hand_over_policy::{Arrivals, Holder, LeaseDemand, Need};
 use super::request::{ASK_INTERVAL, Reader};
 use super::shared::FleetStore;
-use super::turn::{Arrivals, Demand, Holder, Need};
 
 /// How long the program may prepare without a sign of life.
 pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long nobody may serve, from the end of this node's service to the successor's take.
+/// How long nobody may serve, from the end of this node's service to the successor's acquisition.
 const TAKE_TIMEOUT: Duration = timeouts::TRANSFER_TIMEOUT;
 /// How long a process that has missed that deadline is refused, unless players arrive only there.
 const RETRY_DELAY: Duration = Duration::from_secs(600);
@@ -108,7 +108,7 @@ pub(crate) async fn run(store: &FleetStore) {
             store.notes.lock().refusal = None;
         }
         let Some(request) = request.filter(|it| Some(it.tenure) == tenure) else { continue };
-        if request.demand == Some(Demand::default()) {
+        if request.demand == Some(LeaseDemand::default()) {
             // The asker only shows that it is alive.
             store.notes.lock().refusal = None;
             continue;
@@ -163,7 +163,7 @@ async fn hand_over(store: &FleetStore, reader: &mut Reader, successor: NodeId) -
     {
         if store.notes.lock().is_flushed {
             store.set_stance(Stance::Aside);
-            // The read revokes the permit after a take, and `store_watch` then gives way.
+            // The read revokes the permit after an acquisition, and `store_watch` then gives way.
             if let Some(address) = store.address() {
                 let _is_failing = store.look(&address).await.is_err();
             }

@@ -37,16 +37,16 @@ pub struct Head {
     pub sequence: u64,
     /// A random number, by which a taker that got no reply recognizes its write.
     pub(crate) nonce: u64,
-    /// The formation that began with the last take.
+    /// The formation that began with the last acquisition.
     pub(crate) tenure: FormationId,
     /// The writer's formation.
     pub(crate) history: History,
-    /// The writer's term and id. `None` after a take.
+    /// The writer's term and id. `None` after an acquisition.
     pub(crate) leader: Option<(u64, NodeId)>,
     pub hold: Hold,
-    /// The number of takes of a held head.
-    pub(crate) takes: u64,
-    pub(crate) roll: Vec<Ticket>,
+    /// The number of acquisitions of a held head.
+    pub(crate) acquisitions: u64,
+    pub(crate) ticket_list: Vec<Ticket>,
     pub chain: Chain,
     /// Kept in case an object of `chain` is damaged.
     pub(crate) previous: Option<Chain>,
@@ -208,8 +208,8 @@ impl Head {
             history: chain.history.clone(),
             leader: None,
             hold: Hold::Held,
-            takes: 0,
-            roll: Vec::new(),
+            acquisitions: 0,
+            ticket_list: Vec::new(),
             chain,
             previous: None,
             owners: Some(Owners::default()),
@@ -218,8 +218,8 @@ impl Head {
         }
     }
 
-    /// Returns `true` if `formation` belongs to this head's tenure. A take skips more epochs than
-    /// the earlier tenure can use without the store, so the epoch tells.
+    /// Returns `true` if `formation` belongs to this head's tenure. An acquisition skips more
+    /// epochs than the earlier tenure can use without the store, so the epoch tells.
     pub(crate) fn covers(&self, formation: FormationId) -> bool {
         formation == self.tenure || formation.succeeds(self.tenure)
     }
@@ -236,7 +236,13 @@ impl Head {
     /// Returns the attachment with which this head's tenure begins.
     pub(crate) fn attachment(&self, address: &str, permit_id: u64) -> Attachment {
         let address = address.to_owned();
-        Attachment { address, tenure: self.tenure, permit_id, takes: self.takes, roll: Vec::new() }
+        Attachment {
+            address,
+            tenure: self.tenure,
+            permit_id,
+            acquisitions: self.acquisitions,
+            ticket_list: Vec::new(),
+        }
     }
 
     /// Returns the run of this head that has the same folder as `other`.
@@ -284,8 +290,9 @@ mod tests {
 
     #[test]
     fn the_stored_format_is_stable() {
-        let roll = vec![Ticket { node: NodeId::default(), process: 8, serial: 9 }];
-        let head = Head { hold: Hold::Released, takes: 3, roll, ..Head::first(chain(20)) };
+        let ticket_list = vec![Ticket { node: NodeId::default(), process: 8, serial: 9 }];
+        let head =
+            Head { hold: Hold::Released, acquisitions: 3, ticket_list, ..Head::first(chain(20)) };
         let bytes = quorate_base::codec::encode(&head);
         let fields: [&[u8]; 6] = [
             &[20, 1, 0, 0, 0],

@@ -29,7 +29,7 @@ const SOLE_COPY_TIME: Duration = Duration::from_secs(5);
 
 /// What decides whether this process may mark the head.
 #[derive(Debug)]
-pub(crate) struct Solitude {
+pub(crate) struct LoneHolder {
     /// When another process may last have got this tenure's permit. `None` if none ever has.
     shared_at: Option<Instant>,
     /// The mark of the writes that the store has not confirmed. A failing store must not extend it.
@@ -40,7 +40,7 @@ pub(crate) struct Solitude {
     replaced: Option<NodeId>,
 }
 
-impl Default for Solitude {
+impl Default for LoneHolder {
     fn default() -> Self {
         Self {
             shared_at: Some(Instant::now()),
@@ -65,12 +65,12 @@ impl FleetStore {
 
     /// Notes that this node has given a permit to another, or has asked a leader for one.
     pub(super) fn record_shared_permit(&self) {
-        self.solitude.lock().shared_at = Some(Instant::now());
+        self.lone_holder.lock().shared_at = Some(Instant::now());
     }
 
     /// Notes that this node has begun a tenure, which voids all earlier permits.
-    pub(crate) fn record_take(&self) {
-        *self.solitude.lock() = Solitude { shared_at: None, ..Solitude::default() };
+    pub(crate) fn record_acquisition(&self) {
+        *self.lone_holder.lock() = LoneHolder { shared_at: None, ..LoneHolder::default() };
     }
 
     /// Releases the locks of a node that has stopped, and so can never serve again.
@@ -80,7 +80,7 @@ impl FleetStore {
 
     /// Notes that the store has confirmed `head`, so that no earlier write can land any more.
     pub(super) fn record_mark(&self, head: &Head) {
-        self.solitude.lock().unconfirmed = None;
+        self.lone_holder.lock().unconfirmed = None;
         if head.mark.is_none() {
             self.permit().keep_until(Duration::ZERO, Duration::ZERO);
         }
@@ -90,7 +90,7 @@ impl FleetStore {
     /// is newer than `chain`.
     pub(super) fn may_mark(&self, chain: &Chain) -> bool {
         let served_at = self.requests.observers.followers.served_at();
-        let shared_at = self.solitude.lock().shared_at.max(served_at);
+        let shared_at = self.lone_holder.lock().shared_at.max(served_at);
         let chain_age = self.replica.clock.now().since(chain.complete_at);
         self.is_only_replica()
             && shared_at.is_none_or(|at| at.elapsed() >= LAPSE_TIME.max(chain_age))
@@ -107,7 +107,7 @@ impl FleetStore {
         if !self.may_mark(chain) {
             return None;
         }
-        let unconfirmed = self.solitude.lock().unconfirmed.clone();
+        let unconfirmed = self.lone_holder.lock().unconfirmed.clone();
         if unconfirmed.is_some() {
             return unconfirmed;
         }
@@ -127,7 +127,7 @@ impl FleetStore {
         let now = replica.clock.elapsed();
         self.permit().keep_until(now + MARK_TIME, now + SOLE_COPY_TIME);
         let mark = self.may_mark(chain).then_some(mark);
-        self.solitude.lock().unconfirmed.clone_from(&mark);
+        self.lone_holder.lock().unconfirmed.clone_from(&mark);
         mark
     }
 
@@ -141,7 +141,7 @@ impl FleetStore {
             head.hold == Hold::Held
                 && head.leader.is_some_and(|(_, writer)| writer == mark.node)
                 && mark.node != replica.node
-                && self.solitude.lock().seen_alive != Some(mark.node)
+                && self.lone_holder.lock().seen_alive != Some(mark.node)
         };
         let Some(mark) = head.mark.clone().filter(is_current) else { return false };
         let holder = mark.node;
@@ -158,21 +158,21 @@ impl FleetStore {
             let age = replica.links.host.simulated_age_at_end(&mark, replica.clock.now());
             (age, age)
         };
-        let mut solitude = self.solitude.lock();
+        let mut lone_holder = self.lone_holder.lock();
         if age.is_none() {
-            solitude.seen_alive = Some(holder);
+            lone_holder.seen_alive = Some(holder);
         } else if age_in_place.is_some_and(|age| age < SOLE_COPY_TIME) {
-            solitude.replaced = Some(holder);
+            lone_holder.replaced = Some(holder);
         }
         age.is_some_and(|age| age < MARK_TIME)
     }
 
     /// Returns `true` if no other machine can have a newer copy than the head that was last read.
     pub(crate) fn has_newest_copy(&self) -> bool {
-        let replaced = self.solitude.lock().replaced;
+        let replaced = self.lone_holder.lock().replaced;
         let notes = self.notes.lock();
-        let sight = notes.sight.as_ref().filter(|it| it.has_holder_ended);
-        let mark = sight.and_then(|it| it.found.head()?.mark.as_ref());
+        let head_read = notes.head_read.as_ref().filter(|it| it.has_holder_ended);
+        let mark = head_read.and_then(|it| it.found.head()?.mark.as_ref());
         mark.is_some_and(|it| Some(it.node) == replaced)
     }
 }

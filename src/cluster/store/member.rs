@@ -49,7 +49,8 @@ impl FleetStore {
             return Answer::NotLeader { leader: self.requests.observers.leader() };
         }
         let permit = self.permit();
-        // A node can come to lead before it has asked for a permit. It may then ask for pledges.
+        // A node can come to lead before it has asked for a permit. It may then ask for outage
+        // promises.
         if let Some(id) = request.permit_id.filter(|_| request.was_granted && !permit.was_granted())
             && !permit.is_revoked()
         {
@@ -69,7 +70,7 @@ impl FleetStore {
         let reply = PermitReply {
             permit_id: attachment.as_ref().map(|it| it.permit_id),
             left: if is_withheld { Duration::ZERO } else { self.replica.permit_left() },
-            is_listed: self.roll().iter().any(|it| it.process == request.ticket.process),
+            is_listed: self.ticket_list().iter().any(|it| it.process == request.ticket.process),
             complete_at: state.complete_at,
             failure: state.failure.as_ref().map(|it| it.text.clone()),
             is_attaching: permit.is_attaching(),
@@ -158,8 +159,8 @@ impl FleetStore {
             // A node has joined meanwhile, and may need this one's vote.
             leave::resign(&self.voters).await;
         }
-        // If the store fails now, the leader would wait for this process's pledge for ever.
-        if self.pledge(attachment.tenure, Some(self.ticket())).is_some() {
+        // If the store fails now, the leader would wait for this process's outage promise for ever.
+        if self.give_outage_promise(attachment.tenure, Some(self.ticket())).is_some() {
             let removed = async {
                 while self.ask_leader(false).await.is_none_or(|it| it.is_listed)
                     && self.requests.observers.has_live_leader()

@@ -1,8 +1,9 @@
 //! The fleet's copy in an object store, and the lease that says which side may serve.
 //!
 //! The released type `Store` is the data folder instead. docs/internals/store.md has the
-//! rules and terms, and `recovery/machine/take.rs` continues from the copy. Invariant: a node without the
-//! setting, in a cluster without an attachment, runs no timer and sends no message for any of this.
+//! rules and terms, and `recovery/machine/acquisition.rs` continues from the copy. Invariant: a
+//! node without the setting, in a cluster without an attachment, runs no timer and sends no message
+//! for any of this.
 
 pub(super) mod access;
 pub(super) mod activity;
@@ -11,29 +12,29 @@ mod archive;
 pub(super) mod audit;
 mod cache;
 pub(super) mod chain;
-pub(super) mod demand;
 mod format;
 pub(super) mod hand_over;
+mod hand_over_policy;
 pub(super) mod head;
+pub(super) mod leadership;
 pub(super) mod lone_holder;
 pub(super) mod member;
 mod old_leader;
 pub(super) mod options;
+pub(super) mod outage;
 pub(super) mod owners;
+pub(super) mod recovery_edits;
 pub(super) mod remote;
 mod renewal;
 pub(super) mod request;
-pub(super) mod roll;
-pub(super) mod seam;
 pub(super) mod shared;
 mod space;
 pub(super) mod state;
 pub(super) mod successor;
-pub(super) mod term;
 #[cfg(test)]
 mod tests;
-mod turn;
 mod upload;
+pub(super) mod upload_on_demand;
 
 use std::time::Duration;
 
@@ -41,8 +42,8 @@ use quorate_base::time::timeouts::RESPONSE_TIMEOUT;
 
 /// How long a permit lasts, from before the request that has earned it.
 const PERMIT_TIME: Duration = RESPONSE_TIMEOUT.saturating_mul(7);
-/// With less than this left of its permit and a late renewal, the leader asks for pledges.
+/// With less than this left of its permit and a late renewal, the leader asks for outage promises.
 const PERMIT_LOW: Duration = RESPONSE_TIMEOUT.saturating_mul(4);
-/// How long a head must be unchanged before a take, and how long a pledge holds. It outlasts a
-/// permit even if one clock is a tenth fast and the other a tenth slow.
+/// How long a head must be unchanged before an acquisition, and how long an outage promise holds.
+/// It outlasts a permit even if one clock is a tenth fast and the other a tenth slow.
 pub(super) const LAPSE_TIME: Duration = RESPONSE_TIMEOUT.saturating_mul(9);

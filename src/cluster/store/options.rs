@@ -11,7 +11,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 /// The time that the requests of one upload may take without exceeding the loss.
 const UPLOAD_TIME: Duration = Duration::from_millis(600);
 /// The time between two renewals of an idle fleet's only replica. It shares its permit with no
-/// other, and gets its own pledge at once. The rest of the lease leaves time for four attempts.
+/// other, and gets its own outage promise at once. The rest of the lease leaves time for four
+/// attempts.
 const LONE_RENEWAL_INTERVAL: Duration = Duration::from_millis(5_500);
 
 /// Where a process runs, as hashes of what its platform says.

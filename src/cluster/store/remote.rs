@@ -213,7 +213,8 @@ impl Remote {
         let stored = plain.and_then(|it| Some(decode_head(&it).ok()?.1));
         if stored.as_ref().is_none_or(|it| it.sequence < head.sequence) {
             let condition = version.map_or(Condition::Absent, Condition::Matches);
-            let spare = Head { hold: Hold::Held, roll: Vec::new(), mark: None, ..head.clone() };
+            let spare =
+                Head { hold: Hold::Held, ticket_list: Vec::new(), mark: None, ..head.clone() };
             let sealed = self.seal(HEAD, &self.encode_head(spare)?)?;
             self.put(SPARE_HEAD, sealed, condition).await?;
         }

@@ -17,9 +17,9 @@ use quorate_raft::replica::wire::{FailureKind, StoreFailure};
 use tokio::time::{Instant, sleep};
 
 use super::head::{Head, Hold, Run};
+use super::leadership::{Leadership, no_majority};
 use super::remote::{Found, Remote};
 use super::shared::{FleetStore, NEWER_CHAIN};
-use super::term::{Term, no_majority};
 use super::{LAPSE_TIME, PERMIT_LOW, PERMIT_TIME, upload};
 
 /// How long a renewal that is due waits for the upload that would start it.
@@ -30,7 +30,7 @@ pub(super) const NO_SNAPSHOT_YET: &str = "its first snapshot is not stored yet";
 const FOREIGN: &str = "its object `head` was written with another secret. Give each fleet its own prefix; if this one has, delete that object";
 
 struct Renewal<'a> {
-    term: &'a Term,
+    leadership: &'a Leadership,
     /// The head as this leader has last written it, unless a request has failed since.
     known: Option<Found>,
     last_start: Duration,
@@ -63,11 +63,12 @@ fn report(store: &FleetStore, error: &Error) {
     }
 }
 
-/// Returns when the work of `term` must begin again, because its chain is no longer the head's.
-pub(super) async fn run(term: &Term) {
-    let store = &term.store;
+/// Returns when the work of `leadership` must begin again, because its chain is no longer the
+/// head's.
+pub(super) async fn run(leadership: &Leadership) {
+    let store = &leadership.store;
     let mut renewal = Renewal {
-        term,
+        leadership,
         known: None,
         last_start: Duration::ZERO,
         counted_at: Duration::ZERO,
@@ -76,16 +77,16 @@ pub(super) async fn run(term: &Term) {
     };
     loop {
         if store.requests.observers.has_live_leader() && renewal.is_due() {
-            if let Ok(remote) = store.remote(&term.address) {
+            if let Ok(remote) = store.remote(&leadership.address) {
                 remote.await_write_slot().await;
             }
-            term.renewing_since.lock().get_or_insert(store.replica.clock.elapsed());
+            leadership.renewing_since.lock().get_or_insert(store.replica.clock.elapsed());
             match renewal.step().boxed().await {
                 Ok(ControlFlow::Break(())) => return,
                 Ok(ControlFlow::Continue(())) => {
                     store.permit().set_attaching(false);
-                    *term.renewing_since.lock() = None;
-                    store.set_failure(term.failure());
+                    *leadership.renewing_since.lock() = None;
+                    store.set_failure(leadership.failure());
                 }
                 Err(error) => {
                     if std::mem::take(&mut renewal.has_newer_chain) {
@@ -95,14 +96,14 @@ pub(super) async fn run(term: &Term) {
                         report(store, &error);
                     }
                     // The store may come back without some objects.
-                    *term.passed.lock() = None;
+                    *leadership.passed.lock() = None;
                     sleep(timeouts::IDLE_INTERVAL).await;
                 }
             }
         }
         tokio::select! {
             biased;
-            () = term.wake_renewal.notified() => {}
+            () = leadership.wake_renewal.notified() => {}
             () = beat::next(timeouts::POLL_INTERVAL) => {}
         }
     }
@@ -110,35 +111,35 @@ pub(super) async fn run(term: &Term) {
 
 impl Renewal<'_> {
     fn is_due(&self) -> bool {
-        let store = &self.term.store;
+        let store = &self.leadership.store;
         if store.notes.lock().is_flushed {
             return false;
         }
         let Some(head) = self.known.as_ref().and_then(Found::head) else { return true };
-        let has_upload = self.term.uploaded.lock().as_ref().is_some_and(|it| {
+        let has_upload = self.leadership.uploaded.lock().as_ref().is_some_and(|it| {
             (&it.position, it.snapshot, it.complete_at)
                 != (&head.chain.position, head.chain.snapshot, head.chain.complete_at)
         });
-        let interval = self.term.renewal_interval() + UPLOAD_GRACE;
+        let interval = self.leadership.renewal_interval() + UPLOAD_GRACE;
         has_upload
             || store.replica.clock.elapsed() >= self.last_start + interval
             || store.permit().is_shut() && self.closed.is_none()
             || self.is_flushed(head)
             || head.mark.is_some() && !store.may_mark(&head.chain)
-            || store.kept_tickets() != head.roll
+            || store.kept_tickets() != head.ticket_list
             || !store.new_tickets().is_empty()
     }
 
     async fn step(&mut self) -> Result<ControlFlow<()>, Error> {
-        let term = self.term;
-        let store = &term.store;
-        let remote = store.remote(&term.address)?;
+        let leadership = self.leadership;
+        let store = &leadership.store;
+        let remote = store.remote(&leadership.address)?;
         let found = match self.known.take() {
             Some(found) => found,
-            None => store.look(&term.address).await?.found,
+            None => store.look(&leadership.address).await?.found,
         };
         if let Found::Head(head, _) = &found {
-            *term.found.lock() = Some(Arc::clone(head));
+            *leadership.found.lock() = Some(Arc::clone(head));
         }
         remote.check(store.replica.random_u64()).await?;
         let is_attached = store.permit().is_attached();
@@ -150,18 +151,20 @@ impl Renewal<'_> {
                 store.report_damage(why, head.chain.snapshot);
                 return Ok(ControlFlow::Break(()));
             }
-            Found::Head(head, _) if head.hold != Hold::Retired && head.covers(term.formation) => {
+            Found::Head(head, _)
+                if head.hold != Hold::Retired && head.covers(leadership.formation) =>
+            {
                 return self.renew(&remote, head, &found).await.map(ControlFlow::Continue);
             }
-            Found::Head(head, _) if is_attached && head.covers(term.formation) => {
-                term.edit(&|it| *it = None).await?;
+            Found::Head(head, _) if is_attached && head.covers(leadership.formation) => {
+                leadership.edit(&|it| *it = None).await?;
                 tracing::warn!(
-                    store = term.address,
+                    store = leadership.address,
                     "no replica has this store in its settings, so the cluster goes on without it"
                 );
                 return Ok(ControlFlow::Break(()));
             }
-            Found::Head(head, _) if head.tenure.lineage != term.formation.lineage => {
+            Found::Head(head, _) if head.tenure.lineage != leadership.formation.lineage => {
                 self.await_abandoned(&remote, head, &found).await?;
             }
             Found::Head(head, _) if is_attached || head.hold != Hold::Retired => {
@@ -175,7 +178,7 @@ impl Renewal<'_> {
             }
             Found::Absent | Found::Lost | Found::Unreadable { .. } if is_attached => {
                 let why = "its object `head` is missing or damaged".to_owned();
-                store.report_damage(why, term.stored_snapshot().unwrap_or(Run::new(0, 0)));
+                store.report_damage(why, leadership.stored_snapshot().unwrap_or(Run::new(0, 0)));
             }
             Found::Absent | Found::Lost | Found::Unreadable { .. } | Found::Head(..) => {
                 self.check_attach()?
@@ -192,8 +195,8 @@ impl Renewal<'_> {
 
     /// Returns `true` if `head` is older than one that the store has confirmed to this leader.
     fn has_gone_back(&self, head: &Head) -> bool {
-        let written = self.term.written.borrow();
-        head.covers(self.term.formation)
+        let written = self.leadership.written.borrow();
+        head.covers(self.leadership.formation)
             && written.as_ref().is_some_and(|it| {
                 (head.sequence, head.chain.position.index) < (it.sequence, it.chain.position.index)
             })
@@ -208,7 +211,7 @@ impl Renewal<'_> {
         head: &Head,
         found: &Found,
     ) -> Result<(), Error> {
-        let store = &self.term.store;
+        let store = &self.leadership.store;
         if !store.permit().is_attached() && store.has_absorbed(&head.chain) {
             self.check_attach()?;
             sleep(LAPSE_TIME).await;
@@ -222,18 +225,18 @@ impl Renewal<'_> {
     /// Fails if the chain has entries that this leader lacks, as after a start from an old image of
     /// a disk. `base` must have been read before a majority confirmed `committed`.
     fn check_chain(&mut self, base: &Head, committed: u64) -> Result<(), Error> {
-        let term = self.term;
-        if term.written.borrow().is_some() {
+        let leadership = self.leadership;
+        if leadership.written.borrow().is_some() {
             return Ok(());
         }
-        let replica = &term.store.replica;
+        let replica = &leadership.store.replica;
         let committed = committed.max(replica.state.applied_index());
         let in_log = replica.log.id_at(base.chain.position.index).map(Position::at);
         let id = Some((base.tenure, base.chain.snapshot));
-        let mut notes = term.store.notes.lock();
+        let mut notes = leadership.store.notes.lock();
         // The log grows even without a permit, which could hide the difference later.
         if notes.newer_chain == id
-            || base.chain.is_ahead_of(term.formation, committed, in_log.as_ref())
+            || base.chain.is_ahead_of(leadership.formation, committed, in_log.as_ref())
         {
             notes.newer_chain = id;
             self.has_newer_chain = true;
@@ -243,10 +246,10 @@ impl Renewal<'_> {
     }
 
     fn check_attach(&self) -> Result<(), Error> {
-        let store = &self.term.store;
+        let store = &self.leadership.store;
         if store.replica.state.level() < Level::V0_5 {
             refusal(super::member::NEEDS_LEVEL)
-        } else if !store.do_all_replicas(&|setting| setting == Some(&self.term.address)) {
+        } else if !store.do_all_replicas(&|setting| setting == Some(&self.leadership.address)) {
             // No refusal: a new leader may just not have heard from them.
             Err(Error::Failed("not all replicas have this setting yet".to_owned()))
         } else {
@@ -256,55 +259,56 @@ impl Renewal<'_> {
 
     /// Stores a snapshot, and a head that names only that. The next renewal attaches the cluster.
     async fn create(&self, remote: &Remote, found: &Found) -> Result<(), Error> {
-        let chain = upload::snapshot(self.term, remote, remote.next_sequence(found)).await?;
+        let chain = upload::snapshot(self.leadership, remote, remote.next_sequence(found)).await?;
         let mut head = Head::first(chain);
-        if let Some(lost) = self.term.written.borrow().as_ref() {
+        if let Some(lost) = self.leadership.written.borrow().as_ref() {
             head.owners.clone_from(&lost.owners);
         }
-        if let Some(attachment) = self.term.store.permit().attachment() {
+        if let Some(attachment) = self.leadership.store.permit().attachment() {
             head.tenure = attachment.tenure;
-            head.takes = attachment.takes;
+            head.acquisitions = attachment.acquisitions;
         }
         remote.archive_replaced(found, &head.chain).await?;
-        self.term.confirm().await?;
+        self.leadership.confirm().await?;
         remote.write(&head, found).await.map(drop)
     }
 
     /// Voids all permits through the log, so that whoever continues this state needs the store.
     async fn close(&mut self) -> Result<(), Error> {
-        let replica = &self.term.store.replica;
+        let replica = &self.leadership.store.replica;
         let id = replica.random_u64();
-        self.term.edit(&|it| it.iter_mut().for_each(|it| it.permit_id = id)).await?;
-        *self.term.closed_at.lock() = Some(replica.state.applied_index());
+        self.leadership.edit(&|it| it.iter_mut().for_each(|it| it.permit_id = id)).await?;
+        *self.leadership.closed_at.lock() = Some(replica.state.applied_index());
         self.closed = Some(replica.clock.elapsed());
-        self.term.wake_upload.notify_one();
+        self.leadership.wake_upload.notify_one();
         Ok(())
     }
 
     /// Returns `true` if the last node may stop, because the chain of `head` restores its state.
     fn is_flushed(&self, head: &Head) -> bool {
-        let Self { term, closed, .. } = self;
+        let Self { leadership, closed, .. } = self;
         let chain = &head.chain;
-        let is_early = |at: Duration| term.store.replica.clock.elapsed() < at + SNAPSHOT_GRACE;
+        let is_early =
+            |at: Duration| leadership.store.replica.clock.elapsed() < at + SNAPSHOT_GRACE;
         let awaits_snapshot =
             chain.replays_slowly() && chain.is_small() && closed.is_some_and(is_early);
-        term.has_last_write(chain)
-            && *term.passed.lock() == Some(chain.snapshot)
+        leadership.has_last_write(chain)
+            && *leadership.passed.lock() == Some(chain.snapshot)
             && !awaits_snapshot
     }
 
     /// Returns the head to write, and whether the last node may stop once it is confirmed.
     fn next_head(&self, base: &Head) -> (Head, bool) {
-        let term = self.term;
-        let store = &term.store;
+        let leadership = self.leadership;
+        let store = &leadership.store;
         // A store that has gone back must not take the numbers or the tenure with it.
         let sequence = store.notes.lock().sequence;
         let mut head = Head {
             sequence: base.sequence.max(sequence).saturating_add(1),
             history: store.replica.links.history(),
-            leader: Some((term.vote.leader_id.term, store.replica.node)),
+            leader: Some((leadership.vote.leader_id.term, store.replica.node)),
             hold: Hold::Held,
-            roll: store.kept_tickets(),
+            ticket_list: store.kept_tickets(),
             owners: Some(store.service().next_owners(base.owners.as_ref(), store.names_hosts())),
             is_unused: store.is_unused(),
             mark: None,
@@ -312,9 +316,9 @@ impl Renewal<'_> {
         };
         if let Some(ours) = store.permit().attachment().filter(|it| it.tenure.succeeds(base.tenure))
         {
-            (head.tenure, head.takes) = (ours.tenure, ours.takes);
+            (head.tenure, head.acquisitions) = (ours.tenure, ours.acquisitions);
         }
-        if let Some(chain) = term.uploaded.lock().clone() {
+        if let Some(chain) = leadership.uploaded.lock().clone() {
             if chain.snapshot != base.chain.snapshot {
                 head.previous = Some(base.chain.clone().without_inline());
             }
@@ -326,11 +330,11 @@ impl Renewal<'_> {
         }
         let is_flushed = self.is_flushed(&head);
         if store.permit().attachment().is_none_or(|it| it.tenure != base.tenure) {
-            head.roll.clear();
+            head.ticket_list.clear();
         } else if is_flushed && store.replica.voters() == [store.replica.node].into() {
             // Another voter could lead, and use its permit before it has applied the closing entry.
             head.hold = Hold::Released;
-        } else if store.do_all_replicas(&|setting| setting != Some(&term.address)) {
+        } else if store.do_all_replicas(&|setting| setting != Some(&leadership.address)) {
             head.hold = Hold::Retired;
         }
         if self.is_extra(base, &head) {
@@ -342,41 +346,46 @@ impl Renewal<'_> {
     /// Returns `true` if `head` only adds entries for a caller, between two regular renewals. It then
     /// keeps the sequence number, by which all releases tell the age of a successor's notice.
     fn is_extra(&self, base: &Head, head: &Head) -> bool {
-        let store = &self.term.store;
+        let store = &self.leadership.store;
         let is_wanted = store.demand.lock().is_pending();
         is_wanted
             && self.last_start < self.counted_at + store.options().upload_interval()
-            && self.term.written.borrow().as_ref().is_some_and(|it| it.sequence == base.sequence)
-            && (head.hold, head.chain.snapshot, &head.roll)
-                == (base.hold, base.chain.snapshot, &base.roll)
+            && self
+                .leadership
+                .written
+                .borrow()
+                .as_ref()
+                .is_some_and(|it| it.sequence == base.sequence)
+            && (head.hold, head.chain.snapshot, &head.ticket_list)
+                == (base.hold, base.chain.snapshot, &base.ticket_list)
     }
 
     async fn renew(&mut self, remote: &Remote, base: &Head, found: &Found) -> Result<(), Error> {
-        let term = self.term;
-        let store = &term.store;
+        let leadership = self.leadership;
+        let store = &leadership.store;
         let replica = &store.replica;
         if store.permit().is_shut() && self.closed.is_none() {
             self.close().await?;
         }
         self.last_start = replica.clock.elapsed();
-        let committed = term.confirm().await?;
+        let committed = leadership.confirm().await?;
         self.check_chain(base, committed)?;
         let (mut head, is_flushed) = self.next_head(base);
         if head.hold == Hold::Held {
-            head.mark = store.mark_for_head(&term.address, &head.chain).await;
+            head.mark = store.mark_for_head(&leadership.address, &head.chain).await;
         }
         let head = Arc::new(head);
-        if head.history.formation != term.formation {
+        if head.history.formation != leadership.formation {
             return Err(no_majority());
         }
-        if (base.history.formation.epoch, base.leader) > (term.formation.epoch, head.leader) {
+        if (base.history.formation.epoch, base.leader) > (leadership.formation.epoch, head.leader) {
             return refusal("a later leader has written to it");
         }
         let attachment = store.permit().attachment().filter(|it| it.tenure == head.tenure);
         let version = remote.write(&head, found).await?;
         tracing::trace!(index = head.chain.position.index, hold = ?head.hold, "renewed the store's head");
         store.record_mark(&head);
-        term.written.send_replace(Some(Arc::clone(&head)));
+        leadership.written.send_replace(Some(Arc::clone(&head)));
         store.record_renewal(&head, is_flushed);
         store.meet_demand(&head);
         if head.sequence != base.sequence {
@@ -385,7 +394,7 @@ impl Renewal<'_> {
         let id = attachment.as_ref().map_or_else(|| replica.random_u64(), |it| it.permit_id);
         let end = self.last_start + PERMIT_TIME;
         let left = end.saturating_sub(replica.clock.elapsed());
-        *term.renewed_until.lock() = end;
+        *leadership.renewed_until.lock() = end;
         if head.hold != Hold::Held || self.closed.is_some() {
             self.known = (head.hold == Hold::Held).then_some(Found::Head(head, version));
             return Ok(());
@@ -395,18 +404,19 @@ impl Renewal<'_> {
             store.permit().grant(id, end);
         }
         if attachment.is_none() {
-            term.edit(&|it| *it = Some(head.attachment(&term.address, id))).await?;
-            tracing::info!(store = term.address, "the cluster holds the store's lease");
+            leadership.edit(&|it| *it = Some(head.attachment(&leadership.address, id))).await?;
+            tracing::info!(store = leadership.address, "the cluster holds the store's lease");
         }
         // No head is on its way now, so a ticket that this one lacks cannot take the store.
         let added = if left > PERMIT_LOW { store.new_tickets() } else { Vec::new() };
-        term.edit(&|attachment| {
-            if let Some(attachment) = attachment {
-                attachment.roll.retain(|it| head.roll.contains(it));
-                attachment.roll.extend(&added);
-            }
-        })
-        .await?;
+        leadership
+            .edit(&|attachment| {
+                if let Some(attachment) = attachment {
+                    attachment.ticket_list.retain(|it| head.ticket_list.contains(it));
+                    attachment.ticket_list.extend(&added);
+                }
+            })
+            .await?;
         self.known = Some(Found::Head(head, version));
         Ok(())
     }

@@ -15,10 +15,10 @@ use tokio::time::Instant;
 use super::activity::QUIET_TIME;
 use super::chain::Extent;
 use super::hand_over::PREPARE_TIMEOUT;
+use super::hand_over_policy::{LeaseDemand, Request};
 use super::head::{Head, Hold};
 use super::options::Instance;
 use super::shared::FleetStore;
-use super::turn::{Demand, Request};
 
 const NAME: &str = "head.asking";
 /// The longest time between two writes of a request.
@@ -121,7 +121,7 @@ pub(crate) struct Asker {
 impl Asker {
     /// Asks once, if this node should. `is_alone` says that it has found no fleet to join.
     pub(crate) async fn step(&mut self, store: &FleetStore, is_alone: bool) {
-        let head = store.notes.lock().sight.as_ref().and_then(|it| it.found.head().cloned());
+        let head = store.notes.lock().head_read.as_ref().and_then(|it| it.found.head().cloned());
         let instance = store.options().instance.filter(|_| is_alone);
         let waiting = match instance.zip(head) {
             Some((instance, head)) => self.ask(store, &head, instance).await,
@@ -154,14 +154,14 @@ impl Asker {
 
     /// Returns the reason to ask. When that has passed, the holder may have begun to hand over. So
     /// the request is repeated for a while without a reason, or the holder would resume.
-    fn demand(&mut self, store: &FleetStore, head: &Head) -> Option<Demand> {
+    fn demand(&mut self, store: &FleetStore, head: &Head) -> Option<LeaseDemand> {
         let now = Instant::now();
         let may_replace = self.may_replace_unused(store, head);
         let demand = store.activity.lock().demand(now, may_replace);
         self.wanted_at = demand.map(|_| now).or(self.wanted_at);
         let may_be_granted = head.hold == Hold::Released
             || self.wanted_at.is_some_and(|at| now - at < PREPARE_TIMEOUT + STALL_TIME);
-        demand.or_else(|| (self.began.is_some() && may_be_granted).then(Demand::default))
+        demand.or_else(|| (self.began.is_some() && may_be_granted).then(LeaseDemand::default))
     }
 
     /// Returns `true` if the holder does not listen, and it is this node's turn. The holder's
@@ -176,7 +176,7 @@ impl Asker {
     }
 
     /// Returns `true` if the request should be written now.
-    fn is_due(&mut self, store: &FleetStore, head: &Head, demand: Demand) -> bool {
+    fn is_due(&mut self, store: &FleetStore, head: &Head, demand: LeaseDemand) -> bool {
         let knows_holder =
             !store.shares_addresses() || store.notes.lock().addresses.tenure == head.tenure;
         if self.began.is_none() && head.hold == Hold::Held && knows_holder {
@@ -194,7 +194,7 @@ impl Asker {
         store: &FleetStore,
         head: &Head,
         instance: Instance,
-        demand: Demand,
+        demand: LeaseDemand,
     ) -> Result<(), Error> {
         let replica = &store.replica;
         let Some(address) = store.address() else { return Ok(()) };
@@ -244,7 +244,7 @@ mod tests {
             demand: None,
         };
         assert_eq!(decode(&codec::encode(&legacy)).as_ref(), Some(&legacy));
-        let demand = Demand { is_new: true, ..Demand::default() };
+        let demand = LeaseDemand { is_new: true, ..LeaseDemand::default() };
         let bytes = [codec::encode(&legacy), codec::encode(&demand)].concat();
         assert_eq!(decode(&bytes), Some(Request { demand: Some(demand), ..legacy }));
     }

@@ -21,16 +21,16 @@ use super::LAPSE_TIME;
 use super::activity::{Activity, QUIET_TIME};
 use super::addresses::Addresses;
 use super::audit::Damage;
-use super::demand::Demand;
 use super::hand_over::Stance;
 use super::head::{Head, Run};
-use super::lone_holder::Solitude;
+use super::lone_holder::LoneHolder;
 use super::options::StoreOptions;
+use super::outage::OutagePromises;
 use super::owners::Service;
+use super::recovery_edits::RecoveryEdits;
 use super::remote::{Found, Remote, StoreAccess};
 use super::request::Waiting;
-use super::roll::Pledges;
-use super::seam::Seam;
+use super::upload_on_demand::UploadDemand;
 use crate::voters::shared::Voters;
 
 /// A stored copy that is this much older than the time between renewals is reported as a problem.
@@ -43,7 +43,7 @@ pub(crate) const NEWER_CHAIN: &str = "it has later writes than the data folders;
 
 /// The last read of the head.
 #[derive(Clone, Debug)]
-pub(crate) struct Sight {
+pub(crate) struct HeadRead {
     pub(crate) found: Found,
     read_at: Instant,
     /// The duration of the quickest read of this version.
@@ -54,7 +54,7 @@ pub(crate) struct Sight {
     pub(crate) has_holder_ended: bool,
 }
 
-impl Sight {
+impl HeadRead {
     /// Describes a read that took `latency`, after the read `last`.
     ///
     /// The time of failed attempts does not count. The store may have failed for the holder of the
@@ -80,9 +80,9 @@ impl Sight {
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
     /// `None` if the last read failed, or if this node has no reason to read.
-    pub(crate) sight: Option<Sight>,
+    pub(crate) head_read: Option<HeadRead>,
     /// The read before the present failures.
-    interrupted: Option<Sight>,
+    interrupted: Option<HeadRead>,
     /// The leader's verdict on the store; see `state.rs`.
     pub(super) state: StoreState,
     pub(super) failing_since: Option<Instant>,
@@ -96,13 +96,14 @@ pub(crate) struct Notes {
     pub(super) key_refused_at: Option<Instant>,
     /// A single refusal may be part of an outage.
     pub(super) is_key_refused_again: bool,
-    /// Whether this leader has served on pledges after its lease could lapse, and not renewed since.
+    /// Whether this leader has served on outage promises after its lease could lapse, and not
+    /// renewed since.
     pub(super) has_outlasted_lease: bool,
     /// When it then found that another tenure had begun.
     overlap_at: Option<Instant>,
     pub(super) damage: Option<Damage>,
     /// The formation that this node has begun from a copy, and the entries after that copy.
-    pub(crate) seam: Option<(FormationId, Seam)>,
+    pub(crate) recovery_edits: Option<(FormationId, RecoveryEdits)>,
     /// Up to when the state is complete that this node has restored from a store.
     pub(crate) restored_up_to: Option<Timestamp>,
     /// The sequence number of this node's last renewal.
@@ -113,7 +114,7 @@ pub(crate) struct Notes {
     pub(super) halted_since: Option<Instant>,
     /// On the leader, each replica's last request.
     pub(super) members: OrdMap<NodeId, (PermitRequest, Instant)>,
-    /// The nodes on the roll that other machines have proven dead.
+    /// The nodes on the ticket list that other machines have proven dead.
     pub(super) dead: BTreeSet<NodeId>,
     /// The address in a journal that this node was about to continue from.
     pub(super) journal_address: Option<String>,
@@ -158,8 +159,8 @@ pub(crate) struct FleetStore {
     access: OnceLock<(StoreAccess, Option<Arc<Remote>>)>,
     /// The store that the state names, if it is not that of the setting.
     inherited: Mutex<Option<Arc<Remote>>>,
-    pub(super) pledges: Mutex<Pledges>,
-    pub(super) solitude: Mutex<Solitude>,
+    pub(super) outage_promises: Mutex<OutagePromises>,
+    pub(super) lone_holder: Mutex<LoneHolder>,
     pub(super) locks: Arc<Mutex<KernelLocks>>,
     pub(crate) notes: Mutex<Notes>,
     pub(crate) stance: watch::Sender<Stance>,
@@ -167,7 +168,7 @@ pub(crate) struct FleetStore {
     pub(crate) is_prepared: watch::Sender<Option<bool>>,
     pub(crate) activity: Mutex<Activity>,
     /// Locked before `notes`.
-    pub(super) demand: Mutex<Demand>,
+    pub(super) demand: Mutex<UploadDemand>,
     pub(super) demand_changed: watch::Sender<()>,
     /// When a light node has last fetched the state. Locked while it does.
     pub(super) gateway_asked_at: tokio::sync::Mutex<Option<Instant>>,
@@ -181,8 +182,8 @@ impl FleetStore {
             voters,
             access: OnceLock::new(),
             inherited: Mutex::default(),
-            pledges: Mutex::default(),
-            solitude: Mutex::default(),
+            outage_promises: Mutex::default(),
+            lone_holder: Mutex::default(),
             locks: Arc::default(),
             notes: Mutex::default(),
             stance: watch::Sender::default(),
@@ -204,7 +205,7 @@ impl FleetStore {
     pub(crate) fn use_journal_address(&self, address: &str) {
         let mut notes = self.notes.lock();
         notes.journal_address = Some(address.to_owned());
-        notes.sight = None;
+        notes.head_read = None;
         self.permit().is_store_known.send_replace(true);
     }
 
@@ -270,13 +271,13 @@ impl FleetStore {
     }
 
     /// Reads the head and records the result. Revokes the permit if another tenure has begun.
-    pub(crate) async fn look(&self, address: &str) -> Result<Sight, Error> {
+    pub(crate) async fn look(&self, address: &str) -> Result<HeadRead, Error> {
         let formation = self.replica.links.formation();
         let started = Instant::now();
         let found = async { self.remote(address)?.read().await }.await;
         let found = found.inspect_err(|_| {
             let mut notes = self.notes.lock();
-            notes.interrupted = notes.sight.take().or(notes.interrupted.take());
+            notes.interrupted = notes.head_read.take().or(notes.interrupted.take());
         })?;
         let latency = started.elapsed();
         let has_holder_ended = match found.head() {
@@ -285,7 +286,7 @@ impl FleetStore {
         };
         if self.address().as_deref() != Some(address) {
             // This node has changed its store during the read, so the head says nothing about it.
-            return Ok(Sight::after(None, found, latency));
+            return Ok(HeadRead::after(None, found, latency));
         }
         if found.head().is_some_and(|it| !it.covers(formation))
             && self.replica.links.is_formation(formation)
@@ -299,14 +300,14 @@ impl FleetStore {
         }
         let mut notes = self.notes.lock();
         // After an outage the wait begins again, since the holder may need seconds to notice its end.
-        let is_recent = |it: &Sight| it.read_at.elapsed() < timeouts::SILENCE_TIMEOUT;
+        let is_recent = |it: &HeadRead| it.read_at.elapsed() < timeouts::SILENCE_TIMEOUT;
         let interrupted = notes.interrupted.take().filter(is_recent);
-        let last = notes.sight.take().or(interrupted);
-        let sight = notes.sight.insert(Sight::after(last, found, latency));
-        if has_holder_ended && !std::mem::replace(&mut sight.has_holder_ended, true) {
+        let last = notes.head_read.take().or(interrupted);
+        let head_read = notes.head_read.insert(HeadRead::after(last, found, latency));
+        if has_holder_ended && !std::mem::replace(&mut head_read.has_holder_ended, true) {
             tracing::info!(store = address, "the holder of the store's lease has ended");
         }
-        Ok(sight.clone())
+        Ok(head_read.clone())
     }
 
     /// Records a head that the store has confirmed to this leader.

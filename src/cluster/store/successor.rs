@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::head::{Head, Hold};
+use super::leadership::Leadership;
 use super::shared::FleetStore;
-use super::term::Term;
 
 const NAME: &str = "head.waiting";
 /// A waiting node repeats its notice after this many writes of the head.
@@ -38,8 +38,8 @@ impl Notice {
 impl FleetStore {
     /// Announces that this node waits for the head that it has last read, unless `last` still says so.
     pub(crate) async fn announce(&self, last: &mut Option<Notice>) -> Result<(), Error> {
-        let sight = self.notes.lock().sight.clone();
-        let head = sight.as_ref().and_then(|it| it.found.head());
+        let head_read = self.notes.lock().head_read.clone();
+        let head = head_read.as_ref().and_then(|it| it.found.head());
         let (Some(head), Some(address)) = (head, self.address()) else { return Ok(()) };
         if head.hold != Hold::Held || last.is_some_and(|it| it.is_within(REPEAT_AFTER, head)) {
             return Ok(());
@@ -52,7 +52,7 @@ impl FleetStore {
     }
 }
 
-impl Term {
+impl Leadership {
     pub(super) fn has_successor(&self) -> bool {
         let head = self.written.borrow().clone().or_else(|| self.found.lock().clone());
         let notice = *self.successor.lock();
@@ -72,31 +72,31 @@ impl Term {
 }
 
 /// Reads the notice now and then, and often while a renewal is late.
-pub(super) async fn watch(term: &Term) {
-    let store = &term.store;
+pub(super) async fn watch(leadership: &Leadership) {
+    let store = &leadership.store;
     let is_member = |node: NodeId| {
         node == store.replica.node
             || store.replica.state.with(|it| it.sessions().values().any(|it| it.node == node))
     };
     let mut due = Instant::now();
     loop {
-        if (Instant::now() >= due || term.is_renewal_late())
-            && let Ok(remote) = store.remote(&term.address)
+        if (Instant::now() >= due || leadership.is_renewal_late())
+            && let Ok(remote) = store.remote(&leadership.address)
             && let Ok(notice) = remote.read_note::<Notice>(NAME).await
         {
             due = Instant::now() + timeouts::CATCH_UP_TIMEOUT;
-            let dismissed = *term.dismissed.lock();
-            *term.successor.lock() = notice.filter(|it| Some(it.node) != dismissed);
+            let dismissed = *leadership.dismissed.lock();
+            *leadership.successor.lock() = notice.filter(|it| Some(it.node) != dismissed);
         }
-        let notice = *term.successor.lock();
+        let notice = *leadership.successor.lock();
         if notice.is_some_and(|it| is_member(it.node)) {
-            term.dismiss_successor();
+            leadership.dismiss_successor();
         }
-        let has_successor = term.has_successor();
+        let has_successor = leadership.has_successor();
         store.notes.lock().has_successor = has_successor;
         if has_successor || store.locked_out_for().is_some() {
-            // Earlier pledges may have extended the permit.
-            store.permit().shorten(*term.renewed_until.lock());
+            // Earlier outage promises may have extended the permit.
+            store.permit().shorten(*leadership.renewed_until.lock());
         }
         beat::next(timeouts::IDLE_INTERVAL).await;
     }

@@ -17,10 +17,10 @@ use quorate_raft::replica::wire::{FailureKind, StoreFailure};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::chain::{OBJECT_BYTES, push_entry};
-use super::demand;
 use super::head::{Chain, Head, Run};
+use super::leadership::{Leadership, no_majority};
 use super::remote::Remote;
-use super::term::{Term, no_majority};
+use super::upload_on_demand;
 
 /// A snapshot is due after this many objects of entries, which bounds the requests of a start.
 const OBJECTS_MAX: u64 = 2_000;
@@ -47,7 +47,7 @@ struct Tail {
     /// Whether the store lacks room for more entries, so that a snapshot should replace them.
     lacks_room: bool,
     /// The entries that go before the first one of this formation's log.
-    seam: Vec<Entry>,
+    recovery_edits: Vec<Entry>,
     /// How many bytes of the present inline entries the heads have carried.
     carried: usize,
     /// This node's time for applying entries, as far as the chain accounts for it.
@@ -56,23 +56,24 @@ struct Tail {
 }
 
 impl Tail {
-    fn new(term: &Term, chain: Chain) -> Self {
-        let is_own = chain.history.formation == term.formation;
-        let seam = term.store.notes.lock().seam.clone();
-        let seam = seam.filter(|(formation, it)| *formation == term.formation && it.fits(&chain));
+    fn new(leadership: &Leadership, chain: Chain) -> Self {
+        let is_own = chain.history.formation == leadership.formation;
+        let recovery_edits = leadership.store.notes.lock().recovery_edits.clone();
+        let recovery_edits = recovery_edits
+            .filter(|(formation, it)| *formation == leadership.formation && it.fits(&chain));
         Self {
-            has_gap: !is_own && seam.is_none(),
+            has_gap: !is_own && recovery_edits.is_none(),
             lacks_room: false,
-            seam: seam.map(|it| it.1.entries).unwrap_or_default(),
+            recovery_edits: recovery_edits.map(|it| it.1.entries).unwrap_or_default(),
             chain,
             run: None,
             carried: 0,
-            applied_for: term.store.permit().apply_time(),
+            applied_for: leadership.store.permit().apply_time(),
             extended_at: Instant::now(),
         }
     }
 
-    fn needs_snapshot(&self, term: &Term) -> bool {
+    fn needs_snapshot(&self, leadership: &Leadership) -> bool {
         let Chain { snapshot, entries: runs, .. } = &self.chain;
         let objects_max = snapshot.bytes / SNAPSHOT_BYTES_PER_OBJECT;
         let objects: u64 = runs.iter().map(|it| it.objects).sum();
@@ -83,19 +84,19 @@ impl Tail {
             || objects >= objects_max.clamp(OBJECTS_MIN, OBJECTS_MAX)
             || bytes > ENTRY_BYTES_MIN.max(snapshot.bytes)
             || self.chain.replays_slowly()
-            || term.store.is_damaged(&self.chain)
+            || leadership.store.is_damaged(&self.chain)
     }
 
     /// Adds all that is committed now, as far as the log has it. After an error, the chain may have
     /// more inline entries than a head should.
-    async fn extend(&mut self, term: &Term, remote: &Remote) -> Result<(), Error> {
-        let replica = &term.store.replica;
+    async fn extend(&mut self, leadership: &Leadership, remote: &Remote) -> Result<(), Error> {
+        let replica = &leadership.store.replica;
         let now = replica.clock.now();
         self.extended_at = Instant::now();
-        let index = term.confirm().await?;
+        let index = leadership.confirm().await?;
         while !self.has_gap && self.chain.position.index < index {
             if self.chain.inline_bytes() > INLINE_BYTES_MAX {
-                self.spill(term, remote).await?;
+                self.spill(leadership, remote).await?;
             }
             let end = self.chain.position.index;
             let slice = replica.log.read(end + 1, index, OBJECT_BYTES);
@@ -104,10 +105,11 @@ impl Tail {
                 self.has_gap = true;
                 break;
             };
-            let history = Some(replica.links.history()).filter(|it| it.formation == term.formation);
+            let history =
+                Some(replica.links.history()).filter(|it| it.formation == leadership.formation);
             let history = history.ok_or_else(no_majority)?;
             let frames = self.chain.extend_inline(history, Position::at(last.log_id));
-            self.seam.drain(..).for_each(|entry| push_entry(frames, end, &entry));
+            self.recovery_edits.drain(..).for_each(|entry| push_entry(frames, end, &entry));
             for entry in &entries {
                 if let EntryPayload::Normal(proposal) = &entry.payload {
                     push_entry(frames, entry.log_id.index, &proposal.0);
@@ -117,21 +119,22 @@ impl Tail {
         if !self.has_gap {
             self.chain.complete_at = now;
         }
-        let before = std::mem::replace(&mut self.applied_for, term.store.permit().apply_time());
+        let before =
+            std::mem::replace(&mut self.applied_for, leadership.store.permit().apply_time());
         self.chain.extension.replay_time += self.applied_for.saturating_sub(before);
         self.carried += self.chain.inline_bytes();
         let since = *self.chain.extension.since.get_or_insert(now);
         let stays_inline = now.since(since) >= remote.access.options.rollback_time()
             && self.carried <= INLINE_BYTES_MAX
             && self.chain.inline_time() < INLINE_TIME_MAX
-            && !term.store.permit().is_shut();
-        if stays_inline { Ok(()) } else { self.spill(term, remote).await }
+            && !leadership.store.permit().is_shut();
+        if stays_inline { Ok(()) } else { self.spill(leadership, remote).await }
     }
 
     /// Moves the inline entries to objects.
-    async fn spill(&mut self, term: &Term, remote: &Remote) -> Result<(), Error> {
+    async fn spill(&mut self, leadership: &Leadership, remote: &Remote) -> Result<(), Error> {
         if self.chain.inline_bytes() > 0 {
-            let new = || Run::new(sequence(term), term.store.replica.random_u64());
+            let new = || Run::new(sequence(leadership), leadership.store.replica.random_u64());
             let run = self.run.take().unwrap_or_else(new);
             let run = remote.write_inline(&self.chain, run).await?;
             self.chain.entries.retain(|it| it.id != run.id);
@@ -144,13 +147,13 @@ impl Tail {
     }
 
     /// Extends the chain, and hands it to the next renewal.
-    async fn upload(&mut self, term: &Term, remote: &Remote) {
-        let result = self.extend(term, remote).boxed().await;
+    async fn upload(&mut self, leadership: &Leadership, remote: &Remote) {
+        let result = self.extend(leadership, remote).boxed().await;
         if result.is_ok() {
-            *term.uploaded.lock() = Some(self.chain.clone());
-            term.wake_renewal.notify_one();
+            *leadership.uploaded.lock() = Some(self.chain.clone());
+            leadership.wake_renewal.notify_one();
         }
-        *term.upload_failure.lock() = result.as_ref().err().map(StoreFailure::from);
+        *leadership.upload_failure.lock() = result.as_ref().err().map(StoreFailure::from);
         self.lacks_room = result.is_err_and(|it| it.is_full()) || self.fills_volume(remote).await;
     }
 
@@ -163,11 +166,11 @@ impl Tail {
 
     /// Waits until there are new entries and their interval has passed, until a caller waits for
     /// them, or until a renewal is due.
-    async fn pause(&self, term: &Term, remote: &Remote) {
+    async fn pause(&self, leadership: &Leadership, remote: &Remote) {
         let is_idle = || {
-            term.store.replica.state.applied_index() <= self.chain.position.index
-                && self.extended_at.elapsed() < term.renewal_interval()
-                && term.upload_failure.lock().is_none()
+            leadership.store.replica.state.applied_index() <= self.chain.position.index
+                && self.extended_at.elapsed() < leadership.renewal_interval()
+                && leadership.upload_failure.lock().is_none()
         };
         let due = async {
             sleep_until(self.extended_at + remote.access.options.upload_interval()).await;
@@ -175,11 +178,11 @@ impl Tail {
                 beat::next(timeouts::POLL_INTERVAL).await;
             }
         };
-        let can_hurry = !self.has_gap && term.upload_failure.lock().is_none();
+        let can_hurry = !self.has_gap && leadership.upload_failure.lock().is_none();
         tokio::select! {
             biased;
-            () = term.wake_upload.notified() => {}
-            () = demand::due(term, self.extended_at), if can_hurry => {}
+            () = leadership.wake_upload.notified() => {}
+            () = upload_on_demand::due(leadership, self.extended_at), if can_hurry => {}
             () = due => {}
         }
         // The head could not be written sooner, and can now carry the entries of that wait too.
@@ -187,72 +190,80 @@ impl Tail {
     }
 }
 
-fn sequence(term: &Term) -> u64 {
-    term.written.borrow().as_ref().map_or(0, |it| it.sequence)
+fn sequence(leadership: &Leadership) -> u64 {
+    leadership.written.borrow().as_ref().map_or(0, |it| it.sequence)
 }
 
 /// Waits for a confirmed head whose snapshot is not `except`.
-async fn next_head(term: &Term, except: Option<Run>) -> Option<(Arc<Head>, Arc<Remote>)> {
-    let mut written = term.written.subscribe();
+async fn next_head(
+    leadership: &Leadership,
+    except: Option<Run>,
+) -> Option<(Arc<Head>, Arc<Remote>)> {
+    let mut written = leadership.written.subscribe();
     let is_new =
         |it: &Option<Arc<Head>>| it.as_ref().is_some_and(|it| Some(it.chain.snapshot) != except);
     let head = written.wait_for(is_new).await.ok()?.clone()?;
-    Some((head, term.store.remote(&term.address).ok()?))
+    Some((head, leadership.store.remote(&leadership.address).ok()?))
 }
 
 /// Stores the applied state as a new chain.
-pub(super) async fn snapshot(term: &Term, remote: &Remote, sequence: u64) -> Result<Chain, Error> {
-    let replica = &term.store.replica;
+pub(super) async fn snapshot(
+    leadership: &Leadership,
+    remote: &Remote,
+    sequence: u64,
+) -> Result<Chain, Error> {
+    let replica = &leadership.store.replica;
     let now = replica.clock.now();
-    term.confirm().await?;
+    leadership.confirm().await?;
     let taken = replica.between_entries(|| replica.state.snapshot());
     let (meta, snapshot) = taken.ok_or_else(no_majority)?;
-    let applied_for = term.store.permit().apply_time();
+    let applied_for = leadership.store.permit().apply_time();
     let position = Position::at(meta.last_log_id.ok_or_else(no_majority)?);
-    let needed = *term.store.permit().stored_index.lock();
-    *term.store.permit().stored_index.lock() = needed.or(Some(position.index));
+    let needed = *leadership.store.permit().stored_index.lock();
+    *leadership.store.permit().stored_index.lock() = needed.or(Some(position.index));
     tracing::debug!(index = position.index, "storing a snapshot");
     let run = Run::new(sequence, replica.random_u64());
     let place = (replica.links.history(), position);
     let chain = remote.write_snapshot(run, &snapshot, place, now).boxed().await;
     replica.state.drop_in_background(snapshot);
     let mut chain = chain?;
-    chain.extension.replay_time = term.store.permit().apply_time().saturating_sub(applied_for);
+    chain.extension.replay_time =
+        leadership.store.permit().apply_time().saturating_sub(applied_for);
     Ok(chain)
 }
 
 /// Keeps the stored copy one upload interval behind the log.
-pub(super) async fn run(term: &Term) {
-    let Some((head, remote)) = next_head(term, None).await else { return };
-    let mut tail = Tail::new(term, head.chain.clone());
+pub(super) async fn run(leadership: &Leadership) {
+    let Some((head, remote)) = next_head(leadership, None).await else { return };
+    let mut tail = Tail::new(leadership, head.chain.clone());
     remote.begin_uploads(&head);
     let mut tried_at = None;
     let mut retry_at = Instant::now();
     loop {
-        *term.store.permit().stored_index.lock() =
+        *leadership.store.permit().stored_index.lock() =
             (!tail.has_gap).then_some(tail.chain.position.index);
-        tail.upload(term, &remote).await;
+        tail.upload(leadership, &remote).await;
         let started = Instant::now();
         // Only a renewal since the last attempt shows that a snapshot is worth its cost.
-        if tail.needs_snapshot(term)
+        if tail.needs_snapshot(leadership)
             && started >= retry_at
-            && tried_at.replace(sequence(term)) != Some(sequence(term))
+            && tried_at.replace(sequence(leadership)) != Some(sequence(leadership))
         {
             let meanwhile = async {
                 loop {
-                    tail.pause(term, &remote).await;
-                    tail.upload(term, &remote).await;
+                    tail.pause(leadership, &remote).await;
+                    tail.upload(leadership, &remote).await;
                 }
             };
             let stored = tokio::select! {
                 biased;
-                stored = snapshot(term, &remote, sequence(term)) => stored,
+                stored = snapshot(leadership, &remote, sequence(leadership)) => stored,
                 () = meanwhile => return,
             };
-            match async { replace(term, &remote, &mut tail, stored?).await }.await {
+            match async { replace(leadership, &remote, &mut tail, stored?).await }.await {
                 Ok(()) => continue,
                 Err(error) => {
-                    tracing::warn!(%error, store = term.address, "cannot store a snapshot");
+                    tracing::warn!(%error, store = leadership.address, "cannot store a snapshot");
                     if error.is_full() {
                         // Each attempt takes the room that the entries need.
                         let pause = (started.elapsed() * 10).min(timeouts::TRANSFER_TIMEOUT);
@@ -261,26 +272,31 @@ pub(super) async fn run(term: &Term) {
                 }
             }
         }
-        tail.pause(term, &remote).await;
+        tail.pause(leadership, &remote).await;
     }
 }
 
 /// Replaces `tail` by `chain` once that has caught up, so that the stored copy never goes back.
-async fn replace(term: &Term, remote: &Remote, tail: &mut Tail, chain: Chain) -> Result<(), Error> {
-    let mut new = Tail::new(term, chain);
+async fn replace(
+    leadership: &Leadership,
+    remote: &Remote,
+    tail: &mut Tail,
+    chain: Chain,
+) -> Result<(), Error> {
+    let mut new = Tail::new(leadership, chain);
     new.chain.extension.since = tail.chain.extension.since;
-    let archived = term.uploaded.lock().clone().unwrap_or_else(|| tail.chain.clone());
+    let archived = leadership.uploaded.lock().clone().unwrap_or_else(|| tail.chain.clone());
     remote.archive(&archived, archived.complete_at).await?;
     let bare = new.chain.clone();
-    match new.extend(term, remote).boxed().await {
+    match new.extend(leadership, remote).boxed().await {
         Err(error) if !error.is_full() => return Err(error),
         // The later entries may fit once a head has let go of the old chain.
         Err(_)
             if bare.position.index >= archived.position.index
-                || archived.history.formation != term.formation =>
+                || archived.history.formation != leadership.formation =>
         {
-            *term.uploaded.lock() = Some(bare);
-            term.wake_renewal.notify_one();
+            *leadership.uploaded.lock() = Some(bare);
+            leadership.wake_renewal.notify_one();
             *tail = new;
         }
         Err(error) => {
@@ -291,7 +307,7 @@ async fn replace(term: &Term, remote: &Remote, tail: &mut Tail, chain: Chain) ->
             return Err(error);
         }
         Ok(())
-            if tail.chain.history.formation != term.formation
+            if tail.chain.history.formation != leadership.formation
                 || new.chain.position.index >= tail.chain.position.index =>
         {
             *tail = new
@@ -309,16 +325,17 @@ pub(super) fn not_pruned(error: &Error) -> StoreFailure {
 }
 
 /// After each new snapshot, and once an hour, writes the spare head and deletes old objects.
-pub(super) async fn prune(term: &Term) {
+pub(super) async fn prune(leadership: &Leadership) {
     let mut pruned = None;
     loop {
-        let Ok(next) = timeout(timeouts::TOUCH_INTERVAL, next_head(term, pruned)).await else {
+        let Ok(next) = timeout(timeouts::TOUCH_INTERVAL, next_head(leadership, pruned)).await
+        else {
             pruned = None;
             continue;
         };
         let Some((head, remote)) = next else { return };
         let failure = remote.delete_garbage(&head).await.err();
-        *term.prune_failure.lock() = failure.as_ref().map(not_pruned);
+        *leadership.prune_failure.lock() = failure.as_ref().map(not_pruned);
         match failure {
             None => pruned = Some(head.chain.snapshot),
             Some(_) => beat::next(timeouts::SILENCE_TIMEOUT).await,

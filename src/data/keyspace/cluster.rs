@@ -65,10 +65,11 @@ impl Keyspace {
         Arc::make_mut(&mut self.claims).attachment = attachment.map(Arc::new);
     }
 
-    /// Returns how far the epochs of claims run ahead of Unix time: an hour for each take of the
-    /// store. They then exceed the epochs that a take has lost, even if the clocks differ.
+    /// Returns how far the epochs of claims run ahead of Unix time: an hour for each acquisition of
+    /// the store. They then exceed the epochs that an acquisition has lost, even if the clocks
+    /// differ.
     pub(super) fn epoch_lead(&self) -> Duration {
-        Duration::from_secs(self.attachment().map_or(0, |it| it.takes.saturating_mul(3_600)))
+        Duration::from_secs(self.attachment().map_or(0, |it| it.acquisitions.saturating_mul(3_600)))
     }
 
     /// Sets the limits that apply until the log has settings.

@@ -186,7 +186,7 @@ fn time_journals<'a>(
     heard.last().is_some_and(|(_, at)| at.elapsed() >= JOURNAL_WAIT)
 }
 
-/// Returns what a take of the store's lease needs to know about the seeds.
+/// Returns what an acquisition of the store's lease needs to know about the seeds.
 fn seed_view(fleet: &Fleet, table: &SeedTable, others: &[Candidate], is_settled: bool) -> SeedView {
     // A service's name may list containers without a node. A machine that the URL names by itself
     // is waited for even if it refuses, because it may have a newer copy.
@@ -388,8 +388,8 @@ impl JoinLoop<'_> {
         ((!needs_seed || has_seed(&table)).then_some(origin), None)
     }
 
-    /// Returns `true` once new addresses no longer delay a take. A release that keeps crashing brings
-    /// them without end.
+    /// Returns `true` once new addresses no longer delay an acquisition. A release that keeps
+    /// crashing brings them without end.
     fn leaves_it_to_the_store(&self, table: &SeedTable) -> bool {
         self.has_store()
             && self.fleet.hosting().finds_hosts

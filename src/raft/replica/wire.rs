@@ -165,13 +165,14 @@ pub enum Call {
     Endings(EndingQuery),
     /// Asks the leader for the rest of its permit. Only with a store; see `cluster/store/member.rs`.
     Permit(Box<PermitRequest>),
-    /// Asks for a promise not to take the store's head. Only with a store; see `cluster/store/roll.rs`.
-    Pledge {
+    /// Asks for a promise not to take the store's head. Only with a store; see
+    /// `cluster/store/outage.rs`.
+    OutagePromise {
         tenure: FormationId,
         waived: Option<Ticket>,
     },
     /// Waits until all that is committed would survive the loss of a machine; see
-    /// `cluster/store/demand.rs`. Releases up to 0.6 decline it.
+    /// `cluster/store/upload_on_demand.rs`. Releases up to 0.6 decline it.
     Secure {
         may_forward: bool,
     },
@@ -353,7 +354,7 @@ pub struct PermitRequest {
 pub struct PermitReply {
     pub permit_id: Option<u64>,
     pub left: Duration,
-    /// Whether the state's roll has a ticket of the caller.
+    /// Whether the state's ticket list has a ticket of the caller.
     pub is_listed: bool,
     /// This and `failure` repeat the [`StoreState`] for releases up to 0.7.
     pub complete_at: Option<Timestamp>,
@@ -509,8 +510,8 @@ pub enum Answer {
     },
     Endings(Vec<Ending>),
     Permit(Box<PermitReply>),
-    /// The process's present ticket, or `None` if it gives no pledge.
-    Pledged(Option<Ticket>),
+    /// The process's present ticket, or `None` if it gives no outage promise.
+    OutagePromised(Option<Ticket>),
     Secured(Durability),
     PermitWithState(Box<(PermitReply, StoreState)>),
     /// The address of the store that the cluster uses, if any, and its state.

@@ -21,13 +21,13 @@ use crate::recovery::{formation, probe};
 pub(super) async fn count(shared: Arc<Recovery>, targets: Vec<Candidate>) -> Event {
     let replica = &shared.replica;
     let view = shared.gather(targets).await;
-    let sighting = shared.sighting();
-    if sighting.is_some() {
+    let store_read = shared.store_read();
+    if store_read.is_some() {
         shared.store.record_dead(&view.dead);
     }
     let is_remote = |node: &NodeId| replica.links.host.evidence(*node) == Evidence::Unknown;
     let has_remote_voter = replica.voters().iter().any(is_remote);
-    Event::Counted(Box::new(Count { view, sighting, has_remote_voter }))
+    Event::Counted(Box::new(Count { view, store_read, has_remote_voter }))
 }
 
 /// Completes `request` with the index and the settings of the other leader, if that agrees.

@@ -18,15 +18,15 @@ use crate::recovery::machine::founding::{Failure, Scan, Source};
 use crate::recovery::shared::Recovery;
 use crate::store::chain::Extent;
 use crate::store::head::Chain;
+use crate::store::recovery_edits::RecoveryEdits;
 use crate::store::remote::Found;
-use crate::store::seam::Seam;
 
 /// The state that a new formation starts from.
 pub(crate) enum Basis {
     /// This node's state and log.
     Local,
     /// Another copy, such as a journal or a backup, and how its state has been changed since.
-    Loaded(Box<(Record, Keyspace, Option<Seam>)>),
+    Loaded(Box<(Record, Keyspace, Option<RecoveryEdits>)>),
 }
 
 impl Basis {
@@ -41,12 +41,12 @@ impl Basis {
 
     /// Like [`Self::of`], for a state that was loaded from the stored chain, and may continue it.
     fn of_chain(copy: Record, keyspace: Keyspace, present: &BTreeSet<NodeId>) -> Self {
-        let mut seam = Seam::after(&copy);
+        let mut recovery_edits = RecoveryEdits::after(&copy);
         if has_session(&keyspace, present) {
-            return Self::Loaded(Box::new((copy, keyspace, Some(seam))));
+            return Self::Loaded(Box::new((copy, keyspace, Some(recovery_edits))));
         }
-        match seam.end_sessions(&keyspace) {
-            Some(ended) => Self::Loaded(Box::new((copy, ended, Some(seam)))),
+        match recovery_edits.end_sessions(&keyspace) {
+            Some(ended) => Self::Loaded(Box::new((copy, ended, Some(recovery_edits)))),
             None => Self::of(copy, keyspace, present),
         }
     }
@@ -62,11 +62,11 @@ impl Basis {
         let attachment = Some(attachment.clone());
         match &mut **loaded {
             // Below that level, the entry would have no effect.
-            (_, keyspace, Some(seam)) if keyspace.level() >= Level::V0_5 => {
-                seam.apply(keyspace, Action::set_store(attachment));
+            (_, keyspace, Some(recovery_edits)) if keyspace.level() >= Level::V0_5 => {
+                recovery_edits.apply(keyspace, Action::set_store(attachment));
             }
-            (_, keyspace, seam) => {
-                *seam = None;
+            (_, keyspace, recovery_edits) => {
+                *recovery_edits = None;
                 keyspace.set_attachment(attachment);
             }
         }
@@ -91,9 +91,10 @@ pub(super) async fn load(
     given: Option<Basis>,
 ) -> (Event, Option<Basis>) {
     let loaded = async {
-        // A store that refuses writes must fail the take before other nodes stop voting for it.
-        if let Source::Copy { lease: Some(sighting), .. } = &*source {
-            shared.store.remote(&sighting.address)?.check(shared.replica.random_u64()).await?;
+        // A store that refuses writes must fail the acquisition before other nodes stop voting for
+        // it.
+        if let Source::Copy { lease: Some(store_read), .. } = &*source {
+            shared.store.remote(&store_read.address)?.check(shared.replica.random_u64()).await?;
         }
         match given {
             Some(basis) => Ok(basis),
@@ -156,12 +157,12 @@ impl Recovery {
     /// Only that shows that the chain is intact, and has exactly the state that the new log builds
     /// on. Otherwise no write would be safe until the whole state was uploaded again.
     async fn load_equal_chain(&self, copy: &Record) -> Option<Keyspace> {
-        let sighting = self.sighting()?;
-        let chain = &sighting.head()?.chain;
-        if !copy.is_stored() || !Seam::after(copy).fits(chain) {
+        let store_read = self.store_read()?;
+        let chain = &store_read.head()?.chain;
+        if !copy.is_stored() || !RecoveryEdits::after(copy).fits(chain) {
             return None;
         }
-        let loaded = self.load_chain(&sighting.address, chain).await;
+        let loaded = self.load_chain(&store_read.address, chain).await;
         loaded.inspect_err(|error| tracing::warn!(%error, "cannot load the stored copy")).ok()
     }
 

@@ -294,8 +294,8 @@ impl Recovery {
             }
             // The rest of the log is dropped. Applying it would acknowledge writes that are lost.
             Basis::Loaded(loaded) => {
-                let (copy, keyspace, seam) = *loaded;
-                self.store.notes.lock().seam = seam.map(|it| (formation, it));
+                let (copy, keyspace, recovery_edits) = *loaded;
+                self.store.notes.lock().recovery_edits = recovery_edits.map(|it| (formation, it));
                 let history = copy.history.continued_as(formation, keyspace.revision());
                 if replica.links.formation().branch() != copy.formation().branch() {
                     self.keep_for_merge(&history, false);

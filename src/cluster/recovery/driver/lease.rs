@@ -9,8 +9,8 @@ use quorate_disk::object_store::Error;
 use quorate_raft::replica::record::Record;
 use tokio::time::sleep;
 
+use crate::recovery::machine::acquisition::Acquisition;
 use crate::recovery::machine::founding::Failure;
-use crate::recovery::machine::take::Take;
 use crate::recovery::shared::Recovery;
 use crate::store::LAPSE_TIME;
 use crate::store::head::{Head, Hold, Run};
@@ -21,16 +21,26 @@ pub(super) fn failed(error: &str) -> Error {
 }
 
 /// Returns whether this node has won the head.
-pub(super) async fn take(shared: Arc<Recovery>, take: Box<Take>) -> Result<bool, Failure> {
-    let remote = shared.store.remote(&take.address)?;
-    Ok(write_take(&shared, &remote, take.ticket, &take.head, &take.found).await?)
+pub(super) async fn acquire(
+    shared: Arc<Recovery>,
+    acquisition: Box<Acquisition>,
+) -> Result<bool, Failure> {
+    let remote = shared.store.remote(&acquisition.address)?;
+    Ok(write_acquisition(
+        &shared,
+        &remote,
+        acquisition.ticket,
+        &acquisition.head,
+        &acquisition.found,
+    )
+    .await?)
 }
 
 /// Writes `head` over `found`, and returns whether it has landed.
 ///
 /// A write without a reply may land at any later time. So this repeats it until the head has
-/// changed, and the process gives no pledge meanwhile.
-async fn write_take(
+/// changed, and the process gives no outage promise meanwhile.
+async fn write_acquisition(
     shared: &Recovery,
     remote: &Remote,
     ticket: Ticket,
@@ -39,7 +49,7 @@ async fn write_take(
 ) -> Result<bool, Error> {
     let store = &shared.store;
     remote.check(shared.replica.random_u64()).await?;
-    if !store.begin_take(ticket) {
+    if !store.begin_acquisition(ticket) {
         return Ok(false);
     }
     let mut is_in_doubt = false;
@@ -61,9 +71,9 @@ async fn write_take(
     tracing::debug!(?result, tenure = %head.tenure, "tried to take the store's head");
     if result == Ok(true) {
         store.permit().revoke();
-        store.record_take();
+        store.record_acquisition();
     }
-    store.end_take();
+    store.end_acquisition();
     result
 }
 
@@ -77,13 +87,13 @@ pub(crate) async fn store_first_state(
 ) -> Result<(), Error> {
     let replica = &shared.replica;
     remote.check(replica.random_u64()).await?;
-    let takes = found.head().map_or(0, |it| it.takes.saturating_add(1));
+    let acquisitions = found.head().map_or(0, |it| it.acquisitions.saturating_add(1));
     keyspace.set_attachment(Some(Attachment {
         address: remote.address.clone(),
         tenure: copy.formation(),
         permit_id: replica.random_u64(),
-        takes,
-        roll: Vec::new(),
+        acquisitions,
+        ticket_list: Vec::new(),
     }));
     let place = (copy.history.clone(), copy.position.clone());
     let run = Run::new(remote.next_sequence(found), replica.random_u64());
@@ -94,11 +104,11 @@ pub(crate) async fn store_first_state(
         found.head().map_or(Some(Timestamp::ZERO), |it| it.chain.extension.since);
     remote.archive_replaced(found, &chain).await?;
     let ticket = shared.store.ticket();
-    let mut head = Head { takes, roll: vec![ticket], ..Head::first(chain) };
+    let mut head = Head { acquisitions, ticket_list: vec![ticket], ..Head::first(chain) };
     if let Some(replaced) = found.head() {
         head.owners.clone_from(&replaced.owners);
     }
-    let has_won = write_take(shared, remote, ticket, &head, found).await?;
+    let has_won = write_acquisition(shared, remote, ticket, &head, found).await?;
     has_won.then_some(()).ok_or_else(|| failed("another node has taken its lease"))
 }
 

@@ -216,8 +216,9 @@ impl Driver {
                 self.census =
                     Some(calls::ask_admission(shared, request).map(Event::Admitted).boxed());
             }
-            Action::ShareTickets(take) => {
-                self.census = Some(lease::take(shared, take).map(Event::TicketsShared).boxed());
+            Action::ShareTickets(acquisition) => {
+                self.census =
+                    Some(lease::acquire(shared, acquisition).map(Event::TicketsShared).boxed());
             }
             Action::Survey { nodes, next } => {
                 self.survey = Some(calls::survey(shared, nodes, next).boxed());
@@ -237,7 +238,9 @@ impl Driver {
                     calls::ask_promises(shared, peers, from, next).map(Event::Promised),
                 );
             }
-            Action::TakeHead(take) => self.await_step(lease::take(shared, take).map(Event::Taken)),
+            Action::AcquireLease(acquisition) => {
+                self.await_step(lease::acquire(shared, acquisition).map(Event::Acquired))
+            }
             Action::Install(start) => {
                 let caller = Caller { basis: self.founder.basis.take(), reply: None };
                 self.jobs.push_back(Job { change: Change::Found(start), caller, is_install: true });

@@ -14,13 +14,13 @@ use quorate_raft::replica::record::{Kind, Record};
 use rand::Rng;
 use tokio::time::Instant;
 
+use super::acquisition::StoreRead;
 use super::decision::removal::Removal;
 use super::decision::store::Ruling;
 use super::decision::{Plan, Verdict, View, Wait, decide};
 use super::facts::{Candidate, Facts};
 use super::founding::{Asker, Failure, Founding, Grounds, READ_INTERVAL};
 use super::proof::Replies;
-use super::take::Sighting;
 use super::{Action, Change, Machine, Turn};
 
 /// Pause after a round, per node probed. Bounds the probe rate in a large fleet.
@@ -34,7 +34,7 @@ const DELAY_PER_NODE: Duration = Duration::from_millis(80);
 pub(crate) struct Count {
     pub(crate) view: View,
     /// The last read of the store, if this node knows of one.
-    pub(crate) sighting: Option<Sighting>,
+    pub(crate) store_read: Option<StoreRead>,
     /// Whether this node has a voter without a lock file on its machine.
     pub(crate) has_remote_voter: bool,
 }
@@ -210,21 +210,24 @@ impl Machine {
     }
 
     pub(super) fn end_census(&mut self, turn: &mut Turn<'_>, count: Count) {
-        let Count { mut view, sighting, has_remote_voter } = count;
+        let Count { mut view, store_read, has_remote_voter } = count;
         let Some(asked) = self.census.asked.take() else { return };
         self.census.pause = Duration::ZERO;
-        let verdict = match sighting {
+        let verdict = match store_read {
             None => decide(&view),
-            Some(sighting) => {
-                if view.local.report.leader.is_none() && self.governs(turn.facts, &sighting, &view)
+            Some(store_read) => {
+                if view.local.report.leader.is_none()
+                    && self.governs(turn.facts, &store_read, &view)
                 {
                     view.is_forced = false;
                     view.is_expired = false;
                 }
-                match self.rule(turn.facts, &sighting, &view) {
+                match self.rule(turn.facts, &store_read, &view) {
                     Ruling::Usual(verdict) => verdict,
-                    Ruling::Take(plan) => return self.take(turn, sighting, view, Some(plan)),
-                    Ruling::Share => return self.take(turn, sighting, view, None),
+                    Ruling::Acquire(plan) => {
+                        return self.acquire(turn, store_read, view, Some(plan));
+                    }
+                    Ruling::Share => return self.acquire(turn, store_read, view, None),
                 }
             }
         };

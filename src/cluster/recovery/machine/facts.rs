@@ -58,7 +58,7 @@ pub(crate) struct StoreFacts {
     pub(crate) is_configured: bool,
     /// Whether the node's state names one.
     pub(crate) is_attached: bool,
-    pub(crate) is_pledged: bool,
+    pub(crate) has_outage_promise: bool,
     pub(crate) waiting: Waiting,
     /// Why the store cannot be used.
     pub(crate) failure: Option<String>,
@@ -140,7 +140,7 @@ pub struct SeedView {
     pub are_from_url: bool,
     /// Whether the platform's name is among them, and trusted.
     pub has_platform_name: bool,
-    /// Whether another machine's journal has been known for longer than a take needs.
+    /// Whether another machine's journal has been known for longer than an acquisition needs.
     pub have_journals_had_time: bool,
     pub silent: Vec<SocketAddr>,
     pub has_failed_lookup: bool,

@@ -24,12 +24,12 @@ use quorate_raft::replica::history::History;
 use quorate_raft::replica::record::Record;
 use rand::Rng;
 
+use super::acquisition::StoreRead;
 use super::change::Start;
 use super::decision::removal::only_other_voter;
 use super::decision::store::Ruling;
 use super::decision::{Peer, Plan, Verdict, View, decide};
 use super::facts::Facts;
-use super::take::Sighting;
 use super::{Action, Machine, Turn};
 
 /// Interval between attempts to read a damaged copy.
@@ -68,7 +68,7 @@ pub(crate) enum Grounds {
     /// With `may_miss_writes`, its journals may have acknowledged writes that no survivor has.
     Deaths { surveyed: Option<BTreeSet<NodeId>>, may_miss_writes: bool },
     /// The census has found the newest copy. With `lease`, the store's head must be taken too.
-    Copies { view: Box<View>, plan: Box<Plan>, lease: Option<Box<Sighting>> },
+    Copies { view: Box<View>, plan: Box<Plan>, lease: Option<Box<StoreRead>> },
     /// No state exists. Only one founder can create the store's head.
     EmptyStore(History),
 }
@@ -85,7 +85,7 @@ pub(crate) struct Founding {
 #[derive(Debug)]
 pub(crate) enum Source {
     /// A copy on this node, on its machine or in the store. `present` are the nodes that replied.
-    Copy { copy: Record, present: BTreeSet<NodeId>, lease: Option<Box<Sighting>> },
+    Copy { copy: Record, present: BTreeSet<NodeId>, lease: Option<Box<StoreRead>> },
     /// The journal of a dead process of this node's branch.
     Journal(Record),
     /// An empty state, which goes into the store with a new head.
@@ -121,7 +121,7 @@ impl Founding {
 }
 
 impl Source {
-    pub(crate) fn of(view: &View, plan: &Plan, lease: Option<Box<Sighting>>) -> Self {
+    pub(crate) fn of(view: &View, plan: &Plan, lease: Option<Box<StoreRead>>) -> Self {
         Self::Copy { copy: plan.copy.clone(), present: view.present(), lease }
     }
 }
@@ -132,7 +132,7 @@ impl Machine {
     }
 
     /// Returns `true` if a founding has begun to write the store's head.
-    pub(crate) fn is_taking(&self) -> bool {
+    pub(crate) fn is_acquiring(&self) -> bool {
         self.founding.as_ref().is_some_and(|it| it.start.attachment.is_some())
     }
 
@@ -284,7 +284,7 @@ impl Machine {
         let (others, local) = *reports;
         view.others.splice(..0, others);
         view.local = local;
-        let Some(sighting) = lease else {
+        let Some(store_read) = lease else {
             if !matches!(decide(view), Verdict::Resume(again) if again == *plan) {
                 return Ok(Step::End(false));
             }
@@ -294,18 +294,20 @@ impl Machine {
         };
         // A node that is leaving would only turn a released head into a held one.
         let is_due = !(*asker == Asker::Census && facts.is_departing)
-            && matches!(self.rule(facts, sighting, view), Ruling::Take(again) if again == *plan);
-        let take = sighting.take(view, start.next, self.rng.next_u64()).filter(|_| is_due);
-        let Some(take) = take else { return Ok(Step::End(false)) };
-        start.attachment = Some(take.head.attachment(&take.address, self.rng.next_u64()));
-        Ok(Step::Await(Action::TakeHead(Box::new(take))))
+            && matches!(self.rule(facts, store_read, view), Ruling::Acquire(again) if again == *plan);
+        let acquisition =
+            store_read.acquisition(view, start.next, self.rng.next_u64()).filter(|_| is_due);
+        let Some(acquisition) = acquisition else { return Ok(Step::End(false)) };
+        start.attachment =
+            Some(acquisition.head.attachment(&acquisition.address, self.rng.next_u64()));
+        Ok(Step::Await(Action::AcquireLease(Box::new(acquisition))))
     }
 
-    pub(super) fn taken(&mut self, founding: &Founding, has_won: bool) -> Step {
+    pub(super) fn acquired(&mut self, founding: &Founding, has_won: bool) -> Step {
         match &founding.grounds {
-            Grounds::Copies { view, plan, lease: Some(sighting) } if has_won => {
+            Grounds::Copies { view, plan, lease: Some(store_read) } if has_won => {
                 // Before the new formation begins, so that it never serves without the report.
-                self.report_take(sighting, view, plan);
+                self.report_acquisition(store_read, view, plan);
                 Step::Install
             }
             Grounds::Copies { .. } | Grounds::Deaths { .. } | Grounds::EmptyStore(_) => {
@@ -344,7 +346,7 @@ impl Machine {
         turn.actions.push(Action::Conclude(result.clone()));
         let has_lease = matches!(founding.grounds, Grounds::Copies { lease: Some(_), .. });
         match founding.asker {
-            Asker::Census if has_lease => self.after_take(turn, result),
+            Asker::Census if has_lease => self.after_acquisition(turn, result),
             Asker::Census => self.after_resume(turn, result),
             Asker::Survey => {
                 if let Err(error) = result {

@@ -13,6 +13,7 @@
 //!
 //! Invariant: at most one founding runs, and a node refuses all other founders meanwhile.
 
+pub(crate) mod acquisition;
 pub(crate) mod arbiter;
 pub(crate) mod census;
 pub(crate) mod change;
@@ -28,7 +29,6 @@ pub(crate) mod proof;
 pub(crate) mod report;
 pub(crate) mod silence;
 pub(crate) mod survey;
-pub(crate) mod take;
 #[cfg(test)]
 mod tests;
 
@@ -45,6 +45,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
 
+use self::acquisition::Acquisition;
 use self::arbiter::SurveyAnswer;
 use self::census::{Census, Count};
 use self::change::{Change, Move, Start};
@@ -54,7 +55,6 @@ use self::founding::{Asker, Failure, Founding, Scan, Source};
 use self::loss::MajorityLoss;
 use self::moves::Moves;
 use self::survey::Locks;
-use self::take::Take;
 
 /// A timer, a request, or the result of an [`Action`].
 #[derive(Debug)]
@@ -88,8 +88,8 @@ pub(crate) enum Event {
     /// The result of [`Action::AskPromises`]: fresh reports of the others and of this node. `None`
     /// if one has refused or timed out, because that node may support another founder.
     Promised(Option<Box<(Vec<Peer>, Peer)>>),
-    /// The result of [`Action::TakeHead`]: whether the write has landed.
-    Taken(Result<bool, Failure>),
+    /// The result of [`Action::AcquireLease`]: whether the write has landed.
+    Acquired(Result<bool, Failure>),
     /// The result of [`Action::Install`].
     Installed(Change, Result<bool, Error>),
     /// Another task needs a change of the engine.
@@ -106,7 +106,7 @@ pub(crate) enum Action {
     /// Ask the leader of another cluster to confirm that this node is not among its members.
     AskAdmission(Box<Move>),
     /// Take the store's head only to give tickets to the nodes in view.
-    ShareTickets(Box<Take>),
+    ShareTickets(Box<Acquisition>),
     /// Ask these survivors for the ends of their logs, and for a promise to follow `next`, if any.
     Survey { nodes: Vec<NodeId>, next: Option<FormationId> },
     /// Call the claimant, and report [`Event::SuccessorSeen`] once it is in its new formation.
@@ -118,7 +118,7 @@ pub(crate) enum Action {
     /// Ask `peers` to let this node continue `from` as `next`.
     AskPromises { peers: Vec<Peer>, from: FormationId, next: FormationId },
     /// Write the store's head.
-    TakeHead(Box<Take>),
+    AcquireLease(Box<Acquisition>),
     /// Begin a formation with the loaded state, or else with this node's log.
     Install(Box<Start>),
     /// The founding has ended. Free the loaded state, and tell the task that asked for it.
@@ -199,7 +199,7 @@ impl Machine {
             Event::CensusDue { has_records } => self.begin_census(turn, has_records),
             Event::Counted(count) => self.end_census(turn, *count),
             Event::Admitted(admitted) => self.on_admitted(turn, admitted),
-            Event::TicketsShared(result) => self.after_take(turn, result.map(|_| false)),
+            Event::TicketsShared(result) => self.after_acquisition(turn, result.map(|_| false)),
             Event::LocksRead(locks) => self.on_locks(turn, *locks),
             Event::Surveyed(answers) => self.loss.record_answers(now, answers),
             Event::SuccessorSeen { next, members } => self.follow(turn, next, &members),
@@ -218,7 +218,7 @@ impl Machine {
             Event::Promised(reports) => {
                 self.advance(turn, |it, _, of| it.promised(facts, of, reports))
             }
-            Event::Taken(result) => self.advance(turn, |it, _, of| Ok(it.taken(of, result?))),
+            Event::Acquired(result) => self.advance(turn, |it, _, of| Ok(it.acquired(of, result?))),
             Event::Installed(change, result) => {
                 self.on_changed(turn, change, &result);
                 self.advance(turn, |_, _, _| Ok(founding::Step::End(result?)));

@@ -19,7 +19,7 @@ use super::change::{Change, Move};
 use super::decision::{Verdict, View};
 use super::destination::Destination;
 use super::facts::{Candidate, Facts};
-use super::{Action, Machine, Turn, take};
+use super::{Action, Machine, Turn, acquisition};
 
 /// Maximum numbers of former formations that this node reports and remembers.
 const REPORTED_MAX: usize = 16;
@@ -189,8 +189,8 @@ impl Machine {
         if !next.follows(before) || self.has_left(next) {
             return;
         }
-        // After a take, a permit of the old tenure must not carry over.
-        if next.epoch - before.epoch > take::SKIPPED_EPOCHS {
+        // After an acquisition, a permit of the old tenure must not carry over.
+        if next.epoch - before.epoch > acquisition::SKIPPED_EPOCHS {
             turn.actions.push(Action::RevokePermit);
         }
         if !facts.is_durable {
@@ -252,7 +252,8 @@ impl Machine {
 
     /// Returns how many epochs an operator's recovery skips.
     pub(crate) const fn skipped_epochs(&self, facts: &Facts) -> u64 {
-        // Far fewer than a take skips, or this side could pass for a later tenure of the store.
+        // Far fewer than an acquisition skips, or this side could pass for a later tenure of the
+        // store.
         if facts.store.address.is_some() {
             return SKIPPED_EPOCHS / 100;
         }

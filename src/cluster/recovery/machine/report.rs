@@ -68,7 +68,8 @@ pub struct Report {
     pub(crate) ticket: Option<Ticket>,
     /// Whether the node's state has a store and lists no ticket, as during an outage of the store.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) has_empty_roll: bool,
+    #[serde(rename = "has_empty_roll")]
+    pub(crate) has_empty_ticket_list: bool,
     /// Whether it has not yet watched the store's head for long enough to take it.
     #[serde(default)]
     pub(crate) awaits_lapse: bool,

@@ -45,7 +45,7 @@ use tokio::time::Instant;
 use super::arbiter::{self, View};
 use super::change::{Change, Start};
 use super::decision::Verdict;
-use super::decision::store::is_epoch_of_take;
+use super::decision::store::is_epoch_of_acquisition;
 use super::facts::Facts;
 use super::founding::{Asker, Founding, Grounds, Scan};
 use super::{Action, Machine, Turn};
@@ -157,7 +157,9 @@ impl Machine {
         let proposed = facts.promised.map(|(_, next)| next);
         proposed
             .filter(|it| it.succeeds(before))
-            .filter(|it| facts.store.address.is_none() || !is_epoch_of_take(it.epoch, before))
+            .filter(|it| {
+                facts.store.address.is_none() || !is_epoch_of_acquisition(it.epoch, before)
+            })
             .unwrap_or_else(|| before.next(self.rng.next_u64()))
     }
 
@@ -179,11 +181,11 @@ impl Machine {
         scan: &Scan,
     ) -> bool {
         let before = facts.formation();
-        // Between a take and this node, the store's lease decides.
+        // Between an acquisition and this node, the store's lease decides.
         let is_later = |it: &&Record| {
             it.formation().succeeds(before)
                 && (facts.store.address.is_none()
-                    || !is_epoch_of_take(it.formation().epoch, before))
+                    || !is_epoch_of_acquisition(it.formation().epoch, before))
         };
         let is_dead = |node| scan.records.iter().any(|it| it.node == node && it.is_dead);
         let later = scan.records.iter().chain(&self.promises).filter(is_later);

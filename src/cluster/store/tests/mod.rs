@@ -22,8 +22,8 @@ use super::chain::{Extent, push_entry};
 use super::head::{Chain, DATA_PREFIX, Extension, Head, Run};
 use super::options::StoreOptions;
 use super::owners::{Service, ServiceKind};
+use super::recovery_edits::RecoveryEdits;
 use super::remote::{Found, HEAD, Remote, SPARE_HEAD, StoreAccess};
-use super::seam::Seam;
 
 const NOW: Timestamp = Timestamp::from_millis(1_000_000);
 
@@ -309,11 +309,11 @@ async fn a_leader_with_a_fast_clock_hides_no_later_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_chain_with_its_seam_gives_the_state_that_the_founder_has() {
+async fn a_chain_with_its_recovery_edits_gives_the_state_that_the_founder_has() {
     let remote = open(Bucket::new(Memory::default().handle()), 1);
-    let attachment = |takes| {
+    let attachment = |acquisitions| {
         let address = "s3://b/".to_owned();
-        Some(Attachment { takes, address, ..head(&remote, 1).attachment("", 1) })
+        Some(Attachment { acquisitions, address, ..head(&remote, 1).attachment("", 1) })
     };
     let mut stored = state_at(10);
     stored.set_attachment(attachment(0));
@@ -322,14 +322,17 @@ async fn a_chain_with_its_seam_gives_the_state_that_the_founder_has() {
     stored.apply(11, &Entry { at: second(11), action });
     let mut chain = begin_chain(&remote, 11, &stored).await;
 
-    let mut seam = Seam::after(&chain.record());
-    let mut founded = seam.end_sessions(&stored).unwrap();
-    seam.apply(&mut founded, Action::set_store(attachment(1)));
-    assert!(seam.fits(&chain) && !seam.fits(&Chain { position: at(12), ..chain.clone() }));
+    let mut recovery_edits = RecoveryEdits::after(&chain.record());
+    let mut founded = recovery_edits.end_sessions(&stored).unwrap();
+    recovery_edits.apply(&mut founded, Action::set_store(attachment(1)));
+    assert!(
+        recovery_edits.fits(&chain)
+            && !recovery_edits.fits(&Chain { position: at(12), ..chain.clone() })
+    );
     let frames = chain.extend_inline(History::default(), at(12));
-    seam.entries.iter().for_each(|entry| push_entry(frames, 11, entry));
+    recovery_edits.entries.iter().for_each(|entry| push_entry(frames, 11, entry));
     let (_, loaded) = remote.load(&chain, Limits::default(), Extent::Whole).await.unwrap();
-    assert!(loaded.sessions().is_empty() && loaded.attachment().unwrap().takes == 1);
+    assert!(loaded.sessions().is_empty() && loaded.attachment().unwrap().acquisitions == 1);
     assert!(loaded.snapshot().chunks().eq(founded.snapshot().chunks()));
 }
 

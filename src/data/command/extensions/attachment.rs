@@ -9,18 +9,20 @@ pub struct Attachment {
     /// The store's location, which has no credentials.
     #[doc(hidden)]
     pub address: String,
-    /// The formation that began with the last take of the store's head.
+    /// The formation that began with the last acquisition of the store's head.
     #[doc(hidden)]
     pub tenure: FormationId,
     /// The random number for which permits are granted. A new one voids all of them.
     #[doc(hidden)]
     pub permit_id: u64,
-    /// The number of takes that may have lost writes. Each moves the epochs of claims ahead.
+    /// The number of acquisitions that may have lost writes. Each moves the epochs of claims ahead.
     #[doc(hidden)]
-    pub takes: u64,
+    #[serde(rename = "takes")]
+    pub acquisitions: u64,
     /// Includes every ticket with which the head can still be taken.
     #[doc(hidden)]
-    pub roll: Vec<Ticket>,
+    #[serde(rename = "roll")]
+    pub ticket_list: Vec<Ticket>,
 }
 
 /// A process's right to take the store's head while other nodes are silent.
@@ -28,7 +30,8 @@ pub struct Attachment {
 #[doc(hidden)]
 pub struct Ticket {
     pub node: NodeId,
-    /// A random number, because a node with a data folder keeps its id but forgets its pledges.
+    /// A random number, because a node with a data folder keeps its id but forgets its outage
+    /// promises.
     pub process: u64,
     /// The number of tickets that the process has waived before this one.
     pub serial: u64,

@@ -185,10 +185,15 @@ fn claims() -> [(&'static str, Bytes); 5] {
 
 fn set_store() -> Bytes {
     use crate::command::entry::{Attachment, Ticket};
-    let roll = vec![Ticket { node: NodeId::from_random(5), process: 6, serial: 7 }];
+    let ticket_list = vec![Ticket { node: NodeId::from_random(5), process: 6, serial: 7 }];
     let tenure = quorate_base::ids::FormationId::first(2);
-    let attachment =
-        Attachment { address: "s3://b/".to_owned(), tenure, permit_id: 3, takes: 4, roll };
+    let attachment = Attachment {
+        address: "s3://b/".to_owned(),
+        tenure,
+        permit_id: 3,
+        acquisitions: 4,
+        ticket_list,
+    };
     codec::encode(&Action::set_store(Some(attachment)))
 }
 

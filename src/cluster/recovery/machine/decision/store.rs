@@ -13,9 +13,9 @@ use quorate_raft::replica::record::{Kind, Record, newest};
 
 use super::removal::{Removal, only_other_voter};
 use super::{Peer, Plan, Verdict, View, Wait, decide};
+use crate::recovery::machine::acquisition::SKIPPED_EPOCHS;
 use crate::recovery::machine::destination::Destination;
 use crate::recovery::machine::facts::SeedView;
-use crate::recovery::machine::take::SKIPPED_EPOCHS;
 use crate::store::LAPSE_TIME;
 use crate::store::head::{Head, Hold};
 use crate::store::request::Waiting;
@@ -39,7 +39,7 @@ pub(crate) struct StoreView<'a> {
     pub(crate) has_holder_ended: bool,
     /// Whether this node's state has an attachment.
     pub(crate) is_attached: bool,
-    pub(crate) is_pledged: bool,
+    pub(crate) has_outage_promise: bool,
     pub(crate) seeds: SeedView,
     pub(crate) waiting: Waiting,
 }
@@ -48,7 +48,7 @@ pub(crate) struct StoreView<'a> {
 pub(crate) enum Ruling {
     Usual(Verdict),
     /// Take the head, and continue from this copy.
-    Take(Box<Plan>),
+    Acquire(Box<Plan>),
     /// Take the head only to give tickets to the nodes in view. One of them has a newer copy.
     Share,
 }
@@ -88,7 +88,7 @@ pub(crate) fn decide_with_store(view: &View, store: &StoreView<'_>) -> Ruling {
         }
         return Ruling::Usual(usual);
     }
-    let needs_no_take = match &usual {
+    let needs_no_acquisition = match &usual {
         Verdict::Serve | Verdict::Join(_) | Verdict::Wait(Wait::Election | Wait::Outranked(_)) => {
             true
         }
@@ -100,14 +100,14 @@ pub(crate) fn decide_with_store(view: &View, store: &StoreView<'_>) -> Ruling {
     let hint =
         "If no other side of the fleet runs, `quorate recover` continues from a machine's copy";
     match &store.head {
-        _ if needs_no_take => Ruling::Usual(usual),
+        _ if needs_no_acquisition => Ruling::Usual(usual),
         Ok(Some(head)) => {
             if let Verdict::Resume(plan) = &usual
                 && may_take_early(view, store, head, plan)
             {
-                return Ruling::Take(Box::new(Plan { is_branch: false, ..(**plan).clone() }));
+                return Ruling::Acquire(Box::new(Plan { is_branch: false, ..(**plan).clone() }));
             }
-            decide_take(view, store, head)
+            decide_acquisition(view, store, head)
         }
         Ok(None) => store.wait(&format!("its object `head` is missing. {hint}")),
         Err(why) if view.records().any(Record::has_state) => store.wait(&format!("{why}. {hint}")),
@@ -130,7 +130,7 @@ fn loses_nothing(view: &View, store: &StoreView<'_>, plan: &Plan) -> bool {
     let records: Vec<_> = view.records().collect();
     is_current
         && !plan.is_branch
-        && !is_epoch_of_take(plan.epoch, formation)
+        && !is_epoch_of_acquisition(plan.epoch, formation)
         && plan.copy.possible_loss(&records).is_none()
 }
 
@@ -143,14 +143,14 @@ fn may_take_early(view: &View, store: &StoreView<'_>, head: &Head, plan: &Plan) 
         && is_complete(view, head, &plan.copy)
         && plan.copy.compare(&head.chain.record()).is_ge()
         && view.local.report.ticket.is_some()
-        && !store.is_pledged
+        && !store.has_outage_promise
 }
 
 /// Returns the wait for a lease that has not lapsed, or that another node should take first.
 fn await_lapse(view: &View, store: &StoreView<'_>, head: &Head) -> Option<Ruling> {
     let may_serve = head.hold == Hold::Held && !store.has_holder_ended;
     let lapse = if may_serve { LAPSE_TIME } else { Duration::ZERO };
-    let is_early = store.is_pledged || store.unchanged_for < lapse;
+    let is_early = store.has_outage_promise || store.unchanged_for < lapse;
     // The other nodes have no proof of the holder's end, and so would come later in any case.
     let delay = if store.has_holder_ended { Duration::ZERO } else { STANDBY_DELAY };
     let is_others_turn = is_early || store.unchanged_for < lapse + delay;
@@ -186,7 +186,7 @@ fn is_awaited(view: &View, store: &StoreView<'_>, plan: &Plan) -> bool {
         && view.others.iter().any(runs_it)
 }
 
-fn decide_take(view: &View, store: &StoreView<'_>, head: &Head) -> Ruling {
+fn decide_acquisition(view: &View, store: &StoreView<'_>, head: &Head) -> Ruling {
     let is_related = |it: &&Record| it.formation().branch() == head.tenure.branch();
     let is_rival = |it: &&Record| !is_related(it) && it.history.outranks(&head.history);
     if let Some(rival) = view.peers().flat_map(Peer::copies).find(is_rival)
@@ -203,7 +203,8 @@ fn decide_take(view: &View, store: &StoreView<'_>, head: &Head) -> Ruling {
     if let Some(wait) = await_lapse(view, store, head) {
         return wait;
     }
-    let has_ticket = |peer: &Peer| peer.report.ticket.is_some_and(|it| head.roll.contains(&it));
+    let has_ticket =
+        |peer: &Peer| peer.report.ticket.is_some_and(|it| head.ticket_list.contains(&it));
     let have_replied = view.living.iter().all(|it| view.has_replied(*it));
     // A taker neither renews nor answers while it installs a large state.
     let patience =
@@ -244,10 +245,11 @@ fn decide_take(view: &View, store: &StoreView<'_>, head: &Head) -> Ruling {
     }
     let begun = view.records().filter(is_related).filter(|it| it.has_position());
     let epoch = begun.map(|it| it.formation().epoch).fold(head.history.formation.epoch, u64::max);
-    Ruling::Take(Box::new(Plan { copy: copy.clone(), epoch, is_branch: false, removal: None }))
+    Ruling::Acquire(Box::new(Plan { copy: copy.clone(), epoch, is_branch: false, removal: None }))
 }
 
-/// Returns `true` if most voters in the log of `peer` may be serving on pledges, out of reach.
+/// Returns `true` if most voters in the log of `peer` may be serving on outage promises, out of
+/// reach.
 ///
 /// The seeds need not list those voters, so answers from all seeds do not rule that out. An observer
 /// counts only if it saw the tickets waived. It never has one, and could otherwise never take over.
@@ -264,7 +266,7 @@ fn may_be_cut_off(view: &View, seeds: &SeedView, head: &Head, peer: &Peer) -> bo
         !(view.has_replied(node) || is_replaced || is_dead)
     };
     if let Some(Destination { formation, members }) = &peer.report.destination {
-        return peer.report.has_empty_roll
+        return peer.report.has_empty_ticket_list
             && head.covers(*formation)
             && members.iter().any(|(node, _)| is_silent(*node, members));
     }
@@ -272,15 +274,16 @@ fn may_be_cut_off(view: &View, seeds: &SeedView, head: &Head, peer: &Peer) -> bo
     let Some(log) = log else { return false };
     let is_silent = |node: NodeId| is_silent(node, &log.position.holders);
     let voters = &log.position.voters;
-    (peer.report.has_empty_roll || voters.iter().any(|set| set.contains(&peer.node)))
+    (peer.report.has_empty_ticket_list || voters.iter().any(|set| set.contains(&peer.node)))
         && voters.iter().any(|set| set.iter().filter(|it| is_silent(**it)).count() > set.len() / 2)
 }
 
-/// Returns `true` if `epoch` is so far ahead of `copy` that only a take can have proposed it.
+/// Returns `true` if `epoch` is so far ahead of `copy` that only an acquisition can have proposed
+/// it.
 ///
-/// A formation that begins without a take must not build on such an epoch. It would pass for the
-/// taker's successor, and overwrite the taker's writes in the store.
-pub(crate) const fn is_epoch_of_take(epoch: u64, copy: FormationId) -> bool {
+/// A formation that begins without an acquisition must not build on such an epoch. It would pass
+/// for the taker's successor, and overwrite the taker's writes in the store.
+pub(crate) const fn is_epoch_of_acquisition(epoch: u64, copy: FormationId) -> bool {
     // Half, because the copy may have gone through recoveries that the taker has not seen.
     epoch.saturating_sub(copy.epoch) > SKIPPED_EPOCHS / 2
 }
@@ -288,7 +291,10 @@ pub(crate) const fn is_epoch_of_take(epoch: u64, copy: FormationId) -> bool {
 /// Returns the highest epoch that may have begun in the tenure of `copy`.
 pub(crate) fn last_epoch_in_tenure(view: &View, copy: FormationId) -> u64 {
     let later = view.formations().filter(|it| it.follows(copy));
-    later.map(|it| it.epoch).filter(|it| !is_epoch_of_take(*it, copy)).fold(copy.epoch, u64::max)
+    later
+        .map(|it| it.epoch)
+        .filter(|it| !is_epoch_of_acquisition(*it, copy))
+        .fold(copy.epoch, u64::max)
 }
 
 /// Chooses the newest copy and the node that continues from it, alike on all nodes.
@@ -318,7 +324,7 @@ fn choose_owner<'a>(
     let top = newest(copies.iter().map(|it| it.1).chain(&store.copy))?;
     copies.into_iter().filter(|it| it.1.compare(top).is_eq()).max_by_key(|(peer, copy)| {
         (
-            peer.report.ticket.map(|it| head.roll.contains(&it)),
+            peer.report.ticket.map(|it| head.ticket_list.contains(&it)),
             peer.report.may_vote,
             Some(*copy) != store.copy.as_ref(),
             copy.kind == Kind::Log,

@@ -31,7 +31,7 @@ pub(crate) enum Wait {
     /// The store or its lease allows no start yet. The text says why.
     Store(String),
     /// This node is about to take the store's lease.
-    Take,
+    Acquire,
 }
 
 fn machine(placement: &Placement) -> String {
@@ -55,7 +55,7 @@ impl fmt::Display for Wait {
             }
             Self::Seeds(seeds) => (list(seeds.iter().map(ToString::to_string)), false),
             Self::Store(text) => return f.write_str(text),
-            Self::Take => {
+            Self::Acquire => {
                 return f.write_str("this node is loading the state and taking the store's lease");
             }
             Self::Election => return f.write_str("most voters answer, and are electing a leader"),

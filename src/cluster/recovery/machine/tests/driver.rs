@@ -146,7 +146,7 @@ impl World {
             Action::Announce(next) => self.announce(number, next),
             Action::Refuse(_) => {}
             Action::ShareTickets(_)
-            | Action::TakeHead(_)
+            | Action::AcquireLease(_)
             | Action::WatchStore(_)
             | Action::RevokePermit => {
                 panic!("this world has no store")
@@ -266,7 +266,7 @@ impl World {
             machine.observe(Observation::Probed { now: world.now, facts: &facts, dead });
             let view = machine.view(world.now, &facts, replies);
             world.processes[number].is_counting = false;
-            let count = Count { view, sighting: None, has_remote_voter: true };
+            let count = Count { view, store_read: None, has_remote_voter: true };
             world.handle(number, Event::Counted(Box::new(count)));
         });
     }

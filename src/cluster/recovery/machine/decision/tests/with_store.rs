@@ -40,11 +40,11 @@ pub(super) fn takes_after(view: &View, (hold, seconds): (Hold, u64), waiting: Wa
         unchanged_for: Duration::from_secs(seconds),
         has_holder_ended: false,
         is_attached: true,
-        is_pledged: false,
+        has_outage_promise: false,
         seeds: SeedView { is_settled: true, ..SeedView::default() },
         waiting,
     };
-    matches!(decide_with_store(view, &store), Ruling::Take(_))
+    matches!(decide_with_store(view, &store), Ruling::Acquire(_))
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn a_voter_without_a_ticket_waits_for_a_silent_majority() {
 fn an_observer_waits_for_a_silent_majority_only_after_an_outage() {
     let mut alone = view(&[survivor(4, 10, &[1, 2, 3])]);
     assert!(takes(&alone));
-    alone.local.report.has_empty_roll = true;
+    alone.local.report.has_empty_ticket_list = true;
     assert!(!takes(&alone));
 }
 
@@ -68,7 +68,7 @@ fn an_observer_waits_for_a_silent_majority_only_after_an_outage() {
 fn a_node_between_formations_waits_for_its_destination_after_an_outage() {
     let mut alone = view(&[moving(1, &[1], fleet().formation.next(1), 4)]);
     assert!(takes(&alone));
-    alone.local.report.has_empty_roll = true;
+    alone.local.report.has_empty_ticket_list = true;
     assert!(!takes(&alone));
     alone.dead.insert(node_at(4).0);
     assert!(takes(&alone));
@@ -93,7 +93,7 @@ fn a_node_that_stands_by_lets_others_take_the_head_first() {
 }
 
 #[test]
-fn a_recovery_ignores_the_epochs_of_a_take() {
+fn a_recovery_ignores_the_epochs_of_an_acquisition() {
     let at = |epoch: u64| FormationId { epoch, ..fleet().formation };
     let promise = |epoch: u64| Record::promise(node_at(1).0, node_at(2), at(epoch));
     let trace = Record { kind: Kind::Trace, ..promise(1_003) };

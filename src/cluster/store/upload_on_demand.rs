@@ -14,9 +14,9 @@ use quorate_raft::replica::wire::{Answer, Call, Durability};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::head::Head;
+use super::leadership::Leadership;
 use super::shared::FleetStore;
 use super::state::Target;
-use super::term::Term;
 
 /// How long a caller waits for the store.
 pub(crate) const STORE_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT;
@@ -26,7 +26,7 @@ const UPLOAD_SPACING: Duration = Duration::from_millis(50);
 
 /// What callers need from this leader's uploads, and how far those are.
 #[derive(Debug, Default)]
-pub(super) struct Demand {
+pub(super) struct UploadDemand {
     /// The leadership in which they have asked. A deadline from an earlier one does not count.
     vote: Option<Vote>,
     /// The last entry that is wanted and not stored.
@@ -36,7 +36,7 @@ pub(super) struct Demand {
     oldest: Option<(Target, Instant)>,
 }
 
-impl Demand {
+impl UploadDemand {
     /// Asks for `target`, and returns until when to wait for it.
     fn add(&mut self, target: Target) -> Instant {
         if self.newest.is_none_or(|it| it.0 != target.0 || it.1 < target.1) {
@@ -173,7 +173,7 @@ impl FleetStore {
             return None;
         }
         if demand.vote != vote {
-            *demand = Demand { vote, ..Demand::default() };
+            *demand = UploadDemand { vote, ..UploadDemand::default() };
         }
         if !demand.is_pending() {
             self.demand_changed.send_replace(());
@@ -189,17 +189,17 @@ impl FleetStore {
 }
 
 /// Returns `true` if a caller waits, and no upload is on its way.
-fn is_wanted(term: &Term) -> bool {
-    let uploaded = term.uploaded.lock().as_ref().map(|it| it.position.index);
-    let stored = term.written.borrow().as_ref().map(|it| it.chain.position.index);
-    let newest = term.store.demand.lock().newest.map(|(_, index)| index);
+fn is_wanted(leadership: &Leadership) -> bool {
+    let uploaded = leadership.uploaded.lock().as_ref().map(|it| it.position.index);
+    let stored = leadership.written.borrow().as_ref().map(|it| it.chain.position.index);
+    let newest = leadership.store.demand.lock().newest.map(|(_, index)| index);
     stored.is_some() && newest > stored && uploaded <= stored
 }
 
 /// Waits until an upload should start for a caller. The last one began at `last_start`.
-pub(super) async fn due(term: &Term, last_start: Instant) {
-    let mut changed = term.store.demand_changed.subscribe();
-    while !is_wanted(term) {
+pub(super) async fn due(leadership: &Leadership, last_start: Instant) {
+    let mut changed = leadership.store.demand_changed.subscribe();
+    while !is_wanted(leadership) {
         // Cannot fail: the store owns the sender.
         let _is_open = changed.changed().await.is_ok();
     }

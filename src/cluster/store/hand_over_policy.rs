@@ -21,12 +21,12 @@ pub(super) struct Request {
     pub(super) is_return: bool,
     /// Stored behind the other fields. Release 0.6 neither writes nor reads it.
     #[serde(skip)]
-    pub(super) demand: Option<Demand>,
+    pub(super) demand: Option<LeaseDemand>,
 }
 
 /// Why a process wants the lease. The default is no reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Demand {
+pub(super) struct LeaseDemand {
     /// Whether its program reports a server.
     pub(super) is_server: bool,
     /// Whether it has yet to serve, and so cannot have passed a health check.
@@ -79,12 +79,12 @@ impl Holder {
     }
 
     /// Interprets a request of release 0.6, which does not know who owns the store.
-    fn legacy_demand(&self, request: &Request) -> Result<Demand, &'static str> {
+    fn legacy_demand(&self, request: &Request) -> Result<LeaseDemand, &'static str> {
         if request.instance.service != self.instance.service {
             return Err("it belongs to another service, or runs on a developer's machine");
         }
         let arrivals = if request.is_return { Arrivals::Repeated } else { Arrivals::None };
-        Ok(Demand { is_server: false, is_new: !request.is_return, arrivals })
+        Ok(LeaseDemand { is_server: false, is_new: !request.is_return, arrivals })
     }
 
     /// Where a platform names no deployment, the host name stands for it.
@@ -101,9 +101,10 @@ impl Holder {
 mod tests {
     use super::*;
 
-    const NEW: Demand = Demand { is_server: true, is_new: true, arrivals: Arrivals::None };
+    const NEW: LeaseDemand =
+        LeaseDemand { is_server: true, is_new: true, arrivals: Arrivals::None };
 
-    fn request(host: &str, deployment: Option<u64>, demand: Demand) -> Request {
+    fn request(host: &str, deployment: Option<u64>, demand: LeaseDemand) -> Request {
         Request {
             node: NodeId::from_random(1),
             counter: 1,
@@ -122,15 +123,15 @@ mod tests {
 
     #[test]
     fn the_lease_goes_to_the_better_use() {
-        let former = |arrivals| Demand { is_new: false, arrivals, ..NEW };
+        let former = |arrivals| LeaseDemand { is_new: false, arrivals, ..NEW };
         for (deployment, demand, yields_up_to) in [
             (2, NEW, Some(Need::NewPlayers)),
             (1, former(Arrivals::Repeated), Some(Need::Players)),
             (1, former(Arrivals::One), Some(Need::Listening)),
             (1, NEW, Some(Need::Listening)),
             (2, former(Arrivals::None), Some(Need::None)),
-            (1, Demand { is_server: false, ..NEW }, None),
-            (2, Demand::default(), None),
+            (1, LeaseDemand { is_server: false, ..NEW }, None),
+            (2, LeaseDemand::default(), None),
         ] {
             for usage in [Need::None, Need::Listening, Need::Players, Need::NewPlayers] {
                 let answer = holder(Some(1)).judge(&request("b", Some(deployment), demand), usage);

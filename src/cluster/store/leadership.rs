@@ -1,7 +1,7 @@
 //! Runs a leader's work for the store, for as long as it leads.
 //!
-//! Renewals, uploads, checks, pruning and pledges run side by side, so that a slow request of one
-//! delays no other. Invariant: only these tasks change the attachment, one change at a time.
+//! Renewals, uploads, checks, pruning and outage promises run side by side, so that a slow request
+//! of one delays no other. Invariant: only these tasks change the attachment, one change at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,13 +20,13 @@ use tokio::sync::{Notify, watch};
 use super::head::{Chain, Head, Run};
 use super::shared::FleetStore;
 use super::successor::Notice;
-use super::{access, addresses, audit, renewal, roll, successor, upload};
+use super::{access, addresses, audit, outage, renewal, successor, upload};
 
 /// A renewal that takes longer counts as late.
 const RENEWAL_TIME: Duration = Duration::from_millis(750);
 
 /// One leadership of this node.
-pub(super) struct Term {
+pub(super) struct Leadership {
     pub(super) store: Arc<FleetStore>,
     pub(super) address: String,
     pub(super) formation: FormationId,
@@ -61,9 +61,9 @@ pub(super) fn no_majority() -> Error {
     Error::Failed("no majority confirms the leader".to_owned())
 }
 
-impl Term {
+impl Leadership {
     fn begin(store: &Arc<FleetStore>) -> Option<Self> {
-        let term = Self {
+        let leadership = Self {
             store: Arc::clone(store),
             address: store.address()?,
             formation: store.replica.links.formation(),
@@ -84,7 +84,7 @@ impl Term {
             wake_upload: Notify::new(),
             edit_lock: tokio::sync::Mutex::default(),
         };
-        (term.is_current() && store.replica.has_applied_term()).then_some(term)
+        (leadership.is_current() && store.replica.has_applied_term()).then_some(leadership)
     }
 
     pub(super) fn is_current(&self) -> bool {
@@ -158,8 +158,8 @@ impl Term {
     }
 }
 
-/// Ends the pause of a hand-over. No term may be running, because one that has closed the log would
-/// release the head again while this node serves.
+/// Ends the pause of a hand-over. No leadership may be running, because one that has closed the log
+/// would release the head again while this node serves.
 fn resume_if_due(store: &FleetStore) {
     let mut notes = store.notes.lock();
     if std::mem::take(&mut notes.is_resume_due) && !store.voters.is_departing() {
@@ -172,7 +172,8 @@ fn resume_if_due(store: &FleetStore) {
 pub(crate) async fn run(store: &Arc<FleetStore>) {
     let mut applied = store.replica.state.applied();
     loop {
-        // After a take, players wait for the first renewal, which needs the leader's first entry.
+        // After an acquisition, players wait for the first renewal, which needs the leader's first
+        // entry.
         let may_lead = store.replica.is_leader() || !store.requests.observers.has_live_leader();
         tokio::select! {
             biased;
@@ -180,23 +181,23 @@ pub(crate) async fn run(store: &Arc<FleetStore>) {
             Ok(()) = applied.changed(), if may_lead && store.address().is_some() => {}
         }
         resume_if_due(store);
-        let Some(term) = Term::begin(store) else { continue };
+        let Some(leadership) = Leadership::begin(store) else { continue };
         let ended = async {
-            while term.is_current() {
+            while leadership.is_current() {
                 beat::next(timeouts::POLL_INTERVAL).await;
             }
         };
         tokio::select! {
             biased;
             () = ended => {}
-            () = roll::run(&term).boxed() => {}
-            () = renewal::run(&term).boxed() => {}
-            () = upload::run(&term).boxed() => {}
-            () = upload::prune(&term).boxed() => {}
-            () = audit::run(&term).boxed() => {}
-            () = successor::watch(&term).boxed() => {}
+            () = outage::run(&leadership).boxed() => {}
+            () = renewal::run(&leadership).boxed() => {}
+            () = upload::run(&leadership).boxed() => {}
+            () = upload::prune(&leadership).boxed() => {}
+            () = audit::run(&leadership).boxed() => {}
+            () = successor::watch(&leadership).boxed() => {}
             () = access::pass_lead_if_refused(store).boxed() => {}
-            () = addresses::share(&term).boxed() => {}
+            () = addresses::share(&leadership).boxed() => {}
         }
         *store.permit().stored_index.lock() = None;
         // The store may have lost the head.

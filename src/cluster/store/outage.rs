@@ -1,8 +1,9 @@
-//! The roll of tickets, and the pledges that let a fleet serve while its store fails.
+//! The list of tickets, and the promises that let a fleet serve while its store fails.
 //!
 //! A voter with a ticket may take the head while the others are silent. So a leader that cannot
-//! renew needs each holder's pledge not to. Most holders also waive their tickets then, after which
-//! their silence no longer matters. Invariant: a process never pledges while its take may succeed.
+//! renew needs each holder's promise not to. Most holders also waive their tickets then, after
+//! which their silence no longer matters. Invariant: a process never gives this promise while its
+//! acquisition may succeed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,58 +16,62 @@ use quorate_disk::object_store::Error;
 use quorate_raft::replica::wire::{Answer, Call};
 use tokio::time::Instant;
 
+use super::leadership::Leadership;
 use super::shared::FleetStore;
-use super::term::Term;
 use super::{LAPSE_TIME, PERMIT_LOW, PERMIT_TIME};
 
 /// This process's ticket and promises.
 #[derive(Debug, Default)]
-pub(super) struct Pledges {
+pub(super) struct OutagePromises {
     /// Drawn at the first use.
     ticket: Option<Ticket>,
-    last_pledge: Option<Instant>,
-    is_taking: bool,
+    last_promise: Option<Instant>,
+    is_acquiring: bool,
 }
 
 impl FleetStore {
     pub(crate) fn ticket(&self) -> Ticket {
         let node = self.replica.node;
         let draw = || Ticket { node, process: self.replica.random_u64(), serial: 0 };
-        *self.pledges.lock().ticket.get_or_insert_with(draw)
+        *self.outage_promises.lock().ticket.get_or_insert_with(draw)
     }
 
     /// Promises `tenure` not to take the head for [`LAPSE_TIME`], and never to take it with the
     /// ticket `waived`. Returns this process's ticket from now on, or `None` if it refuses.
-    pub(crate) fn pledge(&self, tenure: FormationId, waived: Option<Ticket>) -> Option<Ticket> {
+    pub(crate) fn give_outage_promise(
+        &self,
+        tenure: FormationId,
+        waived: Option<Ticket>,
+    ) -> Option<Ticket> {
         self.ticket();
-        let mut pledges = self.pledges.lock();
+        let mut outage_promises = self.outage_promises.lock();
         let is_member = self.permit().attachment().is_some_and(|it| it.tenure == tenure);
-        if pledges.is_taking || !is_member || self.permit().is_revoked() {
+        if outage_promises.is_acquiring || !is_member || self.permit().is_revoked() {
             return None;
         }
-        pledges.last_pledge = Some(Instant::now());
-        let ticket = pledges.ticket.as_mut()?;
+        outage_promises.last_promise = Some(Instant::now());
+        let ticket = outage_promises.ticket.as_mut()?;
         ticket.serial += u64::from(waived == Some(*ticket));
         Some(*ticket)
     }
 
-    pub(crate) fn is_pledged(&self) -> bool {
-        self.pledges.lock().last_pledge.is_some_and(|at| at.elapsed() < LAPSE_TIME)
+    pub(crate) fn has_outage_promise(&self) -> bool {
+        self.outage_promises.lock().last_promise.is_some_and(|at| at.elapsed() < LAPSE_TIME)
     }
 
-    /// Stops pledging until [`Self::end_take`]. Returns `false` if a pledge still holds, or if
-    /// `ticket`, with which the take was decided, has been waived.
-    pub(crate) fn begin_take(&self, ticket: Ticket) -> bool {
-        let mut pledges = self.pledges.lock();
-        let is_free = pledges.ticket == Some(ticket)
-            && pledges.last_pledge.is_none_or(|at| at.elapsed() >= LAPSE_TIME);
-        pledges.is_taking |= is_free;
+    /// Gives no promise until [`Self::end_acquisition`]. Returns `false` if a promise still holds,
+    /// or if `ticket`, with which the acquisition was decided, has been waived.
+    pub(crate) fn begin_acquisition(&self, ticket: Ticket) -> bool {
+        let mut outage_promises = self.outage_promises.lock();
+        let is_free = outage_promises.ticket == Some(ticket)
+            && outage_promises.last_promise.is_none_or(|at| at.elapsed() >= LAPSE_TIME);
+        outage_promises.is_acquiring |= is_free;
         is_free
     }
 
-    /// Call this once the take cannot land any more, and the permit is revoked if it has.
-    pub(crate) fn end_take(&self) {
-        self.pledges.lock().is_taking = false;
+    /// Call this once the acquisition cannot land any more, and the permit is revoked if it has.
+    pub(crate) fn end_acquisition(&self) {
+        self.outage_promises.lock().is_acquiring = false;
     }
 
     /// Returns for how long the store has refused this node's key, if it must stop for that. The
@@ -85,13 +90,13 @@ impl FleetStore {
         (self.options().may_be_unreachable && has_only_copy).then(|| since.elapsed())
     }
 
-    pub(super) fn roll(&self) -> Vec<Ticket> {
-        self.permit().attachment().map(|it| it.roll.clone()).unwrap_or_default()
+    pub(super) fn ticket_list(&self) -> Vec<Ticket> {
+        self.permit().attachment().map(|it| it.ticket_list.clone()).unwrap_or_default()
     }
 
     /// Remembers which holders of tickets are among `dead`.
     pub(crate) fn record_dead(&self, dead: &BTreeSet<NodeId>) {
-        let holders = self.roll().into_iter().map(|it| it.node);
+        let holders = self.ticket_list().into_iter().map(|it| it.node);
         let mut notes = self.notes.lock();
         notes.dead = holders.filter(|it| dead.contains(it) || notes.dead.contains(it)).collect();
     }
@@ -106,16 +111,16 @@ impl FleetStore {
         self.notes.lock().members.get(&node).map(|(request, _)| request.ticket)
     }
 
-    /// Returns the tickets of the state's roll that the head should list.
+    /// Returns the tickets of the state's ticket list that the head should list.
     pub(super) fn kept_tickets(&self) -> Vec<Ticket> {
-        let mut roll = self.roll();
-        roll.retain(|it| {
+        let mut ticket_list = self.ticket_list();
+        ticket_list.retain(|it| {
             self.deserves_ticket(it.node) && self.shown_ticket(it.node).is_none_or(|now| now == *it)
         });
-        roll
+        ticket_list
     }
 
-    /// Returns the tickets that the state's roll should gain.
+    /// Returns the tickets that the state's ticket list should gain.
     pub(super) fn new_tickets(&self) -> Vec<Ticket> {
         let attachment = self.permit().attachment().filter(|_| !self.permit().is_shut());
         let Some(attachment) = attachment else { return Vec::new() };
@@ -127,36 +132,36 @@ impl FleetStore {
         });
         let tickets = staying.map(|(request, _)| request.ticket);
         tickets
-            .filter(|it| !attachment.roll.contains(it) && self.deserves_ticket(it.node))
+            .filter(|it| !attachment.ticket_list.contains(it) && self.deserves_ticket(it.node))
             .filter(|it| !self.voters.is_gone(it.node))
             .collect()
     }
 
-    async fn ask_pledge(&self, tenure: FormationId, ticket: Ticket) -> Option<Ticket> {
+    async fn ask_for_promise(&self, tenure: FormationId, ticket: Ticket) -> Option<Ticket> {
         // Where two machines have half of the votes each, the silence of one halts the fleet in any
         // case. Their voters keep their tickets, so that either machine can still take over.
         let voters = self.replica.voters();
         let is_kept = voters.len().is_multiple_of(2) && voters.contains(&ticket.node);
         let waived = (!is_kept).then_some(ticket);
         if ticket.node == self.replica.node {
-            return self.pledge(tenure, waived);
+            return self.give_outage_promise(tenure, waived);
         }
         let links = &self.replica.links;
         let peer = links.peer(ticket.node, &self.requests.observers.placement_of(ticket.node)?);
-        let call = Call::Pledge { tenure, waived };
+        let call = Call::OutagePromise { tenure, waived };
         let answer = links.call_unformed(&peer, &call, timeouts::RESPONSE_TIMEOUT).await;
-        if let Ok(Answer::Pledged(ticket)) = answer { ticket } else { None }
+        if let Ok(Answer::OutagePromised(ticket)) = answer { ticket } else { None }
     }
 }
 
-/// Returns `false` if a node that no pledge binds may take the head.
-fn may_use_pledges(term: &Term) -> bool {
-    !term.has_successor() && term.store.locked_out_for().is_none()
+/// Returns `false` if a node that no promise binds may take the head.
+fn may_use_promises(leadership: &Leadership) -> bool {
+    !leadership.has_successor() && leadership.store.locked_out_for().is_none()
 }
 
 /// Keeps the leader's permit alive while renewals do not.
-pub(super) async fn run(term: &Term) {
-    let store = &term.store;
+pub(super) async fn run(leadership: &Leadership) {
+    let store = &leadership.store;
     let inherited_until = store.replica.clock.elapsed() + store.replica.permit_left();
     let mut lapsed_since = None;
     loop {
@@ -166,49 +171,53 @@ pub(super) async fn run(term: &Term) {
         }
         let left = store.replica.permit_left();
         let is_failing = store.failure_kind().is_some();
-        let lapses_at = inherited_until.max(*term.renewed_until.lock()) + LAPSE_TIME - PERMIT_TIME;
-        if !left.is_zero() && term.is_renewal_late() && store.replica.clock.elapsed() > lapses_at {
+        let lapses_at =
+            inherited_until.max(*leadership.renewed_until.lock()) + LAPSE_TIME - PERMIT_TIME;
+        if !left.is_zero()
+            && leadership.is_renewal_late()
+            && store.replica.clock.elapsed() > lapses_at
+        {
             store.notes.lock().has_outlasted_lease = true;
         }
         lapsed_since = left.is_zero().then(|| lapsed_since.unwrap_or_else(Instant::now));
         // After a stall, a node without a ticket may have taken the head. Only the store can tell.
         let awaits_store =
             !is_failing && lapsed_since.is_some_and(|at| at.elapsed() < timeouts::CALL_TIMEOUT);
-        // A new leader inherits a short permit. Pledges would cost the voters their tickets, which
+        // A new leader inherits a short permit. Promises would cost the voters their tickets, which
         // they need if this leader dies too, so its first renewal gets a chance.
         let awaits_renewal =
-            !is_failing && term.written.borrow().is_none() && left > timeouts::CALL_TIMEOUT;
+            !is_failing && leadership.written.borrow().is_none() && left > timeouts::CALL_TIMEOUT;
         // Renewals may be far apart, so a low permit alone is no sign of trouble.
-        let is_on_time = term.written.borrow().is_some()
-            && !term.is_renewal_late()
+        let is_on_time = leadership.written.borrow().is_some()
+            && !leadership.is_renewal_late()
             && left > timeouts::RESPONSE_TIMEOUT / 2;
         let needs_round = left < PERMIT_LOW
             && !is_on_time
-            && may_use_pledges(term)
+            && may_use_promises(leadership)
             && !awaits_renewal
             && !awaits_store
             && store.permit().was_granted()
             && !store.permit().is_shut();
-        if let Err(error) = step(term, needs_round).await {
+        if let Err(error) = step(leadership, needs_round).await {
             tracing::debug!(%error, "no pledges");
         }
         beat::next(timeouts::POLL_INTERVAL).await;
     }
 }
 
-async fn step(term: &Term, needs_round: bool) -> Result<(), Error> {
-    let store = &term.store;
+async fn step(leadership: &Leadership, needs_round: bool) -> Result<(), Error> {
+    let store = &leadership.store;
     let is_forced = std::mem::take(&mut store.notes.lock().is_forced);
     if is_forced && let Some(attachment) = store.permit().attachment() {
-        term.edit(&|it| it.iter_mut().for_each(|it| it.roll.clear())).await?;
+        leadership.edit(&|it| it.iter_mut().for_each(|it| it.ticket_list.clear())).await?;
         store.permit().grant(attachment.permit_id, Duration::ZERO);
-        term.dismiss_successor();
+        leadership.dismiss_successor();
         let mut notes = store.notes.lock();
         notes.rival_at = None;
         notes.state.ignores_refused_key = true;
     }
-    let answers = if needs_round { round(term).await? } else { Vec::new() };
-    let mut void = store.roll();
+    let answers = if needs_round { round(leadership).await? } else { Vec::new() };
+    let mut void = store.ticket_list();
     void.retain(|ticket| {
         let answer = answers.iter().find(|it| it.0 == *ticket).and_then(|it| it.1);
         let shown = answer.or_else(|| store.shown_ticket(ticket.node));
@@ -221,26 +230,28 @@ async fn step(term: &Term, needs_round: bool) -> Result<(), Error> {
     if void.is_empty() {
         return Ok(());
     }
-    term.edit(&|it| it.iter_mut().for_each(|it| it.roll.retain(|it| !void.contains(it)))).await
+    leadership
+        .edit(&|it| it.iter_mut().for_each(|it| it.ticket_list.retain(|it| !void.contains(it))))
+        .await
 }
 
-/// Asks all holders for a pledge, and extends the permit if all give one. Returns their answers.
-async fn round(term: &Term) -> Result<Vec<(Ticket, Option<Ticket>)>, Error> {
-    let store = &term.store;
+/// Asks all holders for a promise, and extends the permit if all give one. Returns their answers.
+async fn round(leadership: &Leadership) -> Result<Vec<(Ticket, Option<Ticket>)>, Error> {
+    let store = &leadership.store;
     let start = store.replica.clock.elapsed();
-    term.confirm().await?;
+    leadership.confirm().await?;
     let attachment = store.permit().attachment().filter(|_| store.permit().was_granted());
     let Some(attachment) = attachment else { return Ok(Vec::new()) };
     let mut calls = Vec::new();
-    for ticket in &attachment.roll {
-        calls.push(store.ask_pledge(attachment.tenure, *ticket));
+    for ticket in &attachment.ticket_list {
+        calls.push(store.ask_for_promise(attachment.tenure, *ticket));
     }
     let answers = join_all(calls).await;
-    let answers: Vec<_> = attachment.roll.iter().copied().zip(answers).collect();
-    let is_pledged = |(asked, answer): &(Ticket, Option<Ticket>)| {
+    let answers: Vec<_> = attachment.ticket_list.iter().copied().zip(answers).collect();
+    let has_outage_promise = |(asked, answer): &(Ticket, Option<Ticket>)| {
         answer.is_some_and(|it| it.process == asked.process)
     };
-    if answers.iter().all(is_pledged) && may_use_pledges(term) {
+    if answers.iter().all(has_outage_promise) && may_use_promises(leadership) {
         store.permit().extend(attachment.permit_id, start + PERMIT_TIME);
     }
     tracing::trace!(?answers, "asked for pledges");

@@ -12,12 +12,12 @@ use super::head::Chain;
 
 /// The entries between a copy and the log of the formation that continues it.
 #[derive(Clone, Debug)]
-pub(crate) struct Seam {
+pub(crate) struct RecoveryEdits {
     copy: Record,
     pub(super) entries: Vec<Entry>,
 }
 
-impl Seam {
+impl RecoveryEdits {
     pub(crate) fn after(copy: &Record) -> Self {
         Self { copy: copy.clone(), entries: Vec::new() }
     }
@@ -39,7 +39,7 @@ impl Seam {
         (!has_served).then_some(ended)
     }
 
-    /// Returns `true` if `chain` ends with the very entry that this seam follows.
+    /// Returns `true` if `chain` ends with the very entry that these edits follow.
     pub(crate) fn fits(&self, chain: &Chain) -> bool {
         let (ours, theirs) = (&self.copy.position, &chain.position);
         self.copy.formation() == chain.history.formation

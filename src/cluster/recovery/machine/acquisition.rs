@@ -1,7 +1,8 @@
-//! Prepares a take of the store's head, and reports what the state then has.
+//! Prepares an acquisition of the store's head, and reports what the state then has.
 //!
-//! `decision/store.rs` says when. A take is a conditional write on the version that was watched, so
-//! it fails if the old side has renewed. The new formation serves only after its first renewal.
+//! `decision/store.rs` says when. An acquisition is a conditional write on the version that was
+//! watched, so it fails if the old side has renewed. The new formation serves only after its first
+//! renewal.
 
 use std::time::Duration;
 
@@ -19,12 +20,13 @@ use super::{Action, Machine, Turn};
 use crate::store::head::{Chain, Head, Hold};
 use crate::store::remote::Found;
 
-/// The epochs that a take skips, so that no formation of the old tenure reaches the new one.
+/// The epochs that an acquisition skips, so that no formation of the old tenure reaches the new
+/// one.
 pub(super) const SKIPPED_EPOCHS: u64 = 1_000;
 
 /// The read of the store's head that a decision rests on.
 #[derive(Clone, Debug)]
-pub(crate) struct Sighting {
+pub(crate) struct StoreRead {
     pub(crate) address: String,
     /// `None` if the store has not answered.
     pub(crate) found: Option<Found>,
@@ -36,7 +38,7 @@ pub(crate) struct Sighting {
 
 /// A write of `head` over `found`.
 #[derive(Debug)]
-pub(crate) struct Take {
+pub(crate) struct Acquisition {
     pub(crate) address: String,
     /// The ticket with which this node has decided.
     pub(crate) ticket: Ticket,
@@ -44,7 +46,7 @@ pub(crate) struct Take {
     pub(crate) found: Found,
 }
 
-impl Sighting {
+impl StoreRead {
     /// Returns the head, unless it is retired.
     pub(crate) fn head(&self) -> Option<&Head> {
         self.found.as_ref()?.head().filter(|it| it.hold != Hold::Retired)
@@ -67,7 +69,12 @@ impl Sighting {
     ///
     /// All nodes in view get a ticket, so that they can go on if this one dies. The first renewal
     /// removes those tickets before the new formation serves.
-    pub(super) fn take(&self, view: &View, next: FormationId, nonce: u64) -> Option<Take> {
+    pub(super) fn acquisition(
+        &self,
+        view: &View,
+        next: FormationId,
+        nonce: u64,
+    ) -> Option<Acquisition> {
         let base = self.head()?;
         let head = Head {
             sequence: base.sequence.saturating_add(1),
@@ -76,72 +83,80 @@ impl Sighting {
             history: base.history.for_formation(next),
             leader: None,
             hold: Hold::Held,
-            takes: base.takes.saturating_add(u64::from(base.hold == Hold::Held || view.is_forced)),
-            roll: view.peers().filter_map(|it| it.report.ticket).collect(),
+            acquisitions: base
+                .acquisitions
+                .saturating_add(u64::from(base.hold == Hold::Held || view.is_forced)),
+            ticket_list: view.peers().filter_map(|it| it.report.ticket).collect(),
             is_unused: false,
             mark: None,
             ..base.clone()
         };
         let ticket = view.local.report.ticket?;
-        Some(Take { address: self.address.clone(), ticket, head, found: self.found.clone()? })
+        Some(Acquisition {
+            address: self.address.clone(),
+            ticket,
+            head,
+            found: self.found.clone()?,
+        })
     }
 }
 
 impl Machine {
-    fn store_view<'a>(&self, facts: &Facts, sighting: &'a Sighting) -> StoreView<'a> {
+    fn store_view<'a>(&self, facts: &Facts, store_read: &'a StoreRead) -> StoreView<'a> {
         let silence = || "it has not answered yet".to_owned();
         StoreView {
-            address: &sighting.address,
-            head: match &sighting.found {
+            address: &store_read.address,
+            head: match &store_read.found {
                 None => Err(facts.store.failure.clone().unwrap_or_else(silence)),
                 Some(Found::Unreadable { .. }) => Err(Found::UNREADABLE.to_owned()),
                 Some(Found::Lost) => Err(Found::LOST.to_owned()),
                 Some(found) => Ok(found.head()),
             },
-            copy: sighting.chain.as_ref().map(Chain::record),
-            unchanged_for: sighting.unchanged_for,
-            has_holder_ended: sighting.has_holder_ended,
+            copy: store_read.chain.as_ref().map(Chain::record),
+            unchanged_for: store_read.unchanged_for,
+            has_holder_ended: store_read.has_holder_ended,
             is_attached: facts.store.is_attached,
-            is_pledged: facts.store.is_pledged,
+            has_outage_promise: facts.store.has_outage_promise,
             seeds: self.discovery.seeds.clone(),
             waiting: facts.store.waiting.clone(),
         }
     }
 
     /// Returns `true` if the lease ends this node's waits; see [`StoreView::governs`].
-    pub(crate) fn governs(&self, facts: &Facts, sighting: &Sighting, view: &View) -> bool {
-        self.store_view(facts, sighting).governs(view)
+    pub(crate) fn governs(&self, facts: &Facts, store_read: &StoreRead, view: &View) -> bool {
+        self.store_view(facts, store_read).governs(view)
     }
 
-    pub(crate) fn rule(&self, facts: &Facts, sighting: &Sighting, view: &View) -> Ruling {
-        decide_with_store(view, &self.store_view(facts, sighting))
+    pub(crate) fn rule(&self, facts: &Facts, store_read: &StoreRead, view: &View) -> Ruling {
+        decide_with_store(view, &self.store_view(facts, store_read))
     }
 
     /// Takes the head to continue with `plan`, or without one only to share tickets.
-    pub(super) fn take(
+    pub(super) fn acquire(
         &mut self,
         turn: &mut Turn<'_>,
-        sighting: Sighting,
+        store_read: StoreRead,
         view: View,
         plan: Option<Box<Plan>>,
     ) {
-        self.census.set_verdict(turn.now, &Verdict::Wait(Wait::Take));
+        self.census.set_verdict(turn.now, &Verdict::Wait(Wait::Acquire));
         let is_settled = turn.facts.is_member || self.discovery.is_settled;
         if !is_settled || turn.facts.is_departing {
             return;
         }
         let draw = self.rng.next_u64();
         if let Some(plan) = plan {
-            return self.begin_founding(turn, sighting.founding(Asker::Census, view, plan, draw));
+            return self.begin_founding(turn, store_read.founding(Asker::Census, view, plan, draw));
         }
-        match sighting.take(&view, sighting.next_formation(0, draw), self.rng.next_u64()) {
-            Some(take) => turn.actions.push(Action::ShareTickets(Box::new(take))),
-            None => self.after_take(turn, Ok(false)),
+        match store_read.acquisition(&view, store_read.next_formation(0, draw), self.rng.next_u64())
+        {
+            Some(acquisition) => turn.actions.push(Action::ShareTickets(Box::new(acquisition))),
+            None => self.after_acquisition(turn, Ok(false)),
         }
     }
 
-    /// Schedules the next census after [`Self::take`] has ended with `result`.
-    pub(super) fn after_take(&mut self, turn: &Turn<'_>, result: Result<bool, Failure>) {
+    /// Schedules the next census after [`Self::acquire`] has ended with `result`.
+    pub(super) fn after_acquisition(&mut self, turn: &Turn<'_>, result: Result<bool, Failure>) {
         let backoff = match result {
             Ok(true) => Duration::ZERO,
             Ok(false) => self.backoff(500),
@@ -165,13 +180,13 @@ impl Machine {
     }
 
     /// Says up to when the state is complete.
-    pub(super) fn report_take(&mut self, sighting: &Sighting, view: &View, plan: &Plan) {
-        let store = &sighting.address;
-        let is_stored = sighting.chain.as_ref().is_some_and(|it| it.record() == plan.copy);
+    pub(super) fn report_acquisition(&mut self, store_read: &StoreRead, view: &View, plan: &Plan) {
+        let store = &store_read.address;
+        let is_stored = store_read.chain.as_ref().is_some_and(|it| it.record() == plan.copy);
         let source = if is_stored { "the store's copy" } else { "a machine's copy" };
-        let time = sighting.chain.as_ref().map(|it| it.complete_at.to_utc_text());
+        let time = store_read.chain.as_ref().map(|it| it.complete_at.to_utc_text());
         let time = time.as_deref().unwrap_or("an unknown time");
-        if sighting.head().is_some_and(|head| is_complete(view, head, &plan.copy)) {
+        if store_read.head().is_some_and(|head| is_complete(view, head, &plan.copy)) {
             tracing::info!(
                 store,
                 stored_up_to = time,
