@@ -369,7 +369,7 @@ async fn gather_promises(
 
 /// Enters an existing cluster's formation. `observers::follow` then fetches its state.
 async fn join(shared: &Recovery, others: &[Candidate], formation: FormationId) {
-    // The census handles a node that already has a log.
+    // The slow path handles a node that already has a log.
     if shared.replica.has_entries() || shared.replica.links.is_formation(formation) {
         return;
     }

@@ -21,10 +21,10 @@ use serde::{Deserialize, Serialize};
 use super::driver::copies::Basis;
 use super::formation;
 use super::machine::acquisition::StoreRead;
-use super::machine::arbiter::SurveyAnswer;
 use super::machine::change::{Change, Start};
 use super::machine::decision::store::{Ruling, last_epoch_in_tenure};
 use super::machine::decision::{Plan, Verdict, View, Wait, decide};
+use super::machine::fast_decision::SurveyAnswer;
 use super::machine::founding::{Asker, Failure, Founding, Grounds, Source};
 use super::machine::observation::Observation;
 use super::shared::Recovery;
@@ -344,7 +344,7 @@ async fn recover_copy(
 async fn recover_member(
     shared: &Arc<Recovery>,
     mode: RecoveryMode,
-    census: &View,
+    probed: &View,
 ) -> Result<RecoveryReport, Refusal> {
     let view = shared.read_members();
     if view.has_quorum() && view.is_led {
@@ -383,14 +383,14 @@ async fn recover_member(
         last,
         voters: view.voters().len(),
         address: shared.replica.placement.address,
-        state: KeptState::of(shared, &basis, missing_entries(census, before, last)),
+        state: KeptState::of(shared, &basis, missing_entries(probed, before, last)),
     };
     if mode == RecoveryMode::DryRun {
         return Ok(recovery);
     }
-    let known = census.formations().filter(|it| it.follows(before));
+    let known = probed.formations().filter(|it| it.follows(before));
     let highest = known.map(|it| it.epoch).fold(epoch, u64::max);
-    let epoch = recovery_epoch(shared, census, FormationId { epoch, ..before }, highest);
+    let epoch = recovery_epoch(shared, probed, FormationId { epoch, ..before }, highest);
     let latest = claim.map_or(before, |claim| claim.next);
     let formation = FormationId { epoch: epoch.max(latest.epoch), ..latest }
         .recovered(shared.replica.random_u64());

@@ -10,8 +10,8 @@
 //! | question | file |
 //! |---|---|
 //! | what happens when a leader is killed | `deaths.rs` |
-//! | what survivors on one machine do | `machine/survey.rs`, `machine/arbiter` |
-//! | what happens after a full stop, or across machines | `machine/census.rs`, `machine/decision` |
+//! | what survivors on one machine do | `machine/fast_path.rs`, `machine/fast_decision` |
+//! | what happens after a full stop, or across machines | `machine/slow_path.rs`, `machine/decision` |
 //! | who continues with a store | `machine/decision/store.rs`, `machine/acquisition.rs` |
 //! | what happens when two clusters meet | `machine/moves.rs`, `merges.rs` |
 //! | how a cluster begins, and how a node joins | `formation.rs` |

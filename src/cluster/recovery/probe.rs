@@ -74,7 +74,7 @@ impl Recovery {
 
     /// Returns the in-memory `suspects` of this machine whose port another node has.
     ///
-    /// That node's reply to the census would prove the same, but a light node is not asked. This is
+    /// That node's reply to a probe would prove the same, but a light node is not asked. This is
     /// needed only if the suspect's boot id is unknown, as when it died before it could gossip.
     async fn displaced_among(&self, suspects: &[(NodeId, Placement)]) -> Vec<NodeId> {
         let (_, mut open) = self.with_machine(|machine, facts| machine.judge(facts, suspects));

@@ -194,7 +194,8 @@ impl Recovery {
     ///
     /// A new node that stands by must not be part of a founding. If it is, this returns `false`.
     pub(crate) fn stop_following(&self, reason: RoleEvent) -> bool {
-        // Under the machine's lock, so that no census ends in between. The role waits for no lock.
+        // Under the machine's lock, so that no round of probes ends in between. The role waits for
+        // no lock.
         let change_role = |machine: &Machine| {
             let is_free = reason != RoleEvent::StandsBy || machine.is_unbound();
             if is_free {

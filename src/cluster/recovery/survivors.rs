@@ -1,4 +1,4 @@
-//! Gathers the arbiter's evidence: this machine's locks, and the answers of the other survivors.
+//! Gathers the fast path's evidence: this machine's locks, and the answers of the other survivors.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,8 +9,8 @@ use quorate_base::time::timeouts;
 use quorate_disk::locks::Evidence;
 use quorate_raft::replica::wire::{Answer, Call};
 
-use super::machine::arbiter::{PeerStatus, SurveyAnswer, View};
-use super::machine::survey::Locks;
+use super::machine::fast_decision::{PeerStatus, SurveyAnswer, View};
+use super::machine::fast_path::Locks;
 use super::shared::Recovery;
 
 impl Recovery {

@@ -1,6 +1,6 @@
 //! Recovery after a majority of in-memory voters dies on one host.
 //!
-//! The decision itself is tested in `arbiter`.
+//! The decision itself is tested in `fast_decision`.
 
 use std::time::Duration;
 

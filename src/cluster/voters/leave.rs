@@ -1,7 +1,7 @@
 //! Graceful leave: a node hands over leadership and its vote while serving, then ends its session.
 //!
-//! Invariant: a node stays for as long as `stay.rs` gives a reason. Every other step of a leave takes
-//! bounded time, even if no other node replies.
+//! Invariant: a node stays for as long as `reasons_to_stay.rs` gives a reason. Every other step of
+//! a leave takes bounded time, even if no other node replies.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use quorate_raft::replica::raft::StoredMembership;
 use quorate_raft::replica::wire::{Answer, Call};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::reasons_to_stay::{Departure, LEADER_TIMEOUT, Reason, ScaledTimeout};
 use super::shared::Voters;
-use super::stay::{Departure, LEADER_TIMEOUT, Reason, ScaledTimeout};
 
 /// After this, the session is left to expire.
 const END_SESSION_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 1_000, round_trips: 10 };

@@ -9,6 +9,6 @@ mod machines;
 pub(super) mod manager;
 pub(super) mod observation;
 pub(super) mod plan;
+mod reasons_to_stay;
 pub(super) mod shared;
-mod stay;
 pub(super) mod tracker;

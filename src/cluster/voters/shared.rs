@@ -11,7 +11,7 @@ use quorate_raft::observers::shared::Observers;
 use quorate_raft::replica::shared::Replica;
 use quorate_raft::requests::shared::Requests;
 
-use super::stay::Departure;
+use super::reasons_to_stay::Departure;
 use super::tracker::VoterTracker;
 
 /// Completes the hand-over of messages, while this node still applies entries.

@@ -109,7 +109,7 @@ pub(super) fn are_seeds_settled(table: &SeedTable, others: &[Candidate], is_flee
         DialOutcome::ThisNode => true,
         // If a seed has another store, this node's setting may be a mistake, and its fleet there.
         DialOutcome::OtherStore(_) => !(is_fleet && matches!(origin, Origin::Seed(_))),
-        // Its machine has seen a state. That is in the census only if a node in gossip has too.
+        // Its machine has seen a state. That shows in the probes only if a node in gossip has too.
         DialOutcome::Outside { knows_state } => {
             !(*knows_state && is_fleet) || table.is_state_gossiped
         }

@@ -2,7 +2,7 @@
 //!
 //! The log does not say why a session has ended. So a leader gossips the sessions that it has ended
 //! for their silence, and every replica keeps the latest session of each address. Replicas that
-//! leave can then wait for a node that is stalled or cut off; see `voters/stay.rs`.
+//! leave can then wait for a node that is stalled or cut off; see `voters/reasons_to_stay.rs`.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

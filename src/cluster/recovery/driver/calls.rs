@@ -10,14 +10,14 @@ use quorate_disk::locks::{Claim, Evidence};
 use quorate_raft::replica::wire::{Answer, Call};
 
 use crate::recovery::machine::Event;
-use crate::recovery::machine::census::Count;
 use crate::recovery::machine::change::Move;
 use crate::recovery::machine::decision::Peer;
 use crate::recovery::machine::facts::Candidate;
+use crate::recovery::machine::slow_path::RoundResult;
 use crate::recovery::shared::Recovery;
 use crate::recovery::{formation, probe};
 
-/// Runs one round of the census.
+/// Runs one round of the slow path.
 pub(super) async fn count(shared: Arc<Recovery>, targets: Vec<Candidate>) -> Event {
     let replica = &shared.replica;
     let view = shared.gather(targets).await;
@@ -27,7 +27,7 @@ pub(super) async fn count(shared: Arc<Recovery>, targets: Vec<Candidate>) -> Eve
     }
     let is_remote = |node: &NodeId| replica.links.host.evidence(*node) == Evidence::Unknown;
     let has_remote_voter = replica.voters().iter().any(is_remote);
-    Event::Counted(Box::new(Count { view, store_read, has_remote_voter }))
+    Event::Counted(Box::new(RoundResult { view, store_read, has_remote_voter }))
 }
 
 /// Completes `request` with the index and the settings of the other leader, if that agrees.

@@ -26,9 +26,9 @@ use quorate_raft::replica::witness::Seen;
 use quorate_raft::requests::shared::Requests;
 
 use super::copies::Basis;
-use crate::recovery::machine::arbiter::can_take_over;
 use crate::recovery::machine::change::{Change, Move, Start};
 use crate::recovery::machine::destination::Destination;
+use crate::recovery::machine::fast_decision::can_take_over;
 use crate::recovery::machine::observation::Observation;
 use crate::recovery::shared::Recovery;
 use crate::store::hand_over::Stance;

@@ -1,9 +1,9 @@
 //! The one task that changes formations. It passes events to the machine, and performs its actions.
 //!
 //! It owns the [`EngineKey`], so no other code can replace the engine. Other tasks send it requests.
-//! The census, the survey, a founding and a change each have one slot for their running operation,
-//! so a slow probe never delays a failover. Invariant: a change runs to its end, unless the node
-//! stops.
+//! The slow path, the fast path, a founding and a change each have one slot for their running
+//! operation, so a slow probe never delays a failover. Invariant: a change runs to its end, unless
+//! the node stops.
 
 mod calls;
 pub(super) mod cell;
@@ -136,8 +136,8 @@ struct Driver {
     founder: Caller,
     change: Slot<(EngineKey, Job, Result<bool, Error>)>,
     founding: Slot<(Event, Option<Basis>)>,
-    survey: Slot<Event>,
-    census: Slot<Event>,
+    fast_path: Slot<Event>,
+    slow_path: Slot<Event>,
 }
 
 /// Drives the machine until the node is dropped.
@@ -152,8 +152,8 @@ pub(crate) async fn run(shared: Arc<Recovery>, inbox: Inbox) {
         founder: Caller::default(),
         change: None,
         founding: None,
-        survey: None,
-        census: None,
+        fast_path: None,
+        slow_path: None,
     };
     loop {
         driver.start_change();
@@ -163,7 +163,7 @@ pub(crate) async fn run(shared: Arc<Recovery>, inbox: Inbox) {
         let is_founding = driver.shared.machine().is_founding();
         tokio::select! {
             biased;
-            Ok(()) = following.changed() => (driver.survey, driver.census) = (None, None),
+            Ok(()) = following.changed() => (driver.fast_path, driver.slow_path) = (None, None),
             (key, job, result) = finished(&mut driver.change) => {
                 driver.key = Some(key);
                 driver.end_change(job, result);
@@ -172,8 +172,8 @@ pub(crate) async fn run(shared: Arc<Recovery>, inbox: Inbox) {
                 driver.founder.basis = basis.or(driver.founder.basis.take());
                 driver.handle(event, Caller::default());
             }
-            event = finished(&mut driver.survey) => driver.handle(event, Caller::default()),
-            event = finished(&mut driver.census) => driver.handle(event, Caller::default()),
+            event = finished(&mut driver.fast_path) => driver.handle(event, Caller::default()),
+            event = finished(&mut driver.slow_path) => driver.handle(event, Caller::default()),
             Some((event, caller)) = foundings.recv(), if !is_founding => {
                 if !caller.has_given_up() {
                     driver.founder = caller;
@@ -211,20 +211,20 @@ impl Driver {
         let shared = Arc::clone(&self.shared);
         let replica = &self.shared.replica;
         match action {
-            Action::Probe(targets) => self.census = Some(calls::count(shared, targets).boxed()),
+            Action::Probe(targets) => self.slow_path = Some(calls::count(shared, targets).boxed()),
             Action::AskAdmission(request) => {
-                self.census =
+                self.slow_path =
                     Some(calls::ask_admission(shared, request).map(Event::Admitted).boxed());
             }
             Action::ShareTickets(acquisition) => {
-                self.census =
+                self.slow_path =
                     Some(lease::acquire(shared, acquisition).map(Event::TicketsShared).boxed());
             }
             Action::Survey { nodes, next } => {
-                self.survey = Some(calls::survey(shared, nodes, next).boxed());
+                self.fast_path = Some(calls::survey(shared, nodes, next).boxed());
             }
             Action::FollowClaim(claim) => {
-                self.survey = Some(calls::follow_claim(shared, claim).boxed());
+                self.fast_path = Some(calls::follow_claim(shared, claim).boxed());
             }
             Action::Scan { reads_journals } => {
                 self.await_step(copies::scan(shared, reads_journals))
@@ -302,15 +302,15 @@ impl Driver {
         caller.answer(result.map_err(Failure::Node));
     }
 
-    /// Lets the census and the survey wait for their next turn, unless they are busy.
+    /// Lets the slow path and the fast path wait for their next turn, unless they are busy.
     fn start_timers(&mut self) {
         let now = Instant::now();
         let machine = self.shared.machine();
-        if let Some(at) = machine.next_census(now).filter(|_| self.census.is_none()) {
-            self.census = Some(await_census(Arc::clone(&self.shared), at).boxed());
+        if let Some(at) = machine.next_probe_round(now).filter(|_| self.slow_path.is_none()) {
+            self.slow_path = Some(await_probe_round(Arc::clone(&self.shared), at).boxed());
         }
-        if let Some(at) = machine.next_survey(now).filter(|_| self.survey.is_none()) {
-            self.survey =
+        if let Some(at) = machine.next_lock_check(now).filter(|_| self.fast_path.is_none()) {
+            self.fast_path =
                 Some(await_trouble(Arc::clone(&self.shared), self.dead.clone(), at).boxed());
         }
     }
@@ -323,12 +323,12 @@ async fn rest_until(at: Instant) {
     }
 }
 
-async fn await_census(shared: Arc<Recovery>, at: Instant) -> Event {
+async fn await_probe_round(shared: Arc<Recovery>, at: Instant) -> Event {
     rest_until(at).await;
     let is_member = shared.replica.is_member();
     beat::next(if is_member { timeouts::IDLE_INTERVAL } else { timeouts::POLL_INTERVAL }).await;
     let has_records = !shared.replica.has_entries() && !shared.machine_records().is_empty();
-    Event::CensusDue { has_records }
+    Event::ProbeRoundDue { has_records }
 }
 
 /// Waits until this node misses its leader, or a process of its machine has died.

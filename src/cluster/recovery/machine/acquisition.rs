@@ -16,7 +16,7 @@ use super::decision::store::{Ruling, StoreView, decide_with_store, is_complete};
 use super::decision::{Plan, Verdict, View, Wait};
 use super::facts::Facts;
 use super::founding::{Asker, Failure, Founding, Grounds, READ_INTERVAL};
-use super::{Action, Machine, Turn};
+use super::{Action, EventContext, Machine};
 use crate::store::head::{Chain, Head, Hold};
 use crate::store::remote::Found;
 
@@ -134,29 +134,34 @@ impl Machine {
     /// Takes the head to continue with `plan`, or without one only to share tickets.
     pub(super) fn acquire(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         store_read: StoreRead,
         view: View,
         plan: Option<Box<Plan>>,
     ) {
-        self.census.set_verdict(turn.now, &Verdict::Wait(Wait::Acquire));
-        let is_settled = turn.facts.is_member || self.discovery.is_settled;
-        if !is_settled || turn.facts.is_departing {
+        self.slow_path.set_verdict(context.now, &Verdict::Wait(Wait::Acquire));
+        let is_settled = context.facts.is_member || self.discovery.is_settled;
+        if !is_settled || context.facts.is_departing {
             return;
         }
         let draw = self.rng.next_u64();
         if let Some(plan) = plan {
-            return self.begin_founding(turn, store_read.founding(Asker::Census, view, plan, draw));
+            return self
+                .begin_founding(context, store_read.founding(Asker::SlowPath, view, plan, draw));
         }
         match store_read.acquisition(&view, store_read.next_formation(0, draw), self.rng.next_u64())
         {
-            Some(acquisition) => turn.actions.push(Action::ShareTickets(Box::new(acquisition))),
-            None => self.after_acquisition(turn, Ok(false)),
+            Some(acquisition) => context.actions.push(Action::ShareTickets(Box::new(acquisition))),
+            None => self.after_acquisition(context, Ok(false)),
         }
     }
 
-    /// Schedules the next census after [`Self::acquire`] has ended with `result`.
-    pub(super) fn after_acquisition(&mut self, turn: &Turn<'_>, result: Result<bool, Failure>) {
+    /// Schedules the next round of probes after [`Self::acquire`] has ended with `result`.
+    pub(super) fn after_acquisition(
+        &mut self,
+        context: &EventContext<'_>,
+        result: Result<bool, Failure>,
+    ) {
         let backoff = match result {
             Ok(true) => Duration::ZERO,
             Ok(false) => self.backoff(500),
@@ -170,13 +175,13 @@ impl Machine {
                         ("", READ_INTERVAL)
                     }
                 };
-                let address = turn.facts.store.address.as_deref().unwrap_or_default();
+                let address = context.facts.store.address.as_deref().unwrap_or_default();
                 let text = format!("cannot continue from the store {address}: {error}{hint}");
-                self.census.set_verdict(turn.now, &Verdict::Wait(Wait::Store(text)));
+                self.slow_path.set_verdict(context.now, &Verdict::Wait(Wait::Store(text)));
                 pause
             }
         };
-        self.census.rest(turn.now, backoff);
+        self.slow_path.rest(context.now, backoff);
     }
 
     /// Says up to when the state is complete.

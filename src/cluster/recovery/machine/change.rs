@@ -10,7 +10,7 @@ use quorate_raft::replica::settings::AdoptedSettings;
 use super::destination::Destination;
 use super::facts::Facts;
 use super::loss::MajorityLoss;
-use super::{Action, Machine, Turn};
+use super::{Action, EventContext, Machine};
 
 /// What the driver does between the stop of one engine and the start of the next.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub(crate) struct Start {
     pub(crate) next: FormationId,
     /// Whether this node had no state of `before` when it decided.
     pub(crate) is_from_outside: bool,
-    /// The only other voter, if it is alive but silent; see `survey`.
+    /// The only other voter, if it is alive but silent; see `fast_path`.
     pub(crate) rival: Option<NodeId>,
     /// The only other voter, if only DNS shows that it has ended.
     pub(crate) removed: Option<NodeId>,
@@ -67,9 +67,9 @@ pub(crate) struct Move {
 }
 
 impl Machine {
-    pub(super) fn change(&mut self, turn: &mut Turn<'_>, change: Change) {
+    pub(super) fn change(&mut self, context: &mut EventContext<'_>, change: Change) {
         self.changes += 1;
-        turn.actions.push(Action::Change(change));
+        context.actions.push(Action::Change(change));
     }
 
     /// Returns `true` if `change` is still due. An earlier change may have made it obsolete.
@@ -98,7 +98,7 @@ impl Machine {
 
     pub(super) fn on_changed(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         change: Change,
         result: &Result<bool, Error>,
     ) {
@@ -112,21 +112,21 @@ impl Machine {
             Change::Found(start) if is_done => {
                 start.warnings.iter().for_each(|text| self.report_rollback(text));
                 if start.reason.is_some() {
-                    self.entered(turn, start.reason);
-                    turn.actions.push(Action::Announce(start.next));
+                    self.entered(context, start.reason);
+                    context.actions.push(Action::Announce(start.next));
                 }
             }
             Change::Found(start) => {
                 if let Some(other) = start.rival {
                     tracing::info!(%other, "not going on without it");
-                    self.loss.silence.restart(turn.now);
+                    self.loss.silence.restart(context.now);
                 }
             }
-            Change::Follow(_) if is_done => self.entered(turn, None),
+            Change::Follow(_) if is_done => self.entered(context, None),
             Change::Yield(it) if is_done => {
                 let before = it.from.formation;
                 self.entered(
-                    turn,
+                    context,
                     it.leader.map(|_| format!("cluster {before} has yielded to it")),
                 );
             }
@@ -140,10 +140,10 @@ impl Machine {
     }
 
     /// Forgets the troubles of the last formation, and records why this node is in another.
-    fn entered(&mut self, turn: &mut Turn<'_>, origin: Option<String>) {
+    fn entered(&mut self, context: &mut EventContext<'_>, origin: Option<String>) {
         self.loss = MajorityLoss::with_origin(origin);
-        self.census.verdict = None;
-        turn.actions.push(Action::ResumeVoting);
+        self.slow_path.verdict = None;
+        context.actions.push(Action::ResumeVoting);
     }
 }
 

@@ -8,10 +8,10 @@
 //! | the newest copy, and a lapsed lease | | yes | yes | yes | yes |
 //! | an empty store | | creates the state and the head | | | yes |
 //!
-//! On the first two, `survey` has collected the promises already. Otherwise the founder asks every
-//! other node for one, and repeats the decision with their replies. Invariant: a node that has
-//! promised names the founder in each later report. So a second founder needs the promise of the
-//! first, which gives none while it is founding.
+//! On the first two, `fast_path` has collected the promises already. Otherwise the founder asks
+//! every other node for one, and repeats the decision with their replies. Invariant: a node that
+//! has promised names the founder in each later report. So a second founder needs the promise of
+//! the first, which gives none while it is founding.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,7 +30,7 @@ use super::decision::removal::only_other_voter;
 use super::decision::store::Ruling;
 use super::decision::{Peer, Plan, Verdict, View, decide};
 use super::facts::Facts;
-use super::{Action, Machine, Turn};
+use super::{Action, EventContext, Machine};
 
 /// Interval between attempts to read a damaged copy.
 pub(super) const READ_INTERVAL: Duration = timeouts::UPKEEP_INTERVAL;
@@ -55,8 +55,8 @@ impl Failure {
 /// Who waits for a founding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asker {
-    Census,
-    Survey,
+    SlowPath,
+    FastPath,
     /// The operator or the bootstrap.
     Task,
 }
@@ -67,7 +67,7 @@ pub(crate) enum Grounds {
     /// The majority is dead. `surveyed` are the nodes that are known to be dead or to have promised.
     /// With `may_miss_writes`, its journals may have acknowledged writes that no survivor has.
     Deaths { surveyed: Option<BTreeSet<NodeId>>, may_miss_writes: bool },
-    /// The census has found the newest copy. With `lease`, the store's head must be taken too.
+    /// The slow path has found the newest copy. With `lease`, the store's head must be taken too.
     Copies { view: Box<View>, plan: Box<Plan>, lease: Option<Box<StoreRead>> },
     /// No state exists. Only one founder can create the store's head.
     EmptyStore(History),
@@ -140,44 +140,49 @@ impl Machine {
         self.founding.as_ref().is_some_and(|it| it.asker == asker)
     }
 
-    /// Begins `founding`, unless another runs. The census and the survey then try again later.
-    pub(super) fn begin_founding(&mut self, turn: &mut Turn<'_>, mut founding: Founding) {
+    /// Begins `founding`, unless another runs. The slow path and the fast path then try again
+    /// later.
+    pub(super) fn begin_founding(
+        &mut self,
+        context: &mut EventContext<'_>,
+        mut founding: Founding,
+    ) {
         let is_requested = founding.asker == Asker::Task;
         debug_assert!(!(is_requested && self.is_founding()), "a request must wait for its turn");
         if self.is_founding() || self.changes > 0 && !is_requested {
             return;
         }
-        founding.start.before = turn.facts.formation();
-        founding.start.is_from_outside = !turn.facts.is_member;
+        founding.start.before = context.facts.formation();
+        founding.start.is_from_outside = !context.facts.is_member;
         self.founding = Some(founding);
-        self.advance(turn, |it, turn, founding| Ok(it.first_step(turn, founding)));
+        self.advance(context, |it, context, founding| Ok(it.first_step(context, founding)));
     }
 
     /// Takes the step that `next` returns for the running founding.
     pub(super) fn advance(
         &mut self,
-        turn: &mut Turn<'_>,
-        next: impl FnOnce(&mut Self, &mut Turn<'_>, &mut Founding) -> Result<Step, Failure>,
+        context: &mut EventContext<'_>,
+        next: impl FnOnce(&mut Self, &mut EventContext<'_>, &mut Founding) -> Result<Step, Failure>,
     ) {
         debug_assert!(self.is_founding(), "only a founding has steps");
         let Some(mut founding) = self.founding.take() else { return };
-        let has_left_gossip = founding.asker != Asker::Task && !turn.facts.is_following;
+        let has_left_gossip = founding.asker != Asker::Task && !context.facts.is_following;
         let step =
-            if has_left_gossip { Ok(Step::End(false)) } else { next(self, turn, &mut founding) };
+            if has_left_gossip { Ok(Step::End(false)) } else { next(self, context, &mut founding) };
         let action = match step {
             Ok(Step::Await(action)) => action,
-            Ok(Step::Install) => self.install(turn.facts, &founding),
-            Ok(Step::End(has_begun)) => return self.conclude(turn, &founding, Ok(has_begun)),
-            Err(failure) => return self.conclude(turn, &founding, Err(failure)),
+            Ok(Step::Install) => self.install(context.facts, &founding),
+            Ok(Step::End(has_begun)) => return self.conclude(context, &founding, Ok(has_begun)),
+            Err(failure) => return self.conclude(context, &founding, Err(failure)),
         };
-        turn.actions.push(action);
+        context.actions.push(action);
         self.founding = Some(founding);
     }
 
-    fn first_step(&mut self, turn: &mut Turn<'_>, founding: &mut Founding) -> Step {
+    fn first_step(&mut self, context: &mut EventContext<'_>, founding: &mut Founding) -> Step {
         let source = match &founding.grounds {
             Grounds::Deaths { may_miss_writes, .. } => {
-                return self.scan(turn, founding.start.next, *may_miss_writes);
+                return self.scan(context, founding.start.next, *may_miss_writes);
             }
             Grounds::EmptyStore(history) => Source::Empty(history.clone()),
             Grounds::Copies { view, plan, lease } => {
@@ -186,7 +191,7 @@ impl Machine {
                     let serving = view.others.iter().filter(|it| it.report.leader.is_some());
                     let dates =
                         serving.filter_map(|it| it.report.formation?.founded_at().checked_sub(1));
-                    let date = dates.fold(turn.facts.unix_millis, u64::min);
+                    let date = dates.fold(context.facts.unix_millis, u64::min);
                     founding.start.next = FormationId::founded(date, self.rng.next_u64());
                 }
                 founding.start.removed = plan.removal.and_then(|_| only_other_voter(&plan.copy));
@@ -198,14 +203,19 @@ impl Machine {
     }
 
     /// Records that this node is about to begin `next`, and only then looks for other founders.
-    fn scan(&mut self, turn: &mut Turn<'_>, next: FormationId, reads_journals: bool) -> Step {
-        self.record_promise(turn, (self.node, self.placement.clone()), next);
+    fn scan(
+        &mut self,
+        context: &mut EventContext<'_>,
+        next: FormationId,
+        reads_journals: bool,
+    ) -> Step {
+        self.record_promise(context, (self.node, self.placement.clone()), next);
         Step::Await(Action::Scan { reads_journals })
     }
 
     pub(super) fn scanned(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         founding: &mut Founding,
         scan: Scan,
     ) -> Result<Step, Failure> {
@@ -213,13 +223,13 @@ impl Machine {
             return Ok(Step::End(false));
         };
         // This node may have followed another founder during the scan.
-        if turn.facts.formation() != founding.start.before {
-            self.withdraw_own_promise(turn);
+        if context.facts.formation() != founding.start.before {
+            self.withdraw_own_promise(context);
             return Ok(Step::End(false));
         }
-        if surveyed.as_ref().is_some_and(|it| self.has_overlooked(turn.facts, it, &scan)) {
-            self.loss.is_left_to_census = true;
-            self.withdraw_own_promise(turn);
+        if surveyed.as_ref().is_some_and(|it| self.has_overlooked(context.facts, it, &scan)) {
+            self.loss.is_left_to_slow_path = true;
+            self.withdraw_own_promise(context);
             return Ok(Step::End(false));
         }
         if !may_miss_writes {
@@ -227,12 +237,12 @@ impl Machine {
         }
         let Scan { newer, log, records } = scan;
         let start = &mut founding.start;
-        let copy = newer.as_ref().map(|it| it.clone().continuing(&turn.facts.history));
+        let copy = newer.as_ref().map(|it| it.clone().continuing(&context.facts.history));
         let epoch = copy.as_ref().map_or(0, |it| it.formation().epoch).max(start.before.epoch);
         if start.next.epoch < epoch.saturating_add(1) {
             // Other founders ignore a promise for an epoch that a journal has reached.
             start.next.epoch = epoch.saturating_add(1);
-            return Ok(self.scan(turn, start.next, true));
+            return Ok(self.scan(context, start.next, true));
         }
         let records: Vec<_> = records.iter().filter(|it| it.has_position()).chain(&log).collect();
         start
@@ -245,7 +255,7 @@ impl Machine {
     /// Goes on with a loaded state, which names the store at `address`, if any.
     pub(super) fn loaded(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         founding: &mut Founding,
         address: Option<String>,
     ) -> Result<Step, Failure> {
@@ -253,15 +263,15 @@ impl Machine {
             return Ok(Step::Install);
         };
         if let Some(address) = address.filter(|_| lease.is_none())
-            && turn.facts.store.address.as_ref() != Some(&address)
+            && context.facts.store.address.as_ref() != Some(&address)
         {
             // This node lacks the setting. The store may have a newer copy, so it must be asked too.
-            turn.actions.push(Action::WatchStore(address));
+            context.actions.push(Action::WatchStore(address));
             return Ok(Step::End(false));
         }
         let from = plan.copy.formation();
         let next = founding.start.next;
-        if !self.promise(turn, (self.node, self.placement.clone()), from, next) {
+        if !self.promise(context, (self.node, self.placement.clone()), from, next) {
             return Ok(Step::End(false));
         }
         // The head decides among empty nodes. In a large fleet, some always change their role.
@@ -293,7 +303,7 @@ impl Machine {
             return Ok(Step::Install);
         };
         // A node that is leaving would only turn a released head into a held one.
-        let is_due = !(*asker == Asker::Census && facts.is_departing)
+        let is_due = !(*asker == Asker::SlowPath && facts.is_departing)
             && matches!(self.rule(facts, store_read, view), Ruling::Acquire(again) if again == *plan);
         let acquisition =
             store_read.acquisition(view, start.next, self.rng.next_u64()).filter(|_| is_due);
@@ -339,19 +349,19 @@ impl Machine {
 
     fn conclude(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         founding: &Founding,
         result: Result<bool, Failure>,
     ) {
-        turn.actions.push(Action::Conclude(result.clone()));
+        context.actions.push(Action::Conclude(result.clone()));
         let has_lease = matches!(founding.grounds, Grounds::Copies { lease: Some(_), .. });
         match founding.asker {
-            Asker::Census if has_lease => self.after_acquisition(turn, result),
-            Asker::Census => self.after_resume(turn, result),
-            Asker::Survey => {
+            Asker::SlowPath if has_lease => self.after_acquisition(context, result),
+            Asker::SlowPath => self.after_resume(context, result),
+            Asker::FastPath => {
                 if let Err(error) = result {
-                    self.loss.halt(turn.now, format!("the majority is dead; {error}"));
-                    self.loss.rests_until = Some(turn.now + READ_INTERVAL);
+                    self.loss.halt(context.now, format!("the majority is dead; {error}"));
+                    self.loss.rests_until = Some(context.now + READ_INTERVAL);
                 }
             }
             Asker::Task => {}

@@ -1,7 +1,7 @@
 //! Tracks a lost majority: its start, the survivors' answers, and the reason for halting.
 //!
-//! Provides the reason that operators see. `arbiter` decides. Invariant: a halt is logged once, and
-//! only if it lasts.
+//! Provides the reason that operators see. `fast_decision` decides. Invariant: a halt is logged
+//! once, and only if it lasts.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use quorate_base::time::timeouts;
 use tokio::time::Instant;
 
 use super::Machine;
-use super::arbiter::{SurveyAnswer, View};
+use super::fast_decision::{SurveyAnswer, View};
 use super::silence::Silence;
 
 const ANSWER_TTL: Duration = timeouts::RESPONSE_TIMEOUT;
@@ -29,12 +29,13 @@ pub(super) struct MajorityLoss {
     origin: Option<String>,
     pub(super) silence: Silence,
     /// Whether this node has promised to follow another survivor. That survivor may continue the
-    /// cluster with nodes unknown to this one, so in a fleet `arbiter` leaves the loss to `decision`.
+    /// cluster with nodes unknown to this one, so in a fleet `fast_decision` leaves the loss to
+    /// `decision`.
     pub(super) has_promised: bool,
-    /// Whether the survey has met a node that it cannot ask. It then collects no more promises,
-    /// because those would keep the founder of the census from getting any.
-    pub(super) is_left_to_census: bool,
-    /// The earliest time of the next survey.
+    /// Whether the fast path has met a node that it cannot ask. It then collects no more promises,
+    /// because those would keep the founder of the slow path from getting any.
+    pub(super) is_left_to_slow_path: bool,
+    /// The earliest time of the next check of the locks.
     pub(super) rests_until: Option<Instant>,
 }
 
@@ -75,7 +76,7 @@ impl MajorityLoss {
             tracing::info!("there is a leader again");
         }
         (self.lost_at, self.has_promised) = (None, false);
-        self.is_left_to_census = false;
+        self.is_left_to_slow_path = false;
         self.answers.clear();
     }
 

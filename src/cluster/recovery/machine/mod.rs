@@ -5,8 +5,8 @@
 //! side, and each may end in a founding or a move:
 //!
 //! ```text
-//!   census: probe the living ─► decision ─┬─► founding: load ─► promise ─► take ─► install
-//!   survey: read the locks ───► arbiter ──┴─► move: follow a successor, or yield to a rival
+//!   slow path: probe the living ─► decision ────┬─► founding: load ─► promise ─► take ─► install
+//!   fast path: read the locks ─► fast_decision ─┴─► move: follow a successor, or yield to a rival
 //! ```
 //!
 //! [`Machine::observe`] gets the events that cause no action. Nothing else changes the machine.
@@ -14,12 +14,12 @@
 //! Invariant: at most one founding runs, and a node refuses all other founders meanwhile.
 
 pub(crate) mod acquisition;
-pub(crate) mod arbiter;
-pub(crate) mod census;
 pub(crate) mod change;
 pub(crate) mod decision;
 pub(crate) mod destination;
 pub(crate) mod facts;
+pub(crate) mod fast_decision;
+pub(crate) mod fast_path;
 pub(crate) mod founding;
 mod loss;
 mod moves;
@@ -28,7 +28,7 @@ mod promises;
 pub(crate) mod proof;
 pub(crate) mod report;
 pub(crate) mod silence;
-pub(crate) mod survey;
+pub(crate) mod slow_path;
 #[cfg(test)]
 mod tests;
 
@@ -46,23 +46,23 @@ use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
 
 use self::acquisition::Acquisition;
-use self::arbiter::SurveyAnswer;
-use self::census::{Census, Count};
 use self::change::{Change, Move, Start};
 use self::decision::Peer;
 use self::facts::{Candidate, DiscoveryState, Facts};
+use self::fast_decision::SurveyAnswer;
+use self::fast_path::Locks;
 use self::founding::{Asker, Failure, Founding, Scan, Source};
 use self::loss::MajorityLoss;
 use self::moves::Moves;
-use self::survey::Locks;
+use self::slow_path::{RoundResult, SlowPath};
 
 /// A timer, a request, or the result of an [`Action`].
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// It is time for a census. `has_records` says that this machine remembers a cluster.
-    CensusDue { has_records: bool },
+    /// It is time for a round of probes. `has_records` says that this machine remembers a cluster.
+    ProbeRoundDue { has_records: bool },
     /// The result of [`Action::Probe`].
-    Counted(Box<Count>),
+    Counted(Box<RoundResult>),
     /// The result of [`Action::AskAdmission`]. `None` if the other leader has not agreed.
     Admitted(Option<Box<Move>>),
     /// The result of [`Action::ShareTickets`].
@@ -153,7 +153,7 @@ pub(crate) struct Machine {
     pub(crate) discovery: DiscoveryState,
     /// Set when this node has continued with a state that may be old.
     pub(crate) warning: Option<String>,
-    census: Census,
+    slow_path: SlowPath,
     loss: MajorityLoss,
     moves: Moves,
     /// The nodes that kept their state in memory, and are proven dead.
@@ -166,7 +166,7 @@ pub(crate) struct Machine {
 }
 
 /// The inputs and the output of one call of [`Machine::handle`].
-struct Turn<'a> {
+struct EventContext<'a> {
     now: Instant,
     facts: &'a Facts,
     actions: Vec<Action>,
@@ -182,7 +182,7 @@ impl Machine {
             living: Arc::default(),
             discovery: DiscoveryState::default(),
             warning: None,
-            census: Census::default(),
+            slow_path: SlowPath::default(),
             loss: MajorityLoss::default(),
             moves: Moves::default(),
             proven_dead: BTreeSet::new(),
@@ -194,50 +194,54 @@ impl Machine {
 
     /// Handles `event`, and returns what the driver must do.
     pub(crate) fn handle(&mut self, now: Instant, facts: &Facts, event: Event) -> Vec<Action> {
-        let turn = &mut Turn { now, facts, actions: Vec::new() };
+        let context = &mut EventContext { now, facts, actions: Vec::new() };
         match event {
-            Event::CensusDue { has_records } => self.begin_census(turn, has_records),
-            Event::Counted(count) => self.end_census(turn, *count),
-            Event::Admitted(admitted) => self.on_admitted(turn, admitted),
-            Event::TicketsShared(result) => self.after_acquisition(turn, result.map(|_| false)),
-            Event::LocksRead(locks) => self.on_locks(turn, *locks),
+            Event::ProbeRoundDue { has_records } => self.begin_probe_round(context, has_records),
+            Event::Counted(count) => self.end_probe_round(context, *count),
+            Event::Admitted(admitted) => self.on_admitted(context, admitted),
+            Event::TicketsShared(result) => self.after_acquisition(context, result.map(|_| false)),
+            Event::LocksRead(locks) => self.on_locks(context, *locks),
             Event::Surveyed(answers) => self.loss.record_answers(now, answers),
-            Event::SuccessorSeen { next, members } => self.follow(turn, next, &members),
+            Event::SuccessorSeen { next, members } => self.follow(context, next, &members),
             Event::ResumeAsked { founder, from, next } => {
-                self.answer_founder(turn, founder, from, next);
+                self.answer_founder(context, founder, from, next);
             }
             Event::YieldAsked { to, placement, next, has_quorum } => {
-                self.answer_survivor(turn, (to, placement), next, has_quorum);
+                self.answer_survivor(context, (to, placement), next, has_quorum);
             }
-            Event::LegacyResumeAsked { next } => self.resume_for_legacy(turn, next),
-            Event::FoundingAsked(founding) => self.begin_founding(turn, *founding),
-            Event::Scanned(scan) => self.advance(turn, |it, turn, of| it.scanned(turn, of, *scan)),
+            Event::LegacyResumeAsked { next } => self.resume_for_legacy(context, next),
+            Event::FoundingAsked(founding) => self.begin_founding(context, *founding),
+            Event::Scanned(scan) => {
+                self.advance(context, |it, context, of| it.scanned(context, of, *scan))
+            }
             Event::Loaded(result) => {
-                self.advance(turn, |it, turn, of| it.loaded(turn, of, result?))
+                self.advance(context, |it, context, of| it.loaded(context, of, result?))
             }
             Event::Promised(reports) => {
-                self.advance(turn, |it, _, of| it.promised(facts, of, reports))
+                self.advance(context, |it, _, of| it.promised(facts, of, reports))
             }
-            Event::Acquired(result) => self.advance(turn, |it, _, of| Ok(it.acquired(of, result?))),
+            Event::Acquired(result) => {
+                self.advance(context, |it, _, of| Ok(it.acquired(of, result?)))
+            }
             Event::Installed(change, result) => {
-                self.on_changed(turn, change, &result);
-                self.advance(turn, |_, _, _| Ok(founding::Step::End(result?)));
+                self.on_changed(context, change, &result);
+                self.advance(context, |_, _, _| Ok(founding::Step::End(result?)));
             }
-            Event::ChangeAsked(change) => self.change(turn, change),
-            Event::Changed(change, result) => self.on_changed(turn, change, &result),
+            Event::ChangeAsked(change) => self.change(context, change),
+            Event::Changed(change, result) => self.on_changed(context, change, &result),
         }
-        std::mem::take(&mut turn.actions)
+        std::mem::take(&mut context.actions)
     }
 
-    /// Returns the earliest time of the next [`Event::CensusDue`], or `None` while the census waits
-    /// for its founding.
-    pub(crate) fn next_census(&self, now: Instant) -> Option<Instant> {
-        (!self.is_founding_for(Asker::Census)).then(|| self.census.rests_until.unwrap_or(now))
+    /// Returns the earliest time of the next [`Event::ProbeRoundDue`], or `None` while the slow
+    /// path waits for its founding.
+    pub(crate) fn next_probe_round(&self, now: Instant) -> Option<Instant> {
+        (!self.is_founding_for(Asker::SlowPath)).then(|| self.slow_path.rests_until.unwrap_or(now))
     }
 
-    /// Like [`Self::next_census`], for [`Event::LocksRead`].
-    pub(crate) fn next_survey(&self, now: Instant) -> Option<Instant> {
-        (!self.is_founding_for(Asker::Survey)).then(|| self.loss.rests_until.unwrap_or(now))
+    /// Like [`Self::next_probe_round`], for [`Event::LocksRead`].
+    pub(crate) fn next_lock_check(&self, now: Instant) -> Option<Instant> {
+        (!self.is_founding_for(Asker::FastPath)).then(|| self.loss.rests_until.unwrap_or(now))
     }
 
     /// Returns `true` if this node knows of no cluster but `formation`, and has nothing to report.
@@ -252,7 +256,7 @@ impl Machine {
         self.living = Arc::default();
         self.discovery.is_settled = false;
         self.loss = MajorityLoss::default();
-        self.census.reset();
+        self.slow_path.reset();
     }
 
     /// Logs that the state may lack acknowledged writes, and has the node list that as a problem.

@@ -19,7 +19,7 @@ use super::change::{Change, Move};
 use super::decision::{Verdict, View};
 use super::destination::Destination;
 use super::facts::{Candidate, Facts};
-use super::{Action, Machine, Turn, acquisition};
+use super::{Action, EventContext, Machine, acquisition};
 
 /// Maximum numbers of former formations that this node reports and remembers.
 const REPORTED_MAX: usize = 16;
@@ -148,7 +148,7 @@ impl Machine {
             |it: &Record| it.formation() == formation || formation.succeeds(it.formation());
         let former = self.former_record(facts);
         // A verdict from before this node left its formation may have overlooked that state.
-        let is_informed = former.is_none() || self.census.saw_former_state;
+        let is_informed = former.is_none() || self.slow_path.saw_former_state;
         let verdict = self.verdict().filter(|_| is_informed);
         matches!(verdict, Some(Verdict::Join(it)) if it.formation == formation)
             || records.iter().chain(former).all(is_covered)
@@ -162,14 +162,14 @@ impl Machine {
         let seen = seen.filter(|(it, _)| facts.has_entries && *it != ours && !ours.succeeds(*it));
         let since = |it| self.moves.rivals.get(&it).map_or(now, |(since, _)| *since);
         self.moves.rivals = seen.map(|(it, address)| (it, (since(it), address))).collect();
-        self.census.leaderless_for(now, facts.has_leader());
+        self.slow_path.leaderless_for(now, facts.has_leader());
     }
 
     /// Returns a successor in gossip that this node should follow. Needs no probe, so it also works
     /// with release 0.2.0.
     pub(crate) fn successor(&self, now: Instant, facts: &Facts) -> Option<FormationId> {
         let ours = facts.formation();
-        let leaderless = self.census.leaderless_at(now);
+        let leaderless = self.slow_path.leaderless_at(now);
         let rivals = self.moves.rivals.keys().copied();
         let successor = rivals.filter(|it| it.succeeds(ours) && !self.has_left(*it)).max();
         successor.filter(|_| leaderless >= facts.election_max * LEADERLESS_ELECTIONS)
@@ -183,34 +183,39 @@ impl Machine {
     }
 
     /// Moves to the successor `next`. A durable node stops, or moves by [`Self::consider_yield`].
-    pub(super) fn follow(&mut self, turn: &mut Turn<'_>, next: FormationId, members: &[Candidate]) {
-        let facts = turn.facts;
+    pub(super) fn follow(
+        &mut self,
+        context: &mut EventContext<'_>,
+        next: FormationId,
+        members: &[Candidate],
+    ) {
+        let facts = context.facts;
         let before = facts.formation();
         if !next.follows(before) || self.has_left(next) {
             return;
         }
         // After an acquisition, a permit of the old tenure must not carry over.
         if next.epoch - before.epoch > acquisition::SKIPPED_EPOCHS {
-            turn.actions.push(Action::RevokePermit);
+            context.actions.push(Action::RevokePermit);
         }
         if !facts.is_durable {
             tracing::warn!(%before, %next, "the cluster was formed anew; following it with its state in place of this node's");
-            self.change(turn, Change::Follow(Destination::new(next, members)));
+            self.change(context, Change::Follow(Destination::new(next, members)));
         } else if facts.has_entries && self.needs_operator(facts, next) {
             // An empty folder has nothing to discard. Its node joins through `formation::step`.
-            self.stop_as_obsolete(turn, next);
+            self.stop_as_obsolete(context, next);
         }
     }
 
     /// Asks to yield to `cluster` if that has been the verdict for long enough.
     pub(super) fn consider_yield(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         view: &View,
         cluster: History,
         age: Duration,
     ) {
-        let facts = turn.facts;
+        let facts = context.facts;
         let ours = view.local.report.history();
         let formation = cluster.formation;
         // An empty node joins through `formation::step` instead.
@@ -223,7 +228,7 @@ impl Machine {
             && !facts.store.is_attached
             && (facts.has_leader() || self.needs_operator(facts, formation))
         {
-            return self.stop_as_obsolete(turn, formation);
+            return self.stop_as_obsolete(context, formation);
         }
         // A node without a session has served no client.
         let yields_soon = cluster.outranks(&ours) || facts.has_leader() || !facts.is_current;
@@ -237,17 +242,21 @@ impl Machine {
         // is not among its members.
         if let leader @ Some(_) = leaders.next() {
             let request = Move { from: ours, to: cluster, leader, index: 0, settings: None };
-            turn.actions.push(Action::AskAdmission(Box::new(request)));
+            context.actions.push(Action::AskAdmission(Box::new(request)));
         }
     }
 
-    pub(super) fn on_admitted(&mut self, turn: &mut Turn<'_>, admitted: Option<Box<Move>>) {
-        self.census.rest(turn.now, Duration::ZERO);
+    pub(super) fn on_admitted(
+        &mut self,
+        context: &mut EventContext<'_>,
+        admitted: Option<Box<Move>>,
+    ) {
+        self.slow_path.rest(context.now, Duration::ZERO);
         let Some(admitted) = admitted else { return };
         if let Some((_, leader)) = &admitted.leader {
             tracing::warn!(before = %admitted.from.formation, formation = %admitted.to.formation, leader = %leader.address, "met another cluster of this fleet; joining it");
         }
-        self.change(turn, Change::Yield(admitted));
+        self.change(context, Change::Yield(admitted));
     }
 
     /// Returns how many epochs an operator's recovery skips.
@@ -277,12 +286,12 @@ impl Machine {
     }
 
     /// Stops a node whose data folder `next` has made obsolete.
-    fn stop_as_obsolete(&mut self, turn: &mut Turn<'_>, next: FormationId) {
-        let before = turn.facts.formation();
+    fn stop_as_obsolete(&mut self, context: &mut EventContext<'_>, next: FormationId) {
+        let before = context.facts.formation();
         let reason = format!(
             "the cluster went on without this node as {next}; the data here are of {before}: move the data folder away to join anew"
         );
-        self.change(turn, Change::Fail(reason));
+        self.change(context, Change::Fail(reason));
     }
 }
 

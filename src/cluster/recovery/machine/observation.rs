@@ -55,7 +55,7 @@ impl Machine {
             Observation::Met { facts, others } => self.meet_members(facts, others),
             Observation::Probed { now, facts, dead } => {
                 self.proven_dead = dead;
-                self.census.leaderless_for(now, facts.has_leader());
+                self.slow_path.leaderless_for(now, facts.has_leader());
             }
             Observation::LeaderHeard => self.leader_heard(),
             Observation::HistoryLearned(history) => self.learn_history(history),

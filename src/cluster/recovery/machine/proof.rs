@@ -1,4 +1,4 @@
-//! Derives proofs that a node has died from the replies to a census.
+//! Derives proofs that a node has died from the replies to a round of probes.
 //!
 //! Invariant: proofs cover only in-memory nodes, which cannot restart, so they never expire.
 //!

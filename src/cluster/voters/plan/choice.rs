@@ -94,7 +94,8 @@ fn goal_keeping(view: &View, current: &Nodes, candidates: &Nodes, at_most: Liven
     }
 }
 
-/// Returns `true` for two voters that can take over from each other; see `recovery/machine/survey.rs`.
+/// Returns `true` for two voters that can take over from each other; see
+/// `recovery/machine/fast_path.rs`.
 fn is_takeover_pair(view: &View, voters: &Nodes) -> bool {
     voters.len() == 2 && *voters == view.neighbours
 }

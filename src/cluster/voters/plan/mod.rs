@@ -51,8 +51,9 @@ fn decide(step: Step, reason: impl Into<String>) -> Decision {
 
 /// Returns the next step towards the desired voters. The caller executes it and plans again.
 ///
-/// A joint configuration is finished before any other step, and never undone. `recovery/machine/survey.rs`
-/// relies on that when it concludes from its log which nodes can still commit.
+/// A joint configuration is finished before any other step, and never undone.
+/// `recovery/machine/fast_path.rs` relies on that when it concludes from its log which nodes can
+/// still commit.
 pub(super) fn plan(view: &View) -> Decision {
     debug_assert!(
         view.liveness(view.leader) == Liveness::Responsive,

@@ -11,17 +11,17 @@ use quorate_raft::replica::record::{Kind, Record, newest};
 use rand::RngExt;
 
 use super::world::{SESSION_TIMEOUT, State, World};
-use crate::recovery::machine::arbiter::{self, PeerStatus, SurveyAnswer};
-use crate::recovery::machine::census::Count;
 use crate::recovery::machine::change::{Change, Move, Start};
 use crate::recovery::machine::decision::Peer;
 use crate::recovery::machine::destination::Destination;
 use crate::recovery::machine::facts::Candidate;
+use crate::recovery::machine::fast_decision::{self, PeerStatus, SurveyAnswer};
+use crate::recovery::machine::fast_path::Locks;
 use crate::recovery::machine::founding::{Scan, Source};
 use crate::recovery::machine::observation::Observation;
 use crate::recovery::machine::proof::Replies;
 use crate::recovery::machine::report::Report;
-use crate::recovery::machine::survey::Locks;
+use crate::recovery::machine::slow_path::RoundResult;
 use crate::recovery::machine::{Action, Event};
 
 /// The share of requests that are lost, and of replies.
@@ -74,9 +74,9 @@ impl World {
         let is_member = process.log.is_some();
         let is_due = |at| at <= now;
         let may_survey =
-            !process.is_surveying && process.machine.next_survey(now).is_some_and(is_due);
+            !process.is_surveying && process.machine.next_lock_check(now).is_some_and(is_due);
         let may_count =
-            !process.is_counting && process.machine.next_census(now).is_some_and(is_due);
+            !process.is_counting && process.machine.next_probe_round(now).is_some_and(is_due);
         if may_survey && is_member {
             if self.leader_of(number, Duration::from_millis(100)).is_some() {
                 self.processes[number].machine.observe(Observation::LeaderHeard);
@@ -86,7 +86,7 @@ impl World {
         }
         if may_count && self.rng.random_bool(0.2) {
             let has_records = !is_member && !self.journals(number).is_empty();
-            self.handle(number, Event::CensusDue { has_records });
+            self.handle(number, Event::ProbeRoundDue { has_records });
         }
     }
 
@@ -266,7 +266,7 @@ impl World {
             machine.observe(Observation::Probed { now: world.now, facts: &facts, dead });
             let view = machine.view(world.now, &facts, replies);
             world.processes[number].is_counting = false;
-            let count = Count { view, store_read: None, has_remote_voter: true };
+            let count = RoundResult { view, store_read: None, has_remote_voter: true };
             world.handle(number, Event::Counted(Box::new(count)));
         });
     }
@@ -324,7 +324,7 @@ impl World {
             )
         };
         let others = self.members(number).into_iter().filter(|it| it.0 != process.id.0);
-        let view = arbiter::View {
+        let view = fast_decision::View {
             node: process.id.0,
             configurations: vec![facts.voters.clone()],
             others: others.map(status).collect(),
@@ -413,7 +413,9 @@ impl World {
         if let Some(other) = start.rival {
             let by = self.processes[number].id.0;
             let voters = [self.facts(number).voters];
-            if !arbiter::can_take_over(&voters, by, other) || self.claim_over(number).is_some() {
+            if !fast_decision::can_take_over(&voters, by, other)
+                || self.claim_over(number).is_some()
+            {
                 return false;
             }
             self.claims

@@ -1,4 +1,4 @@
-//! The census: probes the live nodes in rounds, and acts on the verdict of `decision`.
+//! The slow path: probes the live nodes in rounds, and acts on the verdict of `decision`.
 //!
 //! Invariant: no probes are sent while the fleet is a single cluster with a leader, or on its very
 //! first start.
@@ -21,7 +21,7 @@ use super::decision::{Plan, Verdict, View, Wait, decide};
 use super::facts::{Candidate, Facts};
 use super::founding::{Asker, Failure, Founding, Grounds, READ_INTERVAL};
 use super::proof::Replies;
-use super::{Action, Change, Machine, Turn};
+use super::{Action, Change, EventContext, Machine};
 
 /// Pause after a round, per node probed. Bounds the probe rate in a large fleet.
 const PAUSE_PER_PROBE: Duration = Duration::from_millis(20);
@@ -31,7 +31,7 @@ const DELAY_PER_NODE: Duration = Duration::from_millis(80);
 
 /// The result of a round.
 #[derive(Debug)]
-pub(crate) struct Count {
+pub(crate) struct RoundResult {
     pub(crate) view: View,
     /// The last read of the store, if this node knows of one.
     pub(crate) store_read: Option<StoreRead>,
@@ -40,7 +40,7 @@ pub(crate) struct Count {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Census {
+pub(super) struct SlowPath {
     /// How many nodes the running round has asked.
     asked: Option<usize>,
     /// The pause that the last round has earned by its probes.
@@ -56,7 +56,7 @@ pub(super) struct Census {
     pub(super) saw_former_state: bool,
 }
 
-impl Census {
+impl SlowPath {
     /// Updates and returns how long this node has been without a leader.
     pub(super) fn leaderless_for(&mut self, now: Instant, has_leader: bool) -> Duration {
         self.leaderless_since = (!has_leader).then(|| self.leaderless_since.unwrap_or(now));
@@ -86,7 +86,7 @@ impl Census {
 
 impl Machine {
     pub(crate) fn verdict(&self) -> Option<&Verdict> {
-        self.census.verdict.as_ref().map(|(verdict, _)| verdict)
+        self.slow_path.verdict.as_ref().map(|(verdict, _)| verdict)
     }
 
     pub(crate) fn wait(&self) -> Option<&Wait> {
@@ -99,7 +99,7 @@ impl Machine {
 
     /// Returns `true` if `formation` began empty, and has met the fleet that it must yield to.
     pub(crate) fn is_yielding(&self, formation: FormationId) -> bool {
-        self.census.yielding == Some(formation)
+        self.slow_path.yielding == Some(formation)
     }
 
     /// Returns `true` if this node may support a bootstrap by the node `founder`.
@@ -115,17 +115,17 @@ impl Machine {
         }
     }
 
-    pub(super) fn begin_census(&mut self, turn: &mut Turn<'_>, has_records: bool) {
-        if self.changes > 0 || !turn.facts.is_following {
+    pub(super) fn begin_probe_round(&mut self, context: &mut EventContext<'_>, has_records: bool) {
+        if self.changes > 0 || !context.facts.is_following {
             return;
         }
-        if let Some(targets) = self.targets(turn, has_records) {
-            self.census.asked = Some(targets.len());
-            return turn.actions.push(Action::Probe(targets));
+        if let Some(targets) = self.targets(context, has_records) {
+            self.slow_path.asked = Some(targets.len());
+            return context.actions.push(Action::Probe(targets));
         }
-        self.census.verdict = None;
-        if turn.facts.has_leader() {
-            self.census.yielding = None;
+        self.slow_path.verdict = None;
+        if context.facts.has_leader() {
+            self.slow_path.yielding = None;
         }
     }
 
@@ -133,14 +133,18 @@ impl Machine {
     ///
     /// A node with a leader asks only nodes that may belong to a competing cluster. An empty list
     /// still leads to a verdict, which is how a first start reaches `Verdict::Bootstrap`.
-    fn targets(&mut self, turn: &mut Turn<'_>, has_records: bool) -> Option<Vec<Candidate>> {
-        let facts = turn.facts;
+    fn targets(
+        &mut self,
+        context: &mut EventContext<'_>,
+        has_records: bool,
+    ) -> Option<Vec<Candidate>> {
+        let facts = context.facts;
         let ours = facts.formation();
         // A promoted node that is fetching its copy has a leader too.
         let has_any_leader = facts.has_leader() || facts.is_led_by_gateway;
-        let leaderless = self.census.leaderless_for(turn.now, has_any_leader);
+        let leaderless = self.slow_path.leaderless_for(context.now, has_any_leader);
         if facts.has_leader() {
-            self.settle_promises(turn);
+            self.settle_promises(context);
             let is_rival = |other: &&Candidate| match other.formation {
                 Some(id) => id != ours && !ours.succeeds(id),
                 None => facts.history.is_provisional(),
@@ -181,7 +185,7 @@ impl Machine {
         let Replies { asked, others, local, members, .. } = replies;
         // A peer also names dead nodes that it waits for, and that this node may never have met.
         dead.extend(others.iter().flat_map(|it| &it.report.dead));
-        let waited = self.census.leaderless_at(now);
+        let waited = self.slow_path.leaderless_at(now);
         // A member does not count the time in which it was stalled.
         let silence = if facts.is_member { self.silence() } else { waited };
         let is_late = |it: &Candidate| {
@@ -209,25 +213,25 @@ impl Machine {
         }
     }
 
-    pub(super) fn end_census(&mut self, turn: &mut Turn<'_>, count: Count) {
-        let Count { mut view, store_read, has_remote_voter } = count;
-        let Some(asked) = self.census.asked.take() else { return };
-        self.census.pause = Duration::ZERO;
+    pub(super) fn end_probe_round(&mut self, context: &mut EventContext<'_>, count: RoundResult) {
+        let RoundResult { mut view, store_read, has_remote_voter } = count;
+        let Some(asked) = self.slow_path.asked.take() else { return };
+        self.slow_path.pause = Duration::ZERO;
         let verdict = match store_read {
             None => decide(&view),
             Some(store_read) => {
                 if view.local.report.leader.is_none()
-                    && self.governs(turn.facts, &store_read, &view)
+                    && self.governs(context.facts, &store_read, &view)
                 {
                     view.is_forced = false;
                     view.is_expired = false;
                 }
-                match self.rule(turn.facts, &store_read, &view) {
+                match self.rule(context.facts, &store_read, &view) {
                     Ruling::Usual(verdict) => verdict,
                     Ruling::Acquire(plan) => {
-                        return self.acquire(turn, store_read, view, Some(plan));
+                        return self.acquire(context, store_read, view, Some(plan));
                     }
-                    Ruling::Share => return self.acquire(turn, store_read, view, None),
+                    Ruling::Share => return self.acquire(context, store_read, view, None),
                 }
             }
         };
@@ -236,33 +240,33 @@ impl Machine {
                 || !matches!(verdict, Verdict::Resume(_) | Verdict::Bootstrap),
             "a node with a leader must not begin another cluster"
         );
-        let age = self.census.set_verdict(turn.now, &verdict);
+        let age = self.slow_path.set_verdict(context.now, &verdict);
         let ours = view.local.report.history();
         let has_met_fleet = matches!(&verdict, Verdict::Join(other) if !other.is_provisional() && other.formation != ours.formation);
         // A probe without an answer does not show that the fleet has gone.
         if has_met_fleet || view.others.len() == asked {
-            self.census.yielding =
+            self.slow_path.yielding =
                 (ours.is_provisional() && has_met_fleet).then_some(ours.formation);
         }
-        self.census.saw_former_state =
+        self.slow_path.saw_former_state =
             view.local.report.records.iter().any(|it| it.kind == Kind::Memory);
         let probes = u32::try_from(asked).unwrap_or(u32::MAX);
-        self.census.pause =
-            PAUSE_PER_PROBE.saturating_mul(probes).saturating_mul(turn.facts.slowdown);
-        self.census.rest(turn.now, Duration::ZERO);
+        self.slow_path.pause =
+            PAUSE_PER_PROBE.saturating_mul(probes).saturating_mul(context.facts.slowdown);
+        self.slow_path.rest(context.now, Duration::ZERO);
         match verdict {
-            Verdict::Join(cluster) => self.consider_yield(turn, &view, cluster, age),
+            Verdict::Join(cluster) => self.consider_yield(context, &view, cluster, age),
             Verdict::Resume(plan) => {
-                // The processes of one machine never split by themselves. The survey continues for
-                // them, unless it has left that to the census.
+                // The processes of one machine never split by themselves. The fast path continues
+                // for them, unless it has left that to the slow path.
                 let may_branch = self.policy.is_fleet
-                    || !turn.facts.is_member
+                    || !context.facts.is_member
                     || has_remote_voter
-                    || self.loss.is_left_to_census;
+                    || self.loss.is_left_to_slow_path;
                 let is_stable = may_branch && age >= timeouts::MEETING_TIME;
                 let is_complete = plan.removal == Some(Removal::Complete);
                 if !plan.is_branch || view.is_forced || is_stable || is_complete {
-                    self.resume(turn, view, plan);
+                    self.resume(context, view, plan);
                 }
             }
             Verdict::Serve | Verdict::Wait(_) | Verdict::Bootstrap => {}
@@ -270,8 +274,8 @@ impl Machine {
     }
 
     /// Continues a history from its newest copy, after a full stop or the loss of a majority.
-    fn resume(&mut self, turn: &mut Turn<'_>, view: View, plan: Box<Plan>) {
-        let facts = turn.facts;
+    fn resume(&mut self, context: &mut EventContext<'_>, view: View, plan: Box<Plan>) {
+        let facts = context.facts;
         let is_settled = facts.is_member || !facts.has_entries && self.discovery.is_settled;
         if !is_settled || facts.is_retired {
             return;
@@ -292,26 +296,30 @@ impl Machine {
         };
         let doubt = doubt(&view, &plan);
         let grounds = Grounds::Copies { view: Box::new(view), plan, lease: None };
-        let mut founding = Founding::new(Asker::Census, grounds, next, Some(reason.to_owned()));
+        let mut founding = Founding::new(Asker::SlowPath, grounds, next, Some(reason.to_owned()));
         founding.start.warnings.extend(doubt);
-        self.begin_founding(turn, founding);
+        self.begin_founding(context, founding);
     }
 
     /// Schedules the next round after [`Self::resume`] has ended with `result`.
-    pub(super) fn after_resume(&mut self, turn: &mut Turn<'_>, result: Result<bool, Failure>) {
+    pub(super) fn after_resume(
+        &mut self,
+        context: &mut EventContext<'_>,
+        result: Result<bool, Failure>,
+    ) {
         let backoff = match result {
             Ok(true) => Duration::ZERO,
             Ok(false) => self.backoff(1_000),
-            Err(error) if turn.facts.is_member => {
+            Err(error) if context.facts.is_member => {
                 tracing::error!(%error, "cannot continue with the newest state");
                 READ_INTERVAL
             }
             Err(error) => {
-                self.change(turn, Change::Fail(error.to_string()));
+                self.change(context, Change::Fail(error.to_string()));
                 READ_INTERVAL
             }
         };
-        self.census.rest(turn.now, backoff);
+        self.slow_path.rest(context.now, backoff);
     }
 }
 

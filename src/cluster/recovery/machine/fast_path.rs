@@ -1,15 +1,16 @@
-//! The survey: continues a cluster as soon as this machine's locks allow it. `arbiter` decides.
+//! The fast path: continues a cluster as soon as this machine's locks allow it. `fast_decision`
+//! decides.
 //!
 //! Nothing changes while a leader has a quorum. If the majority is proven dead, the survivor with
 //! the newest log collects the promises of the others, and begins a founding.
 //!
 //! # Other founders
 //!
-//! The survey asks only members, and the census only nodes that answer, so their founders may not
-//! meet. But the census needs the promise of a process on the dead voters' machine, which is this
-//! one. Both promises go into the machine's folder before their founder has that folder read, so at
-//! least one founder finds the other. The census then needs the promise of the survivor, and the
-//! survey leaves the recovery to the census.
+//! The fast path asks only members, and the slow path only nodes that answer, so their founders may
+//! not meet. But the slow path needs the promise of a process on the dead voters' machine, which is
+//! this one. Both promises go into the machine's folder before their founder has that folder read,
+//! so at least one founder finds the other. The slow path then needs the promise of the survivor,
+//! and the fast path leaves the recovery to the slow path.
 //!
 //! # Takeover
 //!
@@ -42,15 +43,15 @@ use quorate_raft::replica::record::{Kind, Record};
 use rand::Rng;
 use tokio::time::Instant;
 
-use super::arbiter::{self, View};
 use super::change::{Change, Start};
 use super::decision::Verdict;
 use super::decision::store::is_epoch_of_acquisition;
 use super::facts::Facts;
+use super::fast_decision::{self, View};
 use super::founding::{Asker, Founding, Grounds, Scan};
-use super::{Action, Machine, Turn};
+use super::{Action, EventContext, Machine};
 
-/// Typical upper bound on the age of the census verdict.
+/// Typical upper bound on the age of the slow path's verdict.
 const VERDICT_AGE_MAX: Duration = timeouts::IDLE_INTERVAL.saturating_mul(2);
 
 /// What this machine's folder and the log show about the majority.
@@ -68,9 +69,9 @@ pub(crate) struct Locks {
 }
 
 impl Machine {
-    pub(super) fn on_locks(&mut self, turn: &mut Turn<'_>, locks: Locks) {
+    pub(super) fn on_locks(&mut self, context: &mut EventContext<'_>, locks: Locks) {
         let Locks { mut view, error, last_quorum, committed, is_leaving } = locks;
-        let Turn { now, facts, .. } = *turn;
+        let EventContext { now, facts, .. } = *context;
         if self.changes > 0 || !facts.is_following {
             return;
         }
@@ -87,55 +88,61 @@ impl Machine {
         // A node that is still catching up may only know outdated voters.
         let last = view.last.map_or(0, |id| id.index());
         let action = match last < committed {
-            true => arbiter::Action::Halt(format!(
+            true => fast_decision::Action::Halt(format!(
                 "this node has {last} of {committed} committed entries"
             )),
-            false => arbiter::decide(&view),
+            false => fast_decision::decide(&view),
         };
-        if action != arbiter::Action::Idle && !view.has_quorum() {
+        if action != fast_decision::Action::Idle && !view.has_quorum() {
             self.loss.mark_lost(now);
         }
-        self.follow_arbiter(turn, &view, action);
+        self.follow_decision(context, &view, action);
     }
 
-    fn follow_arbiter(&mut self, turn: &mut Turn<'_>, view: &View, action: arbiter::Action) {
-        use arbiter::Action::{Ask, Await, Collect, Follow, Halt, Idle, Reform, TakeOver};
+    fn follow_decision(
+        &mut self,
+        context: &mut EventContext<'_>,
+        view: &View,
+        action: fast_decision::Action,
+    ) {
+        use fast_decision::Action::{Ask, Await, Collect, Follow, Halt, Idle, Reform, TakeOver};
         match action {
             Idle => self.loss.clear_halt(),
-            // The store may have writes that this machine lacks, so the census must decide.
-            Collect(_) | Reform if turn.facts.store.is_attached && view.may_miss_writes() => {
-                self.halt(turn, "the majority is dead");
+            // The store may have writes that this machine lacks, so the slow path must decide.
+            Collect(_) | Reform if context.facts.store.is_attached && view.may_miss_writes() => {
+                self.halt(context, "the majority is dead");
             }
-            Collect(_) | Reform if self.loss.is_left_to_census => {
-                self.halt(turn, "the majority is dead, and another node may have gone on");
+            Collect(_) | Reform if self.loss.is_left_to_slow_path => {
+                self.halt(context, "the majority is dead, and another node may have gone on");
             }
-            Halt(reason) => self.halt(turn, &reason),
-            Ask(nodes) => turn.actions.push(Action::Survey { nodes, next: None }),
+            Halt(reason) => self.halt(context, &reason),
+            Ask(nodes) => context.actions.push(Action::Survey { nodes, next: None }),
             Await(node) => {
-                self.loss.halt(turn.now, format!("the majority is dead; this node waits for node {node}, which has more entries; if that node is gone, run `quorate recover`"));
+                self.loss.halt(context.now, format!("the majority is dead; this node waits for node {node}, which has more entries; if that node is gone, run `quorate recover`"));
             }
             Collect(nodes) => {
                 // Promise first, so that this node cannot support another survivor meanwhile.
-                let next = self.next_id(turn, view);
-                turn.actions.push(Action::StopVoting { to: self.node, next });
-                turn.actions.push(Action::Survey { nodes, next: Some(next) });
+                let next = self.next_id(context, view);
+                context.actions.push(Action::StopVoting { to: self.node, next });
+                context.actions.push(Action::Survey { nodes, next: Some(next) });
             }
-            Reform => self.reform(turn, view),
-            TakeOver(other) => self.take_over(turn, other),
+            Reform => self.reform(context, view),
+            TakeOver(other) => self.take_over(context, other),
             Follow(claim) => {
                 let reason =
                     format!("node {} went on without this one, which follows it", claim.by);
-                self.loss.halt(turn.now, reason);
-                turn.actions.push(Action::FollowClaim(claim));
+                self.loss.halt(context.now, reason);
+                context.actions.push(Action::FollowClaim(claim));
             }
         }
     }
 
-    /// Records why there is no leader, with the remedy that the census suggests.
-    pub(super) fn halt(&mut self, turn: &Turn<'_>, reason: &str) {
+    /// Records why there is no leader, with the remedy that the slow path suggests.
+    pub(super) fn halt(&mut self, context: &EventContext<'_>, reason: &str) {
         // Observers notice a dead leader later than voters, so an early verdict may be wrong.
-        let delay = stale_after(turn.facts.election_max) + VERDICT_AGE_MAX;
-        let is_due = self.census.leaderless_for(turn.now, turn.facts.has_leader()) >= delay;
+        let delay = stale_after(context.facts.election_max) + VERDICT_AGE_MAX;
+        let is_due =
+            self.slow_path.leaderless_for(context.now, context.facts.has_leader()) >= delay;
         let remedy = match self.verdict().filter(|_| is_due) {
             Some(Verdict::Wait(wait)) => wait.to_string(),
             Some(Verdict::Join(_)) => {
@@ -143,15 +150,15 @@ impl Machine {
             }
             Some(Verdict::Resume(_)) => "if this lasts, run `quorate recover`".to_owned(),
             Some(Verdict::Serve | Verdict::Bootstrap) | None => {
-                return self.loss.halt(turn.now, reason.to_owned());
+                return self.loss.halt(context.now, reason.to_owned());
             }
         };
-        self.loss.advise(turn.now, reason, &remedy);
+        self.loss.advise(context.now, reason, &remedy);
     }
 
     /// Returns the formation that this node has already proposed, or a new one.
-    fn next_id(&mut self, turn: &Turn<'_>, view: &View) -> FormationId {
-        let facts = turn.facts;
+    fn next_id(&mut self, context: &EventContext<'_>, view: &View) -> FormationId {
+        let facts = context.facts;
         // Skip the epoch that a dead claimant may have started.
         let before = view.claim.map_or(facts.formation(), |claim| claim.next);
         let proposed = facts.promised.map(|(_, next)| next);
@@ -163,14 +170,14 @@ impl Machine {
             .unwrap_or_else(|| before.next(self.rng.next_u64()))
     }
 
-    fn reform(&mut self, turn: &mut Turn<'_>, view: &View) {
-        let next = self.next_id(turn, view);
+    fn reform(&mut self, context: &mut EventContext<'_>, view: &View) {
+        let next = self.next_id(context, view);
         let dead = view.dead().len();
         let voters = view.voters().len();
         let reason = format!("{dead} of {voters} voters were proven dead");
         let surveyed = Some(view.others.keys().copied().chain([self.node]).collect());
         let grounds = Grounds::Deaths { surveyed, may_miss_writes: view.may_miss_writes() };
-        self.begin_founding(turn, Founding::new(Asker::Survey, grounds, next, Some(reason)));
+        self.begin_founding(context, Founding::new(Asker::FastPath, grounds, next, Some(reason)));
     }
 
     /// Returns `true` if `scan` names a node outside `surveyed` that may have gone on, or be about to.
@@ -198,21 +205,24 @@ impl Machine {
     }
 
     /// Continues from a journal for a survivor of release 0.3.0, which asks until `next` has begun.
-    pub(super) fn resume_for_legacy(&mut self, turn: &mut Turn<'_>, next: FormationId) {
-        if next.follows(turn.facts.formation()) && !turn.facts.has_leader() {
+    pub(super) fn resume_for_legacy(&mut self, context: &mut EventContext<'_>, next: FormationId) {
+        if next.follows(context.facts.formation()) && !context.facts.has_leader() {
             let reason = "the majority was proven dead, and had left a journal here".to_owned();
             let grounds = Grounds::Deaths { surveyed: None, may_miss_writes: true };
-            self.begin_founding(turn, Founding::new(Asker::Survey, grounds, next, Some(reason)));
+            self.begin_founding(
+                context,
+                Founding::new(Asker::FastPath, grounds, next, Some(reason)),
+            );
         }
     }
 
     /// Continues without the other voter, unless that voter claims the formation first.
-    fn take_over(&mut self, turn: &mut Turn<'_>, other: NodeId) {
-        let before = turn.facts.formation();
+    fn take_over(&mut self, context: &mut EventContext<'_>, other: NodeId) {
+        let before = context.facts.formation();
         let next = before.next(self.rng.next_u64());
         tracing::warn!(%before, %next, %other, "the other process on this host does not answer: going on without it");
         let reason = Some(format!("node {other}, the only other voter, did not answer"));
         let start = Start { before, next, rival: Some(other), reason, ..Start::default() };
-        self.change(turn, Change::Found(Box::new(start)));
+        self.change(context, Change::Found(Box::new(start)));
     }
 }
