@@ -98,11 +98,13 @@ use quorate_raft::replica::state::State;
 #[doc(hidden)]
 pub use quorate_raft::replica::state::Vacancies;
 pub use quorate_raft::replica::store::Store;
+pub use quorate_raft::replica::test_hook;
+/// The earlier name of [`test_hook`].
+pub use quorate_raft::replica::test_hook as witness;
 use quorate_raft::replica::unreadable::DecodeFailure;
 use quorate_raft::replica::uplink::Uplink;
 #[doc(hidden)]
 pub use quorate_raft::replica::wire::{Advice, Directions};
-pub use quorate_raft::replica::witness;
 use quorate_raft::replica::yield_promise::YieldPromise;
 use quorate_raft::requests::departed::Departed;
 #[doc(hidden)]
@@ -212,7 +214,7 @@ pub struct Parts {
     /// The lock files that show which processes on this host are alive.
     pub host: Host,
     /// A test hook that receives consensus events. `None` in production.
-    pub witness: Option<Arc<dyn witness::Witness>>,
+    pub witness: Option<Arc<dyn test_hook::TestHook>>,
 }
 
 /// Consensus on this node. Cheap to clone.
@@ -293,14 +295,14 @@ impl Consensus {
             let Store { node, log, snapshots } = store;
             if let Some(witness) = parts.witness {
                 let stored = snapshots.newest().and_then(|(meta, _)| meta.last_log_id);
-                log.attach_witness(witness, node, stored);
+                log.attach_test_hook(witness, node, stored);
             }
             let clients = Clients::default();
             let (outbox, notices) = notices::channel();
             let pending = PendingWrites::new(node, clients.clone(), parts.submission_max, outbox);
             let time = ClusterTime::new(clock.clone(), log.last_index());
             let (followed, gate) = restore_settings(&log, &local);
-            let state = Arc::new(State::new(followed, pending, log.witness(), time));
+            let state = Arc::new(State::new(followed, pending, log.test_hook(), time));
             let links = Arc::new(Links::new(transport, config.clone(), parts.host, log.clone()));
             let lease = Arc::new(Lease::default());
             let engines =

@@ -22,7 +22,7 @@ use quorate_base::ids::{NodeId, Placement};
 use quorate_base::time::Clock;
 use quorate_base::{task, variables};
 use quorate_cluster::test_hook::TestHook;
-use quorate_cluster::{Backup, CopyMode, Store, Timing, Voting};
+use quorate_cluster::{self, Backup, CopyMode, Store, Timing, Voting};
 use quorate_data::command::Level;
 use quorate_data::command::users::UsersFile;
 use quorate_data::keyspace::Limits;
@@ -79,7 +79,7 @@ pub struct Parts {
     /// Storage for the log, snapshots and identity, or `None` to keep them in memory.
     pub disk: Option<Arc<dyn Disk>>,
     /// A test hook that observes consensus. `None` in production.
-    pub witness: Option<Arc<dyn Witness>>,
+    pub witness: Option<Arc<dyn TestHook>>,
 }
 
 impl Node {

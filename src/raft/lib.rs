@@ -25,9 +25,9 @@
 //! | where is a vote counted | in openraft, which `src/raft/replica/engine.rs` sets up |
 //! | what a leader sends at once, and what a follower may conclude | `src/raft/replica/outbox.rs`, `src/raft/replica/acks.rs` |
 //! | who feeds an observer | `src/raft/observers/sources.rs` |
-//! | a store | who may serve: `src/raft/replica/permit.rs`; who continues: `src/cluster/recovery/machine/decision/store.rs`, `src/cluster/recovery/machine/acquisition.rs`; the setting: `src/node/store.rs` |
+//! | a store | who may serve: `src/raft/replica/serving_permit.rs`; who continues: `src/cluster/recovery/machine/decision/store.rs`, `src/cluster/recovery/machine/acquisition.rs`; the setting: `src/node/store.rs` |
 //! | what happens when two clusters meet | who yields: `src/raft/replica/history.rs`; how: `src/cluster/recovery/machine/moves.rs`; the merge: `src/node/fleet/merge.rs`; what is safe to carry over: `src/data/keyspace/snapshot/merge.rs` |
-//! | what a test can watch | `src/raft/replica/witness.rs` |
+//! | what a test can watch | `src/raft/replica/test_hook.rs` |
 
 #![expect(
     missing_docs,

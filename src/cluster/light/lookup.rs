@@ -60,7 +60,7 @@ impl Light {
             node: replica.node,
             placement: replica.placement.clone(),
             index: top.map_or(0, |it| it.position.index.max(1)),
-            is_witness: records.iter().any(|it| it.kind != Kind::Trace)
+            may_have_copy: records.iter().any(|it| it.kind != Kind::Trace)
                 || top.is_some_and(|it| it.position.holders.iter().any(is_here)),
             can_follow: self.copy_obstacle().is_none(),
         }
@@ -143,7 +143,7 @@ impl Light {
             let known = indexes.chain(admitted.values().map(|(it, _)| it.index)).max();
             // The node is needed if it is the first from a machine that may have a copy, knows of a
             // later entry, is a member, or if no node in gossip may vote.
-            !is_covered && (lookup.is_witness || awaited.any(is_there))
+            !is_covered && (lookup.may_have_copy || awaited.any(is_there))
                 || lookup.index > known.unwrap_or(0)
                 || members.contains_key(&lookup.node)
                 || !living
@@ -180,7 +180,7 @@ impl Light {
             // A machine that knows another history lets the rule of the newest state decide.
             if can_follow
                 && (directions.advice == Advice::Follow
-                    || !self.is_covered_by(theirs) && self.lookup().is_witness)
+                    || !self.is_covered_by(theirs) && self.lookup().may_have_copy)
             {
                 return self.follow_if_told(Advice::Follow);
             }

@@ -10,7 +10,7 @@ use quorate_base::ordered::OrdMap;
 use quorate_base::time::{Timestamp, timeouts};
 use quorate_disk::locks::KernelLocks;
 use quorate_disk::object_store::{Counters, Error};
-use quorate_raft::replica::permit::Permit;
+use quorate_raft::replica::serving_permit::ServingPermit;
 use quorate_raft::replica::shared::Replica;
 use quorate_raft::replica::wire::{PermitRequest, StoreFailure, StoreState, Stored};
 use quorate_raft::requests::shared::Requests;
@@ -241,7 +241,7 @@ impl FleetStore {
         self.options().renewal_interval(self.replica.state.replicas().borrow().len())
     }
 
-    pub(crate) fn permit(&self) -> &Permit {
+    pub(crate) fn permit(&self) -> &ServingPermit {
         &self.replica.state.permit
     }
 

@@ -8,11 +8,11 @@ use openraft::vote::RaftLeaderId;
 use quorate_disk::log::SimDisk;
 use quorate_raft::observers::intake::Intake;
 use quorate_raft::observers::relay::fill_ring;
-use quorate_raft::observers::ring::Lookup;
+use quorate_raft::observers::ring_buffer::Lookup;
 use quorate_raft::replica::raft::{LogEntry, LogId, SnapshotMeta, Types, Vote};
 
 use super::*;
-use crate::witness::{Look, Seen, Witness};
+use crate::test_hook::{Look, Seen, TestHook};
 
 type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>;
 
@@ -93,7 +93,7 @@ async fn a_snapshot_covered_by_the_log_is_accepted_only_if_the_log_is_durable() 
 #[derive(Debug, Default)]
 struct Truncations(Mutex<Vec<u64>>);
 
-impl Witness for Truncations {
+impl TestHook for Truncations {
     fn see(&self, event: Seen) {
         if let Seen::Truncated(from) = event {
             self.0.lock().push(from);
@@ -109,8 +109,8 @@ impl Witness for Truncations {
 async fn possibly_committed_entries_stay_until_a_snapshot_covers_them() {
     let node = node(&MemoryNetwork::new(1), 1).await;
     let shared = &node.consensus.shared;
-    let witness = Arc::new(Truncations::default());
-    shared.replica.log.witness().attach(Arc::clone(&witness) as Arc<dyn Witness>);
+    let test_hook = Arc::new(Truncations::default());
+    shared.replica.log.test_hook().attach(Arc::clone(&test_hook) as Arc<dyn TestHook>);
     let mut partial_snapshot = None;
     let mut intake = Intake::new(&shared.replica, &mut partial_snapshot);
     // The last three entries are from a deposed leader that did not know the commit index.
@@ -129,7 +129,7 @@ async fn possibly_committed_entries_stay_until_a_snapshot_covers_them() {
     }
     intake.install().await.unwrap();
     until("what it holds", || shared.replica.state.applied_index() == 9).await;
-    assert_eq!(*witness.0.lock(), [9]);
+    assert_eq!(*test_hook.0.lock(), [9]);
     let more = AppendEntriesRequest { prev_log_id: Some(id(5, 9)), ..request(5, &[(5, 10)]) };
     intake.append(more).await.unwrap();
     until("what is behind it", || shared.replica.state.applied_index() == 10).await;

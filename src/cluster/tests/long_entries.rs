@@ -5,7 +5,7 @@
 use std::sync::atomic::Ordering;
 
 use quorate_raft::replica::long_entry::LONG_EFFORT;
-use quorate_raft::requests::clearance::answer;
+use quorate_raft::requests::long_entry_clearance::answer;
 
 use super::*;
 use crate::recovery::shared::Recovery;

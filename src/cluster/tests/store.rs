@@ -21,8 +21,8 @@ use quorate_raft::replica::machine::{ApplyGate, StateMachine};
 use quorate_raft::replica::raft::{LogEntry, LogId, SnapshotMeta, Types, Vote};
 use quorate_raft::replica::state::State;
 use quorate_raft::replica::store::Store;
+use quorate_raft::replica::test_hook::TestHookSlot;
 use quorate_raft::replica::wire::{Answer, Call};
-use quorate_raft::replica::witness::WitnessHook;
 use quorate_raft::session::clients::Clients;
 use quorate_raft::session::notices;
 use quorate_raft::session::pending::PendingWrites;
@@ -47,7 +47,7 @@ impl StoreBuilder<Types, LogStore, StateMachine> for Builder {
         let state = Arc::new(State::new(
             crate::AdoptedSettings::new(quorate_data::command::settings::Settings::default()),
             pending,
-            WitnessHook::default(),
+            TestHookSlot::default(),
             ClusterTime::new(Clock::system(), 0),
         ));
         Ok(((), store.log, StateMachine::new(state, ApplyGate::default(), store.snapshots)))

@@ -25,7 +25,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_base::time::{Clock, Timestamp};
-use quorate_cluster::witness::{Deed, Look, Seen, Witness};
+use quorate_cluster::test_hook::{Deed, Look, Seen, TestHook};
 use quorate_data::command::entry::{Operation, Request};
 use quorate_data::command::{Command, HashCommand, Reply};
 use quorate_net::pubsub::Kind;
@@ -62,7 +62,7 @@ async fn start_with_witness(
     network: &MemoryNetwork,
     number: u8,
     config: Config,
-    witness: Option<Arc<dyn Witness>>,
+    witness: Option<Arc<dyn TestHook>>,
 ) -> Node {
     Node::assemble(config, Parts { witness, ..parts(network, number) }).await.unwrap()
 }
@@ -227,7 +227,7 @@ async fn a_read_after_a_failed_write_does_not_use_stale_local_state() {
 #[derive(Debug, Default)]
 struct EventLog(Mutex<Vec<Seen>>);
 
-impl Witness for EventLog {
+impl TestHook for EventLog {
     fn see(&self, event: Seen) {
         self.0.lock().push(event);
     }
@@ -241,7 +241,7 @@ impl Witness for EventLog {
 async fn a_witness_observes_the_election_and_each_stage_of_an_entry_in_order() {
     let network = MemoryNetwork::new(1);
     let event_log = Arc::new(EventLog::default());
-    let witness: Arc<dyn Witness> = Arc::<EventLog>::clone(&event_log);
+    let witness: Arc<dyn TestHook> = Arc::<EventLog>::clone(&event_log);
     let node = start_with_witness(&network, 1, config(1, &[], 1), Some(witness)).await;
     timeout(TEST_TIMEOUT, node.ready()).await.unwrap();
     run(&node, hset("a")).await.unwrap();

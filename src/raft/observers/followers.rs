@@ -12,7 +12,7 @@ use quorate_base::ordered::OrdMap;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::ring::Ring;
+use super::ring_buffer::RingBuffer;
 use crate::replica::raft::SnapshotMeta;
 use crate::replica::snapshots::SnapshotData;
 
@@ -36,7 +36,7 @@ pub(crate) struct SnapshotInUse {
 
 #[derive(Debug, Default)]
 pub struct Followers {
-    pub ring: Mutex<Ring>,
+    pub ring: Mutex<RingBuffer>,
     /// Index of the last entry in the ring. Changes with each new frame.
     pub(crate) head: watch::Sender<u64>,
     /// The followers by slot number.

@@ -11,7 +11,7 @@ pub mod idle_timer;
 pub mod intake;
 pub mod lag;
 pub mod relay;
-pub mod ring;
+pub mod ring_buffer;
 pub mod shared;
 pub mod sources;
 pub(crate) mod upstream;

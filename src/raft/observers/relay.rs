@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::followers::{Follower, SNAPSHOT_TTL, SnapshotInUse};
 use super::idle_timer;
-use super::ring::Lookup;
+use super::ring_buffer::Lookup;
 use super::shared::Observers;
 use super::sources::{self, SourceLoad};
 use crate::replica::raft::{LogId, SnapshotMeta, Types, Vote};

@@ -27,7 +27,7 @@ use super::raft::Types;
 use super::shared::Replica;
 use super::snapshots::Snapshots;
 use super::state::State;
-use super::witness::Seen;
+use super::test_hook::Seen;
 use crate::config::{Config, Timing};
 use crate::error::Error;
 
@@ -186,7 +186,7 @@ impl EngineKey {
         }
         // The apply task can outlive the shutdown.
         engines.gate.lock().close();
-        replica.state.witness.report(|| Seen::EngineStopped);
+        replica.state.test_hook.report(|| Seen::EngineStopped);
         let term = raft.metrics().borrow_watched().current_term;
         Ok(Stopped { key: self, replica, _guard: guard, term })
     }

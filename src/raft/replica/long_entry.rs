@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 /// An entry with this many elements is long: it takes a few milliseconds to apply.
 pub const LONG_EFFORT: usize = 8192;
 
-/// Tracks which long entries are cleared to become visible; see `requests/clearance.rs`.
+/// Tracks which long entries are cleared to become visible; see `requests/long_entry_clearance.rs`.
 #[derive(Debug, Default)]
 pub struct Clearance {
     /// Unset while the engine replays the log at startup.

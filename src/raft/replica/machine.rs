@@ -24,7 +24,7 @@ use super::long_entry;
 use super::raft::{LogEntry, LogId, SnapshotMeta, StoredMembership, Types};
 use super::snapshots::{PendingFile, ReceivedSnapshot, SnapshotData, Snapshots};
 use super::state::State;
-use super::witness::{self, Applied, Deed, Seen};
+use super::test_hook::{self, Applied, Deed, Seen};
 
 /// A long entry waits for clearance this long, plus twice the time it took to apply. The wait must
 /// be bounded: an engine whose apply queue is full cannot vote for a new leader.
@@ -180,8 +180,8 @@ fn finish_apply(
         state.record(|recorder| state.record_position(recorder));
     }
     state
-        .witness
-        .report(|| Seen::Applied(Box::new(Applied { logged: witness::logged(entry), deed })));
+        .test_hook
+        .report(|| Seen::Applied(Box::new(Applied { logged: test_hook::logged(entry), deed })));
     state.report_state(id);
 }
 
@@ -298,8 +298,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
             self.machine.state.drop_in_background(snapshot);
         }
         self.machine.has_snapshot.store(true, Ordering::SeqCst);
-        let last = self.meta.last_log_id.map(witness::mark);
-        self.machine.state.witness.report(|| Seen::SnapshotBuilt(last));
+        let last = self.meta.last_log_id.map(test_hook::mark);
+        self.machine.state.test_hook.report(|| Seen::SnapshotBuilt(last));
         Ok(match snapshots.newest() {
             Some((meta, stored)) => {
                 SnapshotOf::<Types, _> { meta, snapshot: SnapshotData::Stored(stored) }

@@ -22,20 +22,20 @@ use tokio::sync::watch;
 
 use super::background_drop::BackgroundDrop;
 use super::cluster_time::ClusterTime;
-use super::endings::Endings;
 use super::feed_wire::Down;
 use super::feeds::{FeedEffects, Feeds, ended_session, excerpt_before};
 use super::known_users::KnownUsers;
 use super::long_entry::{Clearance, LONG_EFFORT};
 use super::mirror::Mirror;
-use super::permit::Permit;
 use super::raft::{LogId, SnapshotMeta, StoredMembership, each_voter};
 use super::record;
 use super::recorder::Recorder;
 use super::role::RoleState;
 use super::roster::{Roster, SessionPeers};
+use super::serving_permit::ServingPermit;
+use super::session_ends::SessionEnds;
 use super::settings::AdoptedSettings;
-use super::witness::{self, Deed, Look, WitnessHook};
+use super::test_hook::{self, Deed, Look, TestHookSlot};
 use crate::config::Timing;
 use crate::session::followers::KeyFollowers;
 use crate::session::notifications::Notifications;
@@ -102,9 +102,9 @@ pub struct State {
     /// On a light node, the state of its own session as its gateway reports it.
     pub mirror: Mutex<Mirror>,
     pub feeds: Feeds,
-    pub endings: Endings,
+    pub session_ends: SessionEnds,
     /// Signals that this node has skipped entries, in which sessions may have ended.
-    pub(crate) endings_missed: watch::Sender<()>,
+    pub(crate) session_ends_missed: watch::Sender<()>,
     pub vacancies: watch::Sender<Vacancies>,
     pub users: watch::Sender<KnownUsers>,
     pub pending: PendingWrites,
@@ -117,9 +117,9 @@ pub struct State {
     /// Number of keys evicted by the entries applied here.
     pub evicted: AtomicU64,
     pub time: ClusterTime,
-    pub witness: WitnessHook,
+    pub test_hook: TestHookSlot,
     pub clearance: Clearance,
-    pub permit: Permit,
+    pub permit: ServingPermit,
     pub recorder: OnceLock<Arc<dyn Recorder>>,
     background: BackgroundDrop,
     /// Random seed for the next read. Starts at a different value on each node.
@@ -134,7 +134,7 @@ impl State {
     pub fn new(
         settings: AdoptedSettings,
         pending: PendingWrites,
-        witness: WitnessHook,
+        test_hook: TestHookSlot,
         time: ClusterTime,
     ) -> Self {
         Self {
@@ -149,8 +149,8 @@ impl State {
             role: RoleState::new(),
             mirror: Mutex::default(),
             feeds: Feeds::default(),
-            endings: Endings::default(),
-            endings_missed: watch::Sender::default(),
+            session_ends: SessionEnds::default(),
+            session_ends_missed: watch::Sender::default(),
             vacancies: watch::Sender::default(),
             users: watch::Sender::default(),
             next_rng_seed: AtomicU64::new(pending.node().as_u64()),
@@ -162,9 +162,9 @@ impl State {
             key_followers: Arc::default(),
             evicted: AtomicU64::new(0),
             time,
-            witness,
+            test_hook,
             clearance: Clearance::default(),
-            permit: Permit::default(),
+            permit: ServingPermit::default(),
             recorder: OnceLock::new(),
             background: BackgroundDrop::default(),
         }
@@ -232,7 +232,7 @@ impl State {
         }
     }
 
-    /// Applies a keyspace entry. Returns a report for the witness, if one is attached.
+    /// Applies a keyspace entry. Returns a report for the test hook, if one is attached.
     pub(crate) fn apply(&self, id: LogId, entry: &Arc<Entry>) -> Option<Deed> {
         self.time.observe(id.index(), entry.at);
         let mut keyspace = self.keyspace.write();
@@ -302,7 +302,7 @@ impl State {
         let flags = self.notifications.flags();
         keyspace.set_flags(flags);
         self.key_followers.before_entry(keyspace);
-        let before = self.witness.is_attached().then(|| witness::before(keyspace, entry));
+        let before = self.test_hook.is_attached().then(|| test_hook::before(keyspace, entry));
         let configured = (keyspace.level(), keyspace.shared(), keyspace.notify_choice());
         let vacant = keyspace.claims().last_vacancy();
         let users = Arc::clone(keyspace.users());
@@ -312,7 +312,7 @@ impl State {
         let is_reconfigured = configured
             != (keyspace.level(), keyspace.shared(), keyspace.notify_choice())
             || !Arc::ptr_eq(&users, keyspace.users());
-        let deed = before.map(|before| witness::deed(entry, &outcome, before, keyspace));
+        let deed = before.map(|before| test_hook::deed(entry, &outcome, before, keyspace));
         let removed = keyspace.take_removed();
         let grown = keyspace.take_grown();
         let published = keyspace.take_published();
@@ -381,7 +381,7 @@ impl State {
             matches!(outcome.event, Event::Opened { .. } | Event::Expired { .. })
                 || effects.for_feeds.role_of.is_some();
         if let Some(id) = ended_session(&outcome.event) {
-            self.endings.remember((id, outcome.fingerprints(id.0)));
+            self.session_ends.remember((id, outcome.fingerprints(id.0)));
         }
         let shared = self.feeds.select(&outcome, &effects.for_feeds);
         self.pending.settle(id.index(), outcome);
@@ -441,20 +441,20 @@ impl State {
         Some(record::Position::new(last?, membership.membership(), &self.roster.replicas.borrow()))
     }
 
-    /// Reports the state after entry `last` to the witness, if it asks for it.
+    /// Reports the state after entry `last` to the test hook, if it asks for it.
     pub(crate) fn report_state(&self, last: LogId) {
-        let look = self.witness.look(last.index());
+        let look = self.test_hook.look(last.index());
         if look != Look::Away {
             let limits = self.limits();
-            let seen = || witness::state(last, look, limits, &self.keyspace.read());
-            self.witness.report(seen);
+            let seen = || test_hook::state(last, look, limits, &self.keyspace.read());
+            self.test_hook.report(seen);
         }
     }
 
     /// Resets the applied position. The keyspace stays readable until a snapshot replaces it.
     pub fn forget_position(&self) {
         self.feeds.reset();
-        self.endings.clear();
+        self.session_ends.clear();
         *self.position.lock() = Position::default();
         if !self.is_light() {
             self.pending.leave_formation();
@@ -496,9 +496,9 @@ impl State {
             self.resynchronize(index, &before.excerpt(self.pending.node()));
         }
         self.background.put(before);
-        self.witness.report(|| {
+        self.test_hook.report(|| {
             let last = meta.last_log_id;
-            witness::installed(last, &meta.last_membership, &self.keyspace.read())
+            test_hook::installed(last, &meta.last_membership, &self.keyspace.read())
         });
         let mut position = self.position.lock();
         position.applied = meta.last_log_id;
@@ -514,7 +514,7 @@ impl State {
     pub(super) fn resynchronize(&self, index: u64, before: &Excerpt) {
         self.time.set_offset(self.with(Keyspace::offset));
         self.publish_users(true);
-        self.endings_missed.send_replace(());
+        self.session_ends_missed.send_replace(());
         self.wake_readers();
         let node = self.pending.node();
         self.pending.settle_snapshot(index, before, &self.with(|it| it.excerpt(node)));

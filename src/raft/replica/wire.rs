@@ -21,9 +21,9 @@ use quorate_disk::object_store;
 use serde::{Deserialize, Serialize};
 
 use super::budget::Demand;
-use super::endings::{Ending, EndingQuery};
 use super::history::History;
 use super::raft::{LogId, SnapshotMeta, Types, Vote};
+use super::session_ends::{SessionEnd, SessionEndQuery};
 use super::settings::AdoptedSettings;
 
 /// The first version of the protocol that has [`COMMIT_NEXT`].
@@ -95,7 +95,7 @@ pub enum Call {
     /// Requests the peer's last vote.
     GivenVote,
     Clock,
-    /// Asks whether `node` may make a long entry visible; see `requests/clearance.rs`.
+    /// Asks whether `node` may make a long entry visible; see `requests/long_entry_clearance.rs`.
     Ready {
         node: NodeId,
         index: u64,
@@ -161,8 +161,8 @@ pub enum Call {
     RecoverWithReport {
         is_dry_run: bool,
     },
-    /// Asks what ended sessions owned; see `endings.rs`.
-    Endings(EndingQuery),
+    /// Asks what ended sessions owned; see `session_ends.rs`.
+    SessionEnds(SessionEndQuery),
     /// Asks the leader for the rest of its permit. Only with a store; see `cluster/store/member.rs`.
     Permit(Box<PermitRequest>),
     /// Asks for a promise not to take the store's head. Only with a store; see
@@ -401,7 +401,7 @@ pub struct Lookup {
     /// The last entry that the node or its machine knows of, or 0.
     pub index: u64,
     /// Whether the node's machine stores a copy of the state, or may have held the newest one.
-    pub is_witness: bool,
+    pub may_have_copy: bool,
     /// Whether the node can hold a copy of the state.
     pub can_follow: bool,
 }
@@ -508,7 +508,7 @@ pub enum Answer {
     RecoveryReport {
         json: String,
     },
-    Endings(Vec<Ending>),
+    SessionEnds(Vec<SessionEnd>),
     Permit(Box<PermitReply>),
     /// The process's present ticket, or `None` if it gives no outage promise.
     OutagePromised(Option<Ticket>),

@@ -3,13 +3,12 @@
 //! Has both the requesting node's side and the leader's side. Invariant: one node's writes enter
 //! the log in the order of their serials.
 
-pub mod clearance;
 pub mod departed;
-mod endings;
 mod eviction;
 pub mod features;
 pub mod index_queue;
 pub(crate) mod lease;
+pub mod long_entry_clearance;
 mod order;
 mod path;
 pub mod propose;
@@ -17,6 +16,7 @@ pub mod read_index;
 pub mod reads;
 mod script_timer;
 pub mod session_clocks;
+mod session_ends;
 pub mod sessions;
 pub mod shared;
 pub mod speculative;

@@ -14,8 +14,8 @@ use quorate_data::command::Action;
 use quorate_data::command::entry::SessionRole;
 use tokio::time::{Instant, sleep};
 
-use super::endings;
 use super::features::review;
+use super::session_ends;
 use super::shared::Requests;
 use crate::observers::compaction::Compaction;
 use crate::replica::wire::{Answer, Call};
@@ -190,7 +190,7 @@ async fn end_if_silent(shared: &Requests, session: SessionId, due: Instant, term
 
 /// The task that keeps this node's session alive at the leader. Runs until the node is dropped.
 pub async fn keep_session(shared: Arc<Requests>) {
-    tokio::join!(renew(&shared), endings::fetch_after_snapshots(&shared));
+    tokio::join!(renew(&shared), session_ends::fetch_after_snapshots(&shared));
 }
 
 async fn renew(shared: &Requests) {

@@ -20,7 +20,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::path::Target;
 use super::shared::Requests;
-use super::{endings, propose};
+use super::{propose, session_ends};
 use crate::error::Error;
 use crate::replica::engine::RoleChanges;
 use crate::replica::long_entry::LONG_EFFORT;
@@ -246,7 +246,7 @@ impl Writer {
         let shared = Arc::clone(&self.shared);
         let nonce = shared.replica.state.pending.nonce();
         self.open_task = Some(shared.replica.task("session opening").spawn(async move {
-            endings::recall_own(&shared, &replica).await;
+            session_ends::recall_own(&shared, &replica).await;
             let node = shared.replica.node;
             let placement = shared.replica.placement.clone();
             let replica = &shared.replica;

@@ -21,8 +21,8 @@ use quorate_raft::replica::raft::{
 };
 use quorate_raft::replica::record::{Kind, Position, Record};
 use quorate_raft::replica::role::RoleEvent;
+use quorate_raft::replica::test_hook::Seen;
 use quorate_raft::replica::wire::{Answer, Call, LightCall};
-use quorate_raft::replica::witness::Seen;
 use quorate_raft::requests::shared::Requests;
 
 use super::copies::Basis;
@@ -186,7 +186,7 @@ impl Recovery {
         let replica = &self.replica;
         let log_id = LogId::new(Vote::new(0, replica.node).leader_id, 0);
         let payload = openraft::EntryPayload::Membership(members.clone());
-        replica.state.witness.report(|| Seen::Formation(replica.links.formation()));
+        replica.state.test_hook.report(|| Seen::Formation(replica.links.formation()));
         let appended = replica.log.clone().blocking_append([LogEntry { log_id, payload }]).await;
         appended.map(|()| true).map_err(|e| fatal(&e))
     }
@@ -196,7 +196,7 @@ impl Recovery {
         let replica = &self.replica;
         // The new engine will not remember the lease promises of the old one.
         replica.gate.close();
-        replica.state.witness.report(|| Seen::Formation(replica.links.formation()));
+        replica.state.test_hook.report(|| Seen::Formation(replica.links.formation()));
         replica.log.prepare_restart(replica.state.last_applied()).await.map_err(|e| fatal(&e))
     }
 

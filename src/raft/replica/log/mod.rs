@@ -25,7 +25,7 @@ use tokio::sync::oneshot;
 use super::background_drop::BackgroundDrop;
 use super::raft::{LogEntry, LogId, Vote};
 use super::settings::AdoptedSettings;
-use super::witness::{self, Opened, Seen, Witness, WitnessHook};
+use super::test_hook::{self, Opened, Seen, TestHook, TestHookSlot};
 
 /// Maximum number of entries removed per acquisition of the lock.
 const REMOVE_BATCH_LEN: usize = 1024;
@@ -72,7 +72,7 @@ struct Inner {
     /// Incremented by each vote and membership change.
     lease_version: AtomicU64,
     disk: Option<LogWriter<LogEntry>>,
-    witness: WitnessHook,
+    test_hook: TestHookSlot,
     background: BackgroundDrop,
 }
 
@@ -144,26 +144,31 @@ impl LogStore {
         })))
     }
 
-    /// Attaches a witness, and reports the current log and stored snapshot to it.
-    pub fn attach_witness(&self, witness: Arc<dyn Witness>, node: NodeId, snapshot: Option<LogId>) {
-        self.0.witness.attach(witness);
+    /// Attaches a test hook, and reports the current log and stored snapshot to it.
+    pub fn attach_test_hook(
+        &self,
+        test_hook: Arc<dyn TestHook>,
+        node: NodeId,
+        snapshot: Option<LogId>,
+    ) {
+        self.0.test_hook.attach(test_hook);
         let memory = self.0.memory.lock();
         let formation = memory.formation;
         let opened = Opened {
             node,
-            vote: memory.vote.as_ref().map(witness::ballot),
-            committed: memory.committed.map(witness::mark),
-            snapshot: snapshot.map(witness::mark),
-            purged: memory.purged.map(witness::mark),
-            entries: memory.log.range(.., usize::MAX).iter().map(witness::logged).collect(),
+            vote: memory.vote.as_ref().map(test_hook::ballot),
+            committed: memory.committed.map(test_hook::mark),
+            snapshot: snapshot.map(test_hook::mark),
+            purged: memory.purged.map(test_hook::mark),
+            entries: memory.log.range(.., usize::MAX).iter().map(test_hook::logged).collect(),
         };
         drop(memory);
-        self.0.witness.report(|| Seen::Opened(Box::new(opened)));
-        self.0.witness.report(|| Seen::Formation(formation));
+        self.0.test_hook.report(|| Seen::Opened(Box::new(opened)));
+        self.0.test_hook.report(|| Seen::Formation(formation));
     }
 
-    pub fn witness(&self) -> WitnessHook {
-        self.0.witness.clone()
+    pub fn test_hook(&self) -> TestHookSlot {
+        self.0.test_hook.clone()
     }
 
     /// Returns the index to purge up to so that about `bytes` remain.
@@ -203,7 +208,7 @@ impl LogStore {
         self.write_through(Vec::new()).await?;
         let generation = self.0.memory.lock().generation;
         *self.0.memory.lock() = LogData { generation, ..LogData::default() };
-        self.0.witness.report(|| Seen::Cleared);
+        self.0.test_hook.report(|| Seen::Cleared);
         let Some(disk) = &self.0.disk else { return Ok(()) };
         let (done, durable) = oneshot::channel();
         let done = Box::new(move |written| _ = done.send(written));
@@ -288,7 +293,7 @@ impl LogStore {
         memory.formation = formation;
         memory.dirty_slots.insert(FORMATION, codec::encode(&formation));
         drop(memory);
-        self.0.witness.report(|| Seen::Formation(formation));
+        self.0.test_hook.report(|| Seen::Formation(formation));
     }
 
     /// Returns the stored shared settings, unless an older release has used the disk since.
@@ -338,7 +343,9 @@ impl LogStore {
     ) -> Result<(), Error> {
         let writes = self.stage_reset(upto, vote, formation);
         self.remove_entries(|log| log.purge_to(u64::MAX, REMOVE_BATCH_LEN));
-        self.0.witness.report(|| Seen::StartedOver(witness::mark(upto), witness::ballot(&vote)));
+        self.0
+            .test_hook
+            .report(|| Seen::StartedOver(test_hook::mark(upto), test_hook::ballot(&vote)));
         self.write_through(writes).await
     }
 

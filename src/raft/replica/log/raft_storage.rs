@@ -13,7 +13,7 @@ use quorate_disk::log::{Error, Write};
 
 use super::{COMMITTED, LogStore, REMOVE_BATCH_LEN, VOTE, size_on_disk};
 use crate::replica::raft::{LogEntry, LogId, Types, Vote};
-use crate::replica::witness::{self, Seen};
+use crate::replica::test_hook::{self, Seen};
 
 /// Maximum size of one AppendEntries, unless a single entry is larger.
 const APPEND_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -75,7 +75,7 @@ impl RaftLogStorage<Types> for LogStore {
         }
         let write = Write::Set { slot: VOTE, value: codec::encode(vote) };
         self.write_through(vec![write]).await?;
-        self.0.witness.report(|| Seen::Voted(witness::ballot(vote)));
+        self.0.test_hook.report(|| Seen::Voted(test_hook::ballot(vote)));
         Ok(())
     }
 
@@ -87,7 +87,7 @@ impl RaftLogStorage<Types> for LogStore {
         }
         drop(memory);
         if let Some(committed) = committed {
-            self.0.witness.report(|| Seen::Committed(witness::mark(committed)));
+            self.0.test_hook.report(|| Seen::Committed(test_hook::mark(committed)));
         }
         Ok(())
     }
@@ -119,13 +119,13 @@ impl RaftLogStorage<Types> for LogStore {
             };
             writes.extend(entries.iter().map(write));
         }
-        let last = entries.last().map(|(_, _, entry)| witness::mark(entry.log_id()));
-        let logged = self.0.witness.is_attached().then(|| {
-            entries.iter().map(|(_, _, entry)| witness::logged(entry)).collect::<Vec<_>>()
+        let last = entries.last().map(|(_, _, entry)| test_hook::mark(entry.log_id()));
+        let logged = self.0.test_hook.is_attached().then(|| {
+            entries.iter().map(|(_, _, entry)| test_hook::logged(entry)).collect::<Vec<_>>()
         });
         self.push(entries)?;
-        self.0.witness.report(|| Seen::Appended(logged.unwrap_or_default()));
-        let hook = self.witness();
+        self.0.test_hook.report(|| Seen::Appended(logged.unwrap_or_default()));
+        let hook = self.test_hook();
         let report_durable = move || {
             if let Some(last) = last {
                 hook.report(|| Seen::Durable(last));
@@ -152,14 +152,14 @@ impl RaftLogStorage<Types> for LogStore {
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let from = last.map_or(0, |id| id.index().saturating_add(1));
         self.remove_entries(|log| log.truncate_from(from, REMOVE_BATCH_LEN));
-        self.0.witness.report(|| Seen::Truncated(from));
+        self.0.test_hook.report(|| Seen::Truncated(from));
         self.write_behind(Write::Truncate { from }).await
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
         self.0.memory.lock().purged = Some(upto);
         self.remove_entries(|log| log.purge_to(upto.index(), REMOVE_BATCH_LEN));
-        self.0.witness.report(|| Seen::Purged(witness::mark(upto)));
+        self.0.test_hook.report(|| Seen::Purged(test_hook::mark(upto)));
         self.write_behind(Write::Purge { index: upto.index(), id: codec::encode(&upto) }).await
     }
 }

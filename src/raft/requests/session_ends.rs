@@ -1,11 +1,11 @@
-//! Asks other replicas what ended sessions owned; see `replica/endings.rs`.
+//! Asks other replicas what ended sessions owned; see `replica/session_ends.rs`.
 
 use std::time::Duration;
 
 use quorate_net::transport::Peer;
 
 use super::shared::Requests;
-use crate::replica::endings::{Ending, EndingQuery};
+use crate::replica::session_ends::{SessionEnd, SessionEndQuery};
 use crate::replica::wire::{Answer, Call};
 
 /// Short, because the node has no session meanwhile.
@@ -15,16 +15,21 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 const ATTEMPTS: usize = 3;
 
 /// Returns the answer of `peer`, or nothing if it gives none.
-async fn ask(shared: &Requests, peer: &Peer, query: EndingQuery, timeout: Duration) -> Vec<Ending> {
+async fn ask(
+    shared: &Requests,
+    peer: &Peer,
+    query: SessionEndQuery,
+    timeout: Duration,
+) -> Vec<SessionEnd> {
     let replica = &shared.replica;
     if peer.id == Some(replica.node) {
         return Vec::new();
     }
     for _ in 0..ATTEMPTS {
         let answer =
-            replica.links.call(peer, &Call::Endings(query), replica.stretched(timeout)).await;
-        if let Ok(Answer::Endings(endings)) = answer {
-            return endings;
+            replica.links.call(peer, &Call::SessionEnds(query), replica.stretched(timeout)).await;
+        if let Ok(Answer::SessionEnds(session_ends)) = answer {
+            return session_ends;
         }
     }
     Vec::new()
@@ -35,8 +40,8 @@ async fn ask(shared: &Requests, peer: &Peer, query: EndingQuery, timeout: Durati
 pub(super) async fn recall_own(shared: &Requests, peer: &Peer) {
     let replica = &shared.replica;
     for session in replica.state.pending.unproven_sessions() {
-        let query = EndingQuery::Of((session, replica.node));
-        let mut found = replica.state.endings.answer(query);
+        let query = SessionEndQuery::Of((session, replica.node));
+        let mut found = replica.state.session_ends.answer(query);
         if found.is_empty() {
             found = ask(shared, peer, query, RECALL_TIMEOUT).await;
         }
@@ -46,10 +51,10 @@ pub(super) async fn recall_own(shared: &Requests, peer: &Peer) {
     }
 }
 
-/// Fetches the leader's endings whenever this node has skipped entries, until it is dropped.
+/// Fetches the leader's session ends whenever this node has skipped entries, until it is dropped.
 pub(super) async fn fetch_after_snapshots(shared: &Requests) {
     let replica = &shared.replica;
-    let mut snapshots = replica.state.endings_missed.subscribe();
+    let mut snapshots = replica.state.session_ends_missed.subscribe();
     while snapshots.changed().await.is_ok() {
         // A snapshot can arrive before this node knows the leader.
         let (leader, placement) = loop {
@@ -61,13 +66,14 @@ pub(super) async fn fetch_after_snapshots(shared: &Requests) {
         let peer = replica.links.peer(leader, &placement);
         let mut after = None;
         loop {
-            let page = ask(shared, &peer, EndingQuery::After(after), PAGE_TIMEOUT).await;
+            let page = ask(shared, &peer, SessionEndQuery::After(after), PAGE_TIMEOUT).await;
             let last = page.last().map(|(id, _)| *id);
             if last <= after {
                 break;
             }
             after = last;
-            page.into_iter().for_each(|ending| replica.state.endings.remember(ending));
+            page.into_iter()
+                .for_each(|session_end| replica.state.session_ends.remember(session_end));
         }
     }
 }

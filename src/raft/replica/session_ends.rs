@@ -20,31 +20,31 @@ const SESSION_COST: usize = 16;
 const PAGE_LEN: usize = 16 * 1024;
 
 /// An ended session. The node is part of it, because a recovery can reuse the session's id.
-pub(crate) type EndingId = (SessionId, NodeId);
+pub(crate) type SessionEndId = (SessionId, NodeId);
 
 /// An ended session, and the fingerprints of the values that its end has removed.
-pub(crate) type Ending = (EndingId, Vec<u64>);
+pub(crate) type SessionEnd = (SessionEndId, Vec<u64>);
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub enum EndingQuery {
-    Of(EndingId),
-    /// The next page of all endings. An empty page is the last.
-    After(Option<EndingId>),
+pub enum SessionEndQuery {
+    Of(SessionEndId),
+    /// The next page of all session ends. An empty page is the last.
+    After(Option<SessionEndId>),
 }
 
 #[derive(Debug, Default)]
 struct Inner {
-    owned: OrdMap<EndingId, Vec<u64>>,
+    owned: OrdMap<SessionEndId, Vec<u64>>,
     /// The sessions in the order in which they are forgotten.
-    order: VecDeque<EndingId>,
+    order: VecDeque<SessionEndId>,
     cost: usize,
 }
 
 #[derive(Debug, Default)]
-pub struct Endings(Mutex<Inner>);
+pub struct SessionEnds(Mutex<Inner>);
 
-impl Endings {
-    pub(crate) fn remember(&self, (id, owned): Ending) {
+impl SessionEnds {
+    pub(crate) fn remember(&self, (id, owned): SessionEnd) {
         let inner = &mut *self.0.lock();
         if inner.owned.contains_key(&id) {
             return;
@@ -57,16 +57,16 @@ impl Endings {
         }
     }
 
-    pub fn answer(&self, query: EndingQuery) -> Vec<Ending> {
+    pub fn answer(&self, query: SessionEndQuery) -> Vec<SessionEnd> {
         match query {
-            EndingQuery::Of(id) => {
+            SessionEndQuery::Of(id) => {
                 Vec::from_iter(self.0.lock().owned.get(&id).map(|owned| (id, owned.clone())))
             }
-            EndingQuery::After(id) => self.page(id),
+            SessionEndQuery::After(id) => self.page(id),
         }
     }
 
-    fn page(&self, after: Option<EndingId>) -> Vec<Ending> {
+    fn page(&self, after: Option<SessionEndId>) -> Vec<SessionEnd> {
         let inner = self.0.lock();
         let mut page = Vec::new();
         let mut cost = 0;
@@ -91,17 +91,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_hold_all_endings_but_the_oldest_above_the_limit() {
-        let endings = Endings::default();
+    fn pages_hold_all_ends_but_the_oldest_above_the_limit() {
+        let session_ends = SessionEnds::default();
         let id = |number| (SessionId(number), NodeId::from_random(1));
         for number in 1..=5 {
-            endings.remember((id(number), vec![number; FINGERPRINTS_MAX / 4]));
+            session_ends.remember((id(number), vec![number; FINGERPRINTS_MAX / 4]));
         }
         let mut listed = Vec::new();
-        while let [(id, _)] = &endings.page(listed.last().copied())[..] {
+        while let [(id, _)] = &session_ends.page(listed.last().copied())[..] {
             listed.push(*id);
         }
         assert_eq!(listed, [3, 4, 5].map(id));
-        assert!(endings.answer(EndingQuery::Of(id(2))).is_empty());
+        assert!(session_ends.answer(SessionEndQuery::Of(id(2))).is_empty());
     }
 }

@@ -44,7 +44,7 @@ impl Inner {
 }
 
 #[derive(Debug, Default)]
-pub struct Permit {
+pub struct ServingPermit {
     is_attached: AtomicBool,
     /// Whether the leader is uploading the snapshot with which the cluster begins to use a store.
     is_attaching: AtomicBool,
@@ -57,7 +57,7 @@ pub struct Permit {
     apply_nanos: AtomicU64,
 }
 
-impl Permit {
+impl ServingPermit {
     /// Records the attachment of the applied state, so that checks need not lock the keyspace.
     pub(super) fn follow(&self, attachment: Option<&Arc<Attachment>>) {
         if attachment.is_some() || self.is_attached() {

@@ -19,7 +19,7 @@ struct Frame {
 }
 
 #[derive(Debug, Default)]
-pub struct Ring {
+pub struct RingBuffer {
     frames: VecDeque<Frame>,
     bytes: usize,
     /// Index after which the next frame starts. `None` before the first reset.
@@ -42,7 +42,7 @@ pub enum Lookup {
     },
 }
 
-impl Ring {
+impl RingBuffer {
     /// Empties the ring. The next frame starts after `head`.
     pub fn reset(&mut self, head: Option<u64>) {
         *self = Self { head, leader: self.leader, ..Self::default() };
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn find_returns_whole_frames_from_the_next_index() {
-        let mut ring = Ring::default();
+        let mut ring = RingBuffer::default();
         assert_eq!(ring.find(1), Lookup::UpToDate);
         ring.reset(Some(10));
         assert_eq!(ring.find(11), Lookup::UpToDate);
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn a_leader_change_drops_all_frames() {
-        let mut ring = Ring::default();
+        let mut ring = RingBuffer::default();
         let leader = |term| (term, NodeId::from_random(1));
         ring.set_leader(leader(2));
         ring.reset(Some(0));
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_full_ring_evicts_the_oldest_frames() {
-        let mut ring = Ring::default();
+        let mut ring = RingBuffer::default();
         ring.reset(Some(0));
         for last in 1..=10 {
             ring.push(last, Bytes::from_static(b"0123456789"), 35);

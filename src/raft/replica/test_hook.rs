@@ -1,7 +1,7 @@
 //! A test hook that reports each vote, append and applied entry as it happens.
 //!
-//! Uses this crate's own types, so that no other module names the engine. A witness cannot change
-//! anything. Invariant: production has no witness, and each hook then costs one branch.
+//! Uses this crate's own types, so that no other module names the engine. A test hook cannot change
+//! anything. Invariant: production has no test hook, and each hook then costs one branch.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -140,7 +140,7 @@ pub struct Installed {
     pub sessions: Vec<SnapshotSession>,
 }
 
-/// An event reported to a [`Witness`].
+/// An event reported to a [`TestHook`].
 #[derive(Clone, Debug)]
 pub enum Seen {
     /// The process has started and opened its log.
@@ -189,7 +189,7 @@ pub enum Look {
 
 /// Observes one process. Called synchronously with locks held, so it must be fast and must not call
 /// the node.
-pub trait Witness: fmt::Debug + Send + Sync {
+pub trait TestHook: fmt::Debug + Send + Sync {
     /// Receives an event.
     fn see(&self, seen: Seen);
 
@@ -197,24 +197,27 @@ pub trait Witness: fmt::Debug + Send + Sync {
     fn look(&self, index: u64) -> Look;
 }
 
+/// The earlier name of [`TestHook`].
+pub use self::TestHook as Witness;
+
 #[derive(Clone, Debug, Default)]
 #[doc(hidden)]
-pub struct WitnessHook(Arc<OnceLock<Arc<dyn Witness>>>);
+pub struct TestHookSlot(Arc<OnceLock<Arc<dyn TestHook>>>);
 
-impl WitnessHook {
-    pub fn attach(&self, witness: Arc<dyn Witness>) {
-        // Only the first witness is kept.
-        let _late = self.0.set(witness);
+impl TestHookSlot {
+    pub fn attach(&self, test_hook: Arc<dyn TestHook>) {
+        // Only the first test hook is kept.
+        let _late = self.0.set(test_hook);
     }
 
     pub fn report(&self, event: impl FnOnce() -> Seen) {
-        if let Some(witness) = self.0.get() {
-            witness.see(event());
+        if let Some(test_hook) = self.0.get() {
+            test_hook.see(event());
         }
     }
 
     pub(crate) fn look(&self, index: u64) -> Look {
-        self.0.get().map_or(Look::Away, |witness| witness.look(index))
+        self.0.get().map_or(Look::Away, |test_hook| test_hook.look(index))
     }
 
     pub(crate) fn is_attached(&self) -> bool {
